@@ -4,19 +4,16 @@
 //!
 //! Leans on `live`.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
 use serde::Deserialize;
 
 use super::address::named;
+use super::credential::{Credential, read_limited};
 use super::exit::Failure;
 use crate::live::{Access, Connector, Identity, LiveError};
 use crate::scenario::InputError;
-
-/// Largest context, credentials or seed file that is read.
-const LARGEST_BYTES: u64 = 1 << 20;
 
 /// How to get in
 #[derive(Args, Debug, Default)]
@@ -126,38 +123,24 @@ impl AccessArguments {
             Some(name) => read_context(name, environment)?,
             None => (Context::default(), String::new()),
         };
-        let at_home = |path: &str| -> Option<PathBuf> {
-            match (path.strip_prefix("~/"), &environment.home) {
-                _ if path.is_empty() => None,
-                (Some(rest), Some(home)) => Some(home.join(rest)),
-                (Some(_) | None, _) => Some(PathBuf::from(path)),
-            }
+        let in_context = |key, text: &str| {
+            Credential::from_context(&file, key, text, environment.home.as_deref())
         };
-        let pick = |option: &Option<PathBuf>, in_context: &str| {
-            option.clone().or_else(|| at_home(in_context))
+        let pick = |option, path: &Option<PathBuf>, key, text: &str| {
+            Credential::from_option(option, path.as_deref()).or_else(|| in_context(key, text))
         };
-        let root_certificates = pick(&self.tlsca, &context.ca);
-        let certificate = pick(&self.tlscert, &context.cert);
-        let key = pick(&self.tlskey, &context.key);
+        let root_certificates = pick("--tlsca", &self.tlsca, "ca", &context.ca);
+        let root_certificates = root_certificates.map(|ca| ca.pem_path()).transpose()?;
+        let certificate = pick("--tlscert", &self.tlscert, "cert", &context.cert);
+        let key = pick("--tlskey", &self.tlskey, "key", &context.key);
         let client_certificate = match (certificate, key) {
-            (Some(certificate), Some(key)) => Some((certificate, key)),
+            (Some(certificate), Some(key)) => Some((certificate.pem_path()?, key.pem_path()?)),
             (None, None) => None,
-            _ => {
-                return Err(bad(
-                    &file,
-                    "cert",
-                    "a certificate needs its key, and a key its certificate",
-                ));
+            (Some(alone), None) | (None, Some(alone)) => {
+                let message = "a certificate needs its key; set both `cert` and `key`";
+                return Err(alone.error(message).into());
             }
         };
-        let pems = root_certificates
-            .iter()
-            .chain(client_certificate.iter().flat_map(|(one, two)| [one, two]));
-        for path in pems {
-            if !text_of(path)?.contains("-----BEGIN ") {
-                return Err(bad(&path.display().to_string(), "", "is no PEM file"));
-            }
-        }
         let api_prefix = match (&self.js_domain, &self.js_api_prefix) {
             (Some(domain), _) => Access::prefix_of_domain(token(domain, "--js-domain")?),
             (None, Some(prefix)) => prefix.trim_end_matches('.').to_owned(),
@@ -171,7 +154,7 @@ impl AccessArguments {
             (None, None) => Access::default().api_prefix,
         };
         let access = Access {
-            identity: self.identity(&context, environment, pick)?,
+            identity: self.identity(&context, environment, in_context)?,
             root_certificates,
             client_certificate,
             tls_first: self.tlsfirst || context.tls_first,
@@ -189,41 +172,31 @@ impl AccessArguments {
         &self,
         context: &Context,
         environment: &Environment,
-        pick: impl Fn(&Option<PathBuf>, &str) -> Option<PathBuf>,
+        in_context: impl Fn(&'static str, &str) -> Option<Credential>,
     ) -> Result<Identity, Failure> {
-        // An option for one way in leaves the others of the context aside.
-        let said = self.user.is_some() || self.creds.is_some() || self.nkey.is_some();
-        let of_context = |text: &'_ String| if said { String::new() } else { text.clone() };
-        if let Some(path) = pick(&self.creds, &of_context(&context.creds)) {
-            let text = text_of(&path)?;
-            let identity = Identity::Credentials(text);
+        // Any identity option overrides all identities of the context.
+        let overridden = self.user.is_some() || self.creds.is_some() || self.nkey.is_some();
+        let pick = |option, path: &Option<PathBuf>, key, text: &str| match overridden {
+            true => Credential::from_option(option, path.as_deref()),
+            false => in_context(key, text),
+        };
+        if let Some(creds) = pick("--creds", &self.creds, "creds", &context.creds) {
             let access = Access {
-                identity: identity.clone(),
+                identity: Identity::Credentials(creds.read()?),
                 ..Access::default()
             };
-            return match access.check() {
-                Ok(()) => Ok(identity),
-                Err(why) => Err(bad(
-                    &path.display().to_string(),
-                    "",
-                    &format!("holds no credentials: {why}"),
-                )),
-            };
+            // The parser's own message may quote its input.
+            let message = "contains no credentials; expected a user JWT and an nkey seed";
+            access.check().map_err(|_| creds.error(message))?;
+            return Ok(access.identity);
         }
-        if let Some(path) = pick(&self.nkey, &of_context(&context.nkey)) {
-            let text = text_of(&path)?;
-            let seed = text
-                .lines()
-                .map(str::trim)
-                .find(|line| line.starts_with("SU"));
-            return match seed {
-                Some(seed) => Ok(Identity::Nkey(seed.to_owned())),
-                None => Err(bad(
-                    &path.display().to_string(),
-                    "",
-                    "holds no seed of a user's nkey: a line that begins with SU",
-                )),
-            };
+        if let Some(nkey) = pick("--nkey", &self.nkey, "nkey", &context.nkey) {
+            let text = nkey.read()?;
+            let mut lines = text.lines().map(str::trim);
+            let seed = lines.find(|line| line.starts_with("SU"));
+            let message = "contains no seed; expected a line that starts with SU";
+            let seed = seed.ok_or_else(|| nkey.error(message))?;
+            return Ok(Identity::Nkey(seed.to_owned()));
         }
         if let Some(name) = &self.user {
             return match &environment.password {
@@ -283,8 +256,8 @@ fn read_context(name: &str, environment: &Environment) -> Result<(Context, Strin
         ));
     };
     let path = folder.join(format!("{name}.json"));
-    let text = text_of(&path)?;
     let file = path.display().to_string();
+    let text = read_limited(&path).map_err(|why| bad(&file, "", &why))?;
     let context: Context = serde_json::from_str(&text).map_err(|why| {
         Failure::Input(InputError {
             file: file.clone(),
@@ -314,16 +287,6 @@ fn read_context(name: &str, environment: &Environment) -> Result<(Context, Strin
         }
     }
     Ok((context, file))
-}
-
-fn text_of(path: &Path) -> Result<String, Failure> {
-    let name = path.display().to_string();
-    let bytes =
-        fs::metadata(path).map_err(|why| bad(&name, "", &format!("cannot be read: {why}")))?;
-    if bytes.len() > LARGEST_BYTES {
-        return Err(bad(&name, "", "is larger than 1 MiB"));
-    }
-    fs::read_to_string(path).map_err(|why| bad(&name, "", &format!("cannot be read: {why}")))
 }
 
 /// One token of a subject.
@@ -406,6 +369,12 @@ fn check_servers(servers: &[String]) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::Path;
+
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+
     use super::*;
 
     fn environment(folder: &Path) -> Environment {
@@ -461,7 +430,10 @@ mod tests {
                 "socks_proxy: is not supported",
             ),
             (r#"{ "creds": "op://vault/x" }"#, "creds: must be the path"),
-            (r#"{ "creds": "~/absent" }"#, "absent: cannot be read"),
+            (
+                r#"{ "creds": "~/absent" }"#,
+                "creds: the file cannot be read",
+            ),
             (r#"{ "cert": "x" }"#, "a certificate needs its key"),
             (
                 r#"{ "jetstream_api_prefix": "a.>" }"#,
@@ -482,6 +454,71 @@ mod tests {
                 error.to_string().contains("no name of a context"),
                 "{error}"
             );
+        }
+    }
+
+    #[test]
+    fn an_embedded_seed_is_decoded() {
+        let seed = nkeys::KeyPair::new_user().seed().unwrap();
+        let context = format!(r#"{{ "nkey": "data:;base64,{}" }}"#, STANDARD.encode(&seed));
+        let (_, access) = with_context(&context).unwrap();
+        assert_eq!(access.identity, Identity::Nkey(seed));
+    }
+
+    #[test]
+    fn errors_never_quote_a_credential_field() {
+        let encoded = STANDARD.encode("MARKER");
+        let values = [
+            "MARKER".to_owned(),
+            "~/MARKER".to_owned(),
+            "data:MARKER".to_owned(),
+            "data:;base64,MARKER!".to_owned(),
+            format!("data:;base64,{encoded}"),
+            "env://MARKER".to_owned(),
+            "-----BEGIN PRIVATE KEY-----\nMARKER".to_owned(),
+        ];
+        let fields: [&[&str]; 7] = [
+            &["creds"],
+            &["nkey"],
+            &["ca"],
+            &["key"],
+            &["cert", "key"],
+            &["user_jwt"],
+            &["nsc"],
+        ];
+        for value in &values {
+            let mut errors = Vec::new();
+            for keys in fields {
+                let context: serde_json::Value = keys.iter().map(|key| (*key, &**value)).collect();
+                errors.push(with_context(&context.to_string()).unwrap_err());
+            }
+            let option = AccessArguments {
+                nkey: Some(value.into()),
+                ..AccessArguments::default()
+            };
+            errors.push(option.resolve(&environment(Path::new("."))).unwrap_err());
+            for error in errors.iter().map(Failure::to_string) {
+                assert!(
+                    !error.contains("MARKER") && !error.contains(&encoded),
+                    "{error}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_comma_in_a_password_does_not_expose_its_first_part() {
+        for url in [
+            "nats://me:MARKER,x@127.0.0.1:1",
+            "MARKER,MARKER,x@127.0.0.1:1",
+        ] {
+            let urls: Vec<String> = url.split(',').map(str::to_owned).collect();
+            let inline = named("--servers", &urls, None, "").unwrap_err();
+            let from_environment = check_servers(&urls).map_or_else(
+                |error| error.to_string(),
+                |()| Connector::new(&urls).unwrap().shown().to_owned(),
+            );
+            assert!(!format!("{inline} {from_environment}").contains("MARKER"));
         }
     }
 

@@ -11,6 +11,7 @@ mod admit;
 mod compare;
 mod conform;
 mod cost;
+mod credential;
 mod crew;
 mod determinism;
 mod exit;

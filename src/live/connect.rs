@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use super::access::{Access, Identity, with_credentials};
 use super::claims::Losses;
 use super::clock::Clock;
-use super::error::{LiveError, OLDEST_SERVER, clean, without_credentials};
+use super::error::{LiveError, OLDEST_SERVER, clean, is_credential_fragment, without_credentials};
 use super::links::Links;
 use super::probe::release;
 use crate::client::{connection_of_a_publisher, pause_before};
@@ -81,6 +81,15 @@ impl Connector {
     /// # Errors
     /// One of them is no URL of a server.
     pub fn new(servers: &[String]) -> Result<Self, LiveError> {
+        if (0..servers.len()).any(|index| is_credential_fragment(servers, index)) {
+            return Err(LiveError::Unreachable {
+                servers: without_credentials(servers),
+                reason:
+                    "the list is ambiguous; start each address with nats://, and write a comma in \
+                         credentials as %2C"
+                        .to_owned(),
+            });
+        }
         let addresses = servers.iter().map(|server| address(server));
         Ok(Self {
             addresses: addresses.collect::<Result<_, _>>()?,

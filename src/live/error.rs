@@ -267,10 +267,19 @@ pub(crate) fn clean(text: &str) -> String {
     shown
 }
 
+/// Whether an entry of a comma-separated list may be the first part of credentials that contain a comma.
+pub(crate) fn is_credential_fragment(servers: &[String], index: usize) -> bool {
+    let mut rest = servers[index + 1..]
+        .iter()
+        .take_while(|next| !next.contains("://"));
+    !servers[index].contains('@') && rest.any(|next| next.contains('@'))
+}
+
 /// Server URLs without the credentials in them, for messages and results.
 pub(crate) fn without_credentials(servers: &[String]) -> String {
-    let shown: Vec<_> = servers
-        .iter()
+    let shown: Vec<_> = (0..servers.len())
+        .filter(|index| !is_credential_fragment(servers, *index))
+        .map(|index| &servers[index])
         .map(|server| {
             let (scheme, rest) = server.split_once("://").unwrap_or(("", server));
             let host = rest.rsplit_once('@').map_or(rest, |(_, host)| host);
