@@ -51,7 +51,7 @@ fn deep_nesting_is_refused() {
 /// Random bytes are seldom TOML, so this takes a good file and damages it.
 #[test]
 fn a_damaged_file_parses_or_explains() {
-    const GOOD: &str = include_str!("../src/scenario/tests/full.toml");
+    const GOOD: &str = include_str!("../crates/scenario/src/tests/full.toml");
     check!()
         .with_type::<(u16, u8, String)>()
         .for_each(|(at, length, text)| {
@@ -63,7 +63,7 @@ fn a_damaged_file_parses_or_explains() {
 
 #[test]
 fn any_set_applies_or_explains() {
-    const GOOD: &str = include_str!("../src/scenario/tests/full.toml");
+    const GOOD: &str = include_str!("../crates/scenario/src/tests/full.toml");
     let good = Scenario::parse("fuzz.toml", GOOD).expect("the file is good");
     check!()
         .with_type::<(u8, String)>()

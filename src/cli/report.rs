@@ -225,9 +225,12 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(RESULT_FILE);
         let runs = [1, 2, 2].map(|seed| {
-            let mut record = crate::report::empty_record();
-            record.seed = seed;
-            RunResult::new(record)
+            let run = include_str!("../../tests/released/1dbc15f/sim.json");
+            RunResult {
+                seed,
+                file: "steady.toml".to_owned(),
+                ..serde_json::from_str(run).unwrap()
+            }
         });
         let set = crate::report::RunSet::new(runs.to_vec()).unwrap();
         ResultFile::Set(Box::new(set)).write(&path).unwrap();

@@ -6,6 +6,11 @@
 pub(crate) mod frames;
 pub(crate) mod known;
 pub(crate) mod page;
+pub(crate) mod raw;
+pub(crate) mod scripted;
+pub(crate) mod served;
+#[cfg(target_os = "linux")]
+pub(crate) mod ticks;
 pub(crate) mod tree;
 
 use std::sync::atomic::AtomicBool;

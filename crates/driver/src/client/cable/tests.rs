@@ -1,0 +1,197 @@
+//! Cables against servers that know just enough of the protocol.
+
+use super::*;
+use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+
+use tidegate_model::nats::wire::{Decoder, Limits, Line, ServerFrame};
+use tidegate_model::nats::{BatchSequence, GapMode, Operation};
+
+const INFO: &str = r#"INFO {"version":"2.15.1","max_payload":64}"#;
+
+type Socket = BufReader<TcpStream>;
+
+async fn listen() -> (TcpListener, (String, u16)) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    (listener, ("127.0.0.1".to_owned(), port))
+}
+
+/// Takes a connection and greets it, up to the answer to its first ping.
+async fn let_in(listener: &TcpListener, info: &str, answer: &str) -> Socket {
+    let (stream, _) = listener.accept().await.unwrap();
+    let mut socket = BufReader::new(stream);
+    say(&mut socket, info).await;
+    assert!(line(&mut socket).await.starts_with("CONNECT {"));
+    assert_eq!(line(&mut socket).await, "PING");
+    say(&mut socket, answer).await;
+    socket
+}
+
+async fn say(socket: &mut Socket, text: &str) {
+    let text = format!("{text}\r\n");
+    socket.get_mut().write_all(text.as_bytes()).await.unwrap();
+}
+
+async fn line(socket: &mut Socket) -> String {
+    let mut line = String::new();
+    socket.read_line(&mut line).await.unwrap();
+    line.trim_end().to_owned()
+}
+
+fn dial(servers: Vec<(String, u16)>, heard: &Rc<RefCell<Vec<String>>>) -> Dial {
+    let heard = Rc::clone(heard);
+    Dial {
+        servers,
+        introduction: Line::new("{}").unwrap(),
+        patience: Duration::from_secs(20),
+        hear: Box::new(move |notice| heard.borrow_mut().push(format!("{notice:?}"))),
+    }
+}
+
+fn port(cable: &Cable) -> CablePort {
+    let inbox = cable.new_inbox();
+    let (prefix, id) = inbox.rsplit_once('.').unwrap();
+    let prefix = ReplyPrefix::new(prefix, id, 10, GapMode::Ok).unwrap();
+    cable.port(&inbox, prefix)
+}
+
+fn place(sequence: u64) -> Place {
+    Place {
+        operation: Operation::Append,
+        sequence: BatchSequence(sequence),
+        flow: 10,
+    }
+}
+
+fn message(payload: &'static str) -> Message {
+    Message {
+        subject: "s".into(),
+        payload: payload.into(),
+        headers: None,
+    }
+}
+
+/// Runs `test` beside the keeper of a cable to `servers`.
+async fn with_cable<T>(keeper: Keeper, test: impl AsyncFnOnce(Cable) -> T) -> T {
+    let cable = keeper.cable();
+    tokio::select! {
+        biased;
+        never = keeper.keep() => match never {},
+        done = test(cable) => done,
+    }
+}
+
+#[tokio::test]
+async fn a_cable_goes_on_at_the_next_server_with_its_subscriptions() {
+    let ((first, one), (second, two)) = (listen().await, listen().await);
+    let heard = Rc::default();
+    let opening = Keeper::open(dial(vec![one, two], &heard), "_INBOX.x".to_owned());
+    let (keeper, mut socket) = tokio::join!(opening, let_in(&first, INFO, "PONG"));
+    let keeper = keeper.unwrap();
+    assert_eq!(keeper.server_version(), "2.15.1");
+    with_cable(keeper, async |cable| {
+        let mut port = port(&cable);
+        port.send(message("one"), place(1)).await.unwrap();
+        assert_eq!(line(&mut socket).await, "SUB _INBOX.x-1.> 2");
+        assert_eq!(line(&mut socket).await, "PUB s _INBOX.x-1.10.ok.1.1.$FI 3");
+        assert_eq!(line(&mut socket).await, "one");
+        say(&mut socket, "PING\r\n-ERR 'no'").await;
+        assert_eq!(line(&mut socket).await, "PONG");
+        drop(first);
+        socket.get_mut().shutdown().await.unwrap();
+        assert_eq!(line(&mut socket).await, "", "it hangs up before it dials");
+        let mut socket = let_in(&second, INFO, "PONG").await;
+        assert_eq!(line(&mut socket).await, "SUB _INBOX.x-1.> 2");
+        port.send(message("two"), place(2)).await.unwrap();
+        cable.flushed().await;
+        assert_eq!(line(&mut socket).await, "PUB s _INBOX.x-1.10.ok.2.1.$FI 3");
+        assert_eq!(line(&mut socket).await, "two");
+        let ack = r#"{"type":"ack","seq":2,"msgs":10}"#;
+        say(&mut socket, &format!("MSG a 2 {}\r\n{ack}", ack.len())).await;
+        assert!(matches!(port.frame().await, Ok(ControlFrame::Ack(_))));
+        say(&mut socket, "HMSG a 2 16 16\r\nNATS/1.0 503\r\n\r\n").await;
+        assert_eq!(port.frame().await, Ok(ControlFrame::Status(503)));
+        drop(port);
+        assert_eq!(line(&mut socket).await, "UNSUB 2");
+    })
+    .await;
+    assert_eq!(*heard.borrow(), [r#"Complaint("'no'")"#, "Lost", "Up"]);
+}
+
+#[tokio::test]
+async fn whoever_is_not_let_in_hears_why() {
+    let tls = r#"INFO {"version":"2.15.1","max_payload":64,"tls_required":true}"#;
+    for (info, answer, expected) in [
+        (INFO, "-ERR 'Authorization Violation'", "Authorization"),
+        (tls, "", "TLS"),
+        ("HTTP/1.1 400 Bad Request", "", "unknown protocol operation"),
+        ("PING", "", "no greeting"),
+    ] {
+        let (listener, server) = listen().await;
+        let heard = Rc::default();
+        let opening = Keeper::open(dial(vec![server], &heard), String::new());
+        let serving = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let text = format!("{info}\r\n{answer}\r\n");
+            stream.write_all(text.as_bytes()).await.unwrap();
+            stream
+        };
+        let (opened, _stream) = tokio::join!(opening, serving);
+        let error = opened.err().unwrap().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn what_no_server_would_take_is_refused() {
+    let (listener, server) = listen().await;
+    let opening = Keeper::open(dial(vec![server], &Rc::default()), "_INBOX.x".to_owned());
+    let (keeper, _socket) = tokio::join!(opening, let_in(&listener, INFO, "PONG"));
+    with_cable(keeper.unwrap(), async |cable| {
+        let mut port = port(&cable);
+        let mut large = message("0123456789012345678901234567890123456789012345678");
+        let mut lines = HeaderMap::new();
+        lines.insert("Name", "value");
+        large.headers = Some(lines);
+        let error = port.send(large, place(1)).await.unwrap_err();
+        assert_eq!(error, "74 bytes are above max_payload, 64");
+        let mut injected = message("x");
+        injected.subject = "s 1\r\nPUB t".into();
+        let error = port.send(injected, place(1)).await.unwrap_err();
+        assert!(error.contains("no subject"), "{error}");
+    })
+    .await;
+}
+
+/// No bytes of a server make it panic, or hold more frames than it may.
+#[test]
+fn bytes_of_strangers_do_no_harm() {
+    let words = [
+        "MSG a 2 2\r\n{}\r\n",
+        "MSG a 2 32\r\n{\"type\":\"ack\",\"seq\":2,\"msgs\":10}\r\n",
+        "HMSG a 2 16 16\r\nNATS/1.0 503\r\n\r\n\r\n",
+        "HMSG a 2 12 12\r\nNATS/1.0\r\n\r\n\r\n",
+        "MSG a 9 0\r\n\r\n",
+        "MSG a 99999999999999999999999 0\r\n\r\n",
+    ];
+    bolero::check!()
+        .with_type::<(Vec<u8>, Vec<u8>)>()
+        .for_each(|(raw, choices)| {
+            let cable = Cable::new("_INBOX.x".to_owned(), 64);
+            let port = port(&cable);
+            let mut decoder = Decoder::<ServerFrame>::new(Limits::default());
+            let choices = choices.iter().map(|choice| usize::from(*choice));
+            let text: String = choices.map(|choice| words[choice % words.len()]).collect();
+            decoder.push(text.as_bytes());
+            decoder.push(raw);
+            while let Ok(Some(frame)) = decoder.next_frame() {
+                if let ServerFrame::Message(message) = frame {
+                    cable.0.deliver(&message);
+                }
+            }
+            assert!(port.inbox.frames.borrow().len() <= CONNECTION_CAPACITY);
+        });
+}

@@ -1,0 +1,296 @@
+//! Frames played in, and the unmodified crate against a server that knows just enough of the protocol.
+
+use super::*;
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::client::{BatchClient, BatchSettings, ExtraClient, Message, Next, Source};
+use tidegate_model::batch::fast::publisher::{Profile, Settings};
+use tidegate_model::event::{BatchNumber, Outcome};
+use tidegate_model::nats::{BatchSequence, GapMode, StreamSequence};
+
+const BATCH: BatchNumber = BatchNumber(0);
+/// What came had come then.
+const ARRIVED: Time = Time::from_nanos(7);
+
+/// Keeps what is told, and wants to hear of arrivals.
+#[derive(Default)]
+struct Ears {
+    now: Cell<u64>,
+    told: RefCell<Vec<Event>>,
+}
+
+impl Ears {
+    fn heard_ack(&self, covers: u64) -> bool {
+        let is_it = |event: &Event| matches!(event, Event::AckArrived { sequence, .. } if sequence.0 == covers);
+        self.told.borrow().iter().any(is_it)
+    }
+
+    /// All but what the publisher did.
+    fn frames(&self) -> Vec<Event> {
+        let told = self.told.borrow();
+        let frames = told.iter().filter(|event| {
+            !matches!(
+                event,
+                Event::Published { .. } | Event::Blocked { .. } | Event::Unblocked { .. }
+            )
+        });
+        frames.copied().collect()
+    }
+}
+
+impl Witness for Ears {
+    fn now(&self) -> Time {
+        self.now.set(self.now.get() + 1_000);
+        Time::from_nanos(self.now.get())
+    }
+
+    fn now_roughly(&self) -> Time {
+        self.now()
+    }
+
+    fn tell(&self, _: Time, event: Event) {
+        self.told.borrow_mut().push(event);
+    }
+
+    fn arrival(&self) -> Option<Time> {
+        Some(ARRIVED)
+    }
+}
+
+fn arrived(flow: u16, sequence: u64) -> Event {
+    Event::AckArrived {
+        batch: BATCH,
+        flow,
+        sequence: BatchSequence(sequence),
+        arrived: ARRIVED,
+    }
+}
+
+fn seen(sequence: u64) -> Event {
+    Event::AckSeen {
+        batch: BATCH,
+        flow: 0,
+        sequence: BatchSequence(sequence),
+    }
+}
+
+const GAP: Event = Event::GapSeen {
+    batch: BATCH,
+    expected: BatchSequence(2),
+    received: BatchSequence(3),
+};
+const REFUSED: Event = Event::ErrorSeen {
+    batch: BATCH,
+    code: 10_071,
+    sequence: BatchSequence(4),
+};
+
+/// What the server answers: message 2 is missing, and message 4 refused.
+fn answers(operation: &str, sequence: u64) -> Vec<String> {
+    match (operation, sequence) {
+        ("0", _) => vec![r#"{"type":"ack","seq":0,"msgs":7}"#.to_owned()],
+        ("1", 3) => vec![
+            r#"{"type":"gap","last_seq":2,"seq":3}"#.to_owned(),
+            r#"{"type":"ack","seq":3,"msgs":5}"#.to_owned(),
+        ],
+        ("1", 4) => vec![
+            r#"{"type":"err","seq":4,"error":{"code":400,"err_code":10071,"description":"no"}}"#
+                .to_owned(),
+        ],
+        ("3", _) => vec![r#"{"stream":"S","seq":2,"batch":"x","count":4}"#.to_owned()],
+        _ => Vec::new(),
+    }
+}
+
+/// Serves one connection. With `late` only the crate hears at once; the copies come before the answers to the
+/// next message.
+async fn serve(stream: TcpStream, late: bool) -> std::io::Result<()> {
+    let mut stream = BufReader::new(stream);
+    let info = concat!(
+        r#"INFO {"server_id":"x","server_name":"x","version":"2.15.1","go":"x","#,
+        r#""host":"127.0.0.1","port":1,"proto":1,"headers":true,"max_payload":1048576}"#,
+        "\r\n"
+    );
+    stream.get_mut().write_all(info.as_bytes()).await?;
+    let (mut line, mut subscriptions, mut held) = (String::new(), Vec::new(), String::new());
+    loop {
+        line.clear();
+        if stream.read_line(&mut line).await? == 0 {
+            return Ok(());
+        }
+        let words: Vec<_> = line.split_whitespace().collect();
+        match words.as_slice() {
+            ["PING"] => stream.get_mut().write_all(b"PONG\r\n").await?,
+            ["SUB", _, id] => subscriptions.push((*id).to_owned()),
+            ["PUB", _, reply, bytes] => {
+                let mut payload = vec![0; bytes.parse::<usize>().unwrap() + 2];
+                stream.read_exact(&mut payload).await?;
+                let tokens: Vec<_> = reply.rsplit('.').collect();
+                let mut out = std::mem::take(&mut held);
+                for body in answers(tokens[1], tokens[2].parse().unwrap()) {
+                    for (number, id) in subscriptions.iter().enumerate() {
+                        let message = format!("MSG {reply} {id} {}\r\n{body}\r\n", body.len());
+                        // The crate subscribes with its first message.
+                        let is_copy = number == 0;
+                        if is_copy && late { &mut held } else { &mut out }.push_str(&message);
+                    }
+                }
+                stream.get_mut().write_all(out.as_bytes()).await?;
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Four messages and the end of the batch; before the fourth, if it `rests`, a wait for the ack for 3.
+struct Script<'e> {
+    ears: &'e Ears,
+    sent: u64,
+    rests: bool,
+}
+
+impl Source for Script<'_> {
+    fn next(&mut self, now: Time, _: BatchSequence) -> Next {
+        if self.sent == 3 && std::mem::take(&mut self.rests) {
+            return Next::Wait(Time::NEVER);
+        }
+        if self.sent == 4 {
+            return Next::CommitEob;
+        }
+        self.sent += 1;
+        let message = Message {
+            subject: "tidegate.0".into(),
+            payload: Bytes::from_static(b"0123456789"),
+            headers: None,
+        };
+        Next::Offer(message, now)
+    }
+
+    async fn until(&self, _: Time) {
+        while !self.ears.heard_ack(3) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        assert!(!self.ears.frames().contains(&GAP), "nobody knows of it yet");
+    }
+}
+
+/// Plays one batch of the crate; what was told of frames, and how it ended.
+fn play(late: bool) -> Vec<Event> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let ears = Ears::default();
+    runtime.block_on(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            let (stream, _) = listener.accept().await.unwrap();
+            serve(stream, late).await
+        });
+        let connection = async_nats::connect(address.to_string()).await.unwrap();
+        let jetstream = async_nats::jetstream::new(connection);
+        let settings = BatchSettings {
+            batch: BATCH,
+            publisher: Settings {
+                flow: 10,
+                outstanding_acks: 2,
+                gap: GapMode::Ok,
+                ack_timeout: Time::from_secs(20),
+                profile: Profile::ADR,
+            },
+        };
+        let client = ExtraClient::open(&jetstream, &settings, &ears).await;
+        let mut script = Script {
+            ears: &ears,
+            sent: 0,
+            rests: !late,
+        };
+        let end = client.ok().unwrap().publish(&mut script).await;
+        assert_eq!(end.outcome, Outcome::Committed, "{end:?}");
+    });
+    ears.frames()
+}
+
+#[test]
+fn arrivals_are_told_at_once_and_trouble_when_the_client_knows_of_it() {
+    let pub_ack = Event::PubAckSeen {
+        batch: BATCH,
+        duplicate: false,
+        count: BatchSequence(4),
+        sequence: StreamSequence(2),
+    };
+    let ended = Event::BatchEnded {
+        batch: BATCH,
+        outcome: Outcome::Committed,
+        code: 0,
+        acknowledged: BatchSequence(4),
+    };
+    assert_eq!(
+        play(false),
+        [
+            arrived(7, 0),
+            seen(0),
+            arrived(5, 3),
+            GAP,
+            seen(3),
+            arrived(0, 4),
+            REFUSED,
+            pub_ack,
+            ended
+        ]
+    );
+}
+
+#[test]
+fn a_copy_that_comes_late_is_told_once_and_whole() {
+    let frames = play(true);
+    let trouble = frames
+        .iter()
+        .filter(|event| matches!(event, Event::GapSeen { .. } | Event::ErrorSeen { .. }));
+    assert_eq!(trouble.copied().collect::<Vec<_>>(), [GAP, REFUSED]);
+}
+
+/// A ping that finds a gap, one that is up to date, and one that nobody knows the batch of.
+#[test]
+fn an_answer_to_a_ping_tells_that_it_arrived() {
+    let ears = Ears::default();
+    let teller = Teller::new(&ears, BATCH);
+    let mut heard = Heard::default();
+    let mut take_in = |subject: &str, body: &'static str| {
+        let message = async_nats::Message {
+            subject: subject.into(),
+            reply: None,
+            payload: Bytes::from_static(body.as_bytes()),
+            headers: None,
+            status: None,
+            description: None,
+            length: body.len(),
+        };
+        heard.take_in(Time::ZERO, &message, &teller);
+    };
+    let of_ping = "_INBOX.x.10.ok.9.4.$FI";
+    take_in(of_ping, r#"{"type":"gap","last_seq":8,"seq":10}"#);
+    take_in(of_ping, r#"{"type":"ack","seq":9,"msgs":10}"#);
+    take_in(
+        "_INBOX.x.10.ok.9.1.$FI",
+        r#"{"type":"ack","seq":9,"msgs":10}"#,
+    );
+    take_in(of_ping, r#"{"type":"ack","seq":9,"msgs":10}"#);
+    take_in(
+        of_ping,
+        r#"{"type":"err","seq":9,"error":{"code":400,"err_code":10208,"description":"no"}}"#,
+    );
+    take_in(of_ping, "no JSON");
+    let pings = ears.told.borrow();
+    let pings = pings.iter().filter(|event| {
+        matches!(event, Event::ControlReceived { operation: Operation::Ping, sequence, .. } if sequence.0 == 9)
+    });
+    assert_eq!(pings.count(), 3);
+    assert_eq!((heard.trouble.len(), heard.code), (2, 10_208));
+}

@@ -1,0 +1,327 @@
+//! tidegate's own publisher, the pure machine of `batch`, over a connection.
+//!
+//! The adapter publishes what the machine names, reads the batch inbox in every call, and keeps the
+//! machine's timers while it waits. Leans on `port`, `cable`, `batch` and the words of `nats`.
+
+use std::convert::Infallible;
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use async_nats::{Client, Subject};
+use bytes::Bytes;
+
+use super::port::{NatsPort, Place, Port};
+use super::{
+    BatchClient, BatchEnd, BatchSettings, Cable, CablePort, Message, Next, Source, Teller, Turn,
+    Witness,
+};
+use tidegate_core::machine::{Machine, Time};
+use tidegate_model::batch::fast::publisher::{Action, ControlFrame, Input, Publisher};
+use tidegate_model::event::{Event, Outcome};
+use tidegate_model::nats::reply::ReplyPrefix;
+use tidegate_model::nats::{BatchSequence, Operation};
+
+/// One batch of tidegate's own publisher.
+pub struct CoreClient<'w, W, P> {
+    port: P,
+    machine: Publisher,
+    teller: Teller<'w, W>,
+    /// Subject of the first message: pings and end of batch go there, so that the same stream gets
+    /// them.
+    first_subject: Option<Subject>,
+    /// Offered, and not sent yet.
+    held: Option<(Message, Time)>,
+    actions: Vec<Action>,
+}
+
+impl<'w, W: Witness> CoreClient<'w, W, NatsPort> {
+    /// A batch that has sent nothing, with an inbox of its own on `connection`.
+    ///
+    /// # Errors
+    /// The connection does not take the subscription, or its inbox prefix cannot carry a batch; the
+    /// batch is over then.
+    pub async fn open(
+        connection: &Client,
+        settings: &BatchSettings,
+        world: &'w W,
+    ) -> Result<Self, BatchEnd> {
+        let inbox = connection.new_inbox();
+        let refuse = |reason| Teller::new(world, settings.batch).client_error(world.now(), reason);
+        let prefix = name(&inbox, settings, world).map_err(refuse)?;
+        let port = NatsPort::open(connection, &inbox, prefix).await;
+        Ok(Self::new(port.map_err(refuse)?, settings, world))
+    }
+}
+
+impl<'w, W: Witness> CoreClient<'w, W, CablePort> {
+    /// As [`CoreClient::open`], on a connection of our own.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn open_on_cable(
+        cable: &Cable,
+        settings: &BatchSettings,
+        world: &'w W,
+    ) -> Result<Self, BatchEnd> {
+        let inbox = cable.new_inbox();
+        let refuse = |reason| Teller::new(world, settings.batch).client_error(world.now(), reason);
+        let prefix = name(&inbox, settings, world).map_err(refuse)?;
+        Ok(Self::new(cable.port(&inbox, prefix), settings, world))
+    }
+}
+
+/// Names the batch of this inbox to the world; gives what its reply subjects begin with.
+fn name(
+    inbox: &str,
+    settings: &BatchSettings,
+    world: &impl Witness,
+) -> Result<ReplyPrefix, String> {
+    let publisher = &settings.publisher;
+    let (prefix, id) = inbox.rsplit_once('.').unwrap_or(("", inbox));
+    let replies = ReplyPrefix::new(prefix, id, publisher.flow, publisher.gap);
+    let replies = replies.map_err(|error| error.to_string())?;
+    world.named(settings.batch, id);
+    Ok(replies)
+}
+
+impl<'w, W: Witness, P: Port> CoreClient<'w, W, P> {
+    fn new(port: P, settings: &BatchSettings, world: &'w W) -> Self {
+        Self {
+            port,
+            machine: Publisher::new(settings.publisher.clone()),
+            teller: Teller::new(world, settings.batch),
+            first_subject: None,
+            held: None,
+            actions: Vec::new(),
+        }
+    }
+
+    /// Publishes until the batch is over, which is the error.
+    async fn play(&mut self, source: &mut impl Source) -> Result<Infallible, BatchEnd> {
+        let mut now = self.teller.now();
+        let mut turn = Turn::new();
+        loop {
+            let input = match source.next(now, self.teller.acknowledged) {
+                Next::Offer(message, intended) => {
+                    self.held = Some((message, intended));
+                    Input::Offer
+                }
+                Next::Commit(message, intended) => {
+                    self.held = Some((message, intended));
+                    Input::Commit
+                }
+                Next::CommitEob => Input::CommitEob,
+                Next::Abandon => {
+                    let at = self.teller.now();
+                    return Err(self.teller.ended(at, Outcome::Abandoned, 0, String::new()));
+                }
+                Next::Wait(until) => {
+                    now = self.rest(now, source.until(until)).await?;
+                    continue;
+                }
+            };
+            now = self.teller.now_roughly();
+            while let Some(frame) = self.port.frame_now() {
+                now = self.take_in(now, frame).await?;
+            }
+            // A smaller flow may have shut the gate meanwhile.
+            now = self.settle(now).await?;
+            self.machine.step(now, input, &mut self.actions);
+            now = self.perform(now).await?;
+            if !self.machine.is_ready() {
+                now = self.settle(now).await?;
+            } else if turn.is_over() || self.port.is_laden() {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Takes in what comes until `pause` is over.
+    async fn rest(
+        &mut self,
+        mut now: Time,
+        pause: impl Future<Output = ()>,
+    ) -> Result<Time, BatchEnd> {
+        let mut pause = pin!(pause);
+        loop {
+            let woken = tokio::select! {
+                biased;
+                woken = self.wait(now) => woken,
+                () = &mut pause => return Ok(self.teller.now()),
+            };
+            now = self.act_on(self.teller.now(), woken).await?;
+        }
+    }
+
+    /// Waits, with the machine's timers, until the machine takes another offer.
+    async fn settle(&mut self, mut now: Time) -> Result<Time, BatchEnd> {
+        while !self.machine.is_ready() {
+            let woken = self.wait(now).await;
+            now = self.act_on(self.teller.now(), woken).await?;
+        }
+        Ok(now)
+    }
+
+    /// Waits for one frame or timer of the batch. Nothing is lost when the wait is given up.
+    async fn wait(&mut self, now: Time) -> Woken {
+        let due = self.machine.due();
+        let timer = tokio::time::sleep(Duration::from_nanos(due.since(now).as_nanos()));
+        tokio::select! {
+            biased;
+            frame = self.port.frame() => Woken::Frame(frame),
+            () = timer => Woken::Due(due),
+        }
+    }
+
+    /// Says what time it is afterwards, as do the two below: a connection may let itself be waited
+    /// for.
+    async fn act_on(&mut self, now: Time, woken: Woken) -> Result<Time, BatchEnd> {
+        match woken {
+            Woken::Frame(frame) => self.take_in(now, frame).await,
+            Woken::Due(due) => {
+                // the timers of a world may be coarser than the machine's
+                self.machine.wake(now.max(due), &mut self.actions);
+                self.perform(now).await
+            }
+        }
+    }
+
+    async fn take_in(
+        &mut self,
+        now: Time,
+        frame: Result<ControlFrame, String>,
+    ) -> Result<Time, BatchEnd> {
+        let frame = frame.map_err(|reason| self.teller.client_error(now, reason))?;
+        self.teller.arrived(now, frame);
+        self.tell_frame(now, frame);
+        self.machine
+            .step(now, Input::Reply(frame), &mut self.actions);
+        self.perform(now).await
+    }
+
+    async fn perform(&mut self, mut now: Time) -> Result<Time, BatchEnd> {
+        let mut actions = std::mem::take(&mut self.actions);
+        for action in actions.drain(..) {
+            match action {
+                Action::Publish {
+                    operation,
+                    sequence,
+                } => {
+                    let sent = self.send(now, operation, sequence).await;
+                    now = sent.map_err(|reason| self.not_taken(sequence, reason))?;
+                }
+                Action::Ready => {}
+                Action::Blocked => self.teller.blocked(now),
+                Action::Unblocked => self.teller.unblocked(now),
+                Action::Ended(end) => {
+                    self.teller.acknowledged = end.acknowledged;
+                    return Err(self.teller.ended(now, end.outcome, end.code, String::new()));
+                }
+            }
+        }
+        self.actions = actions;
+        Ok(now)
+    }
+
+    /// Sends what the machine wants sent, and tells it once the connection has taken it; says when
+    /// that was.
+    async fn send(
+        &mut self,
+        now: Time,
+        operation: Operation,
+        sequence: BatchSequence,
+    ) -> Result<Time, String> {
+        let (message, intended) = if operation.stores() {
+            self.held.take()
+        } else {
+            self.control_message(now)
+        }
+        .ok_or_else(|| "nothing to publish".to_owned())?;
+        if self.first_subject.is_none() {
+            self.first_subject = Some(message.subject.clone());
+        }
+        let bytes = message.payload.len();
+        let place = Place {
+            operation,
+            sequence,
+            flow: self.machine.flow(),
+        };
+        let (taken, at) = match self.port.send_now(&message, place) {
+            Some(taken) => (taken, now),
+            None => {
+                let mut sending = pin!(self.port.send(message, place));
+                match poll_fn(|context| Poll::Ready(sending.as_mut().poll(context))).await {
+                    Poll::Ready(taken) => (taken, now),
+                    Poll::Pending => (sending.await, self.teller.now()),
+                }
+            }
+        };
+        taken?;
+        self.teller
+            .published(at, operation, sequence, bytes, intended);
+        Ok(at)
+    }
+
+    /// The batch ends when the connection does not take a message, as an application would that
+    /// gets the error: it names no message that could be sent instead. What the machine had decided
+    /// for after the send never comes to pass.
+    fn not_taken(&mut self, sequence: BatchSequence, reason: String) -> BatchEnd {
+        let now = self.teller.now();
+        let mut follow_up = Vec::new();
+        self.machine
+            .step(now, Input::PublishFailed(sequence), &mut follow_up);
+        let ended = follow_up.iter().find_map(|action| match action {
+            Action::Ended(end) => Some(*end),
+            Action::Publish { .. } | Action::Ready | Action::Blocked | Action::Unblocked => None,
+        });
+        match ended {
+            Some(end) => {
+                self.teller.acknowledged = end.acknowledged;
+                self.teller.ended(now, end.outcome, end.code, reason)
+            }
+            None => self.teller.client_error(now, reason),
+        }
+    }
+
+    /// The message of a ping or an end of batch: its payload is never stored.
+    fn control_message(&self, now: Time) -> Option<(Message, Time)> {
+        let subject = self.first_subject.clone()?;
+        let message = Message {
+            subject,
+            payload: Bytes::new(),
+            headers: None,
+        };
+        Some((message, now))
+    }
+
+    fn tell_frame(&mut self, now: Time, frame: ControlFrame) {
+        if let ControlFrame::Ack(ack) = frame {
+            self.teller.acknowledged = self.teller.acknowledged.max(ack.sequence);
+        }
+        let event = Event::seen(self.teller.batch, frame);
+        self.teller.tell(now, event);
+    }
+}
+
+impl<W: Witness, P: Port> BatchClient for CoreClient<'_, W, P> {
+    async fn publish(mut self, source: &mut impl Source) -> BatchEnd {
+        match self.play(source).await {
+            Err(end) => end,
+            Ok(never) => match never {},
+        }
+    }
+}
+
+/// What ended a wait.
+enum Woken {
+    /// What came on the batch inbox.
+    Frame(Result<ControlFrame, String>),
+    /// The machine wanted to be woken at this moment.
+    Due(Time),
+}
+
+#[cfg(test)]
+#[path = "core_tests.rs"]
+mod played;

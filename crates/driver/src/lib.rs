@@ -1,0 +1,7 @@
+//! Clients, load generation, faults and observers shared by simulated and live runs.
+
+pub mod client;
+pub mod fault;
+pub mod load;
+pub mod modelled;
+pub mod watch;

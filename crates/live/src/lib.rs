@@ -1,0 +1,29 @@
+//! Runs scenarios with real clients against real NATS servers.
+
+mod connection;
+mod error;
+mod faults;
+mod generator;
+mod interrupt;
+mod monitoring;
+mod run;
+mod servers;
+mod streams;
+mod verification;
+
+pub use connection::access::{Access, Identity};
+pub use connection::connect::{Connection, Connector};
+pub use error::LiveError;
+pub use error::without_credentials;
+pub use generator::ceiling::Ceilings;
+pub use generator::clock::Clock;
+pub use generator::fleet::{Ended, PublisherFailure};
+pub use interrupt::{Interrupts, hangup_counts};
+pub use monitoring::responses::{Answers, NoAnswers, lags_of};
+pub use run::{LiveOutcome, RunOptions, check_target, run};
+pub use servers::configuration::configuration;
+pub use servers::fetch::{DEFAULT_VERSION, Server, Source, Surroundings, find_server};
+pub use servers::local::{LocalServers, Options};
+pub use streams::target::Target;
+pub use verification::history::{Claim, Claims};
+pub use verification::verify::{Finding, ReadBack};

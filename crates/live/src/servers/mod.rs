@@ -1,0 +1,7 @@
+//! Local nats-server processes: finding the binary, configuring, starting and stopping them.
+
+pub(crate) mod configuration;
+pub(crate) mod fetch;
+pub(crate) mod local;
+pub(crate) mod node;
+pub(crate) mod plan;

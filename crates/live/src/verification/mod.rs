@@ -1,0 +1,7 @@
+//! Reading streams back and checking them against what publishers saw.
+
+pub(crate) mod history;
+pub(crate) mod missing;
+pub(crate) mod readback;
+pub(crate) mod reading;
+pub(crate) mod verify;

@@ -1,0 +1,319 @@
+//! Reads the streams back after a run and hands each message to the comparison.
+//!
+//! Everything from the last sequence before the run to the end is read; no more than a few thousand
+//! messages are held at a time. Leans on `reading`, `verify`, `missing`, `target` and the payloads of `load`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::error::LiveError;
+use crate::generator::fleet::LiveWorld;
+use crate::streams::target::{Target, TargetStream};
+use crate::verification::missing::{Drops, Group, Terms};
+use crate::verification::reading::{Reading, Stored};
+use crate::verification::verify::{ReadBack, Reader};
+use tidegate_driver::client::Witness;
+use tidegate_driver::load::{IDENTIFIED_BYTES, PayloadContent};
+use tidegate_model::event::Event;
+use tidegate_model::nats::header::{MESSAGE_ID, ROLLUP, SCHEDULE, SCHEDULE_NEXT, TTL};
+use tidegate_model::nats::{BatchSequence, StreamSequence};
+use tidegate_scenario::{Discard, Publishers, Settings, StreamSettings};
+
+/// Messages that are still on their way when publishers give up may come later: the ends of the streams are
+/// looked at again until they stay where they are for so long, and at most so often.
+const STABLE: Duration = Duration::from_millis(300);
+const ROUNDS: u32 = 20;
+
+/// Reads back what the run left in the streams of `target`, and tells each message as an event of
+/// the moment it is read. Probes had `probed` messages stored, which are passed over;
+/// `None`: nobody knows how many.
+///
+/// # Errors
+/// A stream cannot be read.
+pub(crate) async fn read_back(
+    target: &Target,
+    settings: &Settings,
+    content: &PayloadContent,
+    (world, probed): (&LiveWorld<'_>, Option<u64>),
+) -> Result<ReadBack, LiveError> {
+    let shorts = Shorts::new(&settings.publishers, settings.stream.count);
+    let mut reader = Reader::default();
+    let streams = target.streams().iter();
+    let mut ends: Vec<_> = streams.map(|stream| End::new(target, stream)).collect();
+    let mut take = |message: &Stored| match settings.is_of_probe(&message.subject) {
+        true => reader.of_probe(),
+        false => take(message, content, &shorts, &mut reader, world),
+    };
+    let is_stable = read_to_the_end(&mut ends, &mut take).await?;
+    let between: u64 = ends.iter().map(End::between).sum();
+    let terms = terms(settings, shorts.publishers);
+    let mut result = reader.finish(&world.claims(), &terms, between, probed);
+    if !target.created() {
+        // somebody else may write to a stream that is not ours
+        result.complete = result.foreign == 0;
+    }
+    result.complete &= is_stable;
+    Ok(result)
+}
+
+/// Reads what came into the streams since the run began, until nothing more comes; whether that is so.
+async fn read_to_the_end(
+    ends: &mut [End<'_>],
+    take: &mut impl FnMut(&Stored),
+) -> Result<bool, LiveError> {
+    until_quiet(async || {
+        let mut has_more = false;
+        for end in &mut *ends {
+            has_more |= end.read_on(take).await?;
+        }
+        Ok(has_more)
+    })
+    .await
+}
+
+/// Looks for more until there is none, [`STABLE`] after the look before; whether it came to that. The first
+/// look proves nothing: a server has read what nobody waits for an ack of before it stores any of it.
+async fn until_quiet(
+    mut look: impl AsyncFnMut() -> Result<bool, LiveError>,
+) -> Result<bool, LiveError> {
+    look().await?;
+    for _ in 1..ROUNDS {
+        tokio::time::sleep(STABLE).await;
+        if !look().await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// How far one stream was read.
+struct End<'a> {
+    target: &'a Target,
+    stream: &'a TargetStream,
+    reading: Reading<'a>,
+    read_to: u64,
+}
+
+impl<'a> End<'a> {
+    const fn new(target: &'a Target, stream: &'a TargetStream) -> Self {
+        Self {
+            target,
+            stream,
+            reading: Reading::new(target, stream.name.as_str()),
+            read_to: stream.last_sequence,
+        }
+    }
+
+    /// Reads on to where the stream ends now; whether there was more.
+    async fn read_on(&mut self, take: &mut impl FnMut(&Stored)) -> Result<bool, LiveError> {
+        let end = last_sequence(self.target, &self.stream.name).await?;
+        if end <= self.read_to {
+            return Ok(false);
+        }
+        self.reading.range(self.read_to + 1, end, take).await?;
+        self.read_to = end;
+        Ok(true)
+    }
+
+    /// Sequences since the run began.
+    const fn between(&self) -> u64 {
+        self.read_to.saturating_sub(self.stream.last_sequence)
+    }
+}
+
+async fn last_sequence(target: &Target, stream: &str) -> Result<u64, LiveError> {
+    let info = format!("STREAM.INFO.{stream}");
+    let connection = target.connection();
+    let answer = connection
+        .call("reading the stream", &info, &json!({}))
+        .await?;
+    Ok(answer["state"]["last_seq"].as_u64().unwrap_or(0))
+}
+
+fn take(
+    message: &Stored,
+    content: &PayloadContent,
+    shorts: &Shorts,
+    reader: &mut Reader,
+    world: &LiveWorld<'_>,
+) {
+    let Some(identity) = content.read(&message.payload) else {
+        let is_short = message.payload.len() < IDENTIFIED_BYTES as usize;
+        let bucket = shorts.subjects.get(message.subject.as_str());
+        return match bucket.filter(|_| is_short) {
+            Some(bucket) => reader.short(*bucket),
+            None => reader.foreign(),
+        };
+    };
+    if let Some(bucket) = shorts.publishers.get(&identity.publisher) {
+        return reader.short(*bucket);
+    }
+    let found = reader.identified(identity, &world.claims());
+    let Some(batch) = found else {
+        return;
+    };
+    let bytes = u32::try_from(message.payload.len()).unwrap_or(u32::MAX);
+    let event = Event::Stored {
+        batch,
+        bytes,
+        digest: content.digest(identity, bytes),
+        sequence: BatchSequence(u64::from(identity.sequence)),
+        stream_sequence: StreamSequence(message.sequence),
+    };
+    world.tell(world.now(), event);
+}
+
+/// Publishers whose messages may be too short to name themselves, by the subjects that they share.
+#[derive(Default)]
+struct Shorts {
+    /// Subject to bucket.
+    subjects: BTreeMap<String, u32>,
+    /// Publisher to bucket.
+    publishers: BTreeMap<u32, u32>,
+}
+
+impl Shorts {
+    fn new(groups: &[Publishers], streams: u32) -> Self {
+        let mut shorts = Self::default();
+        let members = groups
+            .iter()
+            .flat_map(|group| std::iter::repeat_n(group, group.count as usize));
+        for (publisher, group) in (0..).zip(members) {
+            if group.payload.smallest().0 < u64::from(IDENTIFIED_BYTES) {
+                shorts.add(publisher, group.subjects_of(publisher, streams).names);
+            }
+        }
+        shorts
+    }
+
+    /// A publisher on these subjects. What it shares subjects with is one bucket from now on.
+    fn add(&mut self, publisher: u32, names: Vec<String>) {
+        let shared = names.iter().filter_map(|name| self.subjects.get(name));
+        let shared: BTreeSet<u32> = shared.copied().collect();
+        // Its own number is no other's.
+        let bucket = shared.first().copied().unwrap_or(publisher);
+        if shared.len() > 1 {
+            let all = self.subjects.values_mut();
+            all.chain(self.publishers.values_mut())
+                .filter(|one| shared.contains(one))
+                .for_each(|one| *one = bucket);
+        }
+        let names = names.into_iter().map(|name| (name, bucket));
+        self.subjects.extend(names);
+        self.publishers.insert(publisher, bucket);
+    }
+}
+
+/// What the file says of messages that may be missing. `buckets`: those of publishers with short messages.
+fn terms(settings: &Settings, buckets: BTreeMap<u32, u32>) -> Terms {
+    let mut end = 0;
+    let groups = settings.publishers.iter().map(|group| {
+        end += group.count;
+        let rules = group.headers.iter();
+        let ids = rules.filter(|rule| rule.name == MESSAGE_ID);
+        Group {
+            name: group.name.clone(),
+            end,
+            repeated: ids
+                .map(|rule| (u64::from(rule.from), u64::from(rule.to)))
+                .collect(),
+        }
+    });
+    Terms {
+        groups: groups.collect(),
+        drops: drops(settings),
+        buckets,
+    }
+}
+
+fn drops(settings: &Settings) -> Drops {
+    let StreamSettings {
+        discard,
+        max_messages,
+        max_bytes,
+        max_messages_per_subject,
+        discard_new_per_subject,
+        ..
+    } = &settings.stream;
+    let drops_old = *discard == Discard::Old;
+    let of_a_subject =
+        max_messages_per_subject.is_some() && (drops_old || !discard_new_per_subject);
+    let mut rules = settings.publishers.iter().flat_map(|group| &group.headers);
+    let removing = [ROLLUP, TTL, SCHEDULE, SCHEDULE_NEXT];
+    let removes = rules.any(|rule| removing.contains(&rule.name.as_str()));
+    if of_a_subject || removes {
+        Drops::Any
+    } else if drops_old && (max_messages.is_some() || max_bytes.is_some()) {
+        Drops::Oldest
+    } else {
+        Drops::Nothing
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_core::units::Bytes;
+    use tidegate_scenario::{PayloadSize, Scenario};
+
+    /// Whether it got quiet, and after how many looks, if these find more.
+    async fn looks(finding: impl Fn(u32) -> bool) -> (bool, u32) {
+        let mut looks = 0;
+        let quiet = until_quiet(async || {
+            looks += 1;
+            Ok(finding(looks))
+        });
+        (quiet.await.unwrap(), looks)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_is_stored_after_the_first_look_counts() {
+        assert_eq!(looks(|look| look == 2).await, (true, 3));
+        assert_eq!(looks(|_| false).await, (true, 2));
+        assert_eq!(looks(|_| true).await, (false, ROUNDS));
+    }
+
+    #[test]
+    fn publishers_who_share_a_subject_are_counted_together() {
+        let buckets = |subjects: &[(&str, u32)]| {
+            let groups = subjects.iter().map(|(subject, subjects)| Publishers {
+                subject: (*subject).to_owned(),
+                subjects: *subjects,
+                payload: PayloadSize::Fixed(Bytes(5)),
+                ..Publishers::default()
+            });
+            let groups: Vec<_> = groups.collect();
+            let shorts = Shorts::new(&groups, 1);
+            shorts.publishers.into_values().collect::<Vec<_>>()
+        };
+        assert_eq!(buckets(&[("a", 1), ("b", 1), ("a", 1)]), [0, 1, 0]);
+        assert_eq!(
+            buckets(&[("a.0", 1), ("a.1", 1), ("b", 1), ("a", 2)]),
+            [0, 0, 2, 0]
+        );
+    }
+
+    #[test]
+    fn a_file_says_what_its_stream_may_drop() {
+        let drops_of = |text: &str| {
+            let text = format!("format = 1\nabout = \"test\"\n{text}");
+            drops(&Scenario::parse("test.toml", &text).unwrap().settings)
+        };
+        let publishers = "[[publishers]]\n";
+        assert_eq!(drops_of(publishers), Drops::Nothing);
+        for (stream, drops) in [
+            ("max_messages = 9", Drops::Oldest),
+            ("max_messages = 9\ndiscard = \"new\"", Drops::Nothing),
+            ("max_messages_per_subject = 9", Drops::Any),
+            (
+                "max_messages_per_subject = 9\ndiscard = \"new\"",
+                Drops::Any,
+            ),
+        ] {
+            let text = format!("[stream]\n{stream}\n{publishers}");
+            assert_eq!(drops_of(&text), drops, "{stream}");
+        }
+    }
+}

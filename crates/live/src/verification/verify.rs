@@ -1,0 +1,722 @@
+//! The stream read back, and held to what the publishers say.
+//!
+//! Payloads of 16 bytes and more name their message, so that loss, duplicates and order are told
+//! exactly; shorter ones are counted by subject. Memory follows the batches and their holes, not
+//! the messages. Leans on `claims`, `missing` and the payloads of `load`.
+
+use std::collections::BTreeMap;
+
+use crate::verification::history::{Claim, Claims};
+use crate::verification::missing::{Missing, Terms};
+use tidegate_driver::load::Identity;
+use tidegate_model::event::{BatchNumber, Outcome, PublisherId};
+use tidegate_model::nats::BatchSequence;
+use tidegate_observe::measure::{Came, LostRanges, Sequences};
+
+/// At most so many findings are kept; the rest are counted.
+const KEPT: usize = 100;
+
+/// What was found in the stream.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ReadBack {
+    /// Messages of this run, each counted once.
+    pub stored: u64,
+    /// Published and not stored.
+    pub lost: u64,
+    /// Those of them that acks cover, and that no gap or error reported: so many at the least. Each breaks a
+    /// promise.
+    pub acknowledged_lost: u64,
+    /// Stored, and covered by no ack that reached their publisher.
+    pub unacknowledged_stored: u64,
+    /// What is lost, but for messages too short to name themselves and those that the stream may have dropped.
+    pub lost_ranges: LostRanges,
+    /// `stored` and `lost` can be told apart: else probes removed messages, and nobody knows how many, while the
+    /// stream dropped others.
+    pub loss_is_known: bool,
+    /// Stored again: copies beyond the first.
+    pub duplicates: u64,
+    /// Stored behind a later message of the same batch.
+    pub out_of_order: u64,
+    /// Messages of nobody in this run, or with a changed payload.
+    pub foreign: u64,
+    /// Messages that the stream dropped at a limit before they were read; those that probes removed are
+    /// among them unless `probes_are_known`.
+    pub evicted: u64,
+    /// It is known how many messages probes had stored.
+    pub probes_are_known: bool,
+    /// Messages too short to name themselves: `stored` and `lost` count them by subject alone.
+    pub only_counted: u64,
+    /// Everything between the start of the run and the end of the stream was read.
+    pub complete: bool,
+    /// Where the stream breaks what publishers were promised.
+    pub findings: Vec<Finding>,
+    /// Batches that were told of missing messages which are there, by a leader that stood still or
+    /// was cut off (`deposed-leader-speaks`).
+    pub false_gaps: u64,
+    /// Batches in gap mode ok that lost messages without being told, and their connection between the
+    /// acks on either side: a gap is told once.
+    pub unheard_gaps: u64,
+    /// Findings beyond those kept.
+    pub more_findings: u64,
+    /// Whose acks could not be held to the stream, and why.
+    pub notes: Vec<String>,
+}
+
+/// A promise that the stream does not keep.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Finding {
+    /// Whose message, where it is that of one publisher.
+    pub publisher: Option<PublisherId>,
+    /// Of which batch, where that is known.
+    pub batch: Option<BatchNumber>,
+    /// The first message concerned, where that is known.
+    pub sequence: Option<BatchSequence>,
+    /// What was promised, and what is there.
+    pub what: String,
+}
+
+impl Finding {
+    /// One about nobody in particular.
+    pub(crate) const fn of_all(what: String) -> Self {
+        Self {
+            publisher: None,
+            batch: None,
+            sequence: None,
+            what,
+        }
+    }
+}
+
+impl ReadBack {
+    /// Keeps a finding, or counts it.
+    pub(crate) fn find(&mut self, finding: Finding) {
+        if self.findings.len() == KEPT {
+            self.more_findings += 1;
+        } else {
+            self.findings.push(finding);
+        }
+    }
+}
+
+/// Takes the messages of the stream in their order, then compares.
+#[derive(Debug, Default)]
+pub(crate) struct Reader {
+    batches: BTreeMap<BatchNumber, Seen>,
+    foreign: u64,
+    read: u64,
+    probes: u64,
+    short: BTreeMap<u32, u64>,
+}
+
+/// What is there of one batch.
+#[derive(Debug, Default)]
+struct Seen {
+    came: Sequences,
+    distinct: u64,
+    duplicates: u64,
+    first_duplicate: u64,
+    out_of_order: u64,
+    first_out_of_order: u64,
+}
+
+impl Reader {
+    /// A message that names itself; gives the number of its batch, if the run has it.
+    pub(crate) fn identified(
+        &mut self,
+        identity: Identity,
+        claims: &Claims,
+    ) -> Option<BatchNumber> {
+        self.read += 1;
+        let Some(batch) = claims.find(identity.publisher, identity.batch) else {
+            self.foreign += 1;
+            return None;
+        };
+        let seen = self.batches.entry(batch).or_default();
+        seen.take(u64::from(identity.sequence));
+        Some(batch)
+    }
+
+    /// A message that is too short to name itself, in bucket `bucket` of subjects.
+    pub(crate) fn short(&mut self, bucket: u32) {
+        self.read += 1;
+        *self.short.entry(bucket).or_default() += 1;
+    }
+
+    /// A message of a probe.
+    pub(crate) const fn of_probe(&mut self) {
+        self.read += 1;
+        self.probes += 1;
+    }
+
+    /// A message of nobody in this run.
+    pub(crate) fn foreign(&mut self) {
+        self.read += 1;
+        self.foreign += 1;
+    }
+
+    /// Compares. `between` says how many sequences lie between the start of the run and the end of the stream,
+    /// `probed` how many messages probes had stored, if that is known.
+    pub(crate) fn finish(
+        self,
+        claims: &Claims,
+        terms: &Terms,
+        between: u64,
+        probed: Option<u64>,
+    ) -> ReadBack {
+        // Probes delete and purge what they published, and nothing else.
+        let removed = probed.map_or(0, |probed| probed.saturating_sub(self.probes));
+        let mut result = ReadBack {
+            foreign: self.foreign,
+            evicted: between.saturating_sub(self.read + removed),
+            probes_are_known: probed.is_some(),
+            complete: true,
+            ..ReadBack::default()
+        };
+        let mut missing = Missing::new(terms);
+        let nothing = Seen::default();
+        for (number, claim) in (0..).map(BatchNumber).zip(claims.batches()) {
+            if let Some(bucket) = terms.buckets.get(&claim.publisher.0) {
+                missing.of_short(*bucket, claim);
+                continue;
+            }
+            let seen = self.batches.get(&number).unwrap_or(&nothing);
+            result.stored += seen.distinct;
+            result.duplicates += seen.duplicates;
+            result.out_of_order += seen.out_of_order;
+            missing.of_batch(number, claim, &seen.came, &mut result);
+            let may_repeat = !terms.repeated(claim.publisher).is_empty();
+            seen.compare(number, claim, may_repeat, &mut result);
+        }
+        missing.finish(&self.short, &mut result);
+        result
+    }
+}
+
+impl Seen {
+    fn take(&mut self, sequence: u64) {
+        match self.came.take(sequence) {
+            Came::First => self.distinct += 1,
+            Came::Late => {
+                if self.out_of_order == 0 {
+                    self.first_out_of_order = sequence;
+                }
+                self.out_of_order += 1;
+                self.distinct += 1;
+            }
+            Came::Again => {
+                if self.duplicates == 0 {
+                    self.first_duplicate = sequence;
+                }
+                self.duplicates += 1;
+            }
+        }
+    }
+
+    /// Finds what is there and should not be. `may_repeat`: message ids of its publisher may be those of others.
+    fn compare(&self, batch: BatchNumber, claim: &Claim, may_repeat: bool, result: &mut ReadBack) {
+        let (of_leaders, of_deposed) = claim.told_missing();
+        let told_missing = self.came.first_within(of_leaders);
+        let told_by_deposed = self.came.first_within(of_deposed);
+        result.false_gaps += u64::from(told_by_deposed.is_some());
+        let mut find = |sequence: u64, what: String| {
+            result.find(Finding {
+                publisher: Some(claim.publisher),
+                batch: Some(batch),
+                sequence: Some(BatchSequence(sequence)),
+                what,
+            });
+        };
+        if !may_repeat && let Some(first) = told_missing {
+            let gaps = claim.gaps.len();
+            find(
+                first,
+                format!("reported missing in one of {gaps} gaps, and stored"),
+            );
+        }
+        let covered = claim.acknowledged.0;
+        if covered > claim.published.0 {
+            let published = claim.published;
+            find(
+                covered,
+                format!("an ack covers message {covered}, and only {published} were published"),
+            );
+        }
+        // a commit that was given up on may have been sent, or not
+        let uncertain = u64::from(claim.outcome != Some(Outcome::Committed));
+        if self.came.highest() > claim.published.0 + uncertain {
+            let published = claim.published;
+            find(
+                self.came.highest(),
+                format!("the stream has this message, and only {published} were published"),
+            );
+        }
+        if self.duplicates > 0 {
+            let (count, first) = (self.duplicates, self.first_duplicate);
+            find(first, format!("stored twice, the first of {count}"));
+        }
+        if self.out_of_order > 0 {
+            let (count, first) = (self.out_of_order, self.first_out_of_order);
+            find(
+                first,
+                format!("stored behind a later message, the first of {count}"),
+            );
+        }
+    }
+}
+
+type Range = (u64, u64);
+
+impl Claim {
+    /// The messages that the publisher was told to be missing, first and first beyond of each range: by a leader,
+    /// and by one that may be deposed and not know it.
+    fn told_missing(&self) -> (impl Iterator<Item = Range>, impl Iterator<Item = Range>) {
+        let (of_leaders, others) = self.gaps.split_at(self.gaps_of_leaders);
+        let range =
+            |(expected, received): &(BatchSequence, BatchSequence)| (expected.0, received.0);
+        (of_leaders.iter().map(range), others.iter().map(range))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verification::history::Losses;
+    use crate::verification::missing::{Drops, Group};
+    use tidegate_core::machine::Time;
+    use tidegate_model::event::{Event, Observer, Outcome};
+    use tidegate_model::nats::{GapMode, Operation, StreamSequence};
+    use tidegate_observe::measure::{LostRange, Told};
+
+    /// One batch of publisher 0 that sent 10 messages and saw an ack for `acked`.
+    fn claims(gap: GapMode, acked: u64, more: &[Event]) -> Claims {
+        let batch = BatchNumber(0);
+        let mut claims = Claims::default();
+        let mut see = |event| claims.see(Time::ZERO, &event);
+        see(Event::BatchStarted {
+            publisher: PublisherId(0),
+            batch,
+            flow: 10,
+            outstanding_acks: 2,
+            gap,
+        });
+        for sequence in 1..=10 {
+            see(Event::Published {
+                batch,
+                operation: Operation::Append,
+                bytes: 16,
+                sequence: BatchSequence(sequence),
+                intended: Time::ZERO,
+            });
+        }
+        see(Event::AckSeen {
+            batch,
+            flow: 10,
+            sequence: BatchSequence(acked),
+        });
+        more.iter().for_each(|event| see(*event));
+        claims
+    }
+
+    fn read(claims: &Claims, sequences: impl IntoIterator<Item = u32>) -> ReadBack {
+        read_from(claims, sequences, &Terms::default(), 0)
+    }
+
+    /// The same from a stream that has dropped so many.
+    fn read_from(
+        claims: &Claims,
+        sequences: impl IntoIterator<Item = u32>,
+        terms: &Terms,
+        dropped: u64,
+    ) -> ReadBack {
+        let mut reader = Reader::default();
+        let mut count = 0;
+        for sequence in sequences {
+            count += 1;
+            let identity = Identity {
+                publisher: 0,
+                batch: 0,
+                sequence,
+            };
+            reader.identified(identity, claims);
+        }
+        reader.finish(claims, terms, count + dropped, Some(0))
+    }
+
+    fn whats(result: &ReadBack) -> Vec<(u64, &str)> {
+        let findings = result.findings.iter();
+        findings
+            .map(|finding| {
+                let sequence = finding.sequence.map_or(0, |sequence| sequence.0);
+                (sequence, finding.what.as_str())
+            })
+            .collect()
+    }
+
+    /// First and last of what is lost, and what was told of it.
+    fn lost(result: &ReadBack) -> Vec<(u64, u64, Told)> {
+        let ranges = result.lost_ranges.ranges.iter();
+        ranges
+            .map(|range| (range.first, range.last, range.told))
+            .collect()
+    }
+
+    #[test]
+    fn a_whole_batch_gives_no_findings() {
+        let result = read(&claims(GapMode::Fail, 10, &[]), 1..=10);
+        assert_eq!((result.stored, result.lost), (10, 0));
+        assert!(result.findings.is_empty());
+    }
+
+    #[test]
+    fn loss_above_the_ack_is_counted_and_below_it_found() {
+        let result = read(&claims(GapMode::Fail, 7, &[]), 1..=7);
+        assert_eq!((result.stored, result.lost), (7, 3));
+        assert!(result.findings.is_empty());
+        let result = read(&claims(GapMode::Fail, 8, &[]), (1..=4).chain(6..=7));
+        assert_eq!((result.stored, result.lost), (6, 4));
+        let found: Vec<_> = whats(&result).iter().map(|(at, _)| *at).collect();
+        assert_eq!(found, [5, 8]);
+        let told = [
+            (5, 5, Told::Acknowledged),
+            (8, 8, Told::Acknowledged),
+            (9, 10, Told::Nothing),
+        ];
+        assert_eq!(lost(&result), told);
+        assert_eq!(result.acknowledged_lost, 2);
+        let only: [LostRange; 1] = read(&claims(GapMode::Fail, 0, &[]), [])
+            .lost_ranges
+            .ranges
+            .try_into()
+            .unwrap();
+        assert_eq!((only[0].publisher, only[0].batch), (0, 0));
+        assert_eq!(only[0].messages(), 10);
+    }
+
+    /// The window of a publisher may end above the last ack, for refused messages move it, too.
+    #[test]
+    fn at_the_end_of_a_batch_only_a_pub_ack_is_news() {
+        let found = |outcome| {
+            let ended = Event::BatchEnded {
+                batch: BatchNumber(0),
+                outcome,
+                code: 0,
+                acknowledged: BatchSequence(8),
+            };
+            let result = read(&claims(GapMode::Ok, 7, &[ended]), 1..=7);
+            result.acknowledged_lost
+        };
+        assert_eq!(found(Outcome::TimedOut), 0);
+        assert_eq!(found(Outcome::Committed), 1);
+    }
+
+    #[test]
+    fn what_is_stored_without_an_ack_is_counted() {
+        let unacknowledged = |acked, stored: &[u32]| {
+            let result = read(&claims(GapMode::Fail, acked, &[]), stored.iter().copied());
+            result.unacknowledged_stored
+        };
+        assert_eq!(unacknowledged(10, &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10]), 0);
+        assert_eq!(unacknowledged(7, &[1, 2, 3, 4, 5, 6, 7, 8, 10]), 2);
+        assert_eq!(unacknowledged(7, &[1, 2, 3, 9]), 1);
+        assert_eq!(unacknowledged(0, &[1, 2]), 2);
+    }
+
+    /// With a gap that does not say what is missing, as of `jetstream-extra`.
+    #[test]
+    fn a_client_that_names_no_gap_is_held_to_their_number() {
+        let unnamed = Event::GapSeen {
+            batch: BatchNumber(0),
+            expected: BatchSequence(0),
+            received: BatchSequence(0),
+        };
+        let terms = Terms {
+            groups: vec![Group {
+                name: "extra".to_owned(),
+                end: 1,
+                repeated: Vec::new(),
+            }],
+            ..Terms::default()
+        };
+        let result = |gaps: &[Event], stored: &[u32]| {
+            let claims = claims(GapMode::Ok, 10, gaps);
+            read_from(&claims, stored.iter().copied(), &terms, 0)
+        };
+        let one = result(&[unnamed], &[1, 2, 3, 4, 8, 9, 10]);
+        assert_eq!((one.findings.len(), one.acknowledged_lost), (0, 0));
+        assert_eq!(lost(&one), [(5, 7, Told::Unclear)]);
+        assert!(one.notes[0].starts_with("extra: acks pass over 3 messages"));
+        let two = result(&[unnamed], &[1, 2, 4, 8, 9, 10]);
+        assert_eq!((two.findings.len(), two.acknowledged_lost), (1, 1));
+        let told_twice = result(&[unnamed; 2], &[1, 2, 4, 8, 9, 10]);
+        assert_eq!(told_twice.findings, []);
+    }
+
+    #[test]
+    fn what_may_be_a_duplicate_is_held_against_nobody() {
+        let terms = Terms {
+            groups: vec![Group {
+                name: "ids".to_owned(),
+                end: 1,
+                repeated: vec![(3, 5)],
+            }],
+            ..Terms::default()
+        };
+        let claims = claims(GapMode::Fail, 10, &[]);
+        let result = |stored: &[u32]| read_from(&claims, stored.iter().copied(), &terms, 0);
+        let duplicates = result(&[1, 2, 3, 6, 7, 8, 9, 10]);
+        assert_eq!(duplicates.findings, []);
+        assert!(duplicates.notes[0].contains("may be duplicates"));
+        let another = result(&[1, 2, 3, 6, 8, 9, 10]);
+        assert_eq!(whats(&another)[0].0, 7);
+    }
+
+    #[test]
+    fn a_stream_that_drops_messages_is_held_to_their_number_and_order() {
+        let claims = claims(GapMode::Fail, 10, &[]);
+        let found = |drops, stored: &[u32], dropped| {
+            let terms = Terms {
+                drops,
+                ..Terms::default()
+            };
+            let result = read_from(&claims, stored.iter().copied(), &terms, dropped);
+            let findings: Vec<_> = whats(&result).iter().map(|(at, _)| *at).collect();
+            (result.stored, result.acknowledged_lost, findings)
+        };
+        let oldest = |stored, dropped| found(Drops::Oldest, stored, dropped);
+        assert_eq!(oldest(&[5, 6, 7, 8, 9, 10], 4), (10, 0, vec![]));
+        assert_eq!(oldest(&[5, 6, 7, 8, 9, 10], 3), (9, 1, vec![0]));
+        // Younger than one that is there.
+        assert_eq!(oldest(&[5, 6, 8, 9], 4), (8, 2, vec![7, 10]));
+        // It dropped nothing.
+        assert_eq!(oldest(&[5, 6, 7, 8, 9, 10], 0), (6, 4, vec![1]));
+        assert_eq!(found(Drops::Any, &[1, 5, 8], 7), (10, 0, vec![]));
+        assert_eq!(found(Drops::Any, &[1, 5, 8], 5), (8, 2, vec![0]));
+    }
+
+    /// As where a run was cut short and its probes did not end in time.
+    #[test]
+    fn what_probes_removed_is_not_taken_for_known() {
+        let claims = claims(GapMode::Fail, 5, &[]);
+        let finish = |drops, probed| {
+            let terms = Terms {
+                drops,
+                ..Terms::default()
+            };
+            let mut reader = Reader::default();
+            for sequence in 1..=8 {
+                let identity = Identity {
+                    publisher: 0,
+                    batch: 0,
+                    sequence,
+                };
+                reader.identified(identity, &claims);
+            }
+            let result = reader.finish(&claims, &terms, 12, probed);
+            (result.evicted, result.lost, result.loss_is_known)
+        };
+        assert_eq!(finish(Drops::Nothing, Some(4)), (0, 2, true));
+        assert_eq!(finish(Drops::Nothing, None), (4, 2, true));
+        assert_eq!(finish(Drops::Any, Some(4)), (0, 2, true));
+        assert_eq!(finish(Drops::Any, None), (4, 0, false));
+    }
+
+    /// Messages 1 to 7 and 9 have a PubAck each; the last of them is not told before message 9's.
+    #[test]
+    fn each_message_with_its_own_ack_is_looked_for() {
+        let acked = |sequence| Event::MessageAckSeen {
+            batch: BatchNumber(0),
+            duplicate: false,
+            sequence: BatchSequence(sequence),
+            stream_sequence: StreamSequence(sequence),
+        };
+        let told: Vec<_> = [1, 2, 3, 4, 5, 6, 9, 7].map(acked).into();
+        let found = |stored: &[u32]| {
+            let claims = claims(GapMode::Ok, 0, &told);
+            let result = read(&claims, stored.iter().copied());
+            whats(&result).iter().map(|(at, _)| *at).collect::<Vec<_>>()
+        };
+        assert_eq!(found(&[1, 2, 3, 4, 5, 6, 7, 9]), [0; 0]);
+        assert_eq!(found(&[1, 2, 3, 4, 5, 6, 7, 8, 9, 10]), [0; 0]);
+        assert_eq!(found(&[1, 2, 3, 5, 6, 7, 10]), [4, 9]);
+        assert_eq!(found(&[1, 2, 3, 4, 5, 6]), [7, 9]);
+    }
+
+    #[test]
+    fn gap_mode_ok_wants_each_hole_reported() {
+        let gap = Event::GapSeen {
+            batch: BatchNumber(0),
+            expected: BatchSequence(4),
+            received: BatchSequence(6),
+        };
+        let there = || (1..=3).chain(6..=10);
+        let reported = read(&claims(GapMode::Ok, 10, &[gap]), there());
+        assert_eq!((reported.lost, reported.findings.len()), (2, 0));
+        let unreported = read(&claims(GapMode::Ok, 10, &[]), there());
+        assert_eq!(whats(&unreported)[0].0, 4);
+    }
+
+    #[test]
+    fn what_is_reported_missing_is_missing() {
+        let gap = |expected, received| Event::GapSeen {
+            batch: BatchNumber(0),
+            expected: BatchSequence(expected),
+            received: BatchSequence(received),
+        };
+        let told = [gap(2, 3), gap(4, 8)];
+        let found = |stored: &[u32]| {
+            let claims = claims(GapMode::Ok, 0, &told);
+            let result = read(&claims, stored.iter().copied());
+            whats(&result).iter().map(|(at, _)| *at).collect::<Vec<_>>()
+        };
+        assert_eq!(found(&[1, 3, 8, 9]), [0; 0]);
+        assert_eq!(found(&[1, 3]), [0; 0]);
+        assert_eq!(found(&[1, 2, 3]), [2]);
+        assert_eq!(found(&[1, 3, 6, 8]), [6]);
+        assert_eq!(found(&[1, 3, 4, 8]), [4]);
+    }
+
+    /// As on a cluster whose leader stood still or was cut off: told and counted, and no broken promise. What was
+    /// told before is.
+    #[test]
+    fn a_deposed_leader_may_tell_gaps_that_are_none() {
+        let gap = |expected, received| Event::GapSeen {
+            batch: BatchNumber(0),
+            expected: BatchSequence(expected),
+            received: BatchSequence(received),
+        };
+        let told = |before: &[Event], after: Event| {
+            let mut claims = claims(GapMode::Ok, 10, before);
+            claims.leader_may_be_deposed();
+            claims.see(Time::ZERO, &after);
+            let result = read(&claims, 1..=10);
+            let found: Vec<_> = whats(&result).iter().map(|(at, _)| *at).collect();
+            (result.false_gaps, found)
+        };
+        assert_eq!(told(&[], gap(4, 6)), (1, vec![]));
+        assert_eq!(told(&[gap(4, 6)], gap(11, 12)), (0, vec![4]));
+        assert_eq!(told(&[gap(2, 3)], gap(4, 6)), (1, vec![2]));
+    }
+
+    /// As of a publisher whose server is restarted: the gap was told on its way down.
+    #[test]
+    fn a_gap_may_be_lost_with_the_connection() {
+        let losses = Losses::default();
+        let mut claims = Claims::default();
+        claims.count_losses(vec![losses.clone()]);
+        let batch = BatchNumber(0);
+        claims.see(
+            Time::ZERO,
+            &Event::BatchStarted {
+                publisher: PublisherId(0),
+                batch,
+                flow: 10,
+                outstanding_acks: 2,
+                gap: GapMode::Ok,
+            },
+        );
+        let publish = |claims: &mut Claims, sequence| {
+            let published = Event::Published {
+                batch,
+                operation: Operation::Append,
+                bytes: 16,
+                sequence: BatchSequence(sequence),
+                intended: Time::ZERO,
+            };
+            claims.see(Time::ZERO, &published);
+        };
+        let ack = |claims: &mut Claims, sequence| {
+            let ack = Event::AckSeen {
+                batch,
+                flow: 10,
+                sequence: BatchSequence(sequence),
+            };
+            claims.see(Time::ZERO, &ack);
+        };
+        publish(&mut claims, 30);
+        ack(&mut claims, 10);
+        losses.add();
+        // Read with the end of the connection, or repeated for a ping.
+        ack(&mut claims, 10);
+        publish(&mut claims, 35);
+        ack(&mut claims, 20);
+        publish(&mut claims, 40);
+        ack(&mut claims, 40);
+        let lost = |first, last| {
+            let result = read(
+                &claims,
+                (1..=40).filter(|one| !(first..=last).contains(one)),
+            );
+            let found: Vec<_> = whats(&result).iter().map(|(at, _)| *at).collect();
+            (result.unheard_gaps, found)
+        };
+        assert_eq!(lost(11, 30), (1, vec![]), "sent and not acked");
+        assert_eq!(lost(10, 12), (1, vec![10]), "the first was acked before");
+        let last = lost(30, 31);
+        assert_eq!(last, (1, vec![31]), "the last was sent on the next one");
+    }
+
+    #[test]
+    fn duplicates_and_order_are_told_apart() {
+        let late = read(&claims(GapMode::Fail, 0, &[]), [1, 2, 5, 3, 4, 6]);
+        assert_eq!((late.out_of_order, late.duplicates, late.stored), (2, 0, 6));
+        let twice = read(&claims(GapMode::Fail, 0, &[]), [1, 2, 3, 2, 2]);
+        assert_eq!(
+            (twice.out_of_order, twice.duplicates, twice.stored),
+            (0, 2, 3)
+        );
+        assert_eq!(whats(&twice), [(2, "stored twice, the first of 2")]);
+    }
+
+    #[test]
+    fn what_was_never_published_is_found() {
+        let result = read(&claims(GapMode::Fail, 0, &[]), 1..=12);
+        assert_eq!(whats(&result)[0].0, 12);
+        let result = read(&claims(GapMode::Fail, 12, &[]), 1..=10);
+        assert_eq!(whats(&result)[0].0, 12);
+    }
+
+    #[test]
+    fn strangers_are_foreign() {
+        let claims = claims(GapMode::Fail, 0, &[]);
+        let mut reader = Reader::default();
+        let stranger = Identity {
+            publisher: 0,
+            batch: 1,
+            sequence: 1,
+        };
+        assert_eq!(reader.identified(stranger, &claims), None);
+        let result = reader.finish(&claims, &Terms::default(), 1, Some(0));
+        assert_eq!((result.foreign, result.stored, result.lost), (1, 0, 10));
+    }
+
+    /// Ten messages were published, which are too short to name themselves.
+    #[test]
+    fn short_messages_are_counted_and_held_to_acks() {
+        let found = |acked, more: &[Event], came| {
+            let claims = claims(GapMode::Ok, acked, more);
+            let terms = Terms {
+                buckets: BTreeMap::from([(0, 7)]),
+                ..Terms::default()
+            };
+            let mut reader = Reader::default();
+            (0..came).for_each(|_| reader.short(7));
+            reader.finish(&claims, &terms, came, Some(0))
+        };
+        let counts = |result: &ReadBack| (result.stored, result.lost, result.foreign);
+        let more = found(10, &[], 11);
+        assert_eq!(counts(&more), (10, 0, 1));
+        assert_eq!((more.duplicates, more.only_counted), (0, 11));
+        let tail = found(7, &[], 8);
+        assert_eq!((counts(&tail), tail.findings.len()), ((8, 2, 0), 0));
+        assert_eq!(tail.unacknowledged_stored, 1);
+        let acked = found(9, &[], 7);
+        assert_eq!((counts(&acked), acked.acknowledged_lost), ((7, 3, 0), 2));
+        assert_eq!(acked.findings[0].publisher, Some(PublisherId(0)));
+        let gap = Event::GapSeen {
+            batch: BatchNumber(0),
+            expected: BatchSequence(4),
+            received: BatchSequence(6),
+        };
+        assert_eq!(found(9, &[gap], 7).findings, []);
+    }
+}

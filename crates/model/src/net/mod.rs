@@ -1,0 +1,5 @@
+//! The links and disks of the core, and nats-server's outbound buffer.
+
+pub mod outbound;
+
+pub use tidegate_core::net::{disk, limit, link, pace};

@@ -1,0 +1,190 @@
+//! What a server has for a client that the client's socket has not taken: when that is too much, and when
+//! it takes too long.
+//!
+//! A pure machine. nats-server writes all that waits in one go, one write after the other
+//! (`server/client.go`, `queueOutbound` and `flushOutbound`). Leans on `machine`.
+
+use tidegate_core::machine::Time;
+
+/// What a server has patience for.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Patience {
+    /// More bytes than this must not be pending.
+    pub max_pending: u64,
+    /// So long after its beginning a write has to be done.
+    pub write_deadline: Time,
+}
+
+/// nats-server's defaults.
+impl Default for Patience {
+    fn default() -> Self {
+        Self {
+            max_pending: 64 << 20,
+            write_deadline: Time::from_secs(10),
+        }
+    }
+}
+
+/// Which limit closed a slow consumer.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[repr(u8)]
+pub enum Exceeded {
+    /// More bytes were pending than may be.
+    MaxPending = 0,
+    /// A write was not done in time.
+    WriteDeadline = 1,
+}
+
+/// The way from a server to one client, as the server sees it. Bytes are counted from its beginning.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Outbound {
+    given: u64,
+    /// So many bytes the socket takes, of what is given already or will be.
+    room: u64,
+    /// Bytes of the writes that are done.
+    done: u64,
+    write: Option<Write>,
+}
+
+/// A write: it is done when the socket has taken all that was given when it began.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Write {
+    target: u64,
+    due: Time,
+}
+
+impl Outbound {
+    /// A way to a client whose socket takes so many bytes at first.
+    pub const fn new(room: u64) -> Self {
+        Self {
+            given: 0,
+            room,
+            done: 0,
+            write: None,
+        }
+    }
+
+    /// The server has so many bytes more for the client.
+    ///
+    /// # Errors
+    /// Too much is pending now: the client is to be closed.
+    pub fn give(&mut self, now: Time, bytes: u64, patience: Patience) -> Result<(), Exceeded> {
+        self.given += bytes;
+        self.go_on(now, patience);
+        if self.pending() > patience.max_pending {
+            return Err(Exceeded::MaxPending);
+        }
+        Ok(())
+    }
+
+    /// The socket takes so many bytes more.
+    pub fn take(&mut self, now: Time, bytes: u64, patience: Patience) {
+        self.room += bytes;
+        self.go_on(now, patience);
+    }
+
+    /// Bytes that count for the limit: those of the write in progress, until all of it is done, and those
+    /// behind it.
+    pub const fn pending(&self) -> u64 {
+        self.given - self.done
+    }
+
+    /// Bytes that the socket has not taken.
+    pub const fn untaken(&self) -> u64 {
+        self.given.saturating_sub(self.room)
+    }
+
+    /// When the client is to be closed, unless the write in progress is done by then; never, if nothing is
+    /// being written.
+    pub const fn due(&self) -> Time {
+        match self.write {
+            Some(write) => write.due,
+            None => Time::NEVER,
+        }
+    }
+
+    /// Writes end and begin as far as the socket takes them.
+    fn go_on(&mut self, now: Time, patience: Patience) {
+        loop {
+            let write = *self.write.get_or_insert_with(|| Write {
+                target: self.given,
+                due: now + patience.write_deadline,
+            });
+            if write.target > self.room {
+                return;
+            }
+            self.done = write.target;
+            self.write = None;
+            if self.done == self.given {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PATIENCE: Patience = Patience {
+        max_pending: 1_000,
+        write_deadline: Time::from_secs(10),
+    };
+    const AT: fn(u64) -> Time = Time::from_secs;
+
+    /// A way to a client whose socket takes so much, and what it was given at these seconds.
+    fn given(room: u64, gifts: &[(u64, u64)]) -> Outbound {
+        let mut outbound = Outbound::new(room);
+        for &(at, bytes) in gifts {
+            outbound.give(AT(at), bytes, PATIENCE).unwrap();
+        }
+        outbound
+    }
+
+    #[test]
+    fn what_the_socket_takes_at_once_is_not_pending() {
+        let outbound = given(500, &[(1, 200), (2, 300)]);
+        assert_eq!((outbound.pending(), outbound.due()), (0, Time::NEVER));
+    }
+
+    #[test]
+    fn a_write_begins_with_all_that_waits_when_none_is_in_progress() {
+        let mut outbound = given(100, &[(1, 150), (3, 400)]);
+        assert_eq!((outbound.pending(), outbound.due()), (550, AT(11)));
+        outbound.take(AT(4), 49, PATIENCE);
+        assert_eq!((outbound.pending(), outbound.due()), (550, AT(11)));
+        // The next one is about what waits then.
+        outbound.take(AT(5), 1, PATIENCE);
+        assert_eq!((outbound.pending(), outbound.due()), (400, AT(15)));
+        outbound.give(AT(6), 100, PATIENCE).unwrap();
+        outbound.take(AT(7), 400, PATIENCE);
+        assert_eq!((outbound.pending(), outbound.due()), (100, AT(17)));
+        outbound.take(AT(8), 100, PATIENCE);
+        assert_eq!((outbound.pending(), outbound.due()), (0, Time::NEVER));
+    }
+
+    #[test]
+    fn a_write_that_the_socket_takes_bit_by_bit_keeps_its_deadline() {
+        let mut outbound = given(0, &[(1, 900)]);
+        for at in 2..11 {
+            outbound.take(AT(at), 90, PATIENCE);
+            assert_eq!((outbound.pending(), outbound.due()), (900, AT(11)));
+        }
+    }
+
+    #[test]
+    fn more_than_may_be_pending_is_too_much_at_once_and_as_much_is_not() {
+        let mut outbound = given(100, &[(1, 100), (1, 1_000)]);
+        assert_eq!(outbound.pending(), 1_000);
+        let more = outbound.give(AT(1), 1, PATIENCE);
+        assert_eq!(more, Err(Exceeded::MaxPending));
+    }
+
+    #[test]
+    fn room_that_was_left_is_there_for_what_follows() {
+        let mut outbound = given(0, &[]);
+        outbound.take(AT(1), 300, PATIENCE);
+        outbound.give(AT(2), 300, PATIENCE).unwrap();
+        assert_eq!((outbound.pending(), outbound.due()), (0, Time::NEVER));
+    }
+}

@@ -1,0 +1,360 @@
+//! Brings messages to those who have subscribed, and keeps what waits to be written.
+//!
+//! Leans on `connection` and `interest`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::connection::Connection;
+use super::interest::{Interest, Subscription};
+use super::{CloseReason, FrontAction};
+use crate::batch::message::ConnectionId;
+use crate::nats::wire::{Line, ServerFrame, put_decimal};
+use crate::net::outbound::{Exceeded, Patience};
+use tidegate_core::machine::{Sink, Time};
+
+/// A message on its way to subscribers.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Parcel<'a> {
+    pub(super) subject: &'a [u8],
+    pub(super) reply: Option<&'a [u8]>,
+    pub(super) header: Option<&'a [u8]>,
+    pub(super) payload: &'a [u8],
+}
+
+/// Connections and subscriptions.
+#[derive(Clone, Debug)]
+pub(super) struct Switch {
+    connections: BTreeMap<ConnectionId, Connection>,
+    interest: Interest,
+    patience: Patience,
+    /// Most bytes that a socket takes at once.
+    socket_bytes: u64,
+    /// The moment of the call that is at work.
+    now: Time,
+    /// When each connection is looked at that a write is in progress to, or was when it was last looked at:
+    /// most writes are done at once, and cost nothing here.
+    looks: BTreeSet<(Time, ConnectionId)>,
+}
+
+impl Switch {
+    pub(super) const fn new(patience: Patience, socket_bytes: u64) -> Self {
+        Self {
+            connections: BTreeMap::new(),
+            interest: Interest::new(),
+            patience,
+            socket_bytes,
+            now: Time::ZERO,
+            looks: BTreeSet::new(),
+        }
+    }
+
+    /// What follows happens at this moment.
+    pub(super) const fn at(&mut self, now: Time) {
+        self.now = now;
+    }
+
+    pub(super) const fn now(&self) -> Time {
+        self.now
+    }
+
+    /// When [`Switch::look`] is wanted.
+    pub(super) fn due(&self) -> Time {
+        self.looks.first().map_or(Time::NEVER, |(due, _)| *due)
+    }
+
+    /// Closes the connections whose clients have not taken what was written to them for too long.
+    pub(super) fn look(&mut self, out: &mut dyn Sink<FrontAction>) {
+        while let Some(&(at, id)) = self.looks.first()
+            && at <= self.now
+        {
+            self.looks.pop_first();
+            let Some(connection) = self.open(id) else {
+                continue;
+            };
+            connection.look = connection.outbound.due();
+            let look = connection.look;
+            if look <= self.now {
+                self.give_up(id, Exceeded::WriteDeadline, out);
+            } else if look != Time::NEVER {
+                self.looks.insert((look, id));
+            }
+        }
+    }
+
+    pub(super) fn ids(&self) -> Vec<ConnectionId> {
+        self.connections.keys().copied().collect()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.connections.len()
+    }
+
+    pub(super) const fn interest(&self) -> &Interest {
+        &self.interest
+    }
+
+    pub(super) fn add(&mut self, id: ConnectionId, connection: Connection) {
+        self.connections.insert(id, connection);
+    }
+
+    pub(super) fn remove(&mut self, id: ConnectionId) -> Option<Connection> {
+        let connection = self.connections.remove(&id)?;
+        self.looks.remove(&(connection.look, id));
+        for number in connection.subscriptions.values() {
+            self.interest.remove(*number);
+        }
+        Some(connection)
+    }
+
+    /// A connection that is not to be closed.
+    pub(super) fn open(&mut self, id: ConnectionId) -> Option<&mut Connection> {
+        let connection = self.connections.get_mut(&id)?;
+        connection.closed.is_none().then_some(connection)
+    }
+
+    /// Subscribes; an id that is in use already keeps its old subscription, as on nats-server.
+    pub(super) fn subscribe(&mut self, subscription: Subscription) {
+        let Some(connection) = self.connections.get_mut(&subscription.connection) else {
+            return;
+        };
+        let name = subscription.name.clone();
+        if connection.subscriptions.contains_key(&name) {
+            return;
+        }
+        connection.subscription_bytes += subscription.bytes();
+        let number = self.interest.add(subscription);
+        connection.subscriptions.insert(name, number);
+    }
+
+    /// Ends a subscription; with `after` above 0, only once so many messages were delivered in all.
+    pub(super) fn unsubscribe(&mut self, id: ConnectionId, name: &str, after: u64) {
+        let Some(connection) = self.connections.get(&id) else {
+            return;
+        };
+        let Some(number) = connection.subscriptions.get(name.as_bytes()).copied() else {
+            return;
+        };
+        let Some(subscription) = self.interest.get_mut(number) else {
+            return;
+        };
+        subscription.most = after;
+        if after == 0 || subscription.is_over() {
+            self.end(number);
+        }
+    }
+
+    /// Brings a message to the subscriptions with these numbers, but not to connection `except`,
+    /// and says how many got it. Of the members of a queue one gets it, each in turn.
+    pub(super) fn deliver(
+        &mut self,
+        numbers: &[u64],
+        parcel: Parcel<'_>,
+        except: Option<ConnectionId>,
+        out: &mut dyn Sink<FrontAction>,
+    ) -> usize {
+        let mut count = 0;
+        let mut queues: BTreeMap<std::sync::Arc<str>, Vec<u64>> = BTreeMap::new();
+        for number in numbers {
+            let Some(subscription) = self.interest.get(*number) else {
+                continue;
+            };
+            if except == Some(subscription.connection) {
+                continue;
+            }
+            if let Some(queue) = &subscription.queue {
+                let is_open = self.connections.get(&subscription.connection);
+                if is_open.is_some_and(|connection| connection.closed.is_none()) {
+                    queues.entry(queue.clone()).or_default().push(*number);
+                }
+                continue;
+            }
+            count += usize::from(self.hand(*number, parcel, out));
+        }
+        for (queue, members) in queues {
+            let turn = self.interest.turn(&queue, members.len());
+            if let Some(number) = members.get(turn) {
+                count += usize::from(self.hand(*number, parcel, out));
+            }
+        }
+        count
+    }
+
+    /// Brings a message to one subscription.
+    pub(super) fn hand(
+        &mut self,
+        number: u64,
+        parcel: Parcel<'_>,
+        out: &mut dyn Sink<FrontAction>,
+    ) -> bool {
+        let Some(subscription) = self.interest.get_mut(number) else {
+            return false;
+        };
+        let id = subscription.connection;
+        let Some(connection) = self.connections.get_mut(&id) else {
+            return false;
+        };
+        if connection.closed.is_some() {
+            return false;
+        }
+        let header = parcel.header.filter(|_| connection.options.headers);
+        let parcel = Parcel { header, ..parcel };
+        put_message(&mut connection.output, subscription.name.as_bytes(), parcel);
+        subscription.delivered += 1;
+        if subscription.is_over() {
+            self.end(number);
+        }
+        self.wrote(id, out);
+        true
+    }
+
+    /// Sends a frame to a client.
+    pub(super) fn frame(
+        &mut self,
+        id: ConnectionId,
+        frame: &ServerFrame,
+        out: &mut dyn Sink<FrontAction>,
+    ) {
+        if let Some(connection) = self.open(id) {
+            frame.encode(&mut connection.output);
+            self.wrote(id, out);
+        }
+    }
+
+    /// Sends `-ERR`.
+    pub(super) fn error(&mut self, id: ConnectionId, text: &str, out: &mut dyn Sink<FrontAction>) {
+        let line = Line::new(&format!("'{text}'")).unwrap_or_else(Line::empty);
+        self.frame(id, &ServerFrame::Error(line), out);
+    }
+
+    /// Sends `+OK` to a client that wants it.
+    pub(super) fn ok(&mut self, id: ConnectionId, out: &mut dyn Sink<FrontAction>) {
+        if self.open(id).is_some_and(|own| own.options.verbose) {
+            self.frame(id, &ServerFrame::Ok, out);
+        }
+    }
+
+    /// From now on nothing counts on this connection; what it has to read is still written.
+    pub(super) fn close(
+        &mut self,
+        id: ConnectionId,
+        why: CloseReason,
+        out: &mut dyn Sink<FrontAction>,
+    ) {
+        if let Some(connection) = self.open(id) {
+            connection.closed = Some(why);
+            out.emit(FrontAction::Close(id, why));
+        }
+    }
+
+    pub(super) fn take_output(&mut self, id: ConnectionId) -> Bytes {
+        let Some(connection) = self.connections.get_mut(&id) else {
+            return Bytes::new();
+        };
+        connection.is_ready = false;
+        connection.counted = 0;
+        connection.output.split().freeze()
+    }
+
+    pub(super) fn written(&mut self, id: ConnectionId, bytes: usize) {
+        let (now, patience) = (self.now, self.patience);
+        if let Some(connection) = self.connections.get_mut(&id) {
+            // What waited goes first; the rest was taken at once, and never waited.
+            let waited = connection.outbound.untaken().min(bytes as u64);
+            connection.untried = connection.untried.saturating_sub(bytes as u64 - waited);
+            connection.outbound.take(now, waited, patience);
+        }
+    }
+
+    /// The socket of a connection takes no more for now: what is left waits, and too much of it ends the
+    /// connection.
+    pub(super) fn full(&mut self, id: ConnectionId, out: &mut dyn Sink<FrontAction>) {
+        let (now, patience) = (self.now, self.patience);
+        let Some(connection) = self.open(id).filter(|own| own.untried > 0) else {
+            return;
+        };
+        let waits = std::mem::take(&mut connection.untried);
+        if let Err(limit) = connection.outbound.give(now, waits, patience) {
+            return self.give_up(id, limit, out);
+        }
+        if connection.look == Time::NEVER {
+            connection.look = connection.outbound.due();
+            let look = (connection.look, id);
+            self.looks.insert(look);
+        }
+    }
+
+    /// The output of a connection has grown: the driver hears of it.
+    ///
+    /// It is judged when the driver has tried to write it, for the server has it written while it goes on, and
+    /// a socket with room takes it at once. Where a write waits already, and where no socket has so much
+    /// room, it is judged now: what gathers until the driver's turn has a limit, too.
+    fn wrote(&mut self, id: ConnectionId, out: &mut dyn Sink<FrontAction>) {
+        let most = self.patience.max_pending.saturating_add(self.socket_bytes);
+        let Some(connection) = self.open(id) else {
+            return;
+        };
+        let more = connection.output.len() - connection.counted;
+        connection.counted += more;
+        connection.untried += more as u64;
+        if connection.outbound.untaken() > 0 || connection.untried > most {
+            self.full(id, out);
+        }
+        let Some(connection) = self.open(id) else {
+            return;
+        };
+        if !std::mem::replace(&mut connection.is_ready, true) {
+            out.emit(FrontAction::Ready(id));
+        }
+    }
+
+    /// A client is too slow: what it has not read yet is thrown away.
+    fn give_up(&mut self, id: ConnectionId, limit: Exceeded, out: &mut dyn Sink<FrontAction>) {
+        if let Some(connection) = self.open(id) {
+            connection.output = BytesMut::new();
+        }
+        self.close(id, CloseReason::SlowConsumer(limit), out);
+    }
+
+    fn end(&mut self, number: u64) {
+        let Some(subscription) = self.interest.remove(number) else {
+            return;
+        };
+        if let Some(connection) = self.connections.get_mut(&subscription.connection) {
+            connection.subscription_bytes -= subscription.bytes();
+            connection.subscriptions.remove(&subscription.name);
+        }
+    }
+}
+
+/// Appends a `MSG` or `HMSG`.
+fn put_message(out: &mut BytesMut, name: &[u8], parcel: Parcel<'_>) {
+    let Parcel {
+        subject,
+        reply,
+        header,
+        payload,
+    } = parcel;
+    let header_bytes = header.map_or(0, <[u8]>::len);
+    let texts = subject.len() + name.len() + reply.map_or(0, <[u8]>::len);
+    out.reserve(texts + header_bytes + payload.len() + 64);
+    out.put_slice(if header.is_some() { b"HMSG " } else { b"MSG " });
+    out.put_slice(subject);
+    out.put_u8(b' ');
+    out.put_slice(name);
+    if let Some(reply) = reply {
+        out.put_u8(b' ');
+        out.put_slice(reply);
+    }
+    if header.is_some() {
+        out.put_u8(b' ');
+        put_decimal(out, header_bytes as u64);
+    }
+    out.put_u8(b' ');
+    put_decimal(out, (header_bytes + payload.len()) as u64);
+    out.put_slice(b"\r\n");
+    out.put_slice(header.unwrap_or_default());
+    out.put_slice(payload);
+    out.put_slice(b"\r\n");
+}

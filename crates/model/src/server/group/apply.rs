@@ -1,0 +1,127 @@
+//! How a replica applies what is committed: one slice of append entries after the other.
+//!
+//! Leans on `replica`, on `stream` for what an entry does, and on `calls` for who asked for it.
+
+use super::calls::{answer_call, take_call};
+use super::replica::{APPLIED_WHOLLY, Input, Proposal};
+use super::{Around, Group};
+use crate::raft::LogIndex;
+use crate::raft::message::{Record, lengthened};
+use crate::server::Action;
+use crate::stream::Surroundings;
+use tidegate_core::machine::{Sink, Time};
+
+impl Group {
+    pub(super) fn begin_apply(&mut self, now: Time, index: usize) {
+        let cost = self.model.apply_cost;
+        let member = &mut self.members[index];
+        if member.apply_end != Time::NEVER || member.committed.is_empty() {
+            return;
+        }
+        member.applying = member.committed.len();
+        let records = member.committed.iter().take(member.applying);
+        let entries: usize = records.map(|(_, one)| one.content.proposed().len()).sum();
+        member.apply_end = now + Time::from_nanos(cost.as_nanos().saturating_mul(entries as u64));
+    }
+
+    pub(super) fn end_apply(
+        &mut self,
+        now: Time,
+        index: usize,
+        around: &Around<'_>,
+        out: &mut dyn Sink<Action>,
+    ) -> Option<u8> {
+        let applying = std::mem::take(&mut self.members[index].applying);
+        self.members[index].apply_end = Time::NEVER;
+        // Experiments with flow look at it, and nothing else does.
+        let host = &self.members[index].host;
+        let permille = around
+            .model
+            .flow_room
+            .map(|_| host.ingest_permille(around.model));
+        let mut surroundings = around.stream(now, permille.unwrap_or(0));
+        for _ in 0..applying {
+            let Some((at, record)) = self.members[index].committed.pop_front() else {
+                break;
+            };
+            self.apply(at, &record, index, &mut surroundings, around, out);
+            self.tell_applied(at, index, out);
+        }
+        if self.members[index].host.stream.log().has_new_chunks() {
+            self.share_log(index);
+        }
+        self.tell_processed(now, index, around, out);
+        self.snapshot(now, index, around, out);
+        self.begin_apply(now, index);
+        // Notes on batches that are over by what was applied.
+        self.propose_decided(now, index, around, out);
+        let chooses = self.on_host(now, index, around.servers, out, |host, out| {
+            host.look(now, around.model, out)
+        });
+        chooses.then_some(index as u8)
+    }
+
+    /// Applies an append entry, but for what the store has already.
+    fn apply(
+        &mut self,
+        at: LogIndex,
+        record: &Record<Proposal>,
+        index: usize,
+        surroundings: &mut Surroundings<'_>,
+        around: &Around<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
+        let mut calls = std::mem::take(&mut self.calls);
+        let now = surroundings.now;
+        let (member, mut routed) = self.at_server(now, index, around.servers, out);
+        for (place, proposal) in record.content.proposed().iter().enumerate() {
+            if (at, place) < member.stable {
+                continue;
+            }
+            let called = member.host.with_facts(&mut routed, |stream, effects| {
+                stream.apply(proposal, surroundings, effects)
+            });
+            if let Some(result) = called
+                && member.term.is_some()
+                && let Some((to, call)) = take_call(&mut calls, index)
+            {
+                answer_call(to, call, result, &mut routed);
+            }
+            if !member.host.stream.is_gathering() {
+                member.stable = (at, place + 1);
+            }
+        }
+        member.prefix = lengthened(member.prefix, record.digest);
+        member.processed = at;
+        if !member.host.stream.is_gathering() {
+            member.applied = at;
+            member.stable = member.stable.max((at, APPLIED_WHOLLY));
+        }
+        self.calls = calls;
+    }
+
+    /// What a replica stored is in memory already where another one has the same.
+    fn share_log(&mut self, index: usize) {
+        let (before, rest) = self.members.all_mut().split_at_mut(index);
+        if let Some((member, after)) = rest.split_first_mut() {
+            let others = before.iter().chain(after.iter());
+            let logs = others.map(|other| other.host.stream.log());
+            member.host.stream.share_log(&logs);
+        }
+    }
+
+    pub(super) fn tell_processed(
+        &mut self,
+        now: Time,
+        index: usize,
+        around: &Around<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
+        let member = &self.members[index];
+        let input = Input::Processed {
+            processed: member.processed,
+            applied: member.applied,
+        };
+        self.raft(now, index, input, around, out);
+    }
+}

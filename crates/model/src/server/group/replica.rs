@@ -1,0 +1,373 @@
+//! What each replica of a group does with RAFT: it proposes, writes, leads and steps down.
+//!
+//! Leans on `raft` and `stream::proposal`.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::route::Between;
+pub(super) use super::snapshot::Snapshot;
+use super::told::word;
+use super::{Around, Awaited, Group};
+use crate::net::link::Passage;
+use crate::raft::message::Record;
+use crate::raft::seam::Write;
+use crate::raft::{self, Entry, LogIndex, Node, NodeId, RaftEvent, Restart, Term};
+use crate::server::host::Host;
+use crate::server::message::Loss;
+use crate::server::{Action, ServerModel, lost, unheard};
+use crate::stream::Stream;
+pub(super) use crate::stream::proposal::Proposal;
+use tidegate_core::machine::{Machine as _, Sink, Time};
+
+impl Entry for Proposal {
+    fn bytes(&self) -> u64 {
+        Self::bytes(self)
+    }
+
+    fn digest(&self) -> u64 {
+        word(self)
+    }
+}
+
+pub(super) type Input = raft::Input<Proposal, Snapshot>;
+pub(super) type RaftAction = raft::Action<Proposal, Snapshot>;
+
+/// One replica and its server.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Member {
+    pub(super) host: Host,
+    pub(super) node: Node<Proposal, Snapshot>,
+    /// In which it may propose: it leads.
+    pub(super) term: Option<Term>,
+    /// Who takes messages for the stream, as far as this server has heard: by server, the term in which
+    /// it leads.
+    pub(super) interest: Vec<Option<Term>>,
+    /// When the disk under the log is done; `NEVER` while it rests.
+    pub(super) write_end: Time,
+    /// When what is written by then is synced in the background.
+    pub(super) sync_due: Time,
+    /// Committed, and waiting to be applied.
+    pub(super) committed: VecDeque<(LogIndex, Arc<Record<Proposal>>)>,
+    /// When those in work are applied; `NEVER` while there are none.
+    pub(super) apply_end: Time,
+    /// So many of `committed` are in work.
+    pub(super) applying: usize,
+    /// How far it was handed append entries.
+    pub(super) handed_over: LogIndex,
+    pub(super) processed: LogIndex,
+    pub(super) applied: LogIndex,
+    /// What the store has: all append entries before this, and so many proposals of this one. A
+    /// process that starts again does not apply them again.
+    pub(super) stable: (LogIndex, usize),
+    /// Digest of all that it was given and has dealt with.
+    pub(super) prefix: u64,
+    /// Its process is just starting, after an end of this kind.
+    pub(super) starts: Option<Restart>,
+}
+
+/// An append entry is applied to its end.
+pub(super) const APPLIED_WHOLLY: usize = usize::MAX;
+
+impl Member {
+    /// A replica that starts for the first time, a follower.
+    pub(super) fn new(now: Time, id: NodeId, mut stream: Stream, settings: raft::Settings) -> Self {
+        stream.replicate();
+        Self {
+            host: Host::new(stream),
+            node: Node::new(now, id, settings),
+            term: None,
+            interest: vec![None; usize::from(settings.members)],
+            write_end: Time::NEVER,
+            sync_due: Time::NEVER,
+            committed: VecDeque::new(),
+            apply_end: Time::NEVER,
+            applying: 0,
+            handed_over: LogIndex(0),
+            processed: LogIndex(0),
+            applied: LogIndex(0),
+            stable: (LogIndex(0), APPLIED_WHOLLY),
+            prefix: 0,
+            starts: None,
+        }
+    }
+}
+
+impl Member {
+    /// The server that messages for the stream go to: of two that want them, the one that does not know
+    /// yet that it is deposed is the older.
+    pub(super) fn interested(&self) -> Option<usize> {
+        let wanting = self.interest.iter().enumerate();
+        let wanting = wanting.filter_map(|(server, term)| Some((server, (*term)?)));
+        wanting
+            .max_by_key(|(_, term)| *term)
+            .map(|(server, _)| server)
+    }
+}
+
+impl Group {
+    /// Proposes what the loop of a replica has let pass.
+    pub(super) fn propose_decided(
+        &mut self,
+        now: Time,
+        index: usize,
+        around: &Around<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
+        let mut proposals = self.members[index].host.stream.take_proposals();
+        while !proposals.is_empty() {
+            let member = &self.members[index];
+            let Some(term) = member.term else {
+                return self.refuse(now, index, &proposals, around, out);
+            };
+            // The first begins a write, and while the disk writes all others get in alike.
+            let entries = if member.node.is_busy() {
+                std::mem::take(&mut proposals)
+            } else {
+                let together = Proposal::together(&proposals);
+                proposals.drain(..together).collect()
+            };
+            let frame = entries.first().and_then(Proposal::frame);
+            let tried = (!around.switches.refusals_are_silent).then(|| entries.clone());
+            self.raft(now, index, Input::ProposeAll { term, entries }, around, out);
+            if self.members[index].term.is_none() {
+                // Overrun: the leader steps down over this very proposal, which it does not take.
+                match tried {
+                    Some(tried) => self.refuse(now, index, &tried, around, out),
+                    None => lost(frame, Loss::NoLeader, out),
+                }
+            }
+        }
+    }
+
+    /// Gives a replica an input, and does what it wants done.
+    pub(super) fn raft(
+        &mut self,
+        now: Time,
+        index: usize,
+        input: Input,
+        around: &Around<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
+        self.on_node(now, index, around, out, |node, actions| {
+            node.step(now, input, actions);
+        });
+    }
+
+    /// Lets the RAFT of a replica act, and does what it wants done.
+    pub(super) fn on_node(
+        &mut self,
+        now: Time,
+        index: usize,
+        around: &Around<'_>,
+        out: &mut dyn Sink<Action>,
+        act: impl FnOnce(&mut Node<Proposal, Snapshot>, &mut Vec<RaftAction>),
+    ) {
+        let mut actions = std::mem::take(&mut self.wanted);
+        act(&mut self.members[index].node, &mut actions);
+        for action in actions.drain(..) {
+            self.take(now, index, action, around, out);
+        }
+        self.wanted = actions;
+        self.end_if_handed_over(now, index, around, out);
+    }
+
+    fn take(
+        &mut self,
+        now: Time,
+        index: usize,
+        action: RaftAction,
+        around: &Around<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
+        match action {
+            RaftAction::Broadcast(message) => {
+                self.broadcast(now, index, &Between::Raft(message));
+            }
+            RaftAction::Send { to, message } => {
+                // What a route loses, RAFT asks for again.
+                let _ = self.send(now, index, usize::from(to.0), Between::Raft(message));
+            }
+            RaftAction::Write(write) => {
+                let cost = self.write_cost(index, write, around.model);
+                let member = &mut self.members[index];
+                let records = if member.host.stream.writes_files() {
+                    write.records
+                } else {
+                    0
+                };
+                member.write_end = match write.files + records {
+                    0 => now + cost,
+                    writes => member.host.write_end(now + cost, writes),
+                };
+            }
+            RaftAction::Draw(range) => {
+                self.drawing
+                    .push_back(Awaited::Election(NodeId(index as u8)));
+                out.emit(Action::Draw(range));
+            }
+            RaftAction::Apply { index: at, record } => {
+                self.tell(index, RaftEvent::Committed { index: at }, out);
+                let member = &mut self.members[index];
+                member.committed.push_back((at, record));
+                member.handed_over = at;
+                self.begin_apply(now, index);
+            }
+            RaftAction::Restore { index: at, state } => {
+                self.restore(index, at, &state, around);
+                self.tell_applied(at, index, out);
+                self.tell_processed(now, index, around, out);
+            }
+            RaftAction::Lead { term } => {
+                self.tell(index, RaftEvent::Led { term }, out);
+                self.lead(now, index, term, around, out);
+            }
+            RaftAction::SteppedDown { drained, .. } => {
+                self.stepped_down(now, index, &drained, around, out);
+            }
+            RaftAction::Fact(fact) => {
+                self.tell_fact(index, &fact, out);
+                if let raft::Fact::Truncated { last } = fact {
+                    self.take_back(now, index, last, around);
+                }
+            }
+            // Who is refused steps down or has done so: nothing in flight counts any more.
+            RaftAction::Refused(_) => {}
+        }
+    }
+
+    /// What was written by the last sync in the background survives a loss of power. A sync is no event
+    /// of its own: this comes before more is written, and before power is lost.
+    pub(super) fn sync(
+        &mut self,
+        now: Time,
+        index: usize,
+        around: &Around<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
+        let member = &self.members[index];
+        let due = member.sync_due;
+        let stands_still = member.host.write_end(member.host.awake(now), 0) > now;
+        if now < due || stands_still {
+            return;
+        }
+        self.members[index].sync_due = around.model.disk.next_sync(due, now);
+        self.raft(now, index, Input::Synced, around, out);
+    }
+
+    /// A process opens its store: syncs in the background begin.
+    pub(super) fn begin_syncs(&mut self, now: Time, index: usize, around: &Around<'_>) {
+        let of = self.servers();
+        self.members[index].sync_due = around.model.disk.first_sync(now, index, of);
+    }
+
+    fn write_cost(&self, index: usize, write: Write, model: &ServerModel) -> Time {
+        let proposing = self
+            .model
+            .propose_span(write.proposals, write.proposal_bytes);
+        let files = model.disk.files_span(write.files, write.file_bytes);
+        if !self.members[index].host.stream.writes_files() {
+            return proposing + files;
+        }
+        proposing + files + model.disk.span(write.records, write.record_bytes)
+    }
+
+    // -- leadership ------------------------------------------------------------------------------
+
+    fn lead(
+        &mut self,
+        now: Time,
+        index: usize,
+        term: Term,
+        around: &Around<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
+        self.members[index].term = Some(term);
+        self.broadcast(now, index, &Between::Interest(Some(term)));
+        self.tell_leader(out);
+        self.tell_rewound(index, out);
+        self.on_host(now, index, around.servers, out, |host, out| {
+            host.with_facts(out, |stream, effects| {
+                stream.lead(&around.stream(now, 0), effects);
+            });
+            host.look(now, around.model, out)
+        });
+    }
+
+    fn stepped_down(
+        &mut self,
+        now: Time,
+        index: usize,
+        drained: &[Proposal],
+        around: &Around<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
+        if self.members[index].term.take().is_none() {
+            return;
+        }
+        self.drop_calls(index, drained, around, out);
+        self.broadcast(now, index, &Between::Interest(None));
+        self.tell_leader(out);
+        self.on_host(now, index, around.servers, out, |host, out| {
+            host.with_facts(out, |stream, effects| {
+                stream.step_down(&around.stream(now, 0), effects);
+            });
+            false
+        });
+        self.refuse(now, index, drained, around, out);
+    }
+
+    /// Nothing comes of these proposals.
+    fn refuse(
+        &mut self,
+        now: Time,
+        index: usize,
+        proposals: &[Proposal],
+        around: &Around<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
+        self.on_host(now, index, around.servers, out, |_, out| {
+            for proposal in proposals {
+                match proposal.asked_by() {
+                    Some(publish) if !around.switches.refusals_are_silent => unheard(publish, out),
+                    _ => lost(proposal.frame(), Loss::NoLeader, out),
+                }
+            }
+        });
+    }
+
+    /// Has the first replica elected before anything else happens, at one moment.
+    ///
+    /// `out` hears what replicas tell of it, and not that there is a leader: there was never none.
+    pub(super) fn elect_first(
+        &mut self,
+        now: Time,
+        around: &Around<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
+        let mut told: Vec<Action> = Vec::new();
+        self.raft(now, 0, Input::Campaign, around, &mut told);
+        while self.members[0].term.is_none() || self.under_way().next().is_some() {
+            for route in self.routes.all_mut() {
+                for (passage, _) in &mut route.under_way {
+                    *passage = Passage::at(now);
+                }
+                route.link.reset(now);
+            }
+            for member in self.members.all_mut() {
+                if member.write_end != Time::NEVER {
+                    member.write_end = now;
+                }
+            }
+            self.look_ahead();
+            if self.due() > now {
+                break;
+            }
+            self.wake(around, &mut told);
+        }
+        let of_raft = |action: &Action| matches!(action, Action::Raft { .. });
+        told.into_iter()
+            .filter(of_raft)
+            .for_each(|action| out.emit(action));
+    }
+}

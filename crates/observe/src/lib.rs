@@ -1,0 +1,4 @@
+//! Judges and measurements over the events of a run.
+
+pub mod judge;
+pub mod measure;

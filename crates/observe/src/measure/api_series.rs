@@ -1,0 +1,70 @@
+//! Requests of probes over time: in each bucket of the series how long each operation took, and how often it failed.
+//!
+//! Leans on `latencies`, `columns` and the words of `event`.
+
+use std::collections::BTreeMap;
+
+use super::ApiSeries;
+use super::latencies::{Latencies, Spare};
+use tidegate_model::event::{ApiOperation, Event};
+
+/// What requests of each operation came to in one bucket; holds nothing while nobody asks.
+#[derive(Default)]
+pub(super) struct ApiBucket(BTreeMap<ApiOperation, Fates>);
+
+#[derive(Default)]
+struct Fates {
+    latencies: Latencies,
+    failed: u64,
+}
+
+impl ApiBucket {
+    /// Takes the end of a request.
+    pub(super) fn see(&mut self, event: &Event, spare: &mut Spare) {
+        match *event {
+            Event::ApiAnswered {
+                operation,
+                code: 0,
+                latency,
+                ..
+            } => {
+                let fates = self.0.entry(operation).or_default();
+                fates.latencies.record(latency.as_nanos(), 1, spare);
+            }
+            Event::ApiAnswered { operation, .. } | Event::ApiUnanswered { operation, .. } => {
+                self.0.entry(operation).or_default().failed += 1;
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes in the bucket that follows.
+    pub(super) fn absorb(&mut self, next: Self, spare: &mut Spare) {
+        for (operation, fates) in next.0 {
+            let mine = self.0.entry(operation).or_default();
+            mine.latencies.absorb(fates.latencies, spare);
+            mine.failed += fates.failed;
+        }
+    }
+}
+
+/// The columns of each operation that somebody asked for, by its name.
+pub(super) fn columns<'b>(
+    buckets: &(impl Iterator<Item = &'b ApiBucket> + Clone),
+) -> BTreeMap<String, ApiSeries> {
+    let mut all = BTreeMap::new();
+    let nothing = Fates::default();
+    for operation in buckets.clone().flat_map(|bucket| bucket.0.keys()) {
+        all.entry(operation.as_str().to_owned()).or_insert_with(|| {
+            let mut series = ApiSeries::default();
+            for bucket in buckets.clone() {
+                let fates = bucket.0.get(operation).unwrap_or(&nothing);
+                series.answered.push(fates.latencies.len());
+                series.failed.push(fates.failed);
+                fates.latencies.write(&mut series.latency_ns);
+            }
+            series
+        });
+    }
+    all
+}

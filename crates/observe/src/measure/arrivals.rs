@@ -1,0 +1,120 @@
+//! When acks came out of the connection of a publisher that takes them in later.
+//!
+//! Leans on `in_flight` and `event`.
+
+use std::collections::VecDeque;
+
+use super::Recorder;
+use super::in_flight::{InFlight, Stretch};
+use tidegate_core::machine::Time;
+use tidegate_model::event::BatchNumber;
+
+/// The acks of one batch that its publisher has not taken in yet, in their order.
+#[derive(Default)]
+pub(super) struct Arrivals {
+    waiting: VecDeque<Arrival>,
+    /// Somebody tells of them.
+    told: bool,
+}
+
+struct Arrival {
+    /// The last message that it covers.
+    covers: u64,
+    at: u64,
+}
+
+impl Arrivals {
+    /// An ack for messages up to `covers` came at `at`.
+    pub(super) fn push(&mut self, covers: u64, at: u64) {
+        self.told = true;
+        // One that repeats another covers nothing new.
+        let newest = self.waiting.back();
+        if newest.is_none_or(|newest| newest.covers < covers) {
+            self.waiting.push_back(Arrival { covers, at });
+        }
+    }
+
+    /// Whether arrivals are told of this batch at all.
+    pub(super) const fn are_told(&self) -> bool {
+        self.told
+    }
+
+    /// As [`InFlight::next_covered`], for what the publisher takes in at `now`; with when the first ack for
+    /// these messages had come, if arrivals are told. It is there by `now`, whether or not that was told yet.
+    #[inline]
+    pub(super) fn next_covered(
+        &mut self,
+        in_flight: &mut InFlight,
+        sequence: u64,
+        now: u64,
+    ) -> Option<(Stretch, Option<u64>)> {
+        while let Some(first) = self.waiting.front()
+            && first.covers <= sequence
+        {
+            if let Some(stretch) = in_flight.next_covered(first.covers) {
+                return Some((stretch, Some(first.at)));
+            }
+            self.waiting.pop_front();
+        }
+        let stretch = in_flight.next_covered(sequence)?;
+        Some((stretch, self.told.then_some(now)))
+    }
+}
+
+impl Recorder {
+    /// An ack is there for a publisher to take in: what it covers, and since when. `flow` 0: it brings none.
+    pub(super) fn ack_arrived(
+        &mut self,
+        now: Time,
+        number: BatchNumber,
+        flow: u16,
+        (covers, at): (u64, u64),
+    ) {
+        let Some(batch) = self.batches.get_mut(number).filter(|batch| !batch.ended) else {
+            return;
+        };
+        batch.arrivals.push(covers, at);
+        if flow > 0 {
+            self.series.granted(now, &mut batch.flow, flow);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::in_flight::Message;
+    use super::*;
+
+    #[test]
+    fn each_message_has_the_first_ack_that_covers_it() {
+        let (mut arrivals, mut in_flight) = (Arrivals::default(), InFlight::default());
+        for sequence in 1..=9 {
+            in_flight.push(Message {
+                sent: 0,
+                intended: 0,
+                sequence,
+                bytes: 1,
+            });
+        }
+        let mut taken = |arrivals: &mut Arrivals, sequence| {
+            let mut all = Vec::new();
+            while let Some((stretch, at)) = arrivals.next_covered(&mut in_flight, sequence, 100) {
+                all.push((stretch.messages, at));
+            }
+            all
+        };
+        assert_eq!(taken(&mut arrivals, 1), [(1, None)]);
+        for (covers, at) in [(3, 10), (3, 15), (6, 20)] {
+            arrivals.push(covers, at);
+        }
+        // Seen before the news of its arrival: that is no later than now.
+        assert_eq!(
+            taken(&mut arrivals, 7),
+            [(2, Some(10)), (3, Some(20)), (1, Some(100))]
+        );
+        arrivals.push(7, 101);
+        arrivals.push(9, 102);
+        assert_eq!(taken(&mut arrivals, 8), [(1, Some(100))]);
+        assert_eq!(taken(&mut arrivals, 9), [(1, Some(102))]);
+    }
+}

@@ -1,0 +1,508 @@
+//! Figures over time in constant memory: buckets that double their width as the run grows.
+//!
+//! There are at most [`BUCKETS`] of them. When a run outgrows them, each two become one and the
+//! width doubles, so that between half and all of them are in use. Leans on `machine`, `latencies` and
+//! `api_series`.
+
+use super::api_series::{self, ApiBucket};
+use super::latencies::{Latencies, Spare};
+use super::parts::BUCKETS_OF_SLICE;
+use super::{FlowSeries, Series, rounded};
+use tidegate_core::machine::Time;
+use tidegate_model::event::Event;
+
+/// Most buckets of a run.
+pub(super) const BUCKETS: usize = 240;
+/// Width of a bucket before the first doubling: 100 us.
+pub(super) const FIRST_WIDTH_NS: u64 = 100_000;
+
+/// What happened during one bucket. Areas are a level times nanoseconds.
+#[derive(Default)]
+struct Bucket {
+    published: u64,
+    acknowledged: u64,
+    acknowledged_bytes: u64,
+    stored: u64,
+    gaps: u64,
+    missing: u64,
+    errors: u64,
+    pings: u64,
+    in_flight_max: u64,
+    in_flight_area: u128,
+    flow_area: u128,
+    flowing_area: u128,
+    blocked_area: u128,
+    /// Lowest and highest flow that an ack brought; none if the lowest is above the highest.
+    flow_min: u16,
+    flow_max: u16,
+    /// Latencies of messages whose response time is the same: sent when the load wanted it.
+    punctual: Latencies,
+    /// The others, once there is one.
+    late: Option<Box<Late>>,
+    api: ApiBucket,
+}
+
+/// Messages sent later than the load wanted.
+#[derive(Default)]
+struct Late {
+    latency: Latencies,
+    response: Latencies,
+}
+
+impl Bucket {
+    fn starting_with(in_flight: u64) -> Self {
+        Self {
+            in_flight_max: in_flight,
+            flow_min: u16::MAX,
+            ..Self::default()
+        }
+    }
+
+    /// Takes in the bucket that follows.
+    fn absorb(&mut self, next: Self, spare: &mut Spare) {
+        self.published += next.published;
+        self.acknowledged += next.acknowledged;
+        self.acknowledged_bytes += next.acknowledged_bytes;
+        self.stored += next.stored;
+        self.gaps += next.gaps;
+        self.missing += next.missing;
+        self.errors += next.errors;
+        self.pings += next.pings;
+        self.in_flight_max = self.in_flight_max.max(next.in_flight_max);
+        self.in_flight_area += next.in_flight_area;
+        self.flow_area += next.flow_area;
+        self.flowing_area += next.flowing_area;
+        self.blocked_area += next.blocked_area;
+        self.flow_min = self.flow_min.min(next.flow_min);
+        self.flow_max = self.flow_max.max(next.flow_max);
+        self.punctual.absorb(next.punctual, spare);
+        match (&mut self.late, next.late) {
+            (Some(mine), Some(theirs)) => {
+                mine.latency.absorb(theirs.latency, spare);
+                mine.response.absorb(theirs.response, spare);
+            }
+            (mine @ None, theirs) => *mine = theirs,
+            (Some(_), None) => {}
+        }
+        self.api.absorb(next.api, spare);
+    }
+}
+
+/// Gathers the series while the run goes on.
+pub(super) struct SeriesRecorder {
+    width: u64,
+    /// End of the current bucket.
+    end: u64,
+    done: Vec<Bucket>,
+    current: Bucket,
+    spare: Spare,
+    in_flight: u64,
+    /// Up to where `in_flight_area` has been counted.
+    in_flight_since: u64,
+    levels: Levels,
+    /// Up to where the areas of `levels` have been counted.
+    levels_since: u64,
+}
+
+/// What happened in a few buckets in a row.
+pub(super) struct Slice {
+    pub(super) published: u64,
+    pub(super) acknowledged: u64,
+    pub(super) in_flight: u64,
+}
+
+/// Levels that change seldom.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Levels {
+    /// Sum of the flows in force over open batches.
+    pub(super) flow_total: u64,
+    /// Open batches whose flow is known.
+    pub(super) flowing: u64,
+    /// Batches whose gate is shut.
+    pub(super) blocked: u64,
+}
+
+impl SeriesRecorder {
+    pub(super) fn new() -> Self {
+        Self {
+            width: FIRST_WIDTH_NS,
+            end: FIRST_WIDTH_NS,
+            done: Vec::with_capacity(BUCKETS),
+            current: Bucket::starting_with(0),
+            spare: Spare::default(),
+            in_flight: 0,
+            in_flight_since: 0,
+            levels: Levels::default(),
+            levels_since: 0,
+        }
+    }
+
+    #[inline]
+    pub(super) fn published(&mut self, now: Time) {
+        self.reach(now);
+        self.count_in_flight(now.as_nanos());
+        self.in_flight += 1;
+        let current = &mut self.current;
+        current.published += 1;
+        current.in_flight_max = current.in_flight_max.max(self.in_flight);
+    }
+
+    /// `messages` of `bytes` in all were acknowledged.
+    #[inline]
+    pub(super) fn acknowledged(&mut self, now: Time, messages: u64, bytes: u64) {
+        self.left_flight(now, messages);
+        self.current.acknowledged += messages;
+        self.current.acknowledged_bytes += bytes;
+    }
+
+    /// A latency and a response time of the current bucket (see [`SeriesRecorder::reach`]), `times` over.
+    #[inline]
+    pub(super) fn latency(&mut self, latency_ns: u64, response_ns: u64, times: u32) {
+        let (current, spare) = (&mut self.current, &mut self.spare);
+        if latency_ns == response_ns {
+            current.punctual.record(latency_ns, times, spare);
+        } else {
+            let late = current.late.get_or_insert_default();
+            late.latency.record(latency_ns, times, spare);
+            late.response.record(response_ns, times, spare);
+        }
+    }
+
+    /// `messages` will not be acknowledged any more, or were.
+    #[inline]
+    pub(super) fn left_flight(&mut self, now: Time, messages: u64) {
+        self.reach(now);
+        self.count_in_flight(now.as_nanos());
+        self.in_flight = self.in_flight.saturating_sub(messages);
+    }
+
+    pub(super) fn gap(&mut self, now: Time, missing: u64) {
+        self.left_flight(now, missing);
+        self.current.gaps += 1;
+        self.current.missing += missing;
+    }
+
+    pub(super) fn error(&mut self, now: Time) {
+        self.reach(now);
+        self.current.errors += 1;
+    }
+
+    #[inline]
+    pub(super) fn stored(&mut self, now: Time) {
+        self.reach(now);
+        self.current.stored += 1;
+    }
+
+    pub(super) fn ping(&mut self, now: Time) {
+        self.reach(now);
+        self.current.pings += 1;
+    }
+
+    /// A request of a probe was answered, or given up.
+    pub(super) fn api(&mut self, now: Time, event: &Event) {
+        self.reach(now);
+        self.current.api.see(event, &mut self.spare);
+    }
+
+    /// An ack brought `flow` to a batch that had `before`; 0: nobody knows which.
+    #[inline]
+    pub(super) fn granted(&mut self, now: Time, before: &mut u16, flow: u16) {
+        if flow > 0 {
+            self.reach(now);
+            self.current.flow_min = self.current.flow_min.min(flow);
+            self.current.flow_max = self.current.flow_max.max(flow);
+        }
+        if *before != flow {
+            let before = u64::from(std::mem::replace(before, flow));
+            self.change(now, |levels| {
+                levels.flow_total = levels.flow_total - before + u64::from(flow);
+                levels.flowing = levels.flowing - before.min(1) + u64::from(flow > 0);
+            });
+        }
+    }
+
+    /// Levels change from now on.
+    pub(super) fn change(&mut self, now: Time, change: impl FnOnce(&mut Levels)) {
+        self.reach(now);
+        self.count_levels(now.as_nanos());
+        change(&mut self.levels);
+    }
+
+    /// What happened in each slice of `width` that is over by now: messages sent, acknowledged, and
+    /// thousandths of a message in flight on the mean.
+    ///
+    /// Slices are at least [`BUCKETS_OF_SLICE`] buckets long, and longer where something was placed in them
+    /// after the last bucket: both double.
+    pub(super) fn slices(&self, width: u64) -> Vec<Slice> {
+        assert!(
+            width.is_multiple_of(self.width * BUCKETS_OF_SLICE as u64),
+            "the slices have seen every moment that the series has"
+        );
+        let buckets_of_slice = (width / self.width) as usize;
+        let slices = self.done.chunks_exact(buckets_of_slice).map(|buckets| {
+            let sum = |of: fn(&Bucket) -> u64| buckets.iter().map(of).sum();
+            let area: u128 = buckets.iter().map(|bucket| bucket.in_flight_area).sum();
+            let in_flight = area.saturating_mul(1_000) / u128::from(width);
+            Slice {
+                published: sum(|bucket| bucket.published),
+                acknowledged: sum(|bucket| bucket.acknowledged),
+                in_flight: u64::try_from(in_flight).unwrap_or(u64::MAX),
+            }
+        });
+        slices.collect()
+    }
+
+    pub(super) fn finish(mut self, end: Time) -> (Series, FlowSeries) {
+        self.reach(end);
+        let end = end.as_nanos();
+        self.count_in_flight(end);
+        self.count_levels(end);
+        self.done.push(std::mem::take(&mut self.current));
+        // What fell on the end or was told after it belongs before it: no bucket is without a width.
+        while let Some(before) = self.done.len().checked_sub(2)
+            && (before as u64 + 1) * self.width >= end
+            && let Some(last) = self.done.pop()
+        {
+            self.done[before].absorb(last, &mut self.spare);
+        }
+        output(self.width, end, &self.done)
+    }
+
+    /// Makes the bucket of `now` the current one.
+    #[inline]
+    pub(super) fn reach(&mut self, now: Time) {
+        if now.as_nanos() >= self.end {
+            self.advance(now.as_nanos());
+        }
+    }
+
+    #[cold]
+    fn advance(&mut self, now: u64) {
+        // A moment near the end of time would be reached only after doubling past it.
+        let now = now.min(u64::MAX / 4);
+        while now >= self.end {
+            self.count_in_flight(self.end);
+            self.count_levels(self.end);
+            let next = Bucket::starting_with(self.in_flight);
+            self.done.push(std::mem::replace(&mut self.current, next));
+            if self.done.len() == BUCKETS {
+                self.fold();
+            }
+            self.end += self.width;
+        }
+    }
+
+    /// Makes one bucket of each two. The number of finished buckets is even here.
+    fn fold(&mut self) {
+        let mut folded = Vec::with_capacity(BUCKETS);
+        let mut old = std::mem::take(&mut self.done).into_iter();
+        while let (Some(mut first), Some(second)) = (old.next(), old.next()) {
+            first.absorb(second, &mut self.spare);
+            folded.push(first);
+        }
+        self.done = folded;
+        self.width *= 2;
+    }
+
+    #[inline]
+    fn count_in_flight(&mut self, now: u64) {
+        let span = now.saturating_sub(self.in_flight_since);
+        self.current.in_flight_area += u128::from(self.in_flight) * u128::from(span);
+        self.in_flight_since = now;
+    }
+
+    #[inline]
+    fn count_levels(&mut self, now: u64) {
+        let span = u128::from(now.saturating_sub(self.levels_since));
+        self.current.flow_area += u128::from(self.levels.flow_total) * span;
+        self.current.flowing_area += u128::from(self.levels.flowing) * span;
+        self.current.blocked_area += u128::from(self.levels.blocked) * span;
+        self.levels_since = now;
+    }
+}
+
+fn output(width: u64, end: u64, buckets: &[Bucket]) -> (Series, FlowSeries) {
+    let mut series = Series {
+        bucket_ns: width,
+        end_ns: end,
+        ..Series::default()
+    };
+    let mut flow = FlowSeries {
+        bucket_ns: width,
+        ..FlowSeries::default()
+    };
+    for (index, bucket) in buckets.iter().enumerate() {
+        let (from, to) = series.span_of(index);
+        let span = (to - from).max(1) as f64;
+        series.published.push(bucket.published);
+        series.acknowledged.push(bucket.acknowledged);
+        series.acknowledged_bytes.push(bucket.acknowledged_bytes);
+        series.stored.push(bucket.stored);
+        series.gaps.push(bucket.gaps);
+        series.missing.push(bucket.missing);
+        series.errors.push(bucket.errors);
+        series.pings.push(bucket.pings);
+        series.in_flight_max.push(bucket.in_flight_max);
+        series
+            .in_flight_mean
+            .push(rounded(bucket.in_flight_area as f64 / span, 3));
+        series
+            .blocked_mean
+            .push(rounded(bucket.blocked_area as f64 / span, 3));
+        let late = bucket.late.as_ref();
+        let latency = bucket.punctual.and(late.map(|late| &late.latency));
+        latency.write(&mut series.ack_latency_ns);
+        let response = bucket.punctual.and(late.map(|late| &late.response));
+        response.write(&mut series.response_time_ns);
+        let seen = bucket.flow_min <= bucket.flow_max;
+        flow.min.push(seen.then_some(bucket.flow_min));
+        flow.max.push(seen.then_some(bucket.flow_max));
+        flow.mean.push(
+            (bucket.flowing_area > 0)
+                .then(|| rounded(bucket.flow_area as f64 / bucket.flowing_area as f64, 3)),
+        );
+    }
+    series.api = api_series::columns(&buckets.iter().map(|bucket| &bucket.api));
+    (series, flow)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn folding_keeps_every_count_and_the_number_of_buckets_bounded() {
+        let mut series = SeriesRecorder::new();
+        // 50 s with one message each millisecond, acknowledged 300 us later.
+        for step in 0..50_000 {
+            let sent = Time::from_micros(step * 1_000);
+            series.published(sent);
+            series.acknowledged(sent + Time::from_micros(300), 1, 10);
+            series.latency(300_000, 300_000, 1);
+            assert!(series.done.len() < BUCKETS);
+        }
+        let (series, _) = series.finish(Time::from_secs(50));
+        assert!(
+            (BUCKETS / 2..=BUCKETS).contains(&series.len()),
+            "{}",
+            series.len()
+        );
+        assert_eq!(series.published.iter().sum::<u64>(), 50_000);
+        assert_eq!(series.acknowledged.iter().sum::<u64>(), 50_000);
+        assert_eq!(series.acknowledged_bytes.iter().sum::<u64>(), 500_000);
+        assert_eq!(series.in_flight_max.iter().max(), Some(&1));
+        // In flight 300 us of each 1000 us.
+        for (index, mean) in series.in_flight_mean.iter().enumerate() {
+            assert!((mean - 0.3).abs() < 0.01, "{index}: {mean}");
+        }
+        for p50 in &series.ack_latency_ns.p50 {
+            assert!(p50.unwrap().abs_diff(300_000) < 3_000);
+        }
+        let kept = (0..series.len()).map(|index| series.ack_latency_ns.histogram(index));
+        let kept: Vec<_> = kept.map(|read| read.unwrap().unwrap()).collect();
+        assert_eq!(
+            kept.iter().map(hdrhistogram::Histogram::len).sum::<u64>(),
+            50_000
+        );
+        assert!(kept[0].max().abs_diff(300_000) < 3_000);
+        let (from, to) = series.span_of(series.len() - 1);
+        assert!(from < to && to == 50_000_000_000);
+    }
+
+    #[test]
+    fn flow_is_the_mean_over_time_and_open_batches() {
+        let mut series = SeriesRecorder::new();
+        let at = Time::from_micros;
+        series.change(at(0), |levels| {
+            levels.flowing = 2;
+            levels.flow_total = 20;
+        });
+        series.granted(at(50), &mut 10, 30);
+        series.change(at(100), |levels| *levels = Levels::default());
+        let (series, flow) = series.finish(at(250));
+        assert_eq!(series.len(), 3);
+        assert_eq!(flow.mean, [Some(15.0), None, None]);
+        assert_eq!(flow.min, [Some(30), None, None]);
+        assert_eq!(flow.max, [Some(30), None, None]);
+    }
+
+    #[test]
+    fn what_happens_at_the_very_end_is_kept_without_a_bucket_of_no_width() {
+        let mut series = SeriesRecorder::new();
+        series.published(Time::from_micros(10));
+        series.acknowledged(Time::from_micros(200), 1, 5);
+        series.latency(190_000, 190_000, 1);
+        let (series, _) = series.finish(Time::from_micros(200));
+        assert_eq!(series.acknowledged, [0, 1]);
+        assert_eq!(series.span_of(1), (100_000, 200_000));
+    }
+
+    #[test]
+    fn response_times_are_kept_apart_where_they_differ_and_survive_folding() {
+        let mut series = SeriesRecorder::new();
+        // 5 s, long enough to fold; each third message was wanted a millisecond earlier.
+        for step in 0..5_000 {
+            series.reach(Time::from_millis(step));
+            let response = if step % 3 == 0 { 1_300_000 } else { 300_000 };
+            series.latency(300_000, response, 1);
+        }
+        let (series, _) = series.finish(Time::from_secs(5));
+        let spread = |latency: &crate::measure::LatencySeries| {
+            let kept = (0..series.len()).map(|index| latency.histogram(index).unwrap().unwrap());
+            kept.fold((0, 0), |(short, long), kept| {
+                let until = kept.count_between(0, 500_000);
+                (short + until, long + kept.len() - until)
+            })
+        };
+        assert_eq!(spread(&series.ack_latency_ns), (5_000, 0));
+        assert_eq!(spread(&series.response_time_ns), (3_333, 1_667));
+    }
+
+    #[test]
+    fn requests_stand_where_they_ended_and_their_numbers_survive_folding() {
+        let operation = tidegate_model::event::ApiOperation::Info;
+        let answered = |code| Event::ApiAnswered {
+            probe: 0,
+            operation,
+            code,
+            latency: Time::from_millis(2),
+        };
+        let unanswered = Event::ApiUnanswered {
+            probe: 0,
+            operation,
+            waited: Time::from_secs(1),
+        };
+        let mut series = SeriesRecorder::new();
+        series.api(Time::from_millis(1), &answered(0));
+        series.api(Time::from_millis(1), &answered(10_008));
+        series.api(Time::from_millis(999), &unanswered);
+        // Told after the end: it belongs to the last bucket.
+        series.api(Time::from_millis(1_500), &answered(0));
+        let (series, _) = series.finish(Time::from_secs(1));
+        let info = &series.api["info"];
+        let last = series.len() - 1;
+        assert_eq!((info.answered[0], info.failed[0]), (1, 1));
+        assert_eq!((info.answered[last], info.failed[last]), (1, 1));
+        assert_eq!(info.answered.iter().sum::<u64>(), 2);
+        let (from, to) = series.span_of(last);
+        assert!(from < to && info.latency_ns.max[last].is_some());
+    }
+
+    #[test]
+    fn an_empty_run_has_one_empty_bucket() {
+        let (series, flow) = SeriesRecorder::new().finish(Time::ZERO);
+        assert_eq!(series.published, [0]);
+        assert_eq!(flow.mean, [None]);
+        assert_eq!(series.span_of(0), (0, 0));
+    }
+
+    #[test]
+    fn a_moment_at_the_end_of_time_ends_the_loop() {
+        let mut series = SeriesRecorder::new();
+        series.published(Time::from_secs(1));
+        series.error(Time::NEVER);
+        let (series, _) = series.finish(Time::NEVER);
+        assert!(series.len() <= BUCKETS);
+        assert_eq!(series.errors.iter().sum::<u64>(), 1);
+    }
+}

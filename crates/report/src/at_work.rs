@@ -1,0 +1,113 @@
+//! When the faults of a run were at work: as they fired and ended, and where that was not told as the file says.
+//!
+//! Leans on `result` and the faults of `scenario`.
+
+use super::RunResult;
+use tidegate_observe::measure::FaultTimes;
+use tidegate_scenario::{Fault, FaultAction};
+
+/// A fault that fired.
+pub(super) struct AtWork<'r> {
+    /// Number of the fault, from 0 in the order of the file.
+    pub(super) number: u32,
+    pub(super) fault: &'r Fault,
+    /// The first moments at which it struck; none for one that lasts, but for each restart of a rolling one.
+    pub(super) moments: &'r [u64],
+    /// The span in which it lasted, or in which it struck after those moments.
+    pub(super) span: Option<(u64, u64)>,
+}
+
+/// The faults that fired, in the order of the file.
+pub(super) fn faults_at_work(result: &RunResult) -> Vec<AtWork<'_>> {
+    let fired = result.faults.iter().filter_map(|times| {
+        let fault = result.config.faults.get(times.fault as usize)?;
+        let first = *times.at_ns.first()?;
+        let lasts = fault.from.is_some() && fault.action != FaultAction::StepDown;
+        let span = if lasts {
+            Some((first, over(fault, times, result.duration_ns)))
+        } else {
+            let last = *times.at_ns.last()?;
+            let more = times.count > times.at_ns.len() as u64;
+            (more && times.last_ns > last).then_some((last, times.last_ns))
+        };
+        let in_steps = !lasts || fault.action == FaultAction::RollingRestart;
+        Some(AtWork {
+            number: times.fault,
+            fault,
+            moments: if in_steps { &times.at_ns } else { &[] },
+            span,
+        })
+    });
+    fired.collect()
+}
+
+/// When a fault that lasts was over, at the latest at the end of the run.
+fn over(fault: &Fault, times: &FaultTimes, end: u64) -> u64 {
+    let planned = match fault.down_for {
+        // The last server was up again then.
+        Some(down_for) => Some(times.last_ns.saturating_add(down_for.0.as_nanos())),
+        None => fault.until.map(|until| until.0.as_nanos()),
+    };
+    times.over_ns.or(planned).map_or(end, |over| over.min(end))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::empty_record;
+
+    /// The first fault of a run of 10 s, which fired as `times` says.
+    fn at_work(fault: serde_json::Value, times: FaultTimes) -> (Vec<u64>, Option<(u64, u64)>) {
+        let mut record = empty_record();
+        record.settings.faults = vec![serde_json::from_value(fault).unwrap()];
+        record.summary.duration_ns = 10_000_000_000;
+        record.summary.faults = vec![times];
+        let result = RunResult::new(record);
+        let all = faults_at_work(&result);
+        (all[0].moments.to_vec(), all[0].span)
+    }
+
+    #[test]
+    fn a_fault_lasts_as_it_was_told_else_as_its_file_says_else_to_the_end() {
+        let times = |over_ns| FaultTimes {
+            count: 1,
+            at_ns: vec![2_000_000_001],
+            last_ns: 2_000_000_001,
+            over_ns,
+            ..FaultTimes::default()
+        };
+        let kill = json!({ "action": "kill", "from": "2s", "until": "5s" });
+        let for_good = json!({ "action": "kill", "from": "2s" });
+        for (fault, over_ns, until) in [
+            (&kill, Some(5_000_000_007), 5_000_000_007),
+            (&kill, None, 5_000_000_000),
+            (&for_good, None, 10_000_000_000),
+        ] {
+            let (moments, span) = at_work(fault.clone(), times(over_ns));
+            assert_eq!((moments, span), (vec![], Some((2_000_000_001, until))));
+        }
+    }
+
+    #[test]
+    fn a_rolling_restart_is_a_span_with_steps_and_other_faults_strike_at_moments() {
+        let times = FaultTimes {
+            count: 3,
+            at_ns: vec![1_000_000_000, 2_000_000_000],
+            last_ns: 3_000_000_000,
+            ..FaultTimes::default()
+        };
+        let rolling = json!({ "action": "rolling-restart", "from": "1s", "down_for": "500ms" });
+        let (steps, span) = at_work(rolling, times.clone());
+        assert_eq!(steps, times.at_ns);
+        assert_eq!(span, Some((1_000_000_000, 3_500_000_000)));
+        let drop = json!({ "action": "drop", "frame": "flow-ack", "count": 3 });
+        let (moments, rest) = at_work(drop, times.clone());
+        assert_eq!(moments, times.at_ns);
+        assert_eq!(rest, Some((2_000_000_000, 3_000_000_000)));
+        let step_down = json!({ "action": "step-down", "from": "1s" });
+        let once = FaultTimes { count: 2, ..times };
+        assert_eq!(at_work(step_down, once).1, None);
+    }
+}

@@ -1,0 +1,219 @@
+//! What happened when: warm-up, faults, leader changes and stalls, as marks on the time axis.
+//!
+//! Leans on `at_work` and `result`.
+
+use super::Mark;
+use super::canvas::Paint;
+use crate::RunResult;
+use crate::at_work::{AtWork, faults_at_work};
+use crate::text::{printable, shortened};
+use tidegate_scenario::{Fault, FaultAction, FrameKind};
+
+/// More moments of one kind than this are drawn as spans.
+const MOMENTS: usize = 24;
+
+/// The marks of a run.
+pub(super) fn of(result: &RunResult) -> Vec<Mark> {
+    let mut marks = Vec::new();
+    let (warm_up, label) = match (result.config.warm_up.known(), &result.window.warm_up) {
+        (Some(known), _) => (known.as_nanos(), "warm-up"),
+        (None, Some(found)) => (found.until_ns, "warm-up, found"),
+        (None, None) => (0, ""),
+    };
+    if warm_up > 0 {
+        marks.push(Mark {
+            from: 0.0,
+            until: Some(warm_up.min(result.duration_ns) as f64),
+            label: label.to_owned(),
+            paint: Paint::Grey,
+        });
+    }
+    marks.extend(happenings(result));
+    marks
+}
+
+/// What happened to a run: faults, leader changes and stalls.
+fn happenings(result: &RunResult) -> Vec<Mark> {
+    let faults = faults_at_work(result).into_iter();
+    let mut marks: Vec<Mark> = faults
+        .flat_map(|fault| fault_marks(&fault, result.duration_ns))
+        .collect();
+    for change in &result.leader_changes {
+        let label = match &change.leader {
+            Some(leader) => format!("leader {}", shortened(&printable(leader), 16)),
+            None => "no leader".to_owned(),
+        };
+        marks.push(moment(change.at_ns, &label, Paint::Purple));
+    }
+    let stalls: Vec<u64> = result.stalls.iter().map(|stall| stall.at_ns).collect();
+    marks.extend(moments(&stalls, "stall", Paint::Orange, result.duration_ns));
+    marks
+}
+
+/// The marks of several runs on one axis that ends at `end`: once where the same happened to all of them, else in the
+/// colour of the run that it happened to.
+pub(super) fn of_several(runs: &[(&RunResult, Paint)], end: u64) -> Vec<Mark> {
+    // So close together nobody can tell them apart.
+    let near = end as f64 / 100.0;
+    let mut each: Vec<Vec<Mark>> = runs.iter().map(|(run, _)| happenings(run)).collect();
+    let mut marks = Vec::new();
+    if let Some((first, others)) = each.split_first_mut() {
+        first.retain(|mark| {
+            let alike = |other: &Mark| is_alike(mark, other, near);
+            let places = others.iter().map(|other| other.iter().position(alike));
+            let Some(places) = places.collect::<Option<Vec<usize>>>() else {
+                return true;
+            };
+            for (other, place) in others.iter_mut().zip(places) {
+                other.remove(place);
+            }
+            marks.push(mark.clone());
+            false
+        });
+    }
+    for (of_run, (_, paint)) in each.into_iter().zip(runs) {
+        let own = of_run.into_iter().map(|mark| Mark {
+            paint: *paint,
+            ..mark
+        });
+        marks.extend(own);
+    }
+    marks
+}
+
+/// Whether two marks say the same of the same time.
+fn is_alike(one: &Mark, other: &Mark, near: f64) -> bool {
+    let is_near = |one: f64, other: f64| (one - other).abs() <= near;
+    let ends = match (one.until, other.until) {
+        (Some(one), Some(other)) => is_near(one, other),
+        (None, None) => true,
+        (Some(_), None) | (None, Some(_)) => false,
+    };
+    one.label == other.label && is_near(one.from, other.from) && ends
+}
+
+fn fault_marks(fault: &AtWork<'_>, end: u64) -> Vec<Mark> {
+    let name = name_of(fault.fault);
+    let band = fault.span.map(|(from, until)| Mark {
+        from: from as f64,
+        until: Some(until as f64),
+        label: name.clone(),
+        paint: Paint::Red,
+    });
+    // A rolling restart has its name from its band.
+    let name = if fault.fault.action == FaultAction::RollingRestart {
+        ""
+    } else {
+        &name
+    };
+    let moments = moments(fault.moments, name, Paint::Red, end);
+    band.into_iter().chain(moments).collect()
+}
+
+/// A mark for each moment, or for each stretch of moments close together if there are many.
+fn moments(at: &[u64], label: &str, paint: Paint, end: u64) -> Vec<Mark> {
+    if at.len() <= MOMENTS {
+        return at.iter().map(|at| moment(*at, label, paint)).collect();
+    }
+    let near = end / 50;
+    let mut sorted = at.to_vec();
+    sorted.sort_unstable();
+    let stretches = sorted.chunk_by(|one, next| next - one <= near);
+    let spans = stretches.map(|stretch| Mark {
+        from: stretch[0] as f64,
+        until: Some(stretch[stretch.len() - 1] as f64),
+        label: label.to_owned(),
+        paint,
+    });
+    spans.collect()
+}
+
+fn moment(at: u64, label: &str, paint: Paint) -> Mark {
+    Mark {
+        from: at as f64,
+        until: None,
+        label: label.to_owned(),
+        paint,
+    }
+}
+
+/// A fault in two or three words.
+pub(crate) fn name_of(fault: &Fault) -> String {
+    let action = match fault.action {
+        FaultAction::Drop => "drop",
+        FaultAction::Delay => "delay",
+        FaultAction::Duplicate => "duplicate",
+        FaultAction::Cut => "link cut",
+        FaultAction::Hold => "link held",
+        FaultAction::Slow => "slow link",
+        FaultAction::Limit => "limited link",
+        FaultAction::Kill => "server killed",
+        FaultAction::Restart => "server restarted",
+        FaultAction::RollingRestart => "rolling restart",
+        FaultAction::PowerLoss => "power loss",
+        FaultAction::Freeze => "server frozen",
+        FaultAction::CutRoutes => "routes cut",
+        FaultAction::HoldRoutes => "routes held",
+        FaultAction::SlowRoutes => "slow routes",
+        FaultAction::LimitRoutes => "limited routes",
+        FaultAction::SlowDisk => "slow disk",
+        FaultAction::HoldDisk => "disk held",
+        FaultAction::StepDown => "step-down",
+    };
+    let frame = match fault.frame {
+        None => return action.to_owned(),
+        Some(FrameKind::Message) => "message",
+        Some(FrameKind::Eob) => "end of batch",
+        Some(FrameKind::Ping) => "ping",
+        Some(FrameKind::FlowAck) => "flow ack",
+        Some(FrameKind::Gap) => "gap",
+        Some(FrameKind::FlowError) => "flow error",
+        Some(FrameKind::PubAck) => "PubAck",
+    };
+    format!("{action} {frame}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::empty_record;
+    use tidegate_observe::measure::LeaderChange;
+
+    #[test]
+    fn many_moments_become_few_spans() {
+        let few = moments(&[5, 1], "drop", Paint::Red, 100);
+        assert_eq!(few.len(), 2);
+        let early: Vec<u64> = (0..40).collect();
+        let late: Vec<u64> = (500..540).collect();
+        let many = moments(&[early, late].concat(), "drop", Paint::Red, 1_000);
+        let spans: Vec<_> = many.iter().map(|mark| (mark.from, mark.until)).collect();
+        assert_eq!(spans, [(0.0, Some(39.0)), (500.0, Some(539.0))]);
+    }
+
+    /// A run of 10 s whose leader changed at these moments.
+    fn with_leaders(at_ms: &[u64]) -> RunResult {
+        let mut record = empty_record();
+        record.summary.duration_ns = 10_000_000_000;
+        let changes = at_ms.iter().map(|at| LeaderChange {
+            at_ns: at * 1_000_000,
+            leader: None,
+        });
+        record.summary.leader_changes = changes.collect();
+        RunResult::new(record)
+    }
+
+    #[test]
+    fn what_happened_to_all_sides_is_marked_once_and_the_rest_in_the_colour_of_its_side() {
+        let (one, other) = (with_leaders(&[1_000, 5_000]), with_leaders(&[1_050, 7_000]));
+        let sides = [(&one, Paint::Blue), (&other, Paint::Orange)];
+        let marks = of_several(&sides, 10_000_000_000);
+        let told: Vec<_> = marks.iter().map(|mark| (mark.from, mark.paint)).collect();
+        let expected = [
+            (1e9, Paint::Purple),
+            (5e9, Paint::Blue),
+            (7e9, Paint::Orange),
+        ];
+        assert_eq!(told, expected);
+        assert!(of_several(&[], 1).is_empty());
+    }
+}

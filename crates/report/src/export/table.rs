@@ -1,0 +1,366 @@
+//! The table over time: everything that a run measured or was told, on the axis of its series.
+//!
+//! What has moments of its own is put into the interval that it falls into. Leans on `result` and `at_work`.
+
+use crate::RunResult;
+use crate::at_work::faults_at_work;
+use tidegate_observe::measure::{ApiSeries, LatencySeries, MOMENTS, ServerSeries, rounded};
+
+/// A column of the table.
+pub(super) struct Column {
+    pub(super) name: String,
+    pub(super) values: Values,
+}
+
+/// An entry for each interval; none where it is not known, or nothing happened that has one.
+pub(super) enum Values {
+    Counts(Vec<Option<u64>>),
+    Levels(Vec<Option<f64>>),
+    Texts(Vec<Option<String>>),
+}
+
+/// Every column: the same for each run up to `faults`, then those of its probes and servers.
+pub(super) fn columns(result: &RunResult) -> Vec<Column> {
+    let mut table = Table::new(result);
+    table.add_messages();
+    table.add_latencies();
+    table.add_flow();
+    table.add_leaders();
+    table.add_faults();
+    for (operation, api) in &result.series.api {
+        table.add_api(operation, api);
+    }
+    for (number, server) in result.servers.iter().enumerate() {
+        table.add_server(number, server);
+    }
+    table.columns
+}
+
+/// `text` with nothing in it but letters, digits and `filler`.
+pub(super) fn plain(text: &str, filler: char) -> String {
+    let plain = text.chars().map(|c| match c {
+        'a'..='z' | 'A'..='Z' | '0'..='9' => c,
+        _ => filler,
+    });
+    plain.collect()
+}
+
+struct Table<'r> {
+    result: &'r RunResult,
+    /// Start and end of each interval.
+    spans: Vec<(u64, u64)>,
+    columns: Vec<Column>,
+}
+
+impl<'r> Table<'r> {
+    fn new(result: &'r RunResult) -> Self {
+        let series = &result.series;
+        let spans: Vec<(u64, u64)> = (0..series.len()).map(|row| series.span_of(row)).collect();
+        let mut table = Self {
+            result,
+            spans,
+            columns: Vec::new(),
+        };
+        let (from, to): (Vec<u64>, Vec<u64>) = table.spans.iter().copied().unzip();
+        table.counts("from_ns", &from);
+        table.counts("to_ns", &to);
+        table
+    }
+
+    /// The interval of a moment; what falls on the end of the last belongs to it.
+    fn row_of(&self, moment: u64) -> Option<usize> {
+        let row = self.spans.partition_point(|(from, _)| *from <= moment);
+        let row = row.checked_sub(1)?;
+        (moment <= self.spans[row].1).then_some(row)
+    }
+
+    fn add(&mut self, name: &str, values: Values) {
+        let name = name.to_owned();
+        self.columns.push(Column { name, values });
+    }
+
+    /// A column that older results do not have is empty.
+    fn filled<T: Clone>(&self, values: impl Iterator<Item = Option<T>>) -> Vec<Option<T>> {
+        let mut values: Vec<Option<T>> = values.take(self.spans.len()).collect();
+        values.resize(self.spans.len(), None);
+        values
+    }
+
+    fn counts(&mut self, name: &str, values: &[u64]) {
+        let values = self.filled(values.iter().map(|value| Some(*value)));
+        self.add(name, Values::Counts(values));
+    }
+
+    fn known_counts(&mut self, name: &str, values: &[Option<u64>]) {
+        let values = self.filled(values.iter().copied());
+        self.add(name, Values::Counts(values));
+    }
+
+    fn levels(&mut self, name: &str, values: impl Iterator<Item = Option<f64>>) {
+        let values = self.filled(values);
+        self.add(name, Values::Levels(values));
+    }
+
+    /// A column of counts, per second.
+    fn rates(&mut self, name: &str, values: &[u64]) {
+        let rates = values.iter().zip(&self.spans).map(|(count, (from, to))| {
+            let seconds = (to - from) as f64 / 1e9;
+            (seconds > 0.0).then(|| rounded(*count as f64 / seconds, 3))
+        });
+        let rates: Vec<Option<f64>> = rates.collect();
+        self.levels(name, rates.into_iter());
+    }
+
+    fn add_messages(&mut self) {
+        let series = &self.result.series;
+        self.rates("published_per_second", &series.published);
+        self.rates("acknowledged_per_second", &series.acknowledged);
+        self.rates("acknowledged_bytes_per_second", &series.acknowledged_bytes);
+        self.rates("stored_per_second", &series.stored);
+        for (name, column) in [
+            ("published", &series.published),
+            ("acknowledged", &series.acknowledged),
+            ("acknowledged_bytes", &series.acknowledged_bytes),
+            ("stored", &series.stored),
+            ("gaps", &series.gaps),
+            ("missing", &series.missing),
+            ("errors", &series.errors),
+            ("pings", &series.pings),
+        ] {
+            self.counts(name, column);
+        }
+        let mean = |values: &'r [f64]| values.iter().map(|value| Some(*value));
+        self.levels("in_flight_mean", mean(&series.in_flight_mean));
+        self.counts("in_flight_max", &series.in_flight_max);
+        self.levels("blocked_mean", mean(&series.blocked_mean));
+    }
+
+    fn add_latencies(&mut self) {
+        let series = &self.result.series;
+        self.percentiles("ack_latency", &series.ack_latency_ns);
+        self.percentiles("response_time", &series.response_time_ns);
+    }
+
+    fn percentiles(&mut self, of: &str, latency: &LatencySeries) {
+        self.known_counts(&format!("{of}_p50_ns"), &latency.p50);
+        self.known_counts(&format!("{of}_p90_ns"), &latency.p90);
+        self.known_counts(&format!("{of}_p99_ns"), &latency.p99);
+        self.known_counts(&format!("{of}_max_ns"), &latency.max);
+    }
+
+    fn add_flow(&mut self) {
+        let flow = &self.result.flow;
+        self.levels("flow_mean", flow.mean.iter().copied());
+        for (name, column) in [("flow_min", &flow.min), ("flow_max", &flow.max)] {
+            let values = column.iter().map(|flow| flow.map(u64::from));
+            self.known_counts(name, &values.collect::<Vec<_>>());
+        }
+    }
+
+    /// How often the leader changed, and who led at the end of each interval.
+    fn add_leaders(&mut self) {
+        let changes = &self.result.leader_changes;
+        let mut times = vec![Some(0); self.spans.len()];
+        let mut leaders = vec![None; self.spans.len()];
+        for (number, change) in changes.iter().enumerate() {
+            let Some(row) = self.row_of(change.at_ns) else {
+                continue;
+            };
+            times[row] = times[row].map(|times| times + 1);
+            leaders[row..].fill(change.leader.clone());
+            // No more changes are kept than these: nobody knows what came after the last.
+            if number + 1 >= MOMENTS {
+                times[row..].fill(None);
+                leaders[row..].fill(None);
+            }
+        }
+        self.add("leader_changes", Values::Counts(times));
+        self.add("leader", Values::Texts(leaders));
+    }
+
+    /// The faults at work in each interval: number and word of each, as in `0:kill 2:cut`.
+    fn add_faults(&mut self) {
+        let mut rows = vec![None; self.spans.len()];
+        for fault in faults_at_work(self.result) {
+            let mut hit = vec![false; self.spans.len()];
+            for moment in fault.moments {
+                if let Some(row) = self.row_of(*moment) {
+                    hit[row] = true;
+                }
+            }
+            if let Some((begin, end)) = fault.span {
+                for (hit, (from, to)) in hit.iter_mut().zip(&self.spans) {
+                    *hit |= begin < *to && *from < end;
+                }
+            }
+            let word = format!("{}:{}", fault.number, fault.fault.action.word());
+            for (row, _) in rows.iter_mut().zip(hit).filter(|(_, hit)| *hit) {
+                *row = Some(match row.take() {
+                    None => word.clone(),
+                    Some(others) => format!("{others} {word}"),
+                });
+            }
+        }
+        self.add("faults", Values::Texts(rows));
+    }
+
+    fn add_api(&mut self, operation: &str, api: &ApiSeries) {
+        let of = format!("api_{}", plain(operation, '_'));
+        self.counts(&format!("{of}_answered"), &api.answered);
+        self.counts(&format!("{of}_failed"), &api.failed);
+        self.percentiles(&of, &api.latency_ns);
+    }
+
+    /// What a server said of itself, by its place in `servers` of the result.
+    fn add_server(&mut self, number: usize, server: &ServerSeries) {
+        let name = |figure: &str| format!("server_{number}_{figure}");
+        let cpu = self.newest(server, &server.cpu_percent);
+        self.levels(&name("cpu_percent"), cpu.into_iter());
+        for (figure, column) in [
+            ("memory_bytes", &server.memory_bytes),
+            ("slow_consumers", &server.slow_consumers),
+            ("connections", &server.connections),
+            ("pending_bytes", &server.pending_bytes),
+            ("api_requests", &server.api_requests),
+            ("api_in_flight", &server.api_in_flight),
+            ("raft_lag", &server.raft_lag),
+        ] {
+            let told = self.newest(server, column);
+            self.known_counts(&name(figure), &told);
+        }
+        let leads = self.newest(server, &server.leads).into_iter();
+        let leads: Vec<Option<u64>> = leads.map(|leads| leads.map(u64::from)).collect();
+        self.known_counts(&name("leads"), &leads);
+    }
+
+    /// The last that a server told in each interval, and nothing where it told nothing.
+    fn newest<T: Copy>(&self, server: &ServerSeries, column: &[Option<T>]) -> Vec<Option<T>> {
+        let mut rows = vec![None; self.spans.len()];
+        for (at_ns, said) in server.at_ns.iter().zip(column) {
+            if let (Some(row), Some(said)) = (self.row_of(*at_ns), said) {
+                rows[row] = Some(*said);
+            }
+        }
+        rows
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::empty_record;
+    use tidegate_observe::measure::{FaultTimes, LeaderChange, Series, ServerFigures};
+
+    /// A run of 40 ns in four intervals, the last of them short.
+    fn run() -> RunResult {
+        let mut result = RunResult::new(empty_record());
+        result.duration_ns = 35;
+        result.series = Series {
+            bucket_ns: 10,
+            end_ns: 35,
+            published: vec![0, 10, 20, 5],
+            ..Series::default()
+        };
+        result
+    }
+
+    fn counts(result: &RunResult, name: &str) -> Vec<Option<u64>> {
+        let mut columns = columns(result).into_iter();
+        match columns.find(|column| column.name == name).unwrap().values {
+            Values::Counts(values) => values,
+            Values::Levels(_) | Values::Texts(_) => panic!("{name} has no counts"),
+        }
+    }
+
+    fn texts(result: &RunResult, name: &str) -> Vec<String> {
+        let mut columns = columns(result).into_iter();
+        match columns.find(|column| column.name == name).unwrap().values {
+            Values::Texts(values) => values.into_iter().map(Option::unwrap_or_default).collect(),
+            Values::Counts(_) | Values::Levels(_) => panic!("{name} has no texts"),
+        }
+    }
+
+    #[test]
+    fn every_column_is_explained_and_those_of_every_run_come_first() {
+        let page = include_str!("../../../../results/README.md");
+        let result = crate::synthetic::trouble();
+        let all = columns(&result);
+        for column in &all {
+            let name = column.name.replace("_update_", "_OPERATION_");
+            let name = name.replace("_purge_", "_OPERATION_");
+            let name = (0..3).fold(name, |name, number| {
+                name.replace(&format!("server_{number}_"), "server_N_")
+            });
+            assert!(page.contains(&format!("`{name}`")), "{name}");
+        }
+        let names = |columns: &[Column]| -> Vec<String> {
+            columns.iter().map(|column| column.name.clone()).collect()
+        };
+        let of_every_run = names(&columns(&run()));
+        assert_eq!(of_every_run.last().unwrap(), "faults");
+        assert_eq!(names(&all)[..of_every_run.len()], of_every_run);
+    }
+
+    #[test]
+    fn a_server_stands_in_the_interval_in_which_it_spoke_last() {
+        let mut result = run();
+        let mut server = ServerSeries::new("n1".to_owned(), String::new());
+        for (at_ns, connections) in [
+            (10, Some(1)),
+            (15, Some(2)),
+            (19, None),
+            (35, Some(4)),
+            (36, Some(5)),
+        ] {
+            let said = ServerFigures {
+                connections,
+                leads: connections.map(|count| count > 1),
+                ..ServerFigures::default()
+            };
+            server.push(at_ns, said);
+        }
+        result.servers = vec![server];
+        let told = counts(&result, "server_0_connections");
+        assert_eq!(told, [None, Some(2), None, Some(4)]);
+        let leads = counts(&result, "server_0_leads");
+        assert_eq!(leads, [None, Some(1), None, Some(1)]);
+    }
+
+    #[test]
+    fn a_leader_leads_until_the_next_change_and_nobody_knows_after_the_last_that_is_kept() {
+        let mut result = run();
+        let change = |at_ns, leader: Option<&str>| LeaderChange {
+            at_ns,
+            leader: leader.map(str::to_owned),
+        };
+        result.leader_changes = vec![change(12, None), change(13, Some("a")), change(30, None)];
+        let times = counts(&result, "leader_changes");
+        assert_eq!(times, [Some(0), Some(2), Some(0), Some(1)]);
+        assert_eq!(texts(&result, "leader"), ["", "a", "a", ""]);
+        result.leader_changes = vec![change(12, Some("a")); MOMENTS];
+        let times = counts(&result, "leader_changes");
+        assert_eq!(times, [Some(0), None, None, None]);
+        assert_eq!(texts(&result, "leader"), ["", "", "", ""]);
+    }
+
+    #[test]
+    fn faults_stand_in_each_interval_in_which_they_were_at_work() {
+        let mut result = run();
+        let faults = serde_json::json!([
+            { "action": "drop", "frame": "ping" },
+            { "action": "cut", "from": "0s", "until": "1s" },
+            { "action": "kill", "from": "1s" },
+        ]);
+        result.config.faults = serde_json::from_value(faults).unwrap();
+        let times = |fault, at_ns, over_ns| FaultTimes {
+            fault,
+            count: 1,
+            at_ns: vec![at_ns],
+            last_ns: at_ns,
+            over_ns,
+            ..FaultTimes::default()
+        };
+        result.faults = vec![times(0, 20, None), times(1, 12, Some(30))];
+        assert_eq!(texts(&result, "faults"), ["", "1:cut", "0:drop 1:cut", ""]);
+    }
+}

@@ -1,0 +1,104 @@
+//! What everybody in a world of the wire lane shares, as a file has it.
+//!
+//! Leans on `clock`, `seat` and `serve`.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use super::clock::RunClock;
+use super::seat::{Batches, Log, Made, Shared};
+use super::{SERVER, publisher_on};
+use crate::serve::Hub;
+use crate::sim::substrate::{Clock, LinkSettings};
+use crate::sim::{SimError, model};
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
+use tidegate_driver::fault::Faults;
+use tidegate_driver::load::PayloadContent;
+use tidegate_model::event::PublisherId;
+use tidegate_model::server::front::Options;
+use tidegate_scenario::{Lane, Settings, Substrate as SubstrateWord};
+
+/// Turmoil's timers go in steps of this.
+const TICK: Time = Time::from_millis(1);
+
+/// The first moment at which the clock of a run goes.
+const BEGUN: Time = Time::from_nanos(1);
+
+/// The link of each publisher.
+pub(super) fn link(settings: &Settings) -> LinkSettings {
+    let network = settings.network.clone().unwrap_or_default();
+    LinkSettings {
+        latency: network.latency.0,
+        jitter: network.jitter.0,
+        bits_per_second: network.bandwidth.0,
+        window_bytes: network.window.0,
+    }
+}
+
+/// The server of the file behind its front, and what everybody shares.
+pub(super) fn share(
+    settings: &Settings,
+    seed: Seed,
+    lane: Lane,
+    clock: Rc<dyn Clock>,
+    publishers: u32,
+) -> Result<Shared, SimError> {
+    let slack = match lane {
+        Lane::Wire(SubstrateWord::Turmoil) => TICK,
+        Lane::Event | Lane::Wire(SubstrateWord::Event) => Time::ZERO,
+    };
+    // the links are the substrate's; the hub has what happens to single frames and to servers, once
+    // the clock of the run goes: it stands until everybody is connected
+    let faults = Faults::new(&settings.faults, publishers).without_links(BEGUN);
+    let mut link = link(settings);
+    link.latency += slack;
+    let log = Log::new(publishers, link);
+    let options = Options {
+        host: SERVER.to_string(),
+        port: super::PORT,
+        socket_bytes: link.window_bytes,
+        // nobody looks at what is read back
+        contents_bytes_max: 0,
+        blank_contents: true,
+        // publishers are ours: their payloads say what they are
+        digest: PayloadContent::carried_digest,
+        ..Options::default()
+    };
+    let mut hub = Hub::new(
+        model::server(settings, lane)?,
+        options,
+        faults,
+        seed,
+        Box::new(log.clone()),
+    );
+    let batches = Rc::new(RefCell::new(Batches::default()));
+    let numbers = Rc::clone(&batches);
+    hub.number_batches(Box::new(move |_, id| numbers.borrow_mut().number_of(id)));
+    let made = Rc::new(RefCell::new(Made::default()));
+    let named = Rc::clone(&made);
+    hub.name_messages(Box::new(move |payload| {
+        named.borrow_mut().take(payload.digest)
+    }));
+    let clock = Rc::new(RunClock::new(clock, slack));
+    let (connected, at) = (log.clone(), Rc::clone(&clock));
+    hub.name_publishers(Box::new(move |ip| {
+        // only hosts of publishers connect
+        let publisher = publisher_on(ip).unwrap_or(PublisherId(u32::MAX));
+        connected.ways().connected(at.now(), publisher);
+        publisher
+    }));
+    Ok(Shared {
+        clock,
+        log,
+        batches,
+        made,
+        hub: Rc::new(RefCell::new(hub)),
+        publishing: Cell::new(publishers as usize),
+        published: Default::default(),
+        connected: Cell::new(0),
+        done: Cell::new(0),
+        unfinished: Cell::new(0),
+        stopped_links: RefCell::default(),
+    })
+}

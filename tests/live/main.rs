@@ -1,0 +1,16 @@
+//! Runs against real nats-server processes on 127.0.0.1.
+
+#![expect(clippy::unwrap_used, reason = "a test may panic")]
+
+#[path = "../common/mod.rs"]
+mod common;
+
+mod access;
+mod baselines;
+mod conformance;
+mod faults;
+mod generator;
+mod local_servers;
+mod random;
+mod runs;
+mod safety;

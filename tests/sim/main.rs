@@ -1,0 +1,18 @@
+//! The simulator: scenarios, judges, Raft and determinism.
+
+#![expect(clippy::unwrap_used, reason = "a test may panic")]
+
+#[path = "../common/mod.rs"]
+mod common;
+
+mod api_latency;
+mod cluster_random;
+mod determinism;
+mod disks;
+mod flow_policies;
+mod judges;
+mod lawful;
+mod leader_changes;
+mod offered;
+mod raft;
+mod scenarios;
