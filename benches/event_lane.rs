@@ -1,7 +1,7 @@
 //! Speed and memory of the event lane, with everyone watching: trace hash, judges, recorder.
 //!
 //! Prints a figure beside each target. Cases are interleaved over several rounds, and the best
-//! round counts: other work on the machine only ever makes a round slower. Leans on the library.
+//! round counts: other work on the machine only ever makes a round slower.
 //! `-- --quick` runs fewer messages, `-- --only R3` the cases whose name begins so.
 
 use std::process::Command;
@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use tidegate::scenario::{Lane, Scenario};
 use tidegate::seed::Seed;
-use tidegate::sim::{Outside, run};
+use tidegate::sim::{RunControl, run};
 
 const ROUNDS: usize = 5;
 
@@ -63,14 +63,14 @@ fn argument_after(word: &str) -> Option<String> {
 fn measure(file: &str) -> (u64, f64) {
     let scenario = Scenario::parse("bench.toml", file).expect("the benchmark's own file is valid");
     let stop = AtomicBool::new(false);
-    let outside = Outside {
+    let control = RunControl {
         stop: &stop,
         progress: &mut |_| {},
         observer: None,
     };
     #[expect(clippy::disallowed_methods, reason = "wall time is what is measured")]
     let started = Instant::now();
-    let outcome = run(&scenario.settings, Seed(1), Lane::Event, outside)
+    let outcome = run(&scenario.settings, Seed(1), Lane::Event, control)
         .expect("the benchmark's own file runs");
     let seconds = started.elapsed().as_secs_f64();
     assert!(

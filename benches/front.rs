@@ -1,14 +1,14 @@
 //! Speed of the server's front with the modelled server behind it: bytes of a publisher in, bytes of
 //! acks out, no socket.
 //!
-//! Prints a figure beside its target; the best of several rounds counts. Leans on the library.
+//! Prints a figure beside its target; the best of several rounds counts.
 //! `-- --quick` runs fewer messages.
 
 use std::fmt::Write as _;
 use std::time::Instant;
 
 use tidegate::machine::Time;
-use tidegate::server::front::{Coupled, FrontAction, Options};
+use tidegate::server::front::{FrontAction, InMemoryServer, Options};
 use tidegate::server::message::ConnectionId;
 use tidegate::server::{Server, ServerModel, Source};
 
@@ -65,7 +65,8 @@ fn measure(input: &[u8], messages: usize) -> f64 {
         contents_bytes_max: 64 << 20,
         ..Options::default()
     };
-    let mut coupled = Coupled::new(Server::new(ServerModel::default()), options, Source::Ingest);
+    let mut coupled =
+        InMemoryServer::new(Server::new(ServerModel::default()), options, Source::Ingest);
     let mut actions: Vec<FrontAction> = Vec::new();
     let mut now = Time::ZERO;
     coupled.connect(now, CLIENT, &mut actions);

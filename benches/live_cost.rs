@@ -6,8 +6,7 @@
 //! same server in the same process, in turn, and the best round of each counts; the server is a
 //! process of its own and is not counted. A third run has nobody watching: what is recorded costs the
 //! difference. Plain publishes to nobody show what is the crate async-nats itself, which no publisher over it
-//! gets below; our own publisher runs over it too, beside the connection of our own that it has by default. Against the null sink the publishing thread alone counts, as in `--ceiling`. Leans on the
-//! library. Without a nats-server it says so.
+//! gets below; our own publisher runs over it too, beside the connection of our own that it has by default. Against the null sink the publishing thread alone counts, as in `--ceiling`. Without a nats-server it says so.
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -15,11 +14,11 @@ use std::process::ExitCode;
 use jetstream_extra::batch_publish_fast::{FastPublishExt, GapMode};
 use rustix::time::{ClockId, clock_gettime};
 use tidegate::live::{
-    Ceilings, Interrupts, LocalServers, Options, RunOptions, Surroundings, Target, find_server,
+    Ceilings, Interrupts, LocalServers, Options, RunOptions, SearchPaths, Target, find_server,
 };
 use tidegate::scenario::Scenario;
 use tidegate::seed::Seed;
-use tidegate::watch::Watch;
+use tidegate::watch::Observers;
 
 const ROUNDS: usize = 7;
 const MESSAGES: u32 = 500_000;
@@ -53,7 +52,7 @@ async fn generator(urls: &[String], client: &str, watched: bool) -> Result<f64, 
     let scenario = Scenario::parse("bench.toml", &file(client))?;
     let target = Target::prepare(urls, &scenario.settings.streams_of_run()).await?;
     let mut interrupts = Interrupts::new()?;
-    let mut watch = Watch::new(&scenario.settings, false, None);
+    let mut watch = Observers::new(&scenario.settings, false, None);
     let options = RunOptions {
         seed: Seed(1),
         read_back: false,
@@ -195,7 +194,7 @@ async fn into_the_sink(client: &str) -> Result<f64, Box<dyn Error>> {
 fn main() -> ExitCode {
     let run = || -> Result<(), Box<dyn Error>> {
         let mut progress = |text: &str| eprintln!("{text}");
-        let server = find_server(None, &Surroundings::of_process(), &mut progress)?;
+        let server = find_server(None, &SearchPaths::of_process(), &mut progress)?;
         let servers = LocalServers::start(1, &Options::new(server.path))?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -5,8 +5,7 @@
 //! is measured with one message for each client and taken off; the generator's figure is of this whole
 //! process, from its connections to its last PubAck, with everyone watching. The best of the rounds counts
 //! for CPU, the median for throughput: the machine is rarely quiet. Needs a nats-server, and `nats` (the
-//! NATS CLI, 0.5.0 or later) in the PATH or named by NATS_CLI; without them it says so. Leans on the
-//! library.
+//! NATS CLI, 0.5.0 or later) in the PATH or named by NATS_CLI; without them it says so.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -16,11 +15,11 @@ use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use rustix::time::{ClockId, clock_gettime};
 use tidegate::event::Observer;
 use tidegate::live::{
-    Interrupts, LocalServers, Options, RunOptions, Surroundings, Target, find_server,
+    Interrupts, LocalServers, Options, RunOptions, SearchPaths, Target, find_server,
 };
 use tidegate::scenario::Scenario;
 use tidegate::seed::Seed;
-use tidegate::watch::Watch;
+use tidegate::watch::Observers;
 
 const ROUNDS: usize = 3;
 const FLOW: u32 = 500;
@@ -89,7 +88,7 @@ fn scenario(setting: &Setting, clients: u32) -> Result<Scenario, Box<dyn Error>>
 async fn generator(urls: &[String], scenario: &Scenario) -> Result<Taken, Box<dyn Error>> {
     let target = Target::prepare(urls, &scenario.settings.streams_of_run()).await?;
     let mut interrupts = Interrupts::new()?;
-    let mut watch = Watch::new(&scenario.settings, false, None);
+    let mut watch = Observers::new(&scenario.settings, false, None);
     let options = RunOptions {
         seed: Seed(1),
         read_back: false,
@@ -234,7 +233,7 @@ fn main() -> ExitCode {
     let run = || -> Result<(), Box<dyn Error>> {
         let version = String::from_utf8_lossy(&version.stdout).into_owned();
         let mut progress = |text: &str| eprintln!("{text}");
-        let server = find_server(None, &Surroundings::of_process(), &mut progress)?;
+        let server = find_server(None, &SearchPaths::of_process(), &mut progress)?;
         println!(
             "{PAYLOAD_BYTES} B, flow {FLOW}, {OUTSTANDING} outstanding acks; nats {}",
             version.trim()

@@ -2,7 +2,7 @@
 //!
 //! A world of its own, as small as it can be: links of constant latency, disks of constant cost, and
 //! layers that look at each entry once. Cases are interleaved over several rounds, and the best
-//! round counts. Leans on the library. `-- --quick` runs fewer messages.
+//! round counts. `-- --quick` runs fewer messages.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

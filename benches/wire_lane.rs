@@ -3,7 +3,7 @@
 //! measured with our own publishers, whose cost is small beside that of the servers.
 //!
 //! Prints a figure beside each target. Cases are interleaved over several rounds, and the best
-//! round counts: other work on the machine only ever makes a round slower. Leans on the library.
+//! round counts: other work on the machine only ever makes a round slower.
 
 use std::error::Error;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -15,7 +15,7 @@ use std::time::Instant;
 use jetstream_extra::batch_publish_fast::{FastPublishExt, GapMode};
 use tidegate::scenario::{Lane, Scenario, Substrate};
 use tidegate::seed::Seed;
-use tidegate::sim::{Outside, run};
+use tidegate::sim::{RunControl, run};
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -61,14 +61,14 @@ fn idle(count: u32) -> String {
 fn simulated(file: &str) -> Result<(u64, f64), Failure> {
     let scenario = Scenario::parse("bench.toml", file)?;
     let stop = AtomicBool::new(false);
-    let outside = Outside {
+    let control = RunControl {
         stop: &stop,
         progress: &mut |_| {},
         observer: None,
     };
     let started = now();
     let lane = Lane::Wire(Substrate::Event);
-    let outcome = run(&scenario.settings, Seed(1), lane, outside)?;
+    let outcome = run(&scenario.settings, Seed(1), lane, control)?;
     let seconds = started.elapsed().as_secs_f64();
     let violations = &outcome.seen.findings.violations;
     assert!(violations.is_empty(), "{:?}", violations.first());

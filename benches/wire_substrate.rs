@@ -2,7 +2,7 @@
 //! idle connections cost.
 //!
 //! The server is scripted and stores nothing, so this is the ground under the wire lane and not the
-//! lane. The best of some rounds counts. Leans on the library and on the tests' scripted server.
+//! lane. The best of some rounds counts.
 
 #[path = "../tests/common/scripted.rs"]
 mod scripted;
@@ -43,7 +43,7 @@ fn world() -> Result<EventSubstrate, SimError> {
     });
     let mut world = EventSubstrate::new(links, Seed(1))?;
     world.name("server", SERVER);
-    let ear: scripted::Ear = Rc::new(|_, _| {});
+    let ear: scripted::EventTap = Rc::new(|_, _| {});
     world.host(SERVER, Box::pin(scripted::serve(ear)));
     Ok(world)
 }

@@ -1,11 +1,9 @@
 //! Fuzzing of the server's front: no bytes of a client panic it, no split of them changes what it
 //! does, and what it keeps stays small.
-//!
-//! Leans on `server::front`.
 
 use bolero::check;
 use tidegate::machine::Time;
-use tidegate::server::front::{Coupled, FrontAction, Options};
+use tidegate::server::front::{FrontAction, InMemoryServer, Options};
 use tidegate::server::message::ConnectionId;
 use tidegate::server::{Server, ServerModel, Source};
 
@@ -76,7 +74,7 @@ const FRAMES: &[&str] = &[
 
 /// Who says what, and everything that all clients read.
 struct Run {
-    coupled: Coupled,
+    coupled: InMemoryServer,
     now: Time,
     heard: Vec<Vec<u8>>,
     closed: Vec<ConnectionId>,
@@ -88,7 +86,7 @@ impl Run {
         model.patience.max_pending = 4_096;
         let server = Server::new(model);
         let mut run = Self {
-            coupled: Coupled::new(server, options(), Source::Ingest),
+            coupled: InMemoryServer::new(server, options(), Source::Ingest),
             now: Time::ZERO,
             heard: vec![Vec::new(); CLIENTS as usize],
             closed: Vec::new(),

@@ -1,7 +1,5 @@
 //! Fuzzing of the reader of recorded exchanges: whatever a file says, it is read or refused with
 //! one error that has a message, and never panics or takes all memory.
-//!
-//! Leans on `conform`.
 
 use serde_json::{Value, json};
 use tidegate::conform::parse;

@@ -1,7 +1,5 @@
 //! Fuzzing of the wire protocol: no bytes panic the decoders, no split changes what they give, and
 //! what is encoded decodes to itself.
-//!
-//! Leans on `nats::wire`.
 
 use bytes::{Bytes, BytesMut};
 use tidegate::nats::wire::{

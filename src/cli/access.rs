@@ -1,8 +1,6 @@
 //! How to get into servers of the user's own: options, the environment, or a context of the NATS command
 //! line. None of its options takes a secret, which any process
 //! could read there.
-//!
-//! Leans on `live`.
 
 use std::path::PathBuf;
 

@@ -1,7 +1,6 @@
 //! Addresses of servers as a command names them: written out, or `env` for those in the environment.
 //!
-//! Any process can read arguments, so that only the environment may have credentials in them. Leans on
-//! `live` for how addresses are shown.
+//! Any process can read arguments, so that only the environment may have credentials in them.
 
 use super::exit::Failure;
 use crate::live::without_credentials;

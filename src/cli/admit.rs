@@ -1,6 +1,4 @@
 //! Whether a live run may use the streams that it finds, and what the user hears of them.
-//!
-//! Leans on `live`.
 
 use super::exit::Failure;
 use super::print;

@@ -1,6 +1,4 @@
 //! `tidegate compare`: runs against others, with an exit code for gates.
-//!
-//! Leans on `report`.
 
 use std::path::{Path, PathBuf};
 

@@ -1,6 +1,4 @@
 //! `tidegate conform`: replays recorded exchanges against the model or a real server.
-//!
-//! Leans on `conform`, and on `report` for writing files.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};

@@ -1,6 +1,4 @@
 //! What a run costs this machine: the one place of the command line that reads a clock.
-//!
-//! Leans on `report`.
 
 use std::time::Instant;
 

@@ -1,6 +1,4 @@
 //! `tidegate sim --check-determinism`, and the hidden command `trace` that its other process runs.
-//!
-//! Leans on `sim`.
 
 use std::io::{BufReader, BufWriter};
 use std::path::PathBuf;
@@ -21,7 +19,7 @@ use crate::seed::Seed;
 use crate::sim::determinism::{
     Difference, TraceWriter, compare, trace_from_a_process, trace_in_a_thread,
 };
-use crate::sim::{Outside, run};
+use crate::sim::{RunControl, run};
 
 /// Print the trace of one run (used by --check-determinism)
 #[derive(Args, Debug)]
@@ -188,7 +186,7 @@ pub(super) fn trace(arguments: &TraceArguments) -> Result<(), Failure> {
     scenario.apply_set(&arguments.set)?;
     let stop = AtomicBool::new(false);
     let mut writer = TraceWriter::new(BufWriter::new(std::io::stdout()));
-    let outside = Outside {
+    let outside = RunControl {
         stop: &stop,
         progress: &mut |_| {},
         observer: Some(&mut writer),

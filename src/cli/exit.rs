@@ -1,6 +1,4 @@
 //! Exit codes: 0 as expected, 1 not as expected, 2 bad input, 3 surroundings, 129, 130 and 143 signals.
-//!
-//! Leans on `scenario` for input errors.
 
 use std::process::ExitCode;
 

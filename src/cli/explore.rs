@@ -1,6 +1,4 @@
 //! `tidegate conform --random`: random operations on the model and on a server.
-//!
-//! Leans on `conform::random`, and on `report` for writing files.
 
 use std::io::Write as _;
 

@@ -1,6 +1,4 @@
 //! File names on the command line.
-//!
-//! Leans on nothing of ours.
 
 use std::path::{Path, PathBuf};
 

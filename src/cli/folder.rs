@@ -1,6 +1,4 @@
 //! The folder of the results: how it is called, and that it goes again if nothing came into it.
-//!
-//! Leans on `report` and `scenario`.
 
 use std::fmt;
 use std::fs::File;

@@ -1,10 +1,8 @@
 //! Whether the generator of a live run was its limit: the ceiling, where it is worth knowing, and what
 //! is said of it.
-//!
-//! Leans on `live` and `measure`.
 
 use crate::live::{Ceilings, Ended, Interrupts, LiveError, LiveOutcome};
-use crate::measure::Generator;
+use crate::measure::GeneratorStats;
 use crate::scenario::Scenario;
 use crate::seed::Seed;
 
@@ -20,7 +18,7 @@ pub(super) struct Look {
 /// The figures of the generator of a run, and what to say of them.
 #[derive(Default)]
 pub(super) struct Looked {
-    pub(super) figures: Option<Generator>,
+    pub(super) figures: Option<GeneratorStats>,
     pub(super) notes: Vec<String>,
     pub(super) objections: Vec<String>,
     /// The signal that came while the ceiling was measured.

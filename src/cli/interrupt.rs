@@ -1,8 +1,7 @@
 //! SIGINT, SIGTERM and SIGHUP: the first ends a run early, the second the process.
 //!
 //! A thread of its own hears them, so that a process that ends at once can still take away what it
-//! has half written. Leans on `live` for what counts as a hangup, and on `report` for what is half
-//! written.
+//! has half written.
 
 use std::io;
 use std::sync::Arc;
@@ -24,11 +23,11 @@ const LOOK: Duration = Duration::from_millis(20);
 /// Which signal came, if any.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Interrupt {
-    heard: Arc<Heard>,
+    heard: Arc<SignalState>,
 }
 
 #[derive(Debug, Default)]
-struct Heard {
+struct SignalState {
     stop: Arc<AtomicBool>,
     signal: Arc<AtomicUsize>,
     answer: AtomicU8,
@@ -59,9 +58,9 @@ impl Interrupt {
     /// # Errors
     /// If the system refuses.
     pub(super) fn catch_into(signal: Arc<AtomicUsize>) -> Result<(), Failure> {
-        let heard = Heard {
+        let heard = SignalState {
             signal,
-            ..Heard::default()
+            ..SignalState::default()
         };
         let interrupt = Self {
             heard: Arc::new(heard),
@@ -178,7 +177,7 @@ impl Interrupt {
     }
 }
 
-impl Heard {
+impl SignalState {
     fn hear(&self, signal: i32) {
         let answer = self.answer.load(Ordering::SeqCst);
         if answer == Answer::Elsewhere as u8 {

@@ -1,6 +1,4 @@
 //! `--lane` and `--substrate`: how a file is simulated.
-//!
-//! Leans on `scenario`.
 
 use clap::{Args, ValueEnum};
 
@@ -12,14 +10,14 @@ pub(super) struct LaneArguments {
     /// Lane: pure machines on an event queue, or real client code in bytes; the default is event,
     /// or wire for a file with a client that has code of its own
     #[arg(long, value_enum)]
-    lane: Option<LaneWord>,
+    lane: Option<LaneName>,
     /// Network under the wire lane
     #[arg(long, value_enum)]
-    substrate: Option<SubstrateWord>,
+    substrate: Option<SubstrateName>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum LaneWord {
+enum LaneName {
     /// Pure machines on an event queue
     Event,
     /// Real client code, the client protocol in bytes
@@ -27,7 +25,7 @@ enum LaneWord {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum SubstrateWord {
+enum SubstrateName {
     /// Exact time, bandwidth and windows
     Event,
     /// The crate turmoil: steps of a millisecond, no bandwidth or window, no cuts, 200 publishers
@@ -42,15 +40,15 @@ impl LaneArguments {
     pub(super) fn lane(self, settings: &Settings) -> Result<Lane, String> {
         let lane = match self.lane {
             None => settings.lane(),
-            Some(LaneWord::Event) => Lane::Event,
-            Some(LaneWord::Wire) => Lane::Wire(Substrate::Event),
+            Some(LaneName::Event) => Lane::Event,
+            Some(LaneName::Wire) => Lane::Wire(Substrate::Event),
         };
         match (lane, self.substrate) {
             (Lane::Event, Some(_)) => {
                 Err("--substrate is for the wire lane; add --lane wire".to_owned())
             }
-            (Lane::Wire(_), Some(SubstrateWord::Event)) => Ok(Lane::Wire(Substrate::Event)),
-            (Lane::Wire(_), Some(SubstrateWord::Turmoil)) => Ok(Lane::Wire(Substrate::Turmoil)),
+            (Lane::Wire(_), Some(SubstrateName::Event)) => Ok(Lane::Wire(Substrate::Event)),
+            (Lane::Wire(_), Some(SubstrateName::Turmoil)) => Ok(Lane::Wire(Substrate::Turmoil)),
             (lane, None) => Ok(lane),
         }
     }

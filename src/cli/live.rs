@@ -1,6 +1,4 @@
 //! `tidegate live`: runs files with real clients against real servers.
-//!
-//! Leans on `live`, `watch`, `report` and the other parts of `cli`.
 
 use std::path::PathBuf;
 
@@ -29,7 +27,7 @@ use crate::machine::Time;
 use crate::report::{RunResult, World, replay_command, shell_word};
 use crate::scenario::{LiveServers, RunsIn, Scenario};
 use crate::seed::Seed;
-use crate::watch::Watch;
+use crate::watch::Observers;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -287,7 +285,7 @@ impl Session<'_> {
         let stopwatch = Stopwatch::start();
         let settings = &scenario.settings;
         let seed = seed(self.arguments, scenario);
-        let mut watch = Watch::new(settings, false, None);
+        let mut watch = Observers::new(settings, false, None);
         let mut progress = LiveProgress::new(self.progress, settings.time_limit.0);
         let options = RunOptions {
             seed,

@@ -1,6 +1,4 @@
 //! The command line: one file per command, exit codes in one place.
-//!
-//! Leans on every floor below.
 
 // A closed pipe makes these macros panic: see `print`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -12,7 +10,6 @@ mod compare;
 mod conform;
 mod cost;
 mod credential;
-mod crew;
 mod determinism;
 mod exit;
 mod explore;
@@ -34,6 +31,7 @@ mod server;
 mod servers;
 mod sim;
 mod trace;
+mod worker_pool;
 
 use interrupt::Interrupt;
 

@@ -1,6 +1,4 @@
 //! What a reader of a result should know besides its numbers.
-//!
-//! Leans on `live` and `sim`, and on `client` for how batches end.
 
 use crate::client::BatchEnd;
 use crate::event::Outcome;

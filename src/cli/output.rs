@@ -1,7 +1,6 @@
 //! What a command of runs leaves: result file, charts, page, and a table or JSON on stdout.
 //!
 //! Runs are written as they come in, so that any number of them takes no more memory than a few.
-//! Leans on `report`.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Seek as _, Write};
@@ -50,7 +49,7 @@ struct Several {
 
 /// What finished output leaves.
 #[derive(Default)]
-pub(super) struct Told {
+pub(super) struct Written {
     left: Option<String>,
     unexpected: Vec<String>,
 }
@@ -108,7 +107,7 @@ impl Output {
     ///
     /// # Errors
     /// Something cannot be written; what can be is.
-    pub(super) fn finish(self, partial: bool) -> Result<Told, Failure> {
+    pub(super) fn finish(self, partial: bool) -> Result<Written, Failure> {
         let Self { folder, json, kept } = self;
         let left = folder.as_ref().map_or_else(
             || "on stdout".to_owned(),
@@ -116,15 +115,15 @@ impl Output {
         );
         let unexpected = match kept {
             // Nothing was measured: nothing is left, no folder either.
-            Kept::One(None) => return Ok(Told::default()),
-            Kept::Several(several) if several.writer.runs() == 0 => return Ok(Told::default()),
+            Kept::One(None) => return Ok(Written::default()),
+            Kept::Several(several) if several.writer.runs() == 0 => return Ok(Written::default()),
             Kept::One(Some(result)) => finish_one(folder.as_ref(), json, result)?,
             Kept::Several(several) => finish_several(folder.as_ref(), json, *several, partial)?,
         };
         if !json {
             print::out(&format!("\nresults {left}\n"))?;
         }
-        Ok(Told {
+        Ok(Written {
             left: Some(format!(
                 "what was measured so far is {left}, marked partial"
             )),
@@ -188,7 +187,7 @@ fn finish_several(
     told.map(|()| summary.replay)
 }
 
-impl Told {
+impl Written {
     /// How the command ends; `signal` is the one that ended it early.
     ///
     /// # Errors

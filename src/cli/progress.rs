@@ -1,6 +1,4 @@
 //! Progress of long runs, on stderr and only on a terminal.
-//!
-//! Leans on `machine` and `event`.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;

@@ -1,15 +1,13 @@
 //! From what the watchers saw to the record that a result is made of.
-//!
-//! Leans on `watch`, `live`, `judge`, `measure` and `report`.
 
 use crate::judge::{Judges, Violation};
 use crate::live::ReadBack;
 use crate::machine::Time;
-use crate::measure::{Generator, ServerSeries};
+use crate::measure::{GeneratorStats, ServerSeries};
 use crate::report::{Cost, RunLane, RunRecord, World};
 use crate::scenario::Scenario;
 use crate::seed::Seed;
-use crate::watch::Seen;
+use crate::watch::Observations;
 
 /// How a run was made.
 pub(super) struct Run<'a> {
@@ -20,7 +18,7 @@ pub(super) struct Run<'a> {
     pub(super) partial: bool,
     pub(super) unfinished: bool,
     pub(super) cost: Cost,
-    pub(super) generator: Option<Generator>,
+    pub(super) generator: Option<GeneratorStats>,
     pub(super) servers: Vec<ServerSeries>,
     pub(super) objections: Vec<String>,
     pub(super) replay: String,
@@ -28,8 +26,8 @@ pub(super) struct Run<'a> {
 }
 
 /// The record of a run.
-pub(super) fn record(run: Run<'_>, seen: Seen) -> RunRecord {
-    let Seen {
+pub(super) fn record(run: Run<'_>, seen: Observations) -> RunRecord {
+    let Observations {
         trace_hash,
         findings,
         summary,
@@ -64,7 +62,7 @@ pub(super) fn record(run: Run<'_>, seen: Seen) -> RunRecord {
 }
 
 /// The server's side of a live run, which no event tells while it happens.
-pub(super) fn add_read_back(found: &ReadBack, end: Time, seen: &mut Seen) {
+pub(super) fn add_read_back(found: &ReadBack, end: Time, seen: &mut Observations) {
     let totals = &mut seen.summary.totals;
     let known = |messages: u64| found.loss_is_known.then_some(messages);
     totals.stored = known(found.stored);

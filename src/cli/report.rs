@@ -1,6 +1,4 @@
 //! `tidegate report`: charts and one page for each run of some result files.
-//!
-//! Leans on `report`.
 
 use std::path::{Path, PathBuf};
 

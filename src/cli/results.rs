@@ -1,6 +1,4 @@
 //! Results of earlier runs that a command is given: files, the folders of such, or a folder of such folders.
-//!
-//! Leans on `report`.
 
 use std::fs::File;
 use std::io::Read as _;

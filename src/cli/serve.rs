@@ -1,6 +1,4 @@
 //! `tidegate serve`: the modelled server of a file behind a real socket.
-//!
-//! Leans on `serve` and `modelled`, and on the other parts of `cli`.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -26,7 +24,7 @@ use crate::modelled::{self, Modelled};
 use crate::report::FORMAT;
 use crate::scenario::{Scenario, Settings, StreamSettings};
 use crate::seed::Seed;
-use crate::serve::{Clock as _, Hub, RealClock, Tally, serve as serve_clients};
+use crate::serve::{Clock as _, RealClock, ServerEndpoint, Tally, serve as serve_clients};
 use crate::server::api::{ApiFailure, ApiRequest};
 use crate::server::front::Options;
 use crate::server::{Action, Server};
@@ -192,7 +190,7 @@ fn run(
         };
         let faults = Faults::new(&scenario.settings.faults, 0);
         let observer = Box::new(Traced(Rc::clone(trace)));
-        let hub = Hub::new(modelled, options, faults, seed, observer);
+        let hub = ServerEndpoint::new(modelled, options, faults, seed, observer);
         let hub = Rc::new(RefCell::new(hub));
         let clock = Rc::new(RealClock::start(arguments.speed));
         let line = format!(
@@ -280,7 +278,7 @@ impl Served {
         seed: Seed,
         address: SocketAddr,
         duration: Time,
-        hub: &Hub,
+        hub: &ServerEndpoint,
     ) -> Self {
         let streams = hub.server().streams().map(|stream| StreamSeen {
             name: stream.name().to_string(),

@@ -1,13 +1,11 @@
 //! `tidegate server fetch`: finds or fetches a nats-server and prints where it is.
-//!
-//! Leans on `live`.
 
 use clap::{Args, Subcommand};
 
 use super::exit::Failure;
 use super::interrupt::Interrupt;
 use super::print;
-use crate::live::{DEFAULT_VERSION, Surroundings, find_server};
+use crate::live::{DEFAULT_VERSION, SearchPaths, find_server};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -51,7 +49,7 @@ pub(super) fn server(arguments: &ServerArguments) -> Result<(), Failure> {
     if let Some(version) = version {
         check_version(version)?;
     }
-    let found = find_server(version, &Surroundings::of_process(), &mut print::note)?;
+    let found = find_server(version, &SearchPaths::of_process(), &mut print::note)?;
     print::note(&format!("nats-server {}, {}", found.version, found.source));
     print::out(&format!("{}\n", found.path.display()))
 }

@@ -1,6 +1,4 @@
 //! The servers of a live run: those that the user names, or our own, started as a file needs them.
-//!
-//! Leans on `live`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +6,7 @@ use std::sync::Arc;
 use super::Failure;
 use super::interrupt::Interrupt;
 use super::print;
-use crate::live::{LiveError, LocalServers, Options, Surroundings, configuration, find_server};
+use crate::live::{LiveError, LocalServers, Options, SearchPaths, configuration, find_server};
 use crate::scenario::{LiveServers, Settings};
 
 /// What a signal is answered with while servers start.
@@ -95,7 +93,7 @@ impl Servers {
             None => {}
         }
         let found = interrupt.or_leave(|| {
-            let surroundings = Surroundings::of_process();
+            let surroundings = SearchPaths::of_process();
             find_server(None, &surroundings, &mut print::note)
         })??;
         let options = Options {

@@ -1,6 +1,4 @@
 //! `tidegate sim`: runs files in the simulator.
-//!
-//! Leans on `sim`, `watch`, `report` and the other parts of `cli`.
 
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
@@ -8,7 +6,6 @@ use std::sync::{Mutex, PoisonError};
 use clap::{Args, ValueHint};
 
 use super::cost::Stopwatch;
-use super::crew;
 use super::determinism::check_determinism;
 use super::exit::Failure;
 use super::files;
@@ -20,11 +17,12 @@ use super::output::{Output, Wanted};
 use super::progress::Progress;
 use super::record::{Run, record};
 use super::trace::Trace;
+use super::worker_pool;
 use crate::event::Observer;
 use crate::report::{RunResult, World, replay_command};
 use crate::scenario::{Lane, Scenario};
 use crate::seed::Seed;
-use crate::sim::{Outside, SimError, run};
+use crate::sim::{RunControl, SimError, run};
 
 /// Sets of more runs hold them without their figures over time.
 const RUNS_IN_FULL: usize = 100;
@@ -204,7 +202,7 @@ pub(super) fn sim(arguments: &SimArguments) -> Result<(), Failure> {
             }
         }))
     };
-    let taken = crew::in_order(runs, threads(arguments).min(runs), work, |result| {
+    let taken = worker_pool::in_order(runs, threads(arguments).min(runs), work, |result| {
         done += 1;
         output.add(result?)
     });
@@ -235,7 +233,7 @@ fn run_one(
     // With a trace there is one run only; without one, nobody waits here for long.
     let mut trace = trace.try_lock().ok();
     let writer = trace.as_mut().and_then(|trace| trace.as_mut());
-    let outside = Outside {
+    let outside = RunControl {
         stop: interrupt.flag(),
         progress: &mut |now| progress.simulated(now, settings.time_limit.0),
         observer: writer.map(|trace| &mut trace.writer as &mut (dyn Observer + Send)),

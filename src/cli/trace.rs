@@ -1,6 +1,4 @@
 //! The file of `--trace`: a line for each event, written under a temporary name until it is whole.
-//!
-//! Leans on the trace writer of `sim` and on `report` for files.
 
 use std::io::{BufWriter, IntoInnerError};
 use std::path::{Path, PathBuf};

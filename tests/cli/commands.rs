@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde_json::Value;
-use tidegate::live::{LocalServers, Options, Surroundings, find_server};
+use tidegate::live::{LocalServers, Options, SearchPaths, find_server};
 
 /// Longest wait for anything; what takes longer hangs.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -31,7 +31,7 @@ const ENDLESS: &str = "about = \"On and on\"\nformat = 1\ntime_limit = \"24h\"\n
                        messages = 100_000\nbatches = 0\nstop = \"23h\"\npayload = \"128B\"\n";
 
 /// A folder to work in, and the binary to work with.
-struct Bench {
+struct Sandbox {
     folder: tempfile::TempDir,
 }
 
@@ -42,7 +42,7 @@ struct Done {
     err: String,
 }
 
-impl Bench {
+impl Sandbox {
     fn new() -> Self {
         Self {
             folder: tempfile::tempdir().unwrap(),
@@ -50,13 +50,13 @@ impl Bench {
     }
 
     fn with(files: &[(&str, &str)]) -> Self {
-        let bench = Self::new();
+        let sandbox = Self::new();
         for (name, text) in files {
-            let path = bench.path(name);
+            let path = sandbox.path(name);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
-        bench
+        sandbox
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -169,8 +169,8 @@ fn project(path: &str) -> String {
 
 #[test]
 fn a_run_leaves_result_charts_and_page() {
-    let bench = Bench::with(&[("small.toml", SMALL)]);
-    let done = bench.run(&["sim", "small.toml"]).expect(0);
+    let sandbox = Sandbox::with(&[("small.toml", SMALL)]);
+    let done = sandbox.run(&["sim", "small.toml"]).expect(0);
     assert!(
         done.out.starts_with("PASS  sim small.toml seed 1\n"),
         "{}",
@@ -179,7 +179,7 @@ fn a_run_leaves_result_charts_and_page() {
     assert!(done.out.ends_with("results in results/small-sim-seed1\n"));
     assert_eq!(done.err, "");
     assert!(!done.out.contains('\x1b'), "no colour in a pipe");
-    let folder = bench.path("results/small-sim-seed1");
+    let folder = sandbox.path("results/small-sim-seed1");
     for name in ["result.json", "report.html", "report-latency.svg"] {
         assert!(folder.join(name).is_file(), "{name}");
     }
@@ -194,15 +194,15 @@ fn a_run_leaves_result_charts_and_page() {
 #[test]
 fn a_result_holds_the_model_that_it_comes_from() {
     let with_section = format!("{SMALL}[network]\n");
-    let bench = Bench::with(&[("small.toml", SMALL), ("same.toml", &with_section)]);
-    let small = bench
+    let sandbox = Sandbox::with(&[("small.toml", SMALL), ("same.toml", &with_section)]);
+    let small = sandbox
         .run(&["sim", "small.toml", "--json"])
         .expect(0)
         .document();
     assert_eq!(small["config"]["server"]["flow_total"], 500);
     assert_eq!(small["config"]["disk"]["sync"], "never");
     assert_eq!(small["config"]["network"]["latency"], "100us");
-    let same = bench
+    let same = sandbox
         .run(&["sim", "same.toml", "--json"])
         .expect(0)
         .document();
@@ -215,16 +215,16 @@ fn a_result_holds_the_model_that_it_comes_from() {
         "--set",
         "network.latency=1ms",
     ];
-    let other = bench.run(&set).expect(0).document();
+    let other = sandbox.run(&set).expect(0).document();
     assert_ne!(small["config_hash"], other["config_hash"]);
 }
 
 #[test]
 fn the_exit_code_says_whether_the_file_was_right() {
     let stall = project("sims/nats/window-of-one.toml");
-    let bench = Bench::with(&[("wrong.toml", &SMALL.replace("stored = 10", "stored = 11"))]);
-    bench.run(&["sim", &stall, "--json"]).expect(0);
-    let done = bench
+    let sandbox = Sandbox::with(&[("wrong.toml", &SMALL.replace("stored = 10", "stored = 11"))]);
+    sandbox.run(&["sim", &stall, "--json"]).expect(0);
+    let done = sandbox
         .run(&[
             "sim",
             "wrong.toml",
@@ -249,21 +249,21 @@ fn the_exit_code_says_whether_the_file_was_right() {
         "{}",
         done.err
     );
-    let done = bench
+    let done = sandbox
         .run(&["sim", "wrong.toml", "--seeds", "2..3", "--json"])
         .expect(1);
     let replay = replay_of(&done.err);
     assert_eq!(replay, ["sim", "wrong.toml", "--seed", "2"]);
-    let again = bench.run(&replay).expect(1);
+    let again = sandbox.run(&replay).expect(1);
     assert!(again.out.contains("wrong.toml seed 2"), "{}", again.out);
 }
 
 #[test]
 fn seeds_have_both_ends_and_come_in_order() {
-    let bench = Bench::with(&[("small.toml", SMALL), ("x/small.toml", SMALL)]);
+    let sandbox = Sandbox::with(&[("small.toml", SMALL), ("x/small.toml", SMALL)]);
     let arguments = ["sim", "small.toml", "x/small.toml", "--seeds", "3..5"];
     let more = ["--jobs", "2", "--json", "--out", "o"];
-    let done = bench.run(&[&arguments[..], &more].concat()).expect(0);
+    let done = sandbox.run(&[&arguments[..], &more].concat()).expect(0);
     let document = done.document();
     let runs = document["runs"].as_array().unwrap();
     let names: Vec<_> = runs
@@ -277,15 +277,15 @@ fn seeds_have_both_ends_and_come_in_order() {
     assert_eq!(document["format"], 1);
     assert_eq!(document["summary"]["runs"], 6);
     assert_eq!(document["summary"]["partial"], false);
-    assert_eq!(bench.json("o/result.json"), document);
+    assert_eq!(sandbox.json("o/result.json"), document);
     assert!(runs[0]["series"]["acknowledged"].as_array().unwrap().len() > 1);
     // Equal names of two files: one set, one folder, no run lost.
-    let done = bench.run(&arguments).expect(0);
+    let done = sandbox.run(&arguments).expect(0);
     assert!(done.out.contains("6 runs: 6 as expected"), "{}", done.out);
     let (_, folder) = done.out.trim_end().rsplit_once("results in ").unwrap();
     assert!(folder.starts_with("results/several-sim-"), "{folder}");
     let result = format!("{folder}/result.json");
-    let pages = bench
+    let pages = sandbox
         .run(&["report", &result, "--charts", "none"])
         .expect(0);
     assert_eq!(pages.out.lines().count(), 6);
@@ -294,9 +294,9 @@ fn seeds_have_both_ends_and_come_in_order() {
 
 #[test]
 fn only_the_same_file_with_the_same_settings_replaces_a_result() {
-    let bench = Bench::with(&[("small.toml", SMALL), ("x/small.toml", SMALL)]);
+    let sandbox = Sandbox::with(&[("small.toml", SMALL), ("x/small.toml", SMALL)]);
     let folder = |arguments: &[&str]| {
-        let done = bench.run(&[&["sim"], arguments].concat()).expect(0);
+        let done = sandbox.run(&[&["sim"], arguments].concat()).expect(0);
         let (_, folder) = done.out.trim_end().rsplit_once("results in ").unwrap();
         folder.to_owned()
     };
@@ -312,17 +312,17 @@ fn only_the_same_file_with_the_same_settings_replaces_a_result() {
     assert_eq!(folder(&["./small.toml"]), first);
     assert_eq!(folder(&["x/small.toml"]), others[0]);
     assert_eq!(others[3], "results/small-sim-seeds1-2");
-    let folders = bench.path("results").read_dir().unwrap().count();
+    let folders = sandbox.path("results").read_dir().unwrap().count();
     assert_eq!(folders, 6, "{others:?}");
     assert_eq!(
-        bench.json("results/small-sim-seed1/result.json")["file"],
+        sandbox.json("results/small-sim-seed1/result.json")["file"],
         "./small.toml"
     );
 }
 
 #[test]
 fn a_seed_is_the_file_s_else_one() {
-    let bench = Bench::with(&[
+    let sandbox = Sandbox::with(&[
         ("small.toml", SMALL),
         ("nine.toml", &SMALL.replace("format", "seed = 9\nformat")),
     ]);
@@ -333,29 +333,29 @@ fn a_seed_is_the_file_s_else_one() {
         (&["nine.toml", "--set", "seed=5"], 5),
     ] {
         let arguments = [&["sim", "--json"], arguments].concat();
-        let done = bench.run(&arguments).expect(0);
+        let done = sandbox.run(&arguments).expect(0);
         assert_eq!(done.document()["seed"], seed, "{arguments:?}");
     }
 }
 
 #[test]
 fn json_alone_is_one_document_and_leaves_no_folder() {
-    let bench = Bench::with(&[("small.toml", SMALL)]);
+    let sandbox = Sandbox::with(&[("small.toml", SMALL)]);
     for seeds in ["1..1", "1..2"] {
-        let done = bench.run(&["sim", "small.toml", "--json", "--seeds", seeds]);
+        let done = sandbox.run(&["sim", "small.toml", "--json", "--seeds", seeds]);
         done.expect(0).document();
     }
-    let names = bench.folder.path().read_dir().unwrap().count();
+    let names = sandbox.folder.path().read_dir().unwrap().count();
     assert_eq!(names, 1, "only the file is there");
 }
 
 #[test]
 fn a_large_set_leaves_out_figures_over_time() {
-    let bench = Bench::with(&[("small.toml", SMALL)]);
-    bench
+    let sandbox = Sandbox::with(&[("small.toml", SMALL)]);
+    sandbox
         .run(&["sim", "small.toml", "--seeds", "1..101", "--out", "o"])
         .expect(0);
-    let set = bench.json("o/result.json");
+    let set = sandbox.json("o/result.json");
     let runs = set["runs"].as_array().unwrap();
     assert_eq!(runs.len(), 101);
     assert_eq!(runs[100]["seed"], 101);
@@ -366,22 +366,24 @@ fn a_large_set_leaves_out_figures_over_time() {
 
 #[test]
 fn a_trace_is_whole_and_of_one_run() {
-    let bench = Bench::with(&[("small.toml", SMALL)]);
-    let done = bench.run(&["sim", "small.toml", "--trace", "t.txt", "--json"]);
+    let sandbox = Sandbox::with(&[("small.toml", SMALL)]);
+    let done = sandbox.run(&["sim", "small.toml", "--trace", "t.txt", "--json"]);
     done.expect(0).document();
-    let trace = std::fs::read_to_string(bench.path("t.txt")).unwrap();
+    let trace = std::fs::read_to_string(sandbox.path("t.txt")).unwrap();
     assert!(trace.lines().count() > 20);
     assert!(trace.contains("BatchEnded") && trace.ends_with('\n'));
-    let printed = bench.run(&["trace", "small.toml", "--seed", "1"]).expect(0);
+    let printed = sandbox
+        .run(&["trace", "small.toml", "--seed", "1"])
+        .expect(0);
     assert_eq!(printed.out, trace);
-    let two = bench.run(&["sim", "small.toml", "--trace", "t.txt", "--seeds", "1..2"]);
+    let two = sandbox.run(&["sim", "small.toml", "--trace", "t.txt", "--seeds", "1..2"]);
     assert!(two.expect(2).err.contains("one file and one seed"));
 }
 
 #[test]
 fn determinism_is_checked_run_by_run() {
-    let bench = Bench::with(&[("-odd name.toml", SMALL)]);
-    let done = bench
+    let sandbox = Sandbox::with(&[("-odd name.toml", SMALL)]);
+    let done = sandbox
         .run(&[
             "sim",
             "--check-determinism",
@@ -393,7 +395,7 @@ fn determinism_is_checked_run_by_run() {
         .expect(0);
     assert_eq!(done.out.lines().count(), 2);
     assert!(done.out.contains("seed 2: ") && done.out.contains("equal in two threads"));
-    let done = bench
+    let done = sandbox
         .run(&[
             "sim",
             "--check-determinism",
@@ -405,7 +407,7 @@ fn determinism_is_checked_run_by_run() {
     let checked = &done.document()["checked"][0];
     assert_eq!(checked["equal"], true);
     assert!(checked["events"].as_u64().unwrap() > 20);
-    bench
+    sandbox
         .run(&[
             "sim",
             "--check-determinism",
@@ -421,7 +423,7 @@ fn determinism_is_checked_run_by_run() {
 
 #[test]
 fn bad_input_is_one_clear_line() {
-    let bench = Bench::with(&[
+    let sandbox = Sandbox::with(&[
         ("small.toml", SMALL),
         ("empty.toml", ""),
         ("big.toml", &"#".repeat((1 << 20) + 1)),
@@ -450,7 +452,7 @@ fn bad_input_is_one_clear_line() {
         ),
         ("three.toml", &format!("{SMALL}[stream]\nreplicas = 3\n")),
     ]);
-    bench.run(&["sim", "fits.toml", "--json"]).expect(0);
+    sandbox.run(&["sim", "fits.toml", "--json"]).expect(0);
     let flow = "publishers[0].flow: \"99999999999999999999\" is not a whole number, 1 to 65535";
     let table: &[(&[&str], &[&str])] = &[
         (&["sim", "absent.toml"], &["absent.toml: cannot be read: "]),
@@ -590,7 +592,7 @@ fn bad_input_is_one_clear_line() {
         ),
     ];
     for (arguments, parts) in table {
-        let done = bench.run(arguments).expect(2);
+        let done = sandbox.run(arguments).expect(2);
         assert_eq!(done.out, "", "{arguments:?}");
         assert_eq!(done.err.lines().count(), 1, "{arguments:?}: {}", done.err);
         assert!(done.err.starts_with("tidegate: "), "{}", done.err);
@@ -599,12 +601,12 @@ fn bad_input_is_one_clear_line() {
             assert!(done.err.contains(part), "{arguments:?}: {}", done.err);
         }
     }
-    assert!(!bench.path("results").exists() && !bench.path("report").exists());
+    assert!(!sandbox.path("results").exists() && !sandbox.path("report").exists());
 }
 
 #[test]
 fn bad_usage_says_what_is_allowed() {
-    let bench = Bench::with(&[("small.toml", SMALL)]);
+    let sandbox = Sandbox::with(&[("small.toml", SMALL)]);
     let table: &[(&[&str], &str)] = &[
         (&[], "Usage: tidegate <COMMAND>"),
         (&["simm"], "unrecognized subcommand"),
@@ -654,7 +656,7 @@ fn bad_usage_says_what_is_allowed() {
         ),
     ];
     for (arguments, part) in table {
-        let done = bench.run(arguments).expect(2);
+        let done = sandbox.run(arguments).expect(2);
         assert_eq!(done.out, "", "{arguments:?}");
         assert!(done.err.contains(part), "{arguments:?}: {}", done.err);
     }
@@ -664,31 +666,31 @@ fn bad_usage_says_what_is_allowed() {
 #[test]
 fn a_name_that_is_no_text_is_refused_or_taken() {
     use std::os::unix::ffi::OsStringExt as _;
-    let bench = Bench::new();
+    let sandbox = Sandbox::new();
     let name = OsString::from_vec(b"\xff.toml".to_vec());
-    std::fs::write(bench.folder.path().join(&name), SMALL).unwrap();
+    std::fs::write(sandbox.folder.path().join(&name), SMALL).unwrap();
     for command in ["sim", "live"] {
-        let done = bench.run(&[OsStr::new(command), &name]).expect(2);
+        let done = sandbox.run(&[OsStr::new(command), &name]).expect(2);
         assert!(
             done.err.contains("this name is not UTF-8 text"),
             "{}",
             done.err
         );
     }
-    std::fs::write(bench.path("small.toml"), SMALL).unwrap();
+    std::fs::write(sandbox.path("small.toml"), SMALL).unwrap();
     let folder = OsString::from_vec(b"out\xff".to_vec());
     let arguments = ["sim", "small.toml", "--out"].map(OsStr::new);
     let arguments = [&arguments[..], &[&folder]].concat();
-    bench.run(&arguments).expect(0);
-    let result = bench.folder.path().join(&folder).join("result.json");
-    bench
+    sandbox.run(&arguments).expect(0);
+    let result = sandbox.folder.path().join(&folder).join("result.json");
+    sandbox
         .run(&[OsStr::new("report"), result.as_os_str()])
         .expect(0);
 }
 
 #[test]
 fn every_command_has_help_with_examples_in_one_style() {
-    let bench = Bench::new();
+    let sandbox = Sandbox::new();
     let commands: &[&[&str]] = &[
         &[],
         &["sim"],
@@ -702,7 +704,7 @@ fn every_command_has_help_with_examples_in_one_style() {
     ];
     for command in commands {
         for flag in ["--help", "-h"] {
-            let done = bench.run(&[command, &[flag][..]].concat()).expect(0);
+            let done = sandbox.run(&[command, &[flag][..]].concat()).expect(0);
             let (usage, examples) = done.out.split_once("\nExamples:\n").unwrap();
             assert!(examples.starts_with("  "), "{command:?}");
             assert!(examples.contains(&format!("tidegate {}", command.join(" "))));
@@ -720,16 +722,16 @@ fn every_command_has_help_with_examples_in_one_style() {
             }
         }
     }
-    assert!(!bench.run(&["--help"]).out.contains("  trace "));
-    let version = bench.run(&["--version"]).expect(0).out;
+    assert!(!sandbox.run(&["--help"]).out.contains("  trace "));
+    let version = sandbox.run(&["--version"]).expect(0).out;
     assert_eq!(version, format!("tidegate {}\n", env!("CARGO_PKG_VERSION")));
 }
 
 #[test]
 fn completions_are_there_for_each_shell() {
-    let bench = Bench::new();
+    let sandbox = Sandbox::new();
     for shell in ["bash", "elvish", "fish", "powershell", "zsh"] {
-        let script = bench.run(&["completions", shell]).expect(0).out;
+        let script = sandbox.run(&["completions", shell]).expect(0).out;
         assert!(script.contains("check-determinism"), "{shell}");
     }
 }
@@ -738,27 +740,28 @@ fn completions_are_there_for_each_shell() {
 
 #[test]
 fn a_folder_that_cannot_be_written_is_found_before_the_run() {
-    let bench = Bench::with(&[("endless.toml", ENDLESS), ("file", "")]);
+    let sandbox = Sandbox::with(&[("endless.toml", ENDLESS), ("file", "")]);
     for out in ["file", "file/below", "endless.toml/x"] {
         for seeds in ["1..1", "1..2"] {
             // The run would take for ever: the error comes first.
-            let done = bench.run(&["sim", "endless.toml", "--out", out, "--seeds", seeds]);
+            let done = sandbox.run(&["sim", "endless.toml", "--out", out, "--seeds", seeds]);
             let err = done.expect(3).err;
             assert!(err.contains(out) && err.contains("--out DIR"), "{err}");
             assert_eq!(err.lines().count(), 1, "{err}");
         }
     }
     for trace in ["file/t", "absent/t"] {
-        let done = bench.run(&["sim", "endless.toml", "--trace", trace]);
+        let done = sandbox.run(&["sim", "endless.toml", "--trace", trace]);
         let err = done.expect(3).err;
         let start = format!("tidegate: {trace}: cannot be written: there is no folder ");
         assert!(err.starts_with(&start), "{err}");
     }
-    assert!(!bench.path("absent").exists());
+    assert!(!sandbox.path("absent").exists());
     assert!(
-        !bench.path("results").exists() || bench.path("results").read_dir().unwrap().count() == 0
+        !sandbox.path("results").exists()
+            || sandbox.path("results").read_dir().unwrap().count() == 0
     );
-    let done = bench.run(&[
+    let done = sandbox.run(&[
         "conform",
         &project("tests/vectors/r1-2.15.1.json"),
         "--against",
@@ -772,9 +775,9 @@ fn a_folder_that_cannot_be_written_is_found_before_the_run() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_full_disk_is_told_and_costs_nothing_that_can_be_saved() {
-    let bench = Bench::with(&[("small.toml", SMALL)]);
+    let sandbox = Sandbox::with(&[("small.toml", SMALL)]);
     let arguments = ["sim", "small.toml", "--trace", "/dev/full", "--json"];
-    let done = bench.run(&arguments).expect(3);
+    let done = sandbox.run(&arguments).expect(3);
     assert_eq!(done.document()["verdict"], "pass");
     assert!(
         done.err
@@ -787,8 +790,8 @@ fn a_full_disk_is_told_and_costs_nothing_that_can_be_saved() {
             .unwrap()
     };
     let result = "small.json";
-    let small = bench.run(&["sim", "small.toml", "--json"]).expect(0).out;
-    std::fs::write(bench.path(result), small).unwrap();
+    let small = sandbox.run(&["sim", "small.toml", "--json"]).expect(0).out;
+    std::fs::write(sandbox.path(result), small).unwrap();
     for arguments in [
         &["sim", "small.toml", "--seeds", "1..2"][..],
         &["sim", "small.toml", "--json"],
@@ -798,20 +801,20 @@ fn a_full_disk_is_told_and_costs_nothing_that_can_be_saved() {
         &["report", result, "--charts", "none"],
         &["completions", "bash"],
     ] {
-        let mut command = bench.command(arguments);
+        let mut command = sandbox.command(arguments);
         let done = wait(command.stdout(full()).spawn().unwrap()).expect(3);
         assert!(
             done.err.contains("stdout cannot be written: No space left"),
             "{arguments:?}"
         );
         // A full stderr changes nothing.
-        let mut command = bench.command(arguments);
+        let mut command = sandbox.command(arguments);
         wait(command.stderr(full()).spawn().unwrap()).expect(0);
     }
     let arguments = ["sim", "small.toml", "--seeds", "1..2", "--out", "told"];
-    let mut command = bench.command(&arguments);
+    let mut command = sandbox.command(&arguments);
     wait(command.stdout(full()).spawn().unwrap()).expect(3);
-    let set = bench.json("told/result.json");
+    let set = sandbox.json("told/result.json");
     assert_eq!(set["summary"]["runs"], 2, "the file stands all the same");
     use std::os::unix::fs::FileTypeExt as _;
     let device = Path::new("/dev/full").metadata().unwrap();
@@ -823,11 +826,11 @@ fn a_full_disk_is_told_and_costs_nothing_that_can_be_saved() {
 
 #[test]
 fn a_reader_who_goes_is_no_error() {
-    let bench = Bench::with(&[("small.toml", SMALL)]);
+    let sandbox = Sandbox::with(&[("small.toml", SMALL)]);
     let vectors = project("tests/vectors/r3-2.15.1.json");
     let result = "small.json";
-    let small = bench.run(&["sim", "small.toml", "--json"]).expect(0).out;
-    std::fs::write(bench.path(result), small).unwrap();
+    let small = sandbox.run(&["sim", "small.toml", "--json"]).expect(0).out;
+    std::fs::write(sandbox.path(result), small).unwrap();
     let wrong = ["sim", "small.toml", "--json", "--set", "expect.stored=11"];
     for (arguments, code) in [
         (&["sim", "small.toml"][..], 0),
@@ -844,10 +847,10 @@ fn a_reader_who_goes_is_no_error() {
         (&["sim", "absent.toml"], 2),
     ] {
         // Both pipes are closed before the command can write: nothing may panic.
-        let mut child = bench.command(arguments).spawn().unwrap();
+        let mut child = sandbox.command(arguments).spawn().unwrap();
         drop((child.stdout.take(), child.stderr.take()));
         assert_eq!(wait(child).code, Some(code), "{arguments:?}");
-        let mut child = bench.command(arguments).spawn().unwrap();
+        let mut child = sandbox.command(arguments).spawn().unwrap();
         drop(child.stdout.take());
         wait(child).expect(code);
     }
@@ -857,13 +860,13 @@ fn a_reader_who_goes_is_no_error() {
 #[test]
 fn a_terminal_gets_colour_unless_it_is_refused() {
     // `script` gives a terminal; where it is not there, nothing can be said.
-    let bench = Bench::with(&[("small.toml", SMALL)]);
+    let sandbox = Sandbox::with(&[("small.toml", SMALL)]);
     let run = |name: &str, value: &str| {
         let inner = format!("{} sim small.toml", env!("CARGO_BIN_EXE_tidegate"));
         let mut command = Command::new("script");
         command
             .args(["-qec", &inner, "/dev/null"])
-            .current_dir(bench.folder.path())
+            .current_dir(sandbox.folder.path())
             .env_remove("NO_COLOR")
             .env("TERM", "xterm")
             .env(name, value)
@@ -892,14 +895,14 @@ fn signals() -> impl Iterator<Item = (&'static str, i32)> {
 
 #[test]
 fn a_signal_leaves_the_partial_result() {
-    let bench = Bench::with(&[("endless.toml", ENDLESS)]);
+    let sandbox = Sandbox::with(&[("endless.toml", ENDLESS)]);
     for (name, code) in signals() {
-        let child = bench
+        let child = sandbox
             .command(&["sim", "endless.toml", "--out", name])
             .spawn()
             .unwrap();
         // The folder is made after the signals are caught.
-        until("the start", || bench.path(name).is_dir());
+        until("the start", || sandbox.path(name).is_dir());
         signal(&child, name);
         let done = wait(child).expect(code);
         assert!(
@@ -912,10 +915,10 @@ fn a_signal_leaves_the_partial_result() {
             "{}",
             done.err
         );
-        let result = bench.json(&format!("{name}/result.json"));
+        let result = sandbox.json(&format!("{name}/result.json"));
         assert_eq!(result["partial"], true);
         assert_eq!(result["expected"], false);
-        let page = std::fs::read_to_string(bench.path(&format!("{name}/report.html"))).unwrap();
+        let page = std::fs::read_to_string(sandbox.path(&format!("{name}/report.html"))).unwrap();
         assert!(page.contains("<title>endless.toml, seed 1: partial</title>"));
     }
 }
@@ -923,7 +926,7 @@ fn a_signal_leaves_the_partial_result() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_signal_in_a_set_leaves_what_is_finished_and_the_partial_run() {
-    let bench = Bench::with(&[("small.toml", SMALL), ("endless.toml", ENDLESS)]);
+    let sandbox = Sandbox::with(&[("small.toml", SMALL), ("endless.toml", ENDLESS)]);
     // Its result is larger than what waits in memory to be written.
     let first = project("sims/nats/quickstart.toml");
     let arguments = [
@@ -936,13 +939,13 @@ fn a_signal_in_a_set_leaves_what_is_finished_and_the_partial_run() {
         "--out",
         "o",
     ];
-    let child = bench.command(&arguments).spawn().unwrap();
+    let child = sandbox.command(&arguments).spawn().unwrap();
     let length = |entry: std::io::Result<std::fs::DirEntry>| {
         entry.unwrap().metadata().map(|data| data.len())
     };
     // What is written of the first run waits in a temporary file.
     until("the end of the first run", || {
-        let files = bench.path("o").read_dir().ok();
+        let files = sandbox.path("o").read_dir().ok();
         files.is_some_and(|mut files| {
             files.any(|file| length(file).is_ok_and(|bytes| bytes > 2_000))
         })
@@ -959,54 +962,54 @@ fn a_signal_in_a_set_leaves_what_is_finished_and_the_partial_run() {
         "{}",
         done.out
     );
-    let set = bench.json("o/result.json");
+    let set = sandbox.json("o/result.json");
     let runs = set["runs"].as_array().unwrap();
     let partial: Vec<_> = runs.iter().map(|run| run["partial"].as_bool()).collect();
     assert_eq!(partial, [Some(false), Some(true)]);
     assert_eq!(set["summary"]["partial"], true);
     assert_eq!(set["summary"]["expected"], 1);
     assert_eq!(set["summary"]["unexpected"], 1);
-    assert_eq!(bench.path("o").read_dir().unwrap().count(), 1);
+    assert_eq!(sandbox.path("o").read_dir().unwrap().count(), 1);
 }
 
 #[test]
 fn a_trace_never_overwrites_the_file_that_is_run() {
-    let bench = Bench::with(&[("small.toml", SMALL)]);
+    let sandbox = Sandbox::with(&[("small.toml", SMALL)]);
     let arguments = ["sim", "small.toml", "--trace", "./small.toml", "--out", "o"];
-    let child = bench.command(&arguments).spawn().unwrap();
+    let child = sandbox.command(&arguments).spawn().unwrap();
     let done = wait(child).expect(2);
     assert!(done.err.contains("would overwrite"), "{}", done.err);
     assert_eq!(
-        std::fs::read_to_string(bench.path("small.toml")).unwrap(),
+        std::fs::read_to_string(sandbox.path("small.toml")).unwrap(),
         SMALL
     );
 }
 
 #[test]
 fn a_recording_never_overwrites_the_file_that_it_comes_from() {
-    let bench = Bench::new();
+    let sandbox = Sandbox::new();
     let vectors = project("tests/vectors/r3-2.15.1.json");
-    std::fs::copy(vectors, bench.path("cases.json")).unwrap();
-    let before = std::fs::read(bench.path("cases.json")).unwrap();
+    std::fs::copy(vectors, sandbox.path("cases.json")).unwrap();
+    let before = std::fs::read(sandbox.path("cases.json")).unwrap();
     let arguments = ["conform", "cases.json", "--against", "local", "--record"];
     for (target, code) in [("./cases.json", 2), ("absent/cases.json", 3)] {
-        let done = bench
+        let done = sandbox
             .run(&[&arguments[..], &[target]].concat())
             .expect(code);
         assert_eq!(done.err.lines().count(), 1, "{}", done.err);
         assert_eq!(done.out, "");
     }
-    assert_eq!(std::fs::read(bench.path("cases.json")).unwrap(), before);
+    assert_eq!(std::fs::read(sandbox.path("cases.json")).unwrap(), before);
 }
 
 #[test]
 fn a_second_signal_ends_at_once() {
-    let bench = Bench::with(&[("endless.toml", ENDLESS)]);
-    let child = bench
+    let sandbox = Sandbox::with(&[("endless.toml", ENDLESS)]);
+    let child = sandbox
         .command(&["sim", "endless.toml", "--out", "o"])
         .spawn()
         .unwrap();
-    until("the start", || bench.path("o").is_dir());
+    until("the start", || sandbox.path("o").is_dir());
     signal(&child, "TERM");
     signal(&child, "INT");
     let done = wait(child);
@@ -1020,28 +1023,28 @@ fn a_second_signal_ends_at_once() {
 
 #[test]
 fn nothing_half_written_stays_after_a_second_signal() {
-    let bench = Bench::with(&[("endless.toml", ENDLESS)]);
+    let sandbox = Sandbox::with(&[("endless.toml", ENDLESS)]);
     for (out, more) in [
         ("set", &["--seeds", "1..2"][..]),
         ("traced", &["--trace", "t"]),
     ] {
         let arguments = ["sim", "endless.toml", "--out", out];
-        let child = bench
+        let child = sandbox
             .command(&[&arguments[..], more].concat())
             .spawn()
             .unwrap();
-        until("the start", || bench.path(out).is_dir());
+        until("the start", || sandbox.path(out).is_dir());
         signal(&child, "TERM");
         signal(&child, "INT");
         wait(child);
         // The first may have been enough by the time of the second: then there is a result.
-        for folder in [bench.folder.path(), &bench.path(out)] {
+        for folder in [sandbox.folder.path(), &sandbox.path(out)] {
             let names = folder.read_dir().into_iter().flatten();
             for name in names.map(|entry| entry.unwrap().file_name()) {
                 assert!(!name.to_string_lossy().starts_with('.'), "{name:?}");
             }
         }
-        let left = bench.path(out).read_dir();
+        let left = sandbox.path(out).read_dir();
         let is_empty = left.is_ok_and(|mut names| names.next().is_none());
         assert!(!is_empty, "an empty folder stays");
     }
@@ -1050,19 +1053,19 @@ fn nothing_half_written_stays_after_a_second_signal() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_hangup_that_is_ignored_from_the_start_stays_ignored() {
-    let bench = Bench::with(&[("endless.toml", ENDLESS)]);
+    let sandbox = Sandbox::with(&[("endless.toml", ENDLESS)]);
     let inner = format!(
         "trap '' HUP; exec {} sim endless.toml --out o",
         env!("CARGO_BIN_EXE_tidegate")
     );
     let child = Command::new("sh")
         .args(["-c", &inner])
-        .current_dir(bench.folder.path())
+        .current_dir(sandbox.folder.path())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    until("the start", || bench.path("o").is_dir());
+    until("the start", || sandbox.path("o").is_dir());
     signal(&child, "HUP");
     signal(&child, "TERM");
     wait(child).expect(143);
@@ -1071,9 +1074,9 @@ fn a_hangup_that_is_ignored_from_the_start_stays_ignored() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_signal_ends_a_check_of_determinism() {
-    let bench = Bench::with(&[("endless.toml", ENDLESS)]);
+    let sandbox = Sandbox::with(&[("endless.toml", ENDLESS)]);
     let arguments = ["sim", "endless.toml", "--check-determinism"];
-    let child = bench.command(&arguments).spawn().unwrap();
+    let child = sandbox.command(&arguments).spawn().unwrap();
     // Signals are caught before the threads begin that are compared.
     let threads = format!("/proc/{}/task", child.id());
     until("the comparison", || {
@@ -1089,15 +1092,15 @@ fn a_signal_ends_a_check_of_determinism() {
 
 #[test]
 fn report_makes_pages_and_says_where() {
-    let bench = Bench::with(&[("small.toml", SMALL), ("file", "")]);
-    bench
+    let sandbox = Sandbox::with(&[("small.toml", SMALL), ("file", "")]);
+    sandbox
         .run(&["sim", "small.toml", "--out", "runs/a"])
         .expect(0);
-    bench
+    sandbox
         .run(&["sim", "small.toml", "--out", "runs/b"])
         .expect(0);
     let results = ["report", "runs/a/result.json", "runs/b/result.json"];
-    let done = bench
+    let done = sandbox
         .run(&[&results[..], &["--out", "pages", "--charts", "svg"]].concat())
         .expect(0);
     assert_eq!(
@@ -1105,21 +1108,21 @@ fn report_makes_pages_and_says_where() {
         "pages/small-sim-seed1.html\npages/small-sim-seed1-2.html\n"
     );
     assert_eq!(done.err, "tidegate: 2 pages in pages\n");
-    assert!(bench.path("pages/small-sim-seed1-2.html").is_file());
+    assert!(sandbox.path("pages/small-sim-seed1-2.html").is_file());
     let folder = ["report", "runs", "--out", "all", "--charts", "none"];
-    let done = bench.run(&folder).expect(0);
+    let done = sandbox.run(&folder).expect(0);
     assert_eq!(done.err, "tidegate: 2 pages in all\n");
-    let done = bench
+    let done = sandbox
         .run(&[&results[..], &["--out", "file"]].concat())
         .expect(3);
     assert!(done.err.contains("cannot write file/"), "{}", done.err);
-    let cut = std::fs::read_to_string(bench.path("runs/a/result.json")).unwrap();
-    std::fs::write(bench.path("cut.json"), &cut[..cut.len() / 2]).unwrap();
-    bench
+    let cut = std::fs::read_to_string(sandbox.path("runs/a/result.json")).unwrap();
+    std::fs::write(sandbox.path("cut.json"), &cut[..cut.len() / 2]).unwrap();
+    sandbox
         .run(&["report", "runs/a/result.json", "cut.json", "--out", "none"])
         .expect(2);
     assert!(
-        !bench.path("none").exists(),
+        !sandbox.path("none").exists(),
         "all is read before anything is written"
     );
 }
@@ -1128,7 +1131,7 @@ fn report_makes_pages_and_says_where() {
 fn compare_says_by_its_exit_code_whether_something_got_worse() {
     let text = "about = \"Open loop\"\nformat = 1\n[[publishers]]\nmessages = 20_000\n\
                 arrival = \"poisson\"\nrate_per_second = 20_000.0\nflow = 50\n";
-    let bench = Bench::with(&[("open.toml", text), ("empty/none", "")]);
+    let sandbox = Sandbox::with(&[("open.toml", text), ("empty/none", "")]);
     for (seed, flow) in [("1", "50"), ("2", "50"), ("1", "200"), ("2", "200")] {
         let flow = format!("publishers.0.flow={flow}");
         let out = format!("{flow}/{seed}");
@@ -1142,10 +1145,10 @@ fn compare_says_by_its_exit_code_whether_something_got_worse() {
             "--out",
             &out,
         ];
-        bench.run(&run).expect(0);
+        sandbox.run(&run).expect(0);
     }
     let (few, many) = ("publishers.0.flow=50", "publishers.0.flow=200");
-    let worse = bench
+    let worse = sandbox
         .run(&["compare", few, many, "--out", "seen"])
         .expect(1);
     assert!(
@@ -1166,9 +1169,9 @@ fn compare_says_by_its_exit_code_whether_something_got_worse() {
         "compare-latency.svg",
         "compare-latency.png",
     ] {
-        assert!(bench.path("seen").join(file).is_file(), "{file}");
+        assert!(sandbox.path("seen").join(file).is_file(), "{file}");
     }
-    let back = bench
+    let back = sandbox
         .run(&["compare", many, few, "--judge", "ack-p50,ack-p99", "--json"])
         .expect(0);
     let document: Value = serde_json::from_str(&back.out).unwrap();
@@ -1178,8 +1181,8 @@ fn compare_says_by_its_exit_code_whether_something_got_worse() {
     let one = "publishers.0.flow=50/1/result.json";
     let other = "publishers.0.flow=50/2";
     let close = ["compare", one, other, "--tolerance", "0%"];
-    bench.run(&close).expect(0);
-    let strict = bench.run(&[&close[..], &["--strict"]].concat()).expect(1);
+    sandbox.run(&close).expect(0);
+    let strict = sandbox.run(&[&close[..], &["--strict"]].concat()).expect(1);
     assert!(
         strict.err.contains("not sure that it is no worse"),
         "{}",
@@ -1198,16 +1201,16 @@ fn compare_says_by_its_exit_code_whether_something_got_worse() {
         (&["compare", one], "CANDIDATE"),
         (&["compare", one, one, one, one, one, one, one], "CANDIDATE"),
     ] {
-        let refused = bench.run(arguments).expect(2);
+        let refused = sandbox.run(arguments).expect(2);
         assert!(refused.err.contains(part), "{}", refused.err);
     }
 }
 
 #[test]
 fn conform_holds_the_model_to_recordings() {
-    let bench = Bench::new();
+    let sandbox = Sandbox::new();
     let vectors = project("tests/vectors/r1-2.15.1.json");
-    let done = bench.run(&["conform", &vectors, "--json"]).expect(0);
+    let done = sandbox.run(&["conform", &vectors, "--json"]).expect(0);
     let summary = done.document();
     assert_eq!(summary["passed"], 183);
     assert_eq!(done.err, "", "nothing failed");
@@ -1217,11 +1220,11 @@ fn conform_holds_the_model_to_recordings() {
     for case in old["cases"].as_array_mut().unwrap().iter_mut().skip(1) {
         case["server_version"] = "2.13.0".into();
     }
-    std::fs::write(bench.path("old.json"), old.to_string()).unwrap();
-    let brief = bench.run(&["conform", "old.json"]).expect(0);
+    std::fs::write(sandbox.path("old.json"), old.to_string()).unwrap();
+    let brief = sandbox.run(&["conform", "old.json"]).expect(0);
     assert!(brief.out.contains(" more\n") && brief.out.lines().count() < 20);
     assert!(brief.out.contains("1 passed, 0 failed, 182 skipped"));
-    let verbose = bench.run(&["conform", "old.json", "-v"]).expect(0);
+    let verbose = sandbox.run(&["conform", "old.json", "-v"]).expect(0);
     assert!(verbose.err.contains("ok      fi-"), "progress is on stderr");
     assert!(!verbose.out.contains(" more\n"));
     // A recording that is wrong in one case.
@@ -1232,8 +1235,8 @@ fn conform_holds_the_model_to_recordings() {
         .find(|case| case["name"] == "fi-single-commit")
         .unwrap();
     case["steps"][1]["expect"][0]["body"]["count"] = 2.into();
-    std::fs::write(bench.path("wrong.json"), file.to_string()).unwrap();
-    let done = bench.run(&["conform", "wrong.json"]);
+    std::fs::write(sandbox.path("wrong.json"), file.to_string()).unwrap();
+    let done = sandbox.run(&["conform", "wrong.json"]);
     let done = done.expect(1);
     let replay = replay_of(&done.err);
     assert_eq!(replay, ["conform", "wrong.json"]);
@@ -1246,17 +1249,19 @@ fn conform_holds_the_model_to_recordings() {
 
 #[test]
 fn conform_without_a_server_is_about_the_surroundings() {
-    let bench = Bench::new();
+    let sandbox = Sandbox::new();
     let vectors = project("tests/vectors/r1-2.15.1.json");
     let arguments = ["conform", &vectors, "--against", "nats://127.0.0.1:1"];
-    bench.run(&arguments).expect(3);
-    let done = bench.run(&[&arguments[..], &["--json"]].concat()).expect(3);
+    sandbox.run(&arguments).expect(3);
+    let done = sandbox
+        .run(&[&arguments[..], &["--json"]].concat())
+        .expect(3);
     assert_eq!(done.document()["partial"], true);
-    bench
+    sandbox
         .run(&[&arguments[..], &["--record", "r.json"]].concat())
         .expect(3);
-    assert!(!bench.path("r.json").exists());
-    assert_eq!(bench.folder.path().read_dir().unwrap().count(), 0);
+    assert!(!sandbox.path("r.json").exists());
+    assert_eq!(sandbox.folder.path().read_dir().unwrap().count(), 0);
 }
 
 // -- live -------------------------------------------------------------------------------------
@@ -1267,7 +1272,7 @@ const LIVE: &str = "about = \"A hundred messages\"\nformat = 1\n[stream]\nname =
 
 fn server() -> PathBuf {
     static SERVER: OnceLock<PathBuf> = OnceLock::new();
-    let find = || find_server(None, &Surroundings::of_process(), &mut |_| {});
+    let find = || find_server(None, &SearchPaths::of_process(), &mut |_| {});
     SERVER.get_or_init(|| find().unwrap().path).clone()
 }
 
@@ -1329,8 +1334,8 @@ fn until_messages(url: &str) {
 
 #[test]
 fn a_live_run_agrees_with_what_is_read_back() {
-    let bench = Bench::with(&[("live.toml", LIVE)]);
-    let mut command = bench.command(&[
+    let sandbox = Sandbox::with(&[("live.toml", LIVE)]);
+    let mut command = sandbox.command(&[
         "live",
         "live.toml",
         "--local",
@@ -1350,7 +1355,7 @@ fn a_live_run_agrees_with_what_is_read_back() {
         done.out
             .contains("this agrees with what publishers were told")
     );
-    let result = bench.json("o/result.json");
+    let result = sandbox.json("o/result.json");
     assert_eq!(result["world"], "live");
     assert_eq!(result["seed"], 3);
     assert_eq!(result["totals"]["stored"], 100);
@@ -1365,7 +1370,7 @@ fn a_live_run_agrees_with_what_is_read_back() {
 
 #[test]
 fn scenarios_without_faults_do_live_what_they_expect() {
-    let bench = Bench::new();
+    let sandbox = Sandbox::new();
     let files = std::fs::read_dir(project("sims/nats")).unwrap();
     let mut files: Vec<String> = files
         .map(|entry| entry.unwrap().path().to_str().unwrap().to_owned())
@@ -1386,7 +1391,7 @@ fn scenarios_without_faults_do_live_what_they_expect() {
         .collect();
     files.sort();
     let arguments = ["live", "--json", "--strict"].map(str::to_owned);
-    let mut command = bench.command(&[&arguments[..], &files].concat());
+    let mut command = sandbox.command(&[&arguments[..], &files].concat());
     let done = wait(command.env("NATS_SERVER", server()).spawn().unwrap()).expect(0);
     let document = done.document();
     assert!(files.len() >= 6, "{files:?}");
@@ -1415,12 +1420,12 @@ fn scenarios_without_faults_do_live_what_they_expect() {
 fn a_stream_that_is_another_one_is_bad_input() {
     let servers = local_servers();
     let url = servers.urls()[0].clone();
-    let bench = Bench::with(&[("live.toml", LIVE)]);
+    let sandbox = Sandbox::with(&[("live.toml", LIVE)]);
     let other = "{\"name\":\"CLI\",\"subjects\":[\"cli.>\"],\"storage\":\"memory\"}";
     let made = ask(&url, "$JS.API.STREAM.CREATE.CLI", other).unwrap();
     assert!(made["error"].is_null(), "{made}");
     let arguments = ["live", "live.toml", "--servers", &url];
-    let done = bench.run(&arguments).expect(2);
+    let done = sandbox.run(&arguments).expect(2);
     assert!(done.err.contains("stream CLI exists and"), "{}", done.err);
     servers.stop().unwrap();
 }
@@ -1430,9 +1435,9 @@ fn a_server_that_is_killed_ends_the_run_and_the_stream_is_named() {
     let servers = local_servers();
     let url = servers.urls()[0].clone();
     let file = long_live().replace("messages = 1_000", "messages = 1_000\nack_timeout = \"1s\"");
-    let bench = Bench::with(&[("live.toml", &file)]);
+    let sandbox = Sandbox::with(&[("live.toml", &file)]);
     let arguments = ["live", "live.toml", "--servers", &url, "--out", "o"];
-    let child = bench.command(&arguments).spawn().unwrap();
+    let child = sandbox.command(&arguments).spawn().unwrap();
     until_messages(&url);
     servers.stop().unwrap();
     let done = wait(child).expect(3);
@@ -1442,7 +1447,7 @@ fn a_server_that_is_killed_ends_the_run_and_the_stream_is_named() {
         done.err
     );
     assert!(done.err.contains("the connection is lost"), "{}", done.err);
-    let result = bench.json("o/result.json");
+    let result = sandbox.json("o/result.json");
     assert_eq!(result["partial"], true);
     assert_eq!(result["expected"], false);
     // The load would go on for half a minute.
@@ -1457,7 +1462,7 @@ fn a_stream_that_cannot_be_made_is_for_the_file_to_change() {
     let other = "{\"name\":\"OTHER\",\"subjects\":[\"cli.*\"]}";
     let made = ask(&url, "$JS.API.STREAM.CREATE.OTHER", other).unwrap();
     assert!(made["error"].is_null(), "{made}");
-    let bench = Bench::with(&[("live.toml", LIVE)]);
+    let sandbox = Sandbox::with(&[("live.toml", LIVE)]);
     for (set, why) in [
         (
             "seed=1",
@@ -1470,7 +1475,7 @@ fn a_stream_that_cannot_be_made_is_for_the_file_to_change() {
         ),
     ] {
         let arguments = ["live", "live.toml", "--servers", &url, "--set", set];
-        let done = bench.run(&arguments).expect(2);
+        let done = sandbox.run(&arguments).expect(2);
         assert!(done.err.contains(why), "{}", done.err);
     }
     servers.stop().unwrap();
@@ -1480,12 +1485,12 @@ fn a_stream_that_cannot_be_made_is_for_the_file_to_change() {
 fn a_live_run_that_is_not_as_expected_can_be_repeated() {
     let servers = local_servers();
     let url = servers.urls()[0].clone();
-    let bench = Bench::with(&[("live.toml", LIVE)]);
+    let sandbox = Sandbox::with(&[("live.toml", LIVE)]);
     let with_password = url.replace("nats://", "nats://me:secret@");
     let arguments = ["live", "live.toml", "--set", "expect.stored=7", "--servers"];
     for (servers, environment) in [(url.as_str(), ""), ("env", with_password.as_str())] {
         let run = |arguments: &[&str]| {
-            let mut command = bench.command(arguments);
+            let mut command = sandbox.command(arguments);
             wait(command.env("NATS_URL", environment).spawn().unwrap())
         };
         let done = run(&[&arguments[..], &[servers, "--json"]].concat()).expect(1);
@@ -1505,9 +1510,9 @@ fn a_live_run_that_is_not_as_expected_can_be_repeated() {
 fn a_message_that_vanishes_makes_a_violation() {
     let servers = local_servers();
     let url = servers.urls()[0].clone();
-    let bench = Bench::with(&[("live.toml", &long_live().replace("30s", "3s"))]);
+    let sandbox = Sandbox::with(&[("live.toml", &long_live().replace("30s", "3s"))]);
     let arguments = ["live", "live.toml", "--servers", &url, "--json"];
-    let child = bench.command(&arguments).spawn().unwrap();
+    let child = sandbox.command(&arguments).spawn().unwrap();
     until_messages(&url);
     let deleted = ask(&url, "$JS.API.STREAM.MSG.DELETE.CLI", "{\"seq\":1}");
     assert_eq!(deleted.unwrap()["success"], true);
@@ -1534,9 +1539,9 @@ fn a_message_that_vanishes_makes_a_violation() {
 fn a_stream_that_others_publish_to_stays() {
     let servers = local_servers();
     let url = servers.urls()[0].clone();
-    let bench = Bench::with(&[("live.toml", &long_live().replace("30s", "3s"))]);
+    let sandbox = Sandbox::with(&[("live.toml", &long_live().replace("30s", "3s"))]);
     let arguments = ["live", "live.toml", "--servers", &url, "--json"];
-    let child = bench.command(&arguments).spawn().unwrap();
+    let child = sandbox.command(&arguments).spawn().unwrap();
     until_messages(&url);
     assert!(ask(&url, "cli.x", "not of this run").unwrap()["seq"].is_u64());
     let result = wait(child).document();
@@ -1549,15 +1554,15 @@ fn a_stream_that_others_publish_to_stays() {
 
 #[test]
 fn a_conformance_run_without_a_case_is_not_green() {
-    let bench = Bench::with(&[]);
+    let sandbox = Sandbox::with(&[]);
     let recorded = project("tests/vectors/r1-2.14.0.json");
-    let mut command = bench.command(&["conform", &recorded, "--against", "local"]);
+    let mut command = sandbox.command(&["conform", &recorded, "--against", "local"]);
     // The server at hand is of another version than the recording.
     command.env("NATS_SERVER", server());
     let done = wait(command.spawn().unwrap()).expect(3);
     assert!(done.err.contains("no case could be run"), "{}", done.err);
     // Nor on the model, if it is the version asked for that leaves none.
-    let none = bench.run(&["conform", &recorded, "--server-version", "2.14.3"]);
+    let none = sandbox.run(&["conform", &recorded, "--server-version", "2.14.3"]);
     assert!(none.expect(3).err.contains("no case could be run"));
 }
 
@@ -1565,14 +1570,14 @@ fn a_conformance_run_without_a_case_is_not_green() {
 fn a_signal_leaves_the_partial_result_of_a_live_run() {
     let servers = local_servers();
     let url = servers.urls()[0].clone();
-    let bench = Bench::with(&[("long.toml", &long_live())]);
+    let sandbox = Sandbox::with(&[("long.toml", &long_live())]);
     for (name, code) in signals() {
         let arguments = ["live", "long.toml", "--servers", &url, "--out", name];
-        let child = bench.command(&arguments).spawn().unwrap();
+        let child = sandbox.command(&arguments).spawn().unwrap();
         until_messages(&url);
         signal(&child, name);
         wait(child).expect(code);
-        let result = bench.json(&format!("{name}/result.json"));
+        let result = sandbox.json(&format!("{name}/result.json"));
         assert_eq!(result["partial"], true);
         assert!(result["totals"]["published"].as_u64().unwrap() > 0);
         let info = ask(&url, "$JS.API.STREAM.INFO.CLI", "").unwrap();
@@ -1586,9 +1591,9 @@ fn a_signal_leaves_the_partial_result_of_a_live_run() {
 fn a_signal_ends_a_live_run_though_the_server_stands_still() {
     let servers = local_servers();
     let url = servers.urls()[0].clone();
-    let bench = Bench::with(&[("long.toml", &long_live())]);
+    let sandbox = Sandbox::with(&[("long.toml", &long_live())]);
     let arguments = ["live", "long.toml", "--servers", &url, "--out", "o"];
-    let child = bench.command(&arguments).spawn().unwrap();
+    let child = sandbox.command(&arguments).spawn().unwrap();
     until_messages(&url);
     signal_process(servers.pids()[0], "STOP");
     signal(&child, "INT");
@@ -1600,7 +1605,7 @@ fn a_signal_ends_a_live_run_though_the_server_stands_still() {
         "{}",
         done.err
     );
-    assert_eq!(bench.json("o/result.json")["partial"], true);
+    assert_eq!(sandbox.json("o/result.json")["partial"], true);
     servers.stop().unwrap();
 }
 
@@ -1610,13 +1615,13 @@ fn a_signal_while_servers_start_leaves_nothing() {
     use std::os::unix::fs::PermissionsExt;
     // A server that has a version and is never ready.
     let script = "#!/bin/sh\n[ \"$1\" = -c ] && exec sleep 600\necho nats-server: v2.15.1\n";
-    let bench = Bench::with(&[("live.toml", LIVE), ("server", script)]);
-    let server = bench.path("server");
+    let sandbox = Sandbox::with(&[("live.toml", LIVE), ("server", script)]);
+    let server = sandbox.path("server");
     std::fs::set_permissions(&server, PermissionsExt::from_mode(0o755)).unwrap();
-    let temporary = bench.path("temporary");
+    let temporary = sandbox.path("temporary");
     std::fs::create_dir(&temporary).unwrap();
     for (name, code) in [("INT", 130), ("TERM", 143)] {
-        let mut command = bench.command(&["live", "live.toml", "--local", "3", "--out", "o"]);
+        let mut command = sandbox.command(&["live", "live.toml", "--local", "3", "--out", "o"]);
         command
             .env("NATS_SERVER", &server)
             .env("TMPDIR", &temporary);
@@ -1634,7 +1639,7 @@ fn a_signal_while_servers_start_leaves_nothing() {
              seconds\ntidegate: interrupted before anything was measured\n"
         );
         assert_eq!(done.out, "");
-        assert!(!bench.path("o").exists(), "no folder stays");
+        assert!(!sandbox.path("o").exists(), "no folder stays");
         assert_eq!(temporary.read_dir().unwrap().count(), 0);
     }
 }
@@ -1687,8 +1692,8 @@ fn a_signal_while_the_stream_is_made_leaves_no_stream() {
     let servers = local_servers();
     let url = servers.urls()[0].clone();
     let (slow, asked, open) = slow_to_create(&url);
-    let bench = Bench::with(&[("live.toml", LIVE)]);
-    let child = bench
+    let sandbox = Sandbox::with(&[("live.toml", LIVE)]);
+    let child = sandbox
         .command(&["live", "live.toml", "--servers", &slow])
         .spawn()
         .unwrap();
@@ -1708,7 +1713,7 @@ fn a_signal_while_the_stream_is_made_leaves_no_stream() {
         done.err
     );
     assert!(!made(), "the stream is removed");
-    assert!(!bench.path("results/live-live-seed1").exists());
+    assert!(!sandbox.path("results/live-live-seed1").exists());
     servers.stop().unwrap();
 }
 
@@ -1719,7 +1724,7 @@ fn a_failing_second_file_does_not_cost_the_first() {
     let big = LIVE
         .replace("64B", "128KiB")
         .replace("messages = 100", "messages = 1");
-    let bench = Bench::with(&[("live.toml", LIVE), ("big.toml", &big)]);
+    let sandbox = Sandbox::with(&[("live.toml", LIVE), ("big.toml", &big)]);
     let arguments = [
         "live",
         "live.toml",
@@ -1729,11 +1734,11 @@ fn a_failing_second_file_does_not_cost_the_first() {
         "--out",
         "o",
     ];
-    let done = bench.run(&arguments).expect(2);
+    let done = sandbox.run(&arguments).expect(2);
     let why = "big.toml: publishers[0].payload: messages have up to 131072 bytes with their headers; \
                this server takes 65536 (max_payload)";
     assert!(done.err.contains(why), "{}", done.err);
-    let set = bench.json("o/result.json");
+    let set = sandbox.json("o/result.json");
     assert_eq!(set["summary"]["runs"], 1);
     assert_eq!(set["summary"]["partial"], true);
     servers.stop().unwrap();
@@ -1741,8 +1746,8 @@ fn a_failing_second_file_does_not_cost_the_first() {
 
 #[test]
 fn no_server_or_a_hostile_one_is_about_the_surroundings() {
-    let bench = Bench::with(&[("live.toml", LIVE)]);
-    let done = bench
+    let sandbox = Sandbox::with(&[("live.toml", LIVE)]);
+    let done = sandbox
         .run(&["live", "live.toml", "--servers", "nats://127.0.0.1:1"])
         .expect(3);
     assert!(
@@ -1750,7 +1755,7 @@ fn no_server_or_a_hostile_one_is_about_the_surroundings() {
             .contains("no NATS server answers at nats://127.0.0.1:1")
     );
     assert!(
-        !bench.path("results/live-live-seed1").exists(),
+        !sandbox.path("results/live-live-seed1").exists(),
         "no empty folder stays"
     );
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -1760,12 +1765,12 @@ fn no_server_or_a_hostile_one_is_about_the_surroundings() {
             let _ = stream.and_then(|mut stream| stream.write_all(b"INFO {\x1b[2J\r\n"));
         }
     });
-    let done = bench
+    let done = sandbox
         .run(&["live", "live.toml", "--servers", &url])
         .expect(3);
     assert!(!done.err.contains('\x1b'), "{:?}", done.err);
-    let mut command = bench.command(&["live", "live.toml"]);
-    let absent = bench.path("no-server");
+    let mut command = sandbox.command(&["live", "live.toml"]);
+    let absent = sandbox.path("no-server");
     let done = wait(command.env("NATS_SERVER", absent).spawn().unwrap()).expect(3);
     assert!(done.err.contains("NATS_SERVER names "), "{}", done.err);
 }

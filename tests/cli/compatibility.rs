@@ -72,7 +72,7 @@ fn a_new_result_has_every_released_field() {
 #[test]
 fn released_results_load_whole() {
     for name in RESULTS {
-        let loaded = ResultFile::load(format!("{RELEASED}/{name}").as_ref()).unwrap();
+        let loaded = ResultFile::parse(name, &fixture(name)).unwrap();
         assert_contains(&json(&loaded.to_json()), &json(&fixture(name)), name);
     }
 }

@@ -1,7 +1,4 @@
 //! The examples in other languages, run against the served model as their readers would.
-//!
-//! Leans on the binary, and on Node.js with npm for the JavaScript client: without them its test says
-//! aloud that it did nothing.
 
 use crate::common::served;
 

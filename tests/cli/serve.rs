@@ -1,7 +1,7 @@
 //! `tidegate serve` as clients meet it: the unmodified crates async-nats and jetstream-extra, recorded
 //! exchanges, faults, and the command line.
 //!
-//! Leans on the binary. Listens on 127.0.0.1 only, on free ports.
+//! Listens on 127.0.0.1 only, on free ports.
 
 use crate::common::raw;
 use crate::common::served;

@@ -1,7 +1,6 @@
 //! Clients of others against `tidegate serve`: the NATS command line tool and the Python client.
 //!
-//! Leans on Go and on Python, with which the clients are installed once, below `target/`: without
-//! them a test says aloud that it did nothing. The JavaScript client is in `tests/examples.rs`.
+//! The JavaScript client is in `tests/cli/examples.rs`.
 
 use crate::common::served;
 

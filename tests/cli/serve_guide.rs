@@ -1,7 +1,5 @@
 //! The worked examples of `docs/serve.md`: each is served, and what its client says and hears is said
 //! and heard.
-//!
-//! Leans on the binary and on the text of the page.
 
 use crate::common::raw;
 use crate::common::served;

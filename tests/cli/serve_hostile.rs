@@ -1,6 +1,6 @@
 //! `tidegate serve` among users who mean it ill, or do not know better.
 //!
-//! Leans on the binary, and on `/proc` for its memory and processor time. Whatever they do, others
+//! Whatever they do, others
 //! are served, nothing panics, and what they took is given back.
 
 #![cfg(target_os = "linux")]

@@ -1,6 +1,6 @@
 //! `tidegate live` against `tidegate serve`: the two worlds of a file at each other, read-back included.
 //!
-//! Leans on the binary. What `live` finds in the stream comes by direct gets, or by single calls,
+//! What `live` finds in the stream comes by direct gets, or by single calls,
 //! since the served model refuses consumers; a planted defect shows that it looks.
 
 use crate::common::served;

@@ -4,7 +4,7 @@
 //! own order: what a publisher sends, what is lost, what arrives, what becomes of messages in the
 //! stream, what the server answers. How these interleave is timing. A batch goes by its publisher
 //! and by its place among the batches of that publisher, since the numbers of batches follow the
-//! order in which all publishers open theirs. Leans on `event`.
+//! order in which all publishers open theirs.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -34,7 +34,7 @@ pub(crate) struct Batch {
     /// Pings and ends of batch that arrived.
     pub(crate) controls: Vec<Sent>,
     /// What became of its messages in the stream.
-    pub(crate) fates: Vec<Fate>,
+    pub(crate) fates: Vec<FrameAction>,
     /// What the server sent.
     pub(crate) answered: Vec<Answer>,
     /// So many of these answers were sent before the first batch of the run was over for the server.
@@ -53,13 +53,13 @@ pub(crate) struct Sent {
 
 /// What became of a message in the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum FrameAction {
     Stored { sequence: u64, bytes: u32 },
     Deduplicated { sequence: u64 },
     Rejected { sequence: u64, code: u16 },
 }
 
-impl Fate {
+impl FrameAction {
     /// What is refused or known already is dealt with on receipt, what is stored when a quorum has it: with
     /// replicas which of the two comes first is timing.
     pub(crate) const fn is_stored(self) -> bool {
@@ -191,18 +191,18 @@ pub(crate) fn parted<T: PartialEq + Debug>(what: &str, one: &[T], other: &[T]) -
     Some(format!("{what} {index}: {one:?} against {other:?}"))
 }
 
-fn fate(event: &Event) -> Option<Fate> {
+fn fate(event: &Event) -> Option<FrameAction> {
     Some(match *event {
         Event::Stored {
             bytes, sequence, ..
-        } => Fate::Stored {
+        } => FrameAction::Stored {
             sequence: sequence.0,
             bytes,
         },
-        Event::Deduplicated { sequence, .. } => Fate::Deduplicated {
+        Event::Deduplicated { sequence, .. } => FrameAction::Deduplicated {
             sequence: sequence.0,
         },
-        Event::Rejected { code, sequence, .. } => Fate::Rejected {
+        Event::Rejected { code, sequence, .. } => FrameAction::Rejected {
             sequence: sequence.0,
             code,
         },

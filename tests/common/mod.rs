@@ -19,7 +19,7 @@ use tidegate::event::Observer;
 use tidegate::report::{Cost, RunLane, RunRecord, RunResult, World};
 use tidegate::scenario::{Lane, Scenario};
 use tidegate::seed::Seed;
-use tidegate::sim::{Outside, SimOutcome, run as run_world};
+use tidegate::sim::{RunControl, SimOutcome, run as run_world};
 
 /// Runs `text` at `seed`.
 pub(crate) fn run(text: &str, seed: u64) -> SimOutcome {
@@ -40,12 +40,12 @@ pub(crate) fn run_in(
     observer: Option<&mut (dyn Observer + Send)>,
 ) -> SimOutcome {
     let stop = AtomicBool::new(false);
-    let outside = Outside {
+    let control = RunControl {
         stop: &stop,
         progress: &mut |_| {},
         observer: observer.map(|observer| observer as _),
     };
-    run_world(&scenario.settings, Seed(seed), lane, outside)
+    run_world(&scenario.settings, Seed(seed), lane, control)
         .unwrap_or_else(|error| panic!("{}: {error}", scenario.file))
 }
 

@@ -1,6 +1,6 @@
 //! A client that is nothing but a socket: it says what it is told to, and hears what comes.
 //!
-//! Leans on the standard library, and on `tokio` for the time. Taken in by `#[path]`.
+//! Taken in by `#[path]`.
 
 #![allow(dead_code, reason = "each test uses its part")]
 

@@ -1,7 +1,7 @@
 //! A scripted NATS server for simulated networks: greets, answers pings and requests, and acks fast
 //! batches. It knows just enough of the protocol, and stores nothing.
 //!
-//! Leans on `nats::wire` and on `tokio::net`. Included by tests and a benchmark.
+//! Included by tests and a benchmark.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,10 +21,10 @@ use tokio::net::{TcpListener, TcpStream};
 pub(crate) const PORT: u16 = 4_222;
 
 /// Hears what the server reads: from whom, and how many bytes at once.
-pub(crate) type Ear = Rc<dyn Fn(SocketAddr, usize)>;
+pub(crate) type EventTap = Rc<dyn Fn(SocketAddr, usize)>;
 
 /// Serves every connection until the host ends.
-pub(crate) async fn serve(ear: Ear) {
+pub(crate) async fn serve(ear: EventTap) {
     let listener = TcpListener::bind(("0.0.0.0", PORT)).await.expect("a port");
     loop {
         let (stream, from) = listener.accept().await.expect("a connection");
@@ -36,7 +36,7 @@ pub(crate) async fn serve(ear: Ear) {
     }
 }
 
-async fn converse(mut stream: TcpStream, from: SocketAddr, ear: Ear) -> io::Result<()> {
+async fn converse(mut stream: TcpStream, from: SocketAddr, ear: EventTap) -> io::Result<()> {
     let mut session = Session::default();
     let mut decoder = Decoder::<ClientFrame>::new(Limits::default());
     let mut incoming = BytesMut::with_capacity(64 << 10);

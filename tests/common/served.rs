@@ -1,6 +1,6 @@
 //! A `tidegate serve` under test: started on a free port of 127.0.0.1, killed when dropped.
 //!
-//! Leans on the binary. Taken in by `#[path]`, so that a test that wants no more has no more.
+//! Taken in by `#[path]`, so that a test that wants no more has no more.
 
 #![allow(dead_code, reason = "each test uses its part")]
 

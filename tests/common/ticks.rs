@@ -1,6 +1,6 @@
 //! What a child process has done.
 //!
-//! Leans on the standard library. Taken in by `#[path]`.
+//! Taken in by `#[path]`.
 
 use std::process::Child;
 

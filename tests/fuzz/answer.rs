@@ -1,6 +1,4 @@
 //! Target: what a server answers, read from any bytes and from what is printed.
-//!
-//! Leans on `dice` and `nats::ack`.
 
 use std::borrow::Cow;
 

@@ -1,6 +1,4 @@
 //! Random bytes used as choices: what turns them into input that nearly is right.
-//!
-//! Leans on nothing.
 
 /// Hands out the bytes of an input as choices; 0 for ever when they are used up.
 pub(crate) struct Dice<'a> {

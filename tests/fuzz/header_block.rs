@@ -1,6 +1,4 @@
 //! Target: header blocks, read from any bytes and from what is printed.
-//!
-//! Leans on `dice` and `nats::header`.
 
 use tidegate::nats::header::{HeaderBlock, Headers, Status};
 

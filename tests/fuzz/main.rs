@@ -21,7 +21,7 @@
 //!
 //! As many targets run side by side as there are cores. `BOLERO_RANDOM_TEST_TIME_MS=60000 cargo
 //! test --test fuzz` gives each a minute. A failing input that is worth keeping goes into the corpus
-//! as a file. Leans on `bolero` and on the library.
+//! as a file.
 
 mod answer;
 mod dice;

@@ -1,8 +1,6 @@
 //! Target: what a monitoring port answers, read from any bytes and from spoiled answers.
-//!
-//! Leans on `dice` and `live`.
 
-use tidegate::live::{Answers, lags_of};
+use tidegate::live::{MonitorResponses, lags_of};
 
 use crate::dice::Dice;
 
@@ -50,7 +48,7 @@ pub(crate) fn check(input: &[u8]) {
 
 /// Whatever comes, its figures are such as a result can hold.
 fn read(varz: &[u8], jsz: Option<&[u8]>, connz: Option<&[u8]>) {
-    let Ok(said) = Answers::read(varz, jsz, connz, "S") else {
+    let Ok(said) = MonitorResponses::read(varz, jsz, connz, "S") else {
         return;
     };
     let figures = said.figures();

@@ -1,6 +1,4 @@
 //! Target: the fast-ingest reply subject, against a second reading of its rules.
-//!
-//! Leans on `dice` and `nats::reply`.
 
 use tidegate::nats::reply::{
     BATCH_ID_BYTES_MAX, FastReply, Parsed, ReplyPrefix, SEQUENCE_MAX, parse,

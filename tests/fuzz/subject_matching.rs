@@ -1,6 +1,4 @@
 //! Target: subjects and filters, against a matcher that tries everything.
-//!
-//! Leans on `dice` and `nats::subject`.
 
 use tidegate::nats::subject::{check_filter, check_publish, is_literal, matches, overlap};
 

@@ -15,7 +15,7 @@ use rcgen::{
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tidegate::live::{Surroundings, find_server};
+use tidegate::live::{SearchPaths, find_server};
 
 const SECRET: &str = "hunter2-secret";
 const FILE: &str = "about = \"A hundred messages\"\nformat = 1\n[[publishers]]\nmessages = 100\n\
@@ -37,7 +37,7 @@ struct Done {
 
 impl Server {
     fn start(folder: TempDir, config: &str) -> Self {
-        let binary = find_server(None, &Surroundings::of_process(), &mut |_| {})
+        let binary = find_server(None, &SearchPaths::of_process(), &mut |_| {})
             .unwrap()
             .path;
         // Let go again at once, for the server to take.

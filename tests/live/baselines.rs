@@ -6,7 +6,7 @@ use crate::common;
 
 use tidegate::event::{Event, Observer, Outcome};
 use tidegate::live::{
-    Ended, Interrupts, LocalServers, Options, ReadBack, RunOptions, Surroundings, Target,
+    Ended, Interrupts, LocalServers, Options, ReadBack, RunOptions, SearchPaths, Target,
     find_server, run,
 };
 use tidegate::machine::Time;
@@ -42,13 +42,13 @@ fn simulated(scenario: &Scenario, seed: u64) -> RunResult {
 
 /// What the publishers of a live run tell of their acks.
 #[derive(Default)]
-struct Told {
+struct LossReport {
     single: Vec<u64>,
     counted: Vec<u64>,
     ended: Vec<(Outcome, u16, u64)>,
 }
 
-impl Observer for Told {
+impl Observer for LossReport {
     fn see(&mut self, _: Time, event: &Event) {
         match *event {
             Event::MessageAckSeen { sequence, .. } => self.single.push(sequence.0),
@@ -64,7 +64,7 @@ impl Observer for Told {
     }
 }
 
-fn live(servers: &LocalServers, scenario: &Scenario) -> (ReadBack, Told) {
+fn live(servers: &LocalServers, scenario: &Scenario) -> (ReadBack, LossReport) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -73,7 +73,7 @@ fn live(servers: &LocalServers, scenario: &Scenario) -> (ReadBack, Told) {
         let mut interrupts = Interrupts::new().unwrap();
         let target = Target::prepare(servers.urls(), &scenario.settings.streams_of_run()).await;
         let target = target.unwrap();
-        let mut told = Told::default();
+        let mut told = LossReport::default();
         let options = RunOptions {
             seed: Seed(1),
             read_back: true,
@@ -92,7 +92,7 @@ fn live(servers: &LocalServers, scenario: &Scenario) -> (ReadBack, Told) {
 
 #[test]
 fn a_real_server_stores_and_acknowledges_what_each_of_them_publishes() {
-    let surroundings = Surroundings::of_process();
+    let surroundings = SearchPaths::of_process();
     let binary = find_server(None, &surroundings, &mut |text| eprintln!("{text}")).unwrap();
     let servers = LocalServers::start(1, &Options::new(binary.path)).unwrap();
     for client in CLIENTS {

@@ -1,7 +1,7 @@
 //! The recorded exchanges of `tests/vectors/`, replayed against the server model and, where a
 //! nats-server can be found, against the real one.
 //!
-//! Leans on `conform`, and on the binary for the command line. Each check is also shown to fail.
+//! Each check is also shown to fail.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
-use tidegate::live::{Surroundings, find_server};
+use tidegate::live::{SearchPaths, find_server};
 
 /// What is wanted of each flow: an ack for each message takes a round trip, and what the load owes after
 /// the two seconds is to be made good on a busy machine, too.
@@ -37,7 +37,7 @@ fn start(folder: &Path, flow: u16) -> Child {
 }
 
 fn live(folder: &Path, arguments: &[&str]) -> Child {
-    let server = find_server(None, &Surroundings::of_process(), &mut |_| {}).unwrap();
+    let server = find_server(None, &SearchPaths::of_process(), &mut |_| {}).unwrap();
     Command::new(env!("CARGO_BIN_EXE_tidegate"))
         .args(["live", "--local", "1", "--json"])
         .args(arguments)

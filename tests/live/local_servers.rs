@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use tidegate::live::{Surroundings, find_server};
+use tidegate::live::{SearchPaths, find_server};
 
 /// Between two looks at something that is to happen, and the most of them.
 const LOOK: Duration = Duration::from_millis(5);
@@ -32,7 +32,7 @@ impl Live {
         );
         std::fs::write(folder.path().join("live.toml"), text).unwrap();
         std::fs::create_dir(folder.path().join("tmp")).unwrap();
-        let server = find_server(None, &Surroundings::of_process(), &mut |_| {}).unwrap();
+        let server = find_server(None, &SearchPaths::of_process(), &mut |_| {}).unwrap();
         let child = Command::new(env!("CARGO_BIN_EXE_tidegate"))
             .args(["live", "live.toml", "--out", "o"])
             .current_dir(&folder)

@@ -1,6 +1,6 @@
 //! Random operations on the model and on a real nats-server: both answer alike, frame by frame.
 //!
-//! Leans on `conform::random`. `TIDEGATE_RANDOM_OPERATIONS`, `TIDEGATE_RANDOM_CLUSTER_OPERATIONS` and
+//! `TIDEGATE_RANDOM_OPERATIONS`, `TIDEGATE_RANDOM_CLUSTER_OPERATIONS` and
 //! `TIDEGATE_RANDOM_SEED` ask for more, or for others; `make soak` does. That a difference is found, and shrunk, is shown by defects of the
 //! model.
 

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
 use serde_json::{Value, json};
-use tidegate::live::{Connector, LocalServers, Options, Surroundings, Target, find_server};
+use tidegate::live::{Connector, LocalServers, Options, SearchPaths, Target, find_server};
 use tidegate::scenario::Scenario;
 
 const FILE: &str = "about = \"Ten messages\"\nformat = 1\n[stream]\nname = \"OTHERS\"\nsubjects = [\"others.>\"]\n\
@@ -17,7 +17,7 @@ const FILE: &str = "about = \"Ten messages\"\nformat = 1\n[stream]\nname = \"OTH
 /// The nats-server to run.
 fn binary() -> PathBuf {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
-    let find = || find_server(None, &Surroundings::of_process(), &mut |_| {});
+    let find = || find_server(None, &SearchPaths::of_process(), &mut |_| {});
     BINARY.get_or_init(|| find().unwrap().path).clone()
 }
 

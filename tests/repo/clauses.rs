@@ -28,7 +28,7 @@ const REPLAYED: &str = "tests/vectors/r1-2.15.1.json";
 /// What is wrong where, one line each.
 type Findings = Vec<String>;
 /// Ids that a named thing claims.
-type Claims = BTreeMap<String, BTreeSet<String>>;
+type History = BTreeMap<String, BTreeSet<String>>;
 
 // -- the list ---------------------------------------------------------------------------------
 
@@ -119,9 +119,9 @@ fn quoted(text: &str) -> Vec<&str> {
 #[derive(Clone, Default)]
 struct Known {
     /// Tests that run, with the clauses that their documentation names.
-    tests: Claims,
-    scenarios: Claims,
-    judges: Claims,
+    tests: History,
+    scenarios: History,
+    judges: History,
     /// All recorded exchanges.
     cases: BTreeSet<String>,
     /// Those that are replayed against the model.
@@ -376,7 +376,7 @@ fn tree() -> Known {
         // This file plants wrong ids.
         for name in files(folder, "rs")
             .iter()
-            .filter(|name| *name != "tests/clauses.rs")
+            .filter(|name| *name != "tests/repo/clauses.rs")
         {
             learn_source(&mut known, name, &read(name));
         }
@@ -454,7 +454,7 @@ fn small() -> Known {
             fn nobody_runs_this() {}
             fn no_test() {}
         }";
-    learn_source(&mut known, "src/batch/mod.rs", source);
+    learn_source(&mut known, "crates/model/src/batch/mod.rs", source);
     learn_scenario(
         &mut known,
         "sims/gap.toml",

@@ -217,7 +217,7 @@ fn the_list_of_crates_is_current() {
     );
 }
 
-/// What in `assets/` was written here.
+/// What in `crates/report/assets/` was written here.
 const OWN_ASSETS: [&str; 3] = ["README.md", "how-to-read.html", "report.css"];
 
 #[test]
@@ -233,7 +233,7 @@ fn every_file_of_others_in_the_tree_is_named() {
         }
         assert!(
             document.contains(&name),
-            "THIRD-PARTY.md does not say where assets/{name} is from"
+            "THIRD-PARTY.md does not say where crates/report/assets/{name} is from"
         );
     }
 }

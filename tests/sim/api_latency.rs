@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use tidegate::measure::Summary;
 use tidegate::scenario::{Lane, Scenario};
 use tidegate::seed::Seed;
-use tidegate::sim::{Outside, run};
+use tidegate::sim::{RunControl, run};
 
 /// Three servers whose disks take a millisecond for each write, and requests of both kinds: those that
 /// go through the proposals of the stream, and those that do not.
@@ -42,7 +42,7 @@ start = "315ms"
 
 fn play(scenario: &Scenario) -> Summary {
     let stop = AtomicBool::new(false);
-    let outside = Outside {
+    let outside = RunControl {
         stop: &stop,
         progress: &mut |_| {},
         observer: None,

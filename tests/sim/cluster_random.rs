@@ -174,7 +174,7 @@ fn no_judge_objects_to_a_cluster_whose_servers_fail() {
     assert!(excused > 0, "no power failure broke a promise of RAFT");
 }
 
-/// The judges of RAFT see what happens in a world: `tests/raft` has a bug for each of them.
+/// The judges of RAFT see what happens in a world: `tests/sim/raft` has a bug for each of them.
 #[test]
 fn bugs_of_raft_are_found_in_running_clusters() {
     let bugs = [

@@ -186,7 +186,7 @@ fn document() -> String {
     let mut text = String::from(
         "# Leader changes\n\n\
          What a publisher of fast batches goes through when the stream loses its leader, in the simulator\n\
-         and on a real cluster. Written by `make tables`; `tests/leader_changes.rs` says how.\n\n",
+         and on a real cluster. Written by `make tables`; `tests/sim/leader_changes.rs` says how.\n\n",
     );
     writeln!(
         text,

@@ -5,7 +5,7 @@ use crate::common;
 
 use tidegate::event::{Event, Observer, Outcome};
 use tidegate::machine::Time;
-use tidegate::measure::{LostRange, Told};
+use tidegate::measure::{LossReport, LostRange};
 use tidegate::scenario::{ClientKind, Defect, Expect, Lane, Scenario, Substrate};
 
 /// The lanes that run a scenario: our own client in both, others in the wire lane.
@@ -51,7 +51,10 @@ fn lost_messages_are_listed() {
             let listed = ranges.iter().map(LostRange::messages).sum();
             assert_eq!(totals.lost, Some(listed), "{name} in {lane:?}");
             assert_eq!(totals.acknowledged_lost, Some(0), "{name} in {lane:?}");
-            assert_eq!((ranges[0].first, ranges[0].told), (500, Told::Missing));
+            assert_eq!(
+                (ranges[0].first, ranges[0].told),
+                (500, LossReport::Missing)
+            );
         }
     }
 }

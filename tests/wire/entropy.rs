@@ -1,7 +1,4 @@
 //! Armed threads draw from the seed and see simulated time; all others keep what the system gives.
-//!
-//! Leans on `sim-entropy`, and asks through code of others: hash keys of the standard library take
-//! the C library's `getrandom`, `ring` takes its `syscall`, `Instant` its `clock_gettime`.
 
 #![expect(
     clippy::disallowed_types,

@@ -1,7 +1,5 @@
 //! The crate in the place of tokio: the operating system's sockets without a network, the installed
 //! network's with one, and tasks that belong to hosts.
-//!
-//! Leans on the facade alone, and on `cargo metadata` for what cargo makes of it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

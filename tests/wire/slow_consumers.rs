@@ -11,7 +11,7 @@ use tidegate::measure::Summary;
 use tidegate::net::outbound::Exceeded;
 use tidegate::scenario::{Lane, Scenario, Substrate};
 use tidegate::seed::Seed;
-use tidegate::sim::{Outside, run};
+use tidegate::sim::{RunControl, run};
 
 const LANES: [Lane; 2] = [Lane::Event, Lane::Wire(Substrate::Event)];
 
@@ -110,7 +110,7 @@ fn a_run_whose_clients_cannot_connect_ends() {
     ] {
         let scenario = scenario("quickstart.toml", changes);
         let stop = AtomicBool::new(false);
-        let outside = Outside {
+        let outside = RunControl {
             stop: &stop,
             progress: &mut |_| {},
             observer: None,

@@ -1,7 +1,7 @@
 //! The event substrate: exact times, order, windows, faults, crashes, and the same run again.
 //!
 //! Software is ordinary async code over `tokio::net`. Each test runs its world on a thread of its
-//! own, as the wire lane does. Leans on `sim::substrate`.
+//! own, as the wire lane does.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};

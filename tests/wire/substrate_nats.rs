@@ -1,7 +1,5 @@
 //! Client crates that nobody changed, in the simulator: they connect, lose their connection and
 //! come back, publish fast batches, and do the same again for the same seed.
-//!
-//! Leans on `sim::substrate` and a scripted server.
 
 use crate::common::scripted;
 
@@ -14,7 +12,9 @@ use std::time::Duration;
 use async_nats::{Client, ConnectOptions, Event};
 use jetstream_extra::batch_publish_fast::{FastPublishExt, GapMode};
 use tidegate::batch::fast::publisher::{Profile, Settings};
-use tidegate::client::{BatchClient, BatchSettings, CoreClient, Message, Next, Source, Witness};
+use tidegate::client::{
+    BatchClient, BatchSettings, ClientContext, CoreClient, Message, Next, Source,
+};
 use tidegate::event::{BatchNumber, Event as TidegateEvent};
 use tidegate::machine::Time;
 use tidegate::nats::BatchSequence;
@@ -76,7 +76,8 @@ fn voice(world: &dyn Substrate, notes: &Notes) -> impl Fn(&str) + Clone + 'stati
 
 fn start_server(world: &mut dyn Substrate, notes: &Notes) {
     let say = voice(world, notes);
-    let ear: scripted::Ear = Rc::new(move |from, count| say(&format!("{} {count}", from.ip())));
+    let ear: scripted::EventTap =
+        Rc::new(move |from, count| say(&format!("{} {count}", from.ip())));
     world.host(SERVER, Box::pin(scripted::serve(ear)));
 }
 
@@ -232,7 +233,7 @@ struct Ears<F> {
     say: F,
 }
 
-impl<F: Fn(&str)> Witness for Ears<F> {
+impl<F: Fn(&str)> ClientContext for Ears<F> {
     fn now(&self) -> Time {
         self.clock.now()
     }

@@ -1,6 +1,6 @@
 //! What the event substrate needs to be true of the pinned tokio, fact by fact.
 //!
-//! A failure here after a bump of tokio means that `src/sim/substrate/event/mod.rs` (`park`,
+//! A failure here after a bump of tokio means that `crates/sim/src/sim/substrate/event/mod.rs` (`park`,
 //! `advance`, `set_fence`) no longer stands on firm ground: read how the new version parks a
 //! current-thread runtime with a paused clock, change those functions, then these facts.
 

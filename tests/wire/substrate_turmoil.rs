@@ -1,7 +1,7 @@
 //! The turmoil substrate: the same seam, in ticks of a millisecond.
 //!
 //! What both substrates say of client crates is in `substrate_nats.rs`; this is about the seam
-//! alone. Leans on `sim::substrate`.
+//! alone.
 
 use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,6 +1,4 @@
 //! Whether what came is what was recorded: exact, but for what the recording marks as volatile.
-//!
-//! Leans on `vector`.
 
 use serde_json::{Map, Value};
 

@@ -1,6 +1,6 @@
 //! One TCP connection to a real server, at the level of frames.
 //!
-//! Leans on `inbox` and tokio. Reading and writing go on at the same time, so that neither
+//! Reading and writing go on at the same time, so that neither
 //! side can wait for the other for ever, and what came before the server closed is not lost.
 
 use std::io;

@@ -1,6 +1,4 @@
 //! How long a run against real servers takes, roughly: nearly all of it is quiet time.
-//!
-//! Leans on `vector`.
 
 use std::time::Duration;
 

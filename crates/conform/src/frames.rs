@@ -1,6 +1,4 @@
 //! From cases to frames, and from frames to the words of vector files.
-//!
-//! Leans on `inbox` and `observe`.
 
 use bytes::Bytes;
 use serde_json::Value;

@@ -1,7 +1,5 @@
 //! Which cases go to which server: servers of our own for each set of batch limits, or the one
 //! given. Most of a case is quiet time, so several servers of our own run side by side.
-//!
-//! Leans on `local`, `served` and `real`, and on `model`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

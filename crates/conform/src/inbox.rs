@@ -1,6 +1,4 @@
 //! The client's end of a connection: bytes of the server in, frames kept in order.
-//!
-//! Leans on `nats::wire`.
 
 use bytes::BytesMut;
 use serde_json::Value;

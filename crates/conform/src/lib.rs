@@ -1,8 +1,7 @@
 //! Holds the server model to the real server: recorded exchanges, replayed against either.
 //!
 //! `vector` and `parse` read the recordings, `run` does the steps of a case against a `Peer`, and
-//! `real` and `model` are the two peers. Leans on `nats` for the wire, on `server` for the model,
-//! and on the input errors of `scenario`.
+//! `real` and `model` are the two peers.
 
 mod compare;
 mod connection;

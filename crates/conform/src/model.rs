@@ -1,7 +1,5 @@
 //! The server model as the peer of a case, in virtual time and in bytes: it goes through the
 //! server's front, as any client does.
-//!
-//! Leans on `frames` and `inbox`, and on `server`.
 
 use bytes::{Bytes, BytesMut};
 use serde_json::{Map, Value};
@@ -18,7 +16,7 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_model::nats::version::ServerVersion;
 use tidegate_model::nats::wire::{ClientFrame, Publish, Token};
-use tidegate_model::server::front::{Coupled, FrontAction, Options};
+use tidegate_model::server::front::{FrontAction, InMemoryServer, Options};
 use tidegate_model::server::message::ConnectionId;
 use tidegate_model::server::{Home, Server, ServerModel, Source};
 
@@ -54,7 +52,7 @@ pub struct Model {
     pace: Pace,
     /// Replicas of the case.
     replicas: u64,
-    coupled: Coupled,
+    coupled: InMemoryServer,
     now: Time,
     /// By connection id.
     inboxes: [Inbox; 2],
@@ -74,7 +72,7 @@ impl Model {
             base,
             pace,
             replicas: 1,
-            coupled: Coupled::new(server, Options::default(), Source::Ingest),
+            coupled: InMemoryServer::new(server, Options::default(), Source::Ingest),
             now: Time::ZERO,
             inboxes: [Inbox::new(), Inbox::new()],
             calls: 0,

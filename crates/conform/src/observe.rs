@@ -1,6 +1,6 @@
 //! What arrives, in the words of vector files: replies, advisories, and lines of the protocol.
 //!
-//! Leans on `vector`. What differs from run to run is taken out or marked here, once for comparing
+//! What differs from run to run is taken out or marked here, once for comparing
 //! and for recording.
 
 use serde_json::{Map, Value, json};

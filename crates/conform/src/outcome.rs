@@ -1,6 +1,4 @@
 //! The result of a conform run, as JSON and as text for people.
-//!
-//! Leans on `run`.
 
 use std::fmt;
 

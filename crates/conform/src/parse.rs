@@ -1,6 +1,4 @@
 //! Reads vector files: every key is checked, and an error names file, case, step and key.
-//!
-//! Leans on `vector` and on the input errors of `scenario`.
 
 mod messages;
 mod object;

@@ -1,6 +1,4 @@
 //! What a stream holds, read back by API calls, as a `stored` step lists it.
-//!
-//! Leans on `observe`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

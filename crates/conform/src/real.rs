@@ -1,6 +1,6 @@
 //! A real server as the peer of a case: one connection for the case, one for the API.
 //!
-//! Leans on `connection`, `frames` and `readback`. Calls are blocking; the runtime behind them has one thread.
+//! Calls are blocking; the runtime behind them has one thread.
 
 mod api;
 mod fence;

@@ -1,7 +1,4 @@
 //! Runs the steps of one case against a peer, and compares or records what comes.
-//!
-//! Leans on `vector`, `compare` and the peer's interface only: the modelled and the real server
-//! meet the same code.
 
 use serde_json::{Map, Value, json};
 
@@ -118,7 +115,7 @@ pub struct Difference {
 /// Runs a case and compares. The stream is deleted whatever happens.
 ///
 /// # Errors
-/// [`Stop::Surroundings`] and [`Stop::Signal`]; what a peer does not support makes the case skipped.
+/// [`Stop::SearchPaths`] and [`Stop::Signal`]; what a peer does not support makes the case skipped.
 pub fn replay(case: &Case, peer: &mut dyn Peer) -> Result<Outcome, Stop> {
     let result = Run::new(case, peer).and_then(|mut run| run.replay());
     finish(peer, result)

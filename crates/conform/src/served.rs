@@ -1,7 +1,5 @@
 //! The model behind a socket of our own, for the time of a run: a real peer with real bytes, real
 //! time and the limits that a case wants.
-//!
-//! Leans on `serve`, and on `real` for reaching it.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -22,7 +20,7 @@ use tidegate_driver::fault::Faults;
 use tidegate_model::event::{Event, Observer};
 use tidegate_model::nats::version::ServerVersion;
 use tidegate_model::server::{Server, ServerModel, front};
-use tidegate_sim::serve::{Hub, RealClock, serve};
+use tidegate_sim::serve::{RealClock, ServerEndpoint, serve};
 
 /// A served model on a thread of its own; ended when dropped.
 pub(super) struct ServedModel {
@@ -89,7 +87,7 @@ fn run(
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         // The caller is gone only if it panicked.
         let _ = url.send(Ok(format!("nats://{}", listener.local_addr()?)));
-        let hub = Hub::new(
+        let hub = ServerEndpoint::new(
             Server::new(model).into(),
             front::Options::default(),
             Faults::default(),

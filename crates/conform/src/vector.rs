@@ -1,7 +1,6 @@
 //! Recorded exchanges as values: files, cases and steps, checked as they are read.
 //!
-//! `tests/vectors/README.md` describes the format. Leans on `parse` for reading, and on the
-//! argument types of `nats::wire`, so that every message of a case can be written.
+//! `tests/vectors/README.md` describes the format.
 
 use serde_json::{Map, Value};
 

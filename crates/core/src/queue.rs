@@ -3,11 +3,11 @@
 //!
 //! Order is (time, rank, first in first out). A tie is settled by rank, never by the order of
 //! insertion, so that no refactoring can change it; the seed permutes the ranks. Faults are
-//! operations on lanes: cut off, hold. Leans on `lanes` and `tournament`.
+//! operations on lanes: cut off, hold.
 
 mod channels;
 
-use self::channels::Lanes;
+use self::channels::Channels;
 use crate::machine::Time;
 use crate::tournament::Tournament;
 
@@ -25,7 +25,7 @@ pub enum Next<E> {
 /// Lanes are numbered from 0, wake-ups apart from 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Queue<E> {
-    lanes: Lanes<(Time, E)>,
+    lanes: Channels<(Time, E)>,
     /// By lane: nothing leaves it before this. Empty until a lane is held.
     held_until: Vec<Time>,
     /// Leaf of each lane, then of each wake-up.
@@ -36,12 +36,12 @@ pub struct Queue<E> {
     /// The leaf of a wake-up that has fired and is not yet taken out of the tree: most are armed
     /// again at once, which then costs one walk instead of two.
     fired: Option<u32>,
-    restless: Option<Restless>,
+    hot: Option<HotTimer>,
 }
 
 /// A wake-up that almost every event moves: beside the tree that costs nothing.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Restless {
+struct HotTimer {
     wake: usize,
     leaf: usize,
     at: Time,
@@ -63,20 +63,20 @@ impl<E> Queue<E> {
             *slot = index as u32;
         }
         Self {
-            lanes: Lanes::new(lanes),
+            lanes: Channels::new(lanes),
             held_until: Vec::new(),
             leaf: rank.to_vec(),
             owner,
             tree: Tournament::new(count),
             fired: None,
-            restless: None,
+            hot: None,
         }
     }
 
     /// The queue, with this wake-up moved far more often than others. It must not be armed yet.
     #[must_use]
     pub fn with_restless(mut self, wake: usize) -> Self {
-        self.restless = Some(Restless {
+        self.hot = Some(HotTimer {
             wake,
             leaf: self.leaf[self.lanes.count() + wake] as usize,
             at: Time::NEVER,
@@ -95,10 +95,10 @@ impl<E> Queue<E> {
 
     /// Moves a wake-up to `at`; [`Time::NEVER`] disarms it.
     pub fn arm(&mut self, wake: usize, at: Time) {
-        if let Some(restless) = &mut self.restless
-            && restless.wake == wake
+        if let Some(hot) = &mut self.hot
+            && hot.wake == wake
         {
-            restless.at = if at < self.tree.horizon() {
+            hot.at = if at < self.tree.horizon() {
                 at
             } else {
                 Time::NEVER
@@ -165,13 +165,13 @@ impl<E> Queue<E> {
     pub fn pop_by(&mut self, limit: Time) -> Option<(Time, Next<E>)> {
         self.settle();
         let (at, leaf) = self.tree.winner();
-        if let Some(restless) = &mut self.restless
-            && restless.at != Time::NEVER
-            && restless.at <= limit
-            && (restless.at, restless.leaf) < (at, leaf)
+        if let Some(hot) = &mut self.hot
+            && hot.at != Time::NEVER
+            && hot.at <= limit
+            && (hot.at, hot.leaf) < (at, leaf)
         {
-            let at = std::mem::replace(&mut restless.at, Time::NEVER);
-            return Some((at, Next::Wake(restless.wake)));
+            let at = std::mem::replace(&mut hot.at, Time::NEVER);
+            return Some((at, Next::Wake(hot.wake)));
         }
         if at > limit || at == Time::NEVER {
             return None;

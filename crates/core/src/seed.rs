@@ -1,7 +1,7 @@
 //! One seed per run, split by label into independent generators.
 //!
 //! A component draws only from the generator of its own label, so adding a publisher or a fault
-//! does not reshuffle what the others draw. Leans on nothing of ours.
+//! does not reshuffle what the others draw.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;

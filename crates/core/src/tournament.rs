@@ -1,6 +1,6 @@
 //! The earliest of many moments, found at once: eight in a match, the winners in the next row.
 //!
-//! Moving a moment costs a walk of one row for each factor of eight. Leans on `machine`.
+//! Moving a moment costs a walk of one row for each factor of eight.
 
 use crate::machine::Time;
 

@@ -1,7 +1,6 @@
 //! Quantities as files write them: spans of time, bytes, bits per second.
 //!
 //! Each parses from text with a unit and prints back to text that parses to the same value.
-//! Leans on `machine`.
 
 use std::fmt;
 use std::str::FromStr;

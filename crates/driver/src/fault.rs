@@ -1,19 +1,18 @@
 //! The faults of a scenario at work: which frame meets which fate.
 //!
 //! Whoever brings frames from publishers to a server and back asks here: the simulator and the
-//! served model. Leans on `scenario` for what is wanted, on `event` for numbers, and on `server` and `net`
-//! for what can befall them.
+//! served model.
 
 use tidegate_core::machine::Time;
 use tidegate_core::net::limit::Limit;
 use tidegate_model::event::PublisherId;
 use tidegate_model::server::Server;
-use tidegate_model::server::disturb::{Disturbance, Routes};
+use tidegate_model::server::disturb::{NodeFault, Routes};
 use tidegate_scenario::{Fault, FaultAction, FaultPlace, FrameKind, RouteWay, ServerRole};
 
 /// What happens to one frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fate {
+pub enum FrameAction {
     /// It passes.
     Pass,
     /// It never leaves its sender's process: by which fault.
@@ -26,7 +25,7 @@ pub enum Fate {
     Twice(u32, Time),
 }
 
-impl Fate {
+impl FrameAction {
     /// The number of the fault that has decided it, if one has.
     pub const fn fault(self) -> Option<u32> {
         match self {
@@ -77,7 +76,7 @@ pub enum TimedKind {
     /// One server after the other is restarted, each down for so long; `until` says nothing.
     Rolling(Time),
     /// Something befalls this server at `from`, and the rest of it at `until`.
-    Server(Whom, Disturbance, Option<Disturbance>),
+    Server(FaultTarget, NodeFault, Option<NodeFault>),
 }
 
 impl TimedKind {
@@ -115,26 +114,26 @@ impl TimedKind {
                 let down_for = fault.down_for.map_or(Time::ZERO, |span| span.0);
                 return Self::Rolling(down_for);
             }
-            FaultAction::Restart => (Disturbance::Shutdown, Some(Disturbance::Start)),
-            FaultAction::Kill => (Disturbance::Kill, Some(Disturbance::Start)),
-            FaultAction::PowerLoss => (Disturbance::PowerLoss, Some(Disturbance::Start)),
-            FaultAction::Freeze => (Disturbance::Freeze(until), None),
-            FaultAction::HoldDisk => (Disturbance::HoldDisk(until), None),
+            FaultAction::Restart => (NodeFault::Shutdown, Some(NodeFault::Start)),
+            FaultAction::Kill => (NodeFault::Kill, Some(NodeFault::Start)),
+            FaultAction::PowerLoss => (NodeFault::PowerLoss, Some(NodeFault::Start)),
+            FaultAction::Freeze => (NodeFault::Freeze(until), None),
+            FaultAction::HoldDisk => (NodeFault::HoldDisk(until), None),
             FaultAction::SlowDisk => (
-                Disturbance::SlowDisk(slower),
-                Some(Disturbance::QuickenDisk(slower)),
+                NodeFault::SlowDisk(slower),
+                Some(NodeFault::QuickenDisk(slower)),
             ),
             FaultAction::CutRoutes => (
-                Disturbance::CutRoutes(routes),
-                Some(Disturbance::MendRoutes(routes)),
+                NodeFault::CutRoutes(routes),
+                Some(NodeFault::MendRoutes(routes)),
             ),
-            FaultAction::HoldRoutes => (Disturbance::HoldRoutes(routes, until), None),
+            FaultAction::HoldRoutes => (NodeFault::HoldRoutes(routes, until), None),
             FaultAction::SlowRoutes => (
-                Disturbance::SlowRoutes(routes, slower),
-                Some(Disturbance::QuickenRoutes(routes, slower)),
+                NodeFault::SlowRoutes(routes, slower),
+                Some(NodeFault::QuickenRoutes(routes, slower)),
             ),
             FaultAction::LimitRoutes => {
-                let limit = Disturbance::LimitRoutes(routes, bits_per_second, until);
+                let limit = NodeFault::LimitRoutes(routes, bits_per_second, until);
                 (limit, None)
             }
             FaultAction::Cut | FaultAction::Drop | FaultAction::Delay | FaultAction::Duplicate => {
@@ -142,9 +141,9 @@ impl TimedKind {
             }
         };
         let whom = match (fault.server, fault.role) {
-            (Some(number), _) => Whom::Number(number),
-            (None, Some(ServerRole::Follower)) => Whom::Follower,
-            (None, Some(ServerRole::Leader) | None) => Whom::Leader,
+            (Some(number), _) => FaultTarget::Number(number),
+            (None, Some(ServerRole::Follower)) => FaultTarget::Follower,
+            (None, Some(ServerRole::Leader) | None) => FaultTarget::Leader,
         };
         Self::Server(whom, begin, end)
     }
@@ -152,7 +151,7 @@ impl TimedKind {
 
 /// Which server a fault befalls, as it begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Whom {
+pub enum FaultTarget {
     /// The leader of the stream.
     Leader,
     /// The first that does not lead it.
@@ -161,7 +160,7 @@ pub enum Whom {
     Number(u8),
 }
 
-impl Whom {
+impl FaultTarget {
     /// The number of that server at this moment, if there is one.
     pub fn pick(self, server: &Server) -> Option<u8> {
         match self {
@@ -196,7 +195,7 @@ enum Stage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Turn {
     /// This befalls this server; look again after so long.
-    Befall(u8, Disturbance, Time),
+    Befall(u8, NodeFault, Time),
     /// Look again after so long.
     Wait(Time),
     /// All servers have been restarted.
@@ -214,11 +213,11 @@ impl Rolling {
             Stage::Next if self.turn >= servers => Turn::Over,
             Stage::Next => {
                 self.stage = Stage::Down;
-                Turn::Befall(self.turn, Disturbance::Shutdown, down_for)
+                Turn::Befall(self.turn, NodeFault::Shutdown, down_for)
             }
             Stage::Down => {
                 self.stage = Stage::Starting;
-                Turn::Befall(self.turn, Disturbance::Start, Self::LOOK)
+                Turn::Befall(self.turn, NodeFault::Start, Self::LOOK)
             }
             Stage::Starting if healthy => {
                 (self.turn, self.stage) = (self.turn + 1, Stage::Next);
@@ -302,8 +301,8 @@ impl Faults {
     }
 
     /// Counts a frame and decides its fate; the first fault that wants it gets it.
-    pub fn fate(&mut self, publisher: PublisherId, kind: FrameKind) -> Fate {
-        let mut fate = Fate::Pass;
+    pub fn fate(&mut self, publisher: PublisherId, kind: FrameKind) -> FrameAction {
+        let mut fate = FrameAction::Pass;
         for fault in &mut self.frames {
             let meant =
                 fault.frame == kind && fault.publisher.is_none_or(|number| number == publisher.0);
@@ -316,14 +315,14 @@ impl Faults {
             }
             let seen = &mut fault.seen[place];
             *seen += 1;
-            if fate != Fate::Pass || *seen < fault.first || *seen > fault.last {
+            if fate != FrameAction::Pass || *seen < fault.first || *seen > fault.last {
                 continue;
             }
             fate = match (fault.action, fault.place) {
-                (FaultAction::Delay, _) => Fate::Late(fault.fault, fault.delay),
-                (FaultAction::Duplicate, _) => Fate::Twice(fault.fault, fault.delay),
-                (_, FaultPlace::Output) => Fate::LostAtOutput(fault.fault),
-                (_, FaultPlace::Route) => Fate::LostOnRoute(fault.fault),
+                (FaultAction::Delay, _) => FrameAction::Late(fault.fault, fault.delay),
+                (FaultAction::Duplicate, _) => FrameAction::Twice(fault.fault, fault.delay),
+                (_, FaultPlace::Output) => FrameAction::LostAtOutput(fault.fault),
+                (_, FaultPlace::Route) => FrameAction::LostOnRoute(fault.fault),
             };
         }
         fate
@@ -384,10 +383,19 @@ mod tests {
                 .map(|_| faults.fate(PublisherId(publisher), FrameKind::FlowAck))
                 .collect::<Vec<_>>()
         };
-        let lost = Fate::LostAtOutput(0);
-        assert_eq!(fates(&mut faults, 1), [Fate::Pass, lost, lost, Fate::Pass]);
-        assert_eq!(faults.fate(PublisherId(0), FrameKind::Gap), Fate::Pass);
-        assert_eq!(fates(&mut faults, 0), [Fate::Pass, lost, lost, Fate::Pass]);
+        let lost = FrameAction::LostAtOutput(0);
+        assert_eq!(
+            fates(&mut faults, 1),
+            [FrameAction::Pass, lost, lost, FrameAction::Pass]
+        );
+        assert_eq!(
+            faults.fate(PublisherId(0), FrameKind::Gap),
+            FrameAction::Pass
+        );
+        assert_eq!(
+            fates(&mut faults, 0),
+            [FrameAction::Pass, lost, lost, FrameAction::Pass]
+        );
     }
 
     #[test]

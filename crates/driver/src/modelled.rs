@@ -1,14 +1,14 @@
 //! From the settings of a file to its modelled server, with the stream in it.
 //!
-//! The simulator and the served model start from the same one. Leans on `scenario` and `server`.
+//! The simulator and the served model start from the same one.
 
 use rand::RngExt;
 
 use tidegate_core::machine::Time;
 use tidegate_core::net::disk::Disk;
 use tidegate_core::seed::Generator;
-use tidegate_model::batch::fast::flow::Room;
-use tidegate_model::net::outbound::Patience;
+use tidegate_model::batch::fast::flow::BackpressureSignal;
+use tidegate_model::net::outbound::SlowConsumerLimits;
 use tidegate_model::raft::{self, RaftDefect, RaftDefects, Range};
 use tidegate_model::server::api::ApiRequest;
 use tidegate_model::server::{Action, ClusterModel, Server, ServerDefect, ServerModel};
@@ -177,9 +177,9 @@ fn server_model(wanted: &ServerSettings, disk: &DiskSettings) -> ServerModel {
         flow_total: wanted.flow_total,
         flow_room: match wanted.flow_policy {
             FlowPolicy::EvenShare => None,
-            FlowPolicy::IngestQueue => Some(Room::IngestQueue),
-            FlowPolicy::RaftBacklog => Some(Room::RaftBacklog),
-            FlowPolicy::Both => Some(Room::Both),
+            FlowPolicy::IngestQueue => Some(BackpressureSignal::IngestQueue),
+            FlowPolicy::RaftBacklog => Some(BackpressureSignal::RaftBacklog),
+            FlowPolicy::Both => Some(BackpressureSignal::Both),
         },
         batch_idle_timeout: wanted.batch_idle_timeout.0,
         batches_per_stream: wanted.batches_per_stream,
@@ -203,7 +203,7 @@ fn server_model(wanted: &ServerSettings, disk: &DiskSettings) -> ServerModel {
         api_cost: wanted.api_cost.0,
         api_workers: wanted.api_workers,
         api_queue: wanted.api_queue,
-        patience: Patience {
+        patience: SlowConsumerLimits {
             max_pending: wanted.max_pending.0,
             write_deadline: wanted.write_deadline.0,
         },

@@ -1,17 +1,16 @@
 //! Everyone who watches a run: trace hash, judges, recorder, and one more by request.
 //!
-//! The same watchers stand in both worlds. Leans on `event`, `judge`, `measure`,
-//! `modelled` and `scenario`.
+//! The same watchers stand in both worlds.
 
 use crate::modelled;
 use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, Observer, TraceHasher};
-use tidegate_observe::judge::{Findings, Judges, Manner};
+use tidegate_observe::judge::{Findings, Judges, PublisherConfig};
 use tidegate_observe::measure::{Options, Recorder, Summary};
 use tidegate_scenario::{ClientKind, Publishers, Settings};
 
 /// The watchers of one run.
-pub struct Watch<'a> {
+pub struct Observers<'a> {
     /// Only where a run can be repeated: the simulator.
     hash: Option<TraceHasher>,
     judges: Judges,
@@ -21,7 +20,7 @@ pub struct Watch<'a> {
 
 /// What they saw.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct Observations {
     /// Equal hashes mean equal runs, event for event; none for a live run, which cannot be repeated.
     pub trace_hash: Option<u64>,
     /// What the judges found.
@@ -37,7 +36,7 @@ const APPLICATION_SEEN: &str = "application-seen: this client reads its inbox on
 const SOCKET_SEEN: &str = "this client reads its inbox only inside calls: ack latency is application-seen, up to the \
                            call in which the application could know of an ack; at the socket it ends with the ack's arrival";
 
-impl<'a> Watch<'a> {
+impl<'a> Observers<'a> {
     /// Watchers for a run of this file. `server_watched`: events tell the server's side.
     pub fn new(
         settings: &Settings,
@@ -70,7 +69,7 @@ impl<'a> Watch<'a> {
             server_watched,
         };
         let manners = |group: &Publishers| {
-            let manner = Manner {
+            let manner = PublisherConfig {
                 ack_timeout: group.ack_timeout.0,
                 errors_count_as_acks: group.errors_count_as_acks,
                 fast_ingest: group.client.is_fast_ingest(),
@@ -101,11 +100,11 @@ impl<'a> Watch<'a> {
     }
 
     /// What everyone saw, at the end of the run.
-    pub fn finish(self, end: Time) -> Seen {
+    pub fn finish(self, end: Time) -> Observations {
         let mut summary = self.recorder.finish(end);
         let findings = self.judges.finish(end);
         summary.totals.stalls = findings.stalls.len() as u64;
-        Seen {
+        Observations {
             trace_hash: self.hash.map(TraceHasher::finish),
             findings,
             summary,
@@ -113,7 +112,7 @@ impl<'a> Watch<'a> {
     }
 }
 
-impl Observer for Watch<'_> {
+impl Observer for Observers<'_> {
     fn see(&mut self, at: Time, event: &Event) {
         if let Some(hash) = &mut self.hash {
             hash.see(at, event);

@@ -1,7 +1,6 @@
 //! What can go wrong around a live run: one sentence for each, with what to do about it.
 //!
-//! Text that comes from a peer is shortened and cleaned before it is shown. Leans on nothing of
-//! ours.
+//! Text that comes from a peer is shortened and cleaned before it is shown.
 
 /// The lowest server that takes fast batches.
 pub(crate) const OLDEST_SERVER: (u32, u32, u32) = (2, 14, 0);

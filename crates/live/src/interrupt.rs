@@ -1,6 +1,6 @@
 //! SIGINT, SIGTERM and SIGHUP, as something to wait for.
 //!
-//! Leans on tokio's signal handling. Once made, the signals no longer end the process by
+//! Once made, the signals no longer end the process by
 //! themselves.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};

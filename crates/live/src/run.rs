@@ -1,6 +1,4 @@
 //! One live run, from a prepared target to what was found in the stream.
-//!
-//! Leans on `fleet` and `readback`.
 
 use std::time::Duration;
 
@@ -12,7 +10,7 @@ use crate::faults::cluster::Cluster;
 use crate::generator::fleet::{Ended, Fleet, LiveWorld, Published, PublisherFailure};
 use crate::generator::probes::Probes;
 use crate::interrupt::Interrupts;
-use crate::monitoring::poll::{Monitor, Monitored, Said};
+use crate::monitoring::poll::{Monitor, MonitorReport, Monitored};
 use crate::servers::local::LocalServers;
 use crate::streams::guard::spare;
 use crate::streams::target::Target;
@@ -20,10 +18,10 @@ use crate::verification::readback::read_back;
 use crate::verification::verify::ReadBack;
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
-use tidegate_driver::client::Witness;
+use tidegate_driver::client::ClientContext;
 use tidegate_driver::load::PayloadContent;
 use tidegate_model::event::Observer;
-use tidegate_observe::measure::{Generator, ServerSeries};
+use tidegate_observe::measure::{GeneratorStats, ServerSeries};
 use tidegate_scenario::{IDENTIFIED, LiveSettings, Publishers, Scenario};
 
 /// So long may publishers go on without a server, unless a fault of the file keeps it: one that restarts is back
@@ -72,7 +70,7 @@ pub struct LiveOutcome {
     /// When publishing ended.
     pub published_until: Time,
     /// What the generator took and had left; `None` when it did not come to publish.
-    pub generator: Option<Generator>,
+    pub generator: Option<GeneratorStats>,
     /// What the servers said of themselves while it went on.
     pub monitored: Vec<ServerSeries>,
     /// What a reader of the result should know.
@@ -189,7 +187,7 @@ async fn play(
     let mut ended = published.ended;
     let published_until = world.now();
     let complaint = target.connector().complaint();
-    let said = monitor.map_or_else(Said::default, Monitor::finish);
+    let said = monitor.map_or_else(MonitorReport::default, Monitor::finish);
     let generator = Some(world.generator(published.spent));
     if let Some(chaos) = chaos.as_ref().filter(|_| !published.hurried) {
         tokio::select! {

@@ -1,6 +1,4 @@
 //! What is told of the requests of probes: whether they were as fast as expected, and their rows.
-//!
-//! Leans on `measure`, `scenario` and `text`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

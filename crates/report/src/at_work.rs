@@ -1,6 +1,4 @@
 //! When the faults of a run were at work: as they fired and ended, and where that was not told as the file says.
-//!
-//! Leans on `result` and the faults of `scenario`.
 
 use super::RunResult;
 use tidegate_observe::measure::FaultTimes;

@@ -1,6 +1,4 @@
 //! Files that are whole or not there: written under a temporary name, then renamed.
-//!
-//! Leans on the crate `tempfile`.
 
 use std::collections::BTreeSet;
 use std::fs::File;

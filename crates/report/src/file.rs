@@ -1,7 +1,6 @@
 //! Result files: written whole or not at all, read back strictly.
 //!
-//! A file holds one run, or several with a summary over them. Leans on `result`, `set`,
-//! `plausible` and `atomic`.
+//! A file holds one run, or several with a summary over them.
 
 use std::io;
 use std::path::Path;

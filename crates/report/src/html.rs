@@ -1,7 +1,7 @@
 //! One self-contained page for one run: verdict, figures, charts, settings, and the result itself.
 //!
 //! Nothing is loaded from anywhere, no script runs, and every text that did not come from tidegate
-//! is escaped. Leans on `result`, `chart` and `rows`.
+//! is escaped.
 
 use std::fmt::Write as _;
 
@@ -420,7 +420,7 @@ pub(super) fn escape_lines(text: &str) -> String {
 mod tests {
     use super::*;
     use crate::synthetic::trouble;
-    use tidegate_observe::measure::{LostRange, Told};
+    use tidegate_observe::measure::{LossReport, LostRange};
 
     #[test]
     fn the_page_needs_nothing_from_outside_and_runs_nothing() {
@@ -445,7 +445,7 @@ mod tests {
                 batch,
                 first: 1_004,
                 last: 1_006,
-                told: Told::Nothing,
+                told: LossReport::Nothing,
             });
         }
         let page = page(&result).unwrap();

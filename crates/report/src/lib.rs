@@ -1,7 +1,7 @@
 //! Telling what a run did: result files, terminal table, charts, and one page that holds it all.
 //!
 //! Everything here reads a [`RunResult`] and nothing of the worlds, so a result says the same years
-//! later. Leans on `measure` and `scenario`.
+//! later.
 
 mod api;
 mod at_work;

@@ -1,6 +1,4 @@
 //! Colour on a terminal, where somebody looks.
-//!
-//! Leans on nothing of ours.
 
 /// Paints texts, or leaves them as they are.
 #[derive(Clone, Copy)]

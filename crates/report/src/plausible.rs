@@ -1,7 +1,5 @@
 //! What the types of a result cannot say: columns of one length, histograms that decode, numbers
 //! that a run can come to. Charts and pages may then rely on it.
-//!
-//! Leans on `result`, and on `scenario` for the configuration.
 
 use serde_json::Value;
 

@@ -1,6 +1,4 @@
 //! The result of one run: every field of the result file, and how it comes from what was recorded.
-//!
-//! Leans on `judge`, `measure`, `scenario` and `verdict`.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tidegate_observe::judge;
 use tidegate_observe::measure::{
-    ApiCalls, Distribution, FaultTimes, FlowSeries, Generator, GroupSummary, LeaderChange,
+    ApiCalls, Distribution, FaultTimes, FlowSeries, GeneratorStats, GroupSummary, LeaderChange,
     LostRanges, Series, ServerSeries, StallTime, Summary, Throughput, Totals, Window, rounded,
 };
 use tidegate_scenario::{Lane, Settings, Substrate, config_hash};
@@ -98,7 +96,7 @@ pub struct RunRecord {
     /// What the run cost this machine.
     pub cost: Cost,
     /// What the generator had left; none for a simulated run.
-    pub generator: Option<Generator>,
+    pub generator: Option<GeneratorStats>,
     /// What servers said of themselves over time; none for a simulated run.
     pub servers: Vec<ServerSeries>,
     /// What the command asked for besides the file, and the run did not do.
@@ -196,7 +194,7 @@ pub struct RunResult {
     pub cost: Cost,
     /// What the load generator of a live run took and had left. Null for a simulated run.
     #[serde(default)]
-    pub generator: Option<Generator>,
+    pub generator: Option<GeneratorStats>,
     /// What the servers of a live run said of themselves over time. Empty where nobody was asked.
     #[serde(default)]
     pub servers: Vec<ServerSeries>,

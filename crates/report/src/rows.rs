@@ -1,6 +1,4 @@
 //! What is told of a run, by name: the same on a terminal and on a page.
-//!
-//! Leans on `result` and `text`.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;

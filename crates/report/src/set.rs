@@ -1,6 +1,4 @@
 //! Several runs in one file: the summary over them, and a writer that holds one run at a time.
-//!
-//! Leans on `result` and on the distributions of `measure`.
 
 use std::io::{self, Write};
 

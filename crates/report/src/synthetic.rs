@@ -16,8 +16,8 @@ use tidegate_model::event::{
 };
 use tidegate_model::nats::{BatchSequence, GapMode, Operation, StreamSequence};
 use tidegate_observe::measure::{
-    FaultTimes, Generator, Group, LeaderChange, Options, Recorder, ServerFigures, ServerSeries,
-    Spent, latency_histogram,
+    CpuUsage, FaultTimes, GeneratorStats, Group, LeaderChange, Options, Recorder, ServerFigures,
+    ServerSeries, latency_histogram,
 };
 use tidegate_scenario::WarmUp;
 
@@ -32,8 +32,8 @@ pub(super) struct Shape {
 }
 
 /// A generator that took 0.9 s of a core for 180,000 messages, and woke late once in ten.
-pub(super) fn generator() -> Generator {
-    let spent = Spent {
+pub(super) fn generator() -> GeneratorStats {
+    let spent = CpuUsage {
         publishing_ns: 1_000_000_000,
         cpu_ns: 900_000_000,
         waited_for_core_ns: Some(5_000_000),
@@ -41,7 +41,7 @@ pub(super) fn generator() -> Generator {
     let mut lag = latency_histogram();
     lag.saturating_record_n(50_000, 9);
     lag.saturating_record(2_000_000);
-    Generator::new(spent, 180_000, &lag, Some(3)).below(240_000.0)
+    GeneratorStats::new(spent, 180_000, &lag, Some(3)).below(240_000.0)
 }
 
 /// Records a run of this shape.

@@ -1,6 +1,6 @@
 //! The summary on a terminal: the verdict first, then what was counted, then how fast it was.
 //!
-//! Leans on `result`, `set` and `rows`. Colour is the caller's choice: only where a person looks.
+//! Colour is the caller's choice: only where a person looks.
 
 use std::fmt::Write as _;
 

@@ -1,6 +1,4 @@
 //! Text for people: numbers with fitting units, and foreign text made harmless.
-//!
-//! Leans on nothing of ours.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;

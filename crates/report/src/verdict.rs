@@ -1,6 +1,4 @@
 //! The verdict on a run, and whether it is the one its file expects.
-//!
-//! Leans on `measure` and `scenario`.
 
 use super::{RunResult, Stall, Verdict, Violation};
 use tidegate_observe::measure::{BatchOutcome, Ending, Totals};

@@ -1,6 +1,4 @@
 //! What a reader has to know of a warm-up that was found.
-//!
-//! Leans on `text` and the figures of `measure`.
 
 use super::text::duration;
 use tidegate_observe::measure::Window;

@@ -1,6 +1,4 @@
 //! When the messages of a group arrive: the keys about rates, bursts and recorded moments.
-//!
-//! Leans on `moments` for what a file of moments holds, and on `units`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,6 @@
 //! Agreement: what each key allows by itself and several keys together contradict.
 //!
 //! Ranges are checked before, by `shape`.
-//! Leans on the settings structs, `subjects`, and the names of `judge`.
 
 use serde_json::Value;
 
@@ -15,7 +14,7 @@ use super::shown::shown;
 use super::sizes::check_sizes;
 use super::subjects::{check_group_subjects, check_stream_subjects};
 use super::{
-    BugOf, ClientKind, Discard, Expect, ExpectedVerdict, Gate, PersistMode, ProfileWord,
+    BugOf, ClientKind, Discard, Expect, ExpectedVerdict, Gate, PersistMode, ProfileName,
     Publishers, RaftSettings, ServerSettings, Settings, Storage, StreamSettings, Timestamps,
     TimestampsFile, WarmUp,
 };
@@ -215,12 +214,12 @@ fn check_group(group: &Publishers, settings: &Settings, path: &KeyPath) -> Check
         let message = "goes with client = \"core\" only; jetstream-extra has its own gate";
         return refuse(path.key("gate"), message);
     }
-    if group.profile == ProfileWord::JetstreamExtra && group.gate == Gate::BeforePublish {
+    if group.profile == ProfileName::JetstreamExtra && group.gate == Gate::BeforePublish {
         let message = "goes with profile = \"adr-50\" only; that of jetstream-extra has its gate";
         return refuse(path.key("gate"), message);
     }
     let core_only = [
-        ("profile", group.profile != ProfileWord::Adr),
+        ("profile", group.profile != ProfileName::Adr),
         ("idle_ping", group.idle_ping.is_some()),
         ("errors_count_as_acks", group.errors_count_as_acks),
     ];

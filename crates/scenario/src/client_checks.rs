@@ -1,6 +1,4 @@
 //! Which keys of a group go with which client.
-//!
-//! Leans on the settings structs.
 
 use serde::Deserialize as _;
 use serde_json::Value;

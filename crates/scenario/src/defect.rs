@@ -1,6 +1,4 @@
 //! The words of `server.defects` and `server.repaired`: bugs made up, and bugs of real servers.
-//!
-//! Leans on `server` and `raft`, which have the bugs; on the core client and the simulator for a few.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

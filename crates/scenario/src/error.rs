@@ -1,6 +1,4 @@
 //! What is wrong with a file: where, in one sentence, with what is allowed.
-//!
-//! Leans on `path`.
 
 use super::path::KeyPath;
 

@@ -1,6 +1,4 @@
 //! What the keys of a fault may say together.
-//!
-//! Leans on the settings structs.
 
 use super::check::{Checked, refuse};
 use super::path::KeyPath;

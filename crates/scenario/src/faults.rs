@@ -1,6 +1,4 @@
 //! `[[faults]]`: what goes wrong, where and when. `worlds` says which of it a live run can do.
-//!
-//! Leans on `units`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

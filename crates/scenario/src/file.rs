@@ -1,6 +1,6 @@
 //! The whole file as a value: what a parsed file says, and what must come out of its run.
 //!
-//! Leans on the sections beside it and on `units`. Ranges stand at the fields; `shape` reads them there.
+//! Ranges stand at the fields; `shape` reads them there.
 
 use std::path::PathBuf;
 

@@ -2,13 +2,13 @@
 //!
 //! A *scenario* (`sims/`) may describe the modelled surroundings too; a *workload* (`workloads/`)
 //! is the same file without them. Everything here is a valid value once parsed: `parse` reports
-//! bad input with file, line, key and what is allowed. Leans on `units`, the words of `nats`, and
-//! the settings of the cores.
+//! bad input with file, line, key and what is allowed.
 
 mod arrival;
 mod check;
 mod client_checks;
 mod defect;
+mod environment;
 mod error;
 mod fault_checks;
 mod faults;
@@ -31,7 +31,6 @@ mod shown;
 mod sizes;
 mod stream;
 mod subjects;
-mod surroundings;
 mod worlds;
 
 pub use arrival::{
@@ -40,6 +39,9 @@ pub use arrival::{
 pub use defect::{BugOf, Defect};
 pub use error::InputError;
 
+pub use environment::{
+    DiskSettings, FlowPolicy, NetworkSettings, RaftSettings, ServerSettings, SyncPolicy,
+};
 pub use faults::{Fault, FaultAction, FaultPlace, FrameKind, RouteWay, ServerRole};
 pub use file::{Auto, Expect, ExpectedVerdict, Scenario, Settings, WarmUp};
 pub use live::{Driver, LiveSettings};
@@ -48,15 +50,12 @@ pub use only::RunsIn;
 pub use payload::{IDENTIFIED, PayloadSize, SizeRange, SizeSpread, WeightedSize};
 pub use probes::{Probe, ProbeOperation};
 pub use publishers::{
-    ClientKind, Commit, GapWord, Gate, HeaderRule, Pause, ProfileWord, Publishers, SubjectChoice,
-    Subjects,
+    ClientKind, Commit, GapSetting, Gate, HeaderRule, Pause, ProfileName, Publishers,
+    SubjectChoice, Subjects,
 };
 pub use read::config_hash;
 pub use schema::{scenario_schema, workload_schema};
 pub use stream::{Discard, PersistMode, Storage, StreamSettings};
-pub use surroundings::{
-    DiskSettings, FlowPolicy, NetworkSettings, RaftSettings, ServerSettings, SyncPolicy,
-};
 pub use worlds::{Lane, LiveServers, SETTINGS_OF_REAL_SERVERS, Substrate};
 
 #[cfg(test)]

@@ -1,6 +1,4 @@
 //! What a TOML text says, and the line on which each key of it stands.
-//!
-//! Leans on `error` and `path`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,7 +1,5 @@
 //! `[live]`: how a live run is done, what it may do to servers that it did not start, and what it asks
 //! servers meanwhile.
-//!
-//! Leans on `units` and `check`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

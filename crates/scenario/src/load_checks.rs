@@ -1,6 +1,6 @@
 //! What a group may say about its load: when messages arrive, how large they are, who is there when.
 //!
-//! Ranges are checked before, by `shape`. Leans on the settings structs.
+//! Ranges are checked before, by `shape`.
 
 use super::check::{Checked, refuse};
 use super::path::KeyPath;

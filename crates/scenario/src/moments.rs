@@ -1,7 +1,7 @@
 //! The file of moments that a group replays: read, checked, and what of it results keep.
 //!
 //! A text file with a moment on each line. It comes from outside, so its size, its length and each line
-//! are checked; an error names the file and the line. Leans on the keys of `arrival` and on `units`.
+//! are checked; an error names the file and the line.
 
 use std::fs::{self, File};
 use std::io::Read;

@@ -1,7 +1,7 @@
 //! `[only.sim]` and `[only.live]`: what a file says for one of the two worlds alone.
 //!
 //! Such a table is laid over the file in its world: tables key by key, everything else in place of what
-//! the file says otherwise. Leans on `path` and `shape` for the words of its errors.
+//! the file says otherwise.
 
 use serde_json::{Map, Value};
 

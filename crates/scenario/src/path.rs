@@ -1,6 +1,4 @@
 //! Paths of keys, such as `publishers[0].flow`.
-//!
-//! Leans on `shown`.
 
 use std::fmt;
 

@@ -1,6 +1,4 @@
 //! How large payloads are: one size, a range, a list with weights, or a spread around a median.
-//!
-//! Leans on `units`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

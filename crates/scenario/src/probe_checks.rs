@@ -1,6 +1,4 @@
 //! What probes contradict: times, the stream's own settings, and what is expected of them.
-//!
-//! Leans on `check` and the settings structs.
 
 use super::check::{Checked, refuse};
 use super::path::KeyPath;

@@ -1,6 +1,4 @@
 //! `[[probes]]`: API requests that are timed while publishers are at work.
-//!
-//! Leans on `units`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,4 @@
 //! `[[publishers]]`: who publishes, how much, how fast and with which settings.
-//!
-//! Leans on `arrival`, `payload` and `moments` for the keys that say when, and how large.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -36,7 +34,7 @@ pub struct Publishers {
     #[schemars(range(min = 1, max = 4_096))]
     pub in_flight: Option<u16>,
     /// What a gap does: `"fail"` ends the batch, `"ok"` goes on.
-    pub gap: GapWord,
+    pub gap: GapSetting,
     /// Longest wait for an ack; a ping goes out every third of it. 1ms..=1h.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub ack_timeout: Span,
@@ -45,7 +43,7 @@ pub struct Publishers {
     pub gate: Gate,
     /// Whose behaviour the core client has: that of ADR-50, or that of another client, with its gate.
     /// Core client only.
-    pub profile: ProfileWord,
+    pub profile: ProfileName,
     /// Ping when nothing was sent for this long, so that the server keeps an idle batch; absent:
     /// no such pings. Core client only.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
@@ -144,10 +142,10 @@ impl Default for Publishers {
             flow: 100,
             outstanding_acks: 2,
             in_flight: None,
-            gap: GapWord::Fail,
+            gap: GapSetting::Fail,
             ack_timeout: Span(tidegate_core::machine::Time::from_secs(5)),
             gate: Gate::AfterPublish,
-            profile: ProfileWord::Adr,
+            profile: ProfileName::Adr,
             idle_ping: None,
             errors_count_as_acks: false,
             publish_cost: Span(tidegate_core::machine::Time::from_nanos(600)),
@@ -236,7 +234,7 @@ impl ClientKind {
 /// Gap mode as files write it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum GapWord {
+pub enum GapSetting {
     /// A gap is reported and the batch goes on.
     Ok,
     /// A gap ends the batch.
@@ -256,7 +254,7 @@ pub enum Gate {
 /// Whose behaviour the core client has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum ProfileWord {
+pub enum ProfileName {
     /// That of ADR-50.
     #[serde(rename = "adr-50")]
     Adr,

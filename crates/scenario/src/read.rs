@@ -1,7 +1,7 @@
 //! Reading: from a path or a text to a checked [`Scenario`], with `--set` changes.
 //!
 //! A file goes through four doors, and each names file, line and key: it is text, it is TOML, it
-//! has the right shape (`shape`), its keys agree with each other (`check`). Leans on those.
+//! has the right shape (`shape`), its keys agree with each other (`check`).
 
 use std::fs::File;
 use std::io::Read;

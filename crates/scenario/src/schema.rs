@@ -2,7 +2,7 @@
 //!
 //! It is the one list of keys, types and ranges: editors complete from it, `shape` checks files by
 //! it. Spans, bytes and bit rates keep their range in `x-minimum` and `x-maximum`, since JSON Schema
-//! cannot compare text. Leans on the structs of the sections.
+//! cannot compare text.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;

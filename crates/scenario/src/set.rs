@@ -1,6 +1,4 @@
 //! `--set key=value`: one change to a file that is already parsed.
-//!
-//! Leans on `path`, `schema` and `shape` for the words of its errors.
 
 use serde_json::{Map, Value};
 

@@ -1,7 +1,7 @@
 //! The shape of a file: known keys, types, words, ranges, lengths, all taken from the JSON Schema.
 //!
 //! What passes here turns into `Settings` without an error. What only several keys together can
-//! get wrong is left to `check`. Leans on `schema` and `units`.
+//! get wrong is left to `check`.
 
 use serde_json::{Map, Value};
 

@@ -1,6 +1,4 @@
 //! Foreign text in messages.
-//!
-//! Leans on nothing of ours.
 
 /// Text of the user's, safe to print: control characters escaped, and cut at 60 characters.
 pub(super) fn shown(text: &str) -> String {

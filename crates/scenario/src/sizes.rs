@@ -1,7 +1,6 @@
 //! How large the messages of a group get: no connection takes one above its server's `max_payload`.
 //!
-//! Payload ranges are checked before, by `shape`. Leans on the settings structs and on
-//! `nats::header` for what headers take.
+//! Payload ranges are checked before, by `shape`.
 
 use super::error::Problem;
 use super::path::KeyPath;

@@ -1,6 +1,4 @@
 //! Subjects of a file: well formed, and the publishers' within the stream's.
-//!
-//! Leans on the settings structs and on `nats::subject`.
 
 use std::ops::Range;
 

@@ -1,6 +1,4 @@
 //! Tests of the whole way from text to settings: what is taken, what is refused, and the words.
-//!
-//! Leans on every file of `scenario`.
 
 use serde_json::{Value, json};
 
@@ -864,7 +862,7 @@ fn a_set_changes_what_it_names() {
     let settings = &scenario.settings;
     assert_eq!(
         (settings.publishers[1].flow, settings.publishers[1].gap),
-        (50, GapWord::Ok)
+        (50, GapSetting::Ok)
     );
     assert_eq!(settings.publishers[1].rate_per_second, Some(10.0));
     assert_eq!(settings.stream.max_messages, Some(7));

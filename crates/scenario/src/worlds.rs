@@ -1,6 +1,4 @@
 //! What only one of the two worlds can do: the simulator's limits, and what no live run takes.
-//!
-//! Leans on the settings structs.
 
 use std::collections::BTreeSet;
 

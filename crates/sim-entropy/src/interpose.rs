@@ -2,8 +2,7 @@
 //!
 //! A definition in the executable goes before those in shared libraries, so these are what the rest
 //! of the program calls; the C library's own are found with `dlsym` and called for all threads that
-//! are not armed. `syscall` is among them because crates ask for random bytes that way too. Leans on
-//! the thread's state in the top of the crate.
+//! are not armed. `syscall` is among them because crates ask for random bytes that way too.
 
 use std::ffi::{CStr, c_int, c_long, c_uint, c_void};
 use std::ptr;

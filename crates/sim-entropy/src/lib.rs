@@ -9,7 +9,7 @@
 //!
 //! Elsewhere nothing is defined, and arming is refused.
 //!
-//! This is the one crate of the project with unsafe code. Leans on `libc`.
+//! This is the one crate of the project with unsafe code.
 
 use std::cell::Cell;
 use std::fmt;

@@ -2,7 +2,7 @@
 //!
 //! A network is installed on a thread, and counts for that thread only; every other thread keeps
 //! the operating system's. Simulated code stays on its thread: a current-thread runtime. Hosts are
-//! named by their address. Leans on the standard library and, for tasks, on `host`.
+//! named by their address.
 
 use std::cell::RefCell;
 use std::fmt;

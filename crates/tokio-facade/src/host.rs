@@ -1,7 +1,7 @@
 //! Which simulated host a task belongs to, so that a crash ends the hidden tasks of client crates.
 //!
 //! A task that is spawned belongs to the host of the task that spawns it. Tasks without a host,
-//! all those of a live run, are not counted anywhere. Leans on the real crate's tasks.
+//! all those of a live run, are not counted anywhere.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

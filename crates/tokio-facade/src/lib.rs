@@ -12,7 +12,7 @@
 //! crates that nobody changed run in the simulator and on real sockets, in one binary. Without an
 //! installed network all this costs a branch for each call.
 //!
-//! Leans on the real crate, renamed `real`, and knows nothing of tidegate: [`hook`] is the seam.
+//! The real crate is renamed `real`. Simulators plug in through [`hook`].
 
 pub use real::*;
 

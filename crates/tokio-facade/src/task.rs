@@ -1,7 +1,7 @@
 //! `tokio::task`, with spawns that hand on the simulated host.
 //!
 //! [`spawn`] and [`spawn_local`] differ from those of the real crate; the rest, `JoinSet` and
-//! `LocalSet::spawn_local` among it, is the real crate's and hands nothing on. Leans on `host`.
+//! `LocalSet::spawn_local` among it, is the real crate's and hands nothing on.
 
 use std::future::Future;
 

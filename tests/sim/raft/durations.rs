@@ -1,6 +1,4 @@
 //! How long a group is without a leader.
-//!
-//! Leans on `world`.
 
 use tidegate::machine::Time;
 use tidegate::raft::{NodeId, Restart};

@@ -1,6 +1,4 @@
 //! Every judge objects to what it is there for, in a running world, and is silent without.
-//!
-//! Leans on `world` and the judges of RAFT.
 
 use std::collections::BTreeSet;
 

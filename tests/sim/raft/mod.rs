@@ -1,7 +1,7 @@
 //! RAFT in a small world: no seed breaks a promise, every promise is shown to be guarded, and what
 //! takes time takes as long as it does in nats-server.
 //!
-//! `TIDEGATE_RAFT_SEEDS` sets how many seeds are run. Leans on `raft` and its judges.
+//! `TIDEGATE_RAFT_SEEDS` sets how many seeds are run.
 
 mod durations;
 mod judges;

@@ -1,6 +1,4 @@
 //! How a world is, and what goes wrong in it: by hand, or drawn from a seed.
-//!
-//! Leans on the settings of `raft`.
 
 use rand_chacha::rand_core::Rng;
 use tidegate::machine::Time;

@@ -1,6 +1,6 @@
 //! A small world around replicas of one group: links, disks, the layer above, faults, judges.
 //!
-//! Everything that happens follows from the plan and its seed. Leans on `raft` and its judges.
+//! Everything that happens follows from the plan and its seed.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -612,7 +612,7 @@ impl World {
         }
     }
 
-    fn write(&mut self, node: NodeId, write: tidegate::raft::seam::Write) {
+    fn write(&mut self, node: NodeId, write: tidegate::raft::io::Write) {
         let mut span = self.disks.span(self.plan.write);
         let syncs = write.files
             + if self.plan.settings.sync_always {

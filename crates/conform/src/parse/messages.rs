@@ -1,6 +1,4 @@
 //! The messages of a case: single ones, bursts, round robins and fills, with their payloads.
-//!
-//! Leans on `object`.
 
 use serde_json::Value;
 

@@ -1,6 +1,4 @@
 //! A JSON object read key by key, with the place of every offence.
-//!
-//! Leans on nothing of ours.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! Draws messages: of fast batches, of atomic batches, and plain ones, several batches at once.
 //!
-//! Leans on `headers`. What a batch would expect next is guessed, not asked: most messages are right,
+//! What a batch would expect next is guessed, not asked: most messages are right,
 //! and the others are wrong in every way there is.
 
 use std::collections::BTreeMap;

@@ -1,6 +1,4 @@
 //! Draws API calls and direct gets, sound and unsound.
-//!
-//! Leans on `draw`.
 
 use serde_json::{Map, Value, json};
 

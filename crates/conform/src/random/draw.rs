@@ -1,6 +1,6 @@
 //! Draws a random case: which stream, which kinds of acts, and how many.
 //!
-//! Leans on `batches` and `calls` for the acts, and on `seed`. Each case has weights of its own, so
+//! Each case has weights of its own, so
 //! that some are all about one thing and others mix everything.
 
 use rand::RngExt;

@@ -1,6 +1,4 @@
 //! Draws headers that a stream reads, with values that hold, do not hold, or are no values at all.
-//!
-//! Leans on the names of headers in `nats`.
 
 use super::draw::Dice;
 use tidegate_model::nats::header;

@@ -7,7 +7,7 @@
 //! an expected last message id; and, within one write, messages whose answers depend on which of those
 //! before them have been applied.
 //!
-//! Leans on the runner of recorded cases: the model records, the server replays. A server is used with
+//! A server is used with
 //! [`Pace::Fenced`](super::Pace).
 
 mod batches;

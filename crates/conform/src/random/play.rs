@@ -1,7 +1,5 @@
 //! A random case before anybody has answered it: a configuration and acts, which become a case of the
 //! vector format.
-//!
-//! Leans on `parse`, so that a random case is read as a file of the user's is.
 
 use serde_json::{Map, Value, json};
 

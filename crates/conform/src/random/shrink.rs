@@ -1,6 +1,6 @@
 //! Makes a case that fails as small as it stays failing: fewer acts and messages, a plainer stream.
 //!
-//! Leans on `play`. Chunks are left out by halves, as in delta debugging.
+//! Chunks are left out by halves, as in delta debugging.
 
 use serde_json::{Map, Value};
 

@@ -1,6 +1,4 @@
 //! JetStream API calls to a real server, over a connection of their own.
-//!
-//! Leans on `connection`.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Sentinels: exchanges whose answers prove that a step has been dealt with, in place of silence.
 //!
-//! Leans on `connection`. What orders behind what, in nats-server 2.15.1:
+//! What orders behind what, in nats-server 2.15.1:
 //!
 //! - A stream takes messages from one queue and sends replies from another, both in order
 //!   (`stream.go`, `internalLoop`): the answer to a message behind the step comes behind all that

@@ -3,8 +3,7 @@
 //!
 //! A stream in files that is created anew right after it was deleted may begin with what the former
 //! one left behind: while its folder is still being removed, another of the name cannot be moved out
-//! of the way (`filestore.go`, `Delete`). A name of the same length leaves all sizes as they are. Leans
-//! on `vector`.
+//! of the way (`filestore.go`, `Delete`). A name of the same length leaves all sizes as they are.
 
 use serde_json::{Map, Value};
 

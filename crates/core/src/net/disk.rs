@@ -1,6 +1,4 @@
 //! A disk: one write at a time, each with a fixed cost, a cost per byte and perhaps a sync.
-//!
-//! Leans on `machine`.
 
 use crate::machine::Time;
 

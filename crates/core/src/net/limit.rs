@@ -1,6 +1,4 @@
 //! Limits of a wire: rates that it does not exceed for a while.
-//!
-//! Leans on `machine`.
 
 use crate::machine::Time;
 

@@ -1,6 +1,4 @@
 //! One direction of a connection: latency, jitter, bandwidth and a byte window, in order.
-//!
-//! Leans on `limit` for a bandwidth that is less for a while.
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,4 @@
 //! Links, streams of bytes and disks: pure machines that answer "when".
-//!
-//! Leans on `machine`.
 
 pub mod disk;
 pub mod limit;

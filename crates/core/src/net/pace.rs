@@ -1,7 +1,7 @@
 //! One direction of a stream of bytes that carries no more than a rate, where real bytes pass it.
 //!
 //! Whoever passes them on takes a piece at a time, asks here when the last of it has passed, and lets it go then.
-//! So bytes never come before a wire of that rate would bring them. Leans on `machine`.
+//! So bytes never come before a wire of that rate would bring them.
 
 use super::limit::picoseconds_per_byte;
 use crate::machine::Time;

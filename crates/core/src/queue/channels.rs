@@ -2,39 +2,38 @@
 //!
 //! Thousands of lanes carry a few items each. A place that an item left is the next to be filled, so
 //! that memory, and what of it the processor has at hand, follows the items under way and not the lanes.
-//! Leans on nothing of ours.
 
 /// Nothing: the end of a lane, or of the places that are free.
 const NONE: u32 = u32::MAX;
 
 /// Lanes, numbered from 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Lanes<T> {
-    lanes: Vec<Lane>,
-    places: Vec<Place<T>>,
+pub(super) struct Channels<T> {
+    lanes: Vec<Channel>,
+    places: Vec<Slot<T>>,
     /// The first free place.
     free: u32,
 }
 
 /// The first and the last place of a lane, and how many there are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Lane {
+struct Channel {
     first: u32,
     last: u32,
     items: u32,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Place<T> {
+struct Slot<T> {
     /// The place behind it, on the lane or among the free ones.
     next: u32,
     /// Empty while the place is free.
     item: Option<T>,
 }
 
-impl<T> Lanes<T> {
+impl<T> Channels<T> {
     pub(super) fn new(count: usize) -> Self {
-        let empty = Lane {
+        let empty = Channel {
             first: NONE,
             last: NONE,
             items: 0,
@@ -108,7 +107,7 @@ impl<T> Lanes<T> {
     }
 
     fn fill(&mut self, item: T) -> u32 {
-        let filled = Place {
+        let filled = Slot {
             next: NONE,
             item: Some(item),
         };
@@ -134,7 +133,7 @@ mod tests {
 
     #[test]
     fn lanes_keep_their_order_and_share_places() {
-        let mut lanes = Lanes::new(2);
+        let mut lanes = Channels::new(2);
         for round in 0..1_000 {
             assert!(lanes.push(0, round));
             assert!(lanes.push(1, -round));

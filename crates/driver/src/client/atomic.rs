@@ -3,7 +3,7 @@
 //!
 //! The first message is waited for, so that a stream without the feature is noticed at once; from
 //! there on nothing is answered but the commit. Until then nothing is stored, so that nothing counts as
-//! acknowledged. Leans on `client`, `batch` and the words of `nats`.
+//! acknowledged.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -16,7 +16,9 @@ use async_nats::{Client, Subject, Subscriber};
 use bytes::Bytes;
 use futures_util::StreamExt;
 
-use super::{BatchClient, BatchEnd, BatchSettings, Message, Next, Source, Teller, Turn, Witness};
+use super::{
+    BatchClient, BatchEnd, BatchSettings, ClientContext, Emitter, Message, Next, Source, Turn,
+};
 use tidegate_core::machine::{Machine, Time};
 use tidegate_model::batch::atomic::publisher::{Action, AtomicReply, Input, Publisher, Settings};
 use tidegate_model::batch::fast::publisher::{ControlFrame, End};
@@ -33,7 +35,7 @@ pub struct AtomicClient<'w, W> {
     /// Reply subjects are this, a dot and the sequence; its last token is the batch id.
     inbox_subject: String,
     machine: Publisher,
-    teller: Teller<'w, W>,
+    emitter: Emitter<'w, W>,
     /// Subject of the first message: the end of batch goes there, so that the same stream gets it.
     first_subject: Option<Subject>,
     /// Offered, and not sent yet.
@@ -41,7 +43,7 @@ pub struct AtomicClient<'w, W> {
     actions: Vec<Action>,
 }
 
-impl<'w, W: Witness> AtomicClient<'w, W> {
+impl<'w, W: ClientContext> AtomicClient<'w, W> {
     /// A batch that has sent nothing, with an inbox of its own on `connection`.
     ///
     /// # Errors
@@ -51,13 +53,13 @@ impl<'w, W: Witness> AtomicClient<'w, W> {
         settings: &BatchSettings,
         world: &'w W,
     ) -> Result<Self, BatchEnd> {
-        let teller = Teller::new(world, settings.batch);
+        let emitter = Emitter::new(world, settings.batch);
         let inbox_subject = connection.new_inbox();
         world.named(settings.batch, batch_id(&inbox_subject));
         let inbox = match connection.subscribe(format!("{inbox_subject}.>")).await {
             Ok(inbox) => inbox,
             Err(error) => {
-                return Err(teller.client_error(world.now(), error.to_string()));
+                return Err(emitter.client_error(world.now(), error.to_string()));
             }
         };
         Ok(Self {
@@ -71,7 +73,7 @@ impl<'w, W: Witness> AtomicClient<'w, W> {
                 // the file has no more in a batch than the server takes
                 messages_max: u64::MAX,
             }),
-            teller,
+            emitter,
             first_subject: None,
             held: None,
             actions: Vec::new(),
@@ -81,7 +83,7 @@ impl<'w, W: Witness> AtomicClient<'w, W> {
     /// Publishes until the batch is over, which is the error.
     async fn play(&mut self, source: &mut impl Source) -> Result<Infallible, BatchEnd> {
         let mut turn = Turn::new();
-        let mut now = self.teller.now();
+        let mut now = self.emitter.now();
         loop {
             let input = match source.next(now, BatchSequence(0)) {
                 Next::Offer(message, intended) => {
@@ -94,16 +96,16 @@ impl<'w, W: Witness> AtomicClient<'w, W> {
                 }
                 Next::CommitEob => Input::CommitEob,
                 Next::Abandon => {
-                    let at = self.teller.now();
-                    return Err(self.teller.ended(at, Outcome::Abandoned, 0, String::new()));
+                    let at = self.emitter.now();
+                    return Err(self.emitter.ended(at, Outcome::Abandoned, 0, String::new()));
                 }
                 Next::Wait(until) => {
                     self.rest(source.until(until)).await?;
-                    now = self.teller.now();
+                    now = self.emitter.now();
                     continue;
                 }
             };
-            now = self.teller.now_roughly();
+            now = self.emitter.now_roughly();
             self.machine.step(now, input, &mut self.actions);
             self.perform(now).await?;
             if self.machine.due() < Time::NEVER {
@@ -111,7 +113,7 @@ impl<'w, W: Witness> AtomicClient<'w, W> {
                     let woken = self.wait().await;
                     self.act_on(woken).await?;
                 }
-                now = self.teller.now();
+                now = self.emitter.now();
             } else if turn.is_over() {
                 tokio::task::yield_now().await;
             }
@@ -134,7 +136,7 @@ impl<'w, W: Witness> AtomicClient<'w, W> {
     /// Waits for a reply or the deadline. Nothing is lost when the wait is given up.
     async fn wait(&mut self) -> Woken {
         let due = self.machine.due();
-        let left = due.since(self.teller.now());
+        let left = due.since(self.emitter.now());
         let deadline = tokio::time::sleep(Duration::from_nanos(left.as_nanos()));
         tokio::select! {
             biased;
@@ -144,7 +146,7 @@ impl<'w, W: Witness> AtomicClient<'w, W> {
     }
 
     async fn act_on(&mut self, woken: Woken) -> Result<(), BatchEnd> {
-        let now = self.teller.now();
+        let now = self.emitter.now();
         match woken {
             // the timers of a world may be coarser than the machine's
             Woken::Due(due) => self.machine.wake(now.max(due), &mut self.actions),
@@ -176,8 +178,8 @@ impl<'w, W: Witness> AtomicClient<'w, W> {
                     sent.map_err(|reason| self.client_error(reason))?;
                 }
                 Action::Ready | Action::Full => {}
-                Action::Blocked => self.teller.blocked(self.teller.now_roughly()),
-                Action::Unblocked => self.teller.unblocked(now),
+                Action::Blocked => self.emitter.blocked(self.emitter.now_roughly()),
+                Action::Unblocked => self.emitter.unblocked(now),
                 Action::Ended(end) => return Err(self.ended(now, &end)),
             }
         }
@@ -216,8 +218,8 @@ impl<'w, W: Witness> AtomicClient<'w, W> {
         };
         let taken = self.connection.publish_message(outbound).await;
         taken.map_err(|error| error.to_string())?;
-        let at = self.teller.now_roughly();
-        self.teller
+        let at = self.emitter.now_roughly();
+        self.emitter
             .published(at, operation, sequence, bytes, intended);
         Ok(())
     }
@@ -229,7 +231,7 @@ impl<'w, W: Witness> AtomicClient<'w, W> {
             payload: Bytes::new(),
             headers: None,
         };
-        Some((message, self.teller.now_roughly()))
+        Some((message, self.emitter.now_roughly()))
     }
 
     /// That a message is staged is no event: it may never be stored.
@@ -240,24 +242,25 @@ impl<'w, W: Witness> AtomicClient<'w, W> {
             AtomicReply::Refused(code) => ControlFrame::Refused(code),
             AtomicReply::Status(code) => ControlFrame::Status(code),
         };
-        let event = Event::seen(self.teller.batch, frame);
-        self.teller.tell(now, event);
+        let event = Event::seen(self.emitter.batch, frame);
+        self.emitter.tell(now, event);
     }
 
     fn ended(&mut self, now: Time, end: &End) -> BatchEnd {
         if end.outcome == Outcome::Committed {
-            self.teller.acknowledged = end.acknowledged;
+            self.emitter.acknowledged = end.acknowledged;
         }
-        self.teller.ended(now, end.outcome, end.code, String::new())
+        self.emitter
+            .ended(now, end.outcome, end.code, String::new())
     }
 
     fn client_error(&self, reason: String) -> BatchEnd {
-        let now = self.teller.now();
-        self.teller.client_error(now, reason)
+        let now = self.emitter.now();
+        self.emitter.client_error(now, reason)
     }
 }
 
-impl<W: Witness> BatchClient for AtomicClient<'_, W> {
+impl<W: ClientContext> BatchClient for AtomicClient<'_, W> {
     async fn publish(mut self, source: &mut impl Source) -> BatchEnd {
         match self.play(source).await {
             Err(end) => end,

@@ -1,8 +1,7 @@
 //! Copies of what the server sends to a batch, for a client that does not show it.
 //!
 //! A second subscription to the batch inbox on the same connection: the server sends each frame once for
-//! each of the two, and the second comes with the same read, or with the next. Leans on `client`, `core`
-//! and the words of `nats`.
+//! each of the two, and the second comes with the same read, or with the next.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -12,7 +11,7 @@ use async_nats::{Client, SubscribeError, Subscriber};
 use futures_util::{FutureExt, StreamExt};
 
 use super::port::read_frame;
-use super::{Teller, Witness};
+use super::{ClientContext, Emitter};
 use tidegate_core::machine::Time;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::Event;
@@ -22,12 +21,12 @@ use tidegate_model::nats::reply::{Parsed, parse};
 /// The copies of one batch.
 pub(super) struct Copies {
     inbox: Subscriber,
-    heard: Heard,
+    heard: Received,
 }
 
 /// What has come and is not told yet.
 #[derive(Default)]
-struct Heard {
+struct Received {
     /// Gaps and flow errors, in their order.
     trouble: VecDeque<ControlFrame>,
     /// The newest code with which a message or the batch was refused; 0 without one.
@@ -42,21 +41,21 @@ impl Copies {
     pub(super) async fn of(connection: &Client, inbox: &str) -> Result<Self, SubscribeError> {
         Ok(Self {
             inbox: connection.subscribe(format!("{inbox}.>")).await?,
-            heard: Heard::default(),
+            heard: Received::default(),
         })
     }
 
     /// Takes in what is there at `at`.
-    pub(super) fn take_in<W: Witness>(&mut self, at: Time, teller: &Teller<'_, W>) {
+    pub(super) fn take_in<W: ClientContext>(&mut self, at: Time, emitter: &Emitter<'_, W>) {
         while let Some(Some(message)) = self.inbox.next().now_or_never() {
-            self.heard.take_in(at, &message, teller);
+            self.heard.take_in(at, &message, emitter);
         }
     }
 
     /// Takes in what comes while `work` lasts, and gives what that comes to.
-    pub(super) async fn during<W: Witness, T>(
+    pub(super) async fn during<W: ClientContext, T>(
         &mut self,
-        teller: &Teller<'_, W>,
+        emitter: &Emitter<'_, W>,
         work: impl Future<Output = T>,
     ) -> T {
         let mut work = pin!(work);
@@ -64,7 +63,7 @@ impl Copies {
             tokio::select! {
                 biased;
                 Some(message) = self.inbox.next() => {
-                    self.heard.take_in(teller.now_roughly(), &message, teller);
+                    self.heard.take_in(emitter.now_roughly(), &message, emitter);
                 }
                 done = &mut work => return done,
             }
@@ -82,19 +81,19 @@ impl Copies {
     }
 }
 
-impl Heard {
+impl Received {
     /// Arrivals are told at once; of trouble the client has to know first. What makes no sense is for the
     /// client to object to.
-    fn take_in<W: Witness>(
+    fn take_in<W: ClientContext>(
         &mut self,
         at: Time,
         message: &async_nats::Message,
-        teller: &Teller<'_, W>,
+        emitter: &Emitter<'_, W>,
     ) {
         let Ok(frame) = read_frame(message) else {
             return;
         };
-        teller.arrived(at, frame);
+        emitter.arrived(at, frame);
         match frame {
             ControlFrame::Ack(_) | ControlFrame::PubAck(_) => {}
             // A ping that finds one has its answer behind it.
@@ -110,11 +109,11 @@ impl Heard {
             && asked.operation == Operation::Ping
         {
             let event = Event::ControlReceived {
-                batch: teller.batch,
+                batch: emitter.batch,
                 operation: Operation::Ping,
                 sequence: asked.sequence,
             };
-            teller.tell(at, event);
+            emitter.tell(at, event);
         }
     }
 }

@@ -43,7 +43,7 @@ impl Ears {
     }
 }
 
-impl Witness for Ears {
+impl ClientContext for Ears {
     fn now(&self) -> Time {
         self.now.set(self.now.get() + 1_000);
         Time::from_nanos(self.now.get())
@@ -260,8 +260,8 @@ fn a_copy_that_comes_late_is_told_once_and_whole() {
 #[test]
 fn an_answer_to_a_ping_tells_that_it_arrived() {
     let ears = Ears::default();
-    let teller = Teller::new(&ears, BATCH);
-    let mut heard = Heard::default();
+    let emitter = Emitter::new(&ears, BATCH);
+    let mut heard = Received::default();
     let mut take_in = |subject: &str, body: &'static str| {
         let message = async_nats::Message {
             subject: subject.into(),
@@ -272,7 +272,7 @@ fn an_answer_to_a_ping_tells_that_it_arrived() {
             description: None,
             length: body.len(),
         };
-        heard.take_in(Time::ZERO, &message, &teller);
+        heard.take_in(Time::ZERO, &message, &emitter);
     };
     let of_ping = "_INBOX.x.10.ok.9.4.$FI";
     take_in(of_ping, r#"{"type":"gap","last_seq":8,"seq":10}"#);

@@ -1,7 +1,7 @@
 //! tidegate's own publisher, the pure machine of `batch`, over a connection.
 //!
 //! The adapter publishes what the machine names, reads the batch inbox in every call, and keeps the
-//! machine's timers while it waits. Leans on `port`, `cable`, `batch` and the words of `nats`.
+//! machine's timers while it waits.
 
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
@@ -14,8 +14,8 @@ use bytes::Bytes;
 
 use super::port::{NatsPort, Place, Port};
 use super::{
-    BatchClient, BatchEnd, BatchSettings, Cable, CablePort, Message, Next, Source, Teller, Turn,
-    Witness,
+    BatchClient, BatchEnd, BatchSettings, ClientContext, Emitter, Message, Next, RawConnection,
+    RawPort, Source, Turn,
 };
 use tidegate_core::machine::{Machine, Time};
 use tidegate_model::batch::fast::publisher::{Action, ControlFrame, Input, Publisher};
@@ -27,7 +27,7 @@ use tidegate_model::nats::{BatchSequence, Operation};
 pub struct CoreClient<'w, W, P> {
     port: P,
     machine: Publisher,
-    teller: Teller<'w, W>,
+    emitter: Emitter<'w, W>,
     /// Subject of the first message: pings and end of batch go there, so that the same stream gets
     /// them.
     first_subject: Option<Subject>,
@@ -36,7 +36,7 @@ pub struct CoreClient<'w, W, P> {
     actions: Vec<Action>,
 }
 
-impl<'w, W: Witness> CoreClient<'w, W, NatsPort> {
+impl<'w, W: ClientContext> CoreClient<'w, W, NatsPort> {
     /// A batch that has sent nothing, with an inbox of its own on `connection`.
     ///
     /// # Errors
@@ -48,27 +48,27 @@ impl<'w, W: Witness> CoreClient<'w, W, NatsPort> {
         world: &'w W,
     ) -> Result<Self, BatchEnd> {
         let inbox = connection.new_inbox();
-        let refuse = |reason| Teller::new(world, settings.batch).client_error(world.now(), reason);
+        let refuse = |reason| Emitter::new(world, settings.batch).client_error(world.now(), reason);
         let prefix = name(&inbox, settings, world).map_err(refuse)?;
         let port = NatsPort::open(connection, &inbox, prefix).await;
         Ok(Self::new(port.map_err(refuse)?, settings, world))
     }
 }
 
-impl<'w, W: Witness> CoreClient<'w, W, CablePort> {
+impl<'w, W: ClientContext> CoreClient<'w, W, RawPort> {
     /// As [`CoreClient::open`], on a connection of our own.
     ///
     /// # Errors
     /// As there.
     pub fn open_on_cable(
-        cable: &Cable,
+        raw: &RawConnection,
         settings: &BatchSettings,
         world: &'w W,
     ) -> Result<Self, BatchEnd> {
-        let inbox = cable.new_inbox();
-        let refuse = |reason| Teller::new(world, settings.batch).client_error(world.now(), reason);
+        let inbox = raw.new_inbox();
+        let refuse = |reason| Emitter::new(world, settings.batch).client_error(world.now(), reason);
         let prefix = name(&inbox, settings, world).map_err(refuse)?;
-        Ok(Self::new(cable.port(&inbox, prefix), settings, world))
+        Ok(Self::new(raw.port(&inbox, prefix), settings, world))
     }
 }
 
@@ -76,7 +76,7 @@ impl<'w, W: Witness> CoreClient<'w, W, CablePort> {
 fn name(
     inbox: &str,
     settings: &BatchSettings,
-    world: &impl Witness,
+    world: &impl ClientContext,
 ) -> Result<ReplyPrefix, String> {
     let publisher = &settings.publisher;
     let (prefix, id) = inbox.rsplit_once('.').unwrap_or(("", inbox));
@@ -86,12 +86,12 @@ fn name(
     Ok(replies)
 }
 
-impl<'w, W: Witness, P: Port> CoreClient<'w, W, P> {
+impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
     fn new(port: P, settings: &BatchSettings, world: &'w W) -> Self {
         Self {
             port,
             machine: Publisher::new(settings.publisher.clone()),
-            teller: Teller::new(world, settings.batch),
+            emitter: Emitter::new(world, settings.batch),
             first_subject: None,
             held: None,
             actions: Vec::new(),
@@ -100,10 +100,10 @@ impl<'w, W: Witness, P: Port> CoreClient<'w, W, P> {
 
     /// Publishes until the batch is over, which is the error.
     async fn play(&mut self, source: &mut impl Source) -> Result<Infallible, BatchEnd> {
-        let mut now = self.teller.now();
+        let mut now = self.emitter.now();
         let mut turn = Turn::new();
         loop {
-            let input = match source.next(now, self.teller.acknowledged) {
+            let input = match source.next(now, self.emitter.acknowledged) {
                 Next::Offer(message, intended) => {
                     self.held = Some((message, intended));
                     Input::Offer
@@ -114,15 +114,15 @@ impl<'w, W: Witness, P: Port> CoreClient<'w, W, P> {
                 }
                 Next::CommitEob => Input::CommitEob,
                 Next::Abandon => {
-                    let at = self.teller.now();
-                    return Err(self.teller.ended(at, Outcome::Abandoned, 0, String::new()));
+                    let at = self.emitter.now();
+                    return Err(self.emitter.ended(at, Outcome::Abandoned, 0, String::new()));
                 }
                 Next::Wait(until) => {
                     now = self.rest(now, source.until(until)).await?;
                     continue;
                 }
             };
-            now = self.teller.now_roughly();
+            now = self.emitter.now_roughly();
             while let Some(frame) = self.port.frame_now() {
                 now = self.take_in(now, frame).await?;
             }
@@ -149,9 +149,9 @@ impl<'w, W: Witness, P: Port> CoreClient<'w, W, P> {
             let woken = tokio::select! {
                 biased;
                 woken = self.wait(now) => woken,
-                () = &mut pause => return Ok(self.teller.now()),
+                () = &mut pause => return Ok(self.emitter.now()),
             };
-            now = self.act_on(self.teller.now(), woken).await?;
+            now = self.act_on(self.emitter.now(), woken).await?;
         }
     }
 
@@ -159,7 +159,7 @@ impl<'w, W: Witness, P: Port> CoreClient<'w, W, P> {
     async fn settle(&mut self, mut now: Time) -> Result<Time, BatchEnd> {
         while !self.machine.is_ready() {
             let woken = self.wait(now).await;
-            now = self.act_on(self.teller.now(), woken).await?;
+            now = self.act_on(self.emitter.now(), woken).await?;
         }
         Ok(now)
     }
@@ -193,8 +193,8 @@ impl<'w, W: Witness, P: Port> CoreClient<'w, W, P> {
         now: Time,
         frame: Result<ControlFrame, String>,
     ) -> Result<Time, BatchEnd> {
-        let frame = frame.map_err(|reason| self.teller.client_error(now, reason))?;
-        self.teller.arrived(now, frame);
+        let frame = frame.map_err(|reason| self.emitter.client_error(now, reason))?;
+        self.emitter.arrived(now, frame);
         self.tell_frame(now, frame);
         self.machine
             .step(now, Input::Reply(frame), &mut self.actions);
@@ -213,11 +213,13 @@ impl<'w, W: Witness, P: Port> CoreClient<'w, W, P> {
                     now = sent.map_err(|reason| self.not_taken(sequence, reason))?;
                 }
                 Action::Ready => {}
-                Action::Blocked => self.teller.blocked(now),
-                Action::Unblocked => self.teller.unblocked(now),
+                Action::Blocked => self.emitter.blocked(now),
+                Action::Unblocked => self.emitter.unblocked(now),
                 Action::Ended(end) => {
-                    self.teller.acknowledged = end.acknowledged;
-                    return Err(self.teller.ended(now, end.outcome, end.code, String::new()));
+                    self.emitter.acknowledged = end.acknowledged;
+                    return Err(self
+                        .emitter
+                        .ended(now, end.outcome, end.code, String::new()));
                 }
             }
         }
@@ -254,12 +256,12 @@ impl<'w, W: Witness, P: Port> CoreClient<'w, W, P> {
                 let mut sending = pin!(self.port.send(message, place));
                 match poll_fn(|context| Poll::Ready(sending.as_mut().poll(context))).await {
                     Poll::Ready(taken) => (taken, now),
-                    Poll::Pending => (sending.await, self.teller.now()),
+                    Poll::Pending => (sending.await, self.emitter.now()),
                 }
             }
         };
         taken?;
-        self.teller
+        self.emitter
             .published(at, operation, sequence, bytes, intended);
         Ok(at)
     }
@@ -268,7 +270,7 @@ impl<'w, W: Witness, P: Port> CoreClient<'w, W, P> {
     /// gets the error: it names no message that could be sent instead. What the machine had decided
     /// for after the send never comes to pass.
     fn not_taken(&mut self, sequence: BatchSequence, reason: String) -> BatchEnd {
-        let now = self.teller.now();
+        let now = self.emitter.now();
         let mut follow_up = Vec::new();
         self.machine
             .step(now, Input::PublishFailed(sequence), &mut follow_up);
@@ -278,10 +280,10 @@ impl<'w, W: Witness, P: Port> CoreClient<'w, W, P> {
         });
         match ended {
             Some(end) => {
-                self.teller.acknowledged = end.acknowledged;
-                self.teller.ended(now, end.outcome, end.code, reason)
+                self.emitter.acknowledged = end.acknowledged;
+                self.emitter.ended(now, end.outcome, end.code, reason)
             }
-            None => self.teller.client_error(now, reason),
+            None => self.emitter.client_error(now, reason),
         }
     }
 
@@ -298,14 +300,14 @@ impl<'w, W: Witness, P: Port> CoreClient<'w, W, P> {
 
     fn tell_frame(&mut self, now: Time, frame: ControlFrame) {
         if let ControlFrame::Ack(ack) = frame {
-            self.teller.acknowledged = self.teller.acknowledged.max(ack.sequence);
+            self.emitter.acknowledged = self.emitter.acknowledged.max(ack.sequence);
         }
-        let event = Event::seen(self.teller.batch, frame);
-        self.teller.tell(now, event);
+        let event = Event::seen(self.emitter.batch, frame);
+        self.emitter.tell(now, event);
     }
 }
 
-impl<W: Witness, P: Port> BatchClient for CoreClient<'_, W, P> {
+impl<W: ClientContext, P: Port> BatchClient for CoreClient<'_, W, P> {
     async fn publish(mut self, source: &mut impl Source) -> BatchEnd {
         match self.play(source).await {
             Err(end) => end,

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::client::{Dial, Keeper};
+use crate::client::{ConnectionDriver, Dial};
 use tidegate_model::batch::fast::publisher::{Profile, Settings};
 use tidegate_model::event::BatchNumber;
 use tidegate_model::nats::GapMode;
@@ -74,7 +74,7 @@ impl Ears {
     }
 }
 
-impl Witness for Ears {
+impl ClientContext for Ears {
     fn now(&self) -> Time {
         self.now.set(self.now.get() + 1_000);
         Time::from_nanos(self.now.get())
@@ -173,8 +173,10 @@ fn play(by: By, subjects: &[&'static str], idle_ping: Option<Time>) -> (Ears, Ba
                     patience: Duration::from_secs(20),
                     hear: Box::new(|_| {}),
                 };
-                let keeper = Keeper::open(dial, "_INBOX.x".to_owned()).await.unwrap();
-                let client = CoreClient::open_on_cable(&keeper.cable(), &settings, &ears);
+                let keeper = ConnectionDriver::open(dial, "_INBOX.x".to_owned())
+                    .await
+                    .unwrap();
+                let client = CoreClient::open_on_cable(&keeper.connection(), &settings, &ears);
                 tokio::select! {
                     biased;
                     never = keeper.keep() => match never {},

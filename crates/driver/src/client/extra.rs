@@ -6,7 +6,7 @@
 //! its own. It also drops the PubAck of a batch that it has given up.
 //!
 //! In a world that wants to hear of arrivals, `copies` of the frames tell those and what the crate does not
-//! show: the n-th gap or error that it reports is the n-th that came. Leans on `client`.
+//! show: the n-th gap or error that it reports is the n-th that came.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -24,7 +24,9 @@ use jetstream_extra::batch_publish_fast::{
 };
 
 use super::copies::Copies;
-use super::{BatchClient, BatchEnd, BatchSettings, Message, Next, Source, Teller, Turn, Witness};
+use super::{
+    BatchClient, BatchEnd, BatchSettings, ClientContext, Emitter, Message, Next, Source, Turn,
+};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, Event, Outcome};
 use tidegate_model::nats::error_code::ErrorCode;
@@ -33,14 +35,14 @@ use tidegate_model::nats::{BatchSequence, GapMode, Operation, StreamSequence};
 /// One batch of `jetstream-extra`.
 pub struct ExtraClient<'w, W> {
     publisher: FastPublisher,
-    story: Story<'w, W>,
+    tracker: BatchTracker<'w, W>,
     /// Highest sequence that a call has sent.
     sent: BatchSequence,
     /// Initial flow times outstanding acks: no gate is wider.
     widest_window: u64,
 }
 
-impl<'w, W: Witness> ExtraClient<'w, W> {
+impl<'w, W: ClientContext> ExtraClient<'w, W> {
     /// A batch that has sent nothing.
     ///
     /// # Errors
@@ -68,8 +70,8 @@ impl<'w, W: Witness> ExtraClient<'w, W> {
                 move |error| reported.push(error.kind())
             })
             .build();
-        let mut story = Story {
-            teller: Teller::new(world, *batch),
+        let mut tracker = BatchTracker {
+            emitter: Emitter::new(world, *batch),
             copies: None,
             reported,
             answered_once: false,
@@ -84,25 +86,25 @@ impl<'w, W: Witness> ExtraClient<'w, W> {
                     let copies = Copies::of(&jetstream.client(), inbox).await;
                     let refused = |error: SubscribeError| {
                         let reason = error.to_string();
-                        story.teller.client_error(world.now(), reason)
+                        tracker.emitter.client_error(world.now(), reason)
                     };
-                    story.copies = Some(copies.map_err(refused)?);
+                    tracker.copies = Some(copies.map_err(refused)?);
                 }
                 Ok(Self {
                     publisher,
-                    story,
+                    tracker,
                     sent: BatchSequence(0),
                     widest_window,
                 })
             }
-            Err(error) => Err(story.failed(world.now(), &error)),
+            Err(error) => Err(tracker.failed(world.now(), &error)),
         }
     }
 
     /// Whether the crate must wait at its gate before it sends `next`: the flow in force is never
     /// above the initial one, so a gate that is shut by that is shut.
     fn gate_is_shut_for(&self, next: BatchSequence) -> bool {
-        self.story.teller.acknowledged.0 + self.widest_window <= next.0
+        self.tracker.emitter.acknowledged.0 + self.widest_window <= next.0
     }
 
     /// The next message as it goes out, and whether the call with it opens the batch: such a call
@@ -123,7 +125,7 @@ impl<'w, W: Witness> ExtraClient<'w, W> {
         };
         let opening = first && !self.gate_is_shut_for(sequence);
         if opening {
-            sent.tell(&self.story.teller, self.story.teller.now());
+            sent.tell(&self.tracker.emitter, self.tracker.emitter.now());
         }
         (sent, opening)
     }
@@ -143,51 +145,51 @@ impl<'w, W: Witness> ExtraClient<'w, W> {
             intended,
         };
         let shut = self.gate_is_shut_for(sequence);
-        let mut story = self.story;
+        let mut tracker = self.tracker;
         if shut {
-            story.teller.blocked(story.teller.now());
+            tracker.emitter.blocked(tracker.emitter.now());
         } else {
-            sent.tell(&story.teller, story.teller.now());
+            sent.tell(&tracker.emitter, tracker.emitter.now());
         }
         let answer = match last {
-            Some(message) => story.during(self.publisher.commit_message(message)).await,
-            None => story.during(self.publisher.close()).await,
+            Some(message) => tracker.during(self.publisher.commit_message(message)).await,
+            None => tracker.during(self.publisher.close()).await,
         };
-        let at = story.teller.now();
+        let at = tracker.emitter.now();
         match answer {
             Ok(pub_ack) => {
                 if shut {
-                    story.teller.unblocked(at);
-                    sent.tell(&story.teller, at);
+                    tracker.emitter.unblocked(at);
+                    sent.tell(&tracker.emitter, at);
                 }
-                story.answered(at, &pub_ack, expected)
+                tracker.answered(at, &pub_ack, expected)
             }
-            Err(error) => story.failed(at, &error),
+            Err(error) => tracker.failed(at, &error),
         }
     }
 }
 
-impl<W: Witness> BatchClient for ExtraClient<'_, W> {
+impl<W: ClientContext> BatchClient for ExtraClient<'_, W> {
     async fn publish(mut self, source: &mut impl Source) -> BatchEnd {
-        let mut now = self.story.teller.now();
+        let mut now = self.tracker.emitter.now();
         let mut turn = Turn::new();
         loop {
-            let (message, intended) = match source.next(now, self.story.teller.acknowledged) {
+            let (message, intended) = match source.next(now, self.tracker.emitter.acknowledged) {
                 Next::Offer(message, intended) => (message, intended),
                 Next::Commit(message, intended) => {
                     return self.commit(Some(message), intended).await;
                 }
                 Next::CommitEob => return self.commit(None, now).await,
                 Next::Abandon => {
-                    let at = self.story.teller.now();
+                    let at = self.tracker.emitter.now();
                     return self
-                        .story
-                        .teller
+                        .tracker
+                        .emitter
                         .ended(at, Outcome::Abandoned, 0, String::new());
                 }
                 Next::Wait(until) => {
-                    self.story.during(source.until(until)).await;
-                    now = self.story.teller.now();
+                    self.tracker.during(source.until(until)).await;
+                    now = self.tracker.emitter.now();
                     continue;
                 }
             };
@@ -197,40 +199,40 @@ impl<W: Witness> BatchClient for ExtraClient<'_, W> {
                 match poll_fn(|context| Poll::Ready(call.as_mut().poll(context))).await {
                     Poll::Ready(answer) => (answer, false),
                     // the first reply is awaited, which is no gate
-                    Poll::Pending if opening => (self.story.during(call).await, false),
+                    Poll::Pending if opening => (self.tracker.during(call).await, false),
                     // the send buffer holds more than a window: only the gate can hold a message,
                     // and the crate's own deadline began with the call
                     Poll::Pending => {
-                        self.story.teller.blocked(now);
-                        (self.story.during(call).await, true)
+                        self.tracker.emitter.blocked(now);
+                        (self.tracker.during(call).await, true)
                     }
                 }
             };
-            now = self.story.teller.now_roughly();
+            now = self.tracker.emitter.now_roughly();
             match answer {
                 Ok(ack) => {
                     let untold = (!opening).then_some(&sent);
                     let acknowledged = BatchSequence(ack.ack_sequence);
-                    self.story.taken(now, acknowledged, untold, blocked);
+                    self.tracker.taken(now, acknowledged, untold, blocked);
                     self.sent = sent.sequence;
                 }
                 Err(error) => {
                     let acknowledged = BatchSequence(self.publisher.last_ack_sequence());
-                    self.story.acked(now, acknowledged);
-                    return self.story.failed(now, &error);
+                    self.tracker.acked(now, acknowledged);
+                    return self.tracker.failed(now, &error);
                 }
             }
             if turn.is_over() {
                 tokio::task::yield_now().await;
-                now = self.story.teller.now_roughly();
+                now = self.tracker.emitter.now_roughly();
             }
         }
     }
 }
 
 /// What is told of the batch, apart from the publisher, which a commit uses up.
-struct Story<'w, W> {
-    teller: Teller<'w, W>,
+struct BatchTracker<'w, W> {
+    emitter: Emitter<'w, W>,
     /// Where the world wants to hear of arrivals.
     copies: Option<Copies>,
     reported: Arc<Reported>,
@@ -238,11 +240,11 @@ struct Story<'w, W> {
     answered_once: bool,
 }
 
-impl<W: Witness> Story<'_, W> {
+impl<W: ClientContext> BatchTracker<'_, W> {
     /// Does `work`, and hears what comes meanwhile.
     async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
         match &mut self.copies {
-            Some(copies) => copies.during(&self.teller, work).await,
+            Some(copies) => copies.during(&self.emitter, work).await,
             None => work.await,
         }
     }
@@ -250,7 +252,7 @@ impl<W: Witness> Story<'_, W> {
     /// Hears what is there at `at`.
     fn take_in(&mut self, at: Time) {
         if let Some(copies) = &mut self.copies {
-            copies.take_in(at, &self.teller);
+            copies.take_in(at, &self.emitter);
         }
     }
 
@@ -269,25 +271,25 @@ impl<W: Witness> Story<'_, W> {
             self.acked(at, acknowledged);
         }
         if blocked {
-            self.teller.unblocked(at);
+            self.emitter.unblocked(at);
         }
         if let Some(sent) = untold {
-            sent.tell(&self.teller, at);
+            sent.tell(&self.emitter, at);
         }
         self.acked(at, acknowledged);
         if !self.answered_once {
             // the first ack of a batch covers nothing, and says that the batch is open
             self.answered_once = true;
             if acknowledged == BatchSequence(0) {
-                self.teller.acked(at, 0, acknowledged);
+                self.emitter.acked(at, 0, acknowledged);
             }
         }
     }
 
     fn acked(&mut self, at: Time, acknowledged: BatchSequence) {
-        if acknowledged > self.teller.acknowledged {
+        if acknowledged > self.emitter.acknowledged {
             self.take_in(at);
-            self.teller.acked(at, 0, acknowledged);
+            self.emitter.acked(at, 0, acknowledged);
         }
     }
 
@@ -301,7 +303,7 @@ impl<W: Witness> Story<'_, W> {
     #[cold]
     fn tell_kinds(&mut self, at: Time, is_over: bool) -> bool {
         self.take_in(at);
-        let batch = self.teller.batch;
+        let batch = self.emitter.batch;
         let mut kinds = self.reported.take();
         let any = !kinds.is_empty();
         while let Some(kind) = kinds.front() {
@@ -310,7 +312,7 @@ impl<W: Witness> Story<'_, W> {
                 Some(None) if !is_over => break,
                 Some(None) | None => untold(batch, *kind),
             };
-            self.teller.tell(at, event);
+            self.emitter.tell(at, event);
             kinds.pop_front();
         }
         self.reported.put_back(kinds);
@@ -341,10 +343,10 @@ impl<W: Witness> Story<'_, W> {
             _ => Outcome::ClientError,
         };
         if outcome == Outcome::Refused {
-            let batch = self.teller.batch;
-            self.teller.tell(at, Event::RefusalSeen { batch, code });
+            let batch = self.emitter.batch;
+            self.emitter.tell(at, Event::RefusalSeen { batch, code });
         }
-        self.teller.ended(at, outcome, code, describe(error))
+        self.emitter.ended(at, outcome, code, describe(error))
     }
 
     fn answered(mut self, at: Time, pub_ack: &BatchPubAck, expected: BatchSequence) -> BatchEnd {
@@ -352,20 +354,20 @@ impl<W: Witness> Story<'_, W> {
         self.take_in(at);
         let count = BatchSequence(pub_ack.batch_size);
         let event = Event::PubAckSeen {
-            batch: self.teller.batch,
+            batch: self.emitter.batch,
             duplicate: false,
             count,
             sequence: StreamSequence(pub_ack.sequence),
         };
-        self.teller.tell(at, event);
+        self.emitter.tell(at, event);
         // the crate hands out a PubAck that came before the commit as if it answered the commit
         let outcome = if count < expected {
             Outcome::EndedByServer
         } else {
             Outcome::Committed
         };
-        self.teller.acknowledged = self.teller.acknowledged.max(count.min(expected));
-        self.teller.ended(at, outcome, 0, String::new())
+        self.emitter.acknowledged = self.emitter.acknowledged.max(count.min(expected));
+        self.emitter.ended(at, outcome, 0, String::new())
     }
 }
 
@@ -378,8 +380,8 @@ struct Sent {
 }
 
 impl Sent {
-    fn tell<W: Witness>(&self, teller: &Teller<'_, W>, at: Time) {
-        teller.published(at, self.operation, self.sequence, self.bytes, self.intended);
+    fn tell<W: ClientContext>(&self, emitter: &Emitter<'_, W>, at: Time) {
+        emitter.published(at, self.operation, self.sequence, self.bytes, self.intended);
     }
 }
 

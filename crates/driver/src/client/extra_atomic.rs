@@ -1,8 +1,7 @@
 //! The unmodified `BatchPublish` of the crate `jetstream-extra`: atomic batches as an application sends them.
 //!
 //! A call that asks for an answer ends when it is there, and the others when the connection has taken
-//! the message. The crate ends a batch with a message only: one that has none left is given up. Leans
-//! on `client`.
+//! the message. The crate ends a batch with a message only: one that has none left is given up.
 
 use std::convert::Infallible;
 use std::error::Error as _;
@@ -14,7 +13,9 @@ use jetstream_extra::batch_publish::{
     BatchPublish, BatchPublishError, BatchPublishErrorKind, BatchPublishExt,
 };
 
-use super::{BatchClient, BatchEnd, BatchSettings, Message, Next, Source, Teller, Turn, Witness};
+use super::{
+    BatchClient, BatchEnd, BatchSettings, ClientContext, Emitter, Message, Next, Source, Turn,
+};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, Outcome};
 use tidegate_model::nats::error_code::ErrorCode;
@@ -24,12 +25,12 @@ use tidegate_model::nats::{BatchSequence, Operation, StreamSequence};
 /// One atomic batch of `jetstream-extra`.
 pub struct ExtraAtomicClient<'w, W> {
     batch: BatchPublish<Context>,
-    teller: Teller<'w, W>,
+    emitter: Emitter<'w, W>,
     /// Highest sequence that a call has sent.
     sent: BatchSequence,
 }
 
-impl<'w, W: Witness> ExtraAtomicClient<'w, W> {
+impl<'w, W: ClientContext> ExtraAtomicClient<'w, W> {
     /// A batch that has sent nothing.
     pub fn new(jetstream: &Context, settings: &BatchSettings, world: &'w W) -> Self {
         let timeout = settings.publisher.ack_timeout;
@@ -40,14 +41,14 @@ impl<'w, W: Witness> ExtraAtomicClient<'w, W> {
         world.named(settings.batch, batch.batch_id());
         Self {
             batch,
-            teller: Teller::new(world, settings.batch),
+            emitter: Emitter::new(world, settings.batch),
             sent: BatchSequence(0),
         }
     }
 
     /// Publishes until the batch is over, which is the error.
     async fn play(mut self, source: &mut impl Source) -> Result<Infallible, BatchEnd> {
-        let mut now = self.teller.now();
+        let mut now = self.emitter.now();
         let mut turn = Turn::new();
         loop {
             match source.next(now, BatchSequence(0)) {
@@ -57,15 +58,15 @@ impl<'w, W: Witness> ExtraAtomicClient<'w, W> {
                 }
                 // what was sent is dropped by the server when the batch has been idle for long enough
                 Next::CommitEob | Next::Abandon => {
-                    let at = self.teller.now();
-                    return Err(self.teller.ended(at, Outcome::Abandoned, 0, String::new()));
+                    let at = self.emitter.now();
+                    return Err(self.emitter.ended(at, Outcome::Abandoned, 0, String::new()));
                 }
                 Next::Wait(until) => source.until(until).await,
             }
-            now = self.teller.now_roughly();
+            now = self.emitter.now_roughly();
             if turn.is_over() {
                 tokio::task::yield_now().await;
-                now = self.teller.now();
+                now = self.emitter.now();
             }
         }
     }
@@ -75,21 +76,21 @@ impl<'w, W: Witness> ExtraAtomicClient<'w, W> {
         let sequence = self.sent.next();
         let bytes = message.payload.len();
         let is_first = sequence == BatchSequence(1);
-        let published = |teller: &Teller<'_, W>, at, operation| {
-            teller.published(at, operation, sequence, bytes, intended);
+        let published = |emitter: &Emitter<'_, W>, at, operation| {
+            emitter.published(at, operation, sequence, bytes, intended);
         };
         if is_first {
-            published(&self.teller, now, Operation::Start);
-            self.teller.blocked(now);
+            published(&self.emitter, now, Operation::Start);
+            self.emitter.blocked(now);
         }
         let taken = self.batch.add_message(message).await;
-        let at = self.teller.now_roughly();
+        let at = self.emitter.now_roughly();
         if is_first {
-            self.teller.unblocked(at);
+            self.emitter.unblocked(at);
         }
-        taken.map_err(|error| failed(&self.teller, at, &error))?;
+        taken.map_err(|error| failed(&self.emitter, at, &error))?;
         if !is_first {
-            published(&self.teller, at, Operation::Append);
+            published(&self.emitter, at, Operation::Append);
         }
         self.sent = sequence;
         Ok(())
@@ -98,34 +99,34 @@ impl<'w, W: Witness> ExtraAtomicClient<'w, W> {
     async fn commit(self, message: Message, intended: Time, now: Time) -> BatchEnd {
         let Self {
             batch,
-            mut teller,
+            mut emitter,
             sent,
         } = self;
         let sequence = sent.next();
         let bytes = message.payload.len();
-        teller.published(now, Operation::Commit, sequence, bytes, intended);
+        emitter.published(now, Operation::Commit, sequence, bytes, intended);
         let answer = batch.commit_message(message).await;
-        let at = teller.now();
+        let at = emitter.now();
         match answer {
             Ok(ack) => {
-                teller.tell(
+                emitter.tell(
                     at,
                     Event::PubAckSeen {
-                        batch: teller.batch,
+                        batch: emitter.batch,
                         duplicate: false,
                         count: BatchSequence(ack.batch_size),
                         sequence: StreamSequence(ack.sequence),
                     },
                 );
-                teller.acknowledged = sequence;
-                teller.ended(at, Outcome::Committed, 0, String::new())
+                emitter.acknowledged = sequence;
+                emitter.ended(at, Outcome::Committed, 0, String::new())
             }
-            Err(error) => failed(&teller, at, &error),
+            Err(error) => failed(&emitter, at, &error),
         }
     }
 }
 
-impl<W: Witness> BatchClient for ExtraAtomicClient<'_, W> {
+impl<W: ClientContext> BatchClient for ExtraAtomicClient<'_, W> {
     async fn publish(self, source: &mut impl Source) -> BatchEnd {
         match self.play(source).await {
             Err(end) => end,
@@ -135,13 +136,17 @@ impl<W: Witness> BatchClient for ExtraAtomicClient<'_, W> {
 }
 
 /// The end of a batch that the crate gives up.
-fn failed<W: Witness>(teller: &Teller<'_, W>, at: Time, error: &BatchPublishError) -> BatchEnd {
+fn failed<W: ClientContext>(
+    emitter: &Emitter<'_, W>,
+    at: Time,
+    error: &BatchPublishError,
+) -> BatchEnd {
     let (outcome, code) = why(error);
     if outcome == Outcome::Refused {
-        let batch = teller.batch;
-        teller.tell(at, Event::RefusalSeen { batch, code });
+        let batch = emitter.batch;
+        emitter.tell(at, Event::RefusalSeen { batch, code });
     }
-    teller.ended(at, outcome, code, error.to_string())
+    emitter.ended(at, outcome, code, error.to_string())
 }
 
 /// How a batch ends with this error, and the server's code if it answered.

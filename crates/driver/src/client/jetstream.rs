@@ -2,7 +2,7 @@
 //! without it at a time.
 //!
 //! A message that is refused is told as such, and the next one is sent; one that stays unanswered ends
-//! the batch. The crate does not show a status 429: it is known by its empty body. Leans on `client`.
+//! the batch. The crate does not show a status 429: it is known by its empty body.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -19,7 +19,9 @@ use async_nats::jetstream::publish::PublishAck;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
-use super::{BatchClient, BatchEnd, BatchSettings, Message, Next, Source, Teller, Turn, Witness};
+use super::{
+    BatchClient, BatchEnd, BatchSettings, ClientContext, Emitter, Message, Next, Source, Turn,
+};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, Outcome};
 use tidegate_model::nats::header::Status;
@@ -28,7 +30,7 @@ use tidegate_model::nats::{BatchSequence, Operation, StreamSequence};
 /// Messages that are counted together, each with its own PubAck.
 pub struct JetStreamClient<'w, W> {
     jetstream: Context,
-    teller: Teller<'w, W>,
+    emitter: Emitter<'w, W>,
     in_flight: usize,
     asked: FuturesUnordered<Asked>,
     /// Whether each message above those that the teller has as acknowledged is answered.
@@ -36,7 +38,7 @@ pub struct JetStreamClient<'w, W> {
     sent: BatchSequence,
 }
 
-impl<'w, W: Witness> JetStreamClient<'w, W> {
+impl<'w, W: ClientContext> JetStreamClient<'w, W> {
     /// One that has sent nothing, and will have `in_flight` messages without a PubAck at most; 1: each
     /// waits for the one before.
     pub fn new(
@@ -50,7 +52,7 @@ impl<'w, W: Witness> JetStreamClient<'w, W> {
         jetstream.set_timeout(Duration::from_nanos(timeout.as_nanos()));
         Self {
             jetstream,
-            teller: Teller::new(world, settings.batch),
+            emitter: Emitter::new(world, settings.batch),
             in_flight: usize::from(in_flight),
             asked: FuturesUnordered::new(),
             answered: VecDeque::new(),
@@ -60,27 +62,27 @@ impl<'w, W: Witness> JetStreamClient<'w, W> {
 
     /// Publishes until the batch is over, which is the error.
     async fn play(&mut self, source: &mut impl Source) -> Result<Infallible, BatchEnd> {
-        let mut now = self.teller.now();
+        let mut now = self.emitter.now();
         let mut turn = Turn::new();
         loop {
-            match source.next(now, self.teller.acknowledged) {
+            match source.next(now, self.emitter.acknowledged) {
                 Next::Offer(message, intended) | Next::Commit(message, intended) => {
                     self.send(message, intended).await?;
                 }
                 Next::CommitEob => return Err(self.drain().await?),
                 Next::Abandon => {
-                    let at = self.teller.now();
-                    return Err(self.teller.ended(at, Outcome::Abandoned, 0, String::new()));
+                    let at = self.emitter.now();
+                    return Err(self.emitter.ended(at, Outcome::Abandoned, 0, String::new()));
                 }
                 Next::Wait(until) => self.rest(source.until(until)).await?,
             }
-            now = self.teller.now_roughly();
+            now = self.emitter.now_roughly();
             while let Some(Some(answer)) = self.asked.next().now_or_never() {
                 self.take_in(now, answer)?;
             }
             if self.asked.len() >= self.in_flight {
                 self.wait_for_room().await?;
-                now = self.teller.now();
+                now = self.emitter.now();
             } else if turn.is_over() {
                 tokio::task::yield_now().await;
             }
@@ -95,13 +97,13 @@ impl<'w, W: Witness> JetStreamClient<'w, W> {
             publish = publish.headers(headers);
         }
         let sent = self.jetstream.send_publish(message.subject, publish).await;
-        let at = self.teller.now_roughly();
+        let at = self.emitter.now_roughly();
         let answer = match sent {
             Ok(answer) => answer.into_future(),
             Err(error) => return Err(self.failed(Outcome::ClientError, &error)),
         };
         let operation = Operation::Append;
-        self.teller
+        self.emitter
             .published(at, operation, sequence, bytes, intended);
         self.sent = sequence;
         self.answered.push_back(false);
@@ -118,34 +120,34 @@ impl<'w, W: Witness> JetStreamClient<'w, W> {
                 Some(answer) = self.asked.next(), if !self.asked.is_empty() => answer,
                 () = &mut pause => return Ok(()),
             };
-            self.take_in(self.teller.now(), answer)?;
+            self.take_in(self.emitter.now(), answer)?;
         }
     }
 
     async fn wait_for_room(&mut self) -> Result<(), BatchEnd> {
-        self.teller.blocked(self.teller.now());
+        self.emitter.blocked(self.emitter.now());
         while self.asked.len() >= self.in_flight
             && let Some(answer) = self.asked.next().await
         {
-            self.take_in(self.teller.now(), answer)?;
+            self.take_in(self.emitter.now(), answer)?;
         }
-        self.teller.unblocked(self.teller.now());
+        self.emitter.unblocked(self.emitter.now());
         Ok(())
     }
 
     /// The end of a batch whose messages are all answered.
     async fn drain(&mut self) -> Result<BatchEnd, BatchEnd> {
         while let Some(answer) = self.asked.next().await {
-            self.take_in(self.teller.now(), answer)?;
+            self.take_in(self.emitter.now(), answer)?;
         }
-        let at = self.teller.now();
-        Ok(self.teller.ended(at, Outcome::Committed, 0, String::new()))
+        let at = self.emitter.now();
+        Ok(self.emitter.ended(at, Outcome::Committed, 0, String::new()))
     }
 
     fn take_in(&mut self, at: Time, (sequence, answer): Answer) -> Result<(), BatchEnd> {
-        let batch = self.teller.batch;
+        let batch = self.emitter.batch;
         match answer {
-            Ok(ack) => self.teller.tell(
+            Ok(ack) => self.emitter.tell(
                 at,
                 Event::MessageAckSeen {
                     batch,
@@ -167,7 +169,7 @@ impl<'w, W: Witness> JetStreamClient<'w, W> {
                     code,
                     sequence,
                 };
-                self.teller.tell(at, event);
+                self.emitter.tell(at, event);
             }
         }
         self.settle(sequence);
@@ -177,24 +179,24 @@ impl<'w, W: Witness> JetStreamClient<'w, W> {
     /// A message is answered. Acknowledged is everything below the first one that is not: what was
     /// refused has been told.
     fn settle(&mut self, sequence: BatchSequence) {
-        let below = self.teller.acknowledged.0;
+        let below = self.emitter.acknowledged.0;
         let place = sequence.0.saturating_sub(below + 1) as usize;
         if let Some(answered) = self.answered.get_mut(place) {
             *answered = true;
         }
         while self.answered.front() == Some(&true) {
             self.answered.pop_front();
-            self.teller.acknowledged = self.teller.acknowledged.next();
+            self.emitter.acknowledged = self.emitter.acknowledged.next();
         }
     }
 
     fn failed(&self, outcome: Outcome, error: &PublishError) -> BatchEnd {
-        let at = self.teller.now();
-        self.teller.ended(at, outcome, 0, error.to_string())
+        let at = self.emitter.now();
+        self.emitter.ended(at, outcome, 0, error.to_string())
     }
 }
 
-impl<W: Witness> BatchClient for JetStreamClient<'_, W> {
+impl<W: ClientContext> BatchClient for JetStreamClient<'_, W> {
     async fn publish(mut self, source: &mut impl Source) -> BatchEnd {
         match self.play(source).await {
             Err(end) => end,

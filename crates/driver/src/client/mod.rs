@@ -3,12 +3,10 @@
 //! To those that are no publishers of batches a batch is so many messages that are counted together.
 //!
 //! An adapter drives one batch over a NATS connection and tells what its publisher sees in events.
-//! It has no task and no channel of its own. Connections are those of async-nats, but for a [`Cable`], which
-//! only our own publisher takes. Leans on `event`, the publishers of `batch`, the words
-//! of `nats` and async-nats.
+//! It has no task and no channel of its own. Connections are those of async-nats, but for a [`RawConnection`], which
+//! only our own publisher takes.
 
 mod atomic;
-mod cable;
 mod copies;
 mod core;
 mod extra;
@@ -16,9 +14,12 @@ mod extra_atomic;
 mod jetstream;
 mod port;
 mod publish;
+mod raw;
 
-pub use self::cable::{Cable, CablePort, Dial, Keeper, Notice, pause_before};
 pub use self::core::CoreClient;
+pub use self::raw::{
+    ConnectionDriver, ConnectionEvent, Dial, RawConnection, RawPort, pause_before,
+};
 pub use async_nats::jetstream::message::OutboundMessage as Message;
 pub use atomic::AtomicClient;
 pub use extra::ExtraClient;
@@ -36,11 +37,11 @@ use tidegate_model::event::{BatchNumber, Event, Outcome};
 use tidegate_model::nats::{BatchSequence, Operation};
 
 /// The time, and an ear for events: what an adapter needs from the world that it runs in.
-pub trait Witness {
+pub trait ClientContext {
     /// The moment, since the start of the run.
     fn now(&self) -> Time;
 
-    /// As [`Witness::now`], at less cost: the reading may be a few messages old, within one stretch
+    /// As [`ClientContext::now`], at less cost: the reading may be a few messages old, within one stretch
     /// of work without a wait.
     fn now_roughly(&self) -> Time;
 
@@ -157,13 +158,13 @@ impl Turn {
 }
 
 /// Tells the events that every adapter tells in the same way.
-struct Teller<'w, W> {
+struct Emitter<'w, W> {
     world: &'w W,
     batch: BatchNumber,
     acknowledged: BatchSequence,
 }
 
-impl<'w, W: Witness> Teller<'w, W> {
+impl<'w, W: ClientContext> Emitter<'w, W> {
     const fn new(world: &'w W, batch: BatchNumber) -> Self {
         Self {
             world,

@@ -1,7 +1,5 @@
 //! What a fast publisher of ours sends by and hears from, for one batch: an inbox on a connection of
-//! async-nats, or on a [`super::Cable`].
-//!
-//! Leans on the words of `nats`, the frames of `batch` and async-nats.
+//! async-nats, or on a [`super::RawConnection`].
 
 use std::ops::RangeInclusive;
 

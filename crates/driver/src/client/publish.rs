@@ -1,14 +1,15 @@
 //! Core NATS of the crate async-nats: messages without a reply subject, so that nobody answers any.
 //!
 //! What slows it down is its connection alone. The stream may lose its messages unheard, most of all
-//! when they come faster than it stores them; only what is read back says what it has. Leans on
-//! `client`.
+//! when they come faster than it stores them; only what is read back says what it has.
 
 use async_nats::Client;
 use async_nats::client::traits::Publisher as _;
 use async_nats::message::OutboundMessage;
 
-use super::{BatchClient, BatchEnd, BatchSettings, Message, Next, Source, Teller, Turn, Witness};
+use super::{
+    BatchClient, BatchEnd, BatchSettings, ClientContext, Emitter, Message, Next, Source, Turn,
+};
 use tidegate_core::machine::Time;
 use tidegate_model::event::Outcome;
 use tidegate_model::nats::{BatchSequence, Operation};
@@ -16,16 +17,16 @@ use tidegate_model::nats::{BatchSequence, Operation};
 /// Messages that are counted together, without an answer to any.
 pub struct PublishClient<'w, W> {
     connection: Client,
-    teller: Teller<'w, W>,
+    emitter: Emitter<'w, W>,
     sent: BatchSequence,
 }
 
-impl<'w, W: Witness> PublishClient<'w, W> {
+impl<'w, W: ClientContext> PublishClient<'w, W> {
     /// One that has sent nothing.
     pub fn new(connection: &Client, settings: &BatchSettings, world: &'w W) -> Self {
         Self {
             connection: connection.clone(),
-            teller: Teller::new(world, settings.batch),
+            emitter: Emitter::new(world, settings.batch),
             sent: BatchSequence(0),
         }
     }
@@ -40,12 +41,12 @@ impl<'w, W: Witness> PublishClient<'w, W> {
             headers: message.headers,
         };
         let taken = self.connection.publish_message(outbound).await;
-        let at = self.teller.now_roughly();
+        let at = self.emitter.now_roughly();
         if let Err(error) = taken {
             return Err(self.failed(&error.to_string()));
         }
         let operation = Operation::Append;
-        self.teller
+        self.emitter
             .published(at, operation, sequence, bytes, intended);
         self.sent = sequence;
         Ok(())
@@ -55,23 +56,23 @@ impl<'w, W: Witness> PublishClient<'w, W> {
     async fn leave(&self) -> BatchEnd {
         match self.connection.flush().await {
             Ok(()) => {
-                let at = self.teller.now();
-                self.teller.ended(at, Outcome::Abandoned, 0, String::new())
+                let at = self.emitter.now();
+                self.emitter.ended(at, Outcome::Abandoned, 0, String::new())
             }
             Err(error) => self.failed(&error.to_string()),
         }
     }
 
     fn failed(&self, reason: &str) -> BatchEnd {
-        let at = self.teller.now();
-        self.teller.client_error(at, reason.to_owned())
+        let at = self.emitter.now();
+        self.emitter.client_error(at, reason.to_owned())
     }
 }
 
-impl<W: Witness> BatchClient for PublishClient<'_, W> {
+impl<W: ClientContext> BatchClient for PublishClient<'_, W> {
     async fn publish(mut self, source: &mut impl Source) -> BatchEnd {
         let mut turn = Turn::new();
-        let mut now = self.teller.now();
+        let mut now = self.emitter.now();
         loop {
             match source.next(now, BatchSequence(0)) {
                 Next::Offer(message, intended) | Next::Commit(message, intended) => {
@@ -85,7 +86,7 @@ impl<W: Witness> BatchClient for PublishClient<'_, W> {
             if turn.is_over() {
                 tokio::task::yield_now().await;
             }
-            now = self.teller.now_roughly();
+            now = self.emitter.now_roughly();
         }
     }
 }

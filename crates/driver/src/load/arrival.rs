@@ -2,8 +2,7 @@
 //!
 //! Open loops (constant, Poisson, replay) know these moments whatever the publisher does; a closed loop
 //! wants the next message as soon as the last one is taken. Pure: `now` comes in, the generator is
-//! seeded. Leans on `shaped` for rates that change and for bursts, on `replay`, on `scenario` for the
-//! settings and on `seed`.
+//! seeded.
 
 use std::sync::Arc;
 

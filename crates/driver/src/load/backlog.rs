@@ -1,7 +1,5 @@
 //! The arrivals of a publisher ahead of it: how many of them there are up to a moment, without a publisher
 //! that takes them.
-//!
-//! Leans on `arrival` and the pauses of `scenario`.
 
 use super::Arrivals;
 use tidegate_core::machine::Time;

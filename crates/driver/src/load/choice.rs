@@ -1,6 +1,6 @@
 //! Which of its subjects each message of a publisher goes to.
 //!
-//! Pure: the generator is seeded. Leans on `scenario` for the settings and on `seed`.
+//! Pure: the generator is seeded.
 
 use std::sync::Arc;
 

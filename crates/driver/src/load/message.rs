@@ -1,7 +1,7 @@
 //! Messages as clients take them: subject, headers and payload of what a plan wants published.
 //!
 //! Payloads are cut from buffers that are used again once their payloads are gone, so that a message
-//! costs no allocation of its own. Leans on `payload`, `plan` and `client`.
+//! costs no allocation of its own.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;

@@ -1,7 +1,7 @@
 //! The load: when messages are wanted, what is in them, and the loop that hands them to a client.
 //!
 //! `message`, `runner` and `prober` make real messages for real clients; all else is pure and shared by both
-//! worlds. Leans on `scenario`, `client`, `event` and `seed`.
+//! worlds.
 
 mod arrival;
 mod backlog;
@@ -22,7 +22,7 @@ pub use arrival::Arrivals;
 pub use message::{MessageMaker, MessagesOfRun};
 pub use payload::{IDENTIFIED_BYTES, Identity, PayloadContent};
 pub use plan::{Plan, Planned, Step};
-pub use probe::{Ask, PROBE_PAYLOAD_BYTES, Probe, ProbeAction, ProbeInput};
+pub use probe::{PROBE_PAYLOAD_BYTES, Probe, ProbeAction, ProbeInput, ProbeRequest};
 pub use prober::Prober;
-pub use runner::{Carrier, Runner, Timed, World};
+pub use runner::{Runner, Timed, Transport, World};
 pub use settings::{ClientCode, publisher_settings};

@@ -2,7 +2,6 @@
 //!
 //! The first 16 bytes name publisher, batch and sequence and carry a digest; the rest is filler
 //! that follows from the sequence. Shorter payloads are filler alone and can only be counted.
-//! Leans on `scenario` for the smallest payload that does.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! The plan of one publisher: which message comes next, when, and where a batch ends.
 //!
 //! Pure and cheap: a step makes no allocation but where the publisher leaves for a while, so that both
-//! worlds can ask for each message. Leans on `arrival`, `sizes`, `choice` and the settings of `scenario`.
+//! worlds can ask for each message.
 
 use std::sync::Arc;
 

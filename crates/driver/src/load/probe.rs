@@ -2,8 +2,7 @@
 //!
 //! An open loop: a request leaves at its intended start whatever became of earlier ones, and its
 //! latency counts from there. A probe that deletes or reads messages publishes them itself, ahead of
-//! their time, so that no message of a publisher is ever touched. A pure machine. Leans on `scenario`
-//! and `event`.
+//! their time, so that no message of a publisher is ever touched. A pure machine.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,7 +19,7 @@ pub const PROBE_PAYLOAD_BYTES: u32 = 64;
 
 /// What a probe sends; each is answered with its number.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Ask {
+pub enum ProbeRequest {
     /// Information on the stream.
     Info,
     /// This message.
@@ -37,7 +36,7 @@ pub enum Ask {
     Publish,
 }
 
-impl Ask {
+impl ProbeRequest {
     /// The description of a stream after an update: what it says is of no consequence.
     pub fn description(number: u32) -> String {
         format!("tidegate probe {}", number % 2)
@@ -65,7 +64,7 @@ pub enum ProbeInput {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum ProbeAction {
     /// Send this under this number.
-    Send(u32, Ask),
+    Send(u32, ProbeRequest),
     /// Tell this event.
     Tell(Event),
 }
@@ -203,30 +202,30 @@ impl Probe {
                 late: now.since(intended),
             }));
             self.send(now, Some(intended), ask, out);
-            if ask == Ask::Purge {
+            if ask == ProbeRequest::Purge {
                 // For the next one.
-                self.send(now, None, Ask::Publish, out);
+                self.send(now, None, ProbeRequest::Publish, out);
             }
         }
         let supplies = self.open.values().filter(|open| open.intended.is_none());
         let coming = supplies.count() + self.stock.len();
         if !self.has_stopped() || !self.late.is_empty() {
             for _ in coming..self.stock_wanted {
-                self.send(now, None, Ask::Publish, out);
+                self.send(now, None, ProbeRequest::Publish, out);
             }
         }
     }
 
     /// The next request; none while it waits for a message.
-    fn next_request(&mut self) -> Option<Ask> {
+    fn next_request(&mut self) -> Option<ProbeRequest> {
         Some(match self.operation {
-            ProbeOperation::Info => Ask::Info,
-            ProbeOperation::MessageGet => Ask::MessageGet(*self.stock.front()?),
-            ProbeOperation::MessageDelete => Ask::MessageDelete(self.stock.pop_front()?),
-            ProbeOperation::Purge => Ask::Purge,
-            ProbeOperation::PurgeOther => Ask::PurgeOther,
-            ProbeOperation::Update => Ask::Update(self.sent),
-            ProbeOperation::Publish => Ask::Publish,
+            ProbeOperation::Info => ProbeRequest::Info,
+            ProbeOperation::MessageGet => ProbeRequest::MessageGet(*self.stock.front()?),
+            ProbeOperation::MessageDelete => ProbeRequest::MessageDelete(self.stock.pop_front()?),
+            ProbeOperation::Purge => ProbeRequest::Purge,
+            ProbeOperation::PurgeOther => ProbeRequest::PurgeOther,
+            ProbeOperation::Update => ProbeRequest::Update(self.sent),
+            ProbeOperation::Publish => ProbeRequest::Publish,
         })
     }
 
@@ -234,7 +233,7 @@ impl Probe {
         &mut self,
         now: Time,
         intended: Option<Time>,
-        ask: Ask,
+        ask: ProbeRequest,
         out: &mut dyn Sink<ProbeAction>,
     ) {
         let number = self.sent;
@@ -360,7 +359,7 @@ mod tests {
         actions
     }
 
-    fn sends(actions: &[(u64, ProbeAction)]) -> Vec<(u64, u32, Ask)> {
+    fn sends(actions: &[(u64, ProbeAction)]) -> Vec<(u64, u32, ProbeRequest)> {
         let sends = actions.iter().filter_map(|(at, action)| match action {
             ProbeAction::Send(number, ask) => Some((*at, *number, *ask)),
             ProbeAction::Tell(_) => None,
@@ -372,7 +371,7 @@ mod tests {
     fn requests_leave_at_their_intended_starts_whether_answered_or_not() {
         let mut probe = probe(ProbeOperation::Info);
         let actions = pass(&mut probe, MS(130));
-        let expected = [0, 1, 2, 3].map(|n| (100 + 10 * u64::from(n), n, Ask::Info));
+        let expected = [0, 1, 2, 3].map(|n| (100 + 10 * u64::from(n), n, ProbeRequest::Info));
         assert_eq!(sends(&actions), expected);
         let unanswered = Event::ApiUnanswered {
             probe: 3,
@@ -395,16 +394,19 @@ mod tests {
     fn a_message_to_delete_is_published_ahead_and_a_wait_for_one_counts() {
         let mut probe = probe(ProbeOperation::MessageDelete);
         let actions = pass(&mut probe, MS(80));
-        let stock = [0, 1, 2].map(|number| (75, number, Ask::Publish));
+        let stock = [0, 1, 2].map(|number| (75, number, ProbeRequest::Publish));
         assert_eq!(sends(&actions), stock);
         assert!(answer(&mut probe, MS(90), 0, 41).is_empty());
         let actions = pass(&mut probe, MS(112));
-        let delete = Ask::MessageDelete(StreamSequence(41));
+        let delete = ProbeRequest::MessageDelete(StreamSequence(41));
         // Those that were not acknowledged within the timeout are published again.
         assert!(sends(&actions).contains(&(100, 3, delete)));
         let publishes = sends(&actions);
         assert_eq!(
-            publishes.iter().filter(|one| one.2 == Ask::Publish).count(),
+            publishes
+                .iter()
+                .filter(|one| one.2 == ProbeRequest::Publish)
+                .count(),
             3
         );
         let told = answer(&mut probe, MS(114), 4, 50);
@@ -433,7 +435,10 @@ mod tests {
         let actions = pass(&mut probe, MS(100));
         assert_eq!(
             sends(&actions),
-            [(100, 0, Ask::Purge), (100, 1, Ask::Publish)]
+            [
+                (100, 0, ProbeRequest::Purge),
+                (100, 1, ProbeRequest::Publish)
+            ]
         );
         probe.step(MS(101), ProbeInput::Stop, &mut Vec::new());
         assert!(!probe.is_done());

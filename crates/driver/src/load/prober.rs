@@ -1,6 +1,6 @@
 //! A probe at work: asks over a real connection what its machine wants asked.
 //!
-//! The same loop serves every world that runs real clients. Leans on `probe` and async-nats.
+//! The same loop serves every world that runs real clients.
 
 use std::future::Future;
 use std::pin::pin;
@@ -9,7 +9,7 @@ use async_nats::{Client, Message, Subscriber};
 use futures_util::StreamExt as _;
 use serde_json::{Value, json};
 
-use super::{Ask, PROBE_PAYLOAD_BYTES, Probe, ProbeAction, ProbeInput, Timed};
+use super::{PROBE_PAYLOAD_BYTES, Probe, ProbeAction, ProbeInput, ProbeRequest, Timed};
 use tidegate_core::machine::{Machine as _, Time};
 use tidegate_model::nats::StreamSequence;
 use tidegate_scenario::{ProbeOperation, Settings};
@@ -114,32 +114,32 @@ impl Prober {
     }
 
     /// What cannot be sent is not answered, and given up in time.
-    async fn send(&self, number: u32, ask: Ask) {
+    async fn send(&self, number: u32, ask: ProbeRequest) {
         let (api, stream) = (&self.api, &self.stream);
         let (subject, body) = match ask {
-            Ask::Publish => (self.subject.clone(), Value::Null),
-            Ask::Info => (format!("{api}.STREAM.INFO.{stream}"), Value::Null),
-            Ask::MessageGet(sequence) => (
+            ProbeRequest::Publish => (self.subject.clone(), Value::Null),
+            ProbeRequest::Info => (format!("{api}.STREAM.INFO.{stream}"), Value::Null),
+            ProbeRequest::MessageGet(sequence) => (
                 format!("{api}.STREAM.MSG.GET.{stream}"),
                 json!({ "seq": sequence.0 }),
             ),
-            Ask::MessageDelete(sequence) => (
+            ProbeRequest::MessageDelete(sequence) => (
                 format!("{api}.STREAM.MSG.DELETE.{stream}"),
                 json!({ "seq": sequence.0 }),
             ),
-            Ask::Purge => (
+            ProbeRequest::Purge => (
                 format!("{api}.STREAM.PURGE.{stream}"),
                 json!({ "filter": self.subject }),
             ),
-            Ask::PurgeOther => (format!("{api}.STREAM.PURGE.{}", self.other), Value::Null),
-            Ask::Update(number) => {
+            ProbeRequest::PurgeOther => (format!("{api}.STREAM.PURGE.{}", self.other), Value::Null),
+            ProbeRequest::Update(number) => {
                 let mut config = self.config.clone();
-                config["description"] = Ask::description(number).into();
+                config["description"] = ProbeRequest::description(number).into();
                 (format!("{api}.STREAM.UPDATE.{stream}"), config)
             }
         };
         let payload = match (ask, body) {
-            (Ask::Publish, _) => vec![b'.'; PROBE_PAYLOAD_BYTES as usize],
+            (ProbeRequest::Publish, _) => vec![b'.'; PROBE_PAYLOAD_BYTES as usize],
             (_, Value::Null) => Vec::new(),
             (_, body) => body.to_string().into_bytes(),
         };

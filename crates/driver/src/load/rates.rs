@@ -2,7 +2,7 @@
 //!
 //! Whole numbers only, so that every machine gives the same nanosecond: rates are thousandths of a
 //! message per second, and the integral counts [`MESSAGE`] units for each message, in which steps and
-//! ramps alike come out even. Leans on `scenario` for the settings.
+//! ramps alike come out even.
 
 use tidegate_scenario::{Publishers, RateChange};
 

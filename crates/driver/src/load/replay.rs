@@ -1,6 +1,4 @@
 //! Arrivals at the moments of a file, once or again and again.
-//!
-//! Leans on `scenario` for the file.
 
 use std::sync::Arc;
 

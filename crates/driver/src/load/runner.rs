@@ -1,7 +1,6 @@
 //! One publisher at work: takes the plan step by step and hands each message to a client.
 //!
-//! The same loop serves every world that runs real clients. Leans on `plan`, `message`, `settings`
-//! and `client`.
+//! The same loop serves every world that runs real clients.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -11,8 +10,8 @@ use async_nats::jetstream::Context;
 
 use super::{ClientCode, MessageMaker, Plan, Planned, Step};
 use crate::client::{
-    AtomicClient, BatchClient, BatchEnd, BatchSettings, Cable, CoreClient, ExtraAtomicClient,
-    ExtraClient, JetStreamClient, Next, PublishClient, Source, Witness,
+    AtomicClient, BatchClient, BatchEnd, BatchSettings, ClientContext, CoreClient,
+    ExtraAtomicClient, ExtraClient, JetStreamClient, Next, PublishClient, RawConnection, Source,
 };
 use tidegate_core::machine::Time;
 use tidegate_model::batch::fast::publisher::Settings;
@@ -24,7 +23,7 @@ use tidegate_scenario::Commit;
 const PORTION: Time = Time::from_micros(10);
 
 /// A world in which time can be waited for.
-pub trait Timed: Witness {
+pub trait Timed: ClientContext {
     /// Ends at `at`, or when the world stops.
     fn until(&self, at: Time) -> impl Future<Output = ()>;
 }
@@ -43,14 +42,14 @@ pub trait World: Timed {
 
 /// What messages go by, and whose code sends them.
 #[derive(Clone)]
-pub enum Carrier {
+pub enum Transport {
     /// A connection of async-nats, under this client.
     Nats(Box<Context>, ClientCode),
     /// A connection of our own, under our own publisher of fast batches.
-    Cable(Cable),
+    Cable(RawConnection),
 }
 
-impl Carrier {
+impl Transport {
     const fn code(&self) -> ClientCode {
         match self {
             Self::Nats(_, code) => *code,
@@ -62,7 +61,7 @@ impl Carrier {
 /// One publisher of the run.
 pub struct Runner<'w, W> {
     world: &'w W,
-    carrier: Carrier,
+    carrier: Transport,
     plan: Plan,
     maker: MessageMaker,
     settings: BatchSettings,
@@ -83,7 +82,7 @@ impl<'w, W: World> Runner<'w, W> {
     /// A publisher that follows `plan` by `carrier`.
     pub fn new(
         world: &'w W,
-        carrier: Carrier,
+        carrier: Transport,
         publisher: Settings,
         plan: Plan,
         maker: MessageMaker,
@@ -196,14 +195,14 @@ impl<'w, W: World> Runner<'w, W> {
         };
         self.world.tell(self.world.now(), event);
         self.sent.set(BatchSequence(0));
-        let ear = Ear {
+        let ear = EventTap {
             world: self.world,
             sent: Rc::clone(&self.sent),
         };
         let (jetstream, code) = match &self.carrier {
-            Carrier::Nats(jetstream, code) => (&**jetstream, *code),
-            Carrier::Cable(cable) => {
-                return match CoreClient::open_on_cable(cable, &self.settings, &ear) {
+            Transport::Nats(jetstream, code) => (&**jetstream, *code),
+            Transport::Cable(raw) => {
+                return match CoreClient::open_on_cable(raw, &self.settings, &ear) {
                     Ok(client) => client.publish(self).await,
                     Err(end) => end,
                 };
@@ -303,12 +302,12 @@ impl<W: World> Runner<'_, W> {
 
 /// Passes on what a client tells, and keeps what the plan asks for when a batch is over: a client
 /// that is dropped half-way cannot say.
-struct Ear<'w, W> {
+struct EventTap<'w, W> {
     world: &'w W,
     sent: Rc<Cell<BatchSequence>>,
 }
 
-impl<W: Witness> Witness for Ear<'_, W> {
+impl<W: ClientContext> ClientContext for EventTap<'_, W> {
     fn now(&self) -> Time {
         self.world.now()
     }

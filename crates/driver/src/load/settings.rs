@@ -1,10 +1,8 @@
 //! From the settings of a file to those of a publisher: the one place where both worlds get them.
-//!
-//! Leans on `scenario` and the publisher core of `batch`.
 
 use tidegate_model::batch::fast::publisher::{Profile, Settings};
 use tidegate_model::nats::GapMode;
-use tidegate_scenario::{ClientKind, GapWord, Gate, ProfileWord, Publishers};
+use tidegate_scenario::{ClientKind, GapSetting, Gate, ProfileName, Publishers};
 
 /// Messages without a PubAck where a file says nothing else.
 const IN_FLIGHT: u16 = 256;
@@ -69,15 +67,15 @@ impl ClientCode {
 /// version of a server.
 pub fn publisher_settings(group: &Publishers) -> Settings {
     let profile = match group.profile {
-        ProfileWord::Adr => Profile::ADR,
-        ProfileWord::JetstreamExtra => Profile::JETSTREAM_EXTRA,
+        ProfileName::Adr => Profile::ADR,
+        ProfileName::JetstreamExtra => Profile::JETSTREAM_EXTRA,
     };
     Settings {
         flow: group.flow,
         outstanding_acks: group.outstanding_acks,
         gap: match group.gap {
-            GapWord::Ok => GapMode::Ok,
-            GapWord::Fail => GapMode::Fail,
+            GapSetting::Ok => GapMode::Ok,
+            GapSetting::Fail => GapMode::Fail,
         },
         ack_timeout: group.ack_timeout.0,
         profile: Profile {
@@ -100,7 +98,7 @@ mod tests {
         let group = Publishers {
             flow: 7,
             outstanding_acks: 3,
-            gap: GapWord::Ok,
+            gap: GapSetting::Ok,
             ack_timeout: Span(Time::from_secs(9)),
             gate: Gate::BeforePublish,
             idle_ping: Some(Span(Time::from_secs(2))),
@@ -125,7 +123,7 @@ mod tests {
             Profile::ADR
         );
         let group = Publishers {
-            profile: ProfileWord::JetstreamExtra,
+            profile: ProfileName::JetstreamExtra,
             ..Publishers::default()
         };
         assert_eq!(publisher_settings(&group).profile, Profile::JETSTREAM_EXTRA);

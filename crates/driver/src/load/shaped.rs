@@ -3,7 +3,7 @@
 //! The integral of the rate says how many messages the load has brought by a moment. Even arrivals come
 //! where it is a whole number; those of a Poisson process where it has grown by an exponential draw, which
 //! is the exact inversion for a rate that changes. With bursts the first message of each comes so, and the
-//! others after it. Leans on `rates`.
+//! others after it.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Payload sizes, one after the other.
 //!
 //! What a group draws from is made once and shared by its publishers: there may be thousands. Pure: the
-//! generator is seeded. Leans on `scenario` for the settings and on `seed`.
+//! generator is seeded.
 
 use std::sync::Arc;
 

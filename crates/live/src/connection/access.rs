@@ -1,6 +1,6 @@
 //! How to get in: who we say we are, how the connection is secured, and where the JetStream API is.
 //!
-//! Secrets are held here and nowhere else; nothing prints them. Leans on async-nats.
+//! Secrets are held here and nowhere else; nothing prints them.
 
 use std::fmt;
 use std::path::PathBuf;

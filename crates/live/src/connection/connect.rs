@@ -1,10 +1,8 @@
 //! Connections to the servers under test, and API calls over them, with one clear error each.
-//!
-//! Leans on `error`, `client` and async-nats.
 
 mod publisher;
 
-pub(crate) use publisher::Berth;
+pub(crate) use publisher::PublisherConnection;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -48,7 +46,7 @@ pub struct Connector {
     addresses: Vec<ServerAddr>,
     access: Access,
     shown: String,
-    trouble: Arc<Trouble>,
+    trouble: Arc<ServerErrors>,
     detour: Option<Arc<Detour>>,
 }
 
@@ -69,7 +67,7 @@ struct Link {
 
 /// What servers complained about on any connection.
 #[derive(Default)]
-struct Trouble {
+struct ServerErrors {
     last: Mutex<Option<String>>,
     news: Notify,
 }
@@ -106,13 +104,15 @@ impl Connector {
     /// None that a door can give.
     pub(crate) fn by(self, links: Option<&Links>) -> Result<Self, LiveError> {
         let Some(links) = links else { return Ok(self) };
-        let addresses = |doors: Vec<SocketAddr>| {
-            let doors = doors.iter().map(|door| address(&format!("nats://{door}")));
-            doors.collect::<Result<Vec<_>, _>>()
+        let addresses = |proxies: Vec<SocketAddr>| {
+            let proxies = proxies
+                .iter()
+                .map(|proxy| address(&format!("nats://{proxy}")));
+            proxies.collect::<Result<Vec<_>, _>>()
         };
         let named = links.named().map(|number| {
-            let doors = addresses(links.for_publisher(Some(number)))?;
-            Ok((number, doors))
+            let proxies = addresses(links.for_publisher(Some(number)))?;
+            Ok((number, proxies))
         });
         let detour = Detour {
             named: named.collect::<Result<_, LiveError>>()?,
@@ -294,7 +294,7 @@ pub struct Connection {
     /// What subjects of the JetStream API begin with.
     pub api_prefix: String,
     shown: String,
-    trouble: Arc<Trouble>,
+    trouble: Arc<ServerErrors>,
     link: Arc<Link>,
 }
 
@@ -447,7 +447,7 @@ impl Link {
     }
 }
 
-impl Trouble {
+impl ServerErrors {
     fn hear(&self, event: &async_nats::Event) {
         if let async_nats::Event::ServerError(error) = event {
             let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,7 +1,7 @@
 //! A look at a server before a real client connects: who it is, and whether its API answers.
 //!
 //! Speaks as little of the NATS protocol as that takes, blocking, with a deadline and a bound on
-//! everything read. Leans on `error`.
+//! everything read.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};

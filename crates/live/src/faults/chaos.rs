@@ -1,8 +1,7 @@
 //! The faults of a file made for real: leaders asked to step down, processes of our own servers
 //! killed, stopped, ended and started again, and their links and routes cut, held, slowed down and limited.
 //!
-//! What it does and what it hears of leaders is told in the events of the simulator. Leans on
-//! `cluster`, `node`, `links` and the faults of `fault`.
+//! What it does and what it hears of leaders is told in the events of the simulator.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -15,16 +14,16 @@ use rustix::process::Signal;
 use crate::error::LiveError;
 use crate::faults::cluster::{Cluster, LOOK};
 use crate::faults::links::{Links, Whose};
-use crate::faults::proxy::Trouble;
+use crate::faults::proxy::LinkFault;
 use crate::generator::clock::Clock;
 use crate::generator::fleet::LiveWorld;
 use crate::servers::local::LocalServers;
 use crate::servers::node::Node;
 use tidegate_core::machine::Time;
-use tidegate_driver::client::Witness as _;
-use tidegate_driver::fault::{Faults, Rolling, Timed, TimedKind, Turn, Whom};
+use tidegate_driver::client::ClientContext as _;
+use tidegate_driver::fault::{FaultTarget, Faults, Rolling, Timed, TimedKind, Turn};
 use tidegate_model::event::Event;
-use tidegate_model::server::disturb::{Disturbance, Routes};
+use tidegate_model::server::disturb::{NodeFault, Routes};
 use tidegate_scenario::Fault;
 
 /// Longest wait for servers to be well again after the publishing.
@@ -178,25 +177,33 @@ impl<'a, 'o> Chaos<'a, 'o> {
         match fault.kind {
             TimedKind::StepDown => self.step_down(fault).await,
             TimedKind::Server(whom, what, _) => match between(what) {
-                Some((routes, trouble)) => self.befall_routes(fault, whom, (routes, trouble)).await,
-                None => return self.befall(fault, whom, what).await,
+                Some((routes, trouble)) => {
+                    self.inject_into_routes(fault, whom, (routes, trouble))
+                        .await
+                }
+                None => return self.inject(fault, whom, what).await,
             },
             TimedKind::Rolling(down_for) => return self.roll(fault, down_for).await,
-            TimedKind::Cut => self.befall_links(fault, Trouble::Cut).await,
-            TimedKind::Hold => self.befall_links(fault, Trouble::Hold).await,
-            TimedKind::Slow(by) => self.befall_links(fault, Trouble::Slow(by)).await,
-            TimedKind::Limit(rate) => self.befall_links(fault, Trouble::Limit(rate)).await,
+            TimedKind::Cut => self.inject_into_links(fault, LinkFault::Cut).await,
+            TimedKind::Hold => self.inject_into_links(fault, LinkFault::Hold).await,
+            TimedKind::Slow(by) => self.inject_into_links(fault, LinkFault::Slow(by)).await,
+            TimedKind::Limit(rate) => self.inject_into_links(fault, LinkFault::Limit(rate)).await,
         }
         Ok(())
     }
 
-    async fn befall_links(&self, fault: Timed, trouble: Trouble) {
+    async fn inject_into_links(&self, fault: Timed, trouble: LinkFault) {
         self.hit(fault, None);
         let whose = Whose::Publisher(fault.publisher);
         self.disturb(fault, Some(whose), trouble).await;
     }
 
-    async fn befall_routes(&self, fault: Timed, whom: Whom, (routes, trouble): (Routes, Trouble)) {
+    async fn inject_into_routes(
+        &self,
+        fault: Timed,
+        whom: FaultTarget,
+        (routes, trouble): (Routes, LinkFault),
+    ) {
         let server = self.pick(whom).await;
         self.hit(fault, server);
         self.meddled.set(true);
@@ -210,7 +217,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
     }
 
     /// A trouble of what lies between, until its end.
-    async fn disturb(&self, fault: Timed, whose: Option<Whose>, trouble: Trouble) {
+    async fn disturb(&self, fault: Timed, whose: Option<Whose>, trouble: LinkFault) {
         let disturbed = self.links().zip(whose);
         if let Some((links, whose)) = disturbed {
             links.begin(whose, trouble);
@@ -234,13 +241,18 @@ impl<'a, 'o> Chaos<'a, 'o> {
         }
     }
 
-    async fn befall(&self, fault: Timed, whom: Whom, what: Disturbance) -> Result<(), LiveError> {
+    async fn inject(
+        &self,
+        fault: Timed,
+        whom: FaultTarget,
+        what: NodeFault,
+    ) -> Result<(), LiveError> {
         let server = self.pick(whom).await;
         let node = server.and_then(|server| Some((server, self.node(server)?)));
         let node = node.filter(|(_, node)| node.ended().is_none());
         self.hit(fault, server);
         if let Some((server, node)) = node {
-            if matches!(what, Disturbance::Freeze(_)) && self.may_lead(whom, server) {
+            if matches!(what, NodeFault::Freeze(_)) && self.may_lead(whom, server) {
                 self.world.leader_may_be_deposed();
             }
             self.act(server, node, what);
@@ -248,7 +260,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
         self.world.sleep_until(fault.until).await;
         if let Some((server, node)) = node {
             match what {
-                Disturbance::Freeze(_) => self.thaw(server, node),
+                NodeFault::Freeze(_) => self.thaw(server, node),
                 _ => self.start(node).await?,
             }
         }
@@ -264,7 +276,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
             let wait = match rolling.next(servers, down_for, healthy) {
                 Turn::Befall(server, what, wait) => {
                     if let Some(node) = self.node(server) {
-                        if what == Disturbance::Start {
+                        if what == NodeFault::Start {
                             self.start(node).await?;
                         } else {
                             self.hit(fault, Some(server));
@@ -283,15 +295,15 @@ impl<'a, 'o> Chaos<'a, 'o> {
     }
 
     /// Does to the process of a server what can be done to it.
-    fn act(&self, server: u8, node: &Node, what: Disturbance) {
+    fn act(&self, server: u8, node: &Node, what: NodeFault) {
         self.meddled.set(true);
         match what {
-            Disturbance::Freeze(_) => {
+            NodeFault::Freeze(_) => {
                 self.frozen.borrow_mut()[usize::from(server)] = true;
                 // a process that stands still leads on, as far as it knows
                 return node.signal(Signal::STOP, false);
             }
-            Disturbance::Shutdown => node.signal(Signal::TERM, true),
+            NodeFault::Shutdown => node.signal(Signal::TERM, true),
             _ => node.signal(Signal::KILL, true),
         }
         if self.cluster.leader() == Some(server) {
@@ -321,11 +333,11 @@ impl<'a, 'o> Chaos<'a, 'o> {
     }
 
     /// The server that a fault befalls now, as the cluster tells.
-    async fn pick(&self, whom: Whom) -> Option<u8> {
+    async fn pick(&self, whom: FaultTarget) -> Option<u8> {
         match whom {
-            Whom::Number(number) => Some(number),
-            Whom::Leader => self.cluster.ask_leader().await,
-            Whom::Follower => {
+            FaultTarget::Number(number) => Some(number),
+            FaultTarget::Leader => self.cluster.ask_leader().await,
+            FaultTarget::Follower => {
                 let leader = self.cluster.ask_leader().await;
                 let servers = 0..self.frozen.borrow().len() as u8;
                 let mut others = servers.filter(|server| Some(*server) != leader);
@@ -338,8 +350,8 @@ impl<'a, 'o> Chaos<'a, 'o> {
     }
 
     /// Whether this server, picked as `whom`, may lead one of the streams.
-    fn may_lead(&self, whom: Whom, server: u8) -> bool {
-        whom == Whom::Leader || self.cluster.may_lead(server)
+    fn may_lead(&self, whom: FaultTarget, server: u8) -> bool {
+        whom == FaultTarget::Leader || self.cluster.may_lead(server)
     }
 
     fn node(&self, server: u8) -> Option<&'a Node> {
@@ -371,20 +383,20 @@ impl<'a, 'o> Chaos<'a, 'o> {
 }
 
 /// Whether followers may hear nothing from their leader for so long that they elect another.
-fn may_depose(trouble: Trouble) -> bool {
+fn may_depose(trouble: LinkFault) -> bool {
     match trouble {
-        Trouble::Cut | Trouble::Hold | Trouble::Limit(_) => true,
-        Trouble::Slow(by) => by >= ELECTION,
+        LinkFault::Cut | LinkFault::Hold | LinkFault::Limit(_) => true,
+        LinkFault::Slow(by) => by >= ELECTION,
     }
 }
 
 /// What befalls routes, if it is that.
-const fn between(what: Disturbance) -> Option<(Routes, Trouble)> {
+const fn between(what: NodeFault) -> Option<(Routes, LinkFault)> {
     match what {
-        Disturbance::CutRoutes(routes) => Some((routes, Trouble::Cut)),
-        Disturbance::HoldRoutes(routes, _) => Some((routes, Trouble::Hold)),
-        Disturbance::SlowRoutes(routes, by) => Some((routes, Trouble::Slow(by))),
-        Disturbance::LimitRoutes(routes, rate, _) => Some((routes, Trouble::Limit(rate))),
+        NodeFault::CutRoutes(routes) => Some((routes, LinkFault::Cut)),
+        NodeFault::HoldRoutes(routes, _) => Some((routes, LinkFault::Hold)),
+        NodeFault::SlowRoutes(routes, by) => Some((routes, LinkFault::Slow(by))),
+        NodeFault::LimitRoutes(routes, rate, _) => Some((routes, LinkFault::Limit(rate))),
         _ => None,
     }
 }
@@ -395,8 +407,8 @@ mod tests {
 
     #[test]
     fn a_leader_whose_heartbeats_still_come_is_not_deposed() {
-        assert!(!may_depose(Trouble::Slow(Time::from_millis(50))));
-        let may = [Trouble::Cut, Trouble::Hold, Trouble::Slow(ELECTION)];
+        assert!(!may_depose(LinkFault::Slow(Time::from_millis(50))));
+        let may = [LinkFault::Cut, LinkFault::Hold, LinkFault::Slow(ELECTION)];
         assert!(may.into_iter().all(may_depose));
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! Asks over connections of its own: one to each server that we started, one in all to servers that
 //! are not ours. Nothing is asked while nobody wants to know; a new leader is heard of by the advisory
-//! that it sends. Leans on `connect` and `local`.
+//! that it sends.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

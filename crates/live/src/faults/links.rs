@@ -3,7 +3,7 @@
 //!
 //! Clients know the doors alone, and so do the other servers: each has a door of its own to each other one, so
 //! that a single route can be disturbed, and one way. What servers tell each other of further addresses leads
-//! nowhere, so that no connection passes a door by. Leans on `door`.
+//! nowhere, so that no connection passes a door by.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,7 +13,7 @@ use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
 
 use crate::error::LiveError;
-use crate::faults::proxy::{Course, Door, Keeper, Trouble};
+use crate::faults::proxy::{Acceptor, Direction, FaultProxy, LinkFault};
 use crate::faults::throttle::{Wire, Wires};
 use crate::generator::clock::Clock;
 use tidegate_model::event::PublisherId;
@@ -33,7 +33,7 @@ pub(crate) enum Whose {
 pub(crate) struct Links {
     clients: Vec<ClientDoors>,
     /// Whose door to whom, by number.
-    routes: BTreeMap<(usize, usize), Door>,
+    routes: BTreeMap<(usize, usize), FaultProxy>,
     /// An address of each server that is told and where nobody listens.
     nowhere: Vec<(TcpSocket, SocketAddr)>,
     /// Ends the thread by going away.
@@ -45,10 +45,10 @@ pub(crate) struct Links {
 #[derive(Debug)]
 struct ClientDoors {
     /// For whoever is no publisher: no fault of links is about it.
-    aside: Door,
-    publishers: Door,
+    aside: FaultProxy,
+    publishers: FaultProxy,
     /// Of publishers that a fault names.
-    named: BTreeMap<u32, Door>,
+    named: BTreeMap<u32, FaultProxy>,
 }
 
 impl Links {
@@ -65,9 +65,9 @@ impl Links {
         let refused = |error| LiveError::system("cannot open a port on 127.0.0.1", error);
         let mut keepers = Vec::new();
         let mut open = |port: u16, wires: Wires| {
-            let (door, keeper) = Door::before(port, wires).map_err(refused)?;
+            let (proxy, keeper) = FaultProxy::before(port, wires).map_err(refused)?;
             keepers.push(keeper);
-            Ok::<_, LiveError>(door)
+            Ok::<_, LiveError>(proxy)
         };
         let mut clients = Vec::with_capacity(client_ports.len());
         for port in client_ports {
@@ -110,20 +110,20 @@ impl Links {
 
     /// Where the servers are for the publisher of this number, or for those that no fault names, in their order.
     pub(crate) fn for_publisher(&self, number: Option<u32>) -> Vec<SocketAddr> {
-        let doors = self.clients.iter().map(|doors| doors.of(number));
-        doors.map(Door::address).collect()
+        let proxies = self.clients.iter().map(|proxies| proxies.of(number));
+        proxies.map(FaultProxy::address).collect()
     }
 
     /// The publishers with doors of their own, by number.
     pub(crate) fn named(&self) -> impl Iterator<Item = u32> + '_ {
         let first = self.clients.first().into_iter();
-        first.flat_map(|doors| doors.named.keys().copied())
+        first.flat_map(|proxies| proxies.named.keys().copied())
     }
 
     /// Where the others are for a server.
     pub(crate) fn routes_of(&self, server: usize) -> Vec<SocketAddr> {
         let own = self.routes.iter().filter(|((from, _), _)| *from == server);
-        own.map(|(_, door)| door.address()).collect()
+        own.map(|(_, proxy)| proxy.address()).collect()
     }
 
     /// What a server is to tell the others of its address.
@@ -132,48 +132,56 @@ impl Links {
     }
 
     /// A trouble begins.
-    pub(crate) fn begin(&self, whose: Whose, trouble: Trouble) {
-        for (door, course) in self.meant(whose) {
-            door.begin(course, trouble);
+    pub(crate) fn begin(&self, whose: Whose, trouble: LinkFault) {
+        for (proxy, course) in self.meant(whose) {
+            proxy.begin(course, trouble);
         }
     }
 
     /// A trouble is over.
-    pub(crate) fn end(&self, whose: Whose, trouble: Trouble) {
-        for (door, course) in self.meant(whose) {
-            door.end(course, trouble);
+    pub(crate) fn end(&self, whose: Whose, trouble: LinkFault) {
+        for (proxy, course) in self.meant(whose) {
+            proxy.end(course, trouble);
         }
     }
 
     /// Every trouble is over.
     pub(crate) fn free(&self) {
         let clients = self.clients.iter().flat_map(ClientDoors::of_publishers);
-        clients.chain(self.routes.values()).for_each(Door::free);
+        clients
+            .chain(self.routes.values())
+            .for_each(FaultProxy::free);
     }
 
     /// Whether nothing is under way between publishers and servers.
     pub(crate) fn are_empty(&self) -> bool {
         let mut clients = self.clients.iter().flat_map(ClientDoors::of_publishers);
-        clients.all(Door::is_empty)
+        clients.all(FaultProxy::is_empty)
     }
 
-    fn meant(&self, whose: Whose) -> Vec<(&Door, Course)> {
+    fn meant(&self, whose: Whose) -> Vec<(&FaultProxy, Direction)> {
         match whose {
             Whose::Publisher(publisher) => {
-                let doors = self.clients.iter().flat_map(|doors| match publisher {
-                    Some(publisher) => vec![doors.of(Some(publisher.0))],
-                    None => doors.of_publishers().collect(),
+                let proxies = self.clients.iter().flat_map(|proxies| match publisher {
+                    Some(publisher) => vec![proxies.of(Some(publisher.0))],
+                    None => proxies.of_publishers().collect(),
                 });
-                doors
-                    .flat_map(|door| [(door, Course::In), (door, Course::Out)])
+                proxies
+                    .flat_map(|proxy| [(proxy, Direction::In), (proxy, Direction::Out)])
                     .collect()
             }
             // Either end may have dialled: there is a door for each.
             Whose::Routes(server, routes) => routes
                 .ends(server.into(), self.clients.len())
                 .flat_map(|(from, to)| {
-                    let there = self.routes.get(&(from, to)).map(|door| (door, Course::In));
-                    let back = self.routes.get(&(to, from)).map(|door| (door, Course::Out));
+                    let there = self
+                        .routes
+                        .get(&(from, to))
+                        .map(|proxy| (proxy, Direction::In));
+                    let back = self
+                        .routes
+                        .get(&(to, from))
+                        .map(|proxy| (proxy, Direction::Out));
                     there.into_iter().chain(back)
                 })
                 .collect(),
@@ -182,12 +190,12 @@ impl Links {
 }
 
 impl ClientDoors {
-    fn of(&self, publisher: Option<u32>) -> &Door {
+    fn of(&self, publisher: Option<u32>) -> &FaultProxy {
         let own = publisher.and_then(|number| self.named.get(&number));
         own.unwrap_or(&self.publishers)
     }
 
-    fn of_publishers(&self) -> impl Iterator<Item = &Door> {
+    fn of_publishers(&self) -> impl Iterator<Item = &FaultProxy> {
         self.named.values().chain([&self.publishers])
     }
 }
@@ -211,7 +219,7 @@ fn nowhere() -> std::io::Result<(TcpSocket, SocketAddr)> {
 }
 
 /// Keeps doors on a thread until `ended`.
-fn keep(keepers: Vec<Keeper>, ended: oneshot::Receiver<()>) -> Result<JoinHandle<()>, LiveError> {
+fn keep(keepers: Vec<Acceptor>, ended: oneshot::Receiver<()>) -> Result<JoinHandle<()>, LiveError> {
     let no_thread = |error: std::io::Error| LiveError::system("no thread for links", error);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

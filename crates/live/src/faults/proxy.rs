@@ -2,7 +2,7 @@
 //!
 //! Who comes in is connected to the server behind, and what goes either way is passed on in order: at once, or
 //! as late and as slowly as faults have it. Whoever keeps doors drives them on a runtime of their own, since
-//! they are part of the network and not of the load. Leans on `clock`, `wire` and tokio's sockets.
+//! they are part of the network and not of the load.
 
 use std::collections::VecDeque;
 use std::io;
@@ -32,7 +32,7 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(10);
 
 /// What a fault does to one way through a door, for as long as it lasts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Trouble {
+pub(crate) enum LinkFault {
     /// What is under way or is sent is lost. With both ways cut, connections are reset and new ones too; with
     /// one, the others live on, and those that lost something are reset at the end.
     Cut,
@@ -46,7 +46,7 @@ pub(crate) enum Trouble {
 
 /// One of the two ways through a door.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Course {
+pub(crate) enum Direction {
     /// To the server behind it.
     In,
     /// From that server.
@@ -78,14 +78,14 @@ type Held = Arc<AtomicUsize>;
 
 /// A door, to be disturbed by whoever has it. Its connections end with it.
 #[derive(Debug)]
-pub(crate) struct Door {
+pub(crate) struct FaultProxy {
     address: SocketAddr,
     ways: watch::Sender<Ways>,
     held: Held,
 }
 
 /// Whoever sits at a door and lets in who comes.
-pub(crate) struct Keeper {
+pub(crate) struct Acceptor {
     listener: PlainListener,
     target: SocketAddr,
     ways: watch::Receiver<Ways>,
@@ -93,29 +93,29 @@ pub(crate) struct Keeper {
     held: Held,
 }
 
-impl Door {
+impl FaultProxy {
     /// A door on a free port of 127.0.0.1 before the port `target`, and its keeper.
     ///
     /// # Errors
     /// There is no free port.
-    pub(crate) fn before(target: u16, wires: Wires) -> io::Result<(Self, Keeper)> {
+    pub(crate) fn before(target: u16, wires: Wires) -> io::Result<(Self, Acceptor)> {
         let listener = PlainListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
         let (ways, seen) = watch::channel(Ways::default());
         let held = Held::default();
-        let door = Self {
+        let proxy = Self {
             address: listener.local_addr()?,
             ways,
             held: Arc::clone(&held),
         };
-        let keeper = Keeper {
+        let keeper = Acceptor {
             listener,
             target: SocketAddr::from((Ipv4Addr::LOCALHOST, target)),
             ways: seen,
             wires,
             held,
         };
-        Ok((door, keeper))
+        Ok((proxy, keeper))
     }
 
     /// Where it is.
@@ -124,17 +124,17 @@ impl Door {
     }
 
     /// A trouble of one way begins.
-    pub(crate) fn begin(&self, course: Course, trouble: Trouble) {
+    pub(crate) fn begin(&self, course: Direction, trouble: LinkFault) {
         self.ways.send_modify(|ways| {
             ways.of_mut(course).begin(trouble);
-            if trouble == Trouble::Cut && ways.are_cut() {
+            if trouble == LinkFault::Cut && ways.are_cut() {
                 ways.resets += 1;
             }
         });
     }
 
     /// A trouble of one way is over.
-    pub(crate) fn end(&self, course: Course, trouble: Trouble) {
+    pub(crate) fn end(&self, course: Direction, trouble: LinkFault) {
         self.ways
             .send_modify(|ways| ways.of_mut(course).end(trouble));
     }
@@ -154,17 +154,17 @@ impl Door {
 }
 
 impl Ways {
-    const fn of(&self, course: Course) -> &Way {
+    const fn of(&self, course: Direction) -> &Way {
         match course {
-            Course::In => &self.inward,
-            Course::Out => &self.outward,
+            Direction::In => &self.inward,
+            Direction::Out => &self.outward,
         }
     }
 
-    const fn of_mut(&mut self, course: Course) -> &mut Way {
+    const fn of_mut(&mut self, course: Direction) -> &mut Way {
         match course {
-            Course::In => &mut self.inward,
-            Course::Out => &mut self.outward,
+            Direction::In => &mut self.inward,
+            Direction::Out => &mut self.outward,
         }
     }
 
@@ -183,21 +183,21 @@ impl Ways {
 }
 
 impl Way {
-    fn begin(&mut self, trouble: Trouble) {
+    fn begin(&mut self, trouble: LinkFault) {
         match trouble {
-            Trouble::Cut => self.cuts += 1,
-            Trouble::Hold => self.holds += 1,
-            Trouble::Slow(by) => self.slower += by,
-            Trouble::Limit(bits_per_second) => self.limits.push(bits_per_second),
+            LinkFault::Cut => self.cuts += 1,
+            LinkFault::Hold => self.holds += 1,
+            LinkFault::Slow(by) => self.slower += by,
+            LinkFault::Limit(bits_per_second) => self.limits.push(bits_per_second),
         }
     }
 
-    fn end(&mut self, trouble: Trouble) {
+    fn end(&mut self, trouble: LinkFault) {
         match trouble {
-            Trouble::Cut => self.cuts = self.cuts.saturating_sub(1),
-            Trouble::Hold => self.holds = self.holds.saturating_sub(1),
-            Trouble::Slow(by) => self.slower = self.slower - by,
-            Trouble::Limit(rate) => {
+            LinkFault::Cut => self.cuts = self.cuts.saturating_sub(1),
+            LinkFault::Hold => self.holds = self.holds.saturating_sub(1),
+            LinkFault::Slow(by) => self.slower = self.slower - by,
+            LinkFault::Limit(rate) => {
                 if let Some(place) = self.limits.iter().position(|it| *it == rate) {
                     self.limits.swap_remove(place);
                 }
@@ -211,7 +211,7 @@ impl Way {
     }
 }
 
-impl Keeper {
+impl Acceptor {
     /// Lets in who comes, as long as the door is there.
     pub(crate) async fn keep(self, clock: Clock) {
         // Its port was bound for it: within a runtime that has sockets this does not fail.
@@ -261,8 +261,8 @@ impl Passage {
             let (_, _) = (client.set_nodelay(true), server.set_nodelay(true));
             let (from_client, to_client) = client.split();
             let (from_server, to_server) = server.split();
-            let inward = self.carry(Course::In, from_client, to_server);
-            let outward = self.carry(Course::Out, from_server, to_client);
+            let inward = self.carry(Direction::In, from_client, to_server);
+            let outward = self.carry(Direction::Out, from_server, to_client);
             tokio::select! {
                 biased;
                 () = self.broken(resets) => Err(Broken),
@@ -295,7 +295,7 @@ impl Passage {
     /// Carries what goes one way until its sender is done.
     async fn carry(
         &self,
-        course: Course,
+        course: Direction,
         mut from: impl AsyncRead + Unpin,
         mut to: impl AsyncWrite + Unpin,
     ) -> Result<(), Broken> {
@@ -477,7 +477,7 @@ mod tests {
 
     /// A door, a client that has come in by it, and the server's end of that.
     struct Lab {
-        door: Door,
+        proxy: FaultProxy,
         client: TcpStream,
         server: TcpStream,
         listener: TcpListener,
@@ -490,13 +490,13 @@ mod tests {
 
         async fn with(wires: Wires) -> Self {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let (door, keeper) =
-                Door::before(listener.local_addr().unwrap().port(), wires).unwrap();
+            let (proxy, keeper) =
+                FaultProxy::before(listener.local_addr().unwrap().port(), wires).unwrap();
             tokio::spawn(keeper.keep(Clock::start()));
-            let client = TcpStream::connect(door.address()).await.unwrap();
+            let client = TcpStream::connect(proxy.address()).await.unwrap();
             let (server, _) = listener.accept().await.unwrap();
             Self {
-                door,
+                proxy,
                 client,
                 server,
                 listener,
@@ -524,7 +524,7 @@ mod tests {
 
         async fn is_empty_soon(&self) {
             let looking = async {
-                while !self.door.is_empty() {
+                while !self.proxy.is_empty() {
                     tokio::time::sleep(Duration::from_millis(1)).await;
                 }
             };
@@ -534,7 +534,7 @@ mod tests {
 
         /// Whether a new client is turned away with a reset.
         async fn turns_away(&self) -> bool {
-            let Ok(mut late) = TcpStream::connect(self.door.address()).await else {
+            let Ok(mut late) = TcpStream::connect(self.proxy.address()).await else {
                 return true;
             };
             late.read(&mut [0]).await.is_err()
@@ -559,59 +559,59 @@ mod tests {
     #[tokio::test]
     async fn a_hold_of_one_way_keeps_back_that_way_and_loses_nothing() {
         let mut lab = Lab::new().await;
-        lab.door.begin(Course::In, Trouble::Hold);
+        lab.proxy.begin(Direction::In, LinkFault::Hold);
         lab.sent_in(b"held").await;
         assert!(Lab::is_silent(&mut lab.server).await);
         lab.server.write_all(b"x").await.unwrap();
         assert_eq!(lab.client.read(&mut [0]).await.unwrap(), 1);
-        lab.door.end(Course::In, Trouble::Hold);
+        lab.proxy.end(Direction::In, LinkFault::Hold);
         lab.arrives(b"held").await;
     }
 
     #[tokio::test]
     async fn whoever_comes_during_a_hold_gets_in_at_its_end() {
         let lab = Lab::new().await;
-        lab.door.begin(Course::Out, Trouble::Hold);
-        let _late = TcpStream::connect(lab.door.address()).await.unwrap();
+        lab.proxy.begin(Direction::Out, LinkFault::Hold);
+        let _late = TcpStream::connect(lab.proxy.address()).await.unwrap();
         let waiting = tokio::time::timeout(Duration::from_millis(100), lab.listener.accept());
         assert!(waiting.await.is_err());
-        lab.door.end(Course::Out, Trouble::Hold);
+        lab.proxy.end(Direction::Out, LinkFault::Hold);
         assert!(lab.listener.accept().await.is_ok());
     }
 
     #[tokio::test]
     async fn a_cut_of_both_ways_resets_who_is_there_and_turns_others_away() {
         let mut lab = Lab::new().await;
-        lab.door.begin(Course::In, Trouble::Cut);
-        lab.door.begin(Course::Out, Trouble::Cut);
+        lab.proxy.begin(Direction::In, LinkFault::Cut);
+        lab.proxy.begin(Direction::Out, LinkFault::Cut);
         assert!(lab.client.read(&mut [0]).await.is_err());
         assert!(lab.server.read(&mut [0]).await.is_err());
         assert!(lab.turns_away().await);
-        lab.door.end(Course::In, Trouble::Cut);
-        lab.door.end(Course::Out, Trouble::Cut);
-        assert!(TcpStream::connect(lab.door.address()).await.is_ok());
+        lab.proxy.end(Direction::In, LinkFault::Cut);
+        lab.proxy.end(Direction::Out, LinkFault::Cut);
+        assert!(TcpStream::connect(lab.proxy.address()).await.is_ok());
         assert!(lab.listener.accept().await.is_ok());
     }
 
     #[tokio::test]
     async fn a_cut_of_one_way_loses_what_goes_there_and_is_noticed_at_its_end() {
         let mut lab = Lab::new().await;
-        lab.door.begin(Course::In, Trouble::Cut);
+        lab.proxy.begin(Direction::In, LinkFault::Cut);
         lab.sent_in(b"lost").await;
         assert!(Lab::is_silent(&mut lab.server).await);
         assert!(lab.turns_away().await);
         lab.server.write_all(b"x").await.unwrap();
         assert_eq!(lab.client.read(&mut [0]).await.unwrap(), 1);
-        lab.door.end(Course::In, Trouble::Cut);
+        lab.proxy.end(Direction::In, LinkFault::Cut);
         assert!(lab.server.read(&mut [0]).await.is_err());
     }
 
     #[tokio::test]
     async fn a_cut_of_one_way_that_lost_nothing_is_never_noticed() {
         let mut lab = Lab::new().await;
-        lab.door.begin(Course::In, Trouble::Cut);
+        lab.proxy.begin(Direction::In, LinkFault::Cut);
         assert!(Lab::is_silent(&mut lab.server).await);
-        lab.door.end(Course::In, Trouble::Cut);
+        lab.proxy.end(Direction::In, LinkFault::Cut);
         lab.sent_in(b"on").await;
         lab.arrives(b"on").await;
     }
@@ -619,15 +619,15 @@ mod tests {
     #[tokio::test]
     async fn slow_bytes_come_late_in_order_and_not_one_after_the_other() {
         let mut lab = Lab::new().await;
-        let late = Trouble::Slow(Time::from_millis(60));
+        let late = LinkFault::Slow(Time::from_millis(60));
         let clock = Clock::start();
-        lab.door.begin(Course::In, late);
+        lab.proxy.begin(Direction::In, late);
         let parts: Vec<u8> = (0..50).collect();
         for part in parts.chunks(1) {
             lab.sent_in(part).await;
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        lab.door.end(Course::In, late);
+        lab.proxy.end(Direction::In, late);
         lab.sent_in(b"d").await;
         lab.arrives(&[&parts[..], b"d"].concat()).await;
         let took = clock.now();
@@ -638,7 +638,7 @@ mod tests {
 
     /// What a second client sends, and what comes of it.
     async fn through(lab: &Lab, bytes: usize) -> Vec<u8> {
-        let mut client = TcpStream::connect(lab.door.address()).await.unwrap();
+        let mut client = TcpStream::connect(lab.proxy.address()).await.unwrap();
         let (mut server, _) = lab.listener.accept().await.unwrap();
         client.write_all(&vec![9; bytes]).await.unwrap();
         drop(client);
@@ -653,8 +653,9 @@ mod tests {
     #[tokio::test]
     async fn bytes_take_at_least_as_long_as_the_limit_of_their_way_has_them() {
         let mut lab = Lab::new().await;
-        lab.door.begin(Course::In, Trouble::Limit(1_000_000_000));
-        lab.door.begin(Course::In, Trouble::Limit(800_000));
+        lab.proxy
+            .begin(Direction::In, LinkFault::Limit(1_000_000_000));
+        lab.proxy.begin(Direction::In, LinkFault::Limit(800_000));
         let text: Vec<u8> = (0..20_000).map(|at| at as u8).collect();
         let clock = Clock::start();
         lab.sent_in(&text).await;
@@ -674,7 +675,7 @@ mod tests {
             outward: Wire::default(),
         };
         let lab = Lab::with(wires).await;
-        lab.door.begin(Course::In, Trouble::Limit(800_000));
+        lab.proxy.begin(Direction::In, LinkFault::Limit(800_000));
         let clock = Clock::start();
         let both = tokio::join!(through(&lab, 10_000), through(&lab, 10_000));
         assert_eq!(both.0.len() + both.1.len(), 20_000);
@@ -684,11 +685,11 @@ mod tests {
     #[tokio::test]
     async fn what_waits_at_the_end_of_a_limit_goes_on_at_once() {
         let mut lab = Lab::new().await;
-        let least = Trouble::Limit(1_000);
-        lab.door.begin(Course::In, least);
+        let least = LinkFault::Limit(1_000);
+        lab.proxy.begin(Direction::In, least);
         let text = vec![5; 100_000];
         lab.sent_in(&text).await;
-        lab.door.end(Course::In, least);
+        lab.proxy.end(Direction::In, least);
         let patience = Duration::from_secs(60);
         let arriving = tokio::time::timeout(patience, lab.arrives(&text));
         arriving.await.unwrap();
@@ -698,9 +699,9 @@ mod tests {
     #[tokio::test]
     async fn a_limited_way_pushes_back() {
         let mut lab = Lab::new().await;
-        lab.door.begin(Course::In, Trouble::Limit(1_000));
+        lab.proxy.begin(Direction::In, LinkFault::Limit(1_000));
         let much = vec![0; 8 * WINDOW_BYTES];
-        let held = || lab.door.held.load(Ordering::Relaxed);
+        let held = || lab.proxy.held.load(Ordering::Relaxed);
         let is_full = async {
             while held() < WINDOW_BYTES {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -717,23 +718,23 @@ mod tests {
     #[tokio::test]
     async fn troubles_add_up_and_freedom_ends_them_all() {
         let mut lab = Lab::new().await;
-        lab.door.begin(Course::In, Trouble::Hold);
-        lab.door.begin(Course::In, Trouble::Hold);
-        lab.door.end(Course::In, Trouble::Hold);
+        lab.proxy.begin(Direction::In, LinkFault::Hold);
+        lab.proxy.begin(Direction::In, LinkFault::Hold);
+        lab.proxy.end(Direction::In, LinkFault::Hold);
         lab.sent_in(b"x").await;
         assert!(Lab::is_silent(&mut lab.server).await);
-        lab.door.free();
+        lab.proxy.free();
         lab.arrives(b"x").await;
     }
 
     #[tokio::test]
     async fn freedom_lets_what_was_slowed_down_arrive_at_once() {
         let mut lab = Lab::new().await;
-        let hour = Trouble::Slow(Time::from_secs(3_600));
-        lab.door.begin(Course::In, hour);
+        let hour = LinkFault::Slow(Time::from_secs(3_600));
+        lab.proxy.begin(Direction::In, hour);
         lab.sent_in(b"late").await;
         assert!(Lab::is_silent(&mut lab.server).await);
-        lab.door.free();
+        lab.proxy.free();
         lab.sent_in(b"r").await;
         let patience = Duration::from_secs(10);
         let arriving = tokio::time::timeout(patience, lab.arrives(b"later"));
@@ -743,21 +744,21 @@ mod tests {
     #[tokio::test]
     async fn a_door_is_empty_once_what_was_late_has_arrived_or_is_lost() {
         let mut lab = Lab::new().await;
-        let hour = Trouble::Slow(Time::from_secs(3_600));
-        assert!(lab.door.is_empty());
-        lab.door.begin(Course::In, hour);
+        let hour = LinkFault::Slow(Time::from_secs(3_600));
+        assert!(lab.proxy.is_empty());
+        lab.proxy.begin(Direction::In, hour);
         lab.sent_in(b"late").await;
         assert!(Lab::is_silent(&mut lab.server).await);
-        assert!(!lab.door.is_empty());
-        lab.door.free();
+        assert!(!lab.proxy.is_empty());
+        lab.proxy.free();
         lab.arrives(b"late").await;
         lab.is_empty_soon().await;
-        lab.door.begin(Course::In, hour);
+        lab.proxy.begin(Direction::In, hour);
         lab.sent_in(b"lost").await;
         assert!(Lab::is_silent(&mut lab.server).await);
-        assert!(!lab.door.is_empty());
-        lab.door.begin(Course::In, Trouble::Cut);
-        lab.door.begin(Course::Out, Trouble::Cut);
+        assert!(!lab.proxy.is_empty());
+        lab.proxy.begin(Direction::In, LinkFault::Cut);
+        lab.proxy.begin(Direction::Out, LinkFault::Cut);
         lab.is_empty_soon().await;
     }
 }

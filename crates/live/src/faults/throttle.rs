@@ -1,10 +1,10 @@
 //! The wires behind doors: what bytes pass one after the other while a limit is on.
 //!
-//! A connection has its own, or shares one with others. Leans on `net::pace`.
+//! A connection has its own, or shares one with others.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::faults::proxy::Course;
+use crate::faults::proxy::Direction;
 use tidegate_core::machine::Time;
 use tidegate_core::net::pace::Pace;
 
@@ -28,11 +28,11 @@ pub(crate) enum Wires {
 
 impl Wires {
     /// That of a new connection, this way.
-    pub(crate) fn of(&self, course: Course) -> Wire {
+    pub(crate) fn of(&self, course: Direction) -> Wire {
         match (self, course) {
             (Self::Own, _) => Wire::default(),
-            (Self::Shared { inward, .. }, Course::In) => inward.clone(),
-            (Self::Shared { outward, .. }, Course::Out) => outward.clone(),
+            (Self::Shared { inward, .. }, Direction::In) => inward.clone(),
+            (Self::Shared { outward, .. }, Direction::Out) => outward.clone(),
         }
     }
 }

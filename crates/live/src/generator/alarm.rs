@@ -1,7 +1,5 @@
 //! Waiting to the microsecond: the timers of the runtime are good to a millisecond only, which
 //! would show as response time in an open loop.
-//!
-//! Leans on `clock` and the timer descriptors of Linux.
 
 use std::cell::RefCell;
 use std::io;

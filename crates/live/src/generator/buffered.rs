@@ -1,7 +1,5 @@
 //! Everybody who watches a live run. They are told in portions: their code costs more where it takes turns with
 //! the client's for each message (`cargo bench --bench live_cost`, "recording").
-//!
-//! Leans on `event`.
 
 use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, Observer};
@@ -10,12 +8,12 @@ use tidegate_model::event::{Event, Observer};
 const PORTION: usize = 256;
 
 /// Observers, and what they have yet to hear.
-pub(crate) struct Audience<'o> {
+pub(crate) struct BufferedObservers<'o> {
     observers: &'o mut [&'o mut dyn Observer],
     waiting: Vec<(Time, Event)>,
 }
 
-impl<'o> Audience<'o> {
+impl<'o> BufferedObservers<'o> {
     pub(crate) const fn new(observers: &'o mut [&'o mut dyn Observer]) -> Self {
         Self {
             observers,
@@ -43,7 +41,7 @@ impl<'o> Audience<'o> {
 }
 
 /// Nobody misses the end.
-impl Drop for Audience<'_> {
+impl Drop for BufferedObservers<'_> {
     fn drop(&mut self) {
         self.hand_out();
     }
@@ -55,9 +53,9 @@ mod tests {
     use tidegate_model::event::PublisherId;
 
     #[derive(Default)]
-    struct Ear(Vec<(Time, u32)>);
+    struct EventTap(Vec<(Time, u32)>);
 
-    impl Observer for Ear {
+    impl Observer for EventTap {
         fn see(&mut self, at: Time, event: &Event) {
             if let Event::PublisherDone { publisher } = event {
                 self.0.push((at, publisher.0));
@@ -67,15 +65,15 @@ mod tests {
 
     #[test]
     fn everybody_hears_everything_in_its_order() {
-        let (mut one, mut other) = (Ear::default(), Ear::default());
+        let (mut one, mut other) = (EventTap::default(), EventTap::default());
         let moment = |number: u32| Time::from_micros(u64::from(number));
         let count = PORTION as u32 * 2 + 7;
         {
             let observers: &mut [&mut dyn Observer] = &mut [&mut one, &mut other];
-            let mut audience = Audience::new(observers);
+            let mut buffered = BufferedObservers::new(observers);
             for number in 0..count {
                 let publisher = PublisherId(number);
-                audience.tell(moment(number), Event::PublisherDone { publisher });
+                buffered.tell(moment(number), Event::PublisherDone { publisher });
             }
         }
         let all: Vec<_> = (0..count).map(|number| (moment(number), number)).collect();

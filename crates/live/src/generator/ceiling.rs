@@ -1,6 +1,4 @@
 //! What the generator does at the most: the fleet of a run at full speed against the sink.
-//!
-//! Leans on `fleet`, `sink` and `watch`; the watchers of a run are part of its cost.
 
 use std::future::pending;
 
@@ -12,7 +10,7 @@ use crate::interrupt::Interrupts;
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_core::units::Span;
-use tidegate_driver::watch::Watch;
+use tidegate_driver::watch::Observers;
 use tidegate_scenario::{Arrival, Publishers, Scenario, Settings, WarmUp};
 
 /// So long it publishes.
@@ -63,7 +61,7 @@ async fn measure(
     let sink = Sink::start()?;
     let connector = Connector::new(&[sink.url()])?;
     let fleet = Fleet::connect(settings, file, seed, seed.0, &connector).await?;
-    let mut watch = Watch::new(settings, false, None);
+    let mut watch = Observers::new(settings, false, None);
     let observers: &mut [&mut dyn tidegate_model::event::Observer] = &mut [&mut watch];
     let world = LiveWorld::new(settings, observers);
     let published = fleet.run(settings, &world, pending(), interrupts).await;

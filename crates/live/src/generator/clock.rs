@@ -1,13 +1,13 @@
 //! The live clock: time since the start of the run, and what the thread took of it.
 //!
-//! The only place of a live run that reads a clock. Leans on `machine` and `measure`.
+//! The only place of a live run that reads a clock.
 
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
 use tidegate_core::machine::Time;
-use tidegate_observe::measure::Spent;
+use tidegate_observe::measure::CpuUsage;
 
 /// A clock that stands at zero when it is made.
 #[derive(Clone, Copy, Debug)]
@@ -61,9 +61,9 @@ impl Meter {
     }
 
     /// What the thread took since, of which it had nothing to do in the first `idle`.
-    pub(crate) fn stop(&self, idle: Time) -> Spent {
+    pub(crate) fn stop(&self, idle: Time) -> CpuUsage {
         let waited = waited_for_core_ns().zip(self.waited_for_core_ns);
-        Spent {
+        CpuUsage {
             publishing_ns: self.clock.now().since(idle).as_nanos(),
             cpu_ns: thread_cpu_ns().saturating_sub(self.cpu_ns),
             waited_for_core_ns: waited.map(|(now, before)| now.saturating_sub(before)),

@@ -1,8 +1,7 @@
 //! Many publishers at once on one thread, with a connection each or on some that they share.
 //!
 //! All publishers are polled by one task, beside the tasks of their connections; a publisher costs
-//! no task, and a message no allocation, timer or channel beyond those of its client. Leans on
-//! `load`, `connect`, `clock` and `alarm`.
+//! no task, and a message no allocation, timer or channel beyond those of its client.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -12,23 +11,23 @@ use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::Notify;
 
-use crate::connection::connect::{Berth, Connector};
+use crate::connection::connect::{Connector, PublisherConnection};
 use crate::error::LiveError;
 use crate::generator::alarm::Alarms;
-use crate::generator::buffered::Audience;
+use crate::generator::buffered::BufferedObservers;
 use crate::generator::clock::{Clock, Meter};
 use crate::interrupt::Interrupts;
-use crate::verification::history::{Claims, Losses};
+use crate::verification::history::{History, Losses};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
-use tidegate_driver::client::{BatchEnd, Keeper, Witness};
+use tidegate_driver::client::{BatchEnd, ClientContext, ConnectionDriver};
 use tidegate_driver::load::{
-    Carrier, ClientCode, MessageMaker, MessagesOfRun, Plan, Runner, Timed, World,
+    ClientCode, MessageMaker, MessagesOfRun, Plan, Runner, Timed, Transport, World,
     publisher_settings,
 };
 use tidegate_model::event::{BatchNumber, Event, Observer, PublisherId};
 use tidegate_observe::measure::{
-    Generator, LateStarts, LatencyHistogram, Spent, latency_histogram,
+    CpuUsage, GeneratorStats, LateStarts, LatencyHistogram, latency_histogram,
 };
 use tidegate_scenario::{Arrival, Driver, Settings};
 
@@ -60,7 +59,7 @@ pub(crate) struct Published {
     pub(crate) hurried: bool,
     pub(crate) failures: Vec<PublisherFailure>,
     /// What the publishing thread took for it.
-    pub(crate) spent: Spent,
+    pub(crate) spent: CpuUsage,
     /// The servers are gone, and that ended it.
     pub(crate) lost: Option<LiveError>,
     /// Publishers went by async-nats where the file lets them have connections of our own.
@@ -92,8 +91,8 @@ pub(crate) struct LiveWorld<'o> {
     reading: Cell<(Time, u8)>,
     /// When the publishers were given the thread last: between two such turns connections read.
     turn: Cell<Time>,
-    audience: RefCell<Audience<'o>>,
-    claims: RefCell<Claims>,
+    buffered: RefCell<BufferedObservers<'o>>,
+    claims: RefCell<History>,
     /// Only where the load knows when it wants its messages.
     late_starts: Option<RefCell<LateStarts>>,
     wake_lag: RefCell<LatencyHistogram>,
@@ -116,7 +115,7 @@ impl<'o> LiveWorld<'o> {
             clock: Clock::start(),
             reading: Cell::new((Time::ZERO, 0)),
             turn: Cell::new(Time::ZERO),
-            audience: RefCell::new(Audience::new(observers)),
+            buffered: RefCell::new(BufferedObservers::new(observers)),
             claims: RefCell::default(),
             late_starts: is_open_loop.then(RefCell::default),
             wake_lag: RefCell::new(latency_histogram()),
@@ -145,7 +144,7 @@ impl<'o> LiveWorld<'o> {
     }
 
     /// What the publishers have said so far.
-    pub(crate) fn claims(&self) -> std::cell::Ref<'_, Claims> {
+    pub(crate) fn claims(&self) -> std::cell::Ref<'_, History> {
         self.claims.borrow()
     }
 
@@ -161,10 +160,10 @@ impl<'o> LiveWorld<'o> {
     }
 
     /// The figures of the generator, for what the publishing took.
-    pub(crate) fn generator(&self, spent: Spent) -> Generator {
+    pub(crate) fn generator(&self, spent: CpuUsage) -> GeneratorStats {
         let late = self.late_starts.as_ref();
         let late = late.map(|late| late.borrow().count());
-        Generator::new(spent, self.published(), &self.wake_lag.borrow(), late)
+        GeneratorStats::new(spent, self.published(), &self.wake_lag.borrow(), late)
     }
 
     /// Ends at `at`, whoever has stopped.
@@ -183,7 +182,7 @@ impl<'o> LiveWorld<'o> {
     }
 }
 
-impl Witness for LiveWorld<'_> {
+impl ClientContext for LiveWorld<'_> {
     fn now(&self) -> Time {
         let now = self.clock.now();
         self.reading.set((now, READING_USES));
@@ -211,7 +210,7 @@ impl Witness for LiveWorld<'_> {
         if let Some(late) = &self.late_starts {
             late.borrow_mut().see(at, &event);
         }
-        self.audience.borrow_mut().tell(at, event);
+        self.buffered.borrow_mut().tell(at, event);
     }
 }
 
@@ -247,14 +246,14 @@ impl Timed for LiveWorld<'_> {
 pub(crate) struct Fleet {
     members: Vec<Member>,
     /// Of the connections that are our own.
-    keepers: Vec<Keeper>,
+    keepers: Vec<ConnectionDriver>,
     /// Not all that should be our own are.
     is_detour: bool,
     time_limit: Time,
 }
 
 struct Member {
-    carrier: Carrier,
+    carrier: Transport,
     early_pings: bool,
     losses: Losses,
     plan: Plan,
@@ -281,15 +280,17 @@ impl Fleet {
         let messages = MessagesOfRun::new(settings, run);
         let cables = Cables::of(settings, connections);
         let opened: Vec<_> = stream::iter(0..connections as u32)
-            .map(|number| Berth::open(connector, number, cables.inboxes_begin(number, run)))
+            .map(|number| {
+                PublisherConnection::open(connector, number, cables.inboxes_begin(number, run))
+            })
             .buffered(CONNECTING)
             .try_collect()
             .await?;
-        let (berths, keepers): (Vec<_>, Vec<_>) = opened.into_iter().unzip();
+        let (connections, keepers): (Vec<_>, Vec<_>) = opened.into_iter().unzip();
         let members = Plan::all(settings, seed)
             .zip(group_of)
-            .zip(berths.iter().cycle());
-        let members = members.map(|(((plan, group), index), berth)| {
+            .zip(connections.iter().cycle());
+        let members = members.map(|(((plan, group), index), connection)| {
             let publisher = plan.publisher().0;
             let maker =
                 MessageMaker::new(group, publisher, messages.clone()).map_err(|message| {
@@ -299,9 +300,9 @@ impl Fleet {
                     }
                 })?;
             Ok(Member {
-                carrier: berth.carrier(ClientCode::of(group)),
-                early_pings: berth.early_pings,
-                losses: berth.losses.clone(),
+                carrier: connection.carrier(ClientCode::of(group)),
+                early_pings: connection.early_pings,
+                losses: connection.losses.clone(),
                 plan,
                 maker,
                 group: index,
@@ -406,7 +407,7 @@ impl Cables {
     }
 
     /// Whether there are fewer keepers than connections that should be our own.
-    fn are_missing_in(&self, keepers: &[Option<Keeper>]) -> bool {
+    fn are_missing_in(&self, keepers: &[Option<ConnectionDriver>]) -> bool {
         self.0.iter().filter(|own| **own).count() > keepers.iter().flatten().count()
     }
 
@@ -418,14 +419,14 @@ impl Cables {
 }
 
 /// Does the publishing while the connections are kept, and ends when these have sent everything.
-async fn beside(keepers: Vec<Keeper>, publishing: impl Future<Output = ()>) {
-    let cables: Vec<_> = keepers.iter().map(Keeper::cable).collect();
-    let mut kept: FuturesUnordered<_> = keepers.into_iter().map(Keeper::keep).collect();
+async fn beside(keepers: Vec<ConnectionDriver>, publishing: impl Future<Output = ()>) {
+    let cables: Vec<_> = keepers.iter().map(ConnectionDriver::raw).collect();
+    let mut kept: FuturesUnordered<_> = keepers.into_iter().map(ConnectionDriver::keep).collect();
     let sent = async {
         publishing.await;
         let flushing = async {
-            for cable in &cables {
-                cable.flushed().await;
+            for raw in &cables {
+                raw.flushed().await;
             }
         };
         // A server that does not read keeps nobody.

@@ -1,7 +1,5 @@
 //! Probes of a live run: each with a connection of its own, all on a thread of their own, so that the
 //! publishers' work does not count as the server's.
-//!
-//! Leans on `load` for what a probe does, and on `target`, `fleet`, `clock` and `alarm`.
 
 use std::future::Future;
 use std::thread::JoinHandle;
@@ -18,7 +16,7 @@ use crate::generator::clock::Clock;
 use crate::generator::fleet::LiveWorld;
 use crate::streams::target::Target;
 use tidegate_core::machine::Time;
-use tidegate_driver::client::Witness;
+use tidegate_driver::client::ClientContext;
 use tidegate_driver::load::{Prober, Timed};
 use tidegate_model::event::Event;
 use tidegate_model::nats::error_code::ErrorCode;
@@ -230,7 +228,7 @@ struct ProbeWorld {
     told: mpsc::UnboundedSender<Event>,
 }
 
-impl Witness for ProbeWorld {
+impl ClientContext for ProbeWorld {
     fn now(&self) -> Time {
         self.clock.now()
     }

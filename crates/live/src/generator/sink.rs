@@ -2,7 +2,7 @@
 //! asked for. The generator runs against it to learn what it can do at the most.
 //!
 //! It keeps nothing of a batch: what there is to answer stands in the reply subject of a message, and
-//! for an atomic batch in its headers. Leans on the words of `nats`, on `batch` and on tokio.
+//! for an atomic batch in its headers.
 
 use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,7 +1,7 @@
 //! JSON of others, read into what is wanted of it: a value of another kind is not known, and spoils nothing
 //! around it.
 //!
-//! What is not wanted is passed over, and never kept. Leans on the crate `serde`.
+//! What is not wanted is passed over, and never kept.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -2,7 +2,6 @@
 //!
 //! On a thread of its own: neither the publishers nor their clock notice. A server that is down, stands still or
 //! talks nonsense is a hole in its series, and never the end of a run; of one that never answers a note says why.
-//! Leans on `told` for what answers say, on `clock`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::MissedTickBehavior;
 
 use crate::generator::clock::Clock;
-use crate::monitoring::responses::{Answers, lags_of};
+use crate::monitoring::responses::{MonitorResponses, lags_of};
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
 use tidegate_observe::measure::{ServerFigures, ServerSeries};
@@ -47,12 +46,12 @@ pub(crate) struct Monitored {
 /// Servers that are asked.
 pub(crate) struct Monitor {
     end: oneshot::Sender<()>,
-    thread: JoinHandle<Said>,
+    thread: JoinHandle<MonitorReport>,
 }
 
 /// What servers said in a run.
 #[derive(Debug, Default)]
-pub(crate) struct Said {
+pub(crate) struct MonitorReport {
     /// Of each server.
     pub(crate) series: Vec<ServerSeries>,
     /// Who never answered, and why.
@@ -88,7 +87,7 @@ impl Monitor {
     }
 
     /// What they said.
-    pub(crate) fn finish(self) -> Said {
+    pub(crate) fn finish(self) -> MonitorReport {
         // It listens until it has heard this.
         let _ = self.end.send(());
         self.thread.join().unwrap_or_default()
@@ -101,7 +100,7 @@ async fn ask(
     every: Duration,
     clock: Clock,
     mut ended: oneshot::Receiver<()>,
-) -> Said {
+) -> MonitorReport {
     let mut all: Vec<Asked> = servers.iter().map(Asked::new).collect();
     let found = join_all(servers.iter().map(|server| Place::find(&server.url)));
     let places = tokio::select! {
@@ -165,7 +164,7 @@ impl Asked {
         }
     }
 
-    fn hear(&mut self, said: &Result<Answers, String>) {
+    fn hear(&mut self, said: &Result<MonitorResponses, String>) {
         match said {
             Ok(said) => {
                 self.silent = None;
@@ -183,8 +182,8 @@ impl Asked {
 }
 
 /// What all said. Who has not said what it is called has the name of its port.
-fn said(all: Vec<Asked>) -> Said {
-    let mut said = Said::default();
+fn said(all: Vec<Asked>) -> MonitorReport {
+    let mut said = MonitorReport::default();
     for Asked { mut series, silent } in all {
         let monitor = &series.monitor;
         // A run may be over before anybody was asked.
@@ -206,7 +205,7 @@ fn said(all: Vec<Asked>) -> Said {
 }
 
 /// What one server said, and of its replica whoever leads.
-fn figures(said: Option<&Answers>, lags: &BTreeMap<&str, u64>) -> ServerFigures {
+fn figures(said: Option<&MonitorResponses>, lags: &BTreeMap<&str, u64>) -> ServerFigures {
     let Some(said) = said else {
         return ServerFigures::default();
     };
@@ -249,7 +248,7 @@ async fn answers(
     place: &Result<Place<'_>, String>,
     patience: Duration,
     stream: &str,
-) -> Result<Answers, String> {
+) -> Result<MonitorResponses, String> {
     let place = place.as_ref().map_err(Clone::clone)?;
     let all = PATHS.map(|path| async move {
         let got = tokio::time::timeout(patience, get(place, path)).await;
@@ -264,7 +263,7 @@ async fn answers(
     let [varz, jsz, connz] = all;
     let (varz, jsz, connz) = tokio::join!(varz, jsz, connz);
     let (jsz, connz) = (jsz.ok(), connz.ok());
-    Answers::read(&varz?, jsz.as_deref(), connz.as_deref(), stream)
+    MonitorResponses::read(&varz?, jsz.as_deref(), connz.as_deref(), stream)
         .map_err(|error| error.to_string())
 }
 
@@ -347,7 +346,7 @@ mod tests {
             questions.recv().await.unwrap();
         }
         let before = clock.now();
-        let Said { series: all, notes } = monitor.finish();
+        let MonitorReport { series: all, notes } = monitor.finish();
         let took = clock.now() - before;
         assert!(took < Time::from_secs(1), "{took:?} for a silent server");
         let looks = all[0].at_ns.len();

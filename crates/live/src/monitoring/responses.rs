@@ -3,8 +3,7 @@
 //!
 //! Only fields that are wanted are read, of however many streams a server tells. Whatever is missing or of
 //! another kind is not known. Field names are those of nats-server's `server/monitor.go`; those with `omitempty`
-//! are zero where the object around them is there. Leans on `lenient`, the figures of `measure` and the crate
-//! `httparse`.
+//! are zero where the object around them is there.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +15,14 @@ use tidegate_observe::measure::ServerFigures;
 
 /// The answers of a server at one look: what they say of it and of one stream.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Answers {
+pub struct MonitorResponses {
     server: Option<String>,
     figures: ServerFigures,
     /// Who follows, if it leads, and how many append entries each is behind.
     followers: Option<Vec<(String, u64)>>,
 }
 
-/// Why there are no [`Answers`].
+/// Why there are no [`MonitorResponses`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NoAnswers {
     /// Not what is said over HTTP when all is well: its status, where there is one.
@@ -34,7 +33,7 @@ pub enum NoAnswers {
     Nonsense,
 }
 
-impl Answers {
+impl MonitorResponses {
     /// Reads answers over HTTP, head and body, for what they say of the server and of `stream`.
     ///
     /// # Errors
@@ -97,7 +96,7 @@ impl Answers {
 
 /// How many append entries the replica of each server is behind, by its name, as whoever says that he leads
 /// says: none for himself. Of several who say so the first counts.
-pub fn lags_of<'a>(look: impl IntoIterator<Item = &'a Answers>) -> BTreeMap<&'a str, u64> {
+pub fn lags_of<'a>(look: impl IntoIterator<Item = &'a MonitorResponses>) -> BTreeMap<&'a str, u64> {
     let mut lags = BTreeMap::new();
     for said in look {
         let Some(followers) = &said.followers else {
@@ -247,9 +246,9 @@ mod tests {
         [b"HTTP/1.0 200 OK\r\n\r\n", body].concat()
     }
 
-    fn read(varz: &[u8], jsz: Option<&[u8]>) -> Result<Answers, NoAnswers> {
+    fn read(varz: &[u8], jsz: Option<&[u8]>) -> Result<MonitorResponses, NoAnswers> {
         let jsz = jsz.map(http);
-        Answers::read(&http(varz), jsz.as_deref(), Some(b"nonsense"), "S")
+        MonitorResponses::read(&http(varz), jsz.as_deref(), Some(b"nonsense"), "S")
     }
 
     fn jsz(leader: &str, replicas: &str) -> Vec<u8> {
@@ -306,7 +305,7 @@ mod tests {
     #[test]
     fn pending_bytes_are_those_of_all_connections() {
         let connz = http(br#"{"connections": [{"pending_bytes": 3}, {"pending_bytes": -1}, {"pending_bytes": 4}]}"#);
-        let said = Answers::read(&http(VARZ), None, Some(&connz), "S").unwrap();
+        let said = MonitorResponses::read(&http(VARZ), None, Some(&connz), "S").unwrap();
         assert_eq!(said.figures().pending_bytes, Some(7));
     }
 }

@@ -1,6 +1,4 @@
 //! What a file says of its server, as the configuration of a real one.
-//!
-//! Leans on the settings of `scenario`.
 
 use tidegate_scenario::{DiskSettings, ServerSettings, Settings, SyncPolicy};
 

@@ -1,7 +1,7 @@
 //! Servers of our own: one nats-server, or a cluster of three, on 127.0.0.1 and in a temporary
 //! folder.
 //!
-//! They never outlive us: each runs under a guard, see `node`. Leans on `plan`, `node` and `links`.
+//! They never outlive us: each runs under a guard, see `node`.
 
 use std::collections::BTreeSet;
 use std::fs;

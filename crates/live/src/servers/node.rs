@@ -4,7 +4,7 @@
 //! our end closes, because we stop, fail, panic or are killed hard, the guard kills the server and
 //! removes its files. A server that a fault has ended it starts again when we say so, over the same pipe: no
 //! life of a server is without it. The guard has a process group of its own, so that a Ctrl-C at the terminal
-//! reaches us alone. Leans on `clock` and `error`.
+//! reaches us alone.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom, Write};

@@ -1,7 +1,5 @@
 //! What servers of our own are started with: names, ports, folders and configuration; and when they are
 //! ready.
-//!
-//! Leans on `probe` and `links`.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -105,8 +103,8 @@ impl Plan {
 
     /// Where we reach a server ourselves.
     fn address(&self, index: usize) -> SocketAddr {
-        let door = self.links.as_ref().and_then(|links| links.aside(index));
-        door.unwrap_or_else(|| local(self.client_ports[index]))
+        let proxy = self.links.as_ref().and_then(|links| links.aside(index));
+        proxy.unwrap_or_else(|| local(self.client_ports[index]))
     }
 
     fn write_config(&self, index: usize, extra: &str) -> std::io::Result<()> {

@@ -1,6 +1,4 @@
 //! Messages of others: no run removes them from a stream that was there before it, unless its file allows that.
-//!
-//! Leans on `target` and `scenario`.
 
 use serde_json::Value;
 

@@ -1,7 +1,5 @@
 //! The streams under test: made as the file says, used if they are there already, removed if they are
 //! ours.
-//!
-//! Leans on `connect` and on the stream settings of `scenario`.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
 //! What the publishers of a run say they did, batch by batch, gathered from their events.
 //!
-//! Leans on `event` and the sequences of `measure`. `verify` holds it to the stream.
+//! `verify` holds it to the stream.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ impl Losses {
 
 /// All batches of a run, as their publishers tell them.
 #[derive(Debug, Default)]
-pub struct Claims {
-    batches: Vec<Claim>,
+pub struct History {
+    batches: Vec<BatchHistory>,
     /// The batches of each publisher, in order.
     of_publisher: Vec<Vec<BatchNumber>>,
     /// The connection of each publisher, in order; none where nobody counts.
@@ -41,7 +41,7 @@ pub struct Claims {
 
 /// One batch, as its publisher tells it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claim {
+pub struct BatchHistory {
     /// Whose it is.
     pub publisher: PublisherId,
     /// Gap mode.
@@ -75,9 +75,9 @@ pub struct Claim {
     pub(crate) unheard: Vec<(BatchSequence, BatchSequence)>,
 }
 
-impl Claims {
+impl History {
     /// Every batch, by number.
-    pub fn batches(&self) -> &[Claim] {
+    pub fn batches(&self) -> &[BatchHistory] {
         &self.batches
     }
 
@@ -137,7 +137,7 @@ impl Claims {
         claim.acknowledged = claim.acknowledged.max(sequence);
     }
 
-    fn with(&mut self, batch: BatchNumber, change: impl FnOnce(&mut Claim)) {
+    fn with(&mut self, batch: BatchNumber, change: impl FnOnce(&mut BatchHistory)) {
         if let Some(claim) = self.batches.get_mut(batch.0 as usize) {
             change(claim);
         }
@@ -149,7 +149,7 @@ impl Claims {
             self.batches.len(),
             "batches start in order"
         );
-        self.batches.push(Claim {
+        self.batches.push(BatchHistory {
             publisher,
             gap,
             published: BatchSequence(0),
@@ -174,7 +174,7 @@ impl Claims {
     }
 }
 
-impl Claim {
+impl BatchHistory {
     fn gap(&mut self, expected: BatchSequence, received: BatchSequence, is_of_leader: bool) {
         let reports = if is_of_leader { 1 } else { u64::MAX };
         self.reports = self.reports.saturating_add(reports);
@@ -198,7 +198,7 @@ impl Claim {
     }
 }
 
-impl Observer for Claims {
+impl Observer for History {
     fn see(&mut self, _: Time, event: &Event) {
         match *event {
             Event::Published {

@@ -2,15 +2,15 @@
 //!
 //! Message by message where each names itself; by their number where some are too short to, where a client does
 //! not say what gaps reported, and where the stream may have dropped them. What has a lawful explanation is
-//! held against nobody, and told apart. Leans on `claims`, `verify` and `measure`.
+//! held against nobody, and told apart.
 
 use std::collections::BTreeMap;
 
-use crate::verification::history::Claim;
+use crate::verification::history::BatchHistory;
 use crate::verification::verify::{Finding, ReadBack};
 use tidegate_model::event::{BatchNumber, PublisherId};
 use tidegate_model::nats::{BatchSequence, GapMode};
-use tidegate_observe::measure::{Heard, LostRange, Sequences, Told};
+use tidegate_observe::measure::{LossReport, LostRange, ReportedLosses, Sequences};
 
 /// What a stream may drop of what it has stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -126,7 +126,7 @@ impl<'a> Missing<'a> {
     pub(crate) fn of_batch(
         &mut self,
         batch: BatchNumber,
-        claim: &Claim,
+        claim: &BatchHistory,
         came: &Sequences,
         result: &mut ReadBack,
     ) {
@@ -158,13 +158,13 @@ impl<'a> Missing<'a> {
     }
 
     /// These are not there, and were not dropped.
-    fn lost(&mut self, range: LostRange, claim: &Claim, result: &mut ReadBack) {
+    fn lost(&mut self, range: LostRange, claim: &BatchHistory, result: &mut ReadBack) {
         let messages = range.messages();
         result.lost += messages;
         result.lost_ranges.add(range);
         match range.told {
-            Told::Missing | Told::Nothing => {}
-            Told::Acknowledged => {
+            LossReport::Missing | LossReport::Nothing => {}
+            LossReport::Acknowledged => {
                 self.never_stored += messages;
                 result.acknowledged_lost += messages;
                 result.find(Finding {
@@ -174,7 +174,7 @@ impl<'a> Missing<'a> {
                     what: claim.broken_promise(range),
                 });
             }
-            Told::Unclear => {
+            LossReport::Unclear => {
                 self.never_stored += messages;
                 let doubt = claim.doubt(range.first);
                 let batch = BatchNumber(range.batch);
@@ -193,7 +193,7 @@ impl<'a> Missing<'a> {
     fn hold_to_number(
         &self,
         batch: BatchNumber,
-        claim: &Claim,
+        claim: &BatchHistory,
         came: &Sequences,
         result: &mut ReadBack,
     ) {
@@ -227,7 +227,7 @@ impl<'a> Missing<'a> {
     }
 
     /// A batch whose messages are counted by subject, in this bucket.
-    pub(crate) fn of_short(&mut self, bucket: u32, claim: &Claim) {
+    pub(crate) fn of_short(&mut self, bucket: u32, claim: &BatchHistory) {
         let heard = claim.heard(self.terms.repeated(claim.publisher));
         let group = self.terms.group_of(claim.publisher);
         let bucket = self.buckets.entry(bucket).or_default();
@@ -237,9 +237,9 @@ impl<'a> Missing<'a> {
         bucket.published += claim.published.0;
         for (first, last, told) in heard.pieces(1, claim.published.0) {
             match told {
-                Told::Missing | Told::Nothing => {}
-                Told::Acknowledged => bucket.promised += last - first + 1,
-                Told::Unclear => {
+                LossReport::Missing | LossReport::Nothing => {}
+                LossReport::Acknowledged => bucket.promised += last - first + 1,
+                LossReport::Unclear => {
                     bucket.doubtful += last - first + 1;
                     let doubt = || (group, claim.doubt(first));
                     bucket.doubt.get_or_insert_with(doubt);
@@ -346,19 +346,19 @@ impl<'a> Missing<'a> {
 }
 
 /// What acks cover of these pieces.
-fn covered(pieces: impl Iterator<Item = (u64, u64, Told)>) -> Count {
+fn covered(pieces: impl Iterator<Item = (u64, u64, LossReport)>) -> Count {
     let mut count = Count::default();
     for (first, last, told) in pieces {
         let messages = last - first + 1;
         count.add(Count {
             missing: messages,
             covered: match told {
-                Told::Missing | Told::Nothing => 0,
-                Told::Acknowledged | Told::Unclear => messages,
+                LossReport::Missing | LossReport::Nothing => 0,
+                LossReport::Acknowledged | LossReport::Unclear => messages,
             },
             promised: match told {
-                Told::Missing | Told::Nothing | Told::Unclear => 0,
-                Told::Acknowledged => messages,
+                LossReport::Missing | LossReport::Nothing | LossReport::Unclear => 0,
+                LossReport::Acknowledged => messages,
             },
         });
     }
@@ -373,9 +373,9 @@ impl Count {
     }
 }
 
-impl Claim {
+impl BatchHistory {
     /// What its publisher was told of its messages; ids of `repeated` ones may be those of others.
-    fn heard(&self, repeated: &[(u64, u64)]) -> Heard {
+    fn heard(&self, repeated: &[(u64, u64)]) -> ReportedLosses {
         let covered = self.acknowledged.0;
         let gaps = self.gaps.iter();
         let gaps = gaps.map(|(expected, received)| (expected.0, received.0.saturating_sub(1)));
@@ -388,7 +388,7 @@ impl Claim {
         let repeated = repeated.iter().copied();
         match self.gap {
             // What an ack covers is stored, whatever was reported.
-            GapMode::Fail => Heard {
+            GapMode::Fail => ReportedLosses {
                 reported: reported
                     .map(|(first, last)| (first.max(covered.saturating_add(1)), last))
                     .collect(),
@@ -399,7 +399,7 @@ impl Claim {
                 let all = self.vague.then_some((1, u64::MAX));
                 let unheard = self.unheard.iter();
                 let unheard = unheard.map(|(first, beyond)| (first.0, beyond.0.saturating_sub(1)));
-                Heard {
+                ReportedLosses {
                     reported: reported.collect(),
                     unacknowledged,
                     unclear: repeated.chain(all).chain(unheard).collect(),

@@ -1,7 +1,7 @@
 //! Reads the streams back after a run and hands each message to the comparison.
 //!
 //! Everything from the last sequence before the run to the end is read; no more than a few thousand
-//! messages are held at a time. Leans on `reading`, `verify`, `missing`, `target` and the payloads of `load`.
+//! messages are held at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::streams::target::{Target, TargetStream};
 use crate::verification::missing::{Drops, Group, Terms};
 use crate::verification::reading::{Reading, Stored};
 use crate::verification::verify::{ReadBack, Reader};
-use tidegate_driver::client::Witness;
+use tidegate_driver::client::ClientContext;
 use tidegate_driver::load::{IDENTIFIED_BYTES, PayloadContent};
 use tidegate_model::event::Event;
 use tidegate_model::nats::header::{MESSAGE_ID, ROLLUP, SCHEDULE, SCHEDULE_NEXT, TTL};
@@ -38,7 +38,7 @@ pub(crate) async fn read_back(
     content: &PayloadContent,
     (world, probed): (&LiveWorld<'_>, Option<u64>),
 ) -> Result<ReadBack, LiveError> {
-    let shorts = Shorts::new(&settings.publishers, settings.stream.count);
+    let shorts = UntaggedPublishers::new(&settings.publishers, settings.stream.count);
     let mut reader = Reader::default();
     let streams = target.streams().iter();
     let mut ends: Vec<_> = streams.map(|stream| End::new(target, stream)).collect();
@@ -135,7 +135,7 @@ async fn last_sequence(target: &Target, stream: &str) -> Result<u64, LiveError> 
 fn take(
     message: &Stored,
     content: &PayloadContent,
-    shorts: &Shorts,
+    shorts: &UntaggedPublishers,
     reader: &mut Reader,
     world: &LiveWorld<'_>,
 ) {
@@ -167,14 +167,14 @@ fn take(
 
 /// Publishers whose messages may be too short to name themselves, by the subjects that they share.
 #[derive(Default)]
-struct Shorts {
+struct UntaggedPublishers {
     /// Subject to bucket.
     subjects: BTreeMap<String, u32>,
     /// Publisher to bucket.
     publishers: BTreeMap<u32, u32>,
 }
 
-impl Shorts {
+impl UntaggedPublishers {
     fn new(groups: &[Publishers], streams: u32) -> Self {
         let mut shorts = Self::default();
         let members = groups
@@ -285,7 +285,7 @@ mod tests {
                 ..Publishers::default()
             });
             let groups: Vec<_> = groups.collect();
-            let shorts = Shorts::new(&groups, 1);
+            let shorts = UntaggedPublishers::new(&groups, 1);
             shorts.publishers.into_values().collect::<Vec<_>>()
         };
         assert_eq!(buckets(&[("a", 1), ("b", 1), ("a", 1)]), [0, 1, 0]);

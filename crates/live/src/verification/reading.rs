@@ -2,8 +2,7 @@
 //!
 //! An ordered consumer, unless the server refuses consumers; then batched direct gets, where the
 //! stream allows them; else one call of the API for each message. Only the leader is sure to have all that was
-//! acked, and it alone answers calls: where another way ends, it is asked whether there is more. Leans on
-//! `target`, async-nats and jetstream-extra.
+//! acked, and it alone answers calls: where another way ends, it is asked whether there is more.
 
 use std::fmt::Display;
 use std::time::Duration;

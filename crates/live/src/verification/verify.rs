@@ -2,16 +2,16 @@
 //!
 //! Payloads of 16 bytes and more name their message, so that loss, duplicates and order are told
 //! exactly; shorter ones are counted by subject. Memory follows the batches and their holes, not
-//! the messages. Leans on `claims`, `missing` and the payloads of `load`.
+//! the messages.
 
 use std::collections::BTreeMap;
 
-use crate::verification::history::{Claim, Claims};
+use crate::verification::history::{BatchHistory, History};
 use crate::verification::missing::{Missing, Terms};
 use tidegate_driver::load::Identity;
 use tidegate_model::event::{BatchNumber, Outcome, PublisherId};
 use tidegate_model::nats::BatchSequence;
-use tidegate_observe::measure::{Came, LostRanges, Sequences};
+use tidegate_observe::measure::{InsertOutcome, LostRanges, Sequences};
 
 /// At most so many findings are kept; the rest are counted.
 const KEPT: usize = 100;
@@ -124,7 +124,7 @@ impl Reader {
     pub(crate) fn identified(
         &mut self,
         identity: Identity,
-        claims: &Claims,
+        claims: &History,
     ) -> Option<BatchNumber> {
         self.read += 1;
         let Some(batch) = claims.find(identity.publisher, identity.batch) else {
@@ -158,7 +158,7 @@ impl Reader {
     /// `probed` how many messages probes had stored, if that is known.
     pub(crate) fn finish(
         self,
-        claims: &Claims,
+        claims: &History,
         terms: &Terms,
         between: u64,
         probed: Option<u64>,
@@ -195,15 +195,15 @@ impl Reader {
 impl Seen {
     fn take(&mut self, sequence: u64) {
         match self.came.take(sequence) {
-            Came::First => self.distinct += 1,
-            Came::Late => {
+            InsertOutcome::First => self.distinct += 1,
+            InsertOutcome::Late => {
                 if self.out_of_order == 0 {
                     self.first_out_of_order = sequence;
                 }
                 self.out_of_order += 1;
                 self.distinct += 1;
             }
-            Came::Again => {
+            InsertOutcome::Again => {
                 if self.duplicates == 0 {
                     self.first_duplicate = sequence;
                 }
@@ -213,7 +213,13 @@ impl Seen {
     }
 
     /// Finds what is there and should not be. `may_repeat`: message ids of its publisher may be those of others.
-    fn compare(&self, batch: BatchNumber, claim: &Claim, may_repeat: bool, result: &mut ReadBack) {
+    fn compare(
+        &self,
+        batch: BatchNumber,
+        claim: &BatchHistory,
+        may_repeat: bool,
+        result: &mut ReadBack,
+    ) {
         let (of_leaders, of_deposed) = claim.told_missing();
         let told_missing = self.came.first_within(of_leaders);
         let told_by_deposed = self.came.first_within(of_deposed);
@@ -266,7 +272,7 @@ impl Seen {
 
 type Range = (u64, u64);
 
-impl Claim {
+impl BatchHistory {
     /// The messages that the publisher was told to be missing, first and first beyond of each range: by a leader,
     /// and by one that may be deposed and not know it.
     fn told_missing(&self) -> (impl Iterator<Item = Range>, impl Iterator<Item = Range>) {
@@ -285,12 +291,12 @@ mod tests {
     use tidegate_core::machine::Time;
     use tidegate_model::event::{Event, Observer, Outcome};
     use tidegate_model::nats::{GapMode, Operation, StreamSequence};
-    use tidegate_observe::measure::{LostRange, Told};
+    use tidegate_observe::measure::{LossReport, LostRange};
 
     /// One batch of publisher 0 that sent 10 messages and saw an ack for `acked`.
-    fn claims(gap: GapMode, acked: u64, more: &[Event]) -> Claims {
+    fn claims(gap: GapMode, acked: u64, more: &[Event]) -> History {
         let batch = BatchNumber(0);
-        let mut claims = Claims::default();
+        let mut claims = History::default();
         let mut see = |event| claims.see(Time::ZERO, &event);
         see(Event::BatchStarted {
             publisher: PublisherId(0),
@@ -317,13 +323,13 @@ mod tests {
         claims
     }
 
-    fn read(claims: &Claims, sequences: impl IntoIterator<Item = u32>) -> ReadBack {
+    fn read(claims: &History, sequences: impl IntoIterator<Item = u32>) -> ReadBack {
         read_from(claims, sequences, &Terms::default(), 0)
     }
 
     /// The same from a stream that has dropped so many.
     fn read_from(
-        claims: &Claims,
+        claims: &History,
         sequences: impl IntoIterator<Item = u32>,
         terms: &Terms,
         dropped: u64,
@@ -353,7 +359,7 @@ mod tests {
     }
 
     /// First and last of what is lost, and what was told of it.
-    fn lost(result: &ReadBack) -> Vec<(u64, u64, Told)> {
+    fn lost(result: &ReadBack) -> Vec<(u64, u64, LossReport)> {
         let ranges = result.lost_ranges.ranges.iter();
         ranges
             .map(|range| (range.first, range.last, range.told))
@@ -377,9 +383,9 @@ mod tests {
         let found: Vec<_> = whats(&result).iter().map(|(at, _)| *at).collect();
         assert_eq!(found, [5, 8]);
         let told = [
-            (5, 5, Told::Acknowledged),
-            (8, 8, Told::Acknowledged),
-            (9, 10, Told::Nothing),
+            (5, 5, LossReport::Acknowledged),
+            (8, 8, LossReport::Acknowledged),
+            (9, 10, LossReport::Nothing),
         ];
         assert_eq!(lost(&result), told);
         assert_eq!(result.acknowledged_lost, 2);
@@ -443,7 +449,7 @@ mod tests {
         };
         let one = result(&[unnamed], &[1, 2, 3, 4, 8, 9, 10]);
         assert_eq!((one.findings.len(), one.acknowledged_lost), (0, 0));
-        assert_eq!(lost(&one), [(5, 7, Told::Unclear)]);
+        assert_eq!(lost(&one), [(5, 7, LossReport::Unclear)]);
         assert!(one.notes[0].starts_with("extra: acks pass over 3 messages"));
         let two = result(&[unnamed], &[1, 2, 4, 8, 9, 10]);
         assert_eq!((two.findings.len(), two.acknowledged_lost), (1, 1));
@@ -601,7 +607,7 @@ mod tests {
     #[test]
     fn a_gap_may_be_lost_with_the_connection() {
         let losses = Losses::default();
-        let mut claims = Claims::default();
+        let mut claims = History::default();
         claims.count_losses(vec![losses.clone()]);
         let batch = BatchNumber(0);
         claims.see(
@@ -614,7 +620,7 @@ mod tests {
                 gap: GapMode::Ok,
             },
         );
-        let publish = |claims: &mut Claims, sequence| {
+        let publish = |claims: &mut History, sequence| {
             let published = Event::Published {
                 batch,
                 operation: Operation::Append,
@@ -624,7 +630,7 @@ mod tests {
             };
             claims.see(Time::ZERO, &published);
         };
-        let ack = |claims: &mut Claims, sequence| {
+        let ack = |claims: &mut History, sequence| {
             let ack = Event::AckSeen {
                 batch,
                 flow: 10,

@@ -1,6 +1,4 @@
 //! Limits on batches in flight, the same for both kinds of batches.
-//!
-//! Leans on nothing of ours.
 
 /// Most batches of one kind in flight, and how many there are elsewhere.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

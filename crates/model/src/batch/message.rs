@@ -1,6 +1,6 @@
 //! What goes into and comes out of the server model, with all text interned at the edge.
 //!
-//! It lies this low because batches and streams speak it too. Leans on the words of `nats`.
+//! It lies this low because batches and streams speak it too.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! The one canonical encoding of events, and the trace hash over it.
 //!
 //! Five little-endian words per event: tag and small fields, moment, then up to three fields.
-//! Leans on `event`. Changing anything here changes every trace hash.
+//! Changing anything here changes every trace hash.
 
 use super::{Event, Observer};
 use crate::raft::message::Position;

@@ -2,7 +2,6 @@
 //!
 //! Both worlds tell their story in these events and in nothing else; measures, judges, results and
 //! charts read only them. Events are small and `Copy`, so that a run streams them and keeps none.
-//! Leans on `machine`, the words of `nats`, the limits of `net`, and the outcomes, frames and facts of `batch`.
 
 mod encode;
 mod server;

@@ -1,6 +1,4 @@
 //! What a modelled server's answers and facts are as events: one translation for all that drive one.
-//!
-//! Leans on the outcomes of `batch`.
 
 use super::{BatchNumber, DropCause, Event};
 use crate::batch::fast::publisher::ControlFrame;

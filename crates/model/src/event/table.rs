@@ -1,6 +1,4 @@
 //! State kept per batch by whoever reads events: found by number, freed when the batch is over.
-//!
-//! Leans on `event`.
 
 use std::collections::VecDeque;
 

@@ -1,7 +1,7 @@
 //! What a server answers on the control channel of a batch: flow ack, gap, flow error, PubAck.
 //!
 //! Each prints as JSON byte for byte as nats-server 2.15.1 does (the space in `"duplicate": true`
-//! included), and [`parse_reply`] tells them apart again. Leans on `error_code`. Shapes: ADR-50,
+//! included), and [`parse_reply`] tells them apart again. Shapes: ADR-50,
 //! "Message Gaps", "Flow Control", "Server Errors" and "Publish Acknowledgements".
 
 mod parse;

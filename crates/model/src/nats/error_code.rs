@@ -1,6 +1,6 @@
 //! The JetStream errors that publishing meets, with status, number and text, both ways.
 //!
-//! Leans on nothing of ours. Texts are those that nats-server 2.15.1 sends; a text with a running
+//! Texts are those that nats-server 2.15.1 sends; a text with a running
 //! part is matched back into it.
 
 use std::fmt;

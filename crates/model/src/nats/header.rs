@@ -5,7 +5,7 @@
 //! all else does: tabs, trailing spaces, single CR and LF (all seen on nats-server 2.15.1).
 //!
 //! This is stricter than nats-server, which searches for headers in any bytes: blocks that break
-//! the form are errors here. Leans on nothing of ours. Form: ADR-4, "NATS Message Headers".
+//! the form are errors here. Form: ADR-4, "NATS Message Headers".
 
 use std::borrow::Cow;
 

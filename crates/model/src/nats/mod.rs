@@ -1,6 +1,4 @@
 //! The words of the protocol: what is written on the wire, parsed and printed, without state.
-//!
-//! Leans on nothing of ours.
 
 pub mod ack;
 pub mod error_code;

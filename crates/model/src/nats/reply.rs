@@ -2,7 +2,7 @@
 //!
 //! Here a client puts what it asks for, and here the server's answers go. Parsing borrows and
 //! allocates nothing; [`ReplyPrefix`] writes the subject of each message of a batch into a buffer
-//! that is used again. Leans on `subject` and the words of `nats`. Source: ADR-50, "Fast-ingest
+//! that is used again. Source: ADR-50, "Fast-ingest
 //! Batch Publishing" ("Client Design" for the form, "Message Gaps" and "Server Behavior Design" for
 //! what is refused); edge cases as nats-server 2.15.1 decides them.
 

@@ -2,7 +2,7 @@
 //!
 //! A subject is tokens joined by dots. In a filter the token `*` stands for exactly one token and
 //! a last token `>` for one or more; `a*` and `>b` are ordinary tokens, there and in subjects.
-//! Everything compares bytes: case counts. Leans on nothing of ours. Rules: NATS documentation,
+//! Everything compares bytes: case counts. Rules: NATS documentation,
 //! "Subject-Based Messaging"; edge cases as nats-server 2.15.1 decides them.
 
 /// The filter token that stands for exactly one token.

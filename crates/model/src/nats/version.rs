@@ -1,6 +1,4 @@
 //! Releases of nats-server with fast ingest, whose behaviour is known from recorded exchanges or random ones.
-//!
-//! Leans on nothing of ours.
 
 use std::fmt;
 

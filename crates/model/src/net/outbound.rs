@@ -2,13 +2,13 @@
 //! it takes too long.
 //!
 //! A pure machine. nats-server writes all that waits in one go, one write after the other
-//! (`server/client.go`, `queueOutbound` and `flushOutbound`). Leans on `machine`.
+//! (`server/client.go`, `queueOutbound` and `flushOutbound`).
 
 use tidegate_core::machine::Time;
 
 /// What a server has patience for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Patience {
+pub struct SlowConsumerLimits {
     /// More bytes than this must not be pending.
     pub max_pending: u64,
     /// So long after its beginning a write has to be done.
@@ -16,7 +16,7 @@ pub struct Patience {
 }
 
 /// nats-server's defaults.
-impl Default for Patience {
+impl Default for SlowConsumerLimits {
     fn default() -> Self {
         Self {
             max_pending: 64 << 20,
@@ -68,7 +68,12 @@ impl Outbound {
     ///
     /// # Errors
     /// Too much is pending now: the client is to be closed.
-    pub fn give(&mut self, now: Time, bytes: u64, patience: Patience) -> Result<(), Exceeded> {
+    pub fn give(
+        &mut self,
+        now: Time,
+        bytes: u64,
+        patience: SlowConsumerLimits,
+    ) -> Result<(), Exceeded> {
         self.given += bytes;
         self.go_on(now, patience);
         if self.pending() > patience.max_pending {
@@ -78,7 +83,7 @@ impl Outbound {
     }
 
     /// The socket takes so many bytes more.
-    pub fn take(&mut self, now: Time, bytes: u64, patience: Patience) {
+    pub fn take(&mut self, now: Time, bytes: u64, patience: SlowConsumerLimits) {
         self.room += bytes;
         self.go_on(now, patience);
     }
@@ -104,7 +109,7 @@ impl Outbound {
     }
 
     /// Writes end and begin as far as the socket takes them.
-    fn go_on(&mut self, now: Time, patience: Patience) {
+    fn go_on(&mut self, now: Time, patience: SlowConsumerLimits) {
         loop {
             let write = *self.write.get_or_insert_with(|| Write {
                 target: self.given,
@@ -126,7 +131,7 @@ impl Outbound {
 mod tests {
     use super::*;
 
-    const PATIENCE: Patience = Patience {
+    const PATIENCE: SlowConsumerLimits = SlowConsumerLimits {
         max_pending: 1_000,
         write_deadline: Time::from_secs(10),
     };

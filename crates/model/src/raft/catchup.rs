@@ -2,16 +2,16 @@
 //!
 //! The follower passes over new append entries meanwhile. Nothing that comes by a catch-up is acked,
 //! so the leader hears of progress only when the follower takes new append entries again: a gap
-//! above [`Settings::catchup_bytes`] takes several rounds. Leans on `node`.
+//! above [`Settings::catchup_bytes`] takes several rounds.
 //!
 //! [`Settings::catchup_bytes`]: super::Settings::catchup_bytes
 
 use std::collections::VecDeque;
 
+use super::io::{Action, Fact, Input};
 use super::log::Snapshot;
 use super::message::{Append, CatchupId, Channel, Message, Position, Response, SnapshotSent};
 use super::node::{Node, Role};
-use super::seam::{Action, Fact, Input};
 use super::{Entry, LogIndex, NodeId, RaftDefect, State};
 use tidegate_core::machine::{Sink, Time};
 

@@ -1,11 +1,9 @@
 //! Elections: the timer, votes, and the changes of role.
-//!
-//! Leans on `node`.
 
+use super::io::{Action, Fact};
 use super::leader::Leading;
 use super::message::{Content, Message, Position};
 use super::node::{Ballot, Node, Role};
-use super::seam::{Action, Fact};
 use super::timer::{Ring, Timer};
 use super::{Entry, LogIndex, NodeId, RaftDefect, State, Term};
 use tidegate_core::machine::{Sink, Time};

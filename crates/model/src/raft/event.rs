@@ -1,6 +1,4 @@
 //! What became true in a replica, as judges hear of it: without the contents of append entries.
-//!
-//! Leans on the words of `raft`.
 
 use super::message::Position;
 use super::{LogIndex, NodeId, Term};

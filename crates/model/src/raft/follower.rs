@@ -1,12 +1,10 @@
 //! The follower: append entries in, acks out.
-//!
-//! Leans on `node`.
 
 use std::sync::Arc;
 
+use super::io::{Action, Fact};
 use super::message::{Append, Channel, Content, Message, Position, Record, Response};
 use super::node::{Node, Role};
-use super::seam::{Action, Fact};
 use super::timer::Timer;
 use super::{Entry, LogIndex, NodeId, RaftDefect, State, Term};
 use tidegate_core::machine::{Sink, Time};

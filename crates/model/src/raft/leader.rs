@@ -1,15 +1,13 @@
 //! The leader: proposals into append entries, acks into commits, and ways to give it up.
-//!
-//! Leans on `node`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::catchup::Progress;
+use super::io::{Action, Fact, Refusal};
 use super::log::Load;
 use super::message::{Append, Channel, Content, Message, Position, Record, Response};
 use super::node::{Node, Role};
-use super::seam::{Action, Fact, Refusal};
 use super::{Entry, LogIndex, NodeId, RaftDefect, Settings, State, Term};
 use tidegate_core::machine::{Sink, Time};
 

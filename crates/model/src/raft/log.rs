@@ -1,6 +1,6 @@
 //! The log of a replica: a snapshot, append entries after it, and how much of that is safe.
 //!
-//! nats-server keeps it in a file store of its own, the WAL. Leans on the words of `raft`.
+//! nats-server keeps it in a file store of its own, the WAL.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,6 +1,4 @@
 //! What replicas of a group say to each other, and the append entry that they talk about.
-//!
-//! Leans on nothing but the words of `raft`.
 
 use std::sync::Arc;
 

@@ -2,19 +2,19 @@
 //!
 //! `node` is the replica and its loop; `election`, `leader`, `follower` and `catchup` are what it
 //! does in its roles; `log` is what it keeps on disk; `message` is what replicas say to each other,
-//! `seam` what the driver and the layer above exchange with it, `event` what judges hear of it. It knows nothing of streams: entries
+//! `io` what the driver and the layer above exchange with it, `event` what judges hear of it. It knows nothing of streams: entries
 //! and the state in a snapshot are parameters. Rules name the function of nats-server's
-//! `server/raft.go` that they follow. Leans on `machine`, and on `nats` for versions.
+//! `server/raft.go` that they follow.
 
 mod catchup;
 mod election;
 mod event;
 mod follower;
+pub mod io;
 mod leader;
 pub mod log;
 pub mod message;
 pub mod node;
-pub mod seam;
 mod timer;
 
 use std::fmt;
@@ -24,9 +24,9 @@ use crate::nats::version::ServerVersion;
 use tidegate_core::machine::Time;
 
 pub use event::RaftEvent;
+pub use io::{Action, Fact, Input, Restart};
 pub use message::Message;
 pub use node::Node;
-pub use seam::{Action, Fact, Input, Restart};
 
 /// A replica, numbered from 0 within its group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

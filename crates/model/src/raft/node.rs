@@ -2,16 +2,16 @@
 //!
 //! nats-server runs a replica in one goroutine, which writes to disk itself: while it writes, only
 //! proposals get in. Here a turn ends with at most one [`Action::Write`], everything decided after
-//! it is held back until [`Input::Written`], and inputs wait meanwhile. Leans on the rest of `raft`.
+//! it is held back until [`Input::Written`], and inputs wait meanwhile.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::catchup::Catchup;
+use super::io::{Action, Fact, Input, Restart, Write};
 use super::leader::Leading;
 use super::log::{Load, Log};
 use super::message::{Message, Position};
-use super::seam::{Action, Fact, Input, Restart, Write};
 use super::timer::Timer;
 use super::{Entry, LogIndex, NodeId, Settings, State, Term};
 use tidegate_core::machine::{Machine, Sink, Time};

@@ -2,7 +2,6 @@
 //!
 //! nats-server draws a new election timeout with each append entry that it hears. Here a restart
 //! only notes the time: the span is drawn once the shortest one is over, from the same range.
-//! Leans on `machine`.
 
 use super::Range;
 use tidegate_core::machine::Time;

@@ -1,7 +1,6 @@
 //! The JetStream API of the modelled server, typed: calls and their answers.
 //!
-//! `api_json` and `api_print` translate from and to what clients send. Leans on `stream` and the
-//! error codes of `nats`.
+//! `api_json` and `api_print` translate from and to what clients send.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

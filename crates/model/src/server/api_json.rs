@@ -1,6 +1,4 @@
 //! The JetStream API as clients ask it: subjects and JSON bodies of calls.
-//!
-//! Leans on `api`; `api_print` writes the answers.
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -58,7 +56,7 @@ const CALLS: &[(&str, Names, ApiCall)] = &[
 
 /// A call whose body is not what it takes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Misread {
+pub struct RequestParseError {
     /// Which call.
     pub call: ApiCall,
     /// The stream that its subject names.
@@ -67,7 +65,7 @@ pub struct Misread {
     pub failure: ApiFailure,
 }
 
-impl Misread {
+impl RequestParseError {
     /// Whether a cluster looks for the stream before it reads the body, and answers that there is none
     /// (`jetstream_api.go`, `jsStreamPurgeRequest`, `jsMsgDeleteRequest`, `jsMsgGetRequest`).
     pub const fn comes_behind_the_stream(&self) -> bool {
@@ -82,16 +80,18 @@ impl Misread {
 ///
 /// # Errors
 /// A body that is not what the call takes.
-pub fn parse(subject: &str, body: &[u8]) -> Option<Result<ApiRequest, Misread>> {
+pub fn parse(subject: &str, body: &[u8]) -> Option<Result<ApiRequest, RequestParseError>> {
     let rest = subject.strip_prefix(PREFIX)?;
     let (call, stream) = CALLS.iter().find_map(|(words, names, call)| {
         Some((*call, named(*names, rest.strip_prefix(words)?)?))
     })?;
-    Some(read(call, stream, body).map_err(|failure| Misread {
-        call,
-        stream: stream.to_owned(),
-        failure,
-    }))
+    Some(
+        read(call, stream, body).map_err(|failure| RequestParseError {
+            call,
+            stream: stream.to_owned(),
+            failure,
+        }),
+    )
 }
 
 /// The stream named by what stands behind the words of a call, if the number of tokens is right.

@@ -1,6 +1,4 @@
 //! The JetStream API as the server answers it: JSON.
-//!
-//! Leans on `api` and `stamp`.
 
 use std::collections::BTreeMap;
 

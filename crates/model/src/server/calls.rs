@@ -1,6 +1,4 @@
 //! What API calls do to the server.
-//!
-//! Leans on `stream`.
 
 use std::sync::Arc;
 
@@ -9,7 +7,7 @@ use super::api::{
     StoredMessage, StreamInfo, Which,
 };
 use super::host::Host;
-use super::{Action, Around, Group, Place, Server};
+use super::{Action, Group, HostedStream, Server, ServerContext};
 use crate::batch::message::{ReplyTo, StreamNumber, SubjectId};
 use crate::nats::StreamSequence;
 use crate::nats::error_code::ErrorCode;
@@ -50,7 +48,8 @@ impl Server {
             }
             ApiRequest::Purge { stream, purge } => {
                 let index = self.index(stream)?;
-                let Some(Some(Place::Alone(host))) = self.places.get_mut(index as usize) else {
+                let Some(Some(HostedStream::Alone(host))) = self.places.get_mut(index as usize)
+                else {
                     return Err(ErrorCode::StreamNotFound.into());
                 };
                 let purged = host
@@ -61,7 +60,8 @@ impl Server {
             ApiRequest::MessageGet { stream, which } => self.message(stream, which),
             ApiRequest::MessageDelete { stream, sequence } => {
                 let index = self.index(stream)?;
-                let Some(Some(Place::Alone(host))) = self.places.get_mut(index as usize) else {
+                let Some(Some(HostedStream::Alone(host))) = self.places.get_mut(index as usize)
+                else {
                     return Err(ErrorCode::StreamNotFound.into());
                 };
                 host.stream.delete_message(*sequence)?;
@@ -104,18 +104,24 @@ impl Server {
     }
 
     /// Puts a new stream onto its server or servers.
-    fn settle(&self, now: Time, index: u32, stream: Stream, out: &mut dyn Sink<Action>) -> Place {
+    fn settle(
+        &self,
+        now: Time,
+        index: u32,
+        stream: Stream,
+        out: &mut dyn Sink<Action>,
+    ) -> HostedStream {
         if stream.config().num_replicas <= 1 {
-            return Place::Alone(Box::new(Host::new(stream)));
+            return HostedStream::Alone(Box::new(Host::new(stream)));
         }
-        let around = Around {
+        let context = ServerContext {
             model: &self.model,
             switches: &self.switches,
             subjects: &self.subjects,
             servers: &self.servers,
             elsewhere: self.elsewhere(index),
         };
-        Place::Group(Box::new(Group::new(now, &stream, &around, out)))
+        HostedStream::Group(Box::new(Group::new(now, &stream, &context, out)))
     }
 
     fn check_replicas(&self, config: &StreamConfig) -> Result<(), ApiFailure> {
@@ -173,12 +179,12 @@ impl Server {
             return false;
         };
         let place = self.places.get(index as usize);
-        if !matches!(place, Some(Some(Place::Group(_)))) {
+        if !matches!(place, Some(Some(HostedStream::Group(_)))) {
             return false;
         }
         let call = (to, request.call());
-        self.on_group(now, index, out, |group, around, out| {
-            group.call(now, call, proposal, around, out);
+        self.on_group(now, index, out, |group, context, out| {
+            group.call(now, call, proposal, context, out);
             None
         });
         true
@@ -325,7 +331,7 @@ impl Server {
             .ok_or(ErrorCode::StreamNotFound)
     }
 
-    fn place_mut(&mut self, name: &str) -> Result<&mut Place, ErrorCode> {
+    fn place_mut(&mut self, name: &str) -> Result<&mut HostedStream, ErrorCode> {
         let index = self.index(name)?;
         let place = self.places.get_mut(index as usize).and_then(Option::as_mut);
         place.ok_or(ErrorCode::StreamNotFound)

@@ -1,10 +1,8 @@
 //! The servers of a cluster as clients and faults see them: which are up, and who is connected where.
-//!
-//! Leans on `disturb`, `place` and `group`.
 
-use super::disturb::Disturbance;
+use super::disturb::NodeFault;
+use super::hosted::HostedStream;
 use super::message::ConnectionId;
-use super::place::Place;
 use super::{Action, ClusterModel, Home, Server};
 use tidegate_core::machine::{Sink, Time};
 
@@ -87,8 +85,8 @@ impl Server {
     /// The server that leads the first stream; without replicas, the one that it is on.
     pub fn leader(&self) -> Option<u8> {
         match self.places.iter().flatten().next()? {
-            Place::Alone(_) => self.is_up(0).then_some(0),
-            Place::Group(group) => group.leading(),
+            HostedStream::Alone(_) => self.is_up(0).then_some(0),
+            HostedStream::Group(group) => group.leading(),
         }
     }
 
@@ -104,9 +102,9 @@ impl Server {
     /// Whether every server is up and every stream has a leader, whose replicas all have what it has
     /// applied: as STREAM.INFO tells of peers that are `current` (`server/raft.go`, `Peers`).
     pub fn is_healthy(&self) -> bool {
-        let is_current = |place: &Place| match place {
-            Place::Alone(_) => true,
-            Place::Group(group) => group.is_current(),
+        let is_current = |place: &HostedStream| match place {
+            HostedStream::Alone(_) => true,
+            HostedStream::Group(group) => group.is_current(),
         };
         self.servers.up.iter().all(|up| *up) && self.places.iter().flatten().all(is_current)
     }
@@ -115,30 +113,30 @@ impl Server {
     /// is up; whoever drives decides when they get there. Disks and routes have their troubles whether it
     /// is up or not. False: nothing happens, since there is no such server, or it was down already, or it
     /// is up.
-    pub fn befall(
+    pub fn inject(
         &mut self,
         now: Time,
         server: u8,
-        what: Disturbance,
+        what: NodeFault,
         out: &mut dyn Sink<Action>,
     ) -> bool {
         let happens = match what {
-            Disturbance::Kill | Disturbance::Shutdown | Disturbance::PowerLoss => {
+            NodeFault::Kill | NodeFault::Shutdown | NodeFault::PowerLoss => {
                 self.servers.note(server, false)
             }
-            Disturbance::Start => self.servers.note(server, true),
-            Disturbance::Freeze(_) => self.is_up(server),
+            NodeFault::Start => self.servers.note(server, true),
+            NodeFault::Freeze(_) => self.is_up(server),
             _ => usize::from(server) < self.servers.up.len(),
         };
         if !happens {
             return false;
         }
         match what {
-            Disturbance::Kill | Disturbance::PowerLoss => {
+            NodeFault::Kill | NodeFault::PowerLoss => {
                 self.servers.frozen_until[usize::from(server)] = Time::ZERO;
                 self.forget_requests(server);
             }
-            Disturbance::Freeze(until) => {
+            NodeFault::Freeze(until) => {
                 let frozen = &mut self.servers.frozen_until[usize::from(server)];
                 *frozen = until.max(*frozen);
                 self.look_at_api();
@@ -147,19 +145,31 @@ impl Server {
         }
         for index in 0..self.places.len() {
             match &mut self.places[index] {
-                Some(Place::Alone(host)) if server == 0 => {
-                    host.befall(what, out);
+                Some(HostedStream::Alone(host)) if server == 0 => {
+                    host.inject(what, out);
                 }
-                Some(Place::Group(_)) => {
-                    self.on_group(now, index as u32, out, |group, around, out| {
-                        group.befall(now, usize::from(server), what, around, out);
+                Some(HostedStream::Group(_)) => {
+                    self.on_group(now, index as u32, out, |group, context, out| {
+                        group.inject(now, usize::from(server), what, context, out);
                         None
                     });
                 }
-                Some(Place::Alone(_)) | None => {}
+                Some(HostedStream::Alone(_)) | None => {}
             }
         }
         true
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "renamed to `inject`"]
+    pub fn befall(
+        &mut self,
+        now: Time,
+        server: u8,
+        what: NodeFault,
+        out: &mut dyn Sink<Action>,
+    ) -> bool {
+        self.inject(now, server, what, out)
     }
 }
 

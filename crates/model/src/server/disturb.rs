@@ -1,6 +1,4 @@
 //! What can befall a server from outside: its process, its disk, its routes.
-//!
-//! Leans on `raft` for how a process ends.
 
 use std::collections::VecDeque;
 
@@ -10,7 +8,7 @@ use tidegate_core::machine::Time;
 
 /// Something that befalls a server.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Disturbance {
+pub enum NodeFault {
     /// Its process ends at once: the disk keeps what was written, memory nothing.
     Kill,
     /// Its process is asked to end: what it leads it hands over first, without a wait for anybody
@@ -42,7 +40,7 @@ pub enum Disturbance {
     LimitRoutes(Routes, u64, Time),
 }
 
-impl Disturbance {
+impl NodeFault {
     /// Whether it ends the process of a server.
     pub const fn ends_process(self) -> bool {
         matches!(self, Self::Kill | Self::Shutdown | Self::PowerLoss)
@@ -102,7 +100,7 @@ const OTHERS_FIRST: Time = Time::from_nanos(3);
 
 /// What is wrong with a server.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Trouble {
+pub(super) struct ActiveFaults {
     /// It is down, and how it went.
     pub(super) down: Option<Restart>,
     /// It stands still until then.
@@ -119,7 +117,7 @@ pub(super) struct Trouble {
     pub(super) behind_until: Time,
 }
 
-impl Trouble {
+impl ActiveFaults {
     /// When it gets to something that is due at `at`.
     pub(super) fn awake(&self, at: Time) -> Time {
         if self.down.is_some() {
@@ -156,24 +154,24 @@ impl Trouble {
     }
 
     /// Takes note of what befalls its process or disk.
-    pub(super) fn note(&mut self, what: Disturbance) {
+    pub(super) fn note(&mut self, what: NodeFault) {
         match what {
-            Disturbance::Kill | Disturbance::Shutdown => self.end(Restart::AfterKill),
-            Disturbance::PowerLoss => self.end(Restart::AfterPowerLoss),
-            Disturbance::Start => self.down = None,
-            Disturbance::Freeze(until) => {
+            NodeFault::Kill | NodeFault::Shutdown => self.end(Restart::AfterKill),
+            NodeFault::PowerLoss => self.end(Restart::AfterPowerLoss),
+            NodeFault::Start => self.down = None,
+            NodeFault::Freeze(until) => {
                 self.frozen_until = self.frozen_until.max(until);
                 self.behind_until = self.behind_until.max(self.frozen_until);
             }
-            Disturbance::SlowDisk(by) => self.slower += by,
-            Disturbance::QuickenDisk(by) => self.slower = self.slower - by,
-            Disturbance::HoldDisk(until) => self.held_until = self.held_until.max(until),
-            Disturbance::CutRoutes(_)
-            | Disturbance::MendRoutes(_)
-            | Disturbance::HoldRoutes(..)
-            | Disturbance::SlowRoutes(..)
-            | Disturbance::QuickenRoutes(..)
-            | Disturbance::LimitRoutes(..) => {}
+            NodeFault::SlowDisk(by) => self.slower += by,
+            NodeFault::QuickenDisk(by) => self.slower = self.slower - by,
+            NodeFault::HoldDisk(until) => self.held_until = self.held_until.max(until),
+            NodeFault::CutRoutes(_)
+            | NodeFault::MendRoutes(_)
+            | NodeFault::HoldRoutes(..)
+            | NodeFault::SlowRoutes(..)
+            | NodeFault::QuickenRoutes(..)
+            | NodeFault::LimitRoutes(..) => {}
         }
     }
 }

@@ -1,18 +1,18 @@
 //! A stream on its server: ingest queue, internal loop and out-queue around it.
 //!
 //! The loop takes the whole queue at once, is busy with that slice for what it costs, and only then
-//! looks at its answers: acks of a burst leave after the burst. Leans on `stream` and `net::disk`.
+//! looks at its answers: acks of a burst leave after the burst.
 
-mod troubled;
+mod faults;
 
 use std::collections::VecDeque;
 
-use super::disturb::Trouble;
+use super::disturb::ActiveFaults;
+use super::hosted::Coming;
 use super::message::{AtomicCommit, AtomicFact, Control, Fact, Loss, Publish, Reply, ReplyTo};
-use super::place::Coming;
 use super::{Action, ServerModel, Source, lost};
 use crate::nats::BatchSequence;
-use crate::stream::{Effect, Stream, Surroundings};
+use crate::stream::{Effect, Stream, StreamContext};
 use tidegate_core::machine::{Sink, Time};
 
 /// Messages with the sums that limits and costs need.
@@ -72,7 +72,7 @@ pub(super) struct Host {
     choosing: bool,
     out: VecDeque<(ReplyTo, Reply)>,
     /// What is wrong with the server, if anything ever was.
-    trouble: Option<Box<Trouble>>,
+    trouble: Option<Box<ActiveFaults>>,
 }
 
 /// Answers go to the out-queue, facts straight out.
@@ -247,7 +247,7 @@ impl Host {
     pub(super) fn end_turn(
         &mut self,
         now: Time,
-        around: &Surroundings<'_>,
+        context: &StreamContext<'_>,
         model: &ServerModel,
         out: &mut dyn Sink<Action>,
     ) -> bool {
@@ -257,7 +257,7 @@ impl Host {
             out: &mut *out,
         };
         for publish in &self.turn.messages {
-            self.stream.take(publish, around, &mut effects);
+            self.stream.take(publish, context, &mut effects);
         }
         self.turn.clear();
         self.go_on(now, model, out)

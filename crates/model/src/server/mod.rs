@@ -1,23 +1,22 @@
 //! One modelled nats-server, or a cluster of them: ingest queue, internal loop, out-queue and API
 //! around its streams.
 //!
-//! `host` is a stream on one server, `group` its replicas on several, `place` either. Leans on
-//! `stream`, `batch`, `raft` and `net`.
+//! `host` is a stream on one server, `group` its replicas on several, `place` either.
 
 pub mod api;
 pub mod api_json;
+mod api_pool;
 mod api_print;
-mod around;
 mod calls;
 mod cluster;
-mod desk;
+mod context;
 pub mod disturb;
 pub mod front;
 mod group;
 mod host;
+mod hosted;
 pub mod message;
 mod model;
-mod place;
 mod requests;
 pub mod stamp;
 mod unanswered;
@@ -29,14 +28,14 @@ use crate::raft::{NodeId, RaftEvent, Range};
 use crate::stream::Stream;
 use crate::stream::subjects::{Subjects, matches};
 use api::{ApiAnswer, ApiCall, ApiFailure, ApiRequest};
-use around::Around;
+use api_pool::{ApiWorkerPool, QueuedRequest};
 use cluster::Servers;
-use desk::{Asked, Desk};
+use context::ServerContext;
 use group::Group;
+use hosted::{Coming, HostedStream};
 use message::{ConnectionId, Fact, Loss, Publish, Reply, ReplyTo, StreamNumber, SubjectId};
 use model::Switches;
 pub use model::{ClusterModel, Home, ServerDefect, ServerModel};
-use place::{Coming, Place};
 use requests::Later;
 use tidegate_core::machine::{Machine, Sink, Time};
 use unanswered::{lost, unheard};
@@ -124,14 +123,14 @@ pub struct Server {
     subjects: Subjects,
     /// By subject id: the index of the stream's host, or [`NOWHERE`].
     routes: Vec<u32>,
-    places: Vec<Option<Place>>,
+    places: Vec<Option<HostedStream>>,
     names: BTreeMap<Arc<str>, u32>,
     /// Streams created so far: the number of the next.
     created: u32,
     /// Goes up whenever subjects may lead elsewhere.
     routing: u64,
     /// By server.
-    desks: Vec<Desk>,
+    desks: Vec<ApiWorkerPool>,
     /// Requests and answers between two places, in no order.
     api_later: Vec<(Time, Later)>,
     /// When something of these two is due.
@@ -160,7 +159,7 @@ impl Server {
             names: BTreeMap::new(),
             created: 0,
             routing: 0,
-            desks: vec![Desk::default(); usize::from(model_servers)],
+            desks: vec![ApiWorkerPool::default(); usize::from(model_servers)],
             api_later: Vec::new(),
             api_due: Time::NEVER,
             choosing: VecDeque::new(),
@@ -232,10 +231,10 @@ impl Server {
 
     /// A stream by name.
     pub fn stream(&self, name: &str) -> Option<&Stream> {
-        self.place(name).map(Place::stream)
+        self.place(name).map(HostedStream::stream)
     }
 
-    fn place(&self, name: &str) -> Option<&Place> {
+    fn place(&self, name: &str) -> Option<&HostedStream> {
         let index = *self.names.get(name)?;
         self.places.get(index as usize)?.as_ref()
     }
@@ -258,17 +257,20 @@ impl Server {
         self.places
             .iter()
             .flatten()
-            .flat_map(Place::messages_inside)
+            .flat_map(HostedStream::messages_inside)
     }
 
     /// Answers inside that are not yet sent, with where they go.
     pub fn answers_inside(&self) -> impl Iterator<Item = (&ReplyTo, &Reply)> {
-        self.places.iter().flatten().flat_map(Place::answers_inside)
+        self.places
+            .iter()
+            .flatten()
+            .flat_map(HostedStream::answers_inside)
     }
 
     /// Whether there is work inside: nothing but idle timers is left otherwise.
     pub fn is_busy(&self) -> bool {
-        self.places.iter().flatten().any(Place::is_busy)
+        self.places.iter().flatten().any(HostedStream::is_busy)
     }
 
     fn publish(
@@ -281,11 +283,13 @@ impl Server {
         let route = self.routes.get(publish.subject.0 as usize);
         let route = route.copied().unwrap_or(NOWHERE);
         match self.places.get_mut(route as usize) {
-            Some(Some(Place::Alone(host))) => host.receive(now, publish, &self.model, out),
-            Some(Some(Place::Group(_))) => self.on_group(now, route, out, |group, around, out| {
-                group.publish(now, (from, publish), around, out);
-                None
-            }),
+            Some(Some(HostedStream::Alone(host))) => host.receive(now, publish, &self.model, out),
+            Some(Some(HostedStream::Group(_))) => {
+                self.on_group(now, route, out, |group, context, out| {
+                    group.publish(now, (from, publish), context, out);
+                    None
+                })
+            }
             _ => unheard(&publish, out),
         }
     }
@@ -296,14 +300,16 @@ impl Server {
             return;
         };
         match self.places.get_mut(index as usize) {
-            Some(Some(Place::Alone(host))) => {
+            Some(Some(HostedStream::Alone(host))) => {
                 let again = host.serve(now, source, &self.model, out);
                 self.choosing.extend(again.then_some((index, 0)));
             }
-            Some(Some(Place::Group(_))) => self.on_group(now, index, out, |group, around, out| {
-                let again = group.serve(now, member, source, around, out);
-                again.then_some(member)
-            }),
+            Some(Some(HostedStream::Group(_))) => {
+                self.on_group(now, index, out, |group, context, out| {
+                    let again = group.serve(now, member, source, context, out);
+                    again.then_some(member)
+                })
+            }
             _ => {}
         }
     }
@@ -311,8 +317,8 @@ impl Server {
     /// The driver drew for the place that asked first.
     fn drawn(&mut self, now: Time, span: Time, out: &mut dyn Sink<Action>) {
         if let Some(index) = self.drawing.pop_front() {
-            self.on_group(now, index, out, |group, around, out| {
-                group.drawn(now, span, around, out);
+            self.on_group(now, index, out, |group, context, out| {
+                group.drawn(now, span, context, out);
                 None
             });
         }
@@ -321,17 +327,17 @@ impl Server {
     /// Ends the turn of a host: its slice of messages goes into the stream.
     fn end_turn(&mut self, now: Time, index: u32, out: &mut dyn Sink<Action>) {
         let elsewhere = self.elsewhere(index);
-        let Some(Some(Place::Alone(host))) = self.places.get_mut(index as usize) else {
+        let Some(Some(HostedStream::Alone(host))) = self.places.get_mut(index as usize) else {
             return;
         };
-        let around = Around {
+        let context = ServerContext {
             model: &self.model,
             switches: &self.switches,
             subjects: &self.subjects,
             servers: &self.servers,
             elsewhere,
         };
-        let surroundings = around.stream(now, host.ingest_permille(&self.model));
+        let surroundings = context.stream(now, host.ingest_permille(&self.model));
         if host.end_turn(now, &surroundings, &self.model, out) {
             self.choosing.push_back((index, 0));
         }
@@ -343,13 +349,13 @@ impl Server {
         now: Time,
         index: u32,
         out: &mut dyn Sink<Action>,
-        act: impl FnOnce(&mut Group, &Around<'_>, &mut dyn Sink<Action>) -> Option<u8>,
+        act: impl FnOnce(&mut Group, &ServerContext<'_>, &mut dyn Sink<Action>) -> Option<u8>,
     ) {
         let elsewhere = self.elsewhere(index);
-        let Some(Some(Place::Group(group))) = self.places.get_mut(index as usize) else {
+        let Some(Some(HostedStream::Group(group))) = self.places.get_mut(index as usize) else {
             return;
         };
-        let around = Around {
+        let context = ServerContext {
             model: &self.model,
             switches: &self.switches,
             subjects: &self.subjects,
@@ -357,7 +363,7 @@ impl Server {
             elsewhere,
         };
         let mut noted = Noted { draws: 0, out };
-        let chooses = act(group, &around, &mut noted);
+        let chooses = act(group, &context, &mut noted);
         group.look_ahead();
         let draws = noted.draws;
         let asked = group.take_asked();
@@ -457,7 +463,7 @@ impl Machine for Server {
             Input::Publish(from, publish) => self.publish(now, from, publish, out),
             Input::Chosen(source) => self.chosen(now, source, out),
             Input::Drawn(span) => self.drawn(now, span, out),
-            Input::Api { to, request } => self.ask(now, Asked { to, request }, out),
+            Input::Api { to, request } => self.ask(now, QueuedRequest { to, request }, out),
         }
     }
 
@@ -473,13 +479,17 @@ impl Machine for Server {
             }
             match due {
                 Due::At(index, Coming::Timers) => {
-                    if let Some(Some(Place::Alone(host))) = self.places.get_mut(index as usize) {
+                    if let Some(Some(HostedStream::Alone(host))) =
+                        self.places.get_mut(index as usize)
+                    {
                         host.expire(at, self.switches.fast.idle_advisory, out);
                     }
                 }
                 Due::At(index, Coming::Turn) => self.end_turn(at, index, out),
                 Due::At(index, Coming::Thaw) => {
-                    if let Some(Some(Place::Alone(host))) = self.places.get_mut(index as usize) {
+                    if let Some(Some(HostedStream::Alone(host))) =
+                        self.places.get_mut(index as usize)
+                    {
                         for publish in host.take_unread() {
                             host.push(at, publish, &self.model, out);
                         }

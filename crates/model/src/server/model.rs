@@ -1,15 +1,13 @@
 //! What a modelled server is like: its version, limits, costs and defects.
-//!
-//! Leans on `batch`, `stream` and `net::disk`.
 
 use std::collections::BTreeSet;
 
 use crate::batch::atomic::staging::StagingDefects;
-use crate::batch::fast::flow::{EvenShare, Policy, Room, ShareOfRoom};
+use crate::batch::fast::flow::{BackpressureSignal, EvenShare, Policy, ShareOfRoom};
 use crate::batch::fast::ingest::BatchDefects;
 use crate::nats::version::ServerVersion;
 use crate::net::disk::Disk;
-use crate::net::outbound::Patience;
+use crate::net::outbound::SlowConsumerLimits;
 use crate::raft;
 use crate::stream::atomic::AtomicDefects;
 use crate::stream::note::ReplicaDefects;
@@ -23,7 +21,7 @@ pub struct ServerModel {
     /// Flow shared by the fast batches of a stream.
     pub flow_total: u16,
     /// What a batch has to leave room in, by an experimental rule; `None`: nats-server's rule.
-    pub flow_room: Option<Room>,
+    pub flow_room: Option<BackpressureSignal>,
     /// Idle time after which a batch of either kind is forgotten.
     pub batch_idle_timeout: Time,
     /// Most fast batches per stream.
@@ -51,7 +49,7 @@ pub struct ServerModel {
     /// API calls in a queue at which it is emptied.
     pub api_queue: u32,
     /// What may wait for a client that does not take it, and for how long.
-    pub patience: Patience,
+    pub patience: SlowConsumerLimits,
     /// The disk under file stores.
     pub disk: Disk,
     /// The servers that streams with replicas are on.
@@ -298,7 +296,7 @@ impl ServerModel {
             api_cost: Time::from_micros(200),
             api_workers: 2,
             api_queue: 10_000,
-            patience: Patience::default(),
+            patience: SlowConsumerLimits::default(),
             disk: Disk::new(Time::from_nanos(700), 1_000_000_000, None)
                 .with_file_latency(Time::from_millis(4))
                 .with_sync_interval(Time::from_secs(120)),

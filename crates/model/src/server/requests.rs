@@ -1,12 +1,11 @@
 //! The way of an API request: to the server that answers it, over its desk, to the stream, and back.
 //!
-//! A request about a stream with replicas goes over the routes to its leader. Leans on `desk`, `calls`
-//! and `group`.
+//! A request about a stream with replicas goes over the routes to its leader.
 
 use super::api::{ApiAnswer, ApiCall, ApiFailure, ApiRequest};
-use super::desk::{Asked, DeskModel};
+use super::api_pool::{DeskModel, QueuedRequest};
 use super::message::{Fact, ReplyTo};
-use super::{Action, Place, Server};
+use super::{Action, HostedStream, Server};
 use tidegate_core::machine::{Sink, Time};
 
 /// Bytes of a configuration or an answer between servers.
@@ -16,16 +15,16 @@ const CONFIG_BYTES: u64 = 1_000;
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Later {
     /// It arrives at this server.
-    Arrives(u8, Asked),
+    Arrives(u8, QueuedRequest),
     /// It has what it waited for on this server: the lock of its stream, or the other servers.
-    Settles(u8, Asked),
+    Settles(u8, QueuedRequest),
     /// Its answer arrives at the server of its client.
-    Told(ReplyTo, ApiCall, Box<Result<ApiAnswer, ApiFailure>>),
+    Answered(ReplyTo, ApiCall, Box<Result<ApiAnswer, ApiFailure>>),
 }
 
 impl Server {
     /// A client asks something of the API. What is asked of a server that is down is lost.
-    pub(super) fn ask(&mut self, now: Time, asked: Asked, out: &mut dyn Sink<Action>) {
+    pub(super) fn ask(&mut self, now: Time, asked: QueuedRequest, out: &mut dyn Sink<Action>) {
         let home = self.home(asked.to.connection);
         if !self.is_up(home) {
             return;
@@ -50,14 +49,14 @@ impl Server {
         &mut self,
         now: Time,
         server: u8,
-        asked: Asked,
+        asked: QueuedRequest,
         out: &mut dyn Sink<Action>,
     ) {
         let model = self.desk_model();
-        let Some(desk) = self.desks.get_mut(usize::from(server)) else {
+        let Some(api_pool) = self.desks.get_mut(usize::from(server)) else {
             return;
         };
-        let requests = desk.take(now, asked, model);
+        let requests = api_pool.take(now, asked, model);
         if requests > 0 {
             out.emit(Action::Fact(Fact::ApiDropped { server, requests }));
         }
@@ -71,7 +70,7 @@ impl Server {
             match self.api_later.remove(index).1 {
                 Later::Arrives(server, asked) => self.take_request(now, server, asked, out),
                 Later::Settles(server, asked) => self.settle_request(now, server, &asked, out),
-                Later::Told(to, call, answer) => out.emit(Action::ApiReply {
+                Later::Answered(to, call, answer) => out.emit(Action::ApiReply {
                     to,
                     call,
                     answer: *answer,
@@ -102,7 +101,7 @@ impl Server {
         self.desks[usize::from(server)] = Default::default();
         self.api_later.retain(|(_, later)| match later {
             Later::Arrives(at, _) | Later::Settles(at, _) => *at != server,
-            Later::Told(..) => true,
+            Later::Answered(..) => true,
         });
         self.look_at_api();
     }
@@ -145,14 +144,20 @@ impl Server {
         }
         let index = request.stream().and_then(|name| self.names.get(name));
         match index.and_then(|index| self.places.get(*index as usize)) {
-            Some(Some(Place::Alone(host))) => host.unlocked(now),
-            Some(Some(Place::Group(_)) | None) | None => now,
+            Some(Some(HostedStream::Alone(host))) => host.unlocked(now),
+            Some(Some(HostedStream::Group(_)) | None) | None => now,
         }
     }
 
     /// Does a request, or hands it to the replicas of its stream, who answer it.
-    fn settle_request(&mut self, now: Time, server: u8, asked: &Asked, out: &mut dyn Sink<Action>) {
-        let Asked { to, request } = asked;
+    fn settle_request(
+        &mut self,
+        now: Time,
+        server: u8,
+        asked: &QueuedRequest,
+        out: &mut dyn Sink<Action>,
+    ) {
+        let QueuedRequest { to, request } = asked;
         if self.propose_call(now, *to, request, out) {
             return;
         }
@@ -166,14 +171,14 @@ impl Server {
             return out.emit(reply);
         }
         if let Some(index) = self.group_of(request) {
-            return self.on_group(now, index, out, |group, around, out| {
-                group.tell_answer(now, usize::from(server), reply, around, out);
+            return self.on_group(now, index, out, |group, context, out| {
+                group.tell_answer(now, usize::from(server), reply, context, out);
                 None
             });
         }
         if let Action::ApiReply { to, call, answer } = reply {
             let at = now + self.model.cluster.latency;
-            let told = Later::Told(to, call, Box::new(answer));
+            let told = Later::Answered(to, call, Box::new(answer));
             self.api_later.push((at, told));
         }
     }
@@ -182,6 +187,6 @@ impl Server {
     fn group_of(&self, request: &ApiRequest) -> Option<u32> {
         let index = *self.names.get(request.stream()?)?;
         let place = self.places.get(index as usize)?.as_ref()?;
-        matches!(place, Place::Group(_)).then_some(index)
+        matches!(place, HostedStream::Group(_)).then_some(index)
     }
 }

@@ -1,6 +1,6 @@
 //! Moments of a run as RFC 3339 writes them, both ways.
 //!
-//! A run knows only time since its start; the edge says when that was. Leans on `machine`.
+//! A run knows only time since its start; the edge says when that was.
 
 use tidegate_core::machine::Time;
 

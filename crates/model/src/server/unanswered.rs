@@ -1,6 +1,4 @@
 //! Messages that reach no stream: nobody listens, or they are lost between servers.
-//!
-//! Leans on `message`.
 
 use super::Action;
 use super::message::{BatchHandle, Fact, Loss, Publish, Reply};

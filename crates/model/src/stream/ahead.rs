@@ -1,12 +1,12 @@
 //! Messages that are checked and not in the log yet: what they will have changed.
 //!
 //! An atomic batch is checked whole before any of it is stored, and the leader of a stream with
-//! replicas checks what it proposes before any replica applies it. Leans on `dedup` for message ids.
+//! replicas checks what it proposes before any replica applies it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::ask::Asked;
 use super::dedup;
+use super::directives::HeaderDirectives;
 use crate::batch::message::SubjectId;
 
 /// What is ahead of the log.
@@ -20,7 +20,7 @@ pub(super) struct Ahead {
 
 impl Ahead {
     /// Counts a message that passed its checks; `bytes` is the size of its record.
-    pub(super) fn add(&mut self, asked: &Asked<'_>, bytes: u64) {
+    pub(super) fn add(&mut self, asked: &HeaderDirectives<'_>, bytes: u64) {
         self.messages += 1;
         self.bytes += bytes;
         if let Some(id) = asked.message_id {
@@ -29,7 +29,7 @@ impl Ahead {
     }
 
     /// Takes a message back that was added with the same arguments: it is in the log now, or lost.
-    pub(super) fn settle(&mut self, asked: &Asked<'_>, bytes: u64) {
+    pub(super) fn settle(&mut self, asked: &HeaderDirectives<'_>, bytes: u64) {
         self.messages -= 1;
         self.bytes -= bytes;
         if let Some(id) = asked.message_id {
@@ -67,7 +67,7 @@ pub(super) struct InBatch {
 
 impl InBatch {
     /// Counts a message that passed its checks; `bytes` is the size of its record.
-    pub(super) fn add(&mut self, subject: SubjectId, asked: &Asked<'_>, bytes: u64) {
+    pub(super) fn add(&mut self, subject: SubjectId, asked: &HeaderDirectives<'_>, bytes: u64) {
         self.all.add(asked, bytes);
         *self.subjects.entry(subject).or_default() += 1;
     }
@@ -90,27 +90,27 @@ mod tests {
     #[test]
     fn what_was_added_counts() {
         let mut ahead = Ahead::default();
-        let asked = Asked {
+        let asked = HeaderDirectives {
             message_id: Some("m"),
-            ..Asked::NOTHING
+            ..HeaderDirectives::NOTHING
         };
         ahead.add(&asked, 40);
-        ahead.add(&Asked::NOTHING, 50);
+        ahead.add(&HeaderDirectives::NOTHING, 50);
         assert_eq!((ahead.messages(), ahead.bytes()), (2, 90));
         assert!(ahead.has_id("m") && !ahead.has_id("n"));
         ahead.settle(&asked, 40);
         assert_eq!((ahead.messages(), ahead.bytes()), (1, 50));
         assert!(!ahead.has_id("m"));
-        ahead.settle(&Asked::NOTHING, 50);
+        ahead.settle(&HeaderDirectives::NOTHING, 50);
         assert_eq!(ahead, Ahead::default());
     }
 
     #[test]
     fn a_batch_counts_its_subjects() {
         let mut batch = InBatch::default();
-        batch.add(SubjectId(3), &Asked::NOTHING, 40);
-        batch.add(SubjectId(3), &Asked::NOTHING, 50);
-        batch.add(SubjectId(4), &Asked::NOTHING, 1);
+        batch.add(SubjectId(3), &HeaderDirectives::NOTHING, 40);
+        batch.add(SubjectId(3), &HeaderDirectives::NOTHING, 50);
+        batch.add(SubjectId(4), &HeaderDirectives::NOTHING, 1);
         assert_eq!((batch.all().messages(), batch.all().bytes()), (3, 91));
         assert_eq!(batch.messages_of(SubjectId(3)), 2);
         assert_eq!(batch.messages_of(SubjectId(5)), 0);

@@ -1,20 +1,20 @@
 //! Atomic batches through a stream: staged as they come, checked and stored whole at the commit.
 //!
 //! Checking (`check_atomic`) leaves the log as it is, and storing (`store_atomic`) asks nothing, so
-//! that a stream with replicas can put its proposal in between. Leans on `batch::atomic`, `ahead`, `check` and `keep`. ADR-50 [atomic.checks,
+//! that a stream with replicas can put its proposal in between. ADR-50 [atomic.checks,
 //! atomic.pub-ack, atomic.commit.eob-header, atomic.answer.commit].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::ahead::InBatch;
-use super::ask::{self, Asked};
-use super::check::{Hindrance, header_bytes};
+use super::check::{RejectReason, header_bytes};
 use super::config::Retention;
+use super::directives::{self, HeaderDirectives};
 use super::intake::without_level;
 use super::keep::{Incoming, Sender};
 use super::log::{Origin, OriginId};
-use super::{Effect, Stream, Surroundings};
+use super::{Effect, Stream, StreamContext};
 use crate::batch::atomic::staging::{Ended, Next};
 use crate::batch::message::{
     AtomicCommit, AtomicFact, BatchHandle, Fact, Membership, Publish, Reply, SubjectId,
@@ -41,15 +41,16 @@ impl Stream {
         &mut self,
         publish: &Publish,
         member: Membership,
-        asked: &Asked<'_>,
-        around: &Surroundings<'_>,
+        asked: &HeaderDirectives<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) {
         if let Err(error) = self.check_before_atomic(publish) {
             return self.refuse_atomic(publish, member, error, out);
         }
         let level = asked.api_level;
-        let is_met = level.is_none_or(|level| ask::level_is_met(level, around.version.api_level()));
+        let is_met =
+            level.is_none_or(|level| directives::level_is_met(level, around.version.api_level()));
         let staged = || match level.and(publish.headers.as_deref()) {
             None => publish.clone(),
             Some(headers) => without_level(publish, headers),
@@ -128,7 +129,7 @@ impl Stream {
         commit: &Publish,
         member: Membership,
         mut messages: Vec<Publish>,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) -> Option<Reply> {
         let batch = member.batch;
@@ -181,7 +182,7 @@ impl Stream {
     fn check_atomic(
         &mut self,
         messages: &[Publish],
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
     ) -> Result<(), ApiError> {
         let mut ahead = InBatch::default();
         let checked = messages
@@ -208,21 +209,21 @@ impl Stream {
     fn check_behind(
         &mut self,
         message: &Publish,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
         ahead: &mut InBatch,
     ) -> Result<(), ApiError> {
         let headers = message.headers.as_deref();
-        let asked = headers.map_or(Asked::NOTHING, Asked::read);
+        let asked = headers.map_or(HeaderDirectives::NOTHING, HeaderDirectives::read);
         if asked.last_message_id.is_some() {
             let detail = Detail::Text(EXPECTED_LAST_MESSAGE_ID.into());
             return Err(ApiError::new(ErrorCode::AtomicHeader, detail));
         }
         let bytes = header_bytes(message);
         let checked = self.check_batched(around, message, &asked, bytes, Some(ahead));
-        checked.map_err(|hindrance| match hindrance {
-            Hindrance::Duplicate(StreamSequence(0)) => ErrorCode::DuplicateInProcess.into(),
-            Hindrance::Duplicate(_) => ErrorCode::AtomicDuplicate.into(),
-            Hindrance::Refused(error) => error,
+        checked.map_err(|rejection| match rejection {
+            RejectReason::Duplicate(StreamSequence(0)) => ErrorCode::DuplicateInProcess.into(),
+            RejectReason::Duplicate(_) => ErrorCode::AtomicDuplicate.into(),
+            RejectReason::Refused(error) => error,
         })?;
         let record = self.record_bytes(around.subjects, message, bytes);
         ahead.add(message.subject, &asked, record);
@@ -233,7 +234,7 @@ impl Stream {
     pub(super) fn store_atomic(
         &mut self,
         messages: &[Publish],
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) -> StreamSequence {
         let mut origins: BTreeMap<SubjectId, OriginId> = BTreeMap::new();
@@ -258,7 +259,7 @@ impl Stream {
                 headers: message.headers.as_ref(),
             };
             let headers = message.headers.as_deref();
-            let asked = headers.map_or(Asked::NOTHING, Asked::read);
+            let asked = headers.map_or(HeaderDirectives::NOTHING, HeaderDirectives::read);
             last = self.store(around, &incoming, &asked);
             out.emit(Effect::Fact(Fact::Atomic(AtomicFact::Stored {
                 batch: member.batch,
@@ -277,7 +278,7 @@ impl Stream {
     fn store_marked(
         &mut self,
         messages: &[Publish],
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) -> Result<StreamSequence, ApiError> {
         let Some((last, before)) = messages.split_last() else {
@@ -286,9 +287,12 @@ impl Stream {
         self.store_atomic(before, around, out);
         if self.config.retention != Retention::Interest {
             let bytes = header_bytes(last);
-            let asked = last.headers.as_deref().map_or(Asked::NOTHING, Asked::read);
+            let asked = last
+                .headers
+                .as_deref()
+                .map_or(HeaderDirectives::NOTHING, HeaderDirectives::read);
             let room = self.check_room_at_store(around.subjects, last, &asked, bytes);
-            if let Err(Hindrance::Refused(error)) = room {
+            if let Err(RejectReason::Refused(error)) = room {
                 if let Some(member) = last.control.membership() {
                     out.emit(dropped(member, last));
                 }

@@ -1,14 +1,13 @@
 //! The checks of a message's headers and of room in the stream, before it goes in.
 //!
 //! The order differs between a message of a batch and a plain publish, as on a single nats-server.
-//! Leans on `ask` and `ahead`.
 
 use super::ahead::{Ahead, InBatch};
-use super::ask::{self, Asked, Rollup};
 use super::config::{Discard, Retention, StreamConfig};
+use super::directives::{self, HeaderDirectives, Rollup};
 use super::features::{check_increment, check_schedule, check_source};
 use super::subjects::{self, Subjects};
-use super::{Stream, Surroundings};
+use super::{Stream, StreamContext};
 use crate::batch::message::{Publish, SubjectId};
 use crate::nats::StreamSequence;
 use crate::nats::error_code::{ApiError, Detail, ErrorCode};
@@ -18,20 +17,20 @@ const MOST_HEADER_BYTES: u32 = 65_535;
 
 /// Why a message does not go into the stream.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Hindrance {
+pub(super) enum RejectReason {
     /// Its message id is that of the message here; 0 if that is on its way there.
     Duplicate(StreamSequence),
     /// It is refused.
     Refused(ApiError),
 }
 
-impl From<ErrorCode> for Hindrance {
+impl From<ErrorCode> for RejectReason {
     fn from(code: ErrorCode) -> Self {
         Self::Refused(code.into())
     }
 }
 
-pub(super) type Checked = Result<(), Hindrance>;
+pub(super) type Checked = Result<(), RejectReason>;
 
 /// What comes before a message and is not in the log.
 #[derive(Clone, Copy, Default)]
@@ -43,7 +42,7 @@ struct Before {
 }
 
 fn refuse(code: ErrorCode, detail: Detail) -> Checked {
-    Err(Hindrance::Refused(ApiError { code, detail }))
+    Err(RejectReason::Refused(ApiError { code, detail }))
 }
 
 fn refuse_text(code: ErrorCode, text: &str) -> Checked {
@@ -70,9 +69,9 @@ impl Stream {
     /// one at its commit, with what the batch has `ahead` of it.
     pub(super) fn check_batched(
         &mut self,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
         publish: &Publish,
-        asked: &Asked<'_>,
+        asked: &HeaderDirectives<'_>,
         header_bytes: u32,
         ahead: Option<&InBatch>,
     ) -> Checked {
@@ -101,9 +100,9 @@ impl Stream {
     /// The checks of a plain publish, its size among them.
     pub(super) fn check_plain(
         &mut self,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
         publish: &Publish,
-        asked: &Asked<'_>,
+        asked: &HeaderDirectives<'_>,
         header_bytes: u32,
     ) -> Checked {
         let bytes = publish.payload.bytes;
@@ -114,7 +113,7 @@ impl Stream {
             check_increment(asked)?;
             self.check_expected_stream(asked)?;
             // One that is no time at all comes up later.
-            if asked.ttl.is_some_and(ask::ttl_is_valid) && !self.config.allow_msg_ttl {
+            if asked.ttl.is_some_and(directives::ttl_is_valid) && !self.config.allow_msg_ttl {
                 return Err(ErrorCode::TtlDisabled.into());
             }
             self.check_last_subject_sequence(around.subjects, publish.subject, asked, None)?;
@@ -138,28 +137,36 @@ impl Stream {
         self.check_room_at_store(around.subjects, publish, asked, header_bytes)
     }
 
-    fn check_expected_stream(&self, asked: &Asked<'_>) -> Checked {
+    fn check_expected_stream(&self, asked: &HeaderDirectives<'_>) -> Checked {
         match asked.expected_stream {
             Some(name) if name != &*self.name => Err(ErrorCode::ExpectedStream.into()),
             _ => Ok(()),
         }
     }
 
-    fn check_duplicate(&mut self, around: &Surroundings<'_>, asked: &Asked<'_>) -> Checked {
+    fn check_duplicate(
+        &mut self,
+        around: &StreamContext<'_>,
+        asked: &HeaderDirectives<'_>,
+    ) -> Checked {
         if let (Some(id), Some(in_flight)) = (asked.message_id, self.in_flight())
             && in_flight.has_id(id)
         {
-            return Err(Hindrance::Duplicate(StreamSequence(0)));
+            return Err(RejectReason::Duplicate(StreamSequence(0)));
         }
         let known = asked
             .message_id
             .and_then(|id| self.dedup.find(around.now, id));
-        known.map_or(Ok(()), |at| Err(Hindrance::Duplicate(at)))
+        known.map_or(Ok(()), |at| Err(RejectReason::Duplicate(at)))
     }
 
     /// Compared with where the message would go. Behind others of an atomic batch even the right
     /// number is refused.
-    fn check_last_sequence_of_batch(&self, asked: &Asked<'_>, ahead: Option<&InBatch>) -> Checked {
+    fn check_last_sequence_of_batch(
+        &self,
+        asked: &HeaderDirectives<'_>,
+        ahead: Option<&InBatch>,
+    ) -> Checked {
         let last = self.log.last().0 + self.in_flight().map_or(0, Ahead::messages);
         let Some(ahead) = ahead else {
             return check_last_sequence(asked, last.max(self.shifted_last));
@@ -175,7 +182,7 @@ impl Stream {
         &self,
         subjects: &Subjects,
         subject: SubjectId,
-        asked: &Asked<'_>,
+        asked: &HeaderDirectives<'_>,
         ahead: Option<&InBatch>,
     ) -> Checked {
         let Some(expected) = asked.last_subject_sequence else {
@@ -197,7 +204,7 @@ impl Stream {
             || self.last_of(subject),
             |filter| self.last_under(subjects, filter),
         );
-        if ask::sequence(expected) == last.0 {
+        if directives::sequence(expected) == last.0 {
             Ok(())
         } else {
             refuse(ErrorCode::WrongLastSequence, Detail::Number(last.0))
@@ -224,13 +231,15 @@ impl Stream {
 
     /// Whether the message before this one has the id that is expected. On a batch this comes only
     /// as the message is stored.
-    pub(super) fn check_last_message_id(&self, asked: &Asked<'_>) -> Checked {
+    pub(super) fn check_last_message_id(&self, asked: &HeaderDirectives<'_>) -> Checked {
         let Some(expected) = asked.last_message_id else {
             return Ok(());
         };
         let headers = self.last_headers.as_deref();
         let last = headers.map_or("", |headers| {
-            Asked::read(headers).message_id.unwrap_or_default()
+            HeaderDirectives::read(headers)
+                .message_id
+                .unwrap_or_default()
         });
         if expected == last {
             Ok(())
@@ -239,7 +248,7 @@ impl Stream {
         }
     }
 
-    fn check_rollup(&self, asked: &Asked<'_>) -> Checked {
+    fn check_rollup(&self, asked: &HeaderDirectives<'_>) -> Checked {
         let Some(text) = asked.rollup else {
             return Ok(());
         };
@@ -258,7 +267,7 @@ impl Stream {
         &self,
         subjects: &Subjects,
         publish: &Publish,
-        asked: &Asked<'_>,
+        asked: &HeaderDirectives<'_>,
         header_bytes: u32,
         ahead: Option<&InBatch>,
     ) -> Checked {
@@ -309,7 +318,7 @@ impl Stream {
         &mut self,
         subjects: &Subjects,
         publish: &Publish,
-        asked: &Asked<'_>,
+        asked: &HeaderDirectives<'_>,
         header_bytes: u32,
     ) -> Checked {
         if self.config.discard != Discard::New {
@@ -388,16 +397,16 @@ fn check_header_bytes(bytes: u32) -> Checked {
 }
 
 /// Whether a message id comes twice in an atomic batch.
-fn check_duplicate_ahead(asked: &Asked<'_>, ahead: Option<&InBatch>) -> Checked {
+fn check_duplicate_ahead(asked: &HeaderDirectives<'_>, ahead: Option<&InBatch>) -> Checked {
     match (asked.message_id, ahead) {
         (Some(id), Some(ahead)) if ahead.all().has_id(id) => Err(ErrorCode::AtomicDuplicate.into()),
         _ => Ok(()),
     }
 }
 
-fn check_last_sequence(asked: &Asked<'_>, last: u64) -> Checked {
+fn check_last_sequence(asked: &HeaderDirectives<'_>, last: u64) -> Checked {
     match asked.last_sequence {
-        Some(text) if ask::sequence(text) != last => {
+        Some(text) if directives::sequence(text) != last => {
             refuse(ErrorCode::WrongLastSequence, Detail::Number(last))
         }
         _ => Ok(()),
@@ -405,7 +414,11 @@ fn check_last_sequence(asked: &Asked<'_>, last: u64) -> Checked {
 }
 
 /// A message of an atomic batch replaces nothing of its own batch.
-fn check_rollup_ahead(subject: SubjectId, asked: &Asked<'_>, ahead: Option<&InBatch>) -> Checked {
+fn check_rollup_ahead(
+    subject: SubjectId,
+    asked: &HeaderDirectives<'_>,
+    ahead: Option<&InBatch>,
+) -> Checked {
     let (Some(rollup), Some(ahead)) = (asked.rollup.and_then(Rollup::parse), ahead) else {
         return Ok(());
     };
@@ -421,7 +434,7 @@ fn check_rollup_ahead(subject: SubjectId, asked: &Asked<'_>, ahead: Option<&InBa
 }
 
 fn check_ttl_value(ttl: &str) -> Checked {
-    if ask::ttl_is_valid(ttl) {
+    if directives::ttl_is_valid(ttl) {
         Ok(())
     } else {
         Err(ErrorCode::InvalidTtl.into())

@@ -1,7 +1,7 @@
 //! The configuration of a stream, as the JetStream API writes it in JSON.
 //!
 //! What the model acts on is typed; what it does not know is kept as it came, so that a client
-//! reads back what it sent. Leans on `machine` and the error codes of `nats`.
+//! reads back what it sent.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,4 @@
 //! The message ids that a stream remembers for its dedup window.
-//!
-//! Leans on `machine`.
 
 use std::collections::{BTreeMap, VecDeque};
 

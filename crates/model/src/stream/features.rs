@@ -1,16 +1,16 @@
 //! Headers of features that modelled streams have not: counters, schedules, and what sources leave.
 //! They are refused as by a stream that has them switched off.
 //!
-//! Leans on `ask`. nats-server's `checkMsgHeadersPreClusteredProposal` and `processJetStreamMsg`.
+//! nats-server's `checkMsgHeadersPreClusteredProposal` and `processJetStreamMsg`.
 
-use super::ask::Asked;
-use super::check::{Checked, Hindrance};
+use super::check::{Checked, RejectReason};
+use super::directives::HeaderDirectives;
 use crate::nats::error_code::ErrorCode;
 use crate::nats::subject::check_publish;
 use crate::nats::version::ServerVersion;
 
 /// `Nats-Incr`, which comes before all that is expected of the stream.
-pub(super) fn check_increment(asked: &Asked<'_>) -> Checked {
+pub(super) fn check_increment(asked: &HeaderDirectives<'_>) -> Checked {
     let Some(increment) = asked.increment else {
         return Ok(());
     };
@@ -23,11 +23,11 @@ pub(super) fn check_increment(asked: &Asked<'_>) -> Checked {
 }
 
 /// The headers of schedules, on a message of this subject.
-pub(super) fn check_schedule(subject: &str, asked: &Asked<'_>) -> Checked {
+pub(super) fn check_schedule(subject: &str, asked: &HeaderDirectives<'_>) -> Checked {
     if asked.schedule.is_some() {
         return Err(ErrorCode::SchedulesDisabled.into());
     }
-    let error: Hindrance = match (asked.schedule_next, asked.scheduler) {
+    let error: RejectReason = match (asked.schedule_next, asked.scheduler) {
         (None, None) => return Ok(()),
         (Some("purge"), Some(scheduler))
             if scheduler != subject && check_publish(scheduler).is_ok() =>
@@ -40,7 +40,7 @@ pub(super) fn check_schedule(subject: &str, asked: &Asked<'_>) -> Checked {
 }
 
 /// `Nats-Stream-Source`, which servers before 2.15 took from anybody.
-pub(super) fn check_source(version: ServerVersion, asked: &Asked<'_>) -> Checked {
+pub(super) fn check_source(version: ServerVersion, asked: &HeaderDirectives<'_>) -> Checked {
     if asked.source.is_some() && !version.is_before(ServerVersion::V2_15_0) {
         return Err(ErrorCode::SourceHeader.into());
     }
@@ -53,7 +53,7 @@ mod tests {
 
     fn code(checked: &Checked) -> Option<u16> {
         match checked {
-            Err(Hindrance::Refused(error)) => Some(error.code.number()),
+            Err(RejectReason::Refused(error)) => Some(error.code.number()),
             _ => None,
         }
     }
@@ -61,25 +61,25 @@ mod tests {
     #[test]
     fn increments_are_numbers_of_any_size() {
         let with = |text| {
-            let asked = Asked {
+            let asked = HeaderDirectives {
                 increment: Some(text),
-                ..Asked::NOTHING
+                ..HeaderDirectives::NOTHING
             };
             code(&check_increment(&asked))
         };
         assert_eq!(with("-1"), Some(10_168));
         assert_eq!(with("100000000000000000000000"), Some(10_168));
         assert_eq!([with("+"), with("1.5"), with("x")], [Some(10_171); 3]);
-        assert_eq!(code(&check_increment(&Asked::NOTHING)), None);
+        assert_eq!(code(&check_increment(&HeaderDirectives::NOTHING)), None);
     }
 
     #[test]
     fn a_schedule_is_purged_by_its_scheduler_alone() {
         let with = |schedule_next, scheduler| {
-            let asked = Asked {
+            let asked = HeaderDirectives {
                 schedule_next,
                 scheduler,
-                ..Asked::NOTHING
+                ..HeaderDirectives::NOTHING
             };
             code(&check_schedule("t.a", &asked))
         };

@@ -1,14 +1,12 @@
 //! One message through a stream: the order of checks, and the batch that it belongs to.
-//!
-//! Leans on `batch::fast`, `check` and `keep`.
 
 use std::sync::Arc;
 
 use super::ahead::Ahead;
-use super::ask::{self, Asked};
-use super::check::{Hindrance, header_bytes};
+use super::check::{RejectReason, header_bytes};
+use super::directives::{self, HeaderDirectives};
 use super::keep::{Incoming, Sender};
-use super::{BatchOrigins, Effect, Stream, Surroundings};
+use super::{BatchOrigins, Effect, Stream, StreamContext};
 use crate::batch::fast::flow::{BACKLOG_FULL, Pressure};
 use crate::batch::fast::ingest::{Answer, Ingest, Next, Rules};
 use crate::batch::fast::table::SlotId;
@@ -59,11 +57,11 @@ impl Stream {
     pub fn take(
         &mut self,
         publish: &Publish,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) {
         let mut read = None;
-        let asked = Asked::of(publish.headers.as_deref(), &mut read);
+        let asked = HeaderDirectives::of(publish.headers.as_deref(), &mut read);
         let header_bytes = header_bytes(publish);
         match publish.control {
             Control::Plain => self.take_plain(publish, asked, header_bytes, around, out),
@@ -107,7 +105,8 @@ impl Stream {
         if self.config.sealed {
             return Err(ErrorCode::Sealed.into());
         }
-        if let Err(Hindrance::Refused(error)) = self.check_size(header_bytes, publish.payload.bytes)
+        if let Err(RejectReason::Refused(error)) =
+            self.check_size(header_bytes, publish.payload.bytes)
         {
             return Err(error);
         }
@@ -122,9 +121,9 @@ impl Stream {
         &mut self,
         publish: &Publish,
         fast: Fast,
-        asked: &Asked<'_>,
+        asked: &HeaderDirectives<'_>,
         header_bytes: u32,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) {
         if let Err(error) = self.check_before_fast(publish, header_bytes) {
@@ -135,7 +134,7 @@ impl Stream {
             Err(code) => return self.refuse(publish, code.into(), out),
         };
         if let Some(level) = asked.api_level
-            && !ask::level_is_met(level, around.version.api_level())
+            && !directives::level_is_met(level, around.version.api_level())
         {
             self.end(slot, fast, around, out);
             return self.refuse(publish, ErrorCode::RequiredApiLevel.into(), out);
@@ -179,7 +178,7 @@ impl Stream {
     fn find_or_open(
         &mut self,
         fast: Fast,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) -> Result<SlotId, ErrorCode> {
         if let Some(slot) = self.batches.find(fast.batch) {
@@ -213,8 +212,8 @@ impl Stream {
         publish: &Publish,
         fast: Fast,
         slot: SlotId,
-        asked: &Asked<'_>,
-        around: &Surroundings<'_>,
+        asked: &HeaderDirectives<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) -> bool {
         let header_bytes = header_bytes(publish);
@@ -224,7 +223,7 @@ impl Stream {
             checked = self.check_last_message_id(asked);
         }
         let over = match checked {
-            Err(hindrance) => self.hinder(publish, fast, slot, hindrance, around, out),
+            Err(rejection) => self.hinder(publish, fast, slot, rejection, around, out),
             Ok(()) => {
                 if let Some((ingest, _)) = self.batches.get_mut(slot) {
                     ingest.accepted();
@@ -233,7 +232,7 @@ impl Stream {
                     self.propose(publish, asked, around);
                     return false;
                 }
-                if let Err(Hindrance::Refused(error)) = self.check_last_message_id(asked) {
+                if let Err(RejectReason::Refused(error)) = self.check_last_message_id(asked) {
                     self.unshift_last(error.code);
                     // The store refuses: the message counts as accepted and never as stored.
                     self.refuse(publish, error, out);
@@ -257,8 +256,8 @@ impl Stream {
         publish: &Publish,
         fast: Fast,
         slot: SlotId,
-        hindrance: Hindrance,
-        around: &Surroundings<'_>,
+        rejection: RejectReason,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) -> bool {
         let rules = self.rules(around);
@@ -270,8 +269,8 @@ impl Stream {
             batch: fast.batch,
             out,
         };
-        let over = match hindrance {
-            Hindrance::Duplicate(original) => {
+        let over = match rejection {
+            RejectReason::Duplicate(original) => {
                 answers.out.emit(Effect::Fact(Fact::Deduplicated {
                     batch: fast.batch,
                     sequence: fast.sequence,
@@ -279,7 +278,7 @@ impl Stream {
                 }));
                 ingest.duplicate(fast.operation, fast.gap, original, rules, &mut answers)
             }
-            Hindrance::Refused(error) => {
+            RejectReason::Refused(error) => {
                 let fact = rejected(publish.control, publish.payload, error.code);
                 fact.into_iter().for_each(|fact| answers.out.emit(fact));
                 ingest.refused(fast.operation, fast.gap, error, rules, &mut answers)
@@ -298,8 +297,8 @@ impl Stream {
         publish: &Publish,
         fast: Fast,
         slot: SlotId,
-        asked: &Asked<'_>,
-        around: &Surroundings<'_>,
+        asked: &HeaderDirectives<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) -> bool {
         let rules = self.rules(around);
@@ -320,8 +319,8 @@ impl Stream {
         publish: &Publish,
         fast: Fast,
         slot: SlotId,
-        asked: &Asked<'_>,
-        around: &Surroundings<'_>,
+        asked: &HeaderDirectives<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) -> StreamSequence {
         let message = Incoming {
@@ -352,7 +351,7 @@ impl Stream {
         (ahead.saturating_mul(1_000) / BACKLOG_FULL).min(1_000) as u16
     }
 
-    pub(super) fn rules(&self, around: &Surroundings<'_>) -> Rules {
+    pub(super) fn rules(&self, around: &StreamContext<'_>) -> Rules {
         Rules {
             policy: around.policy,
             pressure: Pressure {

@@ -1,15 +1,13 @@
 //! Storing a message, and what goes for it: limits, rollups, removals.
-//!
-//! Leans on `log`.
 
 use std::sync::Arc;
 
-use super::ask::{Asked, Rollup};
 use super::config::{Discard, Retention, StreamConfig};
 use super::dedup::DedupWindow;
+use super::directives::{HeaderDirectives, Rollup};
 use super::log::{Origin, OriginId};
 use super::subjects::Subjects;
-use super::{Stream, SubjectState, Surroundings};
+use super::{Stream, StreamContext, SubjectState};
 use crate::batch::fast::table::SlotId;
 use crate::batch::message::{BatchHandle, Payload, SubjectId};
 use crate::nats::header::Headers;
@@ -40,9 +38,9 @@ impl Stream {
     /// Stores a message that passed all checks, and lets go of what the limits or a rollup say.
     pub(super) fn store(
         &mut self,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
         message: &Incoming<'_>,
-        asked: &Asked<'_>,
+        asked: &HeaderDirectives<'_>,
     ) -> StreamSequence {
         let now = around.dated;
         let subject = message.subject;

@@ -1,7 +1,7 @@
 //! The messages of a stream, kept as what a judge or a reader may ask for: 16 bytes each.
 //!
 //! Payloads are a length and a digest; headers lie aside, for those messages that have some.
-//! Entries stand in chunks that forks of a world share, and replicas too. Leans on `batch::message`.
+//! Entries stand in chunks that forks of a world share, and replicas too.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};

@@ -3,14 +3,14 @@
 //! `intake` takes one message through all of it, `plain` one without a batch, `atomic` a whole atomic
 //! batch; `replicated` puts several replicas between checking and storing, and `proposal` is what these
 //! exchange, with `note` for what no message tells; `check`, `ask` and `ahead` are the header checks; `keep` stores and removes; `purge` and
-//! `read` answer the API. Leans on `batch`, `machine` and the words of `nats`.
+//! `read` answer the API.
 
 mod ahead;
-mod ask;
 pub mod atomic;
 mod check;
 pub mod config;
 pub mod dedup;
+mod directives;
 pub mod failure;
 mod features;
 mod intake;
@@ -50,7 +50,7 @@ use tidegate_core::machine::{Sink, Time};
 
 /// What a stream has to know of the server around it while it handles a message.
 #[derive(Clone, Copy, Debug)]
-pub struct Surroundings<'a> {
+pub struct StreamContext<'a> {
     /// Now.
     pub now: Time,
     /// The time that messages are stored with: now, or on replicas when their leader took them.

@@ -1,11 +1,11 @@
 //! What replicas know of fast batches beyond the messages that are stored, if they are told.
 //!
 //! nats-server tells them nothing of it: each rule here ends one of its bugs, and is asleep while that is
-//! switched on. Leans on `replicated` and `proposal`. ADR-50 [fast.leader.survive].
+//! switched on. ADR-50 [fast.leader.survive].
 
 use super::intake::Fast;
 use super::proposal::{Note, Proposal};
-use super::{BatchOrigins, Effect, Stream, Surroundings};
+use super::{BatchOrigins, Effect, Stream, StreamContext};
 use crate::batch::fast::ingest::Ingest;
 use crate::batch::fast::table::SlotId;
 use crate::batch::message::{BatchHandle, Publish, Reply, ReplyTo};
@@ -45,7 +45,7 @@ impl Stream {
         publish: &Publish,
         fast: Fast,
         at: StreamSequence,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
     ) {
         let kept = self.batches.timeout();
         let (Some(own), Some(to)) = (&mut self.replicated, publish.reply) else {
@@ -82,7 +82,7 @@ impl Stream {
         &mut self,
         slot: SlotId,
         fast: Fast,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) {
         if !around.replica_defects.ends_are_untold {
@@ -96,7 +96,7 @@ impl Stream {
         &mut self,
         slot: SlotId,
         fast: Fast,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) {
         if fast.operation == Operation::Commit {
@@ -111,7 +111,7 @@ impl Stream {
         &mut self,
         fast: Fast,
         sequence: BatchSequence,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
     ) {
         if !around.replica_defects.passed_over_is_untold {
             self.note(fast, sequence, false);
@@ -131,7 +131,7 @@ impl Stream {
     }
 
     /// A follower applies a note.
-    pub(super) fn take_note(&mut self, note: Note, around: &Surroundings<'_>) {
+    pub(super) fn take_note(&mut self, note: Note, around: &StreamContext<'_>) {
         let known = self.batches.find(note.batch);
         if note.is_over {
             if let Some(slot) = known {
@@ -153,7 +153,7 @@ impl Stream {
         batch: BatchHandle,
         flow: u16,
         gap: GapMode,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
     ) -> SlotId {
         let mut rules = self.rules(around);
         rules.pressure.open += 1;

@@ -1,12 +1,10 @@
 //! Plain publishes through a stream: checked, then stored or proposed, and acknowledged.
-//!
-//! Leans on `check`, `keep` and `replicated`.
 
-use super::ask::Asked;
-use super::check::Hindrance;
+use super::check::RejectReason;
+use super::directives::HeaderDirectives;
 use super::intake::answer_refused;
 use super::keep::{Incoming, Sender};
-use super::{Effect, Stream, Surroundings};
+use super::{Effect, Stream, StreamContext};
 use crate::batch::message::{Fact, Publish, Reply};
 use crate::nats::ack::PubAck;
 use crate::nats::error_code::ErrorCode;
@@ -17,9 +15,9 @@ impl Stream {
     pub(super) fn take_plain(
         &mut self,
         publish: &Publish,
-        asked: &Asked<'_>,
+        asked: &HeaderDirectives<'_>,
         header_bytes: u32,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) {
         let checked = if self.config.sealed {
@@ -35,11 +33,11 @@ impl Stream {
         let (sequence, duplicate) = match checked {
             Ok(()) if self.is_replicated() => return self.propose(publish, asked, around),
             Ok(()) => (self.store_plain(publish, asked, around, out), false),
-            Err(Hindrance::Duplicate(StreamSequence(0))) => {
+            Err(RejectReason::Duplicate(StreamSequence(0))) => {
                 return self.refuse(publish, ErrorCode::DuplicateInProcess.into(), out);
             }
-            Err(Hindrance::Duplicate(at)) => (at, true),
-            Err(Hindrance::Refused(error)) => {
+            Err(RejectReason::Duplicate(at)) => (at, true),
+            Err(RejectReason::Refused(error)) => {
                 self.unshift_last(error.code);
                 // With replicas a sealed stream answers in spite of `no_ack`
                 // (`jetstream_cluster.go`, `processClusteredInboundMsg`).
@@ -55,8 +53,8 @@ impl Stream {
     pub(super) fn store_plain(
         &mut self,
         publish: &Publish,
-        asked: &Asked<'_>,
-        around: &Surroundings<'_>,
+        asked: &HeaderDirectives<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) -> StreamSequence {
         let message = Incoming {

@@ -1,6 +1,4 @@
 //! What the leader of a stream with replicas proposes to them, and what comes of it.
-//!
-//! Leans on `batch::message` and `purge`.
 
 use super::failure::ApiFailure;
 use super::purge::Purge;

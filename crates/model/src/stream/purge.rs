@@ -1,6 +1,4 @@
 //! What the API takes out of a stream: purges and single messages.
-//!
-//! Leans on `keep` and `log`.
 
 use super::config::Storage;
 use super::failure::ApiFailure;

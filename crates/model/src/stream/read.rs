@@ -1,6 +1,6 @@
 //! What readers ask of a stream: messages by subject, by order and by time.
 //!
-//! Leans on `log` and `subjects`. A filter that no subject can match finds nothing.
+//! A filter that no subject can match finds nothing.
 
 use std::collections::BTreeMap;
 

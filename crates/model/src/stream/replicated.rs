@@ -2,21 +2,21 @@
 //!
 //! What is proposed and not applied counts in the leader's checks. A follower knows of a fast batch
 //! what it applied and nothing else; a new leader goes on from there. How proposals reach the
-//! replicas is the business of others. Leans on `ahead`, `intake`, `atomic` and `keep`. ADR-50
+//! replicas is the business of others. ADR-50
 //! [fast.leader.survive]; nats-server's `applyStreamMsgOp`, `processStreamLeaderChange`.
 
 use std::collections::VecDeque;
 
 use super::ahead::Ahead;
-use super::ask::Asked;
 use super::atomic::forgotten;
-use super::check::{Hindrance, header_bytes};
+use super::check::{RejectReason, header_bytes};
+use super::directives::HeaderDirectives;
 use super::intake::{Answers, Fast};
 use super::keep::{Incoming, Sender};
 use super::log::{Log, Origin};
 use super::note::Owed;
 use super::proposal::{CallResult, Called, Proposal, Proposed};
-use super::{Effect, Stream, Surroundings};
+use super::{Effect, Stream, StreamContext};
 use crate::batch::message::{BatchHandle, Control, Fact, Publish, Reply};
 use crate::nats::ack::PubAck;
 use crate::nats::{BatchSequence, Operation, StreamSequence};
@@ -71,7 +71,7 @@ impl Stream {
 
     /// Becomes leader, everything that was committed before being applied: each fast batch goes on
     /// from what is stored, and its publisher is told so.
-    pub fn lead(&mut self, around: &Surroundings<'_>, out: &mut impl Sink<Effect>) {
+    pub fn lead(&mut self, around: &StreamContext<'_>, out: &mut impl Sink<Effect>) {
         let Some(own) = &mut self.replicated else {
             return;
         };
@@ -94,7 +94,7 @@ impl Stream {
 
     /// Leads no more. What was proposed and is not in the logs of others is lost without a word, and
     /// so are atomic batches; of fast ones it keeps what it knows.
-    pub fn step_down(&mut self, around: &Surroundings<'_>, out: &mut impl Sink<Effect>) {
+    pub fn step_down(&mut self, around: &StreamContext<'_>, out: &mut impl Sink<Effect>) {
         if let Some(own) = &mut self.replicated {
             own.leads = false;
             own.outbox.clear();
@@ -131,8 +131,8 @@ impl Stream {
     pub(super) fn propose(
         &mut self,
         publish: &Publish,
-        asked: &Asked<'_>,
-        around: &Surroundings<'_>,
+        asked: &HeaderDirectives<'_>,
+        around: &StreamContext<'_>,
     ) {
         self.fly(publish, asked, around);
         if let Some(own) = &mut self.replicated {
@@ -144,11 +144,13 @@ impl Stream {
     }
 
     /// Proposes an atomic batch that passed the checks, as entries that stand together.
-    pub(super) fn propose_atomic(&mut self, messages: Vec<Publish>, around: &Surroundings<'_>) {
+    pub(super) fn propose_atomic(&mut self, messages: Vec<Publish>, around: &StreamContext<'_>) {
         let last = messages.len().saturating_sub(1);
         for (index, publish) in messages.into_iter().enumerate() {
             let headers = publish.headers.clone();
-            let asked = headers.as_deref().map_or(Asked::NOTHING, Asked::read);
+            let asked = headers
+                .as_deref()
+                .map_or(HeaderDirectives::NOTHING, HeaderDirectives::read);
             self.fly(&publish, &asked, around);
             let at = around.now;
             let proposal = Proposal::OfBatch {
@@ -165,7 +167,7 @@ impl Stream {
     pub fn apply(
         &mut self,
         proposal: &Proposal,
-        around: &mut Surroundings<'_>,
+        around: &mut StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) -> Option<CallResult> {
         if let Proposal::OfBatch { message, is_last } = proposal {
@@ -200,7 +202,7 @@ impl Stream {
     }
 
     /// A message is on its way.
-    fn fly(&mut self, publish: &Publish, asked: &Asked<'_>, around: &Surroundings<'_>) {
+    fn fly(&mut self, publish: &Publish, asked: &HeaderDirectives<'_>, around: &StreamContext<'_>) {
         let bytes = self.record_bytes(around.subjects, publish, header_bytes(publish));
         if let Some(own) = &mut self.replicated {
             own.in_flight.add(asked, bytes);
@@ -209,7 +211,12 @@ impl Stream {
     }
 
     /// A message has come through. One that another leader proposed was never counted here.
-    fn land(&mut self, publish: &Publish, asked: &Asked<'_>, around: &Surroundings<'_>) {
+    fn land(
+        &mut self,
+        publish: &Publish,
+        asked: &HeaderDirectives<'_>,
+        around: &StreamContext<'_>,
+    ) {
         if !self.leads() {
             return;
         }
@@ -235,13 +242,13 @@ impl Stream {
     fn apply_message(
         &mut self,
         publish: &Publish,
-        around: &Surroundings<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) {
         let mut read = None;
-        let asked = Asked::of(publish.headers.as_deref(), &mut read);
+        let asked = HeaderDirectives::of(publish.headers.as_deref(), &mut read);
         self.land(publish, asked, around);
-        if let Err(Hindrance::Refused(error)) = self.check_last_message_id(asked) {
+        if let Err(RejectReason::Refused(error)) = self.check_last_message_id(asked) {
             // A batch counts the message as accepted and never as stored.
             if self.leads() {
                 self.refuse(publish, error, out);
@@ -275,8 +282,8 @@ impl Stream {
         &mut self,
         publish: &Publish,
         fast: Fast,
-        asked: &Asked<'_>,
-        around: &Surroundings<'_>,
+        asked: &HeaderDirectives<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) {
         let known = self.batches.find(fast.batch);
@@ -304,8 +311,8 @@ impl Stream {
         &mut self,
         publish: &Publish,
         fast: Fast,
-        asked: &Asked<'_>,
-        around: &Surroundings<'_>,
+        asked: &HeaderDirectives<'_>,
+        around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) -> StreamSequence {
         let origin = self.log.origin(Origin {
@@ -337,7 +344,7 @@ impl Stream {
         &mut self,
         message: &Proposed,
         is_last: bool,
-        around: &mut Surroundings<'_>,
+        around: &mut StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) {
         let key = |message: &Proposed| {
@@ -362,19 +369,21 @@ impl Stream {
     }
 
     /// What was gathered has no end: it is not stored on any replica.
-    fn reject_gathered(&mut self, around: &Surroundings<'_>) {
+    fn reject_gathered(&mut self, around: &StreamContext<'_>) {
         let Some(own) = &mut self.replicated else {
             return;
         };
         for message in std::mem::take(&mut own.gathered) {
             let headers = message.publish.headers.clone();
-            let asked = headers.as_deref().map_or(Asked::NOTHING, Asked::read);
+            let asked = headers
+                .as_deref()
+                .map_or(HeaderDirectives::NOTHING, HeaderDirectives::read);
             self.land(&message.publish, &asked, around);
         }
     }
 
     /// The batch is whole.
-    fn apply_atomic(&mut self, around: &mut Surroundings<'_>, out: &mut impl Sink<Effect>) {
+    fn apply_atomic(&mut self, around: &mut StreamContext<'_>, out: &mut impl Sink<Effect>) {
         let Some(own) = &mut self.replicated else {
             return;
         };
@@ -387,7 +396,7 @@ impl Stream {
         let messages: Vec<Publish> = gathered.into_iter().map(|one| one.publish).collect();
         for message in &messages {
             let headers = message.headers.as_deref();
-            let asked = headers.map_or(Asked::NOTHING, Asked::read);
+            let asked = headers.map_or(HeaderDirectives::NOTHING, HeaderDirectives::read);
             self.land(message, &asked, around);
         }
         let sequence = self.store_atomic(&messages, around, out);

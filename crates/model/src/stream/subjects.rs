@@ -1,6 +1,4 @@
 //! Subjects: interned text, and matching against filters.
-//!
-//! Leans on `batch::message` for the ids.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

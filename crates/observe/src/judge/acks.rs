@@ -1,9 +1,7 @@
 //! Judge: an ack covers what it claims.
-//!
-//! Leans on `contiguous` and `event`.
 
 use super::contiguous::Contiguous;
-use super::{Bench, Judge, Start};
+use super::{CheckContext, Judge, Start};
 use tidegate_model::event::Event;
 use tidegate_model::nats::{BatchSequence, GapMode};
 
@@ -32,7 +30,7 @@ impl Judge for AcksCoverWhatTheyClaim {
     }
 
     #[inline]
-    fn see(&mut self, event: &Event, bench: &mut Bench<'_>) {
+    fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         match *event {
             Event::Stored { sequence, .. } => {
                 self.contiguous.stored(sequence);
@@ -45,20 +43,20 @@ impl Judge for AcksCoverWhatTheyClaim {
             Event::Rejected { sequence, .. } | Event::ControlReceived { sequence, .. } => {
                 self.highest = self.highest.max(sequence);
             }
-            Event::AckSent { sequence, .. } => self.judge(sequence, bench),
+            Event::AckSent { sequence, .. } => self.judge(sequence, check),
             _ => {}
         }
     }
 }
 
 impl AcksCoverWhatTheyClaim {
-    fn judge(&self, sequence: BatchSequence, bench: &mut Bench<'_>) {
+    fn judge(&self, sequence: BatchSequence, check: &mut CheckContext<'_>) {
         let (covered, what) = match self.gap {
             GapMode::Fail => (self.contiguous.up_to(), "is stored without a hole up to"),
             GapMode::Ok => (self.highest, "has arrived up to"),
         };
         if sequence > covered {
-            bench.object::<Self>(format!(
+            check.report::<Self>(format!(
                 "an ack covers {sequence}, but the batch {what} {covered}"
             ));
         }

@@ -1,8 +1,6 @@
 //! Judge: the server acks as often as it promised.
-//!
-//! Leans on `event`.
 
-use super::{Bench, Judge, Start};
+use super::{CheckContext, Judge, Start};
 use tidegate_model::event::Event;
 use tidegate_model::nats::BatchSequence;
 
@@ -39,7 +37,7 @@ impl Judge for AcksComeAsOftenAsPromised {
     }
 
     #[inline]
-    fn see(&mut self, event: &Event, bench: &mut Bench<'_>) {
+    fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         match *event {
             Event::BatchOpened { flow, .. } => self.flow = flow,
             Event::Stored { sequence, .. } => {
@@ -53,9 +51,9 @@ impl Judge for AcksComeAsOftenAsPromised {
             Event::Deduplicated { .. } | Event::Rejected { .. } => self.jumped = true,
             // Acks may have gone down with the old leader; the new one begins with its own.
             Event::LeaderChanged { .. } => self.jumped = true,
-            Event::AckSent { flow, sequence, .. } => self.judge(flow, sequence, bench),
+            Event::AckSent { flow, sequence, .. } => self.judge(flow, sequence, check),
             Event::PubAckSent { count, .. } if count.0 > self.due() && !self.jumped => {
-                bench.object::<Self>(format!(
+                check.report::<Self>(format!(
                     "the last ack was for {} with a flow of {}, the batch came to {count}",
                     self.acked, self.flow
                 ));
@@ -70,15 +68,15 @@ impl AcksComeAsOftenAsPromised {
         self.acked.0 + u64::from(self.flow)
     }
 
-    fn judge(&mut self, flow: u16, sequence: BatchSequence, bench: &mut Bench<'_>) {
+    fn judge(&mut self, flow: u16, sequence: BatchSequence, check: &mut CheckContext<'_>) {
         if flow > self.asked {
-            bench.object::<Self>(format!(
+            check.report::<Self>(format!(
                 "the server grants a flow of {flow}, asked were {}",
                 self.asked
             ));
         }
         if sequence.0 > self.due() && !self.jumped {
-            bench.object::<Self>(format!(
+            check.report::<Self>(format!(
                 "after an ack for {} with a flow of {} the next is for {sequence}",
                 self.acked, self.flow
             ));

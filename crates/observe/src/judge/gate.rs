@@ -1,8 +1,6 @@
 //! Judge: a publisher sends nothing through a shut gate.
-//!
-//! Leans on `event` and on the window rule of `batch`.
 
-use super::{Bench, Judge, Start};
+use super::{CheckContext, Judge, Start};
 use tidegate_model::batch::fast::window::Window;
 use tidegate_model::event::Event;
 use tidegate_model::nats::ack::FlowAck;
@@ -36,14 +34,14 @@ impl Judge for NothingSentThroughAShutGate {
     }
 
     #[inline]
-    fn see(&mut self, event: &Event, bench: &mut Bench<'_>) {
+    fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         match *event {
             Event::Published {
                 operation,
                 sequence,
                 ..
             } if operation != Operation::Ping => {
-                self.judge(sequence, bench);
+                self.judge(sequence, check);
             }
             Event::AckSeen { flow, sequence, .. } => {
                 self.opened = true;
@@ -63,13 +61,13 @@ impl Judge for NothingSentThroughAShutGate {
 }
 
 impl NothingSentThroughAShutGate {
-    fn judge(&self, sequence: BatchSequence, bench: &mut Bench<'_>) {
+    fn judge(&self, sequence: BatchSequence, check: &mut CheckContext<'_>) {
         let sent = BatchSequence(sequence.0.saturating_sub(1));
         if self.untold || sent.0 == 0 || (self.opened && self.window.is_open_at(sent)) {
             return;
         }
         let (acked, flow) = (self.window.acked(), self.window.flow());
-        bench.object::<Self>(if self.opened {
+        check.report::<Self>(if self.opened {
             format!("{sequence} was sent with {sent} out, acked {acked} at a flow of {flow}")
         } else {
             format!("{sequence} was sent before the first reply came")

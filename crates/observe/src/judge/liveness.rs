@@ -1,9 +1,9 @@
 //! Judge: every publisher ends, and one that waits in vain is a stall with its release.
 //!
-//! Leans on `event`. A *stall* is a wait of at least one ack timeout for a reply that the server,
+//! A *stall* is a wait of at least one ack timeout for a reply that the server,
 //! given what it has received, will not send, even if the client then ends with an error.
 
-use super::{Bench, Judge, Start};
+use super::{CheckContext, Judge, Start};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, Event, Outcome, PublisherId};
 use tidegate_model::nats::{BatchSequence, GapMode, Operation};
@@ -181,8 +181,8 @@ impl Judge for EveryPublisherEnds {
     }
 
     #[inline]
-    fn see(&mut self, event: &Event, bench: &mut Bench<'_>) {
-        let at = bench.at();
+    fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
+        let at = check.at();
         match *event {
             Event::Published {
                 operation,
@@ -253,7 +253,7 @@ impl Judge for EveryPublisherEnds {
             } if operation.stores() => {
                 self.lost = Some(self.lost.map_or(sequence, |lost| lost.min(sequence)));
             }
-            Event::BatchEnded { outcome, .. } => self.ended(outcome, bench),
+            Event::BatchEnded { outcome, .. } => self.ended(outcome, check),
             _ => {}
         }
     }
@@ -324,11 +324,11 @@ impl EveryPublisherEnds {
         }
     }
 
-    fn ended(&self, outcome: Outcome, bench: &mut Bench<'_>) {
+    fn ended(&self, outcome: Outcome, check: &mut CheckContext<'_>) {
         let Some((wait, since)) = self.wait else {
             return;
         };
-        let waited = bench.at() - since;
+        let waited = check.at() - since;
         let gave_up = matches!(
             outcome,
             Outcome::TimedOut | Outcome::Interrupted | Outcome::ClientError
@@ -338,12 +338,12 @@ impl EveryPublisherEnds {
         }
         if outcome == Outcome::Interrupted && waited > self.ack_timeout {
             let timeout = self.ack_timeout;
-            bench.object::<Self>(format!(
+            check.report::<Self>(format!(
                 "the publisher waits since {since}, its ack timeout is {timeout}"
             ));
         }
-        if let Some(release) = self.release(wait, bench.server_told()) {
-            bench.stall(waited, release);
+        if let Some(release) = self.release(wait, check.server_told()) {
+            check.stall(waited, release);
         }
     }
 }
@@ -351,7 +351,7 @@ impl EveryPublisherEnds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::judge::{Findings, Judges, Manner};
+    use crate::judge::{Findings, Judges, PublisherConfig};
     use tidegate_model::event::Observer;
 
     const BATCH: BatchNumber = BatchNumber(0);
@@ -359,7 +359,7 @@ mod tests {
     /// A batch as its client alone tells it: flow 5, an ack for 5, 14 messages sent, `refused` of
     /// them without saying which, and then nothing until the timeout.
     fn findings(refused: u64) -> Findings {
-        let manner = Manner {
+        let manner = PublisherConfig {
             ack_timeout: Time::from_secs(3),
             errors_count_as_acks: false,
             fast_ingest: true,
@@ -433,7 +433,7 @@ mod tests {
             flow: 5,
             outstanding_acks: 2,
             gap: GapMode::Fail,
-            manner: Manner {
+            manner: PublisherConfig {
                 ack_timeout: Time::from_secs(3),
                 errors_count_as_acks: false,
                 fast_ingest: true,
@@ -453,7 +453,7 @@ mod tests {
             flow: 5,
             outstanding_acks: 2,
             gap: GapMode::Ok,
-            manner: Manner {
+            manner: PublisherConfig {
                 ack_timeout: Time::from_secs(3),
                 errors_count_as_acks: false,
                 fast_ingest: true,

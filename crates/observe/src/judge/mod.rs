@@ -2,7 +2,7 @@
 //!
 //! A judge reads events, keeps its own idea of the truth, and never believes a client. What the
 //! server stored is what `Stored` says. A judge is the state of one batch; [`Judges`] finds the
-//! batch of an event once for all of them. Leans on `event`.
+//! batch of an event once for all of them.
 
 mod acks;
 mod cadence;
@@ -54,7 +54,7 @@ pub trait Judge {
     fn new(start: &Start) -> Self;
 
     /// Takes one event of the batch.
-    fn see(&mut self, event: &Event, bench: &mut Bench<'_>);
+    fn see(&mut self, event: &Event, check: &mut CheckContext<'_>);
 }
 
 /// How a batch begins.
@@ -67,12 +67,12 @@ pub struct Start {
     /// Gap mode.
     pub gap: GapMode,
     /// Whose batch it is.
-    pub manner: Manner,
+    pub manner: PublisherConfig,
 }
 
 /// How a publisher behaves, as far as judges must know.
 #[derive(Clone, Copy, Debug)]
-pub struct Manner {
+pub struct PublisherConfig {
     /// Its ack timeout.
     pub ack_timeout: Time,
     /// It counts a refused message as acked (gap mode ok).
@@ -85,7 +85,7 @@ pub struct Manner {
 const KEPT: usize = 100;
 
 /// Where judges put what they find in one batch at one moment.
-pub struct Bench<'a> {
+pub struct CheckContext<'a> {
     at: Time,
     publisher: PublisherId,
     batch: BatchNumber,
@@ -93,7 +93,7 @@ pub struct Bench<'a> {
     findings: &'a mut Findings,
 }
 
-impl Bench<'_> {
+impl CheckContext<'_> {
     /// The moment of the event in hand.
     pub const fn at(&self) -> Time {
         self.at
@@ -105,7 +105,7 @@ impl Bench<'_> {
     }
 
     /// `J` objects.
-    pub fn object<J: Judge>(&mut self, message: String) {
+    pub fn report<J: Judge>(&mut self, message: String) {
         if self.findings.violations.len() == KEPT {
             self.findings.violations_left_out += 1;
             return;
@@ -118,6 +118,12 @@ impl Bench<'_> {
             batch: Some(self.batch),
             message,
         });
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "renamed to `report`"]
+    pub fn object<J: Judge>(&mut self, message: String) {
+        self.report::<J>(message);
     }
 
     /// The publisher waited in vain.
@@ -170,12 +176,12 @@ impl Case {
         }
     }
 
-    fn see(&mut self, event: &Event, bench: &mut Bench<'_>) {
+    fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         if !self.rewound {
-            self.once.see(event, bench);
+            self.once.see(event, check);
         }
         if self.fast {
-            self.see_fast(event, bench);
+            self.see_fast(event, check);
         }
         match event {
             Event::BatchEnded { .. } => self.ended = true,
@@ -187,25 +193,25 @@ impl Case {
     }
 
     #[inline]
-    fn see_fast(&mut self, event: &Event, bench: &mut Bench<'_>) {
+    fn see_fast(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         if !self.rewound {
-            self.acks.see(event, bench);
-            self.pub_ack.see(event, bench);
-            self.cadence.see(event, bench);
+            self.acks.see(event, check);
+            self.pub_ack.see(event, check);
+            self.cadence.see(event, check);
         }
-        self.gate.see(event, bench);
-        self.liveness.see(event, bench);
+        self.gate.see(event, check);
+        self.liveness.see(event, check);
     }
 
-    fn bench<'a>(
+    fn check<'a>(
         &self,
         at: Time,
         batch: BatchNumber,
         server_told: bool,
         findings: &'a mut Findings,
-    ) -> Bench<'a> {
+    ) -> CheckContext<'a> {
         let publisher = self.publisher;
-        Bench {
+        CheckContext {
             at,
             publisher,
             batch,
@@ -237,7 +243,7 @@ pub struct Findings {
 #[derive(Clone, Debug)]
 pub struct Judges {
     /// How each publisher behaves, by number.
-    manners: Vec<Manner>,
+    manners: Vec<PublisherConfig>,
     cases: BatchTable<Case>,
     server_told: bool,
     /// Of the stream's replicas, where it has several.
@@ -281,7 +287,7 @@ impl Judges {
 
     /// Judges for a run whose publishers behave like this, by number. `server_told`: events tell
     /// the server's side.
-    pub fn new(manners: Vec<Manner>, server_told: bool) -> Self {
+    pub fn new(manners: Vec<PublisherConfig>, server_told: bool) -> Self {
         Self {
             manners,
             cases: BatchTable::default(),
@@ -302,8 +308,8 @@ impl Judges {
     pub fn finish(mut self, at: Time) -> Findings {
         for (batch, case) in self.cases.iter().filter(|(_, case)| !case.ended) {
             let server_told = self.server_told;
-            let mut bench = case.bench(at, batch, server_told, &mut self.findings);
-            bench.object::<EveryPublisherEnds>(
+            let mut check = case.check(at, batch, server_told, &mut self.findings);
+            check.report::<EveryPublisherEnds>(
                 "the run is over and the batch has not ended".to_owned(),
             );
         }
@@ -341,7 +347,7 @@ impl Observer for Judges {
                 flow,
                 outstanding_acks,
                 gap,
-                manner: manner.unwrap_or(Manner {
+                manner: manner.unwrap_or(PublisherConfig {
                     ack_timeout: Time::NEVER,
                     errors_count_as_acks: false,
                     fast_ingest: true,
@@ -355,8 +361,8 @@ impl Observer for Judges {
             Event::LeaderChanged { .. } | Event::StreamRewound { .. }
         ) {
             for (batch, case) in self.cases.iter_mut() {
-                let mut bench = case.bench(at, batch, self.server_told, &mut self.findings);
-                case.see(event, &mut bench);
+                let mut check = case.check(at, batch, self.server_told, &mut self.findings);
+                case.see(event, &mut check);
             }
             return;
         }
@@ -364,8 +370,8 @@ impl Observer for Judges {
         let Some(case) = self.cases.get_mut(batch) else {
             return;
         };
-        let mut bench = case.bench(at, batch, self.server_told, &mut self.findings);
-        case.see(event, &mut bench);
+        let mut check = case.check(at, batch, self.server_told, &mut self.findings);
+        case.see(event, &mut check);
         if case.is_over() {
             self.cases.remove(batch);
         }

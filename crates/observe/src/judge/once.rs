@@ -1,8 +1,6 @@
 //! Judge: nothing is stored twice.
-//!
-//! Leans on `event`.
 
-use super::{Bench, Judge, Start};
+use super::{CheckContext, Judge, Start};
 use tidegate_model::event::Event;
 use tidegate_model::nats::BatchSequence;
 
@@ -25,7 +23,7 @@ impl Judge for NothingStoredTwice {
     }
 
     #[inline]
-    fn see(&mut self, event: &Event, bench: &mut Bench<'_>) {
+    fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         if let Event::Stored {
             sequence,
             stream_sequence,
@@ -34,7 +32,7 @@ impl Judge for NothingStoredTwice {
         {
             if sequence <= self.last {
                 let last = self.last;
-                bench.object::<Self>(format!(
+                check.report::<Self>(format!(
                     "{sequence} is stored at {stream_sequence}, after {last} of the same batch"
                 ));
             }

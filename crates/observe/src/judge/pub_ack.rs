@@ -1,9 +1,7 @@
 //! Judge: the PubAck of a batch agrees with the stream.
-//!
-//! Leans on `contiguous` and `event`.
 
 use super::contiguous::Contiguous;
-use super::{Bench, Judge, Start};
+use super::{CheckContext, Judge, Start};
 use tidegate_model::event::Event;
 use tidegate_model::nats::{BatchSequence, GapMode, Operation, StreamSequence};
 
@@ -41,7 +39,7 @@ impl Judge for PubAckAgreesWithTheStream {
     }
 
     #[inline]
-    fn see(&mut self, event: &Event, bench: &mut Bench<'_>) {
+    fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         match *event {
             Event::Stored {
                 sequence,
@@ -75,7 +73,7 @@ impl Judge for PubAckAgreesWithTheStream {
                 count,
                 sequence,
                 ..
-            } => self.judge(count, sequence, bench),
+            } => self.judge(count, sequence, check),
             _ => {}
         }
     }
@@ -86,19 +84,19 @@ impl PubAckAgreesWithTheStream {
         self.highest = self.highest.max(sequence);
     }
 
-    fn judge(&self, count: BatchSequence, sequence: StreamSequence, bench: &mut Bench<'_>) {
+    fn judge(&self, count: BatchSequence, sequence: StreamSequence, check: &mut CheckContext<'_>) {
         let right = match self.gap {
             GapMode::Fail => self.contiguous.up_to(),
             GapMode::Ok if self.commit_refused => BatchSequence(self.highest.0.saturating_sub(1)),
             GapMode::Ok => self.highest,
         };
         if count != right {
-            bench.object::<Self>(format!(
+            check.report::<Self>(format!(
                 "the PubAck counts {count}, the batch came to {right}"
             ));
         }
         if sequence != self.last_stored {
-            bench.object::<Self>(format!(
+            check.report::<Self>(format!(
                 "the PubAck names stream sequence {sequence}, the last one stored is {}",
                 self.last_stored
             ));

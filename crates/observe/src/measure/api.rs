@@ -1,6 +1,4 @@
 //! What probes asked and were answered: latencies and counts by operation.
-//!
-//! Leans on `parts`, `distribution` and the words of `event`.
 
 use std::collections::BTreeMap;
 

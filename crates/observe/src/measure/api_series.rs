@@ -1,6 +1,4 @@
 //! Requests of probes over time: in each bucket of the series how long each operation took, and how often it failed.
-//!
-//! Leans on `latencies`, `columns` and the words of `event`.
 
 use std::collections::BTreeMap;
 

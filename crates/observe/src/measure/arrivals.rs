@@ -1,6 +1,4 @@
 //! When acks came out of the connection of a publisher that takes them in later.
-//!
-//! Leans on `in_flight` and `event`.
 
 use std::collections::VecDeque;
 

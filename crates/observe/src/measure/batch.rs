@@ -1,6 +1,4 @@
 //! What is known of one batch while it lives.
-//!
-//! Leans on `in_flight`, `arrivals` and `sequences`.
 
 use std::collections::BTreeSet;
 

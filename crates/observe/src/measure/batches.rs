@@ -1,7 +1,7 @@
 //! Open batches by number: found by two indices, forgotten without trace.
 //!
 //! A run may open millions of batches and hold thousands. Numbers lead through small pages to
-//! slots; pages without a live batch are freed, slots are used again. Leans on `event`.
+//! slots; pages without a live batch are freed, slots are used again.
 
 use std::collections::VecDeque;
 

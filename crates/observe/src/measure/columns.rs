@@ -1,6 +1,4 @@
 //! Figures over time as results hold them: one column for each figure.
-//!
-//! Leans on `distribution` and `latencies` for the histogram of a bucket.
 
 use std::collections::BTreeMap;
 

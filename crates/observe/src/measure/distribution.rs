@@ -1,6 +1,4 @@
 //! Latency distributions: an HdrHistogram while a run lasts, percentiles and its V2 form after.
-//!
-//! Leans on the crates `hdrhistogram` and `base64`.
 
 use std::ops::RangeInclusive;
 

@@ -1,11 +1,10 @@
 //! What became of messages where events tell what the server does: which are lost, and what publishers were told.
 //!
 //! A batch is looked at when it is over for publisher and server, or when much was reported of it: what acks
-//! have passed over is done with then, so that memory follows what is in flight. Leans on its siblings in
-//! `measure`.
+//! have passed over is done with then, so that memory follows what is in flight.
 
 use super::batch::{AtServer, Batch};
-use super::{Came, Heard, LostRange, LostRanges, Recorder, Told};
+use super::{InsertOutcome, LossReport, LostRange, LostRanges, Recorder, ReportedLosses};
 use tidegate_core::machine::Time;
 use tidegate_model::event::BatchNumber;
 
@@ -24,10 +23,10 @@ pub(super) struct Fates {
 impl Fates {
     /// Takes what of the messages up to `last` is not there.
     fn take(&mut self, number: BatchNumber, batch: &Batch, last: u64) {
-        let heard = Heard {
+        let heard = ReportedLosses {
             reported: batch.reported.iter().copied().collect(),
             unacknowledged: batch.unacknowledged.iter().copied().collect(),
-            ..Heard::default()
+            ..ReportedLosses::default()
         };
         for (first, last) in batch.there.missing(last) {
             for (first, last, told) in heard.pieces(first, last) {
@@ -43,7 +42,7 @@ impl Fates {
     }
 
     fn lose(&mut self, range: LostRange) {
-        if range.told == Told::Acknowledged {
+        if range.told == LossReport::Acknowledged {
             self.acknowledged_lost += range.messages();
         }
         self.lost.add(range);
@@ -70,9 +69,9 @@ impl Fates {
         let rest = [before, after].into_iter();
         ranges.splice(place..=place, rest.filter(|rest| rest.first <= rest.last));
         match range.told {
-            Told::Acknowledged => self.acknowledged_lost -= 1,
-            Told::Nothing => self.unacknowledged_stored += 1,
-            Told::Missing | Told::Unclear => {}
+            LossReport::Acknowledged => self.acknowledged_lost -= 1,
+            LossReport::Nothing => self.unacknowledged_stored += 1,
+            LossReport::Missing | LossReport::Unclear => {}
         }
     }
 
@@ -100,14 +99,14 @@ impl Recorder {
 
     /// A message was stored, whose batch lives. Within a batch the server stores upwards.
     #[inline]
-    fn count_stored(&mut self, now: Time, came: Came, is_behind: bool) {
+    fn count_stored(&mut self, now: Time, came: InsertOutcome, is_behind: bool) {
         match (is_behind, came) {
             (false, _) => self.count_new(now),
-            (true, Came::Late) => {
+            (true, InsertOutcome::Late) => {
                 self.count_new(now);
                 self.fates.out_of_order += 1;
             }
-            (true, Came::First | Came::Again) => self.totals.stored_again += 1,
+            (true, InsertOutcome::First | InsertOutcome::Again) => self.totals.stored_again += 1,
         }
     }
 
@@ -174,7 +173,7 @@ impl Recorder {
                 batch: number.0,
                 first: *lost,
                 last: *lost,
-                told: Told::Nothing,
+                told: LossReport::Nothing,
             });
         }
     }

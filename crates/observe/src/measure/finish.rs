@@ -1,6 +1,4 @@
 //! The end of measuring: from a [`Recorder`] to the [`Summary`] that is left of the run.
-//!
-//! Leans on its siblings in `measure` and the words of `event`.
 
 use super::groups::{GroupPart, group_summaries, socket_latency};
 use super::series::Slice;

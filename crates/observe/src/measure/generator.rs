@@ -1,7 +1,5 @@
 //! What the generator of a live run had left: its CPU time, how late it woke, and whether it or the
 //! server was the limit.
-//!
-//! Leans on `event` and its siblings in `measure`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -25,7 +23,7 @@ const JUDGED_FROM_NS: u64 = 200_000_000;
 /// acks and measures.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Generator {
+pub struct GeneratorStats {
     /// How long publishing took, from the start of the first publisher to the end of the last.
     pub publishing_ns: u64,
     /// CPU time of the thread meanwhile, user and system.
@@ -61,7 +59,7 @@ pub struct Ceiling {
 
 /// What a thread took while it published.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Spent {
+pub struct CpuUsage {
     /// Time that passed.
     pub publishing_ns: u64,
     /// CPU time.
@@ -70,22 +68,22 @@ pub struct Spent {
     pub waited_for_core_ns: Option<u64>,
 }
 
-impl Spent {
+impl CpuUsage {
     /// `messages` per second of CPU time.
     pub fn messages_per_cpu_second(&self, messages: u64) -> f64 {
         rounded(per_second(messages, self.cpu_ns), 3)
     }
 }
 
-impl Generator {
+impl GeneratorStats {
     /// The figures of a generator that sent `messages`; its ceiling is not measured yet.
     pub fn new(
-        spent: Spent,
+        spent: CpuUsage,
         messages: u64,
         wake_lag: &LatencyHistogram,
         late_starts: Option<u64>,
     ) -> Self {
-        let Spent {
+        let CpuUsage {
             publishing_ns,
             cpu_ns,
             waited_for_core_ns,
@@ -271,9 +269,9 @@ mod tests {
         }
     }
 
-    fn late(story: &[(u64, Event)]) -> u64 {
+    fn late(tracker: &[(u64, Event)]) -> u64 {
         let mut late = LateStarts::default();
-        for (at_ms, event) in story {
+        for (at_ms, event) in tracker {
             late.see(Time::from_millis(*at_ms), event);
         }
         late.count()
@@ -282,7 +280,7 @@ mod tests {
     #[test]
     fn what_an_open_gate_did_not_hold_back_is_late() {
         use Operation::{Append, Ping, Start};
-        let story = |rest: &[(u64, Event)]| {
+        let tracker = |rest: &[(u64, Event)]| {
             let opened = [
                 (0, start(BATCH)),
                 (0, publish(BATCH, Start, 0)),
@@ -290,15 +288,15 @@ mod tests {
             ];
             late(&[&opened[..], rest].concat())
         };
-        assert_eq!(story(&[]), 0, "it waited for the answer to the start");
-        assert_eq!(story(&[(20, publish(BATCH, Append, 19))]), 0);
-        assert_eq!(story(&[(21, publish(BATCH, Append, 19))]), 1);
-        assert_eq!(story(&[(21, publish(BATCH, Ping, 19))]), 0);
+        assert_eq!(tracker(&[]), 0, "it waited for the answer to the start");
+        assert_eq!(tracker(&[(20, publish(BATCH, Append, 19))]), 0);
+        assert_eq!(tracker(&[(21, publish(BATCH, Append, 19))]), 1);
+        assert_eq!(tracker(&[(21, publish(BATCH, Ping, 19))]), 0);
         let shut = (15, Event::Blocked { batch: BATCH });
         let open = (40, Event::Unblocked { batch: BATCH });
         let after = |at| [shut, open, (at, publish(BATCH, Append, 19))];
-        assert_eq!(story(&after(41)), 0, "the gate held it");
-        assert_eq!(story(&after(42)), 1);
+        assert_eq!(tracker(&after(41)), 0, "the gate held it");
+        assert_eq!(tracker(&after(42)), 1);
     }
 
     #[test]
@@ -310,7 +308,7 @@ mod tests {
             code: 0,
             acknowledged: BatchSequence(1),
         };
-        let story = |at| {
+        let tracker = |at| {
             late(&[
                 (0, start(BATCH)),
                 (0, publish(BATCH, Operation::Commit, 0)),
@@ -319,16 +317,16 @@ mod tests {
                 (at, publish(next, Operation::Start, 10)),
             ])
         };
-        assert_eq!((story(31), story(32)), (0, 1));
+        assert_eq!((tracker(31), tracker(32)), (0, 1));
     }
 
-    fn figures(cpu_ms: u64, publishing_ms: u64) -> Generator {
-        let spent = Spent {
+    fn figures(cpu_ms: u64, publishing_ms: u64) -> GeneratorStats {
+        let spent = CpuUsage {
             publishing_ns: publishing_ms * 1_000_000,
             cpu_ns: cpu_ms * 1_000_000,
             waited_for_core_ns: None,
         };
-        Generator::new(spent, 100_000, &latency_histogram(), None)
+        GeneratorStats::new(spent, 100_000, &latency_histogram(), None)
     }
 
     #[test]

@@ -1,6 +1,4 @@
 //! Groups of publishers: each with counts and histograms of its own.
-//!
-//! Leans on its siblings in `measure`.
 
 use super::parts::{Part, Parts, Spans};
 use super::series::SeriesRecorder;

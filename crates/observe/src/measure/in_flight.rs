@@ -1,6 +1,4 @@
 //! The messages of one batch that no ack has covered yet, in the order of their sequences.
-//!
-//! Leans on nothing of ours.
 
 use std::collections::VecDeque;
 

@@ -1,7 +1,5 @@
 //! Latencies of one bucket of the series: a small histogram that is made when it is first needed, and used again
 //! when its bucket has become one with another.
-//!
-//! Leans on `columns`, `distribution` and the crate `hdrhistogram`.
 
 use hdrhistogram::Histogram;
 

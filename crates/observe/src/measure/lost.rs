@@ -1,7 +1,5 @@
 //! Messages that were published and are not stored: the ranges of them that a result lists, and what their
 //! publishers were told.
-//!
-//! Leans on nothing of ours.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -32,13 +30,13 @@ pub struct LostRange {
     /// Batch sequence of the last.
     pub last: u64,
     /// What their publisher was told of them.
-    pub told: Told,
+    pub told: LossReport,
 }
 
 /// What a publisher was told of lost messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Told {
+pub enum LossReport {
     /// That they are missing or refused: by a gap or an error.
     Missing,
     /// Nothing: no ack covers them.
@@ -49,7 +47,7 @@ pub enum Told {
     Unclear,
 }
 
-impl Told {
+impl LossReport {
     /// For people.
     pub const fn in_words(self) -> &'static str {
         match self {
@@ -140,7 +138,7 @@ impl Ranges {
 
 /// What a publisher was told of the messages of one batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Heard {
+pub struct ReportedLosses {
     /// By gaps and errors: missing or refused.
     pub reported: Ranges,
     /// Covered by no ack.
@@ -149,9 +147,9 @@ pub struct Heard {
     pub unclear: Ranges,
 }
 
-impl Heard {
+impl ReportedLosses {
     /// The messages `first..=last` in pieces of which the same was told: the first and last of each.
-    pub fn pieces(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, u64, Told)> {
+    pub fn pieces(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, u64, LossReport)> {
         let mut next = Some(first);
         std::iter::from_fn(move || {
             let start = next.filter(|start| *start <= last)?;
@@ -163,12 +161,12 @@ impl Heard {
     }
 
     /// What was told of a message, and up to which one that stays so.
-    fn of(&self, sequence: u64) -> (Told, u64) {
+    fn of(&self, sequence: u64) -> (LossReport, u64) {
         let mut until = u64::MAX;
         for (ranges, told) in [
-            (&self.reported, Told::Missing),
-            (&self.unacknowledged, Told::Nothing),
-            (&self.unclear, Told::Unclear),
+            (&self.reported, LossReport::Missing),
+            (&self.unacknowledged, LossReport::Nothing),
+            (&self.unclear, LossReport::Unclear),
         ] {
             let (is_within, end) = ranges.at(sequence);
             until = until.min(end);
@@ -176,7 +174,7 @@ impl Heard {
                 return (told, until);
             }
         }
-        (Told::Acknowledged, until)
+        (LossReport::Acknowledged, until)
     }
 }
 
@@ -184,7 +182,7 @@ impl Heard {
 mod tests {
     use super::*;
 
-    fn lost(first: u64, last: u64, told: Told) -> LostRange {
+    fn lost(first: u64, last: u64, told: LossReport) -> LostRange {
         LostRange {
             publisher: 1,
             batch: 2,
@@ -198,13 +196,13 @@ mod tests {
     fn neighbours_are_one_range_if_the_same_was_told_of_them() {
         let mut all = LostRanges::default();
         for range in [
-            lost(1, 2, Told::Missing),
-            lost(3, 3, Told::Missing),
-            lost(4, 9, Told::Nothing),
-            lost(11, 12, Told::Nothing),
+            lost(1, 2, LossReport::Missing),
+            lost(3, 3, LossReport::Missing),
+            lost(4, 9, LossReport::Nothing),
+            lost(11, 12, LossReport::Nothing),
             LostRange {
                 batch: 3,
-                ..lost(13, 13, Told::Nothing)
+                ..lost(13, 13, LossReport::Nothing)
             },
         ] {
             all.add(range);
@@ -217,17 +215,17 @@ mod tests {
     fn a_thousand_ranges_are_listed_and_the_others_counted() {
         let mut all = LostRanges::default();
         for sequence in 1..=1_200 {
-            all.add(lost(2 * sequence, 2 * sequence, Told::Nothing));
+            all.add(lost(2 * sequence, 2 * sequence, LossReport::Nothing));
         }
         // Behind what is not listed it is no neighbour.
-        all.add(lost(2_001, 2_001, Told::Nothing));
+        all.add(lost(2_001, 2_001, LossReport::Nothing));
         assert_eq!((all.ranges.len(), all.more), (1_000, 201));
         assert_eq!(all.only_counted().more, 1_201);
     }
 
     #[test]
     fn pieces_say_of_each_message_what_was_told() {
-        let heard = Heard {
+        let heard = ReportedLosses {
             reported: [(5, 6), (2, 3), (3, 4), (9, 8), (20, u64::MAX)]
                 .into_iter()
                 .collect(),
@@ -236,13 +234,13 @@ mod tests {
         };
         let pieces: Vec<_> = heard.pieces(1, 25).collect();
         let expected = [
-            (1, 1, Told::Acknowledged),
-            (2, 6, Told::Missing),
-            (7, 7, Told::Unclear),
-            (8, 9, Told::Acknowledged),
-            (10, 11, Told::Unclear),
-            (12, 19, Told::Nothing),
-            (20, 25, Told::Missing),
+            (1, 1, LossReport::Acknowledged),
+            (2, 6, LossReport::Missing),
+            (7, 7, LossReport::Unclear),
+            (8, 9, LossReport::Acknowledged),
+            (10, 11, LossReport::Unclear),
+            (12, 19, LossReport::Nothing),
+            (20, 25, LossReport::Missing),
         ];
         assert_eq!(pieces, expected);
         assert_eq!(heard.pieces(3, 2).count(), 0);

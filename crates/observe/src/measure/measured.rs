@@ -1,7 +1,5 @@
 //! What falls into a part of the run: counts by when messages were sent, and what of waits and open batches
 //! lies within it.
-//!
-//! Leans on `parts` and `groups`.
 
 use super::LatencyHistogram;
 use super::groups::GroupRecord;

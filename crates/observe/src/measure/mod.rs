@@ -1,7 +1,7 @@
 //! What a run measured: latencies, throughput, flow, gaps, fairness, from the stream of events.
 //!
 //! [`Recorder`] watches a run in constant memory and ends in a [`Summary`], the part of a result
-//! that comes from events. Leans on `event`, `machine` and the words of `nats`.
+//! that comes from events.
 
 mod api;
 mod api_series;
@@ -30,11 +30,11 @@ mod summary;
 pub use api::ApiCalls;
 pub use columns::{ApiSeries, FlowSeries, LatencySeries, Series};
 pub use distribution::{Distribution, DistributionError, LatencyHistogram, latency_histogram};
-pub use generator::{Ceiling, Generator, LateStarts, Spent};
+pub use generator::{Ceiling, CpuUsage, GeneratorStats, LateStarts};
 pub use groups::Group;
-pub use lost::{Heard, LostRange, LostRanges, Ranges, Told};
+pub use lost::{LossReport, LostRange, LostRanges, Ranges, ReportedLosses};
 pub use recorder::{MOMENTS, Options, Recorder};
-pub use sequences::{Came, Sequences};
+pub use sequences::{InsertOutcome, Sequences};
 pub use servers::{ServerFigures, ServerSeries};
 pub use summary::{
     BatchOutcome, BatchTotals, Ending, FaultTimes, FoundWarmUp, GroupSummary, LeaderChange,

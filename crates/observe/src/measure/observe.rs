@@ -1,6 +1,4 @@
 //! Which event means what to the [`Recorder`].
-//!
-//! Leans on `event` and its siblings in `measure`.
 
 use super::Recorder;
 use super::batch::AtServer;

@@ -2,7 +2,7 @@
 //!
 //! Where the file says how long the warm-up is there is one part, the window. Where it is to be found there
 //! is a part for each slice of the run, five buckets of the series long; as those double in width, so do
-//! slices, and there are never more than [`SLICES`]. Leans on `distribution` and `series`.
+//! slices, and there are never more than [`SLICES`].
 
 use std::ops::Range;
 

@@ -2,7 +2,7 @@
 //!
 //! A publish is held until an ack covers it, so memory is bounded by what is in flight. Acks are
 //! cumulative: one flow ack credits every message up to its sequence, and a later ack credits what
-//! a lost one would have. Leans on `event` and its siblings in `measure`.
+//! a lost one would have.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Scenes with latencies worked out by hand, and the promises that hold for every run.
 
 use super::*;
-use crate::measure::{BatchOutcome, Summary, Told};
+use crate::measure::{BatchOutcome, LossReport, Summary};
 use tidegate_model::event::{ApiOperation, DropCause, Event, Observer};
 use tidegate_model::nats::{GapMode, Operation, StreamSequence};
 
@@ -408,7 +408,7 @@ fn a_request_answered_after_the_end_leaves_a_warm_up_to_be_found() {
 /// Waits and open batches count by what of them lies within the window, wherever that begins.
 #[test]
 fn a_wait_over_the_end_of_a_found_warm_up_counts_by_what_is_left_of_it() {
-    let story = |warm_up| {
+    let tracker = |warm_up| {
         let mut scene = Scene::new(Options {
             warm_up,
             ..Options::default()
@@ -429,10 +429,10 @@ fn a_wait_over_the_end_of_a_found_warm_up_counts_by_what_is_left_of_it() {
         }
         scene.recorder.finish(Time::from_micros(401_500))
     };
-    let found = story(None);
+    let found = tracker(None);
     let warm_up = found.window.warm_up.unwrap();
     assert!(warm_up.steady && warm_up.until_ns > 0, "{warm_up:?}");
-    let mut known = story(Some(Time::from_nanos(warm_up.until_ns)));
+    let mut known = tracker(Some(Time::from_nanos(warm_up.until_ns)));
     known.window.warm_up = Some(warm_up);
     assert_eq!(found, known);
     assert!(found.stall_time_ns.waits.count > 0);
@@ -658,10 +658,10 @@ fn lost_messages_are_listed_with_what_their_publisher_was_told() {
         .map(|range| (range.first, range.last, range.told))
         .collect();
     let expected = [
-        (3, 3, Told::Missing),
-        (5, 5, Told::Missing),
-        (6, 6, Told::Acknowledged),
-        (9, 9, Told::Nothing),
+        (3, 3, LossReport::Missing),
+        (5, 5, LossReport::Missing),
+        (6, 6, LossReport::Acknowledged),
+        (9, 9, LossReport::Nothing),
     ];
     assert_eq!(ranges, expected);
     let totals = &summary.totals;
@@ -723,7 +723,11 @@ fn what_acks_have_passed_over_takes_no_memory() {
     let summary = scene.finish(10);
     let lost = summary.lost_ranges;
     assert_eq!((lost.ranges.len(), lost.more), (1_000, 9_000));
-    assert!(lost.ranges.iter().all(|range| range.told == Told::Missing));
+    assert!(
+        lost.ranges
+            .iter()
+            .all(|range| range.told == LossReport::Missing)
+    );
     assert_eq!(summary.totals.lost, Some(10_000));
     assert_eq!(summary.totals.acknowledged_lost, Some(0));
 }

@@ -1,12 +1,12 @@
 //! Which batch sequences have come: the highest, and the holes below it.
 //!
-//! Memory follows the holes, not the sequences. Leans on nothing of ours.
+//! Memory follows the holes, not the sequences.
 
 use std::collections::BTreeMap;
 
 /// How a sequence came.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Came {
+pub enum InsertOutcome {
     /// Above all before.
     First,
     /// Behind a later one.
@@ -40,20 +40,20 @@ impl Sequences {
 
     /// One comes.
     #[inline]
-    pub fn take(&mut self, sequence: u64) -> Came {
+    pub fn take(&mut self, sequence: u64) -> InsertOutcome {
         if sequence > self.highest {
             if sequence > self.highest + 1 {
                 self.holes.insert(self.highest + 1, sequence - 1);
             }
             self.highest = sequence;
-            return Came::First;
+            return InsertOutcome::First;
         }
         let hole = self.holes.range(..=sequence).next_back();
         let Some((first, last)) = hole
             .map(|(first, last)| (*first, *last))
             .filter(|(_, last)| *last >= sequence)
         else {
-            return Came::Again;
+            return InsertOutcome::Again;
         };
         self.holes.remove(&first);
         if first < sequence {
@@ -62,7 +62,7 @@ impl Sequences {
         if sequence < last {
             self.holes.insert(sequence + 1, last);
         }
-        Came::Late
+        InsertOutcome::Late
     }
 
     /// Whether all from 1 to `last` have come.

@@ -1,8 +1,7 @@
 //! Figures over time in constant memory: buckets that double their width as the run grows.
 //!
 //! There are at most [`BUCKETS`] of them. When a run outgrows them, each two become one and the
-//! width doubles, so that between half and all of them are in use. Leans on `machine`, `latencies` and
-//! `api_series`.
+//! width doubles, so that between half and all of them are in use.
 
 use super::api_series::{self, ApiBucket};
 use super::latencies::{Latencies, Spare};

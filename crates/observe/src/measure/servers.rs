@@ -1,7 +1,6 @@
 //! What the servers of a live run say of themselves over time: columns of a result, one set for each server.
 //!
-//! Nothing of it comes from events. A value that nobody told is missing, and never a zero. Leans on nothing of
-//! ours.
+//! Nothing of it comes from events. A value that nobody told is missing, and never a zero.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@
 //! 1997; White, Cobb and Spratt, 2000): of all beginnings that could be cut off, the one whose rest has a mean
 //! with the least standard error, looked for over means of five observations. A run is not steady if that
 //! lies in its second half: then there is a trend that goes on. Whole numbers up to the last division, so
-//! that every machine finds the same. Leans on nothing of ours.
+//! that every machine finds the same.
 
 /// Fewer slices than this say nothing.
 pub(super) const FEWEST: usize = 10;

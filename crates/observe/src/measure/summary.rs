@@ -1,6 +1,4 @@
 //! What is left of a run when its events are gone: totals, rates, distributions, series.
-//!
-//! Leans on `distribution`, `series`, `lost` and the outcomes of `event`.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,4 @@
 //! The charts of API latency: percentiles of each operation, and each operation over time, with the bound of ADR-50.
-//!
-//! Leans on `kinds` for the frame, and on `axis` and `lines`.
 
 use super::axis::{Axis, Kind};
 use super::canvas::Paint;

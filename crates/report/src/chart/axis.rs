@@ -1,6 +1,4 @@
 //! Axes: from values to places, and where the ticks stand.
-//!
-//! Leans on `text` for units.
 
 use crate::text::{duration_unit, short, three_digits};
 

@@ -1,7 +1,7 @@
 //! Drawing with plotters in units of a page, on any of its backends.
 //!
 //! plotters places everything on whole pixels, so the canvas draws enlarged and is shown reduced:
-//! lines come out smooth in SVG and PNG alike. Leans on the crate `plotters`.
+//! lines come out smooth in SVG and PNG alike.
 
 use std::sync::Once;
 
@@ -195,7 +195,10 @@ fn register_fonts() {
     ONCE.call_once(|| {
         for (style, bytes) in [(FontStyle::Normal, REGULAR), (FontStyle::Bold, BOLD)] {
             let registered = register_font(FAMILY, style, bytes);
-            debug_assert!(registered.is_ok(), "the fonts in assets/ are whole");
+            debug_assert!(
+                registered.is_ok(),
+                "the fonts in crates/report/assets/ are whole"
+            );
         }
     });
 }

@@ -1,7 +1,7 @@
 //! The renderer: one layout for every chart, with nothing drawn over the data.
 //!
 //! From top to bottom: title, subtitle, then for each panel its unit and legend, the names of marks,
-//! and the plot; under the last one the time axis, and a footer. Leans on `canvas` and `axis`.
+//! and the plot; under the last one the time axis, and a footer.
 
 use plotters::coord::Shift;
 use plotters::prelude::*;

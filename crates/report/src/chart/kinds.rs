@@ -1,6 +1,4 @@
 //! The charts, one function each.
-//!
-//! Leans on `result`, `axis`, `lines` and `marks`.
 
 use super::axis::{Axis, Kind, nines_of};
 use super::canvas::Paint;

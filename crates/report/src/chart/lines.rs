@@ -1,6 +1,4 @@
 //! From series and histograms to lines and bars.
-//!
-//! Leans on `measure`.
 
 use tidegate_observe::measure::{LatencyHistogram, Series};
 

@@ -1,6 +1,4 @@
 //! What happened when: warm-up, faults, leader changes and stalls, as marks on the time axis.
-//!
-//! Leans on `at_work` and `result`.
 
 use super::Mark;
 use super::canvas::Paint;

@@ -1,6 +1,4 @@
 //! Charts as SVG text and PNG files.
-//!
-//! Leans on `draw`, `file` for temporary names, and the crate `plotters`.
 
 use std::io;
 use std::path::Path;

@@ -1,6 +1,4 @@
 //! Charts that lay several sides of runs over one another, each in a colour of its own.
-//!
-//! Leans on `axis`, `lines`, `marks` and the sides of `compare`.
 
 use super::axis::{Axis, Kind};
 use super::canvas::Paint;

@@ -1,6 +1,4 @@
 //! The chart of the servers of a live run: what they said of themselves over time, a line for each.
-//!
-//! Leans on `kinds` for the frame, and on `axis`.
 
 use super::axis::{Axis, Kind};
 use super::canvas::Paint;

@@ -1,6 +1,4 @@
 //! A comparison as a document: what came of it, side by side and figure by figure.
-//!
-//! Leans on `metric`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

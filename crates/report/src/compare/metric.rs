@@ -1,6 +1,4 @@
 //! What two sides are compared by: where a figure stands in a result, and which way is better.
-//!
-//! Leans on `result` and `text`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@
 //! Where both sides have several runs, a run is one observation, and the spread from run to run is what
 //! the interval comes from (Welch). Where a side has a single run, its time slices are drawn again in
 //! blocks twice as long as they are correlated, which says how sure the run is of itself and nothing of what
-//! the next run would give. Leans on `result` and `seed`.
+//! the next run would give.
 
 mod document;
 mod metric;

@@ -1,6 +1,4 @@
 //! What a reader of a comparison has to know beside its figures.
-//!
-//! Leans on `document` and `settings`.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,7 @@
 //! A comparison as one self-contained page: what it comes to, every figure with its interval drawn, and
 //! the sides laid over one another.
 //!
-//! As with the page of a run, nothing is loaded, no script runs, and foreign text is escaped. Leans on
-//! `html`, `chart` and `text`.
+//! As with the page of a run, nothing is loaded, no script runs, and foreign text is escaped.
 
 use std::fmt::Write as _;
 

@@ -1,6 +1,4 @@
 //! In which settings two runs differ.
-//!
-//! Leans on `result`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

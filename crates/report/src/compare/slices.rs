@@ -1,6 +1,4 @@
 //! One run cut into the time slices of its series, to be drawn again and again in blocks.
-//!
-//! Leans on `statistics`, and on the series of `measure`.
 
 use super::metric::Metric;
 use super::statistics::{correlation_time, resample};

@@ -1,7 +1,6 @@
 //! What a comparison needs to know about chance: correlated values, resampling in blocks, Welch's test.
 //!
-//! Pure: the generator is the caller's. Leans on the crates `statrs` for Student's distribution and
-//! `rand`.
+//! Pure: the generator is the caller's.
 
 use rand::RngExt as _;
 use statrs::distribution::{ContinuousCDF as _, StudentsT};

@@ -1,6 +1,6 @@
 //! A comparison on a terminal: what it comes to first, then each figure.
 //!
-//! Leans on `text` of reports. Colour is the caller's choice: only where a person looks.
+//! Colour is the caller's choice: only where a person looks.
 
 use std::fmt::Write as _;
 

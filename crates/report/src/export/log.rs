@@ -1,6 +1,4 @@
 //! Latencies over time as an HdrHistogram interval log, for the tools that read those.
-//!
-//! Leans on `result` and the crate `hdrhistogram`.
 
 use std::io;
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! Figures over time for other tools: CSV, Parquet, and an HdrHistogram interval log.
 //!
-//! One row is one bucket of the series; what is not known there is empty. Leans on `result` and the crate
-//! `parquet`.
+//! One row is one bucket of the series; what is not known there is empty.
 
 mod log;
 mod table;

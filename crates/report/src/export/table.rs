@@ -1,6 +1,6 @@
 //! The table over time: everything that a run measured or was told, on the axis of its series.
 //!
-//! What has moments of its own is put into the interval that it falls into. Leans on `result` and `at_work`.
+//! What has moments of its own is put into the interval that it falls into.
 
 use crate::RunResult;
 use crate::at_work::faults_at_work;

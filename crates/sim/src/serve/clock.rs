@@ -1,6 +1,4 @@
 //! Where the driver takes its time from.
-//!
-//! Leans on `machine`, and on tokio's timers for the real clock.
 
 use std::future::Future;
 use std::pin::Pin;

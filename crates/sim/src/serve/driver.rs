@@ -1,6 +1,6 @@
 //! A hub over sockets: one task for each connection, one for the timers, all on one thread.
 //!
-//! Leans on `hub` and tokio. A task reads straight into the front's buffer and writes what the front
+//! A task reads straight into the front's buffer and writes what the front
 //! has gathered, so a message is not copied on its way.
 
 use std::cell::{Cell, RefCell};
@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
 use super::clock::Clock;
-use super::hub::Hub;
+use super::hub::ServerEndpoint;
 use tidegate_core::machine::Time;
 use tidegate_core::net::pace::Pace;
 use tidegate_model::server::front;
@@ -42,7 +42,7 @@ const REST: Duration = Duration::from_millis(100);
 
 /// What the tasks share.
 struct Shared {
-    hub: Rc<RefCell<Hub>>,
+    hub: Rc<RefCell<ServerEndpoint>>,
     clock: Rc<dyn Clock>,
     /// The timers' task is to look again.
     earlier: Notify,
@@ -59,7 +59,7 @@ struct Shared {
 /// The listener does not tell its address.
 pub async fn serve(
     listener: TcpListener,
-    hub: Rc<RefCell<Hub>>,
+    hub: Rc<RefCell<ServerEndpoint>>,
     clock: Rc<dyn Clock>,
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {

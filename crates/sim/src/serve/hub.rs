@@ -1,10 +1,8 @@
 //! Front, server and faults as one machine: what comes from sockets goes in, what goes to sockets
 //! comes out, and time is an argument.
-//!
-//! Leans on `server::front`, `fault` and `links`.
 
+mod events;
 mod timed;
-mod told;
 
 use std::collections::BTreeMap;
 use std::task::Waker;
@@ -18,7 +16,7 @@ use super::ports::Ports;
 use super::tally::Tally;
 use tidegate_core::machine::{Machine as _, Sink, Time};
 use tidegate_core::seed::{Generator, Seed};
-use tidegate_driver::fault::{Fate, Faults, Rolling, TimedKind};
+use tidegate_driver::fault::{Faults, FrameAction, Rolling, TimedKind};
 use tidegate_driver::modelled::{Modelled, draw};
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, DropCause, Event, Observer, PublisherId};
@@ -31,7 +29,7 @@ use tidegate_scenario::FrameKind;
 const NUMBERS_MAX: usize = 1 << 20;
 
 /// A served model without its socket.
-pub struct Hub {
+pub struct ServerEndpoint {
     server: Server,
     front: Front,
     faults: Faults,
@@ -67,9 +65,9 @@ enum CutState {
     Over,
 }
 
-impl Hub {
+impl ServerEndpoint {
     /// A hub around a server, with these faults; draws follow from `seed`, and `observer` sees what
-    /// the server does. Batches are numbered by their handle until [`Hub::number_batches`].
+    /// the server does. Batches are numbered by their handle until [`ServerEndpoint::number_batches`].
     pub fn new(
         modelled: Modelled,
         options: Options,
@@ -196,7 +194,7 @@ impl Hub {
         self.front.buffer(id)
     }
 
-    /// Takes what was read into [`Hub::buffer`].
+    /// Takes what was read into [`ServerEndpoint::buffer`].
     pub fn received(&mut self, now: Time, id: ConnectionId) {
         self.pass(now);
         let mut asked = std::mem::take(&mut self.asked);
@@ -259,7 +257,7 @@ impl Hub {
         self.ports.wakers.insert(id, waker.clone());
     }
 
-    /// When [`Hub::pass`] is wanted.
+    /// When [`ServerEndpoint::pass`] is wanted.
     pub fn due(&self) -> Time {
         let states = self.cuts.iter().zip(&self.rolling);
         let cuts = self.faults.timed().iter().zip(states);
@@ -300,7 +298,7 @@ impl Hub {
 
     /// A frame leaves a client for the server.
     fn up(&mut self, id: ConnectionId, input: Input) {
-        let mut fate = Fate::Pass;
+        let mut fate = FrameAction::Pass;
         if let Input::Publish(_, publish) = &input
             && let Some((_, operation, _)) = publish.frame()
         {
@@ -314,7 +312,7 @@ impl Hub {
     /// A reply leaves the server for a client.
     fn down(&mut self, to: ReplyTo, reply: Reply) {
         let batch = self.front.batch_of(to).map(|batch| self.number(batch));
-        let mut fate = Fate::Pass;
+        let mut fate = FrameAction::Pass;
         if let (Some(batch), Some(frame)) = (batch, ControlFrame::of(&reply)) {
             self.tell(&Event::sent(batch, frame));
             // nobody's fault hits a reply to a connection that is gone
@@ -329,22 +327,22 @@ impl Hub {
     }
 
     /// Sends something to its fate.
-    fn meet(&mut self, late: Late, fate: Fate, (id, way): (ConnectionId, Way)) {
+    fn meet(&mut self, late: Late, fate: FrameAction, (id, way): (ConnectionId, Way)) {
         match fate {
-            Fate::LostAtOutput(_) | Fate::LostOnRoute(_) => {
+            FrameAction::LostAtOutput(_) | FrameAction::LostOnRoute(_) => {
                 self.tell_lost(&late, DropCause::Fault);
             }
-            Fate::Late(_, span) => self.links.push(self.now + span, late),
+            FrameAction::Late(_, span) => self.links.push(self.now + span, late),
             // A copy right behind the frame: before anything that follows it.
-            Fate::Twice(_, Time::ZERO) if !self.links.is_busy(id, way) => {
+            FrameAction::Twice(_, Time::ZERO) if !self.links.is_busy(id, way) => {
                 self.arrive(late.clone());
                 self.arrive(late);
             }
-            Fate::Twice(_, span) => {
+            FrameAction::Twice(_, span) => {
                 self.links.push_aside(self.now + span, late.clone());
                 self.go(late, id, way);
             }
-            Fate::Pass => self.go(late, id, way),
+            FrameAction::Pass => self.go(late, id, way),
         }
     }
 
@@ -432,9 +430,9 @@ impl Hub {
             .fact(self.now, &self.server, fact, &mut self.ports);
     }
 
-    fn fate(&mut self, publisher: PublisherId, kind: FrameKind) -> Fate {
+    fn fate(&mut self, publisher: PublisherId, kind: FrameKind) -> FrameAction {
         if !self.faults.touch_frames() {
-            return Fate::Pass;
+            return FrameAction::Pass;
         }
         let fate = self.faults.fate(publisher, kind);
         if let Some(fault) = fate.fault() {

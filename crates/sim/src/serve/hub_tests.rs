@@ -21,7 +21,7 @@ impl Observer for Seen {
 }
 
 struct Lab {
-    hub: Hub,
+    hub: ServerEndpoint,
     seen: Seen,
 }
 
@@ -44,7 +44,7 @@ impl Lab {
         let seen = Seen::default();
         let faults = Faults::new(&settings.faults, 0);
         let observer = Box::new(seen.clone());
-        let mut hub = Hub::new(server, Options::default(), faults, Seed(1), observer);
+        let mut hub = ServerEndpoint::new(server, Options::default(), faults, Seed(1), observer);
         for id in [0, 1] {
             assert!(hub.connect(Time::ZERO, ConnectionId(id), "127.0.0.1"));
         }

@@ -1,6 +1,4 @@
 //! Who is who: what faults call the frames of a batch, and whose batches and connections they are.
-//!
-//! Leans on `scenario` for the words.
 
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, Event, PublisherId};

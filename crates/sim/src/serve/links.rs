@@ -1,6 +1,4 @@
 //! What is late between clients and the server: frames that a fault delays, and those behind them.
-//!
-//! Leans on `kinds` and `machine`.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,4 @@
 //! What the tasks of connections are told: there is output, or it is over.
-//!
-//! Leans on the actions of `server::front`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;

@@ -1,6 +1,4 @@
 //! What a served model saw, in numbers.
-//!
-//! Leans on `event`, and on the facts of `server`.
 
 use serde::Serialize;
 

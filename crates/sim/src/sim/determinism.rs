@@ -1,14 +1,14 @@
 //! Is a run the same every time? Traces of one file and seed compared line by line.
 //!
 //! A trace comes from this thread's world, from another thread's, or from another process; nothing
-//! is kept, so a run may be as long as it likes. Leans on `run` and `event`.
+//! is kept, so a run may be as long as it likes.
 
 use std::fmt::Write as _;
 use std::io::{self, BufRead, Write};
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
-use super::{Outside, SimError, run};
+use super::{RunControl, SimError, run};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_model::event::{Event, Observer};
@@ -92,7 +92,7 @@ pub fn trace_in_a_thread(
             lines: Vec::with_capacity(CHUNK),
             stop: &stop,
         };
-        let outside = Outside {
+        let outside = RunControl {
             stop: &stop,
             progress: &mut |_| {},
             observer: Some(&mut lines),

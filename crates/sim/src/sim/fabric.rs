@@ -1,8 +1,7 @@
 //! What lies between the machines: queue, links, faults, draws and observers.
 //!
 //! The fabric is the only owner of time and chance in a simulated world. Machines sit beside it, so
-//! that the sink of a machine can borrow the fabric while the machine is borrowed. Leans on the
-//! machines of floor 2, `event`, `judge` and `measure`.
+//! that the sink of a machine can borrow the fabric while the machine is borrowed.
 
 mod outbound;
 
@@ -11,19 +10,19 @@ use std::sync::Arc;
 use rand::RngExt;
 
 use self::outbound::Outbounds;
-use super::probes::Told;
+use super::probes::ProbeReply;
 use super::queue::Queue;
 use tidegate_core::machine::Time;
 use tidegate_core::net::link::Link;
 use tidegate_core::seed::{Generator, Seed};
-use tidegate_driver::fault::{Fate, Faults};
-use tidegate_driver::load::Ask;
+use tidegate_driver::fault::{Faults, FrameAction};
+use tidegate_driver::load::ProbeRequest;
 use tidegate_driver::modelled::draw;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, DropCause, Event, Observer, PublisherId};
 use tidegate_model::nats::header::Headers;
 use tidegate_model::nats::{BatchSequence, Operation};
-use tidegate_model::net::outbound::Patience;
+use tidegate_model::net::outbound::SlowConsumerLimits;
 use tidegate_model::raft::Range;
 use tidegate_model::server::message::{Payload, SubjectId};
 use tidegate_scenario::{FrameKind, NetworkSettings};
@@ -48,9 +47,9 @@ pub(super) enum Frame {
     /// From the server to a publisher.
     Down(BatchNumber, ControlFrame),
     /// From a probe to the server.
-    Ask(u32, Ask),
+    Ask(u32, ProbeRequest),
     /// From the server to a probe.
-    Told(u32, Told),
+    ProbeReply(u32, ProbeReply),
 }
 
 /// A message, an end of batch or a ping on its way to the server.
@@ -139,7 +138,7 @@ impl<'a> Fabric<'a> {
     pub(super) fn new(
         publishers: usize,
         network: &NetworkSettings,
-        patience: Patience,
+        patience: SlowConsumerLimits,
         faults: Faults,
         seed: Seed,
         observer: &'a mut dyn Observer,
@@ -230,7 +229,7 @@ impl<'a> Fabric<'a> {
                 }
                 Frame::Down(batch, frame) => dropped_reply(batch, frame, cause),
                 // Its probe gives it up.
-                Frame::Ask(..) | Frame::Told(..) => continue,
+                Frame::Ask(..) | Frame::ProbeReply(..) => continue,
             };
             self.tell(&event);
         }
@@ -315,7 +314,7 @@ impl<'a> Fabric<'a> {
             let cause = self.outbounds.cause(publisher.0 as usize, self.now);
             return self.tell(&lost(cause));
         }
-        let fate = kind.map_or(Fate::Pass, |kind| self.fate(publisher, kind));
+        let fate = kind.map_or(FrameAction::Pass, |kind| self.fate(publisher, kind));
         let lane = self.publishers + publisher.0 as usize;
         let frame = Frame::Down(batch, frame);
         self.send(publisher, lane, frame, REPLY_FRAME_BYTES, fate, losses);
@@ -325,7 +324,7 @@ impl<'a> Fabric<'a> {
     }
 
     /// Passes what a probe asks to the server. Faults of frames and links are about publishers.
-    pub(super) fn ask(&mut self, client: PublisherId, number: u32, ask: Ask) {
+    pub(super) fn ask(&mut self, client: PublisherId, number: u32, ask: ProbeRequest) {
         let lane = client.0 as usize;
         if !self.outbounds.is_unaware(lane, self.now) {
             self.pass(lane, Frame::Ask(number, ask), ASK_BYTES);
@@ -333,11 +332,11 @@ impl<'a> Fabric<'a> {
     }
 
     /// Passes an answer to a probe.
-    pub(super) fn answer(&mut self, client: PublisherId, number: u32, told: Told) {
+    pub(super) fn answer(&mut self, client: PublisherId, number: u32, told: ProbeReply) {
         let away = self.away_until.get(client.0 as usize);
         if away.is_none_or(|until| self.now >= *until) {
             let lane = self.publishers + client.0 as usize;
-            self.pass(lane, Frame::Told(number, told), ANSWER_BYTES);
+            self.pass(lane, Frame::ProbeReply(number, told), ANSWER_BYTES);
             if self.queue.count(lane) > self.answers_taken {
                 self.fall_behind(client.0 as usize, ANSWER_BYTES);
             }
@@ -368,9 +367,9 @@ impl<'a> Fabric<'a> {
         self.tell(&dropped_reply(batch, frame, cause));
     }
 
-    fn fate(&mut self, publisher: PublisherId, kind: FrameKind) -> Fate {
+    fn fate(&mut self, publisher: PublisherId, kind: FrameKind) -> FrameAction {
         if !self.faults.touch_frames() {
-            return Fate::Pass;
+            return FrameAction::Pass;
         }
         let fate = self.faults.fate(publisher, kind);
         if let Some(fault) = fate.fault() {
@@ -387,10 +386,10 @@ impl<'a> Fabric<'a> {
         lane: usize,
         frame: Frame,
         bytes: u64,
-        fate: Fate,
+        fate: FrameAction,
         [lost, cut]: [Event; 2],
     ) {
-        if matches!(fate, Fate::LostAtOutput(_)) {
+        if matches!(fate, FrameAction::LostAtOutput(_)) {
             self.tell(&lost);
             return;
         }
@@ -398,7 +397,7 @@ impl<'a> Fabric<'a> {
             self.tell(&cut);
             return;
         }
-        let late = if let Fate::Late(_, span) = fate {
+        let late = if let FrameAction::Late(_, span) = fate {
             span
         } else {
             Time::ZERO
@@ -406,11 +405,11 @@ impl<'a> Fabric<'a> {
         let extra = late + self.draw_jitter(lane);
         let now = self.now;
         let arrival = self.link_of(lane).pass(now, bytes, extra);
-        if matches!(fate, Fate::LostOnRoute(_)) {
+        if matches!(fate, FrameAction::LostOnRoute(_)) {
             self.tell(&lost);
             return;
         }
-        if let Fate::Twice(_, span) = fate {
+        if let FrameAction::Twice(_, span) = fate {
             // A lane of its own, so that a late copy holds nothing up.
             let lane = lane + 2 * self.publishers;
             let arrival = (arrival + span).max(self.queue.last_at(lane));

@@ -1,6 +1,4 @@
 //! A publisher's host: its plan and its publisher core; `frames` makes what goes on the wire.
-//!
-//! Leans on `frames`, on `fabric`, on `load` for the plan and on the publisher core of `batch`.
 
 mod frames;
 

@@ -1,7 +1,7 @@
 //! Two planted leaks: what the check of determinism must find, switched on as defects of a file.
 //!
 //! Each moves the start of every group by up to a second, by a number that no seed gives: a draw from
-//! the system, or the order of a map whose keys were drawn there. Leans on `scenario`.
+//! the system, or the order of a map whose keys were drawn there.
 
 #![expect(
     clippy::disallowed_types,

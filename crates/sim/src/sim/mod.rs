@@ -1,6 +1,4 @@
 //! The simulator: the pure machines in one world, on one event queue, from one seed.
-//!
-//! Leans on everything up to `scenario`, `judge`, `load` and `measure`.
 
 pub mod determinism;
 mod fabric;
@@ -14,7 +12,7 @@ pub mod substrate;
 mod wire;
 mod world;
 
-pub use run::{Outside, SimOutcome, run};
+pub use run::{RunControl, SimOutcome, run};
 pub use tidegate_core::queue;
 pub use world::{Progress, World};
 

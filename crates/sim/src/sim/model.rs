@@ -1,6 +1,4 @@
 //! From the settings of a file to the machines of a world.
-//!
-//! Leans on `modelled` for the server, on `scenario`, and on `load` for publishers.
 
 use super::SimError;
 use super::host::Group;

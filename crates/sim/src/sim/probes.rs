@@ -1,10 +1,8 @@
 //! A probe's host in the event lane: its machine, and what it asks in the server's own words.
-//!
-//! Leans on `fabric`, on `load` for the machine and on the server model.
 
 use super::fabric::{Fabric, Wake};
 use tidegate_core::machine::{Machine, Sink, Time};
-use tidegate_driver::load::{Ask, PROBE_PAYLOAD_BYTES, Probe, ProbeAction, ProbeInput};
+use tidegate_driver::load::{PROBE_PAYLOAD_BYTES, Probe, ProbeAction, ProbeInput, ProbeRequest};
 use tidegate_model::event::PublisherId;
 use tidegate_model::nats::StreamSequence;
 use tidegate_model::server::api::{ApiAnswer, ApiFailure, ApiRequest, InfoDetails, Purge, Which};
@@ -21,7 +19,7 @@ const OF_PROBE: u64 = u32::MAX as u64;
 const INBOX_BYTES: u32 = 30;
 
 /// What an answer says: 0 or the error, and of a PubAck where the message is.
-pub(super) type Told = (u16, Option<StreamSequence>);
+pub(super) type ProbeReply = (u16, Option<StreamSequence>);
 
 /// One probe of the run, on a host of its own.
 pub(super) struct ProbeHost {
@@ -83,7 +81,7 @@ impl ProbeHost {
     pub(super) fn answered(
         &mut self,
         number: u32,
-        (code, sequence): Told,
+        (code, sequence): ProbeReply,
         clients: usize,
         fabric: &mut Fabric<'_>,
     ) {
@@ -98,14 +96,14 @@ impl ProbeHost {
     }
 
     /// What it asks, as it reaches the server.
-    pub(super) fn input(&self, number: u32, ask: Ask) -> Input {
+    pub(super) fn input(&self, number: u32, ask: ProbeRequest) -> Input {
         let to = ReplyTo {
             connection: ConnectionId(self.client.0),
             tag: u64::from(number) << 32 | OF_PROBE,
         };
         let stream = self.stream.clone();
         let request = match ask {
-            Ask::Publish => {
+            ProbeRequest::Publish => {
                 let (subject, name) = &self.subject;
                 let publish = Publish {
                     subject: *subject,
@@ -120,29 +118,29 @@ impl ProbeHost {
                 };
                 return Input::Publish(to.connection, publish);
             }
-            Ask::Info => ApiRequest::Info {
+            ProbeRequest::Info => ApiRequest::Info {
                 stream,
                 details: InfoDetails::default(),
             },
-            Ask::MessageGet(sequence) => ApiRequest::MessageGet {
+            ProbeRequest::MessageGet(sequence) => ApiRequest::MessageGet {
                 stream,
                 which: Which::At(sequence),
             },
-            Ask::MessageDelete(sequence) => ApiRequest::MessageDelete { stream, sequence },
-            Ask::Purge => ApiRequest::Purge {
+            ProbeRequest::MessageDelete(sequence) => ApiRequest::MessageDelete { stream, sequence },
+            ProbeRequest::Purge => ApiRequest::Purge {
                 stream,
                 purge: Purge {
                     filter: Some(self.subject.1.clone()),
                     ..Purge::default()
                 },
             },
-            Ask::PurgeOther => ApiRequest::Purge {
+            ProbeRequest::PurgeOther => ApiRequest::Purge {
                 stream: self.other.clone(),
                 purge: Purge::default(),
             },
-            Ask::Update(number) => {
+            ProbeRequest::Update(number) => {
                 let mut config = self.config.clone();
-                let description = Ask::description(number).into();
+                let description = ProbeRequest::description(number).into();
                 config.other.insert("description".to_owned(), description);
                 ApiRequest::Update(config)
             }
@@ -194,7 +192,7 @@ pub(super) const fn number_of(to: ReplyTo) -> Option<u32> {
 }
 
 /// What a reply to a publish says.
-pub(super) fn told(reply: &Reply) -> Told {
+pub(super) fn told(reply: &Reply) -> ProbeReply {
     match reply {
         Reply::PubAck(ack, _) => (0, Some(ack.sequence)),
         Reply::Refused(error) => (error.code.number(), None),

@@ -1,13 +1,11 @@
 //! One run from start to end, with its watchers; progress and interruption from outside.
-//!
-//! Leans on `world`, `wire`, `leak` and `watch`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{Progress, SimError, World, leak, wire};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
-use tidegate_driver::watch::{Seen, Watch};
+use tidegate_driver::watch::{Observations, Observers};
 use tidegate_model::event::Observer;
 use tidegate_scenario::{Lane, Settings};
 
@@ -15,7 +13,7 @@ use tidegate_scenario::{Lane, Settings};
 const STRIDE: u64 = 100_000;
 
 /// What a run may ask of its surroundings.
-pub struct Outside<'a> {
+pub struct RunControl<'a> {
     /// Set: end early.
     pub stop: &'a AtomicBool,
     /// Called now and then with the simulated moment.
@@ -28,7 +26,7 @@ pub struct Outside<'a> {
 #[derive(Clone, Debug)]
 pub struct SimOutcome {
     /// What the watchers saw.
-    pub seen: Seen,
+    pub seen: Observations,
     /// When the run ended.
     pub end: Time,
     /// It was ended early, from outside.
@@ -47,29 +45,29 @@ pub fn run(
     settings: &Settings,
     seed: Seed,
     lane: Lane,
-    outside: Outside<'_>,
+    control: RunControl<'_>,
 ) -> Result<SimOutcome, SimError> {
     let settings = leak::planted(settings);
     match lane {
-        Lane::Event => run_event_lane(&settings, seed, outside),
-        Lane::Wire(substrate) => wire::run(&settings, seed, substrate, outside),
+        Lane::Event => run_event_lane(&settings, seed, control),
+        Lane::Wire(substrate) => wire::run(&settings, seed, substrate, control),
     }
 }
 
 fn run_event_lane(
     settings: &Settings,
     seed: Seed,
-    outside: Outside<'_>,
+    control: RunControl<'_>,
 ) -> Result<SimOutcome, SimError> {
-    let observer = outside
+    let observer = control
         .observer
         .map(|observer| observer as &mut dyn Observer);
-    let mut watch = Watch::new(settings, true, observer);
+    let mut watch = Observers::new(settings, true, observer);
     let mut world = World::new(settings, seed, &mut watch)?;
     let (mut partial, mut unfinished, mut settled) = (false, false, false);
     loop {
         match world.run(STRIDE) {
-            Progress::Going => (outside.progress)(world.now()),
+            Progress::Going => (control.progress)(world.now()),
             Progress::Done => {
                 settled = true;
                 break;
@@ -79,7 +77,7 @@ fn run_event_lane(
                 break;
             }
         }
-        if outside.stop.load(Ordering::Relaxed) {
+        if control.stop.load(Ordering::Relaxed) {
             world.finish(false);
             partial = true;
             break;

@@ -1,6 +1,4 @@
 //! What the server of the event lane wants done, as frames and events.
-//!
-//! Leans on `fabric`, on `probes` for answers to them, and on the server model.
 
 use super::fabric::Fabric;
 use super::probes;
@@ -41,7 +39,7 @@ impl Sink<Action> for ServerSink<'_, '_> {
 
 impl ServerSink<'_, '_> {
     /// An answer to a probe.
-    fn answer(&mut self, to: ReplyTo, told: probes::Told) {
+    fn answer(&mut self, to: ReplyTo, told: probes::ProbeReply) {
         if let Some(number) = probes::number_of(to) {
             let client = PublisherId(to.connection.0);
             self.fabric.answer(client, number, told);

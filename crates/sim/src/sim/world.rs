@@ -1,6 +1,4 @@
 //! One simulated world: publishers, links and a server on one event queue, from one seed.
-//!
-//! Leans on `fabric` and `host`, and on the server model.
 
 mod faults;
 
@@ -195,7 +193,7 @@ impl<'a> World<'a> {
                     let input = self.probes[probe].input(number, ask);
                     self.serve(|server, now, sink| server.step(now, input, sink));
                 }
-                Next::Item(lane, Frame::Told(number, told)) => {
+                Next::Item(lane, Frame::ProbeReply(number, told)) => {
                     self.fabric.delivered(lane);
                     let probe = self.fabric.owner(lane) - self.hosts.len();
                     self.probes[probe].answered(number, told, self.clients, &mut self.fabric);
@@ -309,7 +307,7 @@ impl<'a> World<'a> {
         let releases = |frame: &Frame| match frame {
             Frame::Up(frame) => frame.batch == waiting.batch && frame.operation != Operation::Ping,
             Frame::Down(batch, frame) => *batch == waiting.batch && waiting.is_released_by(frame),
-            Frame::Ask(..) | Frame::Told(..) => false,
+            Frame::Ask(..) | Frame::ProbeReply(..) => false,
         };
         let on_links = self
             .fabric

@@ -1,7 +1,7 @@
 //! Addresses and their resolution.
 //!
 //! The real trait keeps its work to itself, so a name could not be got out of it: this is one of
-//! our own, for the same types. Leans on `hook`.
+//! our own, for the same types.
 
 use std::future::Future;
 use std::io;

@@ -1,6 +1,6 @@
 //! The halves of a TCP stream, lent or owned: real ones or simulated ones.
 //!
-//! Lent and owned halves have the same methods; a macro writes them for both. Leans on `simulated`.
+//! Lent and owned halves have the same methods; a macro writes them for both.
 
 use std::error::Error;
 use std::fmt;

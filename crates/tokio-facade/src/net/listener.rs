@@ -1,4 +1,4 @@
-//! A TCP listener: the real one or a simulated one. Leans on `hook` and `address`.
+//! A TCP listener: the real one or a simulated one.
 
 use std::future::poll_fn;
 use std::io;

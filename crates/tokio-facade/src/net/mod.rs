@@ -2,7 +2,7 @@
 //! take over.
 //!
 //! Other sockets, UDP and Unix, are the real crate's. Raw descriptors (`AsFd` and the like) are left
-//! out of the TCP types, since a simulated one has none. Leans on `hook`.
+//! out of the TCP types, since a simulated one has none.
 
 pub use real::net::*;
 
@@ -19,7 +19,7 @@ pub use socket::TcpSocket;
 pub use stream::TcpStream;
 
 pub mod tcp {
-    //! The halves of a TCP stream. Leans on `halves`.
+    //! The halves of a TCP stream.
 
     pub use super::halves::{OwnedReadHalf, OwnedWriteHalf, ReadHalf, ReuniteError, WriteHalf};
 }

@@ -1,4 +1,4 @@
-//! What a socket does with polls alone, for a simulated [`Stream`]. Leans on `hook`.
+//! What a socket does with polls alone, for a simulated [`Stream`].
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice, IoSliceMut};

@@ -1,4 +1,4 @@
-//! A TCP socket before it connects or listens. Leans on `hook`.
+//! A TCP socket before it connects or listens.
 
 use std::fmt;
 use std::io;

@@ -1,4 +1,4 @@
-//! A TCP stream: the real one or a simulated one. Leans on `hook`, `address` and `simulated`.
+//! A TCP stream: the real one or a simulated one.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::SocketAddr;

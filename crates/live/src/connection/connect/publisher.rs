@@ -1,6 +1,4 @@
 //! The connections of publishers: our own where that is possible, and those of async-nats elsewhere.
-//!
-//! Leans on `connect` and on the cables of `client`.
 
 use std::sync::Arc;
 
@@ -13,12 +11,12 @@ use super::{
 use crate::connection::access::{Access, Identity, credentials_in};
 use crate::error::LiveError;
 use crate::verification::history::Losses;
-use tidegate_driver::client::{Cable, Dial, Keeper, Notice};
-use tidegate_driver::load::{Carrier, ClientCode};
+use tidegate_driver::client::{ConnectionDriver, ConnectionEvent, Dial, RawConnection};
+use tidegate_driver::load::{ClientCode, Transport};
 use tidegate_model::nats::wire::Line;
 
 /// A connection that one or more publishers send by.
-pub(crate) struct Berth {
+pub(crate) struct PublisherConnection {
     line: Way,
     /// Whether the server survives a ping before the first reply of a batch.
     pub(crate) early_pings: bool,
@@ -28,10 +26,10 @@ pub(crate) struct Berth {
 
 enum Way {
     Nats(Box<Connection>),
-    Own(Cable),
+    Own(RawConnection),
 }
 
-impl Berth {
+impl PublisherConnection {
     /// Opens one for the publisher of this number. Where `inboxes_begin` is given, a cable whose inboxes
     /// begin like that, if one gets in; its keeper comes with it, and has to be run.
     ///
@@ -41,12 +39,12 @@ impl Berth {
         connector: &Connector,
         number: u32,
         inboxes_begin: Option<String>,
-    ) -> Result<(Self, Option<Keeper>), LiveError> {
+    ) -> Result<(Self, Option<ConnectionDriver>), LiveError> {
         if let Some(begin) = inboxes_begin
-            && let Some((keeper, losses)) = connector.cable(number, begin).await
+            && let Some((keeper, losses)) = connector.raw(number, begin).await
         {
             let berth = Self {
-                line: Way::Own(keeper.cable()),
+                line: Way::Own(keeper.connection()),
                 early_pings: takes_early_pings(keeper.server_version()),
                 losses,
             };
@@ -62,10 +60,10 @@ impl Berth {
     }
 
     /// What one more publisher with this code sends by. Over a cable only our own code does.
-    pub(crate) fn carrier(&self, code: ClientCode) -> Carrier {
+    pub(crate) fn carrier(&self, code: ClientCode) -> Transport {
         match &self.line {
-            Way::Nats(connection) => Carrier::Nats(Box::new(connection.shared().jetstream), code),
-            Way::Own(cable) => Carrier::Cable(cable.clone()),
+            Way::Nats(connection) => Transport::Nats(Box::new(connection.shared().jetstream), code),
+            Way::Own(raw) => Transport::Cable(raw.clone()),
         }
     }
 }
@@ -73,7 +71,7 @@ impl Berth {
 impl Connector {
     /// A connection of our own for the publisher of this number. `None` where there can be none, or where
     /// none gets in: async-nats then does better, or says why.
-    async fn cable(&self, number: u32, inboxes_begin: String) -> Option<(Keeper, Losses)> {
+    async fn raw(&self, number: u32, inboxes_begin: String) -> Option<(ConnectionDriver, Losses)> {
         let introduction = introduction(&self.access, &self.addresses)?;
         let addresses = self.addresses_for(number);
         if addresses.iter().any(|address| address.scheme() != "nats") {
@@ -89,9 +87,9 @@ impl Connector {
             patience: CONNECT_PATIENCE,
             hear: Box::new(move |notice| {
                 let event = match notice {
-                    Notice::Up => Event::Connected,
-                    Notice::Lost => Event::Disconnected,
-                    Notice::Complaint(text) => {
+                    ConnectionEvent::Up => Event::Connected,
+                    ConnectionEvent::Lost => Event::Disconnected,
+                    ConnectionEvent::Complaint(text) => {
                         let text = text.trim_matches('\'').to_owned();
                         Event::ServerError(ServerError::Other(text))
                     }
@@ -100,7 +98,7 @@ impl Connector {
                 link.hear(&event);
             }),
         };
-        let keeper = Keeper::open(dial, inboxes_begin).await.ok()?;
+        let keeper = ConnectionDriver::open(dial, inboxes_begin).await.ok()?;
         release(keeper.server_version()).filter(|version| *version >= OLDEST_SERVER)?;
         Some((keeper, losses))
     }
@@ -191,7 +189,7 @@ mod tests {
                 stream.write_all(greeting.as_bytes()).await.unwrap();
                 stream
             };
-            let opening = connector.cable(0, "_INBOX.x".to_owned());
+            let opening = connector.raw(0, "_INBOX.x".to_owned());
             let (opened, _stream) = tokio::join!(opening, serving);
             assert_eq!(opened.is_some(), is_taken, "{version}");
         }

@@ -1,6 +1,6 @@
 //! The headers that make a message part of an atomic batch.
 //!
-//! Leans on the header names of `nats`. ADR-50 [atomic.start, atomic.append].
+//! ADR-50 [atomic.start, atomic.append].
 
 use crate::batch::message::{AtomicCommit, AtomicSequence, BatchHandle, Control};
 use crate::nats::header::{BATCH_COMMIT, BATCH_ID, BATCH_SEQUENCE, Headers};

@@ -3,8 +3,7 @@
 //!
 //! The driver offers messages and publishes what an action names, with the headers of the batch; it
 //! knows by the reply subject which message a reply answers. There are no pings: a batch that waits
-//! longer than the server's idle timeout is gone. Leans on `machine`, on the endings of
-//! `fast::publisher` and on the words of `nats`. ADR-50 [atomic.start, atomic.append].
+//! longer than the server's idle timeout is gone. ADR-50 [atomic.start, atomic.append].
 
 use crate::batch::fast::publisher::{End, Outcome};
 use crate::batch::message::AtomicCommit;

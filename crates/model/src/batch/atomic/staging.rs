@@ -3,7 +3,7 @@
 //! Nothing of a batch is in the stream before its commit. Then [`Staging::take`] hands over its
 //! messages, and the batch stays registered until [`Staging::close`]: what lies between, checking
 //! and storing on one server or proposing and applying on several, belongs to the stream.
-//! Leans on `limits` and `machine`. ADR-50 [atomic.gap, atomic.unknown, atomic.error.ends,
+//! ADR-50 [atomic.gap, atomic.unknown, atomic.error.ends,
 //! atomic.idle, atomic.limit.size].
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,4 @@
 //! How often a batch is acknowledged: the flow it opens with, and the next flow at each ack.
-//!
-//! Leans on nothing of ours.
 
 /// What a policy may look at.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -66,12 +64,12 @@ pub struct ShareOfRoom {
     /// What is shared.
     pub share: EvenShare,
     /// What counts as room.
-    pub room: Room,
+    pub room: BackpressureSignal,
 }
 
 /// What a flow has to leave room in.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Room {
+pub enum BackpressureSignal {
     /// The ingest queue.
     IngestQueue,
     /// What RAFT has to replicate and apply.
@@ -80,7 +78,7 @@ pub enum Room {
     Both,
 }
 
-impl Room {
+impl BackpressureSignal {
     /// How much is left, in thousandths.
     fn left(self, pressure: Pressure) -> u16 {
         let taken = match self {
@@ -146,7 +144,11 @@ mod tests {
 
     #[test]
     fn without_pressure_an_experiment_is_the_even_share() {
-        for room in [Room::IngestQueue, Room::RaftBacklog, Room::Both] {
+        for room in [
+            BackpressureSignal::IngestQueue,
+            BackpressureSignal::RaftBacklog,
+            BackpressureSignal::Both,
+        ] {
             let rule = ShareOfRoom { share: RULE, room };
             for (flow, batches) in [(1, 1), (1, 2), (500, 3), (166, 3), (1, 1_000)] {
                 let pressure = open(batches);
@@ -165,11 +167,11 @@ mod tests {
             backlog_permille: 900,
         };
         let next = |room, flow| ShareOfRoom { share: RULE, room }.next(flow, 65_535, pressure);
-        assert_eq!(next(Room::IngestQueue, 500), 250);
-        assert_eq!(next(Room::IngestQueue, 250), 200);
-        assert_eq!(next(Room::RaftBacklog, 100), 50);
-        assert_eq!(next(Room::RaftBacklog, 50), 50);
-        assert_eq!(next(Room::Both, 50), 50);
+        assert_eq!(next(BackpressureSignal::IngestQueue, 500), 250);
+        assert_eq!(next(BackpressureSignal::IngestQueue, 250), 200);
+        assert_eq!(next(BackpressureSignal::RaftBacklog, 100), 50);
+        assert_eq!(next(BackpressureSignal::RaftBacklog, 50), 50);
+        assert_eq!(next(BackpressureSignal::Both, 50), 50);
         let full = Pressure {
             open: 1,
             ingest_permille: 1_000,
@@ -177,7 +179,7 @@ mod tests {
         };
         let rule = ShareOfRoom {
             share: RULE,
-            room: Room::Both,
+            room: BackpressureSignal::Both,
         };
         assert_eq!(rule.next(2, 65_535, full), 1);
         assert_eq!(rule.next(1, 65_535, full), 1);

@@ -1,6 +1,4 @@
 //! What a fast publisher asks for, and how it behaves where clients differ.
-//!
-//! Leans on `machine` and the words of `nats`.
 
 use crate::nats::GapMode;
 use tidegate_core::machine::Time;
@@ -69,7 +67,7 @@ impl Profile {
         waits_for_ever: false,
     };
 
-    /// What the Rust client, `jetstream-extra` 0.3.0, does on the wire. `tests/lanes_random.rs`
+    /// What the Rust client, `jetstream-extra` 0.3.0, does on the wire. `tests/wire/lanes_random.rs`
     /// compares it with the crate.
     pub const JETSTREAM_EXTRA: Self = Self {
         gate_before_publish: true,

@@ -1,7 +1,5 @@
 //! The client half of one fast batch: sequences, gate, pings, deadlines, and how the batch ends.
 //!
-//! Leans on `machine`, `profile`, `window` and the words of `nats`; `port` is what goes in and comes out,
-//! `trouble` what ends a batch in gap mode fail, `calls` a way to end that one client has.
 //! The machine knows no message contents: the driver offers, and publishes what an action names.
 
 mod calls;

@@ -1,7 +1,6 @@
 //! All fast batches of one stream: lookup by handle, limits in flight, idle timers.
 //!
-//! Every operation on the way of a message costs the same, however many batches are open. Leans on
-//! `ingest` and `machine`.
+//! Every operation on the way of a message costs the same, however many batches are open.
 
 use std::collections::BTreeSet;
 

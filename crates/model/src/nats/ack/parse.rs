@@ -2,7 +2,7 @@
 //!
 //! Unknown fields, any order of fields and any white space are fine. What is missing or of the
 //! wrong kind is an error that names the field; nothing that a peer sends panics or recurses without
-//! bound, and only texts with escapes are copied. Leans on `ack` and `error_code`.
+//! bound, and only texts with escapes are copied.
 
 use std::borrow::Cow;
 use std::fmt;

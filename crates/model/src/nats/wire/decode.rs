@@ -1,6 +1,6 @@
 //! Bytes in, frames out: an incremental decoder for either direction.
 //!
-//! Leans on the frames and argument types of `wire`. Verbs may be in any case, arguments stand
+//! Verbs may be in any case, arguments stand
 //! between runs of blanks, and a line may end in a bare LF, as nats-server takes it.
 
 use std::marker::PhantomData;

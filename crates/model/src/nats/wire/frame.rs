@@ -1,6 +1,6 @@
 //! The frames of the client protocol, and how they are written.
 //!
-//! Leans on the argument types of `wire`. Every value of these types can be written and read back
+//! Every value of these types can be written and read back
 //! as the same value, as long as the reader's limits allow its size.
 
 use std::num::NonZeroU32;

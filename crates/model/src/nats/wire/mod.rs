@@ -1,7 +1,7 @@
 //! The NATS client protocol as bytes: frames of both directions, decoded from any split of the
 //! stream and encoded back.
 //!
-//! Leans on `bytes` only. JSON and header blocks are handed out as they stand; what they say is
+//! JSON and header blocks are handed out as they stand; what they say is
 //! the business of others.
 
 mod decode;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::raft::io::Refusal;
 use crate::raft::message::{Append, CatchupId, Channel, Content, Response};
-use crate::raft::seam::Refusal;
 use crate::raft::{RaftDefect, RaftDefects};
 
 type TestNode = Node<u32, u64>;

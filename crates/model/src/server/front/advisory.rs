@@ -1,7 +1,7 @@
 //! What the server tells whoever listens: batches that it has abandoned, and API requests that it has
 //! dropped.
 //!
-//! Leans on `switch` and `names`. ADR-50 [atomic.advisory].
+//! ADR-50 [atomic.advisory].
 
 use serde::Serialize;
 

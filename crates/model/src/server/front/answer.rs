@@ -1,6 +1,4 @@
 //! The server's answers as bytes, on their way to whoever has subscribed to the reply subject.
-//!
-//! Leans on `names` and `switch`, on the bodies of `nats::ack` and on `api_print`.
 
 use std::fmt::Display;
 use std::io::Write as _;

@@ -1,6 +1,4 @@
 //! One client: what it sent so far, what it asked for, and what waits to be written to it.
-//!
-//! Leans on the decoder of `nats::wire`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! A content waits from its arrival until a fact says where it was stored, and is kept there as long
 //! as the stream keeps the message. All of it together is bounded: the oldest content goes first,
-//! and its message can then no longer be read back. Leans on the facts of `server`.
+//! and its message can then no longer be read back.
 
 use std::collections::{BTreeMap, VecDeque};
 

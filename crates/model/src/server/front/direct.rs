@@ -1,7 +1,6 @@
 //! Direct gets: messages read past the API, one or many to a request.
 //!
-//! Answered at once on the reading connection's thread of time, as nats-server does it. Leans on
-//! `stream::read`. Words and order of headers are those of nats-server 2.15.1.
+//! Answered at once on the reading connection's thread of time, as nats-server does it. Words and order of headers are those of nats-server 2.15.1.
 
 use std::sync::Arc;
 

@@ -1,6 +1,4 @@
 //! What server and client say of themselves: `INFO` and `CONNECT`.
-//!
-//! Leans on the versions and lines of `nats`.
 
 use serde::Deserialize;
 use serde_json::json;

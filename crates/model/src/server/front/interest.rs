@@ -2,7 +2,7 @@
 //!
 //! Filters without wildcards are found by one look-up; those with wildcards lie under the tokens
 //! before their first wildcard, so that an inbox filter such as `_INBOX.x.>` is found by one look-up
-//! as well. Leans on `nats::subject`.
+//! as well.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -9,16 +9,16 @@
 //! them; `publish` and `answer` are the two ways between client and server, `advisory` what is told
 //! to whoever listens; `names` numbers batches
 //! and reply subjects, `contents` keeps the bytes of stored messages, `direct` reads them past the
-//! API. Leans on `server`, `stream` and the words of `nats`. Texts and edge cases are those of
+//! API. Texts and edge cases are those of
 //! nats-server 2.15.1, seen on its socket.
 
 mod advisory;
 mod answer;
 mod connection;
 mod contents;
-mod coupled;
 mod direct;
 mod greeting;
+mod in_memory;
 mod interest;
 mod names;
 mod publish;
@@ -26,7 +26,7 @@ mod switch;
 #[cfg(test)]
 mod tests;
 
-pub use coupled::Coupled;
+pub use in_memory::InMemoryServer;
 
 use std::collections::BTreeSet;
 

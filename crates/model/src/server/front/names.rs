@@ -3,7 +3,7 @@
 //! The replies of a fast batch differ in sequence and operation only, so what they have in common is
 //! numbered once, and the tag of a message holds that number, sequence and operation: nothing is
 //! kept for each message. Every other reply subject is kept until its answer, or until many newer
-//! ones have come. Leans on `nats::reply`.
+//! ones have come.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,6 +1,4 @@
 //! What a client publishes: to subscribers, to a stream, to the API, or to nobody.
-//!
-//! Leans on `switch` and `names`, and on `api_json` for calls.
 
 use std::sync::Arc;
 

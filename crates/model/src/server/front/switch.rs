@@ -1,6 +1,4 @@
 //! Brings messages to those who have subscribed, and keeps what waits to be written.
-//!
-//! Leans on `connection` and `interest`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +9,7 @@ use super::interest::{Interest, Subscription};
 use super::{CloseReason, FrontAction};
 use crate::batch::message::ConnectionId;
 use crate::nats::wire::{Line, ServerFrame, put_decimal};
-use crate::net::outbound::{Exceeded, Patience};
+use crate::net::outbound::{Exceeded, SlowConsumerLimits};
 use tidegate_core::machine::{Sink, Time};
 
 /// A message on its way to subscribers.
@@ -28,7 +26,7 @@ pub(super) struct Parcel<'a> {
 pub(super) struct Switch {
     connections: BTreeMap<ConnectionId, Connection>,
     interest: Interest,
-    patience: Patience,
+    patience: SlowConsumerLimits,
     /// Most bytes that a socket takes at once.
     socket_bytes: u64,
     /// The moment of the call that is at work.
@@ -39,7 +37,7 @@ pub(super) struct Switch {
 }
 
 impl Switch {
-    pub(super) const fn new(patience: Patience, socket_bytes: u64) -> Self {
+    pub(super) const fn new(patience: SlowConsumerLimits, socket_bytes: u64) -> Self {
         Self {
             connections: BTreeMap::new(),
             interest: Interest::new(),

@@ -1,7 +1,7 @@
 //! The front in bytes. What is expected here is what nats-server 2.15.1 wrote on its socket.
 
 use super::*;
-use crate::net::outbound::Patience;
+use crate::net::outbound::SlowConsumerLimits;
 use crate::server::{ServerModel, Source};
 use tidegate_core::machine::Machine as _;
 
@@ -9,7 +9,7 @@ const CONNECT: &str = r#"CONNECT {"verbose":false,"headers":true,"no_responders"
 
 /// A server with clients, in bytes.
 struct Lab {
-    coupled: Coupled,
+    coupled: InMemoryServer,
     now: Time,
     actions: Vec<FrontAction>,
 }
@@ -26,7 +26,7 @@ impl Lab {
     fn of(model: ServerModel, options: Options) -> Self {
         let server = Server::new(model);
         Self {
-            coupled: Coupled::new(server, options, Source::Ingest),
+            coupled: InMemoryServer::new(server, options, Source::Ingest),
             now: Time::from_secs(1),
             actions: Vec::new(),
         }
@@ -327,7 +327,7 @@ fn a_client_without_headers_gets_the_payload_alone() {
 /// A server with this patience, a client that publishes, and one that has subscribed to `x`.
 fn before_a_slow_consumer(max_pending: u64, write_deadline: Time) -> Lab {
     let model = ServerModel {
-        patience: Patience {
+        patience: SlowConsumerLimits {
             max_pending,
             write_deadline,
         },

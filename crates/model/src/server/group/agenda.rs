@@ -1,7 +1,7 @@
 //! What comes up in a group of replicas, and when.
 //!
 //! It is asked for at every turn, so each server has what comes up first there at hand, and looks again
-//! only after something of it was changed. Leans on `route` and `replica`.
+//! only after something of it was changed.
 
 use std::ops::{Index, IndexMut};
 

@@ -1,14 +1,12 @@
 //! How a replica applies what is committed: one slice of append entries after the other.
-//!
-//! Leans on `replica`, on `stream` for what an entry does, and on `calls` for who asked for it.
 
 use super::calls::{answer_call, take_call};
 use super::replica::{APPLIED_WHOLLY, Input, Proposal};
-use super::{Around, Group};
+use super::{Group, ServerContext};
 use crate::raft::LogIndex;
 use crate::raft::message::{Record, lengthened};
 use crate::server::Action;
-use crate::stream::Surroundings;
+use crate::stream::StreamContext;
 use tidegate_core::machine::{Sink, Time};
 
 impl Group {
@@ -28,35 +26,35 @@ impl Group {
         &mut self,
         now: Time,
         index: usize,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) -> Option<u8> {
         let applying = std::mem::take(&mut self.members[index].applying);
         self.members[index].apply_end = Time::NEVER;
         // Experiments with flow look at it, and nothing else does.
         let host = &self.members[index].host;
-        let permille = around
+        let permille = context
             .model
             .flow_room
-            .map(|_| host.ingest_permille(around.model));
-        let mut surroundings = around.stream(now, permille.unwrap_or(0));
+            .map(|_| host.ingest_permille(context.model));
+        let mut surroundings = context.stream(now, permille.unwrap_or(0));
         for _ in 0..applying {
             let Some((at, record)) = self.members[index].committed.pop_front() else {
                 break;
             };
-            self.apply(at, &record, index, &mut surroundings, around, out);
+            self.apply(at, &record, index, &mut surroundings, context, out);
             self.tell_applied(at, index, out);
         }
         if self.members[index].host.stream.log().has_new_chunks() {
             self.share_log(index);
         }
-        self.tell_processed(now, index, around, out);
-        self.snapshot(now, index, around, out);
+        self.tell_processed(now, index, context, out);
+        self.snapshot(now, index, context, out);
         self.begin_apply(now, index);
         // Notes on batches that are over by what was applied.
-        self.propose_decided(now, index, around, out);
-        let chooses = self.on_host(now, index, around.servers, out, |host, out| {
-            host.look(now, around.model, out)
+        self.propose_decided(now, index, context, out);
+        let chooses = self.on_host(now, index, context.servers, out, |host, out| {
+            host.look(now, context.model, out)
         });
         chooses.then_some(index as u8)
     }
@@ -67,13 +65,13 @@ impl Group {
         at: LogIndex,
         record: &Record<Proposal>,
         index: usize,
-        surroundings: &mut Surroundings<'_>,
-        around: &Around<'_>,
+        surroundings: &mut StreamContext<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         let mut calls = std::mem::take(&mut self.calls);
         let now = surroundings.now;
-        let (member, mut routed) = self.at_server(now, index, around.servers, out);
+        let (member, mut routed) = self.at_server(now, index, context.servers, out);
         for (place, proposal) in record.content.proposed().iter().enumerate() {
             if (at, place) < member.stable {
                 continue;
@@ -114,7 +112,7 @@ impl Group {
         &mut self,
         now: Time,
         index: usize,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         let member = &self.members[index];
@@ -122,6 +120,6 @@ impl Group {
             processed: member.processed,
             applied: member.applied,
         };
-        self.raft(now, index, input, around, out);
+        self.raft(now, index, input, context, out);
     }
 }

@@ -1,19 +1,17 @@
 //! What clients and the driver ask of a group: calls that go through its proposals, a step-down, and
 //! the draws that it waits for.
-//!
-//! Leans on `raft` and `stream::proposal`.
 
 use std::collections::VecDeque;
 
 use super::replica::Input;
 use super::route::Between;
-use super::{Around, Awaited, CHANCES, Group};
+use super::{Awaited, CHANCES, Group, ServerContext};
 use crate::nats::error_code::ErrorCode;
 use crate::net::link::Passage;
 use crate::raft::{LogIndex, NodeId, Term};
 use crate::server::Action;
 use crate::server::api::{ApiAnswer, ApiCall, ApiFailure, ClusterInfo, FollowerInfo};
-use crate::server::desk::Asked;
+use crate::server::api_pool::QueuedRequest;
 use crate::server::message::ReplyTo;
 use crate::stream::proposal::{CallResult, Called, Proposal};
 use tidegate_core::machine::{Sink, Time};
@@ -27,7 +25,7 @@ impl Group {
         &mut self,
         now: Time,
         span: Time,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         let Some(awaited) = self.drawing.pop_front() else {
@@ -43,11 +41,11 @@ impl Group {
                 (id, input)
             }
         };
-        self.raft(now, usize::from(id.0), input, around, out);
+        self.raft(now, usize::from(id.0), input, context, out);
     }
 
     /// A client of this server asks something; one that stands still reads it later.
-    pub(in crate::server) fn ask(&mut self, now: Time, home: usize, asked: Asked) {
+    pub(in crate::server) fn ask(&mut self, now: Time, home: usize, asked: QueuedRequest) {
         let count = self.servers();
         let at = home % count;
         if self.members[at].host.is_awake(now) {
@@ -59,7 +57,7 @@ impl Group {
     }
 
     /// A request goes on to the leader, as far as this server has heard of one.
-    pub(super) fn pass_on(&mut self, now: Time, at: usize, asked: Asked) {
+    pub(super) fn pass_on(&mut self, now: Time, at: usize, asked: QueuedRequest) {
         let member = &self.members[at];
         let leader = match member.term {
             Some(_) => at,
@@ -74,7 +72,7 @@ impl Group {
     }
 
     /// Requests that have reached their server, with its number.
-    pub(in crate::server) fn take_asked(&mut self) -> Vec<(u8, Asked)> {
+    pub(in crate::server) fn take_asked(&mut self) -> Vec<(u8, QueuedRequest)> {
         std::mem::take(&mut self.asked)
     }
 
@@ -84,11 +82,11 @@ impl Group {
         now: Time,
         server: usize,
         reply: Action,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         let at = server % self.servers();
-        self.on_host(now, at, around.servers, out, |_, out| out.emit(reply));
+        self.on_host(now, at, context.servers, out, |_, out| out.emit(reply));
     }
 
     /// A call that goes through the proposals; without a leader it fails at once.
@@ -97,7 +95,7 @@ impl Group {
         now: Time,
         (to, call): (ReplyTo, ApiCall),
         proposal: Proposal,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         let Some((index, term)) = self.awake_leader(now) else {
@@ -108,8 +106,8 @@ impl Group {
             term,
             entry: proposal,
         };
-        self.raft(now, index, input, around, out);
-        if self.members[index].term.is_none() && !around.switches.refusals_are_silent {
+        self.raft(now, index, input, context, out);
+        if self.members[index].term.is_none() && !context.switches.refusals_are_silent {
             answer_call(to, call, Err(unavailable()), out);
         }
     }
@@ -158,10 +156,10 @@ impl Group {
         &mut self,
         leader: usize,
         drained: &[Proposal],
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
-        if !around.switches.refusals_are_silent {
+        if !context.switches.refusals_are_silent {
             let calls = drained
                 .iter()
                 .filter(|one| matches!(one, Proposal::Purge(_) | Proposal::Delete(_)));

@@ -2,16 +2,16 @@
 //! and routes that are down, held, slow or narrow.
 //!
 //! A process that ends takes with it what only its memory had. Its log of RAFT and its store are as
-//! the disk has them; what the store has is not applied again. Leans on `raft` and `disturb`.
+//! the disk has them; what the store has is not applied again.
 
 use super::replica::{APPLIED_WHOLLY, Input, Member, Snapshot};
 use super::route::Between;
-use super::{Around, Group, lost};
+use super::{Group, ServerContext, lost};
 use crate::net::limit::Limit;
 use crate::raft::message::Position;
 use crate::raft::{LogIndex, Restart};
 use crate::server::Action;
-use crate::server::disturb::{Disturbance, Routes};
+use crate::server::disturb::{NodeFault, Routes};
 use crate::server::message::Loss;
 use crate::server::model::ServerDefect;
 use crate::stream::Stream;
@@ -34,35 +34,35 @@ impl Group {
     }
 
     /// Something befalls the server of a replica.
-    pub(in crate::server) fn befall(
+    pub(in crate::server) fn inject(
         &mut self,
         now: Time,
         index: usize,
-        what: Disturbance,
-        around: &Around<'_>,
+        what: NodeFault,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         if index >= self.servers() {
             return;
         }
-        self.sync(now, index, around, out);
+        self.sync(now, index, context, out);
         match what {
-            Disturbance::Kill | Disturbance::PowerLoss => {
+            NodeFault::Kill | NodeFault::PowerLoss => {
                 self.end(now, index, out);
                 // It leads no more: what its batches come to is not its to tell.
-                self.on_host(now, index, around.servers, out, |host, out| {
-                    host.befall(what, out);
+                self.on_host(now, index, context.servers, out, |host, out| {
+                    host.inject(what, out);
                 });
             }
-            Disturbance::Shutdown => self.shut_down(now, index, around, out),
-            Disturbance::Start => self.start(now, index, around, out),
-            Disturbance::Freeze(_)
-            | Disturbance::SlowDisk(_)
-            | Disturbance::QuickenDisk(_)
-            | Disturbance::HoldDisk(_) => {
+            NodeFault::Shutdown => self.shut_down(now, index, context, out),
+            NodeFault::Start => self.start(now, index, context, out),
+            NodeFault::Freeze(_)
+            | NodeFault::SlowDisk(_)
+            | NodeFault::QuickenDisk(_)
+            | NodeFault::HoldDisk(_) => {
                 let member = &mut self.members[index];
-                member.host.befall(what, out);
-                if !around
+                member.host.inject(what, out);
+                if !context
                     .model
                     .defects
                     .contains(&ServerDefect::DeposedLeaderSpeaks)
@@ -73,26 +73,26 @@ impl Group {
                     member.write_end = member.host.write_end(member.write_end, 0);
                 }
             }
-            Disturbance::CutRoutes(routes) => {
+            NodeFault::CutRoutes(routes) => {
                 for (from, to) in routes.ends(index, self.servers()) {
                     self.cut(from, to, Loss::RouteDown, out);
                 }
             }
-            Disturbance::MendRoutes(routes) => {
+            NodeFault::MendRoutes(routes) => {
                 for (from, to) in routes.ends(index, self.servers()) {
                     self.mend(now, from, to);
                 }
             }
-            Disturbance::HoldRoutes(routes, until) => {
+            NodeFault::HoldRoutes(routes, until) => {
                 self.each_route(index, routes, |route| route.hold(until));
             }
-            Disturbance::SlowRoutes(routes, by) => {
+            NodeFault::SlowRoutes(routes, by) => {
                 self.each_route(index, routes, |route| route.slower += by);
             }
-            Disturbance::QuickenRoutes(routes, by) => {
+            NodeFault::QuickenRoutes(routes, by) => {
                 self.each_route(index, routes, |route| route.slower = route.slower - by);
             }
-            Disturbance::LimitRoutes(routes, bits_per_second, until) => {
+            NodeFault::LimitRoutes(routes, bits_per_second, until) => {
                 let limit = Limit {
                     from: now,
                     until,
@@ -147,13 +147,13 @@ impl Group {
         &mut self,
         now: Time,
         index: usize,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         if self.leading() == Some(index as u8) && self.step_down(now, out).is_ok() {
             self.ending = Some(index);
         } else {
-            self.befall(now, index, Disturbance::Kill, around, out);
+            self.inject(now, index, NodeFault::Kill, context, out);
         }
     }
 
@@ -162,33 +162,39 @@ impl Group {
         &mut self,
         now: Time,
         index: usize,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         if self.ending == Some(index) && self.members[index].term.is_none() {
             self.ending = None;
-            self.befall(now, index, Disturbance::Kill, around, out);
+            self.inject(now, index, NodeFault::Kill, context, out);
         }
     }
 
-    fn start(&mut self, now: Time, index: usize, around: &Around<'_>, out: &mut dyn Sink<Action>) {
+    fn start(
+        &mut self,
+        now: Time,
+        index: usize,
+        context: &ServerContext<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
         self.ending = self.ending.filter(|ending| *ending != index);
         let Some(how) = self.members[index].host.went_down() else {
             return;
         };
-        self.members[index].host.befall(Disturbance::Start, out);
-        self.begin_syncs(now, index, around);
+        self.members[index].host.inject(NodeFault::Start, out);
+        self.begin_syncs(now, index, context);
         for from in (0..self.servers()).filter(|from| *from != index) {
             self.mend(now, from, index);
         }
         if how == Restart::AfterPowerLoss {
-            self.set_stream(index, None, around);
+            self.set_stream(index, None, context);
         }
         let member = &mut self.members[index];
         (member.processed, member.applied) = (LogIndex(0), LogIndex(0));
         member.handed_over = LogIndex(0);
         (member.prefix, member.starts) = (0, Some(how));
-        self.raft(now, index, Input::Restarted(how), around, out);
+        self.raft(now, index, Input::Restarted(how), context, out);
         self.members[index].starts = None;
     }
 
@@ -198,7 +204,7 @@ impl Group {
         &mut self,
         index: usize,
         snapshot: Option<(LogIndex, &Snapshot)>,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
     ) {
         let config = self.stream().config().clone();
         let (at, from) = match snapshot {
@@ -210,7 +216,7 @@ impl Group {
         // A snapshot has messages, and no batches.
         stream.crash(&mut Vec::new());
         // It was valid as an update when it was made one, and is the same otherwise.
-        let _ = stream.update(config, around.model.version, &mut Vec::new());
+        let _ = stream.update(config, context.model.version, &mut Vec::new());
         let member = &mut self.members[index];
         member.host.stream = stream;
         member.stable = (at, APPLIED_WHOLLY);
@@ -223,7 +229,7 @@ impl Group {
         now: Time,
         index: usize,
         last: Position,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
     ) {
         if last.index >= self.members[index].stable.0 {
             return;
@@ -244,7 +250,7 @@ impl Group {
             next = next.next();
         }
         let snapshot = snapshot.as_ref().map(|(at, state)| (*at, state));
-        self.set_stream(index, snapshot, around);
+        self.set_stream(index, snapshot, context);
         let member = &mut self.members[index];
         (member.processed, member.applied) = (at, at);
         member.handed_over = member.handed_over.min(last.index);

@@ -2,26 +2,25 @@
 //!
 //! A message enters at the server that its client is connected to and goes on to the leader, which
 //! checks and proposes it; every replica applies what is committed, and the leader's answers go back
-//! the same way. `replica` is what each does with RAFT, `route` what lies between two. Leans on `host`,
-//! `raft`, `stream::proposal` and `net::link`.
+//! the same way. `replica` is what each does with RAFT, `route` what lies between two.
 
 mod agenda;
 mod apply;
 mod calls;
+mod events;
 mod fault;
 mod replica;
 mod route;
 mod snapshot;
-mod told;
 
 use std::collections::VecDeque;
 
+use super::api_pool::QueuedRequest;
 use super::cluster::Servers;
-use super::desk::Asked;
 use super::host::Host;
 use super::message::{ConnectionId, Fact, Loss, Publish, Reply, ReplyTo};
 use super::model::ClusterModel;
-use super::{Action, Around, Source, lost, unheard};
+use super::{Action, ServerContext, Source, lost, unheard};
 use crate::nats::StreamSequence;
 use crate::net::link::Link;
 use crate::raft::{self, NodeId, Range, Term};
@@ -44,7 +43,7 @@ pub(super) struct Group {
     told: StreamSequence,
     calls: Calls,
     /// Requests that have reached their server, with its number.
-    asked: Vec<(u8, Asked)>,
+    asked: Vec<(u8, QueuedRequest)>,
     /// What waits for a draw, in the order in which it was asked for.
     drawing: VecDeque<Awaited>,
     /// The leader whose process ends as soon as it has handed over.
@@ -82,14 +81,14 @@ impl Group {
     pub(super) fn new(
         now: Time,
         stream: &Stream,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) -> Self {
         let replicas = stream.config().num_replicas.max(1) as u8;
-        let model = around.model.cluster;
+        let model = context.model.cluster;
         let settings = raft::Settings {
             members: replicas,
-            sync_always: around.model.disk.syncs(),
+            sync_always: context.model.disk.syncs(),
             ..model.raft
         };
         let count = usize::from(replicas);
@@ -114,9 +113,9 @@ impl Group {
             next: Coming::NOTHING,
             inward: agenda::inward(count),
         };
-        group.elect_first(now, around, out);
+        group.elect_first(now, context, out);
         for index in 0..count {
-            group.begin_syncs(now, index, around);
+            group.begin_syncs(now, index, context);
         }
         group.look_ahead();
         group
@@ -170,7 +169,7 @@ impl Group {
             | Between::Interest(_)
             | Between::Answer(..)
             | Between::Call(_)
-            | Between::Told(_) => None,
+            | Between::RoutedReply(_) => None,
         });
         inside.chain(routed)
     }
@@ -184,7 +183,7 @@ impl Group {
             | Between::Interest(_)
             | Between::Publish(_)
             | Between::Call(_)
-            | Between::Told(_) => None,
+            | Between::RoutedReply(_) => None,
         });
         inside.chain(routed)
     }
@@ -213,10 +212,10 @@ impl Group {
         &mut self,
         now: Time,
         (from, publish): (ConnectionId, Publish),
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
-        let at = home(around.servers, from, self.servers());
+        let at = home(context.servers, from, self.servers());
         let publish = if self.members.all()[at].host.is_troubled() {
             match self.members[at].host.let_in(now, publish, out) {
                 Some(publish) => publish,
@@ -225,7 +224,7 @@ impl Group {
         } else {
             publish
         };
-        self.read(now, at, publish, around, out);
+        self.read(now, at, publish, context, out);
     }
 
     /// A server reads a message of a client.
@@ -234,12 +233,12 @@ impl Group {
         now: Time,
         at: usize,
         publish: Publish,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         if self.members[at].term.is_some() {
             let host = self.host_for_message(at);
-            return host.push(now, publish, around.model, out);
+            return host.push(now, publish, context.model, out);
         }
         match self.members[at].interested() {
             Some(leader) => {
@@ -258,15 +257,15 @@ impl Group {
         now: Time,
         member: u8,
         source: Source,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) -> bool {
         self.on_host(
             now,
             usize::from(member),
-            around.servers,
+            context.servers,
             out,
-            |host, out| host.serve(now, source, around.model, out),
+            |host, out| host.serve(now, source, context.model, out),
         )
     }
 
@@ -287,43 +286,47 @@ impl Group {
     }
 
     /// Handles the next thing that is due; the member whose loop has to choose, if one has.
-    pub(super) fn wake(&mut self, around: &Around<'_>, out: &mut dyn Sink<Action>) -> Option<u8> {
+    pub(super) fn wake(
+        &mut self,
+        context: &ServerContext<'_>,
+        out: &mut dyn Sink<Action>,
+    ) -> Option<u8> {
         let (at, due) = self.next()?;
         let chooses = match due {
             Due::Arrival(route) => {
-                self.arrive(at, route, around, out);
+                self.arrive(at, route, context, out);
                 return None;
             }
             Due::Thaw(index) => {
                 let member = &mut self.members[index];
                 let leads = member.term.is_some();
-                for publish in member.host.read_again(at, leads, around.model) {
-                    self.read(at, index, publish, around, out);
+                for publish in member.host.read_again(at, leads, context.model) {
+                    self.read(at, index, publish, context, out);
                 }
                 return None;
             }
             Due::Written(index) => {
-                self.sync(at, index, around, out);
+                self.sync(at, index, context, out);
                 self.members[index].write_end = Time::NEVER;
-                self.raft(at, index, Input::Written, around, out);
+                self.raft(at, index, Input::Written, context, out);
                 return None;
             }
             Due::Raft(index) => {
-                self.on_node(at, index, around, out, |node, actions| {
+                self.on_node(at, index, context, out, |node, actions| {
                     node.wake(at, actions);
                 });
                 return None;
             }
-            Due::Applied(index) => return self.end_apply(at, index, around, out),
+            Due::Applied(index) => return self.end_apply(at, index, context, out),
             Due::Turn(index) => {
-                let chooses = self.end_turn(at, index, around, out);
+                let chooses = self.end_turn(at, index, context, out);
                 (index, chooses)
             }
             Due::Timers(index) => {
-                let advisory = around.switches.fast.idle_advisory;
-                let chooses = self.on_host(at, index, around.servers, out, |host, out| {
+                let advisory = context.switches.fast.idle_advisory;
+                let chooses = self.on_host(at, index, context.servers, out, |host, out| {
                     host.expire(at, advisory, out);
-                    host.look(at, around.model, out)
+                    host.look(at, context.model, out)
                 });
                 (index, chooses)
             }
@@ -353,7 +356,13 @@ impl Group {
         }
     }
 
-    fn arrive(&mut self, now: Time, route: usize, around: &Around<'_>, out: &mut dyn Sink<Action>) {
+    fn arrive(
+        &mut self,
+        now: Time,
+        route: usize,
+        context: &ServerContext<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
         let count = self.servers();
         let (from, to) = (route / count, route % count);
         let Some((_, between)) = self.routes[route].under_way.pop_front() else {
@@ -362,7 +371,7 @@ impl Group {
         match between {
             Between::Raft(message) => {
                 let from = NodeId(from as u8);
-                self.raft(now, to, Input::Received { from, message }, around, out);
+                self.raft(now, to, Input::Received { from, message }, context, out);
             }
             Between::Interest(term) => self.members[to].interest[from] = term,
             // Who does not lead any more has no subscription: lost, and nobody hears of it.
@@ -371,12 +380,12 @@ impl Group {
             }
             Between::Publish(publish) => {
                 let host = self.host_for_message(to);
-                host.push(now, publish, around.model, out);
+                host.push(now, publish, context.model, out);
             }
             Between::Answer(to, reply) => out.emit(Action::Send { to, reply }),
             Between::Call(asked) if from == to => self.pass_on(now, to, asked),
             Between::Call(asked) => self.asked.push((to as u8, asked)),
-            Between::Told(told) => out.emit(told.into()),
+            Between::RoutedReply(told) => out.emit(told.into()),
         }
     }
 
@@ -384,7 +393,7 @@ impl Group {
         &mut self,
         now: Time,
         index: usize,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) -> bool {
         if self.members[index].term.is_none() {
@@ -392,16 +401,16 @@ impl Group {
             for publish in self.members[index].host.drop_turn() {
                 lost(publish.frame(), Loss::NoLeader, out);
             }
-            return self.on_host(now, index, around.servers, out, |host, out| {
-                host.go_on(now, around.model, out)
+            return self.on_host(now, index, context.servers, out, |host, out| {
+                host.go_on(now, context.model, out)
             });
         }
-        let permille = self.members[index].host.ingest_permille(around.model);
-        let surroundings = around.stream(now, permille);
-        let chooses = self.on_host(now, index, around.servers, out, |host, out| {
-            host.end_turn(now, &surroundings, around.model, out)
+        let permille = self.members[index].host.ingest_permille(context.model);
+        let surroundings = context.stream(now, permille);
+        let chooses = self.on_host(now, index, context.servers, out, |host, out| {
+            host.end_turn(now, &surroundings, context.model, out)
         });
-        self.propose_decided(now, index, around, out);
+        self.propose_decided(now, index, context, out);
         chooses
     }
 

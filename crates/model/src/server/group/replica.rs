@@ -1,17 +1,15 @@
 //! What each replica of a group does with RAFT: it proposes, writes, leads and steps down.
-//!
-//! Leans on `raft` and `stream::proposal`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::events::word;
 use super::route::Between;
 pub(super) use super::snapshot::Snapshot;
-use super::told::word;
-use super::{Around, Awaited, Group};
+use super::{Awaited, Group, ServerContext};
 use crate::net::link::Passage;
+use crate::raft::io::Write;
 use crate::raft::message::Record;
-use crate::raft::seam::Write;
 use crate::raft::{self, Entry, LogIndex, Node, NodeId, RaftEvent, Restart, Term};
 use crate::server::host::Host;
 use crate::server::message::Loss;
@@ -111,14 +109,14 @@ impl Group {
         &mut self,
         now: Time,
         index: usize,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         let mut proposals = self.members[index].host.stream.take_proposals();
         while !proposals.is_empty() {
             let member = &self.members[index];
             let Some(term) = member.term else {
-                return self.refuse(now, index, &proposals, around, out);
+                return self.refuse(now, index, &proposals, context, out);
             };
             // The first begins a write, and while the disk writes all others get in alike.
             let entries = if member.node.is_busy() {
@@ -128,12 +126,18 @@ impl Group {
                 proposals.drain(..together).collect()
             };
             let frame = entries.first().and_then(Proposal::frame);
-            let tried = (!around.switches.refusals_are_silent).then(|| entries.clone());
-            self.raft(now, index, Input::ProposeAll { term, entries }, around, out);
+            let tried = (!context.switches.refusals_are_silent).then(|| entries.clone());
+            self.raft(
+                now,
+                index,
+                Input::ProposeAll { term, entries },
+                context,
+                out,
+            );
             if self.members[index].term.is_none() {
                 // Overrun: the leader steps down over this very proposal, which it does not take.
                 match tried {
-                    Some(tried) => self.refuse(now, index, &tried, around, out),
+                    Some(tried) => self.refuse(now, index, &tried, context, out),
                     None => lost(frame, Loss::NoLeader, out),
                 }
             }
@@ -146,10 +150,10 @@ impl Group {
         now: Time,
         index: usize,
         input: Input,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
-        self.on_node(now, index, around, out, |node, actions| {
+        self.on_node(now, index, context, out, |node, actions| {
             node.step(now, input, actions);
         });
     }
@@ -159,17 +163,17 @@ impl Group {
         &mut self,
         now: Time,
         index: usize,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
         act: impl FnOnce(&mut Node<Proposal, Snapshot>, &mut Vec<RaftAction>),
     ) {
         let mut actions = std::mem::take(&mut self.wanted);
         act(&mut self.members[index].node, &mut actions);
         for action in actions.drain(..) {
-            self.take(now, index, action, around, out);
+            self.take(now, index, action, context, out);
         }
         self.wanted = actions;
-        self.end_if_handed_over(now, index, around, out);
+        self.end_if_handed_over(now, index, context, out);
     }
 
     fn take(
@@ -177,7 +181,7 @@ impl Group {
         now: Time,
         index: usize,
         action: RaftAction,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         match action {
@@ -189,7 +193,7 @@ impl Group {
                 let _ = self.send(now, index, usize::from(to.0), Between::Raft(message));
             }
             RaftAction::Write(write) => {
-                let cost = self.write_cost(index, write, around.model);
+                let cost = self.write_cost(index, write, context.model);
                 let member = &mut self.members[index];
                 let records = if member.host.stream.writes_files() {
                     write.records
@@ -214,21 +218,21 @@ impl Group {
                 self.begin_apply(now, index);
             }
             RaftAction::Restore { index: at, state } => {
-                self.restore(index, at, &state, around);
+                self.restore(index, at, &state, context);
                 self.tell_applied(at, index, out);
-                self.tell_processed(now, index, around, out);
+                self.tell_processed(now, index, context, out);
             }
             RaftAction::Lead { term } => {
                 self.tell(index, RaftEvent::Led { term }, out);
-                self.lead(now, index, term, around, out);
+                self.lead(now, index, term, context, out);
             }
             RaftAction::SteppedDown { drained, .. } => {
-                self.stepped_down(now, index, &drained, around, out);
+                self.stepped_down(now, index, &drained, context, out);
             }
             RaftAction::Fact(fact) => {
                 self.tell_fact(index, &fact, out);
                 if let raft::Fact::Truncated { last } = fact {
-                    self.take_back(now, index, last, around);
+                    self.take_back(now, index, last, context);
                 }
             }
             // Who is refused steps down or has done so: nothing in flight counts any more.
@@ -242,7 +246,7 @@ impl Group {
         &mut self,
         now: Time,
         index: usize,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         let member = &self.members[index];
@@ -251,14 +255,14 @@ impl Group {
         if now < due || stands_still {
             return;
         }
-        self.members[index].sync_due = around.model.disk.next_sync(due, now);
-        self.raft(now, index, Input::Synced, around, out);
+        self.members[index].sync_due = context.model.disk.next_sync(due, now);
+        self.raft(now, index, Input::Synced, context, out);
     }
 
     /// A process opens its store: syncs in the background begin.
-    pub(super) fn begin_syncs(&mut self, now: Time, index: usize, around: &Around<'_>) {
+    pub(super) fn begin_syncs(&mut self, now: Time, index: usize, context: &ServerContext<'_>) {
         let of = self.servers();
-        self.members[index].sync_due = around.model.disk.first_sync(now, index, of);
+        self.members[index].sync_due = context.model.disk.first_sync(now, index, of);
     }
 
     fn write_cost(&self, index: usize, write: Write, model: &ServerModel) -> Time {
@@ -279,18 +283,18 @@ impl Group {
         now: Time,
         index: usize,
         term: Term,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         self.members[index].term = Some(term);
         self.broadcast(now, index, &Between::Interest(Some(term)));
         self.tell_leader(out);
         self.tell_rewound(index, out);
-        self.on_host(now, index, around.servers, out, |host, out| {
+        self.on_host(now, index, context.servers, out, |host, out| {
             host.with_facts(out, |stream, effects| {
-                stream.lead(&around.stream(now, 0), effects);
+                stream.lead(&context.stream(now, 0), effects);
             });
-            host.look(now, around.model, out)
+            host.look(now, context.model, out)
         });
     }
 
@@ -299,22 +303,22 @@ impl Group {
         now: Time,
         index: usize,
         drained: &[Proposal],
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         if self.members[index].term.take().is_none() {
             return;
         }
-        self.drop_calls(index, drained, around, out);
+        self.drop_calls(index, drained, context, out);
         self.broadcast(now, index, &Between::Interest(None));
         self.tell_leader(out);
-        self.on_host(now, index, around.servers, out, |host, out| {
+        self.on_host(now, index, context.servers, out, |host, out| {
             host.with_facts(out, |stream, effects| {
-                stream.step_down(&around.stream(now, 0), effects);
+                stream.step_down(&context.stream(now, 0), effects);
             });
             false
         });
-        self.refuse(now, index, drained, around, out);
+        self.refuse(now, index, drained, context, out);
     }
 
     /// Nothing comes of these proposals.
@@ -323,13 +327,13 @@ impl Group {
         now: Time,
         index: usize,
         proposals: &[Proposal],
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
-        self.on_host(now, index, around.servers, out, |_, out| {
+        self.on_host(now, index, context.servers, out, |_, out| {
             for proposal in proposals {
                 match proposal.asked_by() {
-                    Some(publish) if !around.switches.refusals_are_silent => unheard(publish, out),
+                    Some(publish) if !context.switches.refusals_are_silent => unheard(publish, out),
                     _ => lost(proposal.frame(), Loss::NoLeader, out),
                 }
             }
@@ -342,11 +346,11 @@ impl Group {
     pub(super) fn elect_first(
         &mut self,
         now: Time,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         let mut told: Vec<Action> = Vec::new();
-        self.raft(now, 0, Input::Campaign, around, &mut told);
+        self.raft(now, 0, Input::Campaign, context, &mut told);
         while self.members[0].term.is_none() || self.under_way().next().is_some() {
             for route in self.routes.all_mut() {
                 for (passage, _) in &mut route.under_way {
@@ -363,7 +367,7 @@ impl Group {
             if self.due() > now {
                 break;
             }
-            self.wake(around, &mut told);
+            self.wake(context, &mut told);
         }
         let of_raft = |action: &Action| matches!(action, Action::Raft { .. });
         told.into_iter()

@@ -1,6 +1,4 @@
 //! What lies between the servers of a group, and what travels there.
-//!
-//! Leans on `raft` for messages and on `net::link`.
 
 use std::collections::VecDeque;
 
@@ -12,8 +10,8 @@ use crate::net::link::{Link, Passage};
 use crate::raft::Term;
 use crate::raft::message::Message;
 use crate::server::api::{ApiAnswer, ApiCall, ApiFailure};
+use crate::server::api_pool::QueuedRequest;
 use crate::server::cluster::Servers;
-use crate::server::desk::Asked;
 use crate::server::message::{AtomicFact, ConnectionId, Fact, Loss, Publish, Reply, ReplyTo};
 use crate::server::{Action, lost};
 use crate::stream::proposal::Proposal;
@@ -35,22 +33,22 @@ pub(super) enum Between {
     /// An answer for a client of the receiver.
     Answer(ReplyTo, Reply),
     /// A request of the API, of a client of the sender.
-    Call(Asked),
+    Call(QueuedRequest),
     /// The answer to such a request, for a client of the receiver.
-    Told(Box<Told>),
+    RoutedReply(Box<RoutedReply>),
 }
 
 /// An answer of the API.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Told {
+pub(super) struct RoutedReply {
     to: ReplyTo,
     call: ApiCall,
     answer: Result<ApiAnswer, ApiFailure>,
 }
 
-impl From<Box<Told>> for Action {
-    fn from(told: Box<Told>) -> Self {
-        let Told { to, call, answer } = *told;
+impl From<Box<RoutedReply>> for Action {
+    fn from(told: Box<RoutedReply>) -> Self {
+        let RoutedReply { to, call, answer } = *told;
         Self::ApiReply { to, call, answer }
     }
 }
@@ -62,7 +60,7 @@ impl Between {
             Self::Publish(publish) => lost(publish.frame(), loss, out),
             Self::Answer(to, reply) => out.emit(Action::Lost { to, reply, loss }),
             // RAFT asks again, and interest is told again; who asks the API waits in vain.
-            Self::Raft(_) | Self::Interest(_) | Self::Call(_) | Self::Told(_) => {}
+            Self::Raft(_) | Self::Interest(_) | Self::Call(_) | Self::RoutedReply(_) => {}
         }
     }
 
@@ -72,7 +70,7 @@ impl Between {
             Self::Interest(_) => ROUTE_BYTES,
             Self::Publish(publish) => ROUTE_BYTES + u64::from(publish.wire_bytes),
             Self::Answer(..) | Self::Call(_) => 3 * ROUTE_BYTES,
-            Self::Told(_) => API_ANSWER_BYTES,
+            Self::RoutedReply(_) => API_ANSWER_BYTES,
         }
     }
 }
@@ -122,9 +120,9 @@ impl Sink<Action> for Routed<'_> {
                     return self.out.emit(Action::ApiReply { to, call, answer });
                 }
                 let route = &mut self.routes[self.index * self.replicas + home];
-                let told = Box::new(Told { to, call, answer });
+                let told = Box::new(RoutedReply { to, call, answer });
                 // One that the route loses reaches nobody.
-                let _ = route.send(self.now, Between::Told(told));
+                let _ = route.send(self.now, Between::RoutedReply(told));
             }
             Action::Fact(fact) if !self.tells(&fact) => {}
             Action::Fact(_)

@@ -1,11 +1,9 @@
 //! Snapshots of a stream: when a replica takes one, and how it takes one over.
-//!
-//! Leans on `raft` for what they are in a log.
 
 use std::sync::Arc;
 
 use super::replica::{APPLIED_WHOLLY, Input};
-use super::{Around, Group};
+use super::{Group, ServerContext};
 use crate::raft::{LogIndex, State};
 use crate::server::Action;
 use crate::stream::Stream;
@@ -42,7 +40,7 @@ impl Group {
         &mut self,
         now: Time,
         index: usize,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         let member = &self.members[index];
@@ -67,7 +65,7 @@ impl Group {
             },
             force: false,
         };
-        self.raft(now, index, input, around, out);
+        self.raft(now, index, input, context, out);
     }
 
     /// Takes a snapshot over; one that its own disk had has nothing new for a store that was not lost.
@@ -76,11 +74,11 @@ impl Group {
         index: usize,
         at: LogIndex,
         state: &Snapshot,
-        around: &Around<'_>,
+        context: &ServerContext<'_>,
     ) {
         let member = &self.members[index];
         if member.starts.is_none() || member.stable.0 < at {
-            self.set_stream(index, Some((at, state)), around);
+            self.set_stream(index, Some((at, state)), context);
         }
         let member = &mut self.members[index];
         member.prefix = state.prefix;

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use super::super::disturb::{Disturbance, Routes};
+use super::super::disturb::{NodeFault, Routes};
 use super::group::{ends, lab, lab_with, replicas};
 use super::*;
 
 impl Lab {
-    fn befall(&mut self, server: u8, what: Disturbance) {
+    fn inject(&mut self, server: u8, what: NodeFault) {
         assert!(
             self.server
-                .befall(self.now, server, what, &mut self.actions),
+                .inject(self.now, server, what, &mut self.actions),
             "{what:?}"
         );
         self.note();
@@ -41,17 +41,17 @@ fn a_server_that_was_killed_has_its_stream_and_no_batch() {
     lab.send(0, START, 1);
     lab.send(0, APPEND, 2);
     lab.write("t.a", lab.fast(0, APPEND, 3), 1, &[]);
-    lab.befall(0, Disturbance::Kill);
+    lab.inject(0, NodeFault::Kill);
     assert_eq!(lab.losses(), [(3, Loss::ServerDown)], "it was in the queue");
     assert!(lab.send(0, APPEND, 4).is_empty(), "nobody is there");
     assert_eq!(lab.losses().len(), 2);
-    lab.befall(0, Disturbance::Start);
+    lab.inject(0, NodeFault::Start);
     let unknown = ["0.5 refused 10208: batch publish ID unknown"];
     assert_eq!(lab.send(0, APPEND, 5), unknown);
     assert_eq!(lab.plain("t.a", 1, &[]), ["pub 3"]);
     let again = lab
         .server
-        .befall(lab.now, 0, Disturbance::Start, &mut lab.actions);
+        .inject(lab.now, 0, NodeFault::Start, &mut lab.actions);
     assert!(!again, "it is up");
 }
 
@@ -59,7 +59,7 @@ fn a_server_that_was_killed_has_its_stream_and_no_batch() {
 fn a_server_that_stands_still_reads_what_was_sent_when_it_goes_on() {
     let mut lab = Lab::new(|_| {});
     lab.send(0, START, 1);
-    lab.befall(0, Disturbance::Freeze(lab.now + Time::from_secs(5)));
+    lab.inject(0, NodeFault::Freeze(lab.now + Time::from_secs(5)));
     lab.flow = 2;
     assert!(lab.send(0, APPEND, 2).is_empty());
     lab.pass(Time::from_secs(4));
@@ -72,14 +72,14 @@ fn a_server_that_stands_still_reads_what_was_sent_when_it_goes_on() {
 #[test]
 fn a_write_takes_as_long_as_a_slow_disk_needs() {
     let mut lab = Lab::new(|config| config.storage = crate::stream::config::Storage::File);
-    lab.befall(0, Disturbance::SlowDisk(Time::from_millis(50)));
+    lab.inject(0, NodeFault::SlowDisk(Time::from_millis(50)));
     lab.write("t.a", Control::Plain, 1, &[]);
     lab.pass(Time::from_millis(49));
     assert!(std::mem::take(&mut lab.sent).is_empty());
     lab.pass(Time::from_millis(2));
     assert_eq!(std::mem::take(&mut lab.sent), ["pub 1"]);
-    lab.befall(0, Disturbance::QuickenDisk(Time::from_millis(50)));
-    lab.befall(0, Disturbance::HoldDisk(lab.now + Time::from_secs(1)));
+    lab.inject(0, NodeFault::QuickenDisk(Time::from_millis(50)));
+    lab.inject(0, NodeFault::HoldDisk(lab.now + Time::from_secs(1)));
     lab.write("t.a", Control::Plain, 1, &[]);
     lab.pass(Time::from_millis(999));
     assert!(std::mem::take(&mut lab.sent).is_empty());
@@ -90,15 +90,15 @@ fn a_write_takes_as_long_as_a_slow_disk_needs() {
 /// The log of a replica that was killed is replayed, and what its store has is not stored again.
 #[test]
 fn a_replica_that_comes_back_has_everything_once() {
-    for how in [Disturbance::Kill, Disturbance::PowerLoss] {
+    for how in [NodeFault::Kill, NodeFault::PowerLoss] {
         let mut lab = lab(|_| {});
         lab.send(0, START, 1);
         lab.send(0, APPEND, 2);
-        lab.befall(2, how);
+        lab.inject(2, how);
         lab.send(0, APPEND, 3);
         lab.send(0, APPEND, 4);
         assert_eq!(ends(&lab), [4, 4, 2]);
-        lab.befall(2, Disturbance::Start);
+        lab.inject(2, NodeFault::Start);
         lab.pass(Time::from_secs(2));
         lab.send(0, APPEND, 5);
         lab.pass(Time::from_secs(2));
@@ -116,7 +116,7 @@ fn a_replica_that_comes_back_has_everything_once() {
 fn a_leader_that_is_killed_is_followed_by_another_after_an_election() {
     let mut lab = lab(|_| {});
     lab.send(0, START, 1);
-    lab.befall(0, Disturbance::Kill);
+    lab.inject(0, NodeFault::Kill);
     assert_eq!(lab.leaders(), [None]);
     assert_eq!(lab.server.leader(), None);
     // The others notice that their connection to it is closed.
@@ -127,7 +127,7 @@ fn a_leader_that_is_killed_is_followed_by_another_after_an_election() {
     assert!(matches!(leader, Some(1 | 2)), "{leader:?}");
     assert_eq!(lab.leaders(), [None, leader]);
     assert_eq!(std::mem::take(&mut lab.sent), ["0.1 ack 1/10"]);
-    lab.befall(0, Disturbance::Start);
+    lab.inject(0, NodeFault::Start);
     lab.pass(Time::from_secs(2));
     assert_eq!(lab.send(0, COMMIT, 2), ["0.2 pub 2 batch 0 count 2"]);
     lab.pass(Time::from_secs(2));
@@ -138,7 +138,7 @@ fn a_leader_that_is_killed_is_followed_by_another_after_an_election() {
 fn a_leader_that_is_asked_to_end_hands_over_first() {
     let mut lab = lab(|_| {});
     lab.send(0, START, 1);
-    lab.befall(0, Disturbance::Shutdown);
+    lab.inject(0, NodeFault::Shutdown);
     assert!(!lab.server.is_up(0) && !lab.server.is_healthy());
     lab.pass(Time::from_millis(50));
     let leader = lab.server.leader();
@@ -147,7 +147,7 @@ fn a_leader_that_is_asked_to_end_hands_over_first() {
     assert_eq!(std::mem::take(&mut lab.sent), ["0.1 ack 1/10"]);
     lab.send(0, APPEND, 2);
     assert_eq!(ends(&lab), [1, 2, 2], "it is gone");
-    lab.befall(0, Disturbance::Start);
+    lab.inject(0, NodeFault::Start);
     assert!(!lab.server.is_healthy(), "it has not caught up");
     lab.send(0, APPEND, 3);
     lab.pass(Time::from_secs(2));
@@ -159,10 +159,10 @@ fn a_leader_that_is_asked_to_end_hands_over_first() {
 fn a_follower_that_is_asked_to_end_ends() {
     let mut lab = lab(|_| {});
     lab.send(0, START, 1);
-    lab.befall(2, Disturbance::Shutdown);
+    lab.inject(2, NodeFault::Shutdown);
     lab.send(0, APPEND, 2);
     assert_eq!((ends(&lab), lab.server.leader()), (vec![2, 2, 1], Some(0)));
-    lab.befall(2, Disturbance::Start);
+    lab.inject(2, NodeFault::Start);
     lab.send(0, APPEND, 3);
     lab.pass(Time::from_secs(2));
     assert_eq!((ends(&lab), lab.leaders()), (vec![3, 3, 3], vec![]));
@@ -173,14 +173,14 @@ fn a_follower_that_is_asked_to_end_ends() {
 fn what_a_leader_takes_that_is_cut_off_is_lost() {
     let mut lab = lab(|_| {});
     lab.send(0, START, 1);
-    lab.befall(0, Disturbance::CutRoutes(Routes::ALL));
+    lab.inject(0, NodeFault::CutRoutes(Routes::ALL));
     assert!(
         lab.send(0, APPEND, 2).is_empty(),
         "taken, and not committed"
     );
     lab.pass(Time::from_secs(25));
     assert!(matches!(lab.server.leader(), Some(1 | 2)));
-    lab.befall(0, Disturbance::MendRoutes(Routes::ALL));
+    lab.inject(0, NodeFault::MendRoutes(Routes::ALL));
     lab.pass(Time::from_secs(3));
     assert_eq!(ends(&lab), [1, 1, 1]);
     assert_eq!(lab.plain("t.a", 1, &[]), ["pub 2"]);
@@ -191,13 +191,13 @@ fn what_a_leader_takes_that_is_cut_off_is_lost() {
 #[test]
 fn a_leader_without_followers_steps_down_when_it_looks_for_its_quorum() {
     let mut lab = lab(|_| {});
-    lab.befall(1, Disturbance::Kill);
-    lab.befall(2, Disturbance::Kill);
+    lab.inject(1, NodeFault::Kill);
+    lab.inject(2, NodeFault::Kill);
     assert!(lab.plain("t.a", 1, &[]).is_empty());
     lab.pass(Time::from_secs(21));
     assert_eq!(lab.server.leader(), None);
     assert_eq!(lab.plain("t.a", 1, &[]), ["0.0 503"]);
-    lab.befall(1, Disturbance::Start);
+    lab.inject(1, NodeFault::Start);
     lab.pass(Time::from_secs(20));
     assert!(lab.server.leader().is_some());
     assert_eq!(
@@ -213,10 +213,10 @@ fn what_nobody_has_synced_is_gone_when_all_lose_power() {
     let mut lab = lab(|_| {});
     assert_eq!(lab.plain("t.a", 1, &[]), ["pub 1"]);
     for server in 0..3 {
-        lab.befall(server, Disturbance::PowerLoss);
+        lab.inject(server, NodeFault::PowerLoss);
     }
     for server in 0..3 {
-        lab.befall(server, Disturbance::Start);
+        lab.inject(server, NodeFault::Start);
     }
     lab.pass(Time::from_secs(20));
     let gone = Fact::Rewound {
@@ -237,7 +237,7 @@ fn what_was_synced_in_the_background_survives_a_loss_of_power() {
         lab.plain("t.a", 1, &[]);
         for server in 0..3 {
             if let Some(span) = trouble {
-                lab.befall(server, Disturbance::Freeze(lab.now + span));
+                lab.inject(server, NodeFault::Freeze(lab.now + span));
             }
         }
         lab.pass(Time::from_secs(119));
@@ -245,10 +245,10 @@ fn what_was_synced_in_the_background_survives_a_loss_of_power() {
             lab.plain("t.b", 1, &[]);
         }
         for server in 0..3 {
-            lab.befall(server, Disturbance::PowerLoss);
+            lab.inject(server, NodeFault::PowerLoss);
         }
         for server in 0..3 {
-            lab.befall(server, Disturbance::Start);
+            lab.inject(server, NodeFault::Start);
         }
         lab.pass(Time::from_secs(20));
         let gone = Fact::Rewound {
@@ -264,7 +264,7 @@ fn what_was_synced_in_the_background_survives_a_loss_of_power() {
 fn a_held_route_delays_and_loses_nothing() {
     let mut lab = lab(|_| {});
     let until = lab.now + Time::from_millis(500);
-    lab.befall(0, Disturbance::HoldRoutes(Routes::ALL, until));
+    lab.inject(0, NodeFault::HoldRoutes(Routes::ALL, until));
     lab.write("t.a", Control::Plain, 1, &[]);
     lab.pass(Time::from_millis(499));
     assert!(std::mem::take(&mut lab.sent).is_empty());
@@ -279,12 +279,12 @@ fn a_limited_route_delays_and_loses_nothing() {
     for sent_first in [false, true] {
         let mut lab = lab_with(|cluster| cluster.bits_per_second = 16_000);
         let until = lab.now + Time::from_millis(50);
-        let limit = Disturbance::LimitRoutes(Routes::ALL, 8_000, until);
+        let limit = NodeFault::LimitRoutes(Routes::ALL, 8_000, until);
         if sent_first {
             lab.write("t.a", Control::Plain, 1, &[]);
-            lab.befall(0, limit);
+            lab.inject(0, limit);
         } else {
-            lab.befall(0, limit);
+            lab.inject(0, limit);
             lab.write("t.a", Control::Plain, 1, &[]);
         }
         let mut unlimited = lab_with(|cluster| cluster.bits_per_second = 16_000);
@@ -316,12 +316,12 @@ fn a_snapshot_stands_for_what_a_replica_missed() {
             cluster.snapshot_bytes = snapshot_bytes;
         });
         lab.send(0, START, 1);
-        lab.befall(2, Disturbance::CutRoutes(Routes::ALL));
+        lab.inject(2, NodeFault::CutRoutes(Routes::ALL));
         for sequence in 2..=30 {
             lab.send(0, APPEND, sequence);
         }
         assert_eq!(ends(&lab), [30, 30, 1]);
-        lab.befall(2, Disturbance::MendRoutes(Routes::ALL));
+        lab.inject(2, NodeFault::MendRoutes(Routes::ALL));
         lab.pass(Time::from_secs(10));
         assert_eq!(ends(&lab), [30, 30, 30]);
         assert_eq!(
@@ -345,8 +345,8 @@ fn snapshots_of_a_stream_with_many_parts_are_rare() {
             lab.plain("t.a", 1, if with_ids { &headers } else { &[] });
             let groups = lab.server.places.iter().flatten();
             seen.extend(groups.flat_map(|place| match place {
-                Place::Group(group) => group.snapshots(),
-                Place::Alone(_) => Vec::new(),
+                HostedStream::Group(group) => group.snapshots(),
+                HostedStream::Alone(_) => Vec::new(),
             }));
         }
         seen.len()
@@ -362,8 +362,8 @@ fn a_replica_begins_at_its_snapshot_after_a_loss_of_power() {
     for _ in 0..30 {
         lab.plain("t.a", 1, &[]);
     }
-    lab.befall(1, Disturbance::PowerLoss);
-    lab.befall(1, Disturbance::Start);
+    lab.inject(1, NodeFault::PowerLoss);
+    lab.inject(1, NodeFault::Start);
     lab.pass(Time::from_secs(10));
     lab.plain("t.a", 1, &[]);
     lab.pass(Time::from_secs(10));
@@ -374,11 +374,11 @@ fn a_replica_begins_at_its_snapshot_after_a_loss_of_power() {
 #[test]
 fn a_trouble_ends_whether_the_server_is_up_or_not() {
     let mut lab = lab(|_| {});
-    lab.befall(2, Disturbance::CutRoutes(Routes::ALL));
-    lab.befall(2, Disturbance::Freeze(lab.now + Time::from_secs(60)));
-    lab.befall(2, Disturbance::Kill);
-    lab.befall(2, Disturbance::MendRoutes(Routes::ALL));
-    lab.befall(2, Disturbance::Start);
+    lab.inject(2, NodeFault::CutRoutes(Routes::ALL));
+    lab.inject(2, NodeFault::Freeze(lab.now + Time::from_secs(60)));
+    lab.inject(2, NodeFault::Kill);
+    lab.inject(2, NodeFault::MendRoutes(Routes::ALL));
+    lab.inject(2, NodeFault::Start);
     lab.plain("t.a", 1, &[]);
     lab.pass(Time::from_secs(10));
     assert_eq!(
@@ -400,7 +400,7 @@ fn a_deposed_leader_goes_on_to_answer() {
         }
         lab.connection = 0;
         lab.send(0, START, 1);
-        lab.befall(0, Disturbance::Freeze(lab.now + Time::from_secs(12)));
+        lab.inject(0, NodeFault::Freeze(lab.now + Time::from_secs(12)));
         assert!(lab.send(0, APPEND, 2).is_empty(), "it waits in a socket");
         lab.pass(Time::from_secs(11));
         assert!(lab.server.leader().is_some_and(|leader| leader != 0));
@@ -424,7 +424,7 @@ fn a_deposed_leader_goes_on_to_answer() {
 fn a_follower_that_stood_still_too_long_unseats_the_leader() {
     let mut lab = lab(|_| {});
     lab.pass(Time::from_secs(1));
-    lab.befall(2, Disturbance::Freeze(lab.now + Time::from_secs(10)));
+    lab.inject(2, NodeFault::Freeze(lab.now + Time::from_secs(10)));
     for _ in 0..4 {
         lab.pass(Time::from_secs(2));
         lab.plain("t.a", 1, &[]);
@@ -443,11 +443,11 @@ fn a_follower_that_stood_still_too_long_unseats_the_leader() {
 #[test]
 fn the_newer_of_two_leaders_gets_the_messages() {
     let mut lab = lab(|_| {});
-    lab.befall(0, Disturbance::CutRoutes(Routes::ALL));
+    lab.inject(0, NodeFault::CutRoutes(Routes::ALL));
     while lab.server.leader() == Some(0) {
         lab.pass(Time::from_millis(100));
     }
-    lab.befall(0, Disturbance::MendRoutes(Routes::ALL));
+    lab.inject(0, NodeFault::MendRoutes(Routes::ALL));
     lab.pass(Time::from_secs(3));
     let follower = lab.server.follower();
     assert!(follower.is_some());
@@ -463,7 +463,7 @@ fn the_newer_of_two_leaders_gets_the_messages() {
 fn a_replica_that_is_killed_forgets_no_batch_of_others() {
     let mut lab = lab(|_| {});
     lab.send(0, START, 1);
-    lab.befall(2, Disturbance::Kill);
+    lab.inject(2, NodeFault::Kill);
     let forgotten = lab
         .facts
         .iter()
@@ -476,8 +476,8 @@ fn a_replica_that_is_killed_forgets_no_batch_of_others() {
 fn a_leader_without_followers_answers_pings_until_it_steps_down() {
     let mut lab = lab(|_| {});
     lab.send(0, START, 1);
-    lab.befall(1, Disturbance::Kill);
-    lab.befall(2, Disturbance::Kill);
+    lab.inject(1, NodeFault::Kill);
+    lab.inject(2, NodeFault::Kill);
     assert!(lab.send(0, APPEND, 2).is_empty());
     assert_eq!(lab.send(0, PING, 2), ["0.2 ack 0/10"]);
     lab.pass(Time::from_secs(21));
@@ -487,8 +487,8 @@ fn a_leader_without_followers_answers_pings_until_it_steps_down() {
 #[test]
 fn a_call_that_needs_a_leader_is_refused_without_one() {
     let mut lab = lab(|_| {});
-    lab.befall(1, Disturbance::Kill);
-    lab.befall(2, Disturbance::Kill);
+    lab.inject(1, NodeFault::Kill);
+    lab.inject(2, NodeFault::Kill);
     lab.pass(Time::from_secs(21));
     let stream = "S".to_owned();
     let refused = lab.call(&ApiRequest::StepDown { stream }).unwrap_err();

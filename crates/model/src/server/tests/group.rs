@@ -32,8 +32,8 @@ fn lab_of(cluster: ClusterModel, change: impl FnOnce(&mut StreamConfig)) -> Lab 
 pub(super) fn replicas(lab: &Lab) -> Vec<&Stream> {
     let places = lab.server.places.iter().flatten();
     let groups = places.filter_map(|place| match place {
-        Place::Group(group) => Some(group),
-        Place::Alone(_) => None,
+        HostedStream::Group(group) => Some(group),
+        HostedStream::Alone(_) => None,
     });
     groups.flat_map(|group| group.replicas()).collect()
 }
@@ -287,14 +287,14 @@ fn applied(entries: &[(Option<&str>, u64, bool)]) -> (u64, bool) {
     let mut lab = lab(|config| config.allow_atomic = true);
     let subject = lab.server.intern("t.a");
     let server = &lab.server;
-    let around = Around {
+    let context = ServerContext {
         model: &server.model,
         switches: &server.switches,
         subjects: &server.subjects,
         servers: &server.servers,
         elsewhere: (0, 0),
     };
-    let mut around = around.stream(lab.now, 0);
+    let mut context = context.stream(lab.now, 0);
     let mut stream = replicas(&lab)[1].clone();
     for (batch, sequence, is_last) in entries {
         let sequence_text = sequence.to_string();
@@ -328,7 +328,7 @@ fn applied(entries: &[(Option<&str>, u64, bool)]) -> (u64, bool) {
                 is_last: *is_last,
             },
         };
-        stream.apply(&proposal, &mut around, &mut Vec::new());
+        stream.apply(&proposal, &mut context, &mut Vec::new());
     }
     (stream.log().last().0, stream.is_gathering())
 }

@@ -1,10 +1,8 @@
 //! Judges of elections: votes, leaders, and what a leader must have.
-//!
-//! Leans on `view`.
 
 use std::collections::BTreeMap;
 
-use super::{RaftBench, RaftJudge, View};
+use super::{RaftCheckContext, RaftJudge, View};
 use tidegate_model::raft::message::Position;
 use tidegate_model::raft::{NodeId, RaftEvent, Settings, Term};
 
@@ -27,14 +25,14 @@ impl RaftJudge for OneVotePerTerm {
     const RULE: &'static str = "RAFT, 5.2: a server votes for at most one candidate in a term";
 
     #[inline]
-    fn see(&mut self, node: NodeId, event: &RaftEvent, _: &View, bench: &mut RaftBench<'_>) {
+    fn see(&mut self, node: NodeId, event: &RaftEvent, _: &View, check: &mut RaftCheckContext<'_>) {
         if let RaftEvent::Voted { term, candidate } = *event {
             let last = &mut self.last[usize::from(node.0)];
             if let Some((before, other)) = *last
                 && before >= term
                 && other != candidate
             {
-                bench.object::<Self>(format!(
+                check.report::<Self>(format!(
                     "{node} votes for {candidate} in term {term}, and for {other} in term {before}"
                 ));
             }
@@ -54,11 +52,11 @@ impl RaftJudge for OneLeaderPerTerm {
     const RULE: &'static str = "RAFT, figure 3, Election Safety: a term has at most one leader";
 
     #[inline]
-    fn see(&mut self, node: NodeId, event: &RaftEvent, _: &View, bench: &mut RaftBench<'_>) {
+    fn see(&mut self, node: NodeId, event: &RaftEvent, _: &View, check: &mut RaftCheckContext<'_>) {
         if let RaftEvent::Elected { term } = *event
             && let Some(other) = self.leaders.insert(term, node)
         {
-            bench.object::<Self>(format!("{other} and {node} lead in term {term}"));
+            check.report::<Self>(format!("{other} and {node} lead in term {term}"));
         }
     }
 }
@@ -73,7 +71,13 @@ impl RaftJudge for LeadersHaveWhatIsCommitted {
         "RAFT, figure 3, Leader Completeness: committed entries are in the logs of later leaders";
 
     #[inline]
-    fn see(&mut self, node: NodeId, event: &RaftEvent, view: &View, bench: &mut RaftBench<'_>) {
+    fn see(
+        &mut self,
+        node: NodeId,
+        event: &RaftEvent,
+        view: &View,
+        check: &mut RaftCheckContext<'_>,
+    ) {
         if let RaftEvent::Elected { term } = *event {
             let log = view.replica(node);
             let mut committed = view.committed_from(tidegate_model::raft::LogIndex(1));
@@ -82,7 +86,7 @@ impl RaftJudge for LeadersHaveWhatIsCommitted {
             };
             if let Some(missing) = committed.find(lacks) {
                 let (index, of) = (missing.index, missing.term);
-                bench.object_at::<Self>(
+                check.report_at::<Self>(
                     index,
                     format!("{node} leads in term {term} without {index} of term {of}"),
                 );
@@ -102,12 +106,18 @@ impl RaftJudge for LeadsAfterItsFirstEntry {
         "raft.go, switchToLeader: leadership is told when the first entry of the term is processed";
 
     #[inline]
-    fn see(&mut self, node: NodeId, event: &RaftEvent, view: &View, bench: &mut RaftBench<'_>) {
+    fn see(
+        &mut self,
+        node: NodeId,
+        event: &RaftEvent,
+        view: &View,
+        check: &mut RaftCheckContext<'_>,
+    ) {
         if let RaftEvent::Led { term } = *event {
             let replica = view.replica(node);
             let applied = replica.applied;
             if replica.term_at(applied) != Some(term) {
-                bench.object::<Self>(format!(
+                check.report::<Self>(format!(
                     "{node} is told to lead in term {term}, and has applied {applied} only"
                 ));
             }

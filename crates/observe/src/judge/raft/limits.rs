@@ -1,10 +1,8 @@
 //! Judges of the brakes: what happens to a replica that is overrun.
-//!
-//! Leans on `view`.
 
 use std::collections::BTreeSet;
 
-use super::{RaftBench, RaftJudge, View};
+use super::{RaftCheckContext, RaftJudge, View};
 use tidegate_model::raft::{NodeId, RaftEvent, Settings};
 
 /// A leader whose commits or applies do not keep up takes no more proposals: it steps down.
@@ -32,12 +30,18 @@ impl RaftJudge for OverrunLeadersStepDown {
          no proposal";
 
     #[inline]
-    fn see(&mut self, node: NodeId, event: &RaftEvent, view: &View, bench: &mut RaftBench<'_>) {
+    fn see(
+        &mut self,
+        node: NodeId,
+        event: &RaftEvent,
+        view: &View,
+        check: &mut RaftCheckContext<'_>,
+    ) {
         if *event == RaftEvent::TookWhileBehind {
             let replica = view.replica(node);
             let unapplied = replica.last_index().since(replica.applied);
             if unapplied > self.most {
-                bench.object::<Self>(format!(
+                check.report::<Self>(format!(
                     "{node} takes proposals with {unapplied} append entries stored and not applied"
                 ));
             }
@@ -57,7 +61,7 @@ impl RaftJudge for PausedFollowersAskForNothing {
         "raft.go, processAppendEntry: a follower that is overrun gives its catch-up up";
 
     #[inline]
-    fn see(&mut self, node: NodeId, event: &RaftEvent, _: &View, bench: &mut RaftBench<'_>) {
+    fn see(&mut self, node: NodeId, event: &RaftEvent, _: &View, check: &mut RaftCheckContext<'_>) {
         match event {
             RaftEvent::Paused => {
                 self.paused.insert(node);
@@ -66,7 +70,7 @@ impl RaftJudge for PausedFollowersAskForNothing {
                 self.paused.remove(&node);
             }
             RaftEvent::AskedForCatchup if self.paused.contains(&node) => {
-                bench.object::<Self>(format!(
+                check.report::<Self>(format!(
                     "{node} asks for append entries that it passes over"
                 ));
             }

@@ -1,11 +1,9 @@
 //! Judges of logs: what is stored, committed and applied.
-//!
-//! Leans on `view`.
 
 use std::collections::BTreeMap;
 
 use super::stretch::{MOST, Prefixes, Stretch};
-use super::{RaftBench, RaftJudge, View};
+use super::{RaftCheckContext, RaftJudge, View};
 use tidegate_model::raft::message::Position;
 use tidegate_model::raft::{LogIndex, NodeId, RaftEvent, Term};
 
@@ -57,7 +55,13 @@ impl RaftJudge for LogsMatch {
         "RAFT, figure 3, Log Matching: equal index and term, equal logs up to there";
 
     #[inline]
-    fn see(&mut self, node: NodeId, event: &RaftEvent, view: &View, bench: &mut RaftBench<'_>) {
+    fn see(
+        &mut self,
+        node: NodeId,
+        event: &RaftEvent,
+        view: &View,
+        check: &mut RaftCheckContext<'_>,
+    ) {
         if let RaftEvent::Stored {
             index,
             term,
@@ -68,12 +72,12 @@ impl RaftJudge for LogsMatch {
             let log = view.replica(node);
             let last = log.last_index();
             if index != last.next() {
-                bench.object::<Self>(format!("{node} stores {index} after {last}"));
+                check.report::<Self>(format!("{node} stores {index} after {last}"));
             }
             let held = (content, log.term_at(last));
             let known = self.first_stored(index, term, held);
             if known.is_some_and(|known| known != held) {
-                bench.object_at::<Self>(
+                check.report_at::<Self>(
                     index,
                     format!(
                         "{node} stores another entry {index} of term {term}, or after another one, than was stored before"
@@ -95,7 +99,7 @@ impl RaftJudge for ProposalsKeepTheirTerm {
         "raft.go, Propose: a proposal that was checked in an earlier term is refused";
 
     #[inline]
-    fn see(&mut self, node: NodeId, event: &RaftEvent, _: &View, bench: &mut RaftBench<'_>) {
+    fn see(&mut self, node: NodeId, event: &RaftEvent, _: &View, check: &mut RaftCheckContext<'_>) {
         if let RaftEvent::Stored {
             index,
             term,
@@ -105,7 +109,7 @@ impl RaftJudge for ProposalsKeepTheirTerm {
             && checked != Term(0)
             && checked != term
         {
-            bench.object::<Self>(format!(
+            check.report::<Self>(format!(
                 "{node} stores {index} of term {term} with a proposal checked in term {checked}"
             ));
         }
@@ -122,18 +126,24 @@ impl RaftJudge for WhatIsCommittedStays {
         "RAFT, 5.3 and 5.4.2: what is committed is on the disks of a quorum and stays there";
 
     #[inline]
-    fn see(&mut self, node: NodeId, event: &RaftEvent, view: &View, bench: &mut RaftBench<'_>) {
+    fn see(
+        &mut self,
+        node: NodeId,
+        event: &RaftEvent,
+        view: &View,
+        check: &mut RaftCheckContext<'_>,
+    ) {
         match *event {
             RaftEvent::Committed { index } if index == view.committed_index().next() => {
                 if let Some(why) = unfounded(node, index, view) {
-                    bench.object_at::<Self>(index, format!("{node} commits {index}: {why}"));
+                    check.report_at::<Self>(index, format!("{node} commits {index}: {why}"));
                 }
             }
             RaftEvent::Truncated { last } | RaftEvent::Recovered { last, .. } => {
                 if let Some(lost) = view.first_lost(node, last.index) {
                     let (index, term) = (lost.index, lost.term);
                     // A log that has what others lost may have to begin anew (`resetWAL`).
-                    bench.object_at::<Self>(
+                    check.report_at::<Self>(
                         view.replica(node).last_index(),
                         format!("{node} loses {index} of term {term}, committed, which no quorum has then"),
                     );
@@ -168,12 +178,18 @@ impl RaftJudge for CommitsNeverGoBack {
     const RULE: &'static str = "raft.go, truncateWAL: what is committed is not truncated";
 
     #[inline]
-    fn see(&mut self, node: NodeId, event: &RaftEvent, view: &View, bench: &mut RaftBench<'_>) {
+    fn see(
+        &mut self,
+        node: NodeId,
+        event: &RaftEvent,
+        view: &View,
+        check: &mut RaftCheckContext<'_>,
+    ) {
         if let RaftEvent::Truncated { last } = *event {
             let committed = view.replica(node).committed;
             if last.index < committed {
                 let index = last.index;
-                bench.object_at::<Self>(
+                check.report_at::<Self>(
                     committed,
                     format!("{node} goes back to {index} and had committed {committed}"),
                 );
@@ -203,11 +219,17 @@ impl RaftJudge for ReplicasApplyTheSame {
         "RAFT, figure 3, State Machine Safety: replicas apply the same entry at each index";
 
     #[inline]
-    fn see(&mut self, node: NodeId, event: &RaftEvent, view: &View, bench: &mut RaftBench<'_>) {
+    fn see(
+        &mut self,
+        node: NodeId,
+        event: &RaftEvent,
+        view: &View,
+        check: &mut RaftCheckContext<'_>,
+    ) {
         if let RaftEvent::Applied { index, prefix } = *event {
             let known = self.prefixes.first_said(index, prefix);
             if known.is_some_and(|known| known != prefix) {
-                bench.object_at::<Self>(
+                check.report_at::<Self>(
                     index,
                     format!("{node} has applied something else up to {index} than others"),
                 );

@@ -2,8 +2,7 @@
 //!
 //! They read what replicas wrote to disk, promised and applied, keep their own idea of every log,
 //! and never believe a replica's commit index. What a group loses because it does not sync and lost
-//! power is a class of its own: the settings permit it. Leans on `raft` and on the violations of
-//! `judge`.
+//! power is a class of its own: the settings permit it.
 
 mod elections;
 mod limits;
@@ -34,7 +33,13 @@ pub trait RaftJudge {
     const RULE: &'static str;
 
     /// Takes one event of `node`; `view` is what was there before.
-    fn see(&mut self, node: NodeId, event: &RaftEvent, view: &View, bench: &mut RaftBench<'_>);
+    fn see(
+        &mut self,
+        node: NodeId,
+        event: &RaftEvent,
+        view: &View,
+        check: &mut RaftCheckContext<'_>,
+    );
 }
 
 /// What the judges found in one group.
@@ -65,23 +70,35 @@ impl RaftFindings {
 }
 
 /// Where judges put what they find.
-pub struct RaftBench<'a> {
+pub struct RaftCheckContext<'a> {
     at: Time,
     excused_from: LogIndex,
     findings: &'a mut RaftFindings,
 }
 
-impl RaftBench<'_> {
+impl RaftCheckContext<'_> {
     /// `J` objects to something that no loss excuses.
-    pub fn object<J: RaftJudge>(&mut self, message: String) {
+    pub fn report<J: RaftJudge>(&mut self, message: String) {
         self.findings.keep(violation::<J>(self.at, message), false);
     }
 
+    #[doc(hidden)]
+    #[deprecated = "renamed to `report`"]
+    pub fn object<J: RaftJudge>(&mut self, message: String) {
+        self.report::<J>(message);
+    }
+
     /// `J` objects to what happened at `index`.
-    pub fn object_at<J: RaftJudge>(&mut self, index: LogIndex, message: String) {
+    pub fn report_at<J: RaftJudge>(&mut self, index: LogIndex, message: String) {
         let is_excused = index >= self.excused_from;
         self.findings
             .keep(violation::<J>(self.at, message), is_excused);
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "renamed to `report_at`"]
+    pub fn object_at<J: RaftJudge>(&mut self, index: LogIndex, message: String) {
+        self.report_at::<J>(index, message);
     }
 }
 
@@ -153,22 +170,22 @@ impl RaftJudges {
     pub fn see(&mut self, at: Time, node: NodeId, event: &RaftEvent) {
         let view = &mut self.view;
         view.note_exposure(node, event);
-        let mut bench = RaftBench {
+        let mut check = RaftCheckContext {
             at,
             excused_from: view.excused_from(),
             findings: &mut self.findings,
         };
-        self.votes.see(node, event, view, &mut bench);
-        self.leaders.see(node, event, view, &mut bench);
-        self.complete.see(node, event, view, &mut bench);
-        self.told.see(node, event, view, &mut bench);
-        self.logs.see(node, event, view, &mut bench);
-        self.terms.see(node, event, view, &mut bench);
-        self.stays.see(node, event, view, &mut bench);
-        self.forward.see(node, event, view, &mut bench);
-        self.applied.see(node, event, view, &mut bench);
-        self.overrun.see(node, event, view, &mut bench);
-        self.paused.see(node, event, view, &mut bench);
+        self.votes.see(node, event, view, &mut check);
+        self.leaders.see(node, event, view, &mut check);
+        self.complete.see(node, event, view, &mut check);
+        self.told.see(node, event, view, &mut check);
+        self.logs.see(node, event, view, &mut check);
+        self.terms.see(node, event, view, &mut check);
+        self.stays.see(node, event, view, &mut check);
+        self.forward.see(node, event, view, &mut check);
+        self.applied.see(node, event, view, &mut check);
+        self.overrun.see(node, event, view, &mut check);
+        self.paused.see(node, event, view, &mut check);
         view.update(node, event);
     }
 

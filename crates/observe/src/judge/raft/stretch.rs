@@ -1,7 +1,7 @@
 //! What judges of logs keep for each index: of one stretch of the log, and only so much.
 //!
 //! What all replicas have reached is forgotten. A replica that stays down holds that up for good, so
-//! there is a most. Leans on `raft`.
+//! there is a most.
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,4 @@
 //! The judges' own idea of every log on disk, and of what is committed.
-//!
-//! Leans on `raft`.
 
 use tidegate_model::raft::message::Position;
 use tidegate_model::raft::{LogIndex, NodeId, RaftEvent, Settings, Term};

@@ -1,17 +1,15 @@
 //! The faults of a file that have their time: cuts, holds and limits of connections, leaders that step down,
 //! and what befalls servers.
-//!
-//! Leans on `fault`.
 
-use super::{CutState, Hub};
+use super::{CutState, ServerEndpoint};
 use tidegate_core::machine::Time;
 use tidegate_driver::fault::{Timed, TimedKind, Turn};
 use tidegate_model::event::{DropCause, Event, PublisherId};
 use tidegate_model::server::api::ApiRequest;
-use tidegate_model::server::disturb::Disturbance;
+use tidegate_model::server::disturb::NodeFault;
 use tidegate_model::server::message::ConnectionId;
 
-impl Hub {
+impl ServerEndpoint {
     /// The link of a publisher is cut from outside: what is late on it is lost.
     pub fn lose(&mut self, now: Time, publisher: PublisherId) {
         self.pass(now);
@@ -45,7 +43,7 @@ impl Hub {
                 self.cuts[index] = CutState::Over;
                 self.tell(&Event::Healed { fault: cut.fault });
                 if let TimedKind::Server(_, _, Some(end)) = cut.kind {
-                    self.befall(index, end);
+                    self.inject(index, end);
                 }
                 let held: Vec<ConnectionId> = self.ports.wakers.keys().copied().collect();
                 held.into_iter().for_each(|id| self.ports.wake(id));
@@ -75,7 +73,7 @@ impl Hub {
             }
             TimedKind::Server(_, what, _) => {
                 self.victims[index] = server;
-                self.befall(index, what);
+                self.inject(index, what);
             }
             TimedKind::Hold | TimedKind::Slow(_) | TimedKind::Limit(_) | TimedKind::Rolling(_) => {}
         }
@@ -88,11 +86,11 @@ impl Hub {
         let wait = match self.rolling[index].0.next(servers, down_for, healthy) {
             Turn::Befall(server, what, wait) => {
                 self.victims[index] = Some(server);
-                if what == Disturbance::Shutdown {
+                if what == NodeFault::Shutdown {
                     let server = Some(server);
                     self.tell(&Event::Fault { fault, server });
                 }
-                self.befall(index, what);
+                self.inject(index, what);
                 wait
             }
             Turn::Wait(wait) => wait,
@@ -113,7 +111,7 @@ impl Hub {
     }
 
     /// Something befalls the server that a fault chose; if it goes down, so do its connections.
-    fn befall(&mut self, index: usize, what: Disturbance) {
+    fn inject(&mut self, index: usize, what: NodeFault) {
         let Some(victim) = self.victims[index] else {
             return;
         };
@@ -122,7 +120,7 @@ impl Hub {
         clients.retain(|id| self.server.home(*id) == victim);
         let happens = self
             .server
-            .befall(self.now, victim, what, &mut self.answered);
+            .inject(self.now, victim, what, &mut self.answered);
         if !happens {
             self.victims[index] = None;
         }

@@ -2,21 +2,20 @@
 //! client is closed.
 //!
 //! A server writes to a socket, and the socket takes what the window of the link has room for beyond what has
-//! been delivered. That is looked at for those clients alone for whom more is under way. Leans on
-//! `net::outbound`.
+//! been delivered. That is looked at for those clients alone for whom more is under way.
 
 use std::collections::BTreeMap;
 
 use super::{Fabric, Wake};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{DropCause, Event, PublisherId};
-use tidegate_model::net::outbound::{Exceeded, Outbound, Patience};
+use tidegate_model::net::outbound::{Exceeded, Outbound, SlowConsumerLimits};
 use tidegate_scenario::NetworkSettings;
 
 /// The clients of one world that are behind.
 #[derive(Debug)]
 pub(super) struct Outbounds {
-    patience: Patience,
+    patience: SlowConsumerLimits,
     /// Bytes that a socket takes beyond what was delivered.
     window: u64,
     /// How long a client needs to be connected again.
@@ -46,7 +45,7 @@ struct Behind {
 }
 
 impl Outbounds {
-    pub(super) const fn new(patience: Patience, network: &NetworkSettings) -> Self {
+    pub(super) const fn new(patience: SlowConsumerLimits, network: &NetworkSettings) -> Self {
         Self {
             patience,
             window: network.window.0,

@@ -1,6 +1,4 @@
 //! What a publisher core decides, as frames on the wire and events.
-//!
-//! Leans on its host, on `fabric` and on `load` for contents.
 
 use std::sync::Arc;
 

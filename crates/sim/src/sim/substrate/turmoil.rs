@@ -2,7 +2,7 @@
 //!
 //! Time moves in ticks of a millisecond. Every write is one segment of any size; there is no
 //! bandwidth, and the window counts writes and not bytes. What a cut loses is never sent again: the
-//! connection stays silent. Few hosts are fast enough. Leans on turmoil and on the facade.
+//! connection stays silent. Few hosts are fast enough.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

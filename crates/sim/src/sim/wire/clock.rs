@@ -1,6 +1,6 @@
 //! The clock of a run: a substrate's, from the moment at which every publisher is connected.
 //!
-//! Before that moment it shows zero. Leans on `substrate` and `serve`.
+//! Before that moment it shows zero.
 
 use std::cell::Cell;
 use std::future::Future;

@@ -4,13 +4,13 @@
 //! host of its own, and a substrate carries the bytes between them. `clock` starts the run once
 //! everybody is connected, `seat` is the world as a publisher sees it, `share` makes what all of them
 //! share, `rest` says what is on the way, `crew` is what publishers and server do, `run` drives it all
-//! and makes the faults of links. Leans on `substrate`, `serve`, `load` and `client`.
+//! and makes the faults of links.
 
 mod clock;
-mod crew;
-mod rest;
+mod hosts;
+mod publisher;
+mod quiescence;
 mod run;
-mod seat;
 mod share;
 
 pub(super) use run::run;

@@ -1,16 +1,14 @@
 //! One run in the wire lane, from start to end.
-//!
-//! Leans on `crew`, `share`, `substrate` and `watch`.
 
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-use super::crew;
-use super::seat::{Seat, Shared};
+use super::hosts;
+use super::publisher::{PublisherContext, Shared};
 use super::share::{link, share};
 use super::{SERVER, host_of};
-use crate::sim::run::{Outside, SimOutcome};
+use crate::sim::run::{RunControl, SimOutcome};
 use crate::sim::substrate::{
     EventSubstrate, Links, Progress, Substrate, TurmoilSubstrate, isolated,
 };
@@ -20,9 +18,9 @@ use tidegate_core::net::limit::Limit;
 use tidegate_core::seed::Seed;
 use tidegate_driver::fault::{Faults, Timed, TimedKind};
 use tidegate_driver::load::{ClientCode, MessageMaker, MessagesOfRun, Plan};
-use tidegate_driver::watch::Watch;
+use tidegate_driver::watch::Observers;
 use tidegate_model::event::{Event, PublisherId};
-use tidegate_scenario::{Lane, Settings, Substrate as SubstrateWord};
+use tidegate_scenario::{Lane, Settings, Substrate as SubstrateName};
 
 /// Runs a file at a seed, on a thread of its own.
 ///
@@ -32,20 +30,20 @@ use tidegate_scenario::{Lane, Settings, Substrate as SubstrateWord};
 pub(in crate::sim) fn run(
     settings: &Settings,
     seed: Seed,
-    substrate: SubstrateWord,
-    outside: Outside<'_>,
+    substrate: SubstrateName,
+    control: RunControl<'_>,
 ) -> Result<SimOutcome, SimError> {
     let lane = Lane::Wire(substrate);
     isolated(seed, || {
         let links = Links::all(link(settings));
         match substrate {
-            SubstrateWord::Event => {
+            SubstrateName::Event => {
                 let substrate = EventSubstrate::new(links, seed.child("substrate", 0))?;
-                World::new(settings, seed, lane, substrate)?.run(outside)
+                World::new(settings, seed, lane, substrate)?.run(control)
             }
-            SubstrateWord::Turmoil => {
+            SubstrateName::Turmoil => {
                 let substrate = TurmoilSubstrate::new(links, seed.child("substrate", 0))?;
-                World::new(settings, seed, lane, substrate)?.run(outside)
+                World::new(settings, seed, lane, substrate)?.run(control)
             }
         }
     })?
@@ -87,7 +85,7 @@ impl<'s, S: Substrate> World<'s, S> {
     ) -> Result<Self, SimError> {
         let publishers: u32 = settings.publishers.iter().map(|group| group.count).sum();
         let shared = Rc::new(share(settings, seed, lane, substrate.clock(), publishers)?);
-        substrate.host(SERVER, Box::pin(crew::server(Rc::clone(&shared))));
+        substrate.host(SERVER, Box::pin(hosts::server(Rc::clone(&shared))));
         let defects = model::PublisherDefects::of(settings);
         let groups = settings.publishers.iter().enumerate();
         let group_of = groups.flat_map(|(index, group)| (0..group.count).map(move |_| index));
@@ -99,7 +97,7 @@ impl<'s, S: Substrate> World<'s, S> {
             let maker = maker.map_err(|message| {
                 SimError::new(&format!("publishers.{index}.headers"), &message)
             })?;
-            let crew_member = crew::Publisher {
+            let crew_member = hosts::Publisher {
                 client: ClientCode::of(group),
                 settings: defects.settings(group),
                 cost: group.publish_cost.0,
@@ -108,17 +106,17 @@ impl<'s, S: Substrate> World<'s, S> {
                 time_limit: settings.time_limit.0,
                 crew,
             };
-            let seat = Seat::new(Rc::clone(&shared), publisher)
+            let seat = PublisherContext::new(Rc::clone(&shared), publisher)
                 .noting_messages(!group.client.is_fast_ingest());
-            let software = Box::pin(crew::publisher(seat, crew_member));
+            let software = Box::pin(hosts::publisher(seat, crew_member));
             substrate.host(host_of(publisher), software);
         }
         let probing = Rc::new(settings.clone());
         for id in 0..settings.probes.len() as u32 {
             // Their hosts come behind those of publishers.
             let own = PublisherId(publishers + id);
-            let seat = Seat::new(Rc::clone(&shared), own);
-            let software = Box::pin(crew::probe(seat, Rc::clone(&probing), id, crew));
+            let seat = PublisherContext::new(Rc::clone(&shared), own);
+            let software = Box::pin(hosts::probe(seat, Rc::clone(&probing), id, crew));
             substrate.host(host_of(own), software);
         }
         let mut ahead = Faults::new(&settings.faults, publishers).timed().to_vec();
@@ -136,15 +134,15 @@ impl<'s, S: Substrate> World<'s, S> {
         })
     }
 
-    fn run(mut self, outside: Outside<'_>) -> Result<SimOutcome, SimError> {
-        let Outside {
+    fn run(mut self, control: RunControl<'_>) -> Result<SimOutcome, SimError> {
+        let RunControl {
             stop,
             progress,
             observer,
-        } = outside;
+        } = control;
         let observer =
             observer.map(|observer| observer as &mut dyn tidegate_model::event::Observer);
-        let mut watch = Watch::new(self.settings, true, observer);
+        let mut watch = Observers::new(self.settings, true, observer);
         let mut steps = 0;
         let ended = loop {
             let step = self.substrate.step(self.next_look());

@@ -1,14 +1,12 @@
 //! What everybody in a world of the wire lane shares, as a file has it.
-//!
-//! Leans on `clock`, `seat` and `serve`.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use super::clock::RunClock;
-use super::seat::{Batches, Log, Made, Shared};
+use super::publisher::{Batches, Log, Made, Shared};
 use super::{SERVER, publisher_on};
-use crate::serve::Hub;
+use crate::serve::ServerEndpoint;
 use crate::sim::substrate::{Clock, LinkSettings};
 use crate::sim::{SimError, model};
 use tidegate_core::machine::Time;
@@ -17,7 +15,7 @@ use tidegate_driver::fault::Faults;
 use tidegate_driver::load::PayloadContent;
 use tidegate_model::event::PublisherId;
 use tidegate_model::server::front::Options;
-use tidegate_scenario::{Lane, Settings, Substrate as SubstrateWord};
+use tidegate_scenario::{Lane, Settings, Substrate as SubstrateName};
 
 /// Turmoil's timers go in steps of this.
 const TICK: Time = Time::from_millis(1);
@@ -45,8 +43,8 @@ pub(super) fn share(
     publishers: u32,
 ) -> Result<Shared, SimError> {
     let slack = match lane {
-        Lane::Wire(SubstrateWord::Turmoil) => TICK,
-        Lane::Event | Lane::Wire(SubstrateWord::Event) => Time::ZERO,
+        Lane::Wire(SubstrateName::Turmoil) => TICK,
+        Lane::Event | Lane::Wire(SubstrateName::Event) => Time::ZERO,
     };
     // the links are the substrate's; the hub has what happens to single frames and to servers, once
     // the clock of the run goes: it stands until everybody is connected
@@ -65,7 +63,7 @@ pub(super) fn share(
         digest: PayloadContent::carried_digest,
         ..Options::default()
     };
-    let mut hub = Hub::new(
+    let mut hub = ServerEndpoint::new(
         model::server(settings, lane)?,
         options,
         faults,

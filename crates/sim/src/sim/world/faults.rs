@@ -1,6 +1,4 @@
 //! The faults of a file that have their time, as the world makes them.
-//!
-//! Leans on `fault`.
 
 use super::World;
 use crate::sim::fabric::Wake;
@@ -8,7 +6,7 @@ use tidegate_core::machine::Time;
 use tidegate_driver::fault::{Timed, TimedKind, Turn};
 use tidegate_model::event::{Event, PublisherId};
 use tidegate_model::server::api::ApiRequest;
-use tidegate_model::server::disturb::Disturbance;
+use tidegate_model::server::disturb::NodeFault;
 use tidegate_model::server::message::ConnectionId;
 
 impl World<'_> {
@@ -35,7 +33,7 @@ impl World<'_> {
             if what.ends_process() {
                 self.back[index] = cut.until;
             }
-            return self.befall(index, what);
+            return self.inject(index, what);
         }
         for host in self.hosts_of(cut) {
             match cut.kind {
@@ -72,7 +70,7 @@ impl World<'_> {
     }
 
     /// Something befalls a server; if it goes down, its clients look for another one.
-    fn befall(&mut self, index: usize, what: Disturbance) {
+    fn inject(&mut self, index: usize, what: NodeFault) {
         let Some(victim) = self.victims[index] else {
             return;
         };
@@ -81,7 +79,7 @@ impl World<'_> {
             .filter(|host| self.server.home(ConnectionId(*host as u32)) == victim)
             .collect();
         let mut happens = false;
-        self.serve(|server, now, sink| happens = server.befall(now, victim, what, sink));
+        self.serve(|server, now, sink| happens = server.inject(now, victim, what, sink));
         if !happens {
             self.victims[index] = None;
         }
@@ -118,7 +116,7 @@ impl World<'_> {
         if let (Some(victim), TimedKind::Server(_, _, Some(end))) = (self.victims[index], cut.kind)
         {
             self.serve(|server, now, sink| {
-                server.befall(now, victim, end, sink);
+                server.inject(now, victim, end, sink);
             });
         }
     }
@@ -130,12 +128,12 @@ impl World<'_> {
         let wait = match self.rolling[index].next(servers, down_for, healthy) {
             Turn::Befall(server, what, wait) => {
                 self.victims[index] = Some(server);
-                if what == Disturbance::Shutdown {
+                if what == NodeFault::Shutdown {
                     self.back[index] = self.fabric.now + wait;
                     let server = Some(server);
                     self.fabric.tell(&Event::Fault { fault, server });
                 }
-                self.befall(index, what);
+                self.inject(index, what);
                 wait
             }
             Turn::Wait(wait) => wait,

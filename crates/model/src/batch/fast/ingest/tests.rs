@@ -38,14 +38,14 @@ const RELEASED: BatchDefects = BatchDefects {
 };
 
 /// A batch, a stream that only counts, and the answers in short.
-struct Bench {
+struct Fixture {
     batch: Option<Ingest>,
     gap: GapMode,
     rules: Rules,
     last: u64,
 }
 
-impl Bench {
+impl Fixture {
     fn new(flow: u16, gap: GapMode) -> Self {
         let rules = Rules {
             policy: Policy::EvenShare(EvenShare { total: 500 }),
@@ -133,7 +133,7 @@ fn short(answer: &Answer) -> String {
 
 #[test]
 fn a_start_is_acked_at_once_and_a_commit_ends() {
-    let mut bench = Bench::new(10, GapMode::Fail);
+    let mut bench = Fixture::new(10, GapMode::Fail);
     assert_eq!(bench.send(START, 1), ["ack 0/10"]);
     assert!(bench.send(APPEND, 2).is_empty());
     assert_eq!(bench.send(COMMIT, 3), ["pub 103 count 3"]);
@@ -142,20 +142,20 @@ fn a_start_is_acked_at_once_and_a_commit_ends() {
 
 #[test]
 fn a_single_commit_is_not_acked_first() {
-    let mut bench = Bench::new(10, GapMode::Ok);
+    let mut bench = Fixture::new(10, GapMode::Ok);
     assert_eq!(bench.send(COMMIT, 1), ["pub 101 count 1"]);
 }
 
 #[test]
 fn an_end_of_batch_does_not_count() {
-    let mut bench = Bench::with(10, GapMode::Fail, 2);
+    let mut bench = Fixture::with(10, GapMode::Fail, 2);
     assert_eq!(bench.send(EOB, 3), ["pub 102 count 2"]);
     assert!(bench.is_over());
 }
 
 #[test]
 fn a_stream_without_acks_swallows_the_first_ack_only() {
-    let mut bench = Bench::new(2, GapMode::Fail);
+    let mut bench = Fixture::new(2, GapMode::Fail);
     bench.rules.no_ack = true;
     assert!(bench.send(START, 1).is_empty());
     assert_eq!(bench.send(APPEND, 2), ["ack 2/2"]);
@@ -167,7 +167,7 @@ fn a_stream_without_acks_swallows_the_first_ack_only() {
 
 #[test]
 fn acks_come_at_each_full_flow() {
-    let mut bench = Bench::new(3, GapMode::Fail);
+    let mut bench = Fixture::new(3, GapMode::Fail);
     let mut acks = Vec::new();
     acks.extend(bench.send(START, 1));
     for sequence in 2..=7 {
@@ -178,27 +178,27 @@ fn acks_come_at_each_full_flow() {
 
 #[test]
 fn a_commit_on_the_boundary_is_not_acked_as_well() {
-    let mut bench = Bench::with(3, GapMode::Fail, 2);
+    let mut bench = Fixture::with(3, GapMode::Fail, 2);
     assert_eq!(bench.send(COMMIT, 3), ["pub 103 count 3"]);
 }
 
 #[test]
 fn an_end_on_the_boundary_comes_after_the_ack_of_the_last_message() {
-    let mut bench = Bench::with(3, GapMode::Fail, 2);
+    let mut bench = Fixture::with(3, GapMode::Fail, 2);
     assert_eq!(bench.send(APPEND, 3), ["ack 3/3"]);
     assert_eq!(bench.send(EOB, 4), ["pub 103 count 3"]);
 }
 
 #[test]
 fn one_ack_stands_for_all_intervals_that_a_gap_skips() {
-    let mut bench = Bench::with(3, GapMode::Ok, 2);
+    let mut bench = Fixture::with(3, GapMode::Ok, 2);
     assert_eq!(bench.send(APPEND, 11), ["gap 3->11", "ack 9/3"]);
     assert_eq!(bench.send(APPEND, 12), ["ack 12/3"]);
 }
 
 #[test]
 fn an_ack_carries_the_flow_that_follows_it() {
-    let mut bench = Bench::new(65_535, GapMode::Fail);
+    let mut bench = Fixture::new(65_535, GapMode::Fail);
     bench.send(START, 1);
     for sequence in 2..500 {
         assert!(bench.send(APPEND, sequence).is_empty());
@@ -215,25 +215,25 @@ fn an_ack_carries_the_flow_that_follows_it() {
 
 #[test]
 fn a_gap_ends_a_batch_that_does_not_allow_it() {
-    let mut bench = Bench::with(10, GapMode::Fail, 2);
+    let mut bench = Fixture::with(10, GapMode::Fail, 2);
     assert_eq!(bench.send(APPEND, 5), ["gap 3->5", "pub 102 count 2"]);
     assert!(bench.is_over());
 }
 
 #[test]
 fn a_commit_after_a_gap_is_not_stored_where_gaps_end_a_batch() {
-    let mut bench = Bench::with(10, GapMode::Fail, 2);
+    let mut bench = Fixture::with(10, GapMode::Fail, 2);
     assert_eq!(bench.send(COMMIT, 5), ["gap 3->5", "pub 102 count 2"]);
-    let mut bench = Bench::with(10, GapMode::Fail, 2);
+    let mut bench = Fixture::with(10, GapMode::Fail, 2);
     assert_eq!(bench.send(EOB, 5), ["gap 3->5", "pub 102 count 2"]);
 }
 
 #[test]
 fn a_gap_is_told_and_counted_where_it_is_allowed() {
-    let mut bench = Bench::with(10, GapMode::Ok, 2);
+    let mut bench = Fixture::with(10, GapMode::Ok, 2);
     assert_eq!(bench.send(APPEND, 5), ["gap 3->5"]);
     assert_eq!(bench.send(EOB, 8), ["gap 6->8", "pub 103 count 7"]);
-    let mut bench = Bench::with(10, GapMode::Ok, 2);
+    let mut bench = Fixture::with(10, GapMode::Ok, 2);
     assert_eq!(bench.send(COMMIT, 5), ["gap 3->5", "pub 103 count 5"]);
 }
 
@@ -241,7 +241,7 @@ fn a_gap_is_told_and_counted_where_it_is_allowed() {
 fn a_repeat_ends_the_batch_in_both_modes() {
     for gap in [GapMode::Ok, GapMode::Fail] {
         for (operation, sequence) in [(START, 1), (APPEND, 2), (COMMIT, 1), (EOB, 2)] {
-            let mut bench = Bench::with(10, gap, 3);
+            let mut bench = Fixture::with(10, gap, 3);
             let told = format!("gap 4->{sequence}");
             let answers = bench.send(operation, sequence);
             assert_eq!(answers, [told.as_str(), "pub 103 count 3"], "{operation:?}");
@@ -253,12 +253,12 @@ fn a_repeat_ends_the_batch_in_both_modes() {
 #[test]
 fn the_highest_sequences_do_not_overflow() {
     let most = u64::MAX - 1;
-    let mut bench = Bench::with(10, GapMode::Ok, 1);
+    let mut bench = Fixture::with(10, GapMode::Ok, 1);
     let answers = bench.send(APPEND, most);
     assert_eq!(answers[0], format!("gap 2->{most}"));
     let end = format!("gap {}->5", u64::MAX);
     assert_eq!(bench.send(APPEND, 5)[0], end);
-    let mut bench = Bench::with(10, GapMode::Ok, 1);
+    let mut bench = Fixture::with(10, GapMode::Ok, 1);
     assert_eq!(bench.send(PING, most)[0], format!("gap 2->{}", u64::MAX));
 }
 
@@ -266,7 +266,7 @@ fn the_highest_sequences_do_not_overflow() {
 
 #[test]
 fn a_ping_repeats_the_last_ack() {
-    let mut bench = Bench::with(3, GapMode::Fail, 5);
+    let mut bench = Fixture::with(3, GapMode::Fail, 5);
     for sequence in [5, 4, 1] {
         assert_eq!(bench.send(PING, sequence), ["ack 3/3"]);
     }
@@ -275,14 +275,14 @@ fn a_ping_repeats_the_last_ack() {
 
 #[test]
 fn a_ping_ahead_ends_a_batch_that_allows_no_gap() {
-    let mut bench = Bench::with(3, GapMode::Fail, 4);
+    let mut bench = Fixture::with(3, GapMode::Fail, 4);
     assert_eq!(bench.send(PING, 6), ["gap 5->7", "pub 104 count 4"]);
     assert!(bench.is_over());
 }
 
 #[test]
 fn a_ping_ahead_moves_a_batch_that_allows_gaps() {
-    let mut bench = Bench::with(10, GapMode::Ok, 2);
+    let mut bench = Fixture::with(10, GapMode::Ok, 2);
     assert_eq!(bench.send(PING, 4), ["gap 3->5", "ack 0/10"]);
     assert_eq!(bench.send(PING, 25), ["gap 5->26", "ack 20/10"]);
     assert_eq!(bench.send(EOB, 26), ["pub 102 count 25"]);
@@ -290,7 +290,7 @@ fn a_ping_ahead_moves_a_batch_that_allows_gaps() {
 
 #[test]
 fn the_gap_mode_of_the_opening_message_rules_over_gaps() {
-    let mut bench = Bench::with(10, GapMode::Ok, 2);
+    let mut bench = Fixture::with(10, GapMode::Ok, 2);
     bench.gap = GapMode::Fail;
     assert_eq!(bench.send(APPEND, 5), ["gap 3->5"]);
     assert_eq!(bench.send(PING, 6), ["gap 6->7", "ack 0/10"]);
@@ -300,7 +300,7 @@ fn the_gap_mode_of_the_opening_message_rules_over_gaps() {
 
 #[test]
 fn duplicates_count_and_are_acked() {
-    let mut bench = Bench::new(3, GapMode::Fail);
+    let mut bench = Fixture::new(3, GapMode::Fail);
     assert_eq!(bench.send_to(START, 1, Fate::Duplicate), ["ack 0/3"]);
     assert!(bench.send_to(APPEND, 2, Fate::Duplicate).is_empty());
     assert_eq!(bench.send_to(APPEND, 3, Fate::Duplicate), ["ack 3/3"]);
@@ -309,7 +309,7 @@ fn duplicates_count_and_are_acked() {
 
 #[test]
 fn an_end_of_batch_counts_the_duplicates_before_it() {
-    let mut bench = Bench::new(10, GapMode::Fail);
+    let mut bench = Fixture::new(10, GapMode::Fail);
     bench.send(START, 1);
     assert!(bench.send_to(APPEND, 2, Fate::Duplicate).is_empty());
     assert_eq!(bench.send(EOB, 3), ["pub 101 count 2"]);
@@ -317,7 +317,7 @@ fn an_end_of_batch_counts_the_duplicates_before_it() {
 
 #[test]
 fn an_error_behind_a_duplicate_counts_it() {
-    let mut bench = Bench::new(2, GapMode::Fail);
+    let mut bench = Fixture::new(2, GapMode::Fail);
     assert_eq!(bench.send_to(START, 1, Fate::Duplicate), ["ack 0/2"]);
     let answers = bench.send_to(APPEND, 2, Fate::Refuse);
     assert_eq!(answers, ["err 2: 10060", "pub 0 count 1"]);
@@ -327,7 +327,7 @@ fn an_error_behind_a_duplicate_counts_it() {
 /// Until it is stored nothing is acked; then one ack stands for it and the duplicates.
 #[test]
 fn a_message_that_was_pending_acks_the_duplicates_behind_it() {
-    let mut bench = Bench::with(4, GapMode::Fail, 1);
+    let mut bench = Fixture::with(4, GapMode::Fail, 1);
     let mut out: Vec<Answer> = Vec::new();
     let rules = bench.rules;
     let batch = bench.batch.as_mut().unwrap();
@@ -358,10 +358,10 @@ fn a_message_that_was_pending_acks_the_duplicates_behind_it() {
 
 #[test]
 fn a_lone_duplicate_commit_names_the_original() {
-    let mut bench = Bench::new(10, GapMode::Fail);
+    let mut bench = Fixture::new(10, GapMode::Fail);
     let answers = bench.send_to(COMMIT, 1, Fate::Duplicate);
     assert_eq!(answers, ["pub 7 count 1 dup"]);
-    let mut bench = Bench::new(10, GapMode::Ok);
+    let mut bench = Fixture::new(10, GapMode::Ok);
     let answers = bench.send_to(COMMIT, 1, Fate::Duplicate);
     assert_eq!(answers, ["pub 0 count 1"]);
     assert!(bench.is_over());
@@ -369,10 +369,10 @@ fn a_lone_duplicate_commit_names_the_original() {
 
 #[test]
 fn a_duplicate_commit_on_the_boundary_is_acked_and_ends() {
-    let mut bench = Bench::with(3, GapMode::Fail, 2);
+    let mut bench = Fixture::with(3, GapMode::Fail, 2);
     let answers = bench.send_to(COMMIT, 3, Fate::Duplicate);
     assert_eq!(answers, ["ack 3/3", "pub 102 count 3"]);
-    let mut bench = Bench::new(1, GapMode::Fail);
+    let mut bench = Fixture::new(1, GapMode::Fail);
     let answers = bench.send_to(COMMIT, 1, Fate::Duplicate);
     assert_eq!(answers, ["ack 1/1", "pub 7 count 1 dup"]);
 }
@@ -381,11 +381,11 @@ fn a_duplicate_commit_on_the_boundary_is_acked_and_ends() {
 
 #[test]
 fn a_refused_first_message_leaves_no_batch() {
-    let mut bench = Bench::new(10, GapMode::Fail);
+    let mut bench = Fixture::new(10, GapMode::Fail);
     let answers = bench.send_to(START, 1, Fate::Refuse);
     assert_eq!(answers, ["ack 0/10", "refused 10060"]);
     assert!(bench.is_over());
-    let mut bench = Bench::new(10, GapMode::Fail);
+    let mut bench = Fixture::new(10, GapMode::Fail);
     let answers = bench.send_to(COMMIT, 1, Fate::Refuse);
     assert_eq!(answers, ["refused 10060"]);
 }
@@ -393,7 +393,7 @@ fn a_refused_first_message_leaves_no_batch() {
 #[test]
 fn a_refused_message_ends_a_batch_that_allows_no_gap() {
     for operation in [APPEND, COMMIT] {
-        let mut bench = Bench::with(10, GapMode::Fail, 2);
+        let mut bench = Fixture::with(10, GapMode::Fail, 2);
         let answers = bench.send_to(operation, 3, Fate::Refuse);
         assert_eq!(answers, ["err 3: 10060", "pub 102 count 2"]);
         assert!(bench.is_over());
@@ -402,7 +402,7 @@ fn a_refused_message_ends_a_batch_that_allows_no_gap() {
 
 #[test]
 fn a_refused_message_is_a_hole_where_gaps_are_allowed() {
-    let mut bench = Bench::with(10, GapMode::Ok, 2);
+    let mut bench = Fixture::with(10, GapMode::Ok, 2);
     assert_eq!(bench.send_to(APPEND, 3, Fate::Refuse), ["err 3: 10060"]);
     assert!(bench.send(APPEND, 4).is_empty());
     assert_eq!(bench.send(EOB, 5), ["pub 103 count 4"]);
@@ -410,17 +410,17 @@ fn a_refused_message_is_a_hole_where_gaps_are_allowed() {
 
 #[test]
 fn a_refused_commit_ends_the_batch_before_it() {
-    let mut bench = Bench::with(10, GapMode::Ok, 2);
+    let mut bench = Fixture::with(10, GapMode::Ok, 2);
     let answers = bench.send_to(COMMIT, 3, Fate::Refuse);
     assert_eq!(answers, ["err 3: 10060", "pub 102 count 2"]);
-    let mut bench = Bench::new(10, GapMode::Ok);
+    let mut bench = Fixture::new(10, GapMode::Ok);
     let answers = bench.send_to(COMMIT, 1, Fate::Refuse);
     assert_eq!(answers, ["err 1: 10060", "pub 0 count 0"]);
 }
 
 #[test]
 fn a_window_of_refused_messages_gets_no_ack() {
-    let mut bench = Bench::with(2, GapMode::Ok, 1);
+    let mut bench = Fixture::with(2, GapMode::Ok, 1);
     for sequence in [2, 3] {
         bench.send_to(APPEND, sequence, Fate::Refuse);
         assert_eq!(bench.send(PING, sequence), ["ack 0/2"]);
@@ -430,7 +430,7 @@ fn a_window_of_refused_messages_gets_no_ack() {
 
 #[test]
 fn the_gap_mode_of_the_message_itself_rules_over_its_refusal() {
-    let mut bench = Bench::with(10, GapMode::Ok, 2);
+    let mut bench = Fixture::with(10, GapMode::Ok, 2);
     bench.gap = GapMode::Fail;
     let answers = bench.send_to(APPEND, 3, Fate::Refuse);
     assert_eq!(answers, ["err 3: 10060", "pub 102 count 2"]);
@@ -440,14 +440,14 @@ fn the_gap_mode_of_the_message_itself_rules_over_its_refusal() {
 
 #[test]
 fn what_the_store_refused_is_skipped_by_a_later_message() {
-    let mut bench = Bench::with(10, GapMode::Fail, 2);
+    let mut bench = Fixture::with(10, GapMode::Fail, 2);
     bench.send_to(APPEND, 3, Fate::RefuseAtStore);
     assert_eq!(bench.send(COMMIT, 4), ["pub 103 count 4"]);
 }
 
 #[test]
 fn a_batch_whose_last_message_the_store_refused_never_ends() {
-    let mut bench = Bench::with(10, GapMode::Ok, 2);
+    let mut bench = Fixture::with(10, GapMode::Ok, 2);
     bench.send_to(APPEND, 3, Fate::RefuseAtStore);
     assert!(bench.send(EOB, 4).is_empty());
     assert!(bench.batch.as_ref().unwrap().is_committing());
@@ -459,7 +459,7 @@ fn a_batch_whose_last_message_the_store_refused_never_ends() {
 
 #[test]
 fn a_commit_that_the_store_refused_never_ends() {
-    let mut bench = Bench::with(10, GapMode::Fail, 1);
+    let mut bench = Fixture::with(10, GapMode::Fail, 1);
     bench.send_to(COMMIT, 2, Fate::RefuseAtStore);
     assert_eq!(bench.send(PING, 3), ["gap 3->4", "ack 0/10"]);
     assert!(!bench.is_over());
@@ -467,7 +467,7 @@ fn a_commit_that_the_store_refused_never_ends() {
 
 #[test]
 fn without_acks_a_leak_silences_the_commit() {
-    let mut bench = Bench::with(10, GapMode::Fail, 1);
+    let mut bench = Fixture::with(10, GapMode::Fail, 1);
     bench.rules.no_ack = true;
     bench.send_to(APPEND, 2, Fate::RefuseAtStore);
     assert!(bench.send(COMMIT, 3).is_empty());
@@ -478,20 +478,20 @@ fn without_acks_a_leak_silences_the_commit() {
 
 #[test]
 fn the_defects_show() {
-    let mut bench = Bench::new(4, GapMode::Fail);
+    let mut bench = Fixture::new(4, GapMode::Fail);
     bench.rules.defects.ack_before_store = true;
     assert_eq!(bench.send(START, 1), ["ack 0/4", "ack 4/4"]);
     assert!(bench.send(APPEND, 2).is_empty());
     bench.send(APPEND, 3);
     assert_eq!(bench.send(APPEND, 4), ["ack 8/4"]);
 
-    let mut bench = Bench::new(1, GapMode::Fail);
+    let mut bench = Fixture::new(1, GapMode::Fail);
     bench.rules.defects.ack_half_as_often = true;
     assert_eq!(bench.send(START, 1), ["ack 0/1"]);
     assert_eq!(bench.send(APPEND, 2), ["ack 2/1"]);
     assert!(bench.send(APPEND, 3).is_empty());
 
-    let mut bench = Bench::new(10, GapMode::Fail);
+    let mut bench = Fixture::new(10, GapMode::Fail);
     bench.rules.defects.count_one_more = true;
     bench.send(START, 1);
     assert_eq!(bench.send(COMMIT, 2), ["pub 102 count 3"]);

@@ -1,6 +1,6 @@
 //! Trouble for a client whose batch ends by the error of a call: [`Profile::ends_in_calls`].
 //!
-//! More methods of the publisher. Leans on `publisher`.
+//! More methods of the publisher.
 
 use super::{Action, BatchSequence, GapMode, Operation, Outcome, PubAck, Publisher, State};
 use tidegate_core::machine::{Sink, Time};

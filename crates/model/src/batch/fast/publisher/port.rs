@@ -1,6 +1,4 @@
 //! What goes into a fast publisher and what comes out of it.
-//!
-//! Leans on the words of `nats`.
 
 use crate::nats::ack::{FlowAck, Gap, PubAck};
 use crate::nats::{BatchSequence, Operation};

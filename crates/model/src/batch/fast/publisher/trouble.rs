@@ -3,7 +3,7 @@
 //! A leader that stood still and was replaced meanwhile tells gaps where its successor has everything, and with
 //! whom the batch goes on. A batch that a gap has ended stores nothing behind it: an ack from there that comes
 //! after the gap says that it was none. So does an ack that is repeated for a ping, without another gap before
-//! it. More methods of the publisher. Leans on `publisher`.
+//! it. More methods of the publisher.
 
 use super::{Action, BatchSequence, Gap, GapMode, Operation, Outcome, Publisher, State};
 use tidegate_core::machine::{Sink, Time};

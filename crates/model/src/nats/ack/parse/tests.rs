@@ -1,4 +1,4 @@
-//! Tests of reading answers, table by table. Leans on `ack` and `error_code`.
+//! Tests of reading answers, table by table.
 
 use super::*;
 use crate::nats::ack::{FlowError, PubAckNames};

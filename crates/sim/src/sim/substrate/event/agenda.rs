@@ -1,7 +1,7 @@
 //! What is to happen when: events in the order of time, rank, and first in first out.
 //!
 //! Each connection end, listener and timer has a rank that the seed gives it, so that ties between
-//! them do not follow from the order in which code was written. Leans on `machine`.
+//! them do not follow from the order in which code was written.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

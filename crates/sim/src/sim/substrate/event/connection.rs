@@ -1,6 +1,6 @@
 //! A connection: two ends and the pipe from each to the other.
 //!
-//! A state without a clock; `network` says when what happens. Leans on `pipe`.
+//! A state without a clock; `network` says when what happens.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};

@@ -1,7 +1,7 @@
 //! How connections of the event substrate are made: listeners, and attempts that arrive, wait, get
 //! lost and are made again.
 //!
-//! More methods of the network's state. Leans on `network` and `connection`.
+//! More methods of the network's state.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};

@@ -2,7 +2,7 @@
 //! sleeps.
 //!
 //! Each is a number, so that it can go where client code needs it to go, other threads included;
-//! it works on the thread of its network only. Leans on the top of `event`.
+//! it works on the thread of its network only.
 
 use std::future::Future;
 use std::io::{self, ErrorKind, IoSlice};

@@ -1,7 +1,7 @@
 //! How connections of the event substrate end and are disturbed: closes, resets, cuts, holds,
 //! limits, crashes.
 //!
-//! More methods of the network's state. Leans on `network`.
+//! More methods of the network's state.
 
 use std::io::ErrorKind;
 use std::net::IpAddr;

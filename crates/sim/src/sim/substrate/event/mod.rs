@@ -7,8 +7,8 @@
 //! runtime itself jumps to that or to an earlier timer of the software. So time is exact for the
 //! network, tokio's timers fire at their whole milliseconds, and time without events costs nothing.
 //!
-//! This leans on how the pinned tokio parks; `tests/substrate_runtime.rs` says what to look at when
-//! the pin moves. Leans on `network` and on the facade.
+//! This leans on how the pinned tokio parks; `tests/wire/substrate_runtime.rs` says what to look at when
+//! the pin moves.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};

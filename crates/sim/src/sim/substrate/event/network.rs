@@ -1,8 +1,7 @@
 //! The network of the event substrate: connections, listeners, attempts to connect, timers.
 //!
 //! Knows the time only from its driver, and wakes nobody itself: wakers that are to be called are
-//! collected, since whoever is woken may come back with a call. Leans on `agenda`, `connection` and
-//! `pipe`; `dial` and `faults` hold the rest of its methods.
+//! collected, since whoever is woken may come back with a call.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, IoSlice};

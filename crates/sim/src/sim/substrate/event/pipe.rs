@@ -1,7 +1,6 @@
 //! One direction of a connection: bytes that were written, when they arrive, when there is room.
 //!
-//! A pure machine: time is an argument. It copies bytes in once and out once. Leans on
-//! `net::link` for latency and bandwidth.
+//! A pure machine: time is an argument. It copies bytes in once and out once.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;

@@ -1,12 +1,12 @@
 //! What the headers of a message ask of the stream, read once, and the words in their values.
 //!
-//! An empty value counts as no header, as in nats-server. Leans on the header names of `nats`.
+//! An empty value counts as no header, as in nats-server.
 
 use crate::nats::header::{self, Headers};
 
 /// The headers that a stream acts on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Asked<'a> {
+pub(crate) struct HeaderDirectives<'a> {
     pub(crate) message_id: Option<&'a str>,
     pub(crate) expected_stream: Option<&'a str>,
     pub(crate) last_sequence: Option<&'a str>,
@@ -23,7 +23,7 @@ pub(crate) struct Asked<'a> {
     pub(crate) source: Option<&'a str>,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> HeaderDirectives<'a> {
     /// No header asks for anything.
     pub(crate) const NOTHING: Self = Self {
         message_id: None,
@@ -263,7 +263,7 @@ mod tests {
             line(header::MESSAGE_ID, "b"),
             line("nats-msg-id", "c"),
         ]);
-        let asked = Asked::read(&headers);
+        let asked = HeaderDirectives::read(&headers);
         assert_eq!(asked.ttl, None);
         assert_eq!(asked.message_id, Some("a"));
     }

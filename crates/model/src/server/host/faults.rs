@@ -1,10 +1,8 @@
 //! A stream on a server that something is wrong with: it is down, stands still, or has a bad disk.
-//!
-//! Leans on `host` and `disturb`.
 
 use std::collections::VecDeque;
 
-use super::super::disturb::Disturbance;
+use super::super::disturb::NodeFault;
 use super::super::message::{Loss, Publish};
 use super::super::{Action, ServerModel, lost};
 use super::Host;
@@ -81,7 +79,7 @@ impl Host {
 
     /// Something befalls its server. One that goes down keeps what the stream has stored, and nothing
     /// else.
-    pub(in crate::server) fn befall(&mut self, what: Disturbance, out: &mut dyn Sink<Action>) {
+    pub(in crate::server) fn inject(&mut self, what: NodeFault, out: &mut dyn Sink<Action>) {
         self.trouble.get_or_insert_default().note(what);
         let writes = self.stream.writes_files() && !self.stream.is_replicated();
         if what.ends_process() {

@@ -3,7 +3,7 @@
 //! Every request goes through a queue, whoever asks; one for information waits in a queue of its own,
 //! which is looked at when the other is empty. A queue that reaches its limit is emptied as a whole,
 //! without an answer (nats-server, `jetstream_api.go`, `apiDispatch` and
-//! `processJSAPIRoutedRequests`). A pure machine. Leans on `api`.
+//! `processJSAPIRoutedRequests`). A pure machine.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use tidegate_core::machine::Time;
 
 /// A request on its way to its answer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Asked {
+pub(super) struct QueuedRequest {
     pub(super) to: ReplyTo,
     pub(super) request: Box<ApiRequest>,
 }
@@ -31,16 +31,16 @@ pub(super) struct DeskModel {
 
 /// Workers and queues.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Desk {
-    calls: VecDeque<Asked>,
-    infos: VecDeque<Asked>,
+pub(super) struct ApiWorkerPool {
+    calls: VecDeque<QueuedRequest>,
+    infos: VecDeque<QueuedRequest>,
     /// In work, by when it is done: all take the same time.
-    at_work: VecDeque<(Time, Asked)>,
+    at_work: VecDeque<(Time, QueuedRequest)>,
 }
 
-impl Desk {
+impl ApiWorkerPool {
     /// Takes a request; gives the number of those that the queue lost over it, this one included.
-    pub(super) fn take(&mut self, now: Time, asked: Asked, model: DeskModel) -> u32 {
+    pub(super) fn take(&mut self, now: Time, asked: QueuedRequest, model: DeskModel) -> u32 {
         let queue = match asked.request.call() {
             ApiCall::Info
             | ApiCall::List
@@ -81,7 +81,7 @@ impl Desk {
     }
 
     /// The request that is done; its worker turns to the next.
-    pub(super) fn finish(&mut self, now: Time, model: DeskModel) -> Option<Asked> {
+    pub(super) fn finish(&mut self, now: Time, model: DeskModel) -> Option<QueuedRequest> {
         let (_, asked) = self.at_work.pop_front()?;
         self.begin(now, model);
         Some(asked)
@@ -107,21 +107,21 @@ mod tests {
         cost: Time::from_micros(10),
     };
 
-    fn asked(tag: u64, request: ApiRequest) -> Asked {
+    fn asked(tag: u64, request: ApiRequest) -> QueuedRequest {
         let connection = ConnectionId(0);
-        Asked {
+        QueuedRequest {
             to: ReplyTo { connection, tag },
             request: Box::new(request),
         }
     }
 
-    fn info(tag: u64) -> Asked {
+    fn info(tag: u64) -> QueuedRequest {
         let stream = "S".to_owned();
         let details = Default::default();
         asked(tag, ApiRequest::Info { stream, details })
     }
 
-    fn delete(tag: u64) -> Asked {
+    fn delete(tag: u64) -> QueuedRequest {
         let stream = "S".to_owned();
         let sequence = StreamSequence(1);
         asked(tag, ApiRequest::MessageDelete { stream, sequence })
@@ -129,17 +129,17 @@ mod tests {
 
     #[test]
     fn as_many_are_in_work_as_there_are_workers_and_information_waits_for_the_rest() {
-        let mut desk = Desk::default();
+        let mut api_pool = ApiWorkerPool::default();
         let now = Time::ZERO;
         let all = [info(0), delete(1), info(2), delete(3)];
         all.into_iter()
-            .for_each(|one| assert_eq!(desk.take(now, one, MODEL), 0));
+            .for_each(|one| assert_eq!(api_pool.take(now, one, MODEL), 0));
         let mut done = Vec::new();
-        while desk.due() != Time::NEVER {
-            let at = desk.due();
+        while api_pool.due() != Time::NEVER {
+            let at = api_pool.due();
             done.push((
                 at.as_nanos() / 1_000,
-                desk.finish(at, MODEL).unwrap().to.tag,
+                api_pool.finish(at, MODEL).unwrap().to.tag,
             ));
         }
         assert_eq!(done, [(10, 0), (10, 1), (20, 3), (20, 2)]);
@@ -147,15 +147,15 @@ mod tests {
 
     #[test]
     fn a_queue_at_its_limit_is_emptied_and_the_other_is_not() {
-        let mut desk = Desk::default();
-        let mut take = |one| desk.take(Time::ZERO, one, MODEL);
+        let mut api_pool = ApiWorkerPool::default();
+        let mut take = |one| api_pool.take(Time::ZERO, one, MODEL);
         let kept: Vec<u32> = (0..2).map(|tag| take(delete(tag))).collect();
         assert_eq!(kept, [0, 0], "in work");
         assert_eq!(take(info(9)), 0);
         let dropped: Vec<u32> = (2..6).map(|tag| take(delete(tag))).collect();
         assert_eq!(dropped, [0, 0, 3, 0]);
-        let at = desk.due();
-        let tags = [(); 4].map(|()| desk.finish(at, MODEL).unwrap().to.tag);
+        let at = api_pool.due();
+        let tags = [(); 4].map(|()| api_pool.finish(at, MODEL).unwrap().to.tag);
         assert_eq!(tags, [0, 1, 5, 9]);
     }
 }

@@ -2,8 +2,7 @@
 //!
 //! Bytes on a link are the substrate's, and no substrate says what they are. So this follows what
 //! publisher and server tell: a message or a reply that says more is taken to be on its way for as
-//! long as the link needs for it at most. A pure machine. Leans on `machine`, the events, and the
-//! links of the substrate.
+//! long as the link needs for it at most. A pure machine.
 
 use crate::sim::substrate::LinkSettings;
 use tidegate_core::machine::Time;

@@ -1,19 +1,17 @@
 //! What a stream's place knows of the server around it.
-//!
-//! Leans on `model`, `cluster` and `stream`.
 
 use super::cluster::Servers;
 use super::model::{ServerModel, Switches};
 use crate::batch::atomic::staging::Rules;
 use crate::batch::limits::Limits;
-use crate::stream::Surroundings;
+use crate::stream::StreamContext;
 use crate::stream::subjects::Subjects;
 use tidegate_core::machine::Time;
 
 /// The server around a stream. It is at hand for everything that happens; what the stream itself is
 /// told is put together only where the stream does something.
 #[derive(Clone, Copy)]
-pub(super) struct Around<'a> {
+pub(super) struct ServerContext<'a> {
     pub(super) model: &'a ServerModel,
     pub(super) switches: &'a Switches,
     pub(super) subjects: &'a Subjects,
@@ -22,12 +20,12 @@ pub(super) struct Around<'a> {
     pub(super) elsewhere: (u32, u32),
 }
 
-impl<'a> Around<'a> {
+impl<'a> ServerContext<'a> {
     /// What the stream is told at `now`, when its ingest queue was so full, in thousandths.
-    pub(super) fn stream(&self, now: Time, ingest_permille: u16) -> Surroundings<'a> {
+    pub(super) fn stream(&self, now: Time, ingest_permille: u16) -> StreamContext<'a> {
         let (model, switches) = (self.model, self.switches);
         let (fast, atomic) = self.elsewhere;
-        Surroundings {
+        StreamContext {
             now,
             dated: now,
             subjects: self.subjects,

@@ -1,10 +1,8 @@
 //! What a hub tells its observer besides facts of its server: what was lost on the way, and who was closed.
-//!
-//! Leans on `event`.
 
-use super::{ControlFrame, DropCause, Event, Hub, Late, Observer as _, Reply, ReplyTo};
+use super::{ControlFrame, DropCause, Event, Late, Observer as _, Reply, ReplyTo, ServerEndpoint};
 
-impl Hub {
+impl ServerEndpoint {
     /// A reply was lost before it left the servers.
     pub(super) fn lost_inside(&mut self, to: ReplyTo, reply: Reply, cause: DropCause) {
         let batch = self.front.batch_of(to).map(|batch| self.number(batch));

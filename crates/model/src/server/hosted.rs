@@ -1,6 +1,4 @@
 //! Where a stream lives: on one server, or on several as a group of replicas.
-//!
-//! Leans on `host` and `group`.
 
 use super::api::ClusterInfo;
 use super::group::Group;
@@ -11,12 +9,12 @@ use tidegate_core::machine::Time;
 
 /// A stream with its server or servers.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Place {
+pub(super) enum HostedStream {
     Alone(Box<Host>),
     Group(Box<Group>),
 }
 
-impl Place {
+impl HostedStream {
     /// The stream, as its leader has it.
     pub(super) fn stream(&self) -> &Stream {
         match self {
@@ -73,7 +71,7 @@ impl Place {
         }
     }
 
-    /// To be called when hosts were changed through [`Place::hosts`].
+    /// To be called when hosts were changed through [`HostedStream::hosts`].
     pub(super) fn look_ahead(&mut self) {
         if let Self::Group(group) = self {
             group.look_ahead();

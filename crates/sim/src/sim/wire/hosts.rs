@@ -1,6 +1,4 @@
 //! What runs on the hosts of a world: the server, and each publisher with its real client.
-//!
-//! Leans on `seat`, `serve` and `load`.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,12 +8,12 @@ use async_nats::{Client, ConnectOptions};
 use tokio::net::TcpListener;
 
 use super::clock::ServerClock;
-use super::seat::{Seat, Shared};
+use super::publisher::{PublisherContext, Shared};
 use super::{PORT, SERVER};
 use crate::serve::serve;
 use tidegate_core::machine::Time;
 use tidegate_driver::client::connection_of_a_publisher;
-use tidegate_driver::load::{Carrier, ClientCode, MessageMaker, Plan, Prober, Runner};
+use tidegate_driver::load::{ClientCode, MessageMaker, Plan, Prober, Runner, Transport};
 use tidegate_model::batch::fast::publisher;
 use tidegate_scenario::Settings;
 
@@ -49,14 +47,14 @@ pub(super) struct Publisher {
 }
 
 /// A publisher, from its connection to its last word.
-pub(super) async fn publisher(seat: Seat, publisher: Publisher) {
+pub(super) async fn publisher(seat: PublisherContext, publisher: Publisher) {
     let client = connect().await;
     seat.connect(Some(client.clone()));
     let shared = &seat.shared;
     begin(shared, publisher.crew).await;
     let runner = Runner::new(
         &seat,
-        Carrier::Nats(Box::new(jetstream::new(client.clone())), publisher.client),
+        Transport::Nats(Box::new(jetstream::new(client.clone())), publisher.client),
         publisher.settings,
         publisher.plan,
         publisher.maker,
@@ -91,7 +89,7 @@ async fn begin(shared: &Shared, crew: usize) {
 }
 
 /// Probe number `id` of the file, one of a crew of so many.
-pub(super) async fn probe(seat: Seat, settings: Rc<Settings>, id: u32, crew: usize) {
+pub(super) async fn probe(seat: PublisherContext, settings: Rc<Settings>, id: u32, crew: usize) {
     let _done = Done(Rc::clone(&seat.shared));
     let client = connect().await;
     let shared = &seat.shared;
@@ -116,7 +114,7 @@ impl Drop for Done {
 
 /// A runner that is interrupted if it is dropped before its end: when the run ends, hosts crash.
 struct AtWork<'w> {
-    runner: Runner<'w, Seat>,
+    runner: Runner<'w, PublisherContext>,
     shared: &'w Shared,
     is_done: bool,
 }

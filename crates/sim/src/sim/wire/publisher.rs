@@ -1,7 +1,7 @@
 //! The world as one publisher sees it, and what all of them share.
 //!
 //! Events are gathered in a log that `run` empties between steps: software of hosts lives as long as
-//! its substrate, longer than those who watch. Leans on `clock`, `load` and `serve`.
+//! its substrate, longer than those who watch.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,11 +13,11 @@ use async_nats::connection::State;
 use tokio::sync::Notify;
 
 use super::clock::RunClock;
-use super::rest::Ways;
-use crate::serve::Hub;
+use super::quiescence::Ways;
+use crate::serve::ServerEndpoint;
 use crate::sim::substrate::LinkSettings;
 use tidegate_core::machine::Time;
-use tidegate_driver::client::Witness;
+use tidegate_driver::client::ClientContext;
 use tidegate_driver::load::{PayloadContent, Timed, World};
 use tidegate_model::event::{BatchNumber, Event, Observer, Outcome, PublisherId};
 use tidegate_model::nats::BatchSequence;
@@ -127,7 +127,7 @@ pub(super) struct Shared {
     pub(super) log: Log,
     pub(super) batches: Rc<RefCell<Batches>>,
     pub(super) made: Rc<RefCell<Made>>,
-    pub(super) hub: Rc<RefCell<Hub>>,
+    pub(super) hub: Rc<RefCell<ServerEndpoint>>,
     /// Publishers that have more to do, and who hears when none has.
     pub(super) publishing: Cell<usize>,
     pub(super) published: Notify,
@@ -149,7 +149,7 @@ impl Shared {
 }
 
 /// A publisher's place in the world.
-pub(super) struct Seat {
+pub(super) struct PublisherContext {
     pub(super) shared: Rc<Shared>,
     pub(super) publisher: PublisherId,
     /// Its connection, while it has one.
@@ -157,7 +157,7 @@ pub(super) struct Seat {
     notes_messages: bool,
 }
 
-impl Seat {
+impl PublisherContext {
     pub(super) const fn new(shared: Rc<Shared>, publisher: PublisherId) -> Self {
         Self {
             shared,
@@ -217,7 +217,7 @@ impl Seat {
     }
 }
 
-impl Witness for Seat {
+impl ClientContext for PublisherContext {
     fn now(&self) -> Time {
         self.shared.clock.now()
     }
@@ -242,7 +242,7 @@ impl Witness for Seat {
     }
 }
 
-impl World for Seat {
+impl World for PublisherContext {
     fn open_batch(&self) -> BatchNumber {
         self.shared.batches.borrow_mut().open()
     }
@@ -260,7 +260,7 @@ impl World for Seat {
     }
 }
 
-impl Timed for Seat {
+impl Timed for PublisherContext {
     fn until(&self, at: Time) -> impl Future<Output = ()> {
         self.shared.clock.until(at)
     }

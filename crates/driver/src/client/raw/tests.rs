@@ -51,11 +51,11 @@ fn dial(servers: Vec<(String, u16)>, heard: &Rc<RefCell<Vec<String>>>) -> Dial {
     }
 }
 
-fn port(cable: &Cable) -> CablePort {
-    let inbox = cable.new_inbox();
+fn port(raw: &RawConnection) -> RawPort {
+    let inbox = raw.new_inbox();
     let (prefix, id) = inbox.rsplit_once('.').unwrap();
     let prefix = ReplyPrefix::new(prefix, id, 10, GapMode::Ok).unwrap();
-    cable.port(&inbox, prefix)
+    raw.port(&inbox, prefix)
 }
 
 fn place(sequence: u64) -> Place {
@@ -75,12 +75,12 @@ fn message(payload: &'static str) -> Message {
 }
 
 /// Runs `test` beside the keeper of a cable to `servers`.
-async fn with_cable<T>(keeper: Keeper, test: impl AsyncFnOnce(Cable) -> T) -> T {
-    let cable = keeper.cable();
+async fn with_cable<T>(keeper: ConnectionDriver, test: impl AsyncFnOnce(RawConnection) -> T) -> T {
+    let raw = keeper.connection();
     tokio::select! {
         biased;
         never = keeper.keep() => match never {},
-        done = test(cable) => done,
+        done = test(raw) => done,
     }
 }
 
@@ -88,12 +88,12 @@ async fn with_cable<T>(keeper: Keeper, test: impl AsyncFnOnce(Cable) -> T) -> T 
 async fn a_cable_goes_on_at_the_next_server_with_its_subscriptions() {
     let ((first, one), (second, two)) = (listen().await, listen().await);
     let heard = Rc::default();
-    let opening = Keeper::open(dial(vec![one, two], &heard), "_INBOX.x".to_owned());
+    let opening = ConnectionDriver::open(dial(vec![one, two], &heard), "_INBOX.x".to_owned());
     let (keeper, mut socket) = tokio::join!(opening, let_in(&first, INFO, "PONG"));
     let keeper = keeper.unwrap();
     assert_eq!(keeper.server_version(), "2.15.1");
-    with_cable(keeper, async |cable| {
-        let mut port = port(&cable);
+    with_cable(keeper, async |raw| {
+        let mut port = port(&raw);
         port.send(message("one"), place(1)).await.unwrap();
         assert_eq!(line(&mut socket).await, "SUB _INBOX.x-1.> 2");
         assert_eq!(line(&mut socket).await, "PUB s _INBOX.x-1.10.ok.1.1.$FI 3");
@@ -106,7 +106,7 @@ async fn a_cable_goes_on_at_the_next_server_with_its_subscriptions() {
         let mut socket = let_in(&second, INFO, "PONG").await;
         assert_eq!(line(&mut socket).await, "SUB _INBOX.x-1.> 2");
         port.send(message("two"), place(2)).await.unwrap();
-        cable.flushed().await;
+        raw.flushed().await;
         assert_eq!(line(&mut socket).await, "PUB s _INBOX.x-1.10.ok.2.1.$FI 3");
         assert_eq!(line(&mut socket).await, "two");
         let ack = r#"{"type":"ack","seq":2,"msgs":10}"#;
@@ -132,7 +132,7 @@ async fn whoever_is_not_let_in_hears_why() {
     ] {
         let (listener, server) = listen().await;
         let heard = Rc::default();
-        let opening = Keeper::open(dial(vec![server], &heard), String::new());
+        let opening = ConnectionDriver::open(dial(vec![server], &heard), String::new());
         let serving = async {
             let (mut stream, _) = listener.accept().await.unwrap();
             let text = format!("{info}\r\n{answer}\r\n");
@@ -148,10 +148,10 @@ async fn whoever_is_not_let_in_hears_why() {
 #[tokio::test]
 async fn what_no_server_would_take_is_refused() {
     let (listener, server) = listen().await;
-    let opening = Keeper::open(dial(vec![server], &Rc::default()), "_INBOX.x".to_owned());
+    let opening = ConnectionDriver::open(dial(vec![server], &Rc::default()), "_INBOX.x".to_owned());
     let (keeper, _socket) = tokio::join!(opening, let_in(&listener, INFO, "PONG"));
-    with_cable(keeper.unwrap(), async |cable| {
-        let mut port = port(&cable);
+    with_cable(keeper.unwrap(), async |raw| {
+        let mut port = port(&raw);
         let mut large = message("0123456789012345678901234567890123456789012345678");
         let mut lines = HeaderMap::new();
         lines.insert("Name", "value");
@@ -179,17 +179,17 @@ fn bytes_of_strangers_do_no_harm() {
     ];
     bolero::check!()
         .with_type::<(Vec<u8>, Vec<u8>)>()
-        .for_each(|(raw, choices)| {
-            let cable = Cable::new("_INBOX.x".to_owned(), 64);
-            let port = port(&cable);
+        .for_each(|(bytes, choices)| {
+            let raw = RawConnection::new("_INBOX.x".to_owned(), 64);
+            let port = port(&raw);
             let mut decoder = Decoder::<ServerFrame>::new(Limits::default());
             let choices = choices.iter().map(|choice| usize::from(*choice));
             let text: String = choices.map(|choice| words[choice % words.len()]).collect();
             decoder.push(text.as_bytes());
-            decoder.push(raw);
+            decoder.push(bytes);
             while let Ok(Some(frame)) = decoder.next_frame() {
                 if let ServerFrame::Message(message) = frame {
-                    cable.0.deliver(&message);
+                    raw.0.deliver(&message);
                 }
             }
             assert!(port.inbox.frames.borrow().len() <= CONNECTION_CAPACITY);

@@ -1,6 +1,4 @@
 //! Keeps a cable: reads and writes its socket, answers pings, and finds another server when one is gone.
-//!
-//! Leans on `greeting` and tokio.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -12,8 +10,8 @@ use std::time::Duration;
 use bytes::{BufMut as _, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::greeting::{Dial, Greeted, READ_BYTES};
-use super::{Cable, State};
+use super::handshake::{Dial, Greeted, READ_BYTES};
+use super::{RawConnection, State};
 use tidegate_model::nats::wire::{ClientFrame, Decoder, Limits, ServerFrame};
 
 /// Where nothing is sent or heard for so long the server is pinged, and given up when so many pings are not
@@ -25,7 +23,7 @@ const BUFFER_KEPT_BYTES: usize = 256 << 10;
 
 /// What becomes of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Notice<'a> {
+pub enum ConnectionEvent<'a> {
     /// It is up again.
     Up,
     /// It is lost, and what its socket had taken may be lost with it.
@@ -34,14 +32,14 @@ pub enum Notice<'a> {
     Complaint(&'a str),
 }
 
-/// Whoever has this keeps the cable up, by running [`Keeper::keep`].
-pub struct Keeper {
-    cable: Cable,
+/// Whoever has this keeps the cable up, by running [`ConnectionDriver::keep`].
+pub struct ConnectionDriver {
+    raw: RawConnection,
     dial: Dial,
     greeted: Greeted,
 }
 
-impl Keeper {
+impl ConnectionDriver {
     /// Opens a cable. What inboxes on it begin with is to be nobody else's.
     ///
     /// # Errors
@@ -49,15 +47,21 @@ impl Keeper {
     pub async fn open(mut dial: Dial, inboxes_begin: String) -> io::Result<Self> {
         let greeted = dial.first().await?;
         Ok(Self {
-            cable: Cable::new(inboxes_begin, greeted.info.max_payload),
+            raw: RawConnection::new(inboxes_begin, greeted.info.max_payload),
             dial,
             greeted,
         })
     }
 
     /// The cable, for publishers.
-    pub fn cable(&self) -> Cable {
-        self.cable.clone()
+    pub fn connection(&self) -> RawConnection {
+        self.raw.clone()
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "renamed to `connection`"]
+    pub fn cable(&self) -> RawConnection {
+        self.connection()
     }
 
     /// Version of the server, as it says.
@@ -68,11 +72,11 @@ impl Keeper {
     /// Keeps the cable up for as long as this is run.
     pub async fn keep(self) -> Infallible {
         let Self {
-            cable,
+            raw,
             mut dial,
             mut greeted,
         } = self;
-        let state = &*cable.0;
+        let state = &*raw.0;
         loop {
             let mut portion = Cursor::default();
             // The socket is closed with it: there may be thousands that dial.
@@ -80,12 +84,12 @@ impl Keeper {
             state.is_up.set(false);
             state.is_writing.set(false);
             state.written.notify_waiters();
-            (dial.hear)(Notice::Lost);
+            (dial.hear)(ConnectionEvent::Lost);
             greeted = dial.again().await;
             state.max_payload.set(greeted.info.max_payload);
             state.begin_again(untouched(portion));
             state.is_up.set(true);
-            (dial.hear)(Notice::Up);
+            (dial.hear)(ConnectionEvent::Up);
         }
     }
 }
@@ -131,7 +135,9 @@ async fn serve(
                     ServerFrame::Message(message) => state.deliver(&message),
                     ServerFrame::Ping => state.put(|out| out.put_slice(b"PONG\r\n")),
                     ServerFrame::Pong => unanswered.set(0),
-                    ServerFrame::Error(text) => (dial.hear)(Notice::Complaint(text.as_str())),
+                    ServerFrame::Error(text) => {
+                        (dial.hear)(ConnectionEvent::Complaint(text.as_str()))
+                    }
                     ServerFrame::Info(_) | ServerFrame::Ok => {}
                 }
             }

@@ -1,6 +1,4 @@
 //! Independent jobs on several threads, with results handed over one by one in the order of the jobs.
-//!
-//! Leans on nothing of ours.
 
 use std::collections::BTreeMap;
 use std::sync::{Condvar, Mutex, PoisonError, mpsc};

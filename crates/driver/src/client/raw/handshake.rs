@@ -1,6 +1,4 @@
 //! How a cable gets in: the greeting of a server, who we say we are, and its first `PONG`.
-//!
-//! Leans on `nats::wire` and tokio.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,7 +9,7 @@ use serde::Deserialize;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::keeper::Notice;
+use super::driver::ConnectionEvent;
 use tidegate_model::nats::wire::{ClientFrame, Decoder, Limits, Line, ServerFrame};
 
 /// Room for one read: publishers hear little but acks, and there may be thousands of them.
@@ -38,7 +36,7 @@ pub struct Dial {
     /// Longest time for one server to let us in.
     pub patience: Duration,
     /// Hears what becomes of the connection.
-    pub hear: Box<dyn Fn(Notice<'_>)>,
+    pub hear: Box<dyn Fn(ConnectionEvent<'_>)>,
 }
 
 /// What a server says of itself that matters here.

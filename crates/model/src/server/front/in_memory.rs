@@ -1,7 +1,7 @@
 //! A front and its server with nothing in between: bytes in, bytes out, in any notion of time.
 //!
 //! For recorded exchanges, fuzzing and tests; drivers with faults put them between the two
-//! themselves. Leans on `front` and `server`.
+//! themselves.
 
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ const DRAW_STEP: u64 = 37;
 
 /// A server and its front.
 #[derive(Clone, Debug)]
-pub struct Coupled {
+pub struct InMemoryServer {
     /// The server.
     pub server: Server,
     /// Its front.
@@ -29,7 +29,7 @@ pub struct Coupled {
     answered: Vec<Action>,
 }
 
-impl Coupled {
+impl InMemoryServer {
     /// Couples a server and a front with these options.
     pub fn new(server: Server, options: Options, source: Source) -> Self {
         Self {
@@ -85,7 +85,7 @@ impl Coupled {
         output
     }
 
-    /// When [`Coupled::wake`] is wanted.
+    /// When [`InMemoryServer::wake`] is wanted.
     pub fn due(&self) -> Time {
         self.server.due().min(self.front.due())
     }

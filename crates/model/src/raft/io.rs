@@ -1,7 +1,6 @@
 //! What the driver and the layer above exchange with a replica.
 //!
-//! ARCHITECTURE.md, "A replica of a group", says what a stream has to do with each. Leans on the
-//! words of `raft`.
+//! ARCHITECTURE.md, "A replica of a group", says what a stream has to do with each.
 
 use std::sync::Arc;
 

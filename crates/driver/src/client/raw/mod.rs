@@ -7,10 +7,9 @@
 //! goes by async-nats. Publishers may share a cable; all of it stays on one thread.
 //!
 //! `keeper` reads and writes the socket, and finds another server when one is gone; `greeting` gets in.
-//! Leans on `port`, `nats::wire` and tokio.
 
-mod greeting;
-mod keeper;
+mod driver;
+mod handshake;
 #[cfg(test)]
 mod tests;
 
@@ -24,8 +23,8 @@ use async_nats::HeaderMap;
 use bytes::{BufMut as _, BytesMut};
 use tokio::sync::Notify;
 
-pub use greeting::{Dial, pause_before};
-pub use keeper::{Keeper, Notice};
+pub use driver::{ConnectionDriver, ConnectionEvent};
+pub use handshake::{Dial, pause_before};
 
 use super::port::{Place, Port, control_frame};
 use super::{CONNECTION_CAPACITY, Message};
@@ -43,7 +42,7 @@ const FULL_BYTES: usize = 32 << 20;
 
 /// A connection of our own. Clones are of the same.
 #[derive(Clone)]
-pub struct Cable(Rc<State>);
+pub struct RawConnection(Rc<State>);
 
 struct State {
     /// What inboxes of this connection begin with.
@@ -73,7 +72,7 @@ struct Inbox {
     waiting: Cell<Option<Waker>>,
 }
 
-impl Cable {
+impl RawConnection {
     fn new(inboxes_begin: String, max_payload: usize) -> Self {
         Self(Rc::new(State {
             inboxes_begin,
@@ -97,7 +96,7 @@ impl Cable {
     }
 
     /// Listens on an inbox, for a batch whose reply subjects begin with `prefix`.
-    pub(super) fn port(&self, inbox: &str, prefix: ReplyPrefix) -> CablePort {
+    pub(super) fn port(&self, inbox: &str, prefix: ReplyPrefix) -> RawPort {
         let state = &self.0;
         let subscription = state.next_inbox.get();
         state.next_inbox.set(subscription + 1);
@@ -109,8 +108,8 @@ impl Cable {
         state.put(|out| subscribe(out, &inbox.subject, subscription));
         let shared = Rc::clone(&inbox);
         state.inboxes.borrow_mut().insert(subscription, shared);
-        CablePort {
-            cable: self.clone(),
+        RawPort {
+            raw: self.clone(),
             subscription,
             inbox,
             prefix,
@@ -217,18 +216,18 @@ fn read(message: &wire::Message) -> Result<ControlFrame, String> {
     control_frame(status.map(|status| status.code), &message.payload)
 }
 
-/// The inbox of one batch on a [`Cable`].
-pub struct CablePort {
-    cable: Cable,
+/// The inbox of one batch on a [`RawConnection`].
+pub struct RawPort {
+    raw: RawConnection,
     subscription: u64,
     inbox: Rc<Inbox>,
     prefix: ReplyPrefix,
     reply: String,
 }
 
-impl Port for CablePort {
+impl Port for RawPort {
     fn send_now(&mut self, message: &Message, place: Place) -> Option<Result<(), String>> {
-        let state = &self.cable.0;
+        let state = &self.raw.0;
         if state.is_full() {
             return None;
         }
@@ -242,7 +241,7 @@ impl Port for CablePort {
             if let Some(taken) = self.send_now(&message, place) {
                 return taken;
             }
-            self.cable.0.written.notified().await;
+            self.raw.0.written.notified().await;
         }
     }
 
@@ -256,12 +255,12 @@ impl Port for CablePort {
 
     /// Not where the socket has no room, so that the keeper could do nothing with the thread.
     fn is_laden(&self) -> bool {
-        let state = &self.cable.0;
+        let state = &self.raw.0;
         state.out.borrow().len() >= LADEN_BYTES && !state.is_writing.get()
     }
 }
 
-impl CablePort {
+impl RawPort {
     fn poll_frame(&mut self, context: &Context<'_>) -> Poll<Result<ControlFrame, String>> {
         if let Some(frame) = self.frame_now() {
             return Poll::Ready(frame);
@@ -271,9 +270,9 @@ impl CablePort {
     }
 }
 
-impl Drop for CablePort {
+impl Drop for RawPort {
     fn drop(&mut self) {
-        let state = &self.cable.0;
+        let state = &self.raw.0;
         state.inboxes.borrow_mut().remove(&self.subscription);
         state.put(|out| {
             out.put_slice(b"UNSUB ");
