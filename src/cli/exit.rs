@@ -2,6 +2,8 @@
 
 use std::process::ExitCode;
 
+use crate::Error;
+use crate::live::LiveError;
 use crate::scenario::InputError;
 
 /// Why a command did not end with 0. Printed on stderr, then mapped to the exit code.
@@ -38,5 +40,21 @@ impl Failure {
             Self::Surroundings(_) => 3,
             Self::Signal { number, .. } => 128 + number,
         })
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Input(error) => Self::Input(error),
+            Error::Refused(message) => Self::Usage(message),
+            Error::Environment { .. } | Error::Cancelled => Self::Surroundings(error.to_string()),
+        }
+    }
+}
+
+impl From<LiveError> for Failure {
+    fn from(error: LiveError) -> Self {
+        Error::from(error).into()
     }
 }

@@ -5,31 +5,26 @@
 
 mod access;
 mod address;
-mod admit;
 mod compare;
 mod conform;
-mod cost;
 mod credential;
 mod determinism;
 mod exit;
 mod explore;
 mod files;
 mod folder;
-mod generator;
 mod interrupt;
 mod lane;
 mod live;
-mod notes;
 mod output;
 mod print;
 mod progress;
-mod record;
 mod report;
 mod results;
 mod serve;
 mod server;
-mod servers;
 mod sim;
+mod target;
 mod trace;
 mod worker_pool;
 

@@ -86,7 +86,6 @@ pub(super) struct LiveProgress<'a> {
     published: u64,
     batches: u64,
     read_back: u64,
-    started: bool,
     newest: Time,
 }
 
@@ -100,14 +99,8 @@ impl<'a> LiveProgress<'a> {
             published: 0,
             batches: 0,
             read_back: 0,
-            started: false,
             newest: Time::ZERO,
         }
-    }
-
-    /// The moment of the newest event, if there was any.
-    pub(super) fn newest(&self) -> Option<Time> {
-        self.started.then_some(self.newest)
     }
 
     fn message(&self) -> String {
@@ -134,7 +127,6 @@ impl Observer for LiveProgress<'_> {
             Event::Published { operation, .. } => {
                 self.published += u64::from(operation.stores());
             }
-            Event::BatchStarted { .. } => self.started = true,
             Event::BatchEnded { .. } => self.batches += 1,
             Event::Stored { .. } => self.read_back += 1,
             _ => {}

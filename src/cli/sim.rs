@@ -5,24 +5,20 @@ use std::sync::{Mutex, PoisonError};
 
 use clap::{Args, ValueHint};
 
-use super::cost::Stopwatch;
 use super::determinism::check_determinism;
 use super::exit::Failure;
 use super::files;
 use super::folder::Ran;
 use super::interrupt::Interrupt;
 use super::lane::LaneArguments;
-use super::notes::sim_notes;
 use super::output::{Output, Wanted};
 use super::progress::Progress;
-use super::record::{Run, record};
 use super::trace::Trace;
 use super::worker_pool;
-use crate::event::Observer;
 use crate::report::{RunResult, World, replay_command};
 use crate::scenario::{Lane, Scenario};
 use crate::seed::Seed;
-use crate::sim::{RunControl, SimError, run};
+use crate::{RunOptions, Target};
 
 /// Sets of more runs hold them without their figures over time.
 const RUNS_IN_FULL: usize = 100;
@@ -228,37 +224,19 @@ fn run_one(
     progress: &Progress,
     trace: &Mutex<Option<Trace>>,
 ) -> Result<RunResult, Failure> {
-    let stopwatch = Stopwatch::start();
-    let settings = &job.scenario.settings;
-    // With a trace there is one run only; without one, nobody waits here for long.
+    let report_progress = |now| progress.simulated(now, job.scenario.settings.time_limit.0);
+    // A trace implies a single run, so the lock is free whenever there is one.
     let mut trace = trace.try_lock().ok();
-    let writer = trace.as_mut().and_then(|trace| trace.as_mut());
-    let outside = RunControl {
-        stop: interrupt.flag(),
-        progress: &mut |now| progress.simulated(now, settings.time_limit.0),
-        observer: writer.map(|trace| &mut trace.writer as &mut (dyn Observer + Send)),
-    };
-    let outcome =
-        run(settings, job.seed, job.lane, outside).map_err(|error| refused(job, &error))?;
-    let cost = stopwatch.stop(
-        outcome.seen.summary.totals.published,
-        outcome.end.as_nanos(),
-    );
-    let run = Run {
-        world: World::Sim,
-        lane: Some(job.lane.into()),
-        scenario: job.scenario,
-        seed: job.seed,
-        partial: outcome.partial,
-        unfinished: outcome.unfinished,
-        cost,
-        generator: None,
-        servers: Vec::new(),
-        objections: Vec::new(),
-        replay: replay(job, arguments.lane, &arguments.set),
-        notes: sim_notes(&outcome),
-    };
-    Ok(RunResult::new(record(run, outcome.seen)))
+    let mut options = RunOptions::default()
+        .seed(job.seed.0)
+        .lane(job.lane)
+        .cancel(&interrupt.cancel)
+        .progress(&report_progress)
+        .replay(replay(job, arguments.lane, &arguments.set));
+    if let Some(trace) = trace.as_mut().and_then(|trace| trace.as_mut()) {
+        options = options.observer(&mut trace.writer);
+    }
+    crate::run(job.scenario, Target::Simulator, options).map_err(|error| interrupt.failure(error))
 }
 
 /// The command that repeats a run.
@@ -268,10 +246,6 @@ pub(super) fn replay(job: Job<'_>, lane: LaneArguments, set: &[String]) -> Strin
         .chain(lane.words())
         .collect::<Vec<_>>()
         .join(" ")
-}
-
-fn refused(job: Job<'_>, error: &SimError) -> Failure {
-    Failure::Usage(format!("{}: {error}", job.scenario.file))
 }
 
 #[cfg(test)]

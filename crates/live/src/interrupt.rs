@@ -1,17 +1,20 @@
-//! SIGINT, SIGTERM and SIGHUP, as something to wait for.
-//!
-//! Once made, the signals no longer end the process by
-//! themselves.
+//! Requests to end a live run early: signals, or messages on a channel.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::broadcast::{Receiver, error::RecvError};
 
 use crate::error::LiveError;
 
-/// SIGINT, SIGTERM and SIGHUP of this process.
-pub struct Interrupts {
-    interrupt: Signal,
-    terminate: Signal,
-    hangup: Option<Signal>,
+/// A source of requests to end a run.
+pub struct Interrupts(Source);
+
+enum Source {
+    Signals {
+        interrupt: Signal,
+        terminate: Signal,
+        hangup: Option<Signal>,
+    },
+    Channel(Receiver<()>),
 }
 
 /// Whether SIGHUP is to end a run: not where it was ignored from the start, as `nohup` has it.
@@ -33,22 +36,37 @@ impl Interrupts {
     pub fn new() -> Result<Self, LiveError> {
         let take =
             |kind| signal(kind).map_err(|error| LiveError::system("cannot handle signals", error));
-        Ok(Self {
+        Ok(Self(Source::Signals {
             interrupt: take(SignalKind::interrupt())?,
             terminate: take(SignalKind::terminate())?,
             hangup: hangup_counts()
                 .then(|| take(SignalKind::hangup()))
                 .transpose()?,
-        })
+        }))
     }
 
-    /// Waits for the next of them, and gives its number: 1, 2 or 15.
+    /// Treats each message as a SIGINT, and leaves the signals of the process alone.
+    pub const fn from_channel(requests: Receiver<()>) -> Self {
+        Self(Source::Channel(requests))
+    }
+
+    /// Waits for the next request, and returns its signal number: 1, 2 or 15.
     pub async fn next(&mut self) -> u8 {
-        tokio::select! {
-            biased;
-            _ = self.interrupt.recv() => 2,
-            _ = self.terminate.recv() => 15,
-            () = hung_up(&mut self.hangup) => 1,
+        match &mut self.0 {
+            Source::Signals {
+                interrupt,
+                terminate,
+                hangup,
+            } => tokio::select! {
+                biased;
+                _ = interrupt.recv() => 2,
+                _ = terminate.recv() => 15,
+                () = hung_up(hangup) => 1,
+            },
+            Source::Channel(requests) => match requests.recv().await {
+                Ok(()) | Err(RecvError::Lagged(_)) => 2,
+                Err(RecvError::Closed) => std::future::pending().await,
+            },
         }
     }
 }

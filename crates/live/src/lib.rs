@@ -20,7 +20,7 @@ pub use generator::clock::Clock;
 pub use generator::fleet::{Ended, PublisherFailure};
 pub use interrupt::{Interrupts, hangup_counts};
 pub use monitoring::responses::{MonitorResponses, NoAnswers, lags_of};
-pub use run::{LiveOutcome, RunOptions, check_target, run};
+pub use run::{LiveOutcome, RunOptions, check_target, run, run_boxed};
 pub use servers::configuration::configuration;
 pub use servers::fetch::{DEFAULT_VERSION, SearchPaths, Server, Source, find_server};
 pub use servers::local::{LocalServers, Options};

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::error::LiveError;
@@ -142,6 +143,19 @@ pub async fn run(
         format!("the stream that probes purged may still be there; remove it by hand: {error}")
     }));
     Ok(outcome)
+}
+
+/// [`run`], compiled with this crate's optimisation level. The code of a bare `async fn` is generated in
+/// the crate that polls it.
+#[inline(never)]
+pub fn run_boxed<'a>(
+    scenario: &'a Scenario,
+    target: &'a Target,
+    observers: &'a mut [&mut dyn Observer],
+    options: &'a RunOptions<'_>,
+    interrupts: &'a mut Interrupts,
+) -> LocalBoxFuture<'a, Result<LiveOutcome, LiveError>> {
+    Box::pin(run(scenario, target, observers, options, interrupts))
 }
 
 /// The run itself: publishing, with probes and faults beside it, and reading back.

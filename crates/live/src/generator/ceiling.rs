@@ -7,6 +7,7 @@ use crate::error::LiveError;
 use crate::generator::fleet::{Ended, Fleet, LiveWorld};
 use crate::generator::sink::Sink;
 use crate::interrupt::Interrupts;
+use futures_util::future::LocalBoxFuture;
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_core::units::Span;
@@ -24,6 +25,17 @@ const PUBLISHERS_MOST: u64 = 256;
 #[derive(Default)]
 pub struct Ceilings {
     known: Vec<(Vec<Publishers>, f64)>,
+}
+
+/// Boxed for the same reason as [`run_boxed`](crate::run_boxed).
+#[inline(never)]
+fn measure_boxed<'a>(
+    settings: &'a Settings,
+    file: &'a str,
+    seed: Seed,
+    interrupts: &'a mut Interrupts,
+) -> LocalBoxFuture<'a, Result<Result<f64, u8>, LiveError>> {
+    Box::pin(measure(settings, file, seed, interrupts))
 }
 
 impl Ceilings {
@@ -44,7 +56,7 @@ impl Ceilings {
         if let Some((_, ceiling)) = known.find(|(fleet, _)| *fleet == settings.publishers) {
             return Ok(Ok(*ceiling));
         }
-        let measured = measure(&settings, &scenario.file, seed, interrupts).await?;
+        let measured = measure_boxed(&settings, &scenario.file, seed, interrupts).await?;
         if let Ok(ceiling) = measured {
             self.known.push((settings.publishers, ceiling));
         }

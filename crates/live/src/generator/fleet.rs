@@ -420,7 +420,7 @@ impl Cables {
 
 /// Does the publishing while the connections are kept, and ends when these have sent everything.
 async fn beside(keepers: Vec<ConnectionDriver>, publishing: impl Future<Output = ()>) {
-    let cables: Vec<_> = keepers.iter().map(ConnectionDriver::raw).collect();
+    let cables: Vec<_> = keepers.iter().map(ConnectionDriver::connection).collect();
     let mut kept: FuturesUnordered<_> = keepers.into_iter().map(ConnectionDriver::keep).collect();
     let sent = async {
         publishing.await;

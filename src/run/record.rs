@@ -1,63 +1,46 @@
-//! From what the watchers saw to the record that a result is made of.
+//! Turns observations into the record from which a result is built.
 
 use crate::judge::{Judges, Violation};
 use crate::live::ReadBack;
 use crate::machine::Time;
-use crate::measure::{GeneratorStats, ServerSeries};
-use crate::report::{Cost, RunLane, RunRecord, World};
+use crate::report::{Cost, RunRecord, World, replay_command};
 use crate::scenario::Scenario;
 use crate::seed::Seed;
 use crate::watch::Observations;
 
-/// How a run was made.
-pub(super) struct Run<'a> {
-    pub(super) world: World,
-    pub(super) lane: Option<RunLane>,
-    pub(super) scenario: &'a Scenario,
-    pub(super) seed: Seed,
-    pub(super) partial: bool,
-    pub(super) unfinished: bool,
-    pub(super) cost: Cost,
-    pub(super) generator: Option<GeneratorStats>,
-    pub(super) servers: Vec<ServerSeries>,
-    pub(super) objections: Vec<String>,
-    pub(super) replay: String,
-    pub(super) notes: Vec<String>,
-}
-
-/// The record of a run.
-pub(super) fn record(run: Run<'_>, seen: Observations) -> RunRecord {
-    let Observations {
-        trace_hash,
-        findings,
-        summary,
-        ..
-    } = seen;
-    let mut notes = run.notes;
+/// The part of a record that simulated and live runs have in common.
+pub(super) fn record(
+    world: World,
+    scenario: &Scenario,
+    seed: Seed,
+    observed: Observations,
+    mut notes: Vec<String>,
+) -> RunRecord {
+    let findings = observed.findings;
     if findings.violations_left_out > 0 {
         notes.push(format!(
-            "{} more violations are left out",
+            "{} more violations are not listed",
             findings.violations_left_out
         ));
     }
     RunRecord {
-        world: run.world,
-        lane: run.lane,
-        file: run.scenario.file.clone(),
-        seed: run.seed.0,
-        trace_hash,
-        partial: run.partial,
-        unfinished: run.unfinished,
-        summary,
+        world,
+        lane: None,
+        file: scenario.file.clone(),
+        seed: seed.0,
+        trace_hash: observed.trace_hash,
+        partial: false,
+        unfinished: false,
+        summary: observed.summary,
         violations: findings.violations.into_iter().map(Into::into).collect(),
         stalls: findings.stalls.into_iter().map(Into::into).collect(),
-        cost: run.cost,
-        generator: run.generator,
-        servers: run.servers,
-        objections: run.objections,
-        settings: run.scenario.settings.clone(),
+        cost: Cost::default(),
+        generator: None,
+        servers: Vec::new(),
+        objections: Vec::new(),
+        settings: scenario.settings.clone(),
         notes,
-        replay: run.replay,
+        replay: replay_command(world, &scenario.file, seed.0, &[]),
     }
 }
 

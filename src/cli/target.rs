@@ -1,0 +1,59 @@
+//! `--local`, `--servers` and the connection options: which servers a command loads.
+
+use clap::Args;
+
+use super::Failure;
+use super::access::{AccessArguments, access};
+use crate::Cluster;
+use crate::report::shell_word;
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Servers")]
+pub(super) struct TargetArguments {
+    /// Start N local nats-server processes (1 or 3)
+    #[arg(long, value_name = "N", value_parser = parse_local)]
+    pub(super) local: Option<u8>,
+    /// Connect to existing servers; `env` reads the URLs, with any credentials, from NATS_URL
+    #[arg(
+        long,
+        value_name = "URL,…|env",
+        value_delimiter = ',',
+        conflicts_with = "local"
+    )]
+    servers: Vec<String>,
+    #[command(flatten)]
+    access: AccessArguments,
+}
+
+fn parse_local(text: &str) -> Result<u8, String> {
+    match text {
+        "1" => Ok(1),
+        "3" => Ok(3),
+        _ => Err("expected 1 or 3".to_owned()),
+    }
+}
+
+impl TargetArguments {
+    /// The cluster that the options select, if they select one.
+    pub(super) fn cluster(&self) -> Result<Option<Cluster>, Failure> {
+        let (urls, access) = access(&self.servers, &self.access)?;
+        Ok(match urls.is_empty() {
+            true => self.local.map(Cluster::local).transpose()?,
+            false => Some(Cluster::existing(&urls, access)?),
+        })
+    }
+
+    /// The options for a command that repeats the run, each after a space. They contain no secret:
+    /// [`cluster`](Self::cluster) refuses credentials in arguments.
+    pub(super) fn replay(&self) -> String {
+        let servers = (!self.servers.is_empty()).then(|| ("servers", self.servers.join(",")));
+        let local = self.local.map(|count| ("local", count.to_string()));
+        let options = servers.into_iter().chain(self.access.words()).chain(local);
+        options
+            .map(|(name, value)| match value.is_empty() {
+                true => format!(" --{name}"),
+                false => format!(" --{name} {}", shell_word(&value)),
+            })
+            .collect()
+    }
+}

@@ -1,0 +1,179 @@
+//! The servers of live runs: an existing deployment, or local processes started on demand.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Error, RunOptions};
+use crate::live::{
+    Access, Ceilings, Connector, LocalServers, Options, SearchPaths, configuration, find_server,
+};
+use crate::report::shell_word;
+use crate::scenario::{LiveServers, Settings};
+
+const CANCELLED_WHILE_STARTING: &str =
+    "interrupted while servers were starting; stopping them takes a few seconds";
+
+/// Real NATS servers. One cluster serves any number of runs, one at a time.
+#[non_exhaustive]
+pub struct Cluster {
+    pub(super) servers: Servers,
+    /// The generator's maximum rates, measured once per kind of load.
+    pub(super) ceilings: Ceilings,
+}
+
+pub(super) enum Servers {
+    Existing {
+        urls: Vec<String>,
+        access: Access,
+    },
+    Local {
+        count: u8,
+        running: Option<LocalServers>,
+        /// What the running servers provide; `None` if they must not be reused.
+        provided: Option<Requirements>,
+    },
+}
+
+/// What a scenario needs from local servers. They are restarted when it changes.
+#[derive(PartialEq, Eq)]
+pub(super) struct Requirements {
+    config: String,
+    /// Whether links pass through fault proxies, and which publishers get their own.
+    proxied: Option<BTreeSet<u32>>,
+}
+
+impl Cluster {
+    /// One or three `nats-server` processes on 127.0.0.1. The first run starts them, after fetching the
+    /// binary if necessary. Dropping the cluster stops them and deletes their data.
+    ///
+    /// # Errors
+    /// `count` is neither 1 nor 3.
+    pub fn local(count: u8) -> Result<Self, Error> {
+        if !matches!(count, 1 | 3) {
+            return Err(Error::Refused(format!(
+                "a local cluster has 1 or 3 servers, not {count}"
+            )));
+        }
+        Ok(Self::of(Servers::Local {
+            count,
+            running: None,
+            provided: None,
+        }))
+    }
+
+    /// An existing deployment. Each run connects to it.
+    ///
+    /// # Errors
+    /// There is no URL, or one is malformed.
+    pub fn existing(urls: &[impl AsRef<str>], access: Access) -> Result<Self, Error> {
+        let urls: Vec<String> = urls.iter().map(|url| url.as_ref().to_owned()).collect();
+        if urls.is_empty() {
+            return Err(Error::Refused("name at least one server URL".to_owned()));
+        }
+        Connector::new(&urls).map_err(|error| Error::Refused(error.to_string()))?;
+        Ok(Self::of(Servers::Existing { urls, access }))
+    }
+
+    /// Stops local servers. Unlike dropping the cluster, this reports a failure.
+    ///
+    /// # Errors
+    /// A process did not exit.
+    pub fn stop(self) -> Result<(), Error> {
+        match self.servers {
+            Servers::Local {
+                running: Some(servers),
+                ..
+            } => Ok(servers.stop()?),
+            Servers::Local { running: None, .. } | Servers::Existing { .. } => Ok(()),
+        }
+    }
+
+    pub(crate) const fn kind(&self) -> LiveServers {
+        match self.servers {
+            Servers::Existing { .. } => LiveServers::Given,
+            Servers::Local { count, .. } => LiveServers::Own(count),
+        }
+    }
+
+    fn of(servers: Servers) -> Self {
+        Self {
+            servers,
+            ceilings: Ceilings::default(),
+        }
+    }
+}
+
+impl Servers {
+    /// The command-line option that selects these servers, without credentials.
+    pub(super) fn option(&self) -> String {
+        match self {
+            Self::Local { count, .. } => format!("--local {count}"),
+            Self::Existing { urls, .. } => {
+                let urls = crate::live::without_credentials(urls).replace(", ", ",");
+                format!("--servers {}", shell_word(&urls))
+            }
+        }
+    }
+
+    /// Makes the next run start new local servers: an aborted run may leave streams and faults behind.
+    pub(super) fn invalidate(&mut self) {
+        if let Self::Local { provided, .. } = self {
+            *provided = None;
+        }
+    }
+
+    /// Starts local servers unless suitable ones are running.
+    pub(super) fn prepare(
+        &mut self,
+        settings: &Settings,
+        options: &RunOptions<'_>,
+    ) -> Result<(Connector, Option<&LocalServers>), Error> {
+        let (count, running, provided) = match self {
+            Self::Existing { urls, access } => {
+                return Ok((Connector::new(urls)?.with_access(access.clone()), None));
+            }
+            Self::Local {
+                count,
+                running,
+                provided,
+            } => (*count, running, provided),
+        };
+        let required = Requirements {
+            config: configuration(settings),
+            proxied: settings.disturbed_links(),
+        };
+        let servers = match running.take() {
+            Some(servers) if provided.as_ref() == Some(&required) => servers,
+            unsuitable => {
+                unsuitable.map_or(Ok(()), LocalServers::stop)?;
+                start(count, &required, options)?
+            }
+        };
+        *provided = Some(required);
+        let servers = running.insert(servers);
+        Ok((
+            servers.lead(Connector::new(servers.urls())?)?,
+            Some(servers),
+        ))
+    }
+}
+
+fn start(
+    count: u8,
+    required: &Requirements,
+    options: &RunOptions<'_>,
+) -> Result<LocalServers, Error> {
+    let (cancel, mut log) = (&options.cancel, options.log);
+    let binary =
+        cancel.or_abandon(move || find_server(None, &SearchPaths::of_process(), &mut log))??;
+    let options = Options {
+        stop: Arc::clone(cancel.flag()),
+        extra_config: required.config.clone(),
+        links: required.proxied.clone(),
+        ..Options::new(binary.path)
+    };
+    Ok(cancel.notifying(
+        || log(CANCELLED_WHILE_STARTING),
+        || LocalServers::start(usize::from(count), &options),
+    )?)
+}

@@ -1,0 +1,246 @@
+//! A run against real servers: create the streams, publish, verify, and delete the streams.
+
+use super::notes::notes;
+use super::record::{add_read_back, record};
+use super::stopwatch::Stopwatch;
+use super::{Cluster, Error, RunOptions, saturation};
+use crate::event::{Event, Observer};
+use crate::live::{
+    self, Ceilings, Connector, Ended, Interrupts, LiveError, LiveOutcome, LocalServers,
+    Target as Streams, check_target,
+};
+use crate::machine::Time;
+use crate::report::{RunRecord, RunResult, World};
+use crate::scenario::Scenario;
+use crate::watch::{Observations, Observers};
+
+pub(super) fn run(
+    scenario: &Scenario,
+    cluster: &mut Cluster,
+    options: RunOptions<'_>,
+) -> Result<RunResult, Error> {
+    for note in scenario.check_live(cluster.kind(), options.strict)? {
+        (options.log)(&format!("{}: {note}", scenario.file));
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| {
+            Error::environment(&format!("cannot start the async runtime: {error}"), None)
+        })?;
+    let servers_option = cluster.servers.option();
+    let (connector, local) = cluster.servers.prepare(&scenario.settings, &options)?;
+    let mut run = LiveRun {
+        scenario,
+        local,
+        servers_option,
+        ceilings: &mut cluster.ceilings,
+        interrupts: options.cancel.subscribe()?,
+        options,
+        shared: false,
+        result: None,
+    };
+    let finished = runtime.block_on(run.execute(connector));
+    // A pending name lookup must not delay the result.
+    runtime.shutdown_background();
+    // If a local server died, that is the cause of whatever failed.
+    let cause = |error| {
+        local
+            .and_then(LocalServers::death)
+            .map_or(error, Error::from)
+    };
+    let (
+        finished,
+        LiveRun {
+            result,
+            options,
+            interrupts,
+            ..
+        },
+    ) = (finished.map_err(cause), run);
+    drop(interrupts);
+    if finished.is_err() || options.cancel.is_cancelled() {
+        cluster.servers.invalidate();
+    }
+    match (finished, result) {
+        (Ok(()), result) => result.ok_or(Error::Cancelled),
+        (Err(error), None) => Err(error),
+        (Err(error), result) => Err(Error::environment(&error, result)),
+    }
+}
+
+struct LiveRun<'a, 'o> {
+    scenario: &'a Scenario,
+    local: Option<&'a LocalServers>,
+    servers_option: String,
+    ceilings: &'a mut Ceilings,
+    interrupts: Interrupts,
+    options: RunOptions<'o>,
+    /// Another client published to a stream that this run created, so it must not be deleted.
+    shared: bool,
+    /// What was measured. It is kept even if a later step fails.
+    result: Option<RunResult>,
+}
+
+impl LiveRun<'_, '_> {
+    async fn execute(&mut self, connector: Connector) -> Result<(), Error> {
+        let settings = self.scenario.settings.streams_of_run();
+        let prepared =
+            Streams::prepare_unless_interrupted(connector, &settings, &mut self.interrupts);
+        let streams = prepared.await?.map_err(|_| Error::Cancelled)?;
+        if let Err(refused) = self.admit(&streams) {
+            streams.remove().await?;
+            return Err(refused);
+        }
+        let measured = self.measure(&streams).await;
+        let cancelled = self.options.cancel.is_cancelled();
+        let aborted = cancelled || measured.is_err();
+        if self.options.keep_streams || self.shared || (aborted && self.local.is_some()) {
+            return Ok(measured?);
+        }
+        let removed = match cancelled {
+            true => streams.remove_soon(&mut self.interrupts).await,
+            false => streams.remove().await,
+        };
+        match removed {
+            Err(remains) if aborted => (self.options.log)(&remains.to_string()),
+            removed => removed?,
+        }
+        Ok(measured?)
+    }
+
+    /// The guard for existing streams.
+    fn admit(&self, streams: &Streams) -> Result<(), Error> {
+        check_target(self.scenario, streams)?;
+        let mut existing = streams.streams().iter().filter(|stream| !stream.created);
+        let Some(first) = existing.next() else {
+            return Ok(());
+        };
+        let exists = match existing.count() {
+            0 => format!("stream {} already exists", first.name),
+            more => format!("stream {} and {more} more already exist", first.name),
+        };
+        if self.options.strict {
+            return Err(Error::Refused(format!(
+                "{exists}, and --strict requires new streams; choose another name with \
+                 --set stream.name=NAME"
+            )));
+        }
+        (self.options.log)(&format!(
+            "{exists}; existing streams are used and not deleted"
+        ));
+        Ok(())
+    }
+
+    async fn measure(&mut self, streams: &Streams) -> Result<(), LiveError> {
+        let stopwatch = Stopwatch::start();
+        let extra = self.options.observer.take().map(|observer| observer as _);
+        let mut observers = Observers::new(&self.scenario.settings, false, extra);
+        let mut last_event = LastEvent::default();
+        let options = live::RunOptions {
+            seed: self.options.seed_of(self.scenario),
+            read_back: self.options.verify,
+            own_servers: self.local,
+            say: self.options.log,
+        };
+        let all: &mut [&mut dyn Observer] = &mut [&mut observers, &mut last_event];
+        let outcome =
+            live::run_boxed(self.scenario, streams, all, &options, &mut self.interrupts).await;
+        let mut record = match (&outcome, last_event.0) {
+            (
+                Err(_)
+                | Ok(LiveOutcome {
+                    ended: Ended::Signal(_),
+                    ..
+                }),
+                None,
+            ) => return outcome.map(drop),
+            (Ok(outcome), _) => {
+                self.completed(outcome, observers.finish(outcome.published_until), streams)
+            }
+            (Err(error), Some(end)) => {
+                // Only the first line: a server log may follow.
+                let note = format!(
+                    "aborted: {}",
+                    error.to_string().lines().next().unwrap_or_default()
+                );
+                RunRecord {
+                    partial: true,
+                    ..self.record(observers.finish(end), vec![note])
+                }
+            }
+        };
+        record.cost = stopwatch.stop(record.summary.totals.published, record.summary.duration_ns);
+        if let Ok(LiveOutcome {
+            generator: Some(stats),
+            ..
+        }) = &outcome
+        {
+            let (ceilings, interrupts) = (&mut *self.ceilings, &mut self.interrupts);
+            saturation::check(
+                &mut record,
+                stats.clone(),
+                self.scenario,
+                &self.options,
+                ceilings,
+                interrupts,
+            )
+            .await;
+        }
+        self.result = Some(RunResult::new(record));
+        outcome.map(drop)
+    }
+
+    fn completed(
+        &mut self,
+        outcome: &LiveOutcome,
+        mut observed: Observations,
+        streams: &Streams,
+    ) -> RunRecord {
+        let mut notes = notes(outcome);
+        notes.extend(self.local.into_iter().flat_map(LocalServers::losses));
+        if let Some(found) = &outcome.read_back {
+            add_read_back(found, outcome.published_until, &mut observed);
+            self.shared = found.foreign > 0 && streams.created();
+        }
+        if self.shared {
+            let others = if streams.streams().len() > 1 {
+                " or another stream of the run"
+            } else {
+                ""
+            };
+            notes.push(format!(
+                "other clients published to stream {}{others}, so nothing was deleted",
+                streams.first_stream()
+            ));
+        }
+        RunRecord {
+            partial: matches!(outcome.ended, Ended::Signal(_)),
+            unfinished: outcome.ended == Ended::TimeLimit,
+            servers: outcome.monitored.clone(),
+            ..self.record(observed, notes)
+        }
+    }
+
+    fn record(&self, observed: Observations, notes: Vec<String>) -> RunRecord {
+        let seed = self.options.seed_of(self.scenario);
+        let record = record(World::Live, self.scenario, seed, observed, notes);
+        let replay = self.options.replay.clone();
+        RunRecord {
+            replay: replay.unwrap_or_else(|| format!("{} {}", record.replay, self.servers_option)),
+            ..record
+        }
+    }
+}
+
+/// The timestamp of the latest event, once a batch has started: the end of a run that is aborted.
+#[derive(Default)]
+struct LastEvent(Option<Time>);
+
+impl Observer for LastEvent {
+    fn see(&mut self, at: Time, event: &Event) {
+        if self.0.is_some() || matches!(event, Event::BatchStarted { .. }) {
+            self.0 = Some(at);
+        }
+    }
+}

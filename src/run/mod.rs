@@ -1,0 +1,51 @@
+//! The one way to run a scenario: every command, and every user of the library, calls [`run`].
+
+mod cancel;
+mod cluster;
+mod error;
+mod live;
+mod notes;
+mod options;
+mod record;
+mod saturation;
+mod simulated;
+mod stopwatch;
+
+pub use cancel::Cancel;
+pub use cluster::Cluster;
+pub use error::Error;
+pub use options::RunOptions;
+
+use crate::report::RunResult;
+use crate::scenario::Scenario;
+
+/// Where a scenario runs.
+#[non_exhaustive]
+pub enum Target<'a> {
+    /// The deterministic simulator.
+    Simulator,
+    /// Real servers.
+    Live(&'a mut Cluster),
+}
+
+/// Runs a scenario and returns the result that `--json` prints.
+///
+/// A run that stalls, violates the protocol or misses its `[expect]` is not an error: check
+/// [`RunResult::expected`]. A run that is cancelled after it has started returns a result marked
+/// [`partial`](RunResult::partial).
+///
+/// This function blocks. From async code, call it through `spawn_blocking`.
+///
+/// # Errors
+/// The target cannot run this scenario, the environment failed, or the run was cancelled before it
+/// measured anything.
+pub fn run(
+    scenario: &Scenario,
+    target: Target<'_>,
+    options: RunOptions<'_>,
+) -> Result<RunResult, Error> {
+    match target {
+        Target::Simulator => simulated::run(scenario, options),
+        Target::Live(cluster) => live::run(scenario, cluster, options),
+    }
+}

@@ -1,0 +1,117 @@
+//! Options of a run that are not part of its scenario.
+
+use super::Cancel;
+use crate::event::Observer;
+use crate::machine::Time;
+use crate::scenario::{Lane, Scenario};
+use crate::seed::Seed;
+
+/// Options of a run. The defaults are those of the command line.
+#[must_use]
+#[non_exhaustive]
+pub struct RunOptions<'a> {
+    seed: Option<u64>,
+    pub(super) lane: Option<Lane>,
+    pub(super) strict: bool,
+    pub(super) keep_streams: bool,
+    pub(super) verify: bool,
+    pub(super) ceiling: Option<bool>,
+    pub(super) cancel: Cancel,
+    pub(super) log: fn(&str),
+    pub(super) replay: Option<String>,
+    pub(super) observer: Option<&'a mut (dyn Observer + Send)>,
+    pub(super) progress: Option<&'a (dyn Fn(Time) + Sync)>,
+}
+
+impl Default for RunOptions<'_> {
+    fn default() -> Self {
+        Self {
+            seed: None,
+            lane: None,
+            strict: false,
+            keep_streams: false,
+            verify: true,
+            ceiling: None,
+            cancel: Cancel::default(),
+            log: |_| {},
+            replay: None,
+            observer: None,
+            progress: None,
+        }
+    }
+}
+
+impl<'a> RunOptions<'a> {
+    /// Overrides the scenario's seed.
+    pub fn seed(mut self, seed: u64) -> Self {
+        self.seed = Some(seed);
+        self
+    }
+
+    /// Selects the simulator's lane. By default the scenario's clients decide.
+    pub fn lane(mut self, lane: Lane) -> Self {
+        self.lane = Some(lane);
+        self
+    }
+
+    /// Treats warnings as errors. A live run also refuses existing streams and ignored settings.
+    pub fn strict(mut self, strict: bool) -> Self {
+        self.strict = strict;
+        self
+    }
+
+    /// Keeps the streams that a live run creates.
+    pub fn keep_streams(mut self, keep: bool) -> Self {
+        self.keep_streams = keep;
+        self
+    }
+
+    /// Whether a live run reads its streams back and checks them against the acks. On by default;
+    /// without it, loss is unknown.
+    pub fn verify(mut self, verify: bool) -> Self {
+        self.verify = verify;
+        self
+    }
+
+    /// Whether to measure the load generator's maximum rate after a live run. By default it is
+    /// measured only if the generator was busy.
+    pub fn measure_ceiling(mut self, measure: bool) -> Self {
+        self.ceiling = Some(measure);
+        self
+    }
+
+    /// Lets another thread end the run early.
+    pub fn cancel(mut self, cancel: &Cancel) -> Self {
+        self.cancel = cancel.clone();
+        self
+    }
+
+    /// Receives status messages, such as a server download. By default they are dropped.
+    pub fn log(mut self, log: fn(&str)) -> Self {
+        self.log = log;
+        self
+    }
+
+    /// Sets the command that the result names for reproducing the run.
+    pub fn replay(mut self, command: String) -> Self {
+        self.replay = Some(command);
+        self
+    }
+
+    /// Receives every event of the run.
+    #[doc(hidden)]
+    pub fn observer(mut self, observer: &'a mut (dyn Observer + Send)) -> Self {
+        self.observer = Some(observer);
+        self
+    }
+
+    /// Receives the simulated time periodically.
+    pub(crate) fn progress(mut self, progress: &'a (dyn Fn(Time) + Sync)) -> Self {
+        self.progress = Some(progress);
+        self
+    }
+
+    pub(super) fn seed_of(&self, scenario: &Scenario) -> Seed {
+        Seed(self.seed.unwrap_or(scenario.settings.seed))
+    }
+}

@@ -1,0 +1,37 @@
+//! Whether the load generator, rather than the servers, limited a live run.
+
+use super::RunOptions;
+use crate::live::{Ceilings, Interrupts};
+use crate::measure::GeneratorStats;
+use crate::report::RunRecord;
+use crate::scenario::Scenario;
+use crate::seed::Seed;
+
+/// Adds the generator's statistics to `record`, with its ceiling if that was requested or may have
+/// been reached.
+pub(super) async fn check(
+    record: &mut RunRecord,
+    mut stats: GeneratorStats,
+    scenario: &Scenario,
+    options: &RunOptions<'_>,
+    ceilings: &mut Ceilings,
+    interrupts: &mut Interrupts,
+) {
+    if !record.partial && options.ceiling.unwrap_or_else(|| stats.is_busy()) {
+        match ceilings
+            .measure(scenario, Seed(record.seed), interrupts)
+            .await
+        {
+            Ok(Ok(ceiling)) => stats = stats.below(ceiling),
+            Ok(Err(_cancelled)) => {}
+            Err(error) => record.notes.push(format!(
+                "the generator's ceiling could not be measured: {error}"
+            )),
+        }
+    }
+    match options.strict {
+        true => record.objections.extend(stats.objection()),
+        false => record.notes.extend(stats.objection()),
+    }
+    record.generator = Some(stats);
+}
