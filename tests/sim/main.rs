@@ -13,6 +13,7 @@ mod flow_policies;
 mod judges;
 mod lawful;
 mod leader_changes;
+mod load;
 mod offered;
 mod raft;
 mod scenarios;

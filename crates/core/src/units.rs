@@ -23,6 +23,43 @@ pub struct Bytes(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct BitRate(pub u64);
 
+/// A non-negative count or rate, written as `1500`, `1.5k`, `2M`, `1e6` or `10k/s`.
+#[derive(Clone, Copy, PartialEq, PartialOrd, Debug)]
+#[non_exhaustive]
+pub struct Count(f64);
+
+impl Count {
+    /// The value, which is finite.
+    pub const fn get(self) -> f64 {
+        self.0
+    }
+}
+
+impl FromStr for Count {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let number = text.replace('_', "");
+        let mut units = ["msgs/s", "msg/s", "/s"].iter();
+        let number = units
+            .find_map(|unit| number.trim().strip_suffix(unit))
+            .unwrap_or(&number)
+            .trim();
+        let mut suffixes = [('k', 3), ('K', 3), ('M', 6), ('G', 9)].iter();
+        let scaled = suffixes.find_map(|(suffix, exponent)| {
+            Some(format!(
+                "{}e{exponent}",
+                number.strip_suffix(*suffix)?.trim()
+            ))
+        });
+        let value = scaled.as_deref().unwrap_or(number).parse::<f64>().ok();
+        value
+            .filter(|value| value.is_finite() && value.is_sign_positive())
+            .map(Self)
+            .ok_or_else(|| format!("`{text}` is not a number such as 500, 10k or 1e6"))
+    }
+}
+
 /// Largest first, so that printing finds the largest unit that divides the value.
 const SPAN_UNITS: &[(&str, u64)] = &[
     ("h", 3_600_000_000_000),

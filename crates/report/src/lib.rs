@@ -16,10 +16,11 @@ mod plausible;
 mod result;
 mod rows;
 mod set;
+mod slo;
 #[cfg(test)]
 mod synthetic;
 mod table;
-mod text;
+pub mod text;
 mod verdict;
 mod warm_up;
 
@@ -36,6 +37,7 @@ pub use result::{
     replay_command, resolved, shell_word,
 };
 pub use set::{RunSet, SetSummary, SetWriter};
+pub use slo::{SloCheck, slo_value};
 pub use table::{SetTable, set_table, table};
 pub use text::{duration, escape_html, printable};
 pub use verdict::{Cut, Judgement, judge};

@@ -66,7 +66,7 @@ pub(super) fn shortened_front(text: &str, most: usize) -> Cow<'_, str> {
 }
 
 /// A count with its thousands set apart: `1,234,567`.
-pub(super) fn count(value: u64) -> String {
+pub fn count(value: u64) -> String {
     let digits = value.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
     for (index, digit) in digits.chars().enumerate() {
@@ -98,7 +98,7 @@ pub(super) fn duration_unit(nanoseconds: f64) -> (f64, &'static str) {
 }
 
 /// A number with three digits and a letter for thousands: `950`, `1.25k`, `3.4M`.
-pub(super) fn short(value: f64) -> String {
+pub fn short(value: f64) -> String {
     let (scale, letter) = match value.abs() {
         v if v < 999.5 => (1.0, ""),
         v if v < 999.5e3 => (1e3, "k"),
@@ -110,7 +110,7 @@ pub(super) fn short(value: f64) -> String {
 }
 
 /// Bytes per second: `12.3 MB/s`.
-pub(super) fn byte_rate(value: f64) -> String {
+pub fn byte_rate(value: f64) -> String {
     let text = short(value);
     let split = text.find(|c: char| c.is_ascii_alphabetic());
     let (digits, letter) = text.split_at(split.unwrap_or(text.len()));
@@ -123,12 +123,12 @@ pub(super) fn mebibytes(bytes: u64) -> String {
 }
 
 /// A part of one in percent: `0 %`, `0.0123 %`, `12.5 %`.
-pub(super) fn percent(part: f64) -> String {
+pub fn percent(part: f64) -> String {
     format!("{} %", three_digits(part * 100.0))
 }
 
 /// At most three digits that count; no zeros behind the point.
-pub(super) fn three_digits(value: f64) -> String {
+pub fn three_digits(value: f64) -> String {
     if value == 0.0 || !value.is_finite() {
         return "0".to_owned();
     }

@@ -40,7 +40,7 @@ pub struct Scenario {
 #[serde(deny_unknown_fields)]
 pub struct Settings {
     /// Version of the format: 1.
-    #[schemars(range(min = 1, max = 1))]
+    #[schemars(range(min = 1, max = 2))]
     pub format: u32,
     /// What the file is about, in one line.
     #[schemars(length(min = 1, max = 200))]
@@ -173,6 +173,14 @@ pub struct Expect {
     /// Judges that must object, by name, with `verdict = "violation"`.
     #[schemars(length(min = 0, max = 100))]
     pub judges: Vec<String>,
+    /// Service level objectives that the run must meet, such as `"p99<50ms,loss=0"`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1000))]
+    pub slo: Option<String>,
+    /// Codes of warnings that are expected, and so do not fail the run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(min = 0, max = 100))]
+    pub warnings: Vec<String>,
 }
 
 /// The verdict of a run.

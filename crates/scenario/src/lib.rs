@@ -29,6 +29,7 @@ mod set;
 mod shape;
 mod shown;
 mod sizes;
+mod slo;
 mod stream;
 mod subjects;
 mod worlds;
@@ -55,6 +56,7 @@ pub use publishers::{
 };
 pub use read::config_hash;
 pub use schema::{scenario_schema, workload_schema};
+pub use slo::{Objective, Slo, SloMetric};
 pub use stream::{Discard, PersistMode, Storage, StreamSettings};
 pub use worlds::{Lane, LiveServers, SETTINGS_OF_REAL_SERVERS, Substrate};
 

@@ -38,6 +38,11 @@ pub struct Publishers {
     /// Longest wait for an ack; a ping goes out every third of it. 1ms..=1h.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub ack_timeout: Span,
+    /// Time between pings while the publisher waits for an ack; by default a third of `ack_timeout`. Core
+    /// client only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
+    pub ping_interval: Option<Span>,
     /// Where the gate is tested. ADR-50 publishes first; `"before-publish"` is the gate of the
     /// Rust client 0.3.0. Core client only.
     pub gate: Gate,
@@ -144,6 +149,7 @@ impl Default for Publishers {
             in_flight: None,
             gap: GapSetting::Fail,
             ack_timeout: Span(tidegate_core::machine::Time::from_secs(5)),
+            ping_interval: None,
             gate: Gate::AfterPublish,
             profile: ProfileName::Adr,
             idle_ping: None,

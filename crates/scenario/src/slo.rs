@@ -1,0 +1,185 @@
+//! Service level objectives, as `--slo` and `expect.slo` write them: `p99<50ms,loss=0`.
+
+use std::fmt;
+use std::str::FromStr;
+
+use tidegate_core::units::{Count, Span};
+
+use crate::shown::shown;
+
+const MAX_OBJECTIVES: usize = 32;
+
+/// Objectives that must all be met.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Slo {
+    /// In the order written.
+    pub objectives: Vec<Objective>,
+}
+
+/// A bound on one metric.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Objective {
+    /// What is bounded.
+    pub metric: SloMetric,
+    /// The bound, in the metric's unit: a minimum for throughput, otherwise a maximum.
+    pub limit: f64,
+    inclusive: bool,
+    text: String,
+}
+
+/// What an objective bounds.
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum SloMetric {
+    /// Nanoseconds at this quantile: response time for open-loop load, otherwise ack latency.
+    Latency(f64),
+    /// Nanoseconds at this quantile, for the slowest probed API operation.
+    ApiLatency(f64),
+    /// Acknowledged messages per second.
+    Throughput,
+    /// Messages published and not stored.
+    Loss,
+    /// The same as a fraction of those published.
+    LossRate,
+    /// The fraction of messages that gaps reported missing.
+    GapRate,
+    /// The longest wait on a full window, in nanoseconds.
+    LongestWait,
+}
+
+impl Objective {
+    /// Whether a measured value is within the bound.
+    pub fn is_met_by(&self, value: f64) -> bool {
+        let within = match self.metric {
+            SloMetric::Throughput => value > self.limit,
+            _ => value < self.limit,
+        };
+        within || (self.inclusive && value == self.limit)
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let is_operator = |c| matches!(c, '<' | '>' | '=' | '≤' | '≥');
+        let at = text
+            .find(is_operator)
+            .ok_or("has no bound; write for example 'p99<50ms', in quotes")?;
+        let (name, rest) = text.split_at(at);
+        let value = rest.trim_start_matches(is_operator);
+        let operator = &rest[..rest.len() - value.len()];
+        let (name, value) = (
+            name.trim().to_lowercase().replace(['-', ' '], "_"),
+            value.trim(),
+        );
+        let metric = metric(&name, value).ok_or(
+            "has an unknown metric; use a percentile (p50, p99.9, max), api_p99, throughput, loss, \
+             gap_rate or longest_wait",
+        )?;
+        let limit = limit(metric, value)?;
+        let inclusive = match (metric == SloMetric::Throughput, operator) {
+            (true, ">") => false,
+            (true, ">=" | "≥") | (false, "<=" | "≤") => true,
+            (true, _) => return Err("needs a lower bound; use > or >=".to_owned()),
+            (false, "=" | "==") if limit == 0.0 => true,
+            (false, "<") if limit > 0.0 => false,
+            (false, "<") => return Err(format!("can never be met; write {name}=0")),
+            (false, _) => return Err("needs an upper bound; use < or <=".to_owned()),
+        };
+        Ok(Self {
+            metric,
+            limit,
+            inclusive,
+            text: format!("{name}{operator}{value}"),
+        })
+    }
+}
+
+fn metric(name: &str, value: &str) -> Option<SloMetric> {
+    Some(match name {
+        "throughput" | "goodput" | "rate" => SloMetric::Throughput,
+        "loss" | "lost" if !value.ends_with('%') => SloMetric::Loss,
+        "loss" | "lost" | "loss_rate" => SloMetric::LossRate,
+        "gap_rate" => SloMetric::GapRate,
+        "longest_wait" | "max_wait" | "wait" => SloMetric::LongestWait,
+        _ => match name.strip_prefix("api_") {
+            Some(name) => SloMetric::ApiLatency(quantile(name)?),
+            None => SloMetric::Latency(quantile(name)?),
+        },
+    })
+}
+
+fn quantile(name: &str) -> Option<f64> {
+    let digits = match name {
+        "max" => "100",
+        "median" => "50",
+        _ => name.strip_prefix('p')?,
+    };
+    let percent: f64 = match digits.strip_prefix("99") {
+        // p999 is the usual spelling of p99.9.
+        Some(decimals) if !decimals.contains('.') => format!("99.{decimals}").parse().ok()?,
+        _ => digits.parse().ok()?,
+    };
+    (percent > 0.0 && percent <= 100.0).then_some(percent / 100.0)
+}
+
+fn limit(metric: SloMetric, value: &str) -> Result<f64, &'static str> {
+    let count = |text: &str| text.parse::<Count>().ok().map(Count::get);
+    match metric {
+        SloMetric::Latency(_) | SloMetric::ApiLatency(_) | SloMetric::LongestWait => {
+            let nanoseconds = value
+                .parse::<Span>()
+                .ok()
+                .map(|span| span.0.as_nanos() as f64);
+            nanoseconds
+                .or_else(|| (value == "0").then_some(0.0))
+                .ok_or("needs a duration with a unit, such as 50ms")
+        }
+        SloMetric::Throughput => count(value).ok_or("needs messages per second, such as 50k"),
+        SloMetric::Loss => count(value)
+            .filter(|messages| messages.fract() == 0.0)
+            .ok_or("needs a number of messages, or a percentage such as 0.1%"),
+        SloMetric::LossRate | SloMetric::GapRate => match value.strip_suffix('%') {
+            Some(percent) => count(percent).map(|percent| percent / 100.0),
+            None => count(value),
+        }
+        .filter(|fraction| *fraction <= 1.0)
+        .ok_or("needs a fraction from 0 to 1, or a percentage such as 0.1%"),
+    }
+}
+
+impl FromStr for Slo {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parts = text
+            .split([',', ';'])
+            .map(str::trim)
+            .filter(|part| !part.is_empty());
+        if !(1..=MAX_OBJECTIVES).contains(&parts.clone().count()) {
+            return Err(format!(
+                "expected 1 to {MAX_OBJECTIVES} objectives, such as 'p99<50ms,loss=0'"
+            ));
+        }
+        let parse = |part| Objective::parse(part).map_err(|why| format!("`{}` {why}", shown(part)));
+        Ok(Self {
+            objectives: parts.map(parse).collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+impl fmt::Display for Objective {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl fmt::Display for Slo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let texts: Vec<&str> = self
+            .objectives
+            .iter()
+            .map(|objective| &*objective.text)
+            .collect();
+        f.write_str(&texts.join(","))
+    }
+}

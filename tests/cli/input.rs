@@ -1,0 +1,1 @@
+//! Scenario and replay files as people write them.

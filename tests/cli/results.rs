@@ -1,0 +1,1 @@
+//! Results report what went wrong: warnings, SLOs and headlines.

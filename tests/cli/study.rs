@@ -1,0 +1,1 @@
+//! `sweep`, `tune` and `capacity`.

@@ -1,0 +1,1 @@
+//! Subjects and pings of publishers.
