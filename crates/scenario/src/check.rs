@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::client_checks;
 use super::error::Problem;
 use super::fault_checks::check_fault;
-use super::load_checks::{check_arrivals, check_payload, check_times};
+use super::load_checks::{check_payload, check_times};
 use super::path::KeyPath;
 use super::probe_checks::check_probes;
 use super::shown::shown;
@@ -15,7 +15,7 @@ use super::sizes::check_sizes;
 use super::subjects::{check_group_subjects, check_stream_subjects};
 use super::{
     BugOf, ClientKind, Discard, Expect, ExpectedVerdict, Gate, PersistMode, ProfileName,
-    Publishers, RaftSettings, ServerSettings, Settings, Storage, StreamSettings, Timestamps,
+    Publishers, RaftSettings, ServerSettings, Settings, Slo, Storage, StreamSettings, Timestamps,
     TimestampsFile, WarmUp,
 };
 use tidegate_model::nats::error_code::ErrorCode;
@@ -28,6 +28,17 @@ const MOST_PUBLISHERS: u64 = 100_000;
 const LONGEST_NAME_OF_SEVERAL: usize = 250;
 /// Bare statuses that a publisher may see in place of an error code.
 const STATUSES: &[u16] = &[429, 503];
+/// The codes that `expect.warnings` may list.
+const WARNING_CODES: [&str; 8] = [
+    "load-not-carried",
+    "acknowledged-loss",
+    "unacknowledged-loss",
+    "fault-without-effect",
+    "nothing-measured",
+    "load-cut-short",
+    "generator-saturated",
+    "window-exceeds-queue",
+];
 
 pub(super) type Checked = Result<(), Problem>;
 
@@ -220,6 +231,7 @@ fn check_group(group: &Publishers, settings: &Settings, path: &KeyPath) -> Check
     }
     let core_only = [
         ("profile", group.profile != ProfileName::Adr),
+        ("ping_interval", group.ping_interval.is_some()),
         ("idle_ping", group.idle_ping.is_some()),
         ("errors_count_as_acks", group.errors_count_as_acks),
     ];
@@ -229,7 +241,15 @@ fn check_group(group: &Publishers, settings: &Settings, path: &KeyPath) -> Check
         return refuse(path.key(name), "goes with client = \"core\" only");
     }
     client_checks::check_atomic(group, settings, path)?;
-    check_arrivals(group, path)?;
+    if let Some(interval) = group.ping_interval
+        && interval >= group.ack_timeout
+    {
+        let message = format!(
+            "{interval} must be shorter than ack_timeout ({}), or no ping is ever sent",
+            group.ack_timeout
+        );
+        return refuse(path.key("ping_interval"), message);
+    }
     check_times(group, settings, path)?;
     check_pauses(group, path)?;
     check_headers(group, path)?;
@@ -363,6 +383,19 @@ fn check_repaired(server: &ServerSettings) -> Checked {
 
 fn check_expect(expect: &Expect) -> Checked {
     let path = key("expect");
+    if let Some(Err(message)) = expect.slo.as_deref().map(str::parse::<Slo>) {
+        return refuse(path.key("slo"), message);
+    }
+    for (index, code) in expect.warnings.iter().enumerate() {
+        if !WARNING_CODES.contains(&code.as_str()) {
+            let message = format!(
+                "\"{}\" is not a warning code; expected one of {}",
+                shown(code),
+                WARNING_CODES.join(", ")
+            );
+            return refuse(path.key("warnings").index(index), message);
+        }
+    }
     let ranges = [
         ("pings", expect.pings_min, expect.pings_max),
         ("gaps", expect.gaps_min, expect.gaps_max),

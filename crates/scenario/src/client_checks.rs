@@ -5,16 +5,17 @@ use serde_json::Value;
 
 use super::check::{Checked, refuse};
 use super::path::KeyPath;
-use super::{ClientKind, Commit, Publishers, Settings};
+use super::{ClientKind, Commit, Publishers, ServerSettings, Settings};
 
 /// Keys about fast ingest.
-const OF_FAST_INGEST: [&str; 7] = [
+const OF_FAST_INGEST: [&str; 8] = [
     "flow",
     "outstanding_acks",
     "gap",
     "gate",
     "profile",
     "idle_ping",
+    "ping_interval",
     "errors_count_as_acks",
 ];
 
@@ -55,6 +56,20 @@ pub(super) fn check_keys(group: &Value, path: &KeyPath) -> Checked {
     Ok(())
 }
 
+/// The maximum number of messages in an atomic batch, and which side imposes it.
+pub(super) fn atomic_batch_limit(
+    client: ClientKind,
+    server: Option<&ServerSettings>,
+) -> (u32, &'static str) {
+    let limit = server.cloned().unwrap_or_default().atomic_batch_messages;
+    match client {
+        ClientKind::JetstreamExtraAtomic if limit > EXTRA_MESSAGES_MAX => {
+            (EXTRA_MESSAGES_MAX, "client")
+        }
+        _ => (limit, "server"),
+    }
+}
+
 /// What the server would refuse each atomic batch for.
 pub(super) fn check_atomic(group: &Publishers, settings: &Settings, path: &KeyPath) -> Checked {
     if !group.client.is_atomic() {
@@ -65,17 +80,11 @@ pub(super) fn check_atomic(group: &Publishers, settings: &Settings, path: &KeyPa
         let message = format!("\"{word}\" needs stream.allow_atomic = true");
         return refuse(path.key("client"), message);
     }
-    let server = settings.server.clone().unwrap_or_default();
-    let (most, whose) = match group.client {
-        ClientKind::JetstreamExtraAtomic if server.atomic_batch_messages > EXTRA_MESSAGES_MAX => {
-            (EXTRA_MESSAGES_MAX, "crate puts")
-        }
-        _ => (server.atomic_batch_messages, "server takes"),
-    };
+    let (most, whose) = atomic_batch_limit(group.client, settings.server.as_ref());
     if group.messages > most {
         let message = format!(
-            "{} is out of range for client = \"{word}\"; allowed are 1 to {most}, the most that the \
-             {whose} into one batch",
+            "{} is out of range for client = \"{word}\"; allowed are 1 to {most}, the {whose}'s \
+             atomic batch limit",
             group.messages
         );
         return refuse(path.key("messages"), message);

@@ -2,14 +2,15 @@
 //!
 //! Ranges stand at the fields; `shape` reads them there.
 
-use std::path::PathBuf;
+use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::lines::Lines;
+use super::draft::Draft;
 use super::only::RunsIn;
 use super::path::KeyPath;
+use super::read::Source;
 use super::{
     DiskSettings, Fault, LiveSettings, NetworkSettings, Probe, Publishers, RaftSettings,
     ServerSettings, StreamSettings,
@@ -24,15 +25,13 @@ pub struct Scenario {
     pub file: String,
     /// What it says, with defaults filled in.
     pub settings: Settings,
-    /// Where each key stands, for errors that come later.
-    pub(super) lines: Lines,
-    /// The world that it is read for, and the keys that it says for that one alone.
+    pub(super) source: Arc<Source>,
     pub(super) runs_in: RunsIn,
+    /// The keys taken from this world's `[only.*]` table.
     pub(super) only: Vec<KeyPath>,
-    /// Where the files are that it names: beside its own, unless it was only parsed.
-    pub(super) folder: Option<PathBuf>,
-    /// What `--set` changed: the key, and the change as given.
-    pub(super) changes: Vec<(KeyPath, String)>,
+    pub(super) draft: Arc<Draft>,
+    /// `settings` as last resolved, used to detect direct changes.
+    pub(super) resolved: Arc<serde_json::Value>,
 }
 
 /// A scenario or workload file.
@@ -41,9 +40,11 @@ pub struct Scenario {
 pub struct Settings {
     /// Version of the format: 1.
     #[schemars(range(min = 1, max = 2))]
+    #[serde(default = "latest_format")]
     pub format: u32,
     /// What the file is about, in one line.
-    #[schemars(length(min = 1, max = 200))]
+    #[serde(default)]
+    #[schemars(length(min = 0, max = 200))]
     pub about: String,
     /// The seed when none is given on the command line.
     #[serde(default = "one")]
@@ -86,6 +87,10 @@ pub struct Settings {
     /// What must come out.
     #[serde(default)]
     pub expect: Expect,
+}
+
+const fn latest_format() -> u32 {
+    super::format::LATEST
 }
 
 const fn one() -> u64 {

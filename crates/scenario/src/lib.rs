@@ -8,11 +8,13 @@ mod arrival;
 mod check;
 mod client_checks;
 mod defect;
+mod draft;
 mod environment;
 mod error;
 mod fault_checks;
 mod faults;
 mod file;
+mod format;
 mod lines;
 mod live;
 mod load_checks;
@@ -32,6 +34,7 @@ mod sizes;
 mod slo;
 mod stream;
 mod subjects;
+mod text;
 mod worlds;
 
 pub use arrival::{

@@ -3,6 +3,7 @@
 //! Ranges are checked before, by `shape`.
 
 use super::check::{Checked, refuse};
+use super::format::scheduled_end;
 use super::path::KeyPath;
 use super::{Arrival, IDENTIFIED, PayloadSize, Publishers, Settings, SizeSpread, Timestamps};
 use tidegate_core::machine::Time;
@@ -190,7 +191,7 @@ fn check_spread(spread: &SizeSpread, largest: Bytes, path: &KeyPath) -> Checked 
 }
 
 pub(super) fn check_times(group: &Publishers, settings: &Settings, path: &KeyPath) -> Checked {
-    if group.batches == 0 && group.stop.is_none() {
+    if group.batches == 0 && scheduled_end(group).is_none() {
         let message = "0 means \"until stop\", and there is no stop; set stop, or 1 to 1000000";
         return refuse(path.key("batches"), message);
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::arrival::{MomentOrigin, TimestampsFile};
+use super::payload::{PayloadSize, SizeRange};
 use super::shown::shown;
 use tidegate_core::units::Span;
 
@@ -28,6 +29,8 @@ pub struct Moments {
     pub ns: Arc<[u64]>,
     /// A digest of the contents of the file: XXH3.
     digest: u64,
+    /// The size column, parallel to `ns`, and its range.
+    sizes: Option<(Arc<[u32]>, SizeRange)>,
 }
 
 /// What is wrong with a file of moments.
@@ -95,6 +98,7 @@ impl Moments {
         let moments = Self {
             ns: ns.into(),
             digest: xxh3_64(bytes),
+            sizes: None,
         };
         match &how.digest {
             Some(digest) if *digest != moments.digest() => refuse(format!(
@@ -104,6 +108,21 @@ impl Moments {
             )),
             Some(_) | None => Ok(moments),
         }
+    }
+
+    /// The payload size in bytes of the message at `ns[index]`, if the file has a size column.
+    pub fn size(&self, index: usize) -> Option<u32> {
+        self.sizes.as_ref()?.0.get(index).copied()
+    }
+
+    pub(super) fn payload_range(&self) -> Option<PayloadSize> {
+        self.sizes
+            .as_ref()
+            .map(|(_, range)| PayloadSize::Range(*range))
+    }
+
+    pub(super) fn discard_sizes(&mut self) {
+        self.sizes = None;
     }
 
     /// Sixteen hexadecimal digits over the contents of the file.

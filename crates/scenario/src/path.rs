@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use serde_json::Value;
+
 use super::shown::shown;
 
 /// The way from the top of a file to a value.
@@ -77,6 +79,21 @@ impl KeyPath {
     pub(super) fn dotted(&self) -> String {
         let steps: Vec<String> = self.0.iter().map(Step::dotted).collect();
         steps.join(".")
+    }
+
+    /// Whether `document` has a value at this path. `*` matches any item of a list.
+    pub(super) fn exists_in(&self, document: &Value) -> bool {
+        fn exists(steps: &[Step], value: &Value) -> bool {
+            match (steps, value) {
+                ([], _) => !value.is_null(),
+                ([Step::Key(name), rest @ ..], Value::Array(items)) if name == "*" => {
+                    items.iter().any(|item| exists(rest, item))
+                }
+                ([Step::Key(name), rest @ ..], _) => exists(rest, &value[name]),
+                ([Step::Index(index), rest @ ..], _) => exists(rest, &value[index]),
+            }
+        }
+        exists(&self.0, document)
     }
 
     fn with(&self, step: Step) -> Self {

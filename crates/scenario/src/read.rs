@@ -1,101 +1,206 @@
-//! Reading: from a path or a text to a checked [`Scenario`], with `--set` changes.
+//! Loads a [`Scenario`] from a file or text, and applies overrides to it.
 //!
-//! A file goes through four doors, and each names file, line and key: it is text, it is TOML, it
-//! has the right shape (`shape`), its keys agree with each other (`check`).
+//! Loading parses the TOML, merges the world's `[only.*]` table, applies overrides, and then
+//! resolves the resulting `draft`. This module attributes each error to its line or override.
 
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
+use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::check::{check_keys_written, check_settings};
+use super::check::check_keys_written;
+use super::draft::{Draft, Edit, Invalid, Replays, check_overrides};
 use super::error::{InputError, Problem};
 use super::lines::{Lines, line_at, value_and_lines};
-use super::moments::{Moments, MomentsError};
 use super::only::{Merged, ONLY, RunsIn, merged};
 use super::path::KeyPath;
-use super::set;
-use super::shape::check_shape;
-use super::shown::shown;
+use super::shown::{shown, shown_file};
 use super::{Scenario, Settings};
 
-/// Largest file that is read.
-const LARGEST_BYTES: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// A parsed file, shared by all scenarios derived from it.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Source {
+    /// The document without its `only` table.
+    base: Value,
+    only: Option<Value>,
+    lines: Lines,
+}
+
+impl Source {
+    fn locate(&self, problem: Problem, file: &str) -> InputError {
+        let line = self.lines.of(&problem.path);
+        problem.into_error(file, line)
+    }
+}
 
 impl Scenario {
-    /// Reads and checks the file at `path`, as the simulator reads it.
+    /// Loads the file at `path` for `world`. The `key=value` overrides (see
+    /// [`Scenario::apply_set`]) are applied before defaults and validation.
     ///
     /// # Errors
-    /// The file is missing, unreadable, not UTF-8 or above 1 MiB, [`Scenario::parse`] refuses it, or a
-    /// file that it names is missing or wrong.
+    /// The file is unreadable, not text or larger than 1 MiB; the scenario or an override is
+    /// invalid; or a replay file is missing or invalid.
+    pub fn load(path: &str, world: RunsIn, overrides: &[String]) -> Result<Self, InputError> {
+        let error = |line, message: &str| {
+            Problem::new(KeyPath::root(), message).into_error(&shown_file(path), line)
+        };
+        let mut bytes = Vec::new();
+        File::open(path)
+            .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
+            .map_err(|why| error(None, &format!("cannot be read: {why}")))?;
+        if bytes.len() as u64 > MAX_FILE_BYTES {
+            return Err(error(
+                None,
+                "is larger than 1 MiB, the largest file allowed",
+            ));
+        }
+        let text =
+            super::text::decode(&bytes).map_err(|line| error(Some(line), "is not UTF-8 text"))?;
+        let folder = Path::new(path).parent().unwrap_or_else(|| Path::new(""));
+        Self::from_text(path, &text, world, overrides, Replays::relative_to(folder))
+    }
+
+    /// Like [`Scenario::load`], for text that errors refer to as `name`. Replay files are relative
+    /// to the working directory.
+    ///
+    /// # Errors
+    /// The scenario, an override or a replay file is invalid.
+    pub fn load_text(
+        name: &str,
+        text: &str,
+        world: RunsIn,
+        overrides: &[String],
+    ) -> Result<Self, InputError> {
+        Self::from_text(name, text, world, overrides, Replays::relative_to(""))
+    }
+
+    /// Loads the file at `path` for the simulator.
+    ///
+    /// # Errors
+    /// See [`Scenario::load`].
     pub fn read(path: &str) -> Result<Self, InputError> {
         Self::read_for(path, RunsIn::Sim)
     }
 
-    /// Reads and checks the file at `path`, as it is read in this world.
+    /// Loads the file at `path` for `world`.
     ///
     /// # Errors
-    /// As [`Scenario::read`].
+    /// See [`Scenario::load`].
     pub fn read_for(path: &str, world: RunsIn) -> Result<Self, InputError> {
-        let refuse = |message: String| InputError {
-            file: shown_file(path),
-            line: None,
-            key: None,
-            message,
-        };
-        let unreadable = |error: std::io::Error| refuse(format!("cannot be read: {error}"));
-        let mut bytes = Vec::new();
-        File::open(path)
-            .and_then(|file| file.take(LARGEST_BYTES + 1).read_to_end(&mut bytes))
-            .map_err(unreadable)?;
-        if bytes.len() as u64 > LARGEST_BYTES {
-            return Err(refuse(
-                "is larger than 1 MiB, the largest file allowed".to_owned(),
-            ));
-        }
-        match std::str::from_utf8(&bytes) {
-            Ok(text) => {
-                let mut scenario = Self::parse_for(path, text, world)?;
-                scenario.folder = Some(
-                    Path::new(path)
-                        .parent()
-                        .unwrap_or_else(|| Path::new(""))
-                        .into(),
-                );
-                scenario.read_moments()?;
-                Ok(scenario)
-            }
-            Err(error) => {
-                let line = 1 + bytes[..error.valid_up_to()]
-                    .iter()
-                    .filter(|&&byte| byte == b'\n')
-                    .count();
-                Err(InputError {
-                    line: Some(line),
-                    ..refuse("is not UTF-8 text".to_owned())
-                })
-            }
-        }
+        Self::load(path, world, &[])
     }
 
-    /// Parses and checks `text`, as the simulator reads it; errors name `file`. Files that it names are
-    /// not read: there is no folder to look for them in.
+    /// Parses and validates `text` for the simulator, without reading replay files. Errors refer
+    /// to the text as `file`.
     ///
     /// # Errors
-    /// The text is not TOML, a key is unknown, missing or out of its range, or keys contradict each
-    /// other. The error says which, where, and what is allowed.
+    /// The text is not TOML, a key is unknown, missing or out of range, or keys conflict.
     pub fn parse(file: &str, text: &str) -> Result<Self, InputError> {
         Self::parse_for(file, text, RunsIn::Sim)
     }
 
-    /// Parses and checks `text`, as it is read in this world; what it says for the other one alone is
-    /// checked, too.
+    /// Parses `text` for `world`. The other world's `[only.*]` table is validated too.
     ///
     /// # Errors
-    /// As [`Scenario::parse`].
+    /// See [`Scenario::parse`].
     pub fn parse_for(file: &str, text: &str, world: RunsIn) -> Result<Self, InputError> {
+        Self::from_text(file, text, world, &[], Replays::default())
+    }
+
+    /// Builds a scenario in which every value is explicit. Errors name `file` and no line.
+    ///
+    /// # Errors
+    /// A value is out of range, or keys conflict.
+    pub fn from_settings(file: &str, settings: &Settings) -> Result<Self, InputError> {
+        let file = shown_file(file);
+        let mut draft = Draft {
+            written: serialized(settings),
+            ..Draft::default()
+        };
+        let settings = draft
+            .resolve()
+            .map_err(|why| blame_overrides(why, &file, &[]))?;
+        Ok(Self {
+            file,
+            resolved: Arc::new(serialized(&settings)),
+            settings,
+            source: Arc::default(),
+            runs_in: RunsIn::Sim,
+            only: Vec::new(),
+            draft: Arc::new(draft),
+        })
+    }
+
+    /// Applies `key=value` overrides, as `--set` does. The key is a dotted path such as
+    /// `publishers.0.flow` or `publishers.*.flow`, and the value is TOML or bare text.
+    ///
+    /// Defaults are then resolved again, as if the file contained the new values. Direct changes to
+    /// [`Scenario::settings`] are kept, and replay files that are already loaded are reused.
+    ///
+    /// # Errors
+    /// An override is malformed or makes the scenario invalid. The scenario is then unchanged.
+    pub fn apply_set<S: AsRef<str>>(&mut self, changes: &[S]) -> Result<(), InputError> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let edits = as_edits(changes);
+        let mut draft = self.current_draft()?;
+        draft.apply(&edits)?;
+        self.settings = draft
+            .resolve()
+            .and_then(|settings| check_overrides(settings, &edits))
+            .map_err(|why| blame_overrides(why, &self.file, &edits))?;
+        self.resolved = Arc::new(serialized(&self.settings));
+        self.draft = Arc::new(draft);
+        Ok(())
+    }
+
+    /// The same scenario with the `[only.*]` table of `world`. Overrides and direct changes to
+    /// [`Scenario::settings`] carry over.
+    ///
+    /// # Errors
+    /// A change or a replay file is invalid in that world.
+    pub fn for_world(&self, world: RunsIn) -> Result<Self, InputError> {
+        if world == self.runs_in || self.source.only.is_none() {
+            return Ok(Self {
+                runs_in: world,
+                ..self.clone()
+            });
+        }
+        let draft = self.current_draft()?;
+        Self::from_source(&self.file, &self.source, world, &draft.edits, draft.replays)
+    }
+
+    /// The `key=value` overrides applied so far, verbatim and in order.
+    pub fn overrides(&self) -> Vec<String> {
+        let overrides = self.draft.edits.iter().filter_map(Edit::as_override);
+        overrides.map(str::to_owned).collect()
+    }
+
+    /// Whether the file or an override sets `key`, a dotted path such as `publishers.0.messages`.
+    /// `*` matches any item of a list.
+    pub fn is_explicit(&self, key: &str) -> bool {
+        KeyPath::parse(key).is_some_and(|path| path.exists_in(&self.draft.written))
+    }
+
+    /// Whether the file itself sets `key`, a dotted path such as `stream.replicas`.
+    pub fn says(&self, key: &str) -> bool {
+        let only = format!("{}.{key}", self.runs_in.path().dotted());
+        self.source.lines.has(key) || self.source.lines.has(&only)
+    }
+
+    fn from_text(
+        file: &str,
+        text: &str,
+        world: RunsIn,
+        overrides: &[String],
+        replays: Replays,
+    ) -> Result<Self, InputError> {
         let file = shown_file(file);
         let document = toml_edit::Document::parse(text).map_err(|error| InputError {
             file: file.clone(),
@@ -106,149 +211,117 @@ impl Scenario {
         let (mut base, lines) = value_and_lines(text, document.as_table())
             .map_err(|(problem, line)| problem.into_error(&file, Some(line)))?;
         let only = base.as_object_mut().and_then(|base| base.remove(ONLY));
-        let read_in = |world: RunsIn| {
-            let merged = merged(&base, only.as_ref(), world)
-                .map_err(|problem| located(problem, &file, &lines))?;
-            let keys = merged.keys;
-            let settings = check_keys_written(&merged.value)
-                .and_then(|()| settings_from(merged.value))
-                .map_err(|problem| Merged::in_file(&keys, world, problem))
-                .map_err(|problem| located(problem, &file, &lines))?;
-            Ok((settings, keys))
-        };
-        let (settings, keys) = read_in(world)?;
-        if only.is_some() {
-            for other in RunsIn::ALL.into_iter().filter(|other| *other != world) {
-                read_in(other)?;
+        let source = Arc::new(Source { base, only, lines });
+        let edits = as_edits(overrides);
+        let scenario = Self::from_source(&file, &source, world, &edits, replays)?;
+        for other in RunsIn::ALL {
+            if other != world && source.only.is_some() {
+                // The overrides target this world. They may repair the other but need not suit it.
+                let check =
+                    |edits| Self::from_source(&file, &source, other, edits, Replays::default());
+                check(&[]).or_else(|error| check(&edits).map_err(|_| error))?;
             }
         }
+        Ok(scenario)
+    }
+
+    fn from_source(
+        file: &str,
+        source: &Arc<Source>,
+        world: RunsIn,
+        edits: &[Edit],
+        replays: Replays,
+    ) -> Result<Self, InputError> {
+        let Merged { value, keys } = merged(&source.base, source.only.as_ref(), world)
+            .map_err(|problem| source.locate(problem, file))?;
+        let in_file = |problem| source.locate(Merged::in_file(&keys, world, problem), file);
+        let mut original = Draft {
+            written: value,
+            replays,
+            ..Draft::default()
+        };
+        let mut draft = original.clone();
+        draft.apply(edits)?;
+        check_keys_written(&original.written)
+            .or_else(|problem| check_keys_written(&draft.written).map_err(|_| problem))
+            .map_err(in_file)?;
+        let settings = draft
+            .resolve()
+            .and_then(|settings| check_overrides(settings, edits));
+        let settings = settings.map_err(|why| {
+            let is_in_file = edits.is_empty() || original.resolve().is_err_and(|own| own == why);
+            match why {
+                Invalid::Key(problem) if is_in_file => in_file(problem),
+                why => blame_overrides(why, file, edits),
+            }
+        })?;
         Ok(Self {
-            file,
+            file: file.to_owned(),
+            resolved: Arc::new(serialized(&settings)),
             settings,
-            lines,
+            source: Arc::clone(source),
             runs_in: world,
             only: keys,
-            folder: None,
-            changes: Vec::new(),
+            draft: Arc::new(draft),
         })
     }
 
-    /// Changes keys, as `--set key=value` does: the key is a dotted path such as
-    /// `publishers.0.flow`, the value TOML or bare text. All changes are made, then the whole is
-    /// checked again.
-    ///
-    /// # Errors
-    /// A change is no `key=value`, names an unknown key, or leads to what [`Scenario::parse`] would
-    /// refuse. Nothing is changed then.
-    pub fn apply_set<S: AsRef<str>>(&mut self, changes: &[S]) -> Result<(), InputError> {
-        if changes.is_empty() {
-            return Ok(());
+    /// The draft, including any direct changes to `settings` since it was last resolved.
+    fn current_draft(&self) -> Result<Draft, InputError> {
+        let mut draft = Draft::clone(&self.draft);
+        draft.replays.adopt(&self.settings);
+        let current = serialized(&self.settings);
+        if current != *self.resolved {
+            draft.apply(&[Edit::Direct(Arc::clone(&self.resolved), Arc::new(current))])?;
         }
-        let origin = |change: &str| format!("--set {}", shown(change));
-        let all: Vec<String> = changes.iter().map(|set| origin(set.as_ref())).collect();
-        let all = format!("{} with {}", self.file, all.join(" "));
-        let mut value = serde_json::to_value(&self.settings).map_err(|error| {
-            Problem::new(KeyPath::root(), error.to_string()).into_error(&all, None)
-        })?;
-        let mut made = Vec::with_capacity(changes.len());
-        for change in changes {
-            let origin = origin(change.as_ref());
-            let path = set::change(&mut value, change.as_ref())
-                .map_err(|problem| problem.into_error(&origin, None))?;
-            made.push((path, origin));
-        }
-        let refuse = |problem: Problem| problem.into_error(&all, None);
-        let settings = settings_from(value).map_err(refuse)?;
-        check_keys_written(&written_by(&settings, changes)).map_err(refuse)?;
-        let mut changed = Self {
-            settings,
-            ..self.clone()
-        };
-        changed.changes.append(&mut made);
-        changed.read_moments()?;
-        *self = changed;
-        Ok(())
+        Ok(draft)
     }
 
-    /// Whether the file itself says `key`, a dotted path such as `stream.replicas`, rather than
-    /// leave it at its default.
-    pub fn says(&self, key: &str) -> bool {
-        let only = format!("{}.{key}", self.runs_in.path().dotted());
-        self.lines.has(key) || self.lines.has(&only)
-    }
-
-    /// A scenario that no file stands behind; errors name `file` and no line.
-    ///
-    /// # Errors
-    /// As [`Scenario::parse`] for ranges and contradictions.
-    pub fn from_settings(file: &str, settings: &Settings) -> Result<Self, InputError> {
-        let file = shown_file(file);
-        let settings = serde_json::to_value(settings)
-            .map_err(|error| Problem::new(KeyPath::root(), error.to_string()))
-            .and_then(settings_from)
-            .map_err(|problem| problem.into_error(&file, None))?;
-        Ok(Self {
-            file,
-            settings,
-            lines: Lines::default(),
-            runs_in: RunsIn::Sim,
-            only: Vec::new(),
-            folder: None,
-            changes: Vec::new(),
-        })
-    }
-
-    /// Reads the files of moments that groups replay, if this scenario has a folder.
-    fn read_moments(&mut self) -> Result<(), InputError> {
-        let Some(folder) = self.folder.clone() else {
-            return Ok(());
-        };
-        for index in 0..self.settings.publishers.len() {
-            let Some(timestamps) = &self.settings.publishers[index].timestamps else {
-                continue;
-            };
-            let how = timestamps.read();
-            let moments = Moments::read(&folder, &how).map_err(|error| match error {
-                MomentsError::File(message) => {
-                    let groups = KeyPath::root().key("publishers");
-                    let path = groups.index(index).key("timestamps");
-                    self.refuse(Problem::new(path, message))
-                }
-                MomentsError::Line(line, message) => InputError {
-                    file: shown_file(&folder.join(&how.file).to_string_lossy()),
-                    line: Some(line),
-                    key: None,
-                    message,
-                },
-            })?;
-            self.settings.publishers[index].moments = Some(moments);
-        }
-        Ok(())
-    }
-
-    /// The error for a `problem` of this scenario: where the file says it, or which `--set` does.
+    /// Attributes `problem` to the override or the line that set its key.
     pub(super) fn refuse(&self, problem: Problem) -> InputError {
-        let mut changes = self.changes.iter().rev();
-        match changes.find(|(path, _)| path.meets(&problem.path)) {
+        let mut overridden = self.draft.overridden.iter().rev();
+        match overridden.find(|(path, _)| path.meets(&problem.path)) {
             Some((_, set)) => problem.into_error(&format!("{} with {set}", self.file), None),
             None => {
                 let problem = Merged::in_file(&self.only, self.runs_in, problem);
-                located(problem, &self.file, &self.lines)
+                self.source.locate(problem, &self.file)
             }
         }
     }
 }
 
-/// A hash of what a file says, however it is written: XXH3 over its JSON with sorted keys.
+fn as_edits<S: AsRef<str>>(overrides: &[S]) -> Vec<Edit> {
+    overrides
+        .iter()
+        .map(|text| Edit::Set(text.as_ref().to_owned()))
+        .collect()
+}
+
+fn blame_overrides(why: Invalid, file: &str, edits: &[Edit]) -> InputError {
+    let overrides = edits.iter().filter_map(Edit::as_override);
+    let flags: Vec<String> = overrides
+        .map(|text| format!("--set {}", shown(text)))
+        .collect();
+    match why {
+        Invalid::Replay(error) => error,
+        Invalid::Key(problem) if flags.is_empty() => problem.into_error(file, None),
+        Invalid::Key(problem) => {
+            problem.into_error(&format!("{file} with {}", flags.join(" ")), None)
+        }
+    }
+}
+
+fn serialized(settings: &Settings) -> Value {
+    // Serialization fails only for maps with non-string keys, and `Settings` has none.
+    serde_json::to_value(settings).unwrap_or_default()
+}
+
+/// A hash of the settings that ignores how they were spelled: XXH3 of their JSON with sorted keys.
 ///
-/// Two runs with the same hash had the same configuration, defaults included.
+/// Two runs with the same hash had the same configuration, including defaults.
 pub fn config_hash(settings: &Settings) -> u64 {
     let mut text = String::new();
-    // Settings hold no maps with odd keys, so this cannot fail; Null then hashes as such.
-    write_sorted(
-        &serde_json::to_value(settings).unwrap_or_default(),
-        &mut text,
-    );
+    write_sorted(&serialized(settings), &mut text);
     xxh3_64(text.as_bytes())
 }
 
@@ -279,46 +352,6 @@ fn write_sorted(value: &Value, text: &mut String) {
             text.push_str(&value.to_string());
         }
     }
-}
-
-/// Checks shape and agreement, and makes settings of it.
-fn settings_from(value: Value) -> Result<Settings, Problem> {
-    check_shape(&value)?;
-    let settings: Settings = serde_json::from_value(value)
-        .map_err(|error| Problem::new(KeyPath::root(), error.to_string()))?;
-    check_settings(&settings)?;
-    Ok(settings)
-}
-
-/// What `changes` write, beside the client of each group: a key that goes with another client would be
-/// passed over in silence.
-fn written_by<S: AsRef<str>>(settings: &Settings, changes: &[S]) -> Value {
-    let groups = settings.publishers.iter();
-    let clients: Vec<Value> = groups
-        .map(|group| json!({ "client": group.client.word() }))
-        .collect();
-    let mut written = json!({ "publishers": clients });
-    for change in changes {
-        // What has no place here is not about clients.
-        let _ = set::change(&mut written, change.as_ref());
-    }
-    written
-}
-
-fn located(problem: Problem, file: &str, lines: &Lines) -> InputError {
-    let line = lines.of(&problem.path);
-    problem.into_error(file, line)
-}
-
-/// The name of a file, safe to print, however long.
-fn shown_file(file: &str) -> String {
-    file.chars()
-        .flat_map(|c| {
-            let escaped = c.is_control().then(|| c.escape_default());
-            let plain = (!c.is_control()).then_some(c);
-            escaped.into_iter().flatten().chain(plain)
-        })
-        .collect()
 }
 
 fn one_line(message: &str) -> String {

@@ -1,6 +1,6 @@
 //! `--set key=value`: one change to a file that is already parsed.
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::error::Problem;
 use super::lines::value_and_lines;
@@ -10,7 +10,7 @@ use super::shape::unknown;
 use super::shown::shown;
 
 /// Makes the change `key=value` in `file`; gives the key.
-pub(super) fn change(file: &mut Value, change: &str) -> Result<KeyPath, Problem> {
+pub(super) fn change(file: &mut Value, change: &str) -> Result<Vec<KeyPath>, Problem> {
     let parts = change
         .split_once('=')
         .and_then(|(key, value)| Some((KeyPath::parse(key)?, value)));
@@ -24,9 +24,8 @@ pub(super) fn change(file: &mut Value, change: &str) -> Result<KeyPath, Problem>
         let message = "--set changes what this world reads: name the key itself, without only.sim or only.live";
         return Err(Problem::new(path, message));
     }
-    let slot = descend(file, &path)?;
-    *slot = value_of(text).map_err(|problem| Problem::new(path.clone(), problem))?;
-    Ok(path)
+    let new = value_of(text).map_err(|problem| Problem::new(path.clone(), problem))?;
+    assign(file, settings_schema(), KeyPath::root(), &path, &new)
 }
 
 /// TOML if it is, else the bare text.
@@ -53,55 +52,61 @@ fn value_of(text: &str) -> Result<Value, String> {
     }
 }
 
-/// The place that `path` names, made where a table or an optional key is still absent.
-fn descend<'a>(file: &'a mut Value, path: &KeyPath) -> Result<&'a mut Value, Problem> {
-    let mut here = KeyPath::root();
-    let mut schema = settings_schema();
-    let mut value = file;
-    for (position, step) in path.steps().iter().enumerate() {
-        match step {
-            Step::Key(name) => {
-                if resolved(schema).get("items").is_some() {
-                    return Err(no_item(&here, path, position));
-                }
-                let Some(known) = table_of(schema, name) else {
-                    return Err(no_way(&here, path, "has no keys"));
-                };
-                let Some(below) = known.get(name) else {
-                    return Err(unknown(name, known, &here));
-                };
-                schema = below;
-                here = here.key(name);
-                if !value.is_object() {
-                    *value = Value::Object(Map::new());
-                }
-                value = &mut value[name.as_str()];
-            }
-            Step::Index(index) => {
-                let schema_of_items = items_of(schema);
-                let (Some(below), Value::Array(items)) = (schema_of_items, value) else {
-                    return Err(no_way(&here, path, "is not a list"));
-                };
-                schema = below;
-                let length = items.len();
-                let Some(item) = items.get_mut(*index) else {
-                    let has = match length {
-                        0 => "is empty".to_owned(),
-                        1 => "has one item; allowed is [0]".to_owned(),
-                        _ => format!("has {length} items; allowed are [0] to [{}]", length - 1),
-                    };
-                    return Err(no_way(&here, path, &has));
-                };
-                here = here.index(*index);
-                value = item;
-            }
+/// Assigns `new` at `path`, continuing from `value` at `here` and creating missing tables.
+fn assign(
+    value: &mut Value,
+    schema: &'static Value,
+    here: KeyPath,
+    path: &KeyPath,
+    new: &Value,
+) -> Result<Vec<KeyPath>, Problem> {
+    let position = here.steps().len();
+    let index = match path.steps().get(position) {
+        None => {
+            value.clone_from(new);
+            return Ok(vec![here]);
         }
+        Some(Step::Index(index)) => Some(*index),
+        Some(Step::Key(name)) if name == "*" => None,
+        Some(Step::Key(name)) => {
+            if resolved(schema).get("items").is_some() {
+                return Err(missing_index(&here, path, position));
+            }
+            let known =
+                table_of(schema, name).ok_or_else(|| no_such_key(&here, path, "has no keys"))?;
+            let below = known.get(name).ok_or_else(|| unknown(name, known, &here))?;
+            if value.is_string() && known.contains_key("file") {
+                // `timestamps = "x"` is short for `timestamps = { file = "x" }`.
+                *value = json!({ "file": value.take() });
+            } else if !value.is_object() {
+                *value = json!({});
+            }
+            return assign(&mut value[name], below, here.key(name), path, new);
+        }
+    };
+    if value.is_null() {
+        *value = schema.get("default").cloned().unwrap_or_else(|| json!([]));
     }
-    Ok(value)
+    let (Some(below), Value::Array(items)) = (items_of(schema), value) else {
+        return Err(no_such_key(&here, path, "is not a list"));
+    };
+    if index.unwrap_or(0) >= items.len() {
+        let why = match items.len() {
+            0 => "is empty".to_owned(),
+            1 => "has one item; use index 0".to_owned(),
+            length => format!("has {length} items; use an index from 0 to {}", length - 1),
+        };
+        return Err(no_such_key(&here, path, &why));
+    }
+    let mut assigned = Vec::new();
+    for at in index.map_or(0..items.len(), |index| index..index + 1) {
+        assigned.extend(assign(&mut items[at], below, here.index(at), path, new)?);
+    }
+    Ok(assigned)
 }
 
 /// A list was asked for a key.
-fn no_item(here: &KeyPath, path: &KeyPath, position: usize) -> Problem {
+fn missing_index(here: &KeyPath, path: &KeyPath, position: usize) -> Problem {
     // A key goes behind the number; what was meant as a number, in its place.
     let is_key = |step: &Step| match step {
         Step::Key(name) => name.starts_with(|c: char| c.is_ascii_lowercase()) && name.len() > 1,
@@ -118,10 +123,10 @@ fn no_item(here: &KeyPath, path: &KeyPath, position: usize) -> Problem {
         "is a list; its items are counted from 0, as in `{}`",
         example.dotted()
     );
-    no_way(here, path, &why)
+    no_such_key(here, path, &why)
 }
 
-fn no_way(here: &KeyPath, path: &KeyPath, why: &str) -> Problem {
+fn no_such_key(here: &KeyPath, path: &KeyPath, why: &str) -> Problem {
     let message = format!("no such key: `{}` {why}", shown(&here.to_string()));
     Problem::new(path.clone(), message)
 }

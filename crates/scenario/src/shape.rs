@@ -6,6 +6,7 @@
 use serde_json::{Map, Value};
 
 use super::error::Problem;
+use super::format::LATEST;
 use super::only::ONLY;
 use super::path::KeyPath;
 use super::schema::{definition_name, settings_schema};
@@ -22,9 +23,9 @@ pub(super) fn check_shape(file: &Value) -> Result<(), Problem> {
 /// A newer format may know keys that we do not: say that first.
 fn check_format(file: &Value) -> Result<(), Problem> {
     match file["format"].as_i64() {
-        Some(format) if format > 1 => Err(Problem::new(
+        Some(format) if format > i64::from(LATEST) => Err(Problem::new(
             KeyPath::root().key("format"),
-            format!("{format} is newer than this tidegate reads; allowed is 1"),
+            format!("{format} is newer than this tidegate reads; the latest format is {LATEST}"),
         )),
         _ => Ok(()),
     }

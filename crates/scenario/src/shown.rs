@@ -14,6 +14,17 @@ pub(super) fn shown(text: &str) -> String {
     shown
 }
 
+/// Escapes control characters in a file name, without truncating it.
+pub(super) fn shown_file(file: &str) -> String {
+    file.chars()
+        .flat_map(|c| {
+            let escaped = c.is_control().then(|| c.escape_default());
+            let plain = (!c.is_control()).then_some(c);
+            escaped.into_iter().flatten().chain(plain)
+        })
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -253,7 +253,11 @@ impl Scenario {
 
     /// Whether the file says this key itself, or `--set` does.
     fn writes(&self, path: &KeyPath) -> bool {
-        let changed = self.changes.iter().any(|(changed, _)| changed == path);
+        let changed = self
+            .draft
+            .overridden
+            .iter()
+            .any(|(changed, _)| changed == path);
         changed || self.says(&path.to_string())
     }
 

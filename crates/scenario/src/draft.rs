@@ -1,0 +1,204 @@
+//! A scenario as written, plus its overrides, and its resolution into validated [`Settings`].
+//!
+//! Some defaults depend on other keys, so changes are always made here and resolved afresh.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+
+use super::check::{check_keys_written, check_settings};
+use super::error::{InputError, Problem};
+use super::format::upgrade;
+use super::load_checks::check_arrivals;
+use super::path::KeyPath;
+use super::shape::check_shape;
+use super::shown::{shown, shown_file};
+use super::{Moments, MomentsError, Publishers, Settings, TimestampsFile, set};
+
+/// A change made after the file was parsed.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Edit {
+    /// A `key=value` override.
+    Set(String),
+    /// A direct change to `Scenario::settings`, as the serialized settings before and after it.
+    Direct(Arc<Value>, Arc<Value>),
+}
+
+impl Edit {
+    pub(super) fn as_override(&self) -> Option<&str> {
+        match self {
+            Self::Set(text) => Some(text),
+            Self::Direct(..) => None,
+        }
+    }
+}
+
+/// Why a draft does not resolve.
+#[derive(PartialEq)]
+pub(super) enum Invalid {
+    /// A bad key, which the caller attributes to a line or an override.
+    Key(Problem),
+    /// A bad line in a replay file.
+    Replay(InputError),
+}
+
+impl From<Problem> for Invalid {
+    fn from(problem: Problem) -> Self {
+        Self::Key(problem)
+    }
+}
+
+/// One world's view of a scenario, before defaults.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Draft {
+    pub(super) written: Value,
+    pub(super) edits: Vec<Edit>,
+    /// Each overridden key, with wildcards expanded, and its `--set` argument for error messages.
+    pub(super) overridden: Vec<(KeyPath, String)>,
+    pub(super) replays: Replays,
+}
+
+impl Draft {
+    pub(super) fn apply(&mut self, edits: &[Edit]) -> Result<(), InputError> {
+        for edit in edits {
+            match edit {
+                Edit::Direct(before, after) => copy_difference(&mut self.written, before, after),
+                Edit::Set(text) => {
+                    let origin = format!("--set {}", shown(text));
+                    let paths = set::change(&mut self.written, text)
+                        .map_err(|problem| problem.into_error(&origin, None))?;
+                    for path in paths {
+                        self.overridden.push((path, origin.clone()));
+                    }
+                }
+            }
+        }
+        self.edits.extend_from_slice(edits);
+        Ok(())
+    }
+
+    /// Fills in defaults, loads replay files and validates the result.
+    pub(super) fn resolve(&mut self) -> Result<Settings, Invalid> {
+        check_shape(&self.written)?;
+        let mut settings = Settings::deserialize(&self.written)
+            .map_err(|error| Problem::new(KeyPath::root(), error.to_string()))?;
+        for (index, group) in settings.publishers.iter_mut().enumerate() {
+            let path = KeyPath::root().key("publishers").index(index);
+            check_arrivals(group, &path)?;
+            group.moments = self.replays.load(group, &path)?;
+            if let Some(replay) = &mut group.moments {
+                // The size column appears as a payload range, which validation and reports
+                // understand. A different explicit payload takes precedence over the column.
+                let explicit = !self.written["publishers"][index]["payload"].is_null();
+                match replay.payload_range() {
+                    Some(range) if !explicit || range == group.payload => group.payload = range,
+                    _ => replay.discard_sizes(),
+                }
+            }
+        }
+        upgrade(&mut settings, &self.written);
+        check_settings(&settings)?;
+        Ok(settings)
+    }
+}
+
+/// Rejects overrides that a group's client would ignore. The file's own keys are exempt, so that
+/// one file can be run with several clients.
+pub(super) fn check_overrides(settings: Settings, edits: &[Edit]) -> Result<Settings, Invalid> {
+    let groups = settings.publishers.iter();
+    let clients: Vec<Value> = groups
+        .map(|group| json!({ "client": group.client.word() }))
+        .collect();
+    let mut written = json!({ "publishers": clients });
+    for change in edits.iter().filter_map(Edit::as_override) {
+        // An override that does not fit this skeleton is unrelated to clients.
+        let _ = set::change(&mut written, change);
+    }
+    check_keys_written(&written)?;
+    Ok(settings)
+}
+
+/// Writes the values that differ between `before` and `after`, leaving other keys unset.
+fn copy_difference(written: &mut Value, before: &Value, after: &Value) {
+    if written.is_null() && before.is_object() {
+        *written = json!({});
+    }
+    match (written, before, after) {
+        (Value::Object(written), Value::Object(old), Value::Object(new)) => {
+            written.retain(|key, _| new.contains_key(key) || !old.contains_key(key));
+            for (key, value) in new.iter().filter(|(key, value)| before[*key] != **value) {
+                let slot = written.entry(key).or_insert(Value::Null);
+                // The forms of `payload` have different keys and cannot be merged.
+                match key.as_str() {
+                    "payload" => slot.clone_from(value),
+                    _ => copy_difference(slot, &before[key], value),
+                }
+            }
+        }
+        (Value::Array(written), Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
+            for ((slot, old), new) in written.iter_mut().zip(old).zip(new) {
+                if old != new {
+                    copy_difference(slot, old, new);
+                }
+            }
+        }
+        (written, _, _) => written.clone_from(after),
+    }
+}
+
+/// A cache of the replay files that a scenario has loaded.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Replays {
+    /// The base of relative paths. Without one, no file is read.
+    folder: Option<PathBuf>,
+    loaded: Vec<(TimestampsFile, Moments)>,
+}
+
+impl Replays {
+    pub(super) fn relative_to(folder: impl Into<PathBuf>) -> Self {
+        Self {
+            folder: Some(folder.into()),
+            loaded: Vec::new(),
+        }
+    }
+
+    /// Keeps timestamps that a caller assigned to a group directly.
+    pub(super) fn adopt(&mut self, settings: &Settings) {
+        for group in &settings.publishers {
+            if let (Some(timestamps), Some(replay)) = (&group.timestamps, &group.moments)
+                && !self
+                    .loaded
+                    .iter()
+                    .any(|(_, known)| Arc::ptr_eq(&known.ns, &replay.ns))
+            {
+                self.loaded.insert(0, (timestamps.read(), replay.clone()));
+            }
+        }
+    }
+
+    fn load(&mut self, group: &Publishers, path: &KeyPath) -> Result<Option<Moments>, Invalid> {
+        let Some(timestamps) = &group.timestamps else {
+            return Ok(None);
+        };
+        let options = timestamps.read();
+        if let Some((_, replay)) = self.loaded.iter().find(|(known, _)| *known == options) {
+            return Ok(Some(replay.clone()));
+        }
+        let Some(folder) = &self.folder else {
+            return Ok(None);
+        };
+        let replay = Moments::read(folder, &options).map_err(|error| match error {
+            MomentsError::File(message) => Problem::new(path.key("timestamps"), message).into(),
+            MomentsError::Line(line, message) => Invalid::Replay(InputError {
+                file: shown_file(&folder.join(&options.file).to_string_lossy()),
+                line: Some(line),
+                key: None,
+                message,
+            }),
+        })?;
+        self.loaded.push((options, replay.clone()));
+        Ok(Some(replay))
+    }
+}
