@@ -41,25 +41,21 @@ pub fn api_latency(result: &RunResult) -> Chart {
         .map(|(.., curve)| curve)
         .chain([&bound])
         .collect();
-    let y = Axis::spans(values(&points));
+    let y = Axis::durations(values(&points));
     let is_empty = curves.is_empty();
     let lines = curves.into_iter().zip(PAINTS);
     let lines =
         lines.map(|((name, _, curve), paint)| layer(Some(&name), paint, Shape::Line(curve)));
     let bound = layer(Some(BOUND), Paint::Red, Shape::Dashed(bound));
     let panel = Panel {
-        unit: "latency".to_owned(),
+        label: "latency".to_owned(),
         y,
         layers: lines.chain([bound]).collect(),
         empty: is_empty.then_some("No request was answered in the measured window."),
     };
-    let x = Axis {
-        low: 0.0,
-        high: last,
-        kind: Kind::Nines,
-    };
     Chart {
-        x,
+        x_label: "Percentile".to_owned(),
+        x: Axis::percentiles(most.unwrap_or(0)),
         marks: Vec::new(),
         ..over_time(
             result,
@@ -79,7 +75,7 @@ pub fn api_latency_over_time(result: &RunResult) -> Chart {
     let lines: Vec<(String, Points)> = lines.collect();
     let bound = bound_until(series.end_ns.max(result.duration_ns) as f64);
     let points = lines.iter().map(|(_, line)| line).chain([&bound]);
-    let y = Axis::spans(values(&points.collect::<Vec<_>>()));
+    let y = Axis::durations(values(&points.collect::<Vec<_>>()));
     let is_empty = lines
         .iter()
         .all(|(_, line)| line.iter().all(|(_, value)| value.is_none()));
@@ -87,7 +83,7 @@ pub fn api_latency_over_time(result: &RunResult) -> Chart {
     let layers = layers.map(|((name, line), paint)| layer(Some(&name), paint, Shape::Line(line)));
     let bound = layer(Some(BOUND), Paint::Red, Shape::Dashed(bound));
     let mut panels = vec![Panel {
-        unit: "slowest answers".to_owned(),
+        label: "slowest answers".to_owned(),
         y,
         layers: layers.chain([bound]).collect(),
         empty: is_empty.then_some("No request was answered, or its moment was not kept."),
@@ -100,7 +96,7 @@ pub fn api_latency_over_time(result: &RunResult) -> Chart {
         .collect();
     if failed.iter().any(|failed| *failed > 0.0) {
         panels.push(Panel {
-            unit: format!(
+            label: format!(
                 "requests refused or given up, in each {}",
                 duration(series.bucket_ns)
             ),

@@ -1,6 +1,9 @@
-//! Axes: from values to places, and where the ticks stand.
+//! Axes: ranges, positions and ticks.
 
-use crate::text::{duration_unit, short, three_digits};
+use crate::text::{duration_unit, percent, short, three_digits};
+
+/// Values that span more than this factor get a logarithmic axis.
+const MAX_LINEAR_RATIO: f64 = 20.0;
 
 /// A horizontal or vertical axis.
 #[derive(Clone, Debug)]
@@ -8,159 +11,226 @@ pub(super) struct Axis {
     pub(super) low: f64,
     pub(super) high: f64,
     pub(super) kind: Kind,
+    pub(super) logarithmic: bool,
+    /// The tick labels of [`Kind::Category`].
+    pub(super) names: Vec<String>,
 }
 
-/// How an axis is divided, and what its numbers mean.
+/// What the values on an axis mean.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Nanoseconds since the start of the run.
     Time,
-    /// Spans in nanoseconds, even.
-    Span,
-    /// Spans in nanoseconds, each decade as long as the next.
-    SpanDecades,
-    /// Counts and rates.
+    /// Durations in nanoseconds.
+    Duration,
+    /// Counts and rates, with ticks at integers only.
     Number,
-    /// Parts of one, in percent.
+    /// Numbers that need fractional ticks.
+    Decimal,
+    /// Sizes, in binary units.
+    Bytes,
+    /// Fractions, shown as percentages.
     Percent,
-    /// The part of messages at most so slow, as nines: 1 is 90 %, 2 is 99 %.
+    /// Percentiles as a number of nines: 1 is p90, 2 is p99.
     Nines,
+    /// Indices into a list of names.
+    Category,
 }
 
-/// A tick: the value where it stands, and its text.
+impl Kind {
+    /// Formats a value with its unit.
+    pub(super) fn format(self, value: f64) -> String {
+        let (scale, unit) = match self {
+            Self::Time | Self::Duration => duration_unit(value.abs()),
+            Self::Bytes => {
+                let power = ((value.abs().log2() / 10.0) as usize).min(4);
+                (
+                    1024_f64.powi(power as i32),
+                    ["B", "KiB", "MiB", "GiB", "TiB"][power],
+                )
+            }
+            Self::Percent => return percent(value),
+            Self::Number | Self::Decimal | Self::Nines | Self::Category => return short(value),
+        };
+        format!("{} {unit}", three_digits(value / scale))
+    }
+}
+
+/// The value and label of a tick.
 pub(super) type Tick = (f64, String);
 
 impl Axis {
-    /// Time from the start to `end` nanoseconds.
-    pub(super) fn time(end: u64) -> Self {
+    /// A linear axis with exact bounds.
+    pub(super) const fn linear(kind: Kind, low: f64, high: f64) -> Self {
         Self {
-            low: 0.0,
-            high: (end as f64).max(1.0),
-            kind: Kind::Time,
-        }
-    }
-
-    /// From zero to somewhat above the largest of `values`.
-    pub(super) fn from_zero(kind: Kind, values: impl Iterator<Item = f64>) -> Self {
-        let most = values.fold(0.0, f64::max);
-        let least_range = match kind {
-            Kind::Percent => 0.000_1,
-            Kind::Time | Kind::Span | Kind::SpanDecades | Kind::Number | Kind::Nines => 1.0,
-        };
-        Self {
-            low: 0.0,
-            high: (most * 1.05).max(least_range),
+            low,
+            high,
             kind,
+            logarithmic: false,
+            names: Vec::new(),
         }
     }
 
-    /// The axis drawn out to its next tick, where at most about `most` ticks are wanted.
-    pub(super) fn to_a_tick(&self, most: usize) -> Self {
-        let mut axis = self.clone();
-        match self.kind {
-            Kind::Span | Kind::Number | Kind::Percent => {
-                let step = step_of(self.kind, self.high - self.low, most);
-                axis.high = (self.high / step - 1e-9).ceil() * step;
-            }
-            Kind::Time | Kind::SpanDecades | Kind::Nines => {}
+    /// Time from the start of the run to `end` nanoseconds.
+    pub(super) fn time(end: u64) -> Self {
+        Self::linear(Kind::Time, 0.0, (end as f64).max(1.0))
+    }
+
+    /// Percentiles up to the highest one that `samples` measurements resolve.
+    pub(super) fn percentiles(samples: u64) -> Self {
+        Self::linear(Kind::Nines, 0.0, (samples as f64).log10().max(1.0))
+    }
+
+    /// One slot per name, centred on its index.
+    pub(super) fn categories(names: Vec<String>) -> Self {
+        let high = names.len().max(1) as f64 - 0.5;
+        Self {
+            names,
+            ..Self::linear(Kind::Category, -0.5, high)
         }
-        if self.kind == Kind::Percent {
-            axis.high = axis.high.min(1.0);
+    }
+
+    /// A linear axis that covers zero and all `values`, with a small margin.
+    pub(super) fn from_zero(kind: Kind, values: impl Iterator<Item = f64>) -> Self {
+        let (min, max) = extent(values.chain([0.0]));
+        let high = match kind {
+            Kind::Percent if max <= 1.0 => (max * 1.05).clamp(0.000_1, 1.0),
+            Kind::Decimal => (max * 1.05).max(1e-6),
+            _ => (max * 1.05).max(1.0),
+        };
+        Self::linear(kind, min * 1.05, high)
+    }
+
+    /// Linear from zero, or logarithmic if the positive values span a wide range.
+    pub(super) fn automatic(kind: Kind, values: impl Iterator<Item = f64> + Clone) -> Self {
+        let (min, max) = extent(values.clone().filter(|value| *value > 0.0));
+        if !is_wide(min, max) {
+            return Self::from_zero(kind, values);
+        }
+        // Leave a margin, and end on round numbers.
+        let (low, high) = (nice_below(min / 1.05), nice_above(max * 1.05));
+        Self {
+            logarithmic: true,
+            ..Self::linear(kind, low, high)
+        }
+    }
+
+    /// An [automatic](Self::automatic) axis of durations.
+    pub(super) fn durations(values: impl Iterator<Item = f64> + Clone) -> Self {
+        Self::automatic(Kind::Duration, values)
+    }
+
+    /// Extends a linear axis to the next of about `max_ticks` ticks.
+    pub(super) fn extended_to_tick(&self, max_ticks: usize) -> Self {
+        let mut axis = self.clone();
+        if !self.logarithmic && self.kind != Kind::Category {
+            let step = self.step(max_ticks);
+            axis.high = (self.high / step - 1e-9).ceil() * step;
         }
         axis
     }
 
-    /// Spans from zero, or in decades where the largest is far above the smallest.
-    pub(super) fn spans(values: impl Iterator<Item = f64> + Clone) -> Self {
-        let above_zero = values.clone().filter(|value| *value > 0.0);
-        let least = above_zero.fold(f64::MAX, f64::min);
-        let most = values.clone().fold(0.0, f64::max);
-        if most <= least * 20.0 {
-            return Self::from_zero(Kind::Span, values);
-        }
-        // A little air on both sides, on borders that a reader can name.
-        let (low, high) = (nice_below(least / 1.05), nice_above(most * 1.05));
-        Self {
-            low,
-            high,
-            kind: Kind::SpanDecades,
-        }
-    }
-
-    /// Where `value` stands between the ends of the axis: 0 to 1, clamped.
-    pub(super) fn place(&self, value: f64) -> f64 {
-        let scaled = |value: f64| match self.kind {
-            Kind::SpanDecades => value.max(f64::MIN_POSITIVE).log10(),
-            Kind::Time | Kind::Span | Kind::Number | Kind::Percent | Kind::Nines => value,
+    /// The position of `value` along the axis, clamped to 0..=1.
+    pub(super) fn position(&self, value: f64) -> f64 {
+        let scaled = |value: f64| match self.logarithmic {
+            true => value.max(f64::MIN_POSITIVE).log10(),
+            false => value,
         };
         let (low, high) = (scaled(self.low), scaled(self.high));
-        if high <= low {
-            return 0.0;
+        let position = (scaled(value) - low) / (high - low);
+        if position.is_nan() {
+            0.0
+        } else {
+            position.clamp(0.0, 1.0)
         }
-        ((scaled(value) - low) / (high - low)).clamp(0.0, 1.0)
     }
 
-    /// The ticks, at most about `most` of them, lowest first.
-    pub(super) fn ticks(&self, most: usize) -> Vec<Tick> {
+    /// Up to about `max_ticks` ticks, in ascending order.
+    pub(super) fn ticks(&self, max_ticks: usize) -> Vec<Tick> {
         match self.kind {
             Kind::Nines => self.nines(),
-            Kind::SpanDecades => self.decades(most),
-            Kind::Time | Kind::Span | Kind::Number | Kind::Percent => self.even(most),
+            Kind::Category => {
+                let names = self.names.iter().enumerate();
+                thinned(
+                    names
+                        .map(|(index, name)| (index as f64, name.clone()))
+                        .collect(),
+                    max_ticks,
+                )
+            }
+            _ if self.logarithmic => self.logarithmic_ticks(max_ticks),
+            _ => self.linear_ticks(max_ticks),
         }
     }
 
-    /// The unit of the axis, where all its numbers share one.
+    /// The unit that all ticks share, or an empty string.
     pub(super) fn unit(&self) -> &'static str {
         match self.kind {
-            Kind::Time => duration_unit(self.high).1,
-            Kind::Span => duration_unit(self.high).1,
-            Kind::SpanDecades | Kind::Number | Kind::Percent | Kind::Nines => "",
+            Kind::Time | Kind::Duration if !self.logarithmic => duration_unit(self.high).1,
+            _ => "",
         }
     }
 
-    fn even(&self, most: usize) -> Vec<Tick> {
-        let step = step_of(self.kind, self.high - self.low, most);
-        let scale = match self.kind {
-            Kind::Time | Kind::Span => duration_unit(self.high).0,
-            Kind::Percent => 0.01,
-            Kind::SpanDecades | Kind::Number | Kind::Nines => 1.0,
-        };
+    /// `label`, followed by the shared unit or a note that the scale is logarithmic.
+    pub(super) fn title(&self, label: &str) -> String {
+        match self.unit() {
+            "" if self.logarithmic => format!("{label}, log scale"),
+            "" => label.to_owned(),
+            unit => format!("{label} ({unit})"),
+        }
+    }
+
+    /// The tick spacing of a linear axis.
+    fn step(&self, max_ticks: usize) -> f64 {
+        let range = self.high - self.low;
+        let raw = range / max_ticks.max(1) as f64;
+        let (scale, unit) = duration_unit(range);
+        if self.kind == Kind::Time && range >= 60e9 && unit != "h" {
+            let steps = [1.0, 2.0, 5.0, 10.0, 15.0, 20.0, 30.0, 60.0];
+            if let Some(step) = steps.iter().find(|step| **step * scale >= raw) {
+                return step * scale;
+            }
+        }
+        match self.kind {
+            Kind::Time | Kind::Duration => nice_above(raw / scale) * scale,
+            Kind::Number | Kind::Category => nice_above(raw).max(1.0),
+            Kind::Bytes => raw.log2().ceil().exp2().max(1.0),
+            Kind::Decimal | Kind::Percent | Kind::Nines => nice_above(raw),
+        }
+    }
+
+    fn linear_ticks(&self, max_ticks: usize) -> Vec<Tick> {
+        let step = self.step(max_ticks);
         let first = (self.low / step).ceil() as i64;
         let last = (self.high / step * (1.0 + 1e-9)).floor() as i64;
-        // Steps are such that there are few; the bound is against a broken axis.
+        // The limit only matters for a degenerate range.
         let ticks = (first..=last).take(100).map(|index| {
             let value = index as f64 * step;
-            let text = match self.kind {
-                Kind::Number => short(value),
-                Kind::Percent => format!("{} %", four_digits(value / scale)),
-                Kind::Time | Kind::Span | Kind::SpanDecades | Kind::Nines => {
-                    four_digits(value / scale)
-                }
-            };
-            (value, text)
+            match self.unit() {
+                "" => (value, self.kind.format(value)),
+                _ => (value, four_digits(value / duration_unit(self.high).0)),
+            }
         });
         ticks.collect()
     }
 
-    fn decades(&self, most: usize) -> Vec<Tick> {
-        let (first, last) = (self.low.log10().floor(), self.high.log10().ceil());
-        let decades = last - first;
-        let within: &[f64] = if decades <= most as f64 / 3.0 {
-            &[1.0, 2.0, 5.0]
-        } else {
-            &[1.0]
+    fn logarithmic_ticks(&self, max_ticks: usize) -> Vec<Tick> {
+        let limit = max_ticks * 3 / 2;
+        let (base, factors): (f64, &[f64]) = match self.kind {
+            Kind::Bytes => (4.0, &[1.0]),
+            _ if (self.high / self.low).log10() * 3.0 <= limit as f64 => (10.0, &[1.0, 2.0, 5.0]),
+            _ => (10.0, &[1.0]),
         };
-        let mut ticks = Vec::new();
-        for exponent in first as i32..=last as i32 {
-            for factor in within {
-                let value = factor * 10_f64.powi(exponent);
-                if value >= self.low * 0.999 && value <= self.high * 1.001 {
-                    let (scale, unit) = duration_unit(value);
-                    ticks.push((value, format!("{} {unit}", three_digits(value / scale))));
-                }
-            }
-        }
-        ticks
+        let exponents = self.low.log(base).floor() as i16..=self.high.log(base).ceil() as i16;
+        let ticks = exponents
+            .flat_map(|exponent| {
+                factors
+                    .iter()
+                    .map(move |factor| factor * base.powi(exponent.into()))
+            })
+            .filter(|value| (self.low * 0.999..=self.high * 1.001).contains(value))
+            .map(|value| (value, self.kind.format(value)));
+        thinned(ticks.collect(), limit + 2)
     }
 
     fn nines(&self) -> Vec<Tick> {
@@ -187,39 +257,31 @@ impl Axis {
     }
 }
 
-/// How many nines a quantile has: 0.9 is 1, 0.99 is 2.
+/// Converts a quantile to a number of nines: 0.9 is 1, 0.99 is 2.
 pub(super) fn nines_of(quantile: f64) -> f64 {
-    // The sum keeps 0 from becoming -0.
+    // Adding zero turns -0 into 0.
     -(1.0 - quantile).log10() + 0.0
 }
 
-/// The distance of ticks that gives at most about `most` over `range`.
-fn step_of(kind: Kind, range: f64, most: usize) -> f64 {
-    let raw = range / most.max(1) as f64;
-    if kind == Kind::Time {
-        let (scale, unit) = duration_unit(range);
-        let sixties = matches!(unit, "min") || (unit == "s" && range >= 60e9);
-        if sixties {
-            let steps = [1.0, 2.0, 5.0, 10.0, 15.0, 20.0, 30.0, 60.0];
-            if let Some(step) = steps.iter().find(|step| **step * scale >= raw) {
-                return step * scale;
-            }
-        }
-        return nice_above(raw / scale) * scale;
-    }
-    let whole = if kind == Kind::Number { 1.0 } else { 0.0 };
-    match kind {
-        Kind::Span => {
-            let scale = duration_unit(range).0;
-            nice_above(raw / scale) * scale
-        }
-        Kind::Time | Kind::SpanDecades | Kind::Number | Kind::Percent | Kind::Nines => {
-            nice_above(raw).max(whole)
-        }
-    }
+/// The minimum and maximum of `values`; an inverted range if there are none.
+pub(super) fn extent(values: impl Iterator<Item = f64>) -> (f64, f64) {
+    values.fold((f64::MAX, f64::MIN), |(min, max), value| {
+        (min.min(value), max.max(value))
+    })
 }
 
-/// The lowest of 1, 2, 5 times a power of ten that is at least `value`.
+/// Whether a range calls for a logarithmic scale.
+pub(super) fn is_wide(min: f64, max: f64) -> bool {
+    min > 0.0 && max > min * MAX_LINEAR_RATIO
+}
+
+/// Keeps every n-th tick, so that at most `limit` remain.
+fn thinned(ticks: Vec<Tick>, limit: usize) -> Vec<Tick> {
+    let stride = ticks.len().div_ceil(limit.max(1)).max(1);
+    ticks.into_iter().step_by(stride).collect()
+}
+
+/// Rounds up to 1, 2 or 5 times a power of ten.
 fn nice_above(value: f64) -> f64 {
     let power = 10_f64.powf(value.max(f64::MIN_POSITIVE).log10().floor());
     let factors = [1.0, 2.0, 5.0, 10.0];
@@ -229,7 +291,7 @@ fn nice_above(value: f64) -> f64 {
     fitting.unwrap_or(&10.0) * power
 }
 
-/// The highest of 1, 2, 5 times a power of ten that is at most `value`.
+/// Rounds down to 1, 2 or 5 times a power of ten.
 fn nice_below(value: f64) -> f64 {
     let power = 10_f64.powf(value.max(f64::MIN_POSITIVE).log10().floor());
     let factors = [5.0, 2.0, 1.0];
@@ -239,7 +301,7 @@ fn nice_below(value: f64) -> f64 {
     fitting.unwrap_or(&1.0) * power
 }
 
-/// As [`three_digits`], but fit for neighbouring ticks such as 1000 and 1002.5.
+/// Like [`three_digits`], but precise enough to distinguish ticks such as 1000 and 1002.5.
 fn four_digits(value: f64) -> String {
     if value.abs() >= 100.0 {
         let text = format!("{value:.1}");
@@ -274,7 +336,7 @@ mod tests {
     #[test]
     fn an_axis_from_zero_has_air_and_ends_on_a_tick() {
         let axis = |kind, values: &[f64], most| {
-            let axis = Axis::from_zero(kind, values.iter().copied()).to_a_tick(most);
+            let axis = Axis::from_zero(kind, values.iter().copied()).extended_to_tick(most);
             texts(&axis, most)
         };
         assert_eq!(
@@ -289,28 +351,24 @@ mod tests {
 
     #[test]
     fn spans_take_decades_where_they_lie_far_apart() {
-        let near = Axis::spans([250e3, 900e3].into_iter());
-        assert_eq!(near.kind, Kind::Span);
-        assert_eq!(near.to_a_tick(5).unit(), "ms");
-        let far = Axis::spans([250e3, 900e6].into_iter());
-        assert_eq!(far.kind, Kind::SpanDecades);
+        let near = Axis::durations([250e3, 900e3].into_iter());
+        assert!(!near.logarithmic);
+        assert_eq!(near.extended_to_tick(5).unit(), "ms");
+        let far = Axis::durations([250e3, 900e6].into_iter());
+        assert!(far.logarithmic);
         assert_eq!((far.low, far.high), (200e3, 1e9));
-        assert_eq!(far.place(200e3), 0.0);
-        assert_eq!(far.place(1e9), 1.0);
-        assert_eq!(far.place(0.0), 0.0);
+        assert_eq!(far.position(200e3), 0.0);
+        assert_eq!(far.position(1e9), 1.0);
+        assert_eq!(far.position(0.0), 0.0);
         let ticks = texts(&far, 6);
         assert!(ticks.contains(&"1 ms".to_owned()), "{ticks:?}");
         assert!(ticks.len() <= 8, "{ticks:?}");
-        assert_eq!(Axis::spans(std::iter::empty()).kind, Kind::Span);
+        assert!(!Axis::durations(std::iter::empty()).logarithmic);
     }
 
     #[test]
     fn nines_name_quantiles() {
-        let axis = Axis {
-            low: 0.0,
-            high: 3.0,
-            kind: Kind::Nines,
-        };
+        let axis = Axis::percentiles(1_000);
         assert_eq!(
             texts(&axis, 9),
             ["0 %", "50 %", "75 %", "90 %", "95 %", "99 %", "99.9 %"]

@@ -1,7 +1,7 @@
-//! Drawing with plotters in units of a page, on any of its backends.
+//! Drawing primitives in layout units, for any plotters backend.
 //!
-//! plotters places everything on whole pixels, so the canvas draws enlarged and is shown reduced:
-//! lines come out smooth in SVG and PNG alike.
+//! plotters snaps coordinates to whole pixels, so the canvas is oversampled and then scaled down. This gives
+//! smooth lines in both SVG and PNG.
 
 use std::sync::Once;
 
@@ -10,18 +10,18 @@ use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 use plotters::style::{FontStyle, register_font};
 
-/// How many pixels of the backend make one unit.
-pub(super) const ENLARGED: f64 = 4.0;
+/// Backend pixels per layout unit.
+pub(super) const OVERSAMPLING: f64 = 4.0;
 
-/// The registered font. SVG viewers without Roboto take the next that they have.
+/// The registered font family, with fallbacks for SVG viewers that lack Roboto.
 const FAMILY: &str =
     "Roboto, Helvetica Neue, Helvetica, Arial, Liberation Sans, DejaVu Sans, sans-serif";
 
 static REGULAR: &[u8] = include_bytes!("../../assets/Roboto-Regular.ttf");
 static BOLD: &[u8] = include_bytes!("../../assets/Roboto-Bold.ttf");
 
-/// The colours of charts. Neutral ones are used for nothing else, so that a page can restyle them
-/// for a dark screen; the others are told apart by colour-blind readers too.
+/// The chart palette. Neutral colours each have one role, so a page can restyle them for dark mode. The others
+/// are chosen to be distinguishable by colour-blind readers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Paint {
     Paper,
@@ -35,6 +35,11 @@ pub(super) enum Paint {
     Red,
     Purple,
     Grey,
+    Pink,
+    Brown,
+    Olive,
+    /// A colour that stays the same in dark mode.
+    Fixed([u8; 3]),
 }
 
 impl Paint {
@@ -51,11 +56,15 @@ impl Paint {
             Self::Red => RGBColor(209, 63, 46),
             Self::Purple => RGBColor(148, 92, 180),
             Self::Grey => RGBColor(138, 150, 163),
+            Self::Pink => RGBColor(222, 125, 175),
+            Self::Brown => RGBColor(156, 102, 68),
+            Self::Olive => RGBColor(168, 172, 48),
+            Self::Fixed([red, green, blue]) => RGBColor(red, green, blue),
         }
     }
 }
 
-/// Where a text stands in relation to its place.
+/// Horizontal alignment of text relative to its anchor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Align {
     Left,
@@ -63,58 +72,54 @@ pub(super) enum Align {
     Right,
 }
 
-/// Size and weight of a text.
+/// Text size, weight and colour.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Type {
+pub(super) struct Font {
     pub(super) size: f64,
     pub(super) bold: bool,
     pub(super) paint: Paint,
 }
 
-/// A text in regular weight.
-pub(super) const fn plain(size: f64, paint: Paint) -> Type {
-    Type {
+/// A regular-weight font.
+pub(super) const fn plain(size: f64, paint: Paint) -> Font {
+    Font {
         size,
         bold: false,
         paint,
     }
 }
 
-/// A text in bold.
-pub(super) const fn bold(size: f64, paint: Paint) -> Type {
-    Type {
+/// A bold font.
+pub(super) const fn bold(size: f64, paint: Paint) -> Font {
+    Font {
         size,
         bold: true,
         paint,
     }
 }
 
-type Drawn<DB> = Result<(), DrawingAreaErrorKind<<DB as DrawingBackend>::ErrorType>>;
+pub(super) type Drawn<DB> = Result<(), DrawingAreaErrorKind<<DB as DrawingBackend>::ErrorType>>;
 
-/// How far below its place a backend must be told to write, in sizes of the type, so that the middle
-/// of small letters is where it should be: plotters centres differently in its backends.
+/// The downward shift, in ems, that centres lowercase letters on their anchor. Each plotters backend centres
+/// text differently.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct TextPlace(pub(super) f64);
+pub(super) struct TextOffset(pub(super) f64);
 
-impl TextPlace {
+impl TextOffset {
     pub(super) const SVG: Self = Self(0.05);
     pub(super) const BITMAP: Self = Self(0.2);
 }
 
-/// A sheet of which one unit is about one point on a screen.
+/// A drawing surface on which one unit is about one CSS pixel.
 pub(super) struct Canvas<'a, DB: DrawingBackend> {
     area: &'a DrawingArea<DB, Shift>,
-    text: TextPlace,
+    text: TextOffset,
 }
 
 impl<'a, DB: DrawingBackend> Canvas<'a, DB> {
-    pub(super) fn new(area: &'a DrawingArea<DB, Shift>, text: TextPlace) -> Self {
+    pub(super) fn new(area: &'a DrawingArea<DB, Shift>, text: TextOffset) -> Self {
         register_fonts();
         Self { area, text }
-    }
-
-    pub(super) fn fill(&self, paint: Paint) -> Drawn<DB> {
-        self.area.fill(&paint.rgb())
     }
 
     pub(super) fn rectangle(
@@ -156,8 +161,8 @@ impl<'a, DB: DrawingBackend> Canvas<'a, DB> {
             .draw(&Circle::new(pixel(at), pixels(radius) as i32, style))
     }
 
-    /// A text whose middle line is at `at`.
-    pub(super) fn text(&self, text: &str, at: (f64, f64), font: Type, align: Align) -> Drawn<DB> {
+    /// Draws text vertically centred on `at`.
+    pub(super) fn text(&self, text: &str, at: (f64, f64), font: Font, align: Align) -> Drawn<DB> {
         let horizontal = match align {
             Align::Left => HPos::Left,
             Align::Center => HPos::Center,
@@ -169,24 +174,35 @@ impl<'a, DB: DrawingBackend> Canvas<'a, DB> {
     }
 }
 
-/// How wide `text` is.
-pub(super) fn width_of(text: &str, font: Type) -> f64 {
+/// The rendered width of `text`.
+pub(super) fn width_of(text: &str, font: Font) -> f64 {
     register_fonts();
     match style_of(font).font.layout_box(text) {
-        Ok(((left, _), (right, _))) => f64::from(right - left) / ENLARGED,
-        // A font that cannot measure is better guessed than fatal.
+        Ok(((left, _), (right, _))) => f64::from(right - left) / OVERSAMPLING,
+        // An estimate is better than failing the chart.
         Err(_) => text.chars().count() as f64 * font.size * 0.5,
     }
 }
 
-fn style_of(font: Type) -> TextStyle<'static> {
+/// `text`, cut with an ellipsis if it is wider than `width`.
+pub(super) fn truncated(text: &str, font: Font, width: f64) -> String {
+    if width_of(text, font) <= width {
+        return text.to_owned();
+    }
+    let cut = |end: usize| format!("{}…", &text[..end]);
+    let ends: Vec<usize> = text.char_indices().map(|(at, _)| at).collect();
+    let fitting = ends.partition_point(|end| width_of(&cut(*end), font) <= width);
+    cut(ends[..fitting].last().copied().unwrap_or(0))
+}
+
+fn style_of(font: Font) -> TextStyle<'static> {
     let style = if font.bold {
         FontStyle::Bold
     } else {
         FontStyle::Normal
     };
-    // plotters counts line height, not the size of type.
-    let height = font.size * ENLARGED * 1.2;
+    // plotters takes the line height, not the font size.
+    let height = font.size * OVERSAMPLING * 1.2;
     (FAMILY, height, style).into_font().color(&font.paint.rgb())
 }
 
@@ -197,21 +213,24 @@ fn register_fonts() {
             let registered = register_font(FAMILY, style, bytes);
             debug_assert!(
                 registered.is_ok(),
-                "the fonts in crates/report/assets/ are whole"
+                "the fonts in crates/report/assets/ are valid"
             );
         }
     });
 }
 
 fn pixel((x, y): (f64, f64)) -> (i32, i32) {
-    ((x * ENLARGED).round() as i32, (y * ENLARGED).round() as i32)
+    (
+        (x * OVERSAMPLING).round() as i32,
+        (y * OVERSAMPLING).round() as i32,
+    )
 }
 
 fn pixels(width: f64) -> u32 {
-    (width * ENLARGED).round().max(1.0) as u32
+    (width * OVERSAMPLING).round().max(1.0) as u32
 }
 
-/// Cuts a line into dashes of `on` with pauses of `off`.
+/// Splits a line into dashes of length `on`, separated by gaps of length `off`.
 fn dashes_of(points: &[(f64, f64)], on: f64, off: f64) -> Vec<Vec<(f64, f64)>> {
     let mut dashes = Vec::new();
     let (mut drawing, mut left) = (true, on);

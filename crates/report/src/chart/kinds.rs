@@ -24,7 +24,7 @@ pub fn throughput(result: &RunResult) -> Chart {
     );
     let nothing = result.totals.published == 0;
     let panel = Panel {
-        unit: "messages per second".to_owned(),
+        label: "messages per second".to_owned(),
         y,
         layers: vec![
             layer(None, Paint::Blue, Shape::Area(acknowledged.clone())),
@@ -46,7 +46,7 @@ pub fn latency_curve(result: &RunResult) -> Chart {
     };
     let service_curve = curve(service);
     let response_curve = curve(&result.response_time_ns);
-    let y = Axis::spans(values(&[&service_curve, &response_curve]));
+    let y = Axis::durations(values(&[&service_curve, &response_curve]));
     let last = (measured.max(1) as f64).log10();
     let known = [
         (0.5, service.p50, "p50"),
@@ -71,7 +71,7 @@ pub fn latency_curve(result: &RunResult) -> Chart {
         layer(None, Paint::Blue, Shape::Points(points.collect())),
     ];
     let panel = Panel {
-        unit: "ack latency".to_owned(),
+        label: "ack latency".to_owned(),
         y,
         layers,
         empty: (measured == 0).then_some("No message was acknowledged in the measured window."),
@@ -87,13 +87,9 @@ pub fn latency_curve(result: &RunResult) -> Chart {
             duration(service.max)
         )
     };
-    let x = Axis {
-        low: 0.0,
-        high: last.max(1.0),
-        kind: Kind::Nines,
-    };
     Chart {
-        x,
+        x_label: "Percentile".to_owned(),
+        x: Axis::percentiles(measured),
         marks: Vec::new(),
         ..over_time(result, "latency", "Ack latency", subtitle, vec![panel])
     }
@@ -114,7 +110,7 @@ pub fn latency_over_time(result: &RunResult) -> Chart {
     });
     let response = response_beside(result);
     let drawn = lines.iter().map(|(_, _, line)| line).chain(&response);
-    let y = Axis::spans(values(&drawn.collect::<Vec<_>>()));
+    let y = Axis::durations(values(&drawn.collect::<Vec<_>>()));
     let empty = lines
         .iter()
         .all(|(_, _, line)| values(&[line]).next().is_none());
@@ -126,7 +122,7 @@ pub fn latency_over_time(result: &RunResult) -> Chart {
         layer(name, Paint::Green, Shape::Dashed(line))
     });
     let panel = Panel {
-        unit: "ack latency from send, by the moment of the ack".to_owned(),
+        label: "ack latency from send, by the moment of the ack".to_owned(),
         y,
         layers: response.into_iter().chain(layers).collect(),
         empty: empty.then_some("No message was acknowledged."),
@@ -171,7 +167,7 @@ pub fn gaps(result: &RunResult) -> Chart {
         .collect();
     let totals = &result.totals;
     let panel = Panel {
-        unit: "missing, of the messages whose fate became known".to_owned(),
+        label: "missing, of the messages whose fate became known".to_owned(),
         y: Axis::from_zero(Kind::Percent, rates.iter().copied()),
         layers: vec![layer(None, Paint::Red, Shape::Bars(bars(series, &rates)))],
         empty: (totals.missing == 0)
@@ -181,7 +177,7 @@ pub fn gaps(result: &RunResult) -> Chart {
     let mut panels = vec![panel];
     if errors.iter().any(|errors| *errors > 0.0) {
         panels.push(Panel {
-            unit: format!("errors seen, in each {}", duration(series.bucket_ns)),
+            label: format!("errors seen, in each {}", duration(series.bucket_ns)),
             y: Axis::from_zero(Kind::Number, errors.iter().copied()),
             layers: vec![layer(
                 None,
@@ -223,7 +219,7 @@ pub fn flow(result: &RunResult) -> Chart {
     let nothing = result.totals.batches.started == 0;
     let mut panels = vec![
         Panel {
-            unit: "flow: an ack every so many messages".to_owned(),
+            label: "flow: an ack every so many messages".to_owned(),
             y: Axis::from_zero(Kind::Number, values(&[&mean]).chain(highest)),
             layers: vec![
                 layer(Some("lowest to highest"), Paint::Green, Shape::Band(band)),
@@ -232,7 +228,7 @@ pub fn flow(result: &RunResult) -> Chart {
             empty: nothing.then_some("No batch was begun."),
         },
         Panel {
-            unit: "messages in flight".to_owned(),
+            label: "messages in flight".to_owned(),
             y: Axis::from_zero(Kind::Number, values(&[&in_flight, &in_flight_max])),
             layers: vec![
                 layer(Some("most"), Paint::Sky, Shape::Line(in_flight_max)),
@@ -243,7 +239,7 @@ pub fn flow(result: &RunResult) -> Chart {
     ];
     if values(&[&blocked]).any(|blocked| blocked > 0.0) {
         panels.push(Panel {
-            unit: "publishers at a shut gate, on the mean".to_owned(),
+            label: "publishers at a shut gate, on the mean".to_owned(),
             y: Axis::from_zero(Kind::Number, values(&[&blocked])),
             layers: vec![
                 layer(None, Paint::Orange, Shape::Area(blocked.clone())),
@@ -300,6 +296,7 @@ pub(super) fn over_time(
             plural(result.ack_latency_ns.count, "message"),
             shortened(&tool, 24),
         ),
+        x_label: "Elapsed time".to_owned(),
         x: Axis::time(result.series.end_ns.max(result.duration_ns)),
         marks: marks::of(result),
         panels,

@@ -1,24 +1,30 @@
-//! Charts of a run, each drawn by one function for SVG and PNG alike.
+//! SVG and PNG charts.
 //!
-//! A chart function turns a [`RunResult`] into a [`Chart`]: panels of lines,
-//! bands and bars with their axes, as plain data. One renderer draws it.
+//! A [`Chart`] is plain data: panels of lines, bands and bars with their axes. The functions in this module
+//! build the standard charts of a [`RunResult`]; [`Plot`] and [`HeatMap`] build charts from arbitrary data. One
+//! renderer draws all of them in both formats.
 
 mod api;
 mod axis;
 mod canvas;
 mod draw;
+mod heat_map;
 mod kinds;
+mod layout;
 mod lines;
 mod marks;
 mod output;
 mod overlay;
+mod plot;
 mod servers;
 
 pub use api::{api_latency, api_latency_over_time};
+pub use heat_map::HeatMap;
 pub use kinds::{flow, gaps, latency_curve, latency_over_time, throughput};
 pub(super) use marks::name_of as fault_name;
 pub use output::ChartError;
 pub use overlay::{MOST_SIDES, overlays};
+pub use plot::{Caption, Plot, Scale, Unit};
 pub use servers::servers;
 
 use super::RunResult;
@@ -28,11 +34,12 @@ use canvas::Paint;
 /// A chart, ready to be drawn.
 #[derive(Clone, Debug)]
 pub struct Chart {
-    /// Short name, fit for a file name.
+    /// A short identifier, usable as a file name.
     pub name: &'static str,
     title: String,
     subtitle: String,
     footer: String,
+    x_label: String,
     x: Axis,
     marks: Vec<Mark>,
     panels: Vec<Panel>,
@@ -41,18 +48,18 @@ pub struct Chart {
 /// One plot of a chart; all panels share the horizontal axis.
 #[derive(Clone, Debug)]
 struct Panel {
-    /// What the vertical axis counts; its unit is added where its numbers share one.
-    unit: String,
+    /// Title of the vertical axis. The unit is appended if all ticks share one.
+    label: String,
     y: Axis,
     layers: Vec<Layer>,
-    /// What to say when there is nothing to draw.
+    /// If set, the panel has no data and collapses to this message.
     empty: Option<&'static str>,
 }
 
-/// What is drawn in a panel, in this order.
+/// One data series. Later layers are drawn on top of earlier ones.
 #[derive(Clone, Debug)]
 struct Layer {
-    /// Name in the legend; none: not listed.
+    /// The legend entry, if any.
     label: Option<String>,
     paint: Paint,
     shape: Shape,
@@ -62,7 +69,7 @@ struct Layer {
 enum Shape {
     /// A line through points, broken where a value is missing.
     Line(Vec<(f64, Option<f64>)>),
-    /// A line so wide that one on top of it leaves its edges visible.
+    /// A thick line that stays visible beneath a regular one.
     Wide(Vec<(f64, Option<f64>)>),
     /// A dashed line.
     Dashed(Vec<(f64, Option<f64>)>),
@@ -72,11 +79,19 @@ enum Shape {
     Band(Vec<(f64, Option<(f64, f64)>)>),
     /// Bars from the bottom: from, to, height.
     Bars(Vec<(f64, f64, f64)>),
-    /// Single points with a text each.
+    /// Small labelled points.
     Points(Vec<(f64, f64, String)>),
+    /// Large labelled points.
+    Highlights(Vec<(f64, f64, String)>),
+    /// Unlabelled points.
+    Dots(Vec<(f64, f64)>),
+    /// Error bars: x, low, high.
+    Intervals(Vec<(f64, f64, f64)>),
+    /// The cells of a heat map.
+    Cells(heat_map::Cells),
 }
 
-/// Something that happened at a moment or during a span.
+/// An event or interval on the horizontal axis.
 #[derive(Clone, Debug)]
 struct Mark {
     from: f64,
@@ -85,7 +100,7 @@ struct Mark {
     paint: Paint,
 }
 
-/// Every chart of a run. One of a large set keeps no figures over time, and has no charts of them.
+/// All charts of a run. Runs from a large set keep no time series, so they get no time charts.
 pub fn all(result: &RunResult) -> Vec<Chart> {
     let mut charts = if result.series.is_empty() && result.totals.published > 0 {
         vec![latency_curve(result)]

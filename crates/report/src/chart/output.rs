@@ -6,25 +6,20 @@ use std::path::Path;
 use plotters::prelude::*;
 
 use super::Chart;
-use super::canvas::{ENLARGED, TextPlace};
-use super::draw::WIDTH;
+use super::canvas::{Canvas, OVERSAMPLING, Paint, TextOffset};
+use super::layout::{Layout, WIDTH};
 use crate::atomic::temporary_beside;
 use crate::text::escape_html;
-
-/// How many pixels of a PNG make one unit: sharp on dense screens and in print.
-const PNG_PIXELS: u32 = 2;
-/// Drawn pixels that are averaged to one pixel of a PNG, in each direction.
-const AVERAGED: usize = ENLARGED as usize / PNG_PIXELS as usize;
 
 /// A chart that could not be drawn or written.
 #[derive(Debug, thiserror::Error)]
 pub enum ChartError {
-    /// The renderer gave up.
+    /// Rendering failed.
     #[error("cannot draw the chart `{name}`: {why}")]
     Draw {
         /// Name of the chart.
         name: &'static str,
-        /// What it said.
+        /// The renderer's error message.
         why: String,
     },
     /// The file could not be written.
@@ -36,65 +31,49 @@ impl Chart {
     /// The chart as an SVG document.
     ///
     /// # Errors
-    /// When the renderer gives up.
+    /// If rendering fails.
     pub fn svg(&self) -> Result<String, ChartError> {
+        let layout = self.layout();
+        let (width, height) = pixels(&layout);
         let mut text = String::new();
         {
-            let area = SVGBackend::with_string(&mut text, self.pixels()).into_drawing_area();
-            self.draw(&area, TextPlace::SVG)
+            let area = SVGBackend::with_string(&mut text, (width, height)).into_drawing_area();
+            area.fill(&Paint::Paper.rgb())
+                .and_then(|()| self.draw(&Canvas::new(&area, TextOffset::SVG), &layout))
+                .and_then(|()| area.present())
                 .map_err(|why| self.failed(&why))?;
-            area.present().map_err(|why| self.failed(&why))?;
         }
-        Ok(self.with_own_root(&text))
-    }
-
-    /// Writes the chart as a PNG, under a temporary name first.
-    ///
-    /// # Errors
-    /// When the renderer gives up or the file cannot be written.
-    pub fn write_png(&self, path: &Path) -> Result<(), ChartError> {
-        let (width, height) = self.pixels();
-        let mut drawn = vec![0; width as usize * height as usize * 3];
-        {
-            let backend = BitMapBackend::with_buffer(&mut drawn, (width, height));
-            let area = backend.into_drawing_area();
-            self.draw(&area, TextPlace::BITMAP)
-                .map_err(|why| self.failed(&why))?;
-            area.present().map_err(|why| self.failed(&why))?;
-        }
-        let size = (width / AVERAGED as u32, height / AVERAGED as u32);
-        let reduced = reduced(&drawn, width as usize);
-        let temporary = temporary_beside(path, ".png")?;
-        {
-            let mut backend = BitMapBackend::new(temporary.path(), size);
-            backend
-                .blit_bitmap((0, 0), size, &reduced)
-                .map_err(|why| self.failed(&why))?;
-            backend.present().map_err(|why| self.failed(&why))?;
-        }
-        temporary.persist(path)?;
-        Ok(())
-    }
-
-    /// Drawn size in pixels: both sides are whole multiples of [`AVERAGED`].
-    fn pixels(&self) -> (u32, u32) {
-        let enlarged = |units: f64| units.ceil() as u32 * ENLARGED as u32;
-        (enlarged(WIDTH), enlarged(self.height()))
-    }
-
-    /// Puts a root of our own in place of the one that plotters wrote: shown in units, scaling with
-    /// its surroundings, named for those who cannot see it, and with round joints.
-    fn with_own_root(&self, text: &str) -> String {
+        // Replace plotters' root element with one that is sized in layout units, scales with its container,
+        // has an accessible name and rounds line joins.
         let body = text.split_once('>').map_or("", |(_, body)| body);
-        let (width, height) = self.pixels();
-        format!(
+        Ok(format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{}\" \
              viewBox=\"0 0 {width} {height}\" role=\"img\" stroke-linejoin=\"round\" \
              stroke-linecap=\"round\"><title>{}</title><desc>{}</desc>{body}",
-            self.height().ceil(),
+            layout.height,
             escape_html(&self.title),
             escape_html(&self.subtitle),
-        )
+        ))
+    }
+
+    /// Writes the chart atomically as a PNG, at double resolution for high-density screens and print.
+    ///
+    /// # Errors
+    /// If rendering fails or the file cannot be written.
+    pub fn write_png(&self, path: &Path) -> Result<(), ChartError> {
+        let layout = self.layout();
+        let (width, height) = pixels(&layout);
+        let mut drawn = vec![u8::MAX; width as usize * height as usize * 3];
+        {
+            let area = BitMapBackend::with_buffer(&mut drawn, (width, height)).into_drawing_area();
+            self.draw(&Canvas::new(&area, TextOffset::BITMAP), &layout)
+                .map_err(|why| self.failed(&why))?;
+        }
+        let png = encoded(&downsampled(&drawn, width as usize), width / 2, height / 2)
+            .map_err(|why| self.failed(&why))?;
+        let temporary = temporary_beside(path, ".png")?;
+        std::fs::write(temporary.path(), png)?;
+        Ok(temporary.persist(path)?)
     }
 
     fn failed(&self, why: &dyn std::fmt::Display) -> ChartError {
@@ -105,29 +84,52 @@ impl Chart {
     }
 }
 
-/// Averages squares of pixels of an RGB picture that is `width` wide.
-fn reduced(drawn: &[u8], width: usize) -> Vec<u8> {
-    let row = width * 3;
-    let mut reduced = Vec::with_capacity(drawn.len() / (AVERAGED * AVERAGED));
-    let mut sums = vec![0_u32; row / AVERAGED];
-    for rows in drawn.chunks_exact(row * AVERAGED) {
-        sums.fill(0);
-        for line in rows.chunks_exact(row) {
-            for (sums, square) in sums
-                .chunks_exact_mut(3)
-                .zip(line.chunks_exact(3 * AVERAGED))
-            {
-                for pixel in square.chunks_exact(3) {
-                    for (sum, value) in sums.iter_mut().zip(pixel) {
-                        *sum += u32::from(*value);
-                    }
-                }
+/// The oversampled size in pixels. Both dimensions are even.
+fn pixels(layout: &Layout<'_>) -> (u32, u32) {
+    (
+        (WIDTH * OVERSAMPLING) as u32,
+        (layout.height * OVERSAMPLING) as u32,
+    )
+}
+
+/// Halves an RGB image in both dimensions by averaging 2x2 squares.
+fn downsampled(image: &[u8], width: usize) -> Vec<u8> {
+    /// Bytes in 32 pixels. Most blocks of this size have a single colour, which `memcmp` detects quickly.
+    const BLOCK: usize = 96;
+    let mut output = Vec::with_capacity(image.len() / 4);
+    for rows in image.chunks_exact(width * 6) {
+        let (upper, lower) = rows.split_at(width * 3);
+        for (upper, lower) in upper.chunks(BLOCK).zip(lower.chunks(BLOCK)) {
+            if upper == lower && upper[3..] == upper[..upper.len() - 3] {
+                output.extend_from_slice(&upper[..upper.len() / 2]);
+                continue;
+            }
+            let mean = |at: usize| {
+                ((upper[at] as u16
+                    + upper[at + 3] as u16
+                    + lower[at] as u16
+                    + lower[at + 3] as u16)
+                    / 4) as u8
+            };
+            for at in (0..upper.len()).step_by(6) {
+                output.extend_from_slice(&[mean(at), mean(at + 1), mean(at + 2)]);
             }
         }
-        let averaged = (AVERAGED * AVERAGED) as u32;
-        reduced.extend(sums.iter().map(|sum| (sum / averaged) as u8));
     }
-    reduced
+    output
+}
+
+fn encoded(image: &[u8], width: u32, height: u32) -> Result<Vec<u8>, png::EncodingError> {
+    let mut bytes = Vec::new();
+    let mut encoder = png::Encoder::new(&mut bytes, width, height);
+    encoder.set_color(png::ColorType::Rgb);
+    encoder.set_compression(png::Compression::Fast);
+    // Most rows resemble the one above, so trying every filter on each row gains little.
+    encoder.set_filter(png::FilterType::Up);
+    let mut writer = encoder.write_header()?;
+    writer.write_image_data(image)?;
+    writer.finish()?;
+    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -139,7 +141,13 @@ mod tests {
     fn squares_are_averaged() {
         // Two by two pixels become one.
         let drawn = [[0, 0, 0], [100, 0, 0], [0, 40, 0], [0, 0, 255]].concat();
-        assert_eq!(reduced(&drawn, 2), [25, 10, 63]);
+        assert_eq!(downsampled(&drawn, 2), [25, 10, 63]);
+        // Uniform blocks take the fast path; the block with the black pixel must not.
+        let mut drawn = [200, 100, 40].repeat(2 * 100);
+        drawn[450..453].fill(0);
+        let mut expected = [200, 100, 40].repeat(50);
+        expected[75..78].copy_from_slice(&[150, 75, 30]);
+        assert_eq!(downsampled(&drawn, 100), expected);
     }
 
     #[test]

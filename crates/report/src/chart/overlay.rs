@@ -39,7 +39,7 @@ fn latency_over_time(sides: &[&Side]) -> Chart {
         let p99 = &run.series.ack_latency_ns.p99;
         levels(&run.series, p99, |value| value.map(|ns| ns as f64))
     });
-    let y = Axis::spans(of_lines(&lines).collect::<Vec<_>>().into_iter());
+    let y = Axis::durations(of_lines(&lines).collect::<Vec<_>>().into_iter());
     let panel = panel("99 % of the acks of a moment within, from send", y, lines);
     over_time(
         sides,
@@ -58,15 +58,11 @@ fn latency(sides: &[&Side]) -> Chart {
         let name = name(side, sides.len());
         drawn.push((Some(name), paint, nines_curve(&histogram)));
     }
-    let y = Axis::spans(of_lines(&drawn).collect::<Vec<_>>().into_iter());
+    let y = Axis::durations(of_lines(&drawn).collect::<Vec<_>>().into_iter());
     let panel = panel("ack latency from send", y, drawn);
-    let x = Axis {
-        low: 0.0,
-        high: (most as f64).log10().max(1.0),
-        kind: Kind::Nines,
-    };
     Chart {
-        x,
+        x_label: "Percentile".to_owned(),
+        x: Axis::percentiles(most),
         ..frame(sides, "compare-latency", "Ack latency", panel)
     }
 }
@@ -106,7 +102,7 @@ fn panel(unit: &str, y: Axis, lines: Vec<Line>) -> Panel {
         .into_iter()
         .map(|(label, paint, points)| layer(label.as_deref(), paint, shape(paint, points)));
     Panel {
-        unit: unit.to_owned(),
+        label: unit.to_owned(),
         y,
         layers: layers.collect(),
         empty: nothing.then_some("Nothing was measured, or not kept."),
@@ -152,6 +148,7 @@ fn frame(sides: &[&Side], name: &'static str, what: &str, panel: Panel) -> Chart
             duration(end)
         ),
         footer: format!("tidegate {}", env!("CARGO_PKG_VERSION")),
+        x_label: "Elapsed time".to_owned(),
         x: Axis::time(end),
         marks: Vec::new(),
         panels: vec![panel],

@@ -71,7 +71,7 @@ fn panel(shown: &[&ServerSeries], unit: &str, line: impl Fn(&ServerSeries) -> Po
         layer(Some(&shortened(&name, 20)), paint, Shape::Line(line))
     });
     Panel {
-        unit: unit.to_owned(),
+        label: unit.to_owned(),
         y,
         layers: layers.collect(),
         empty: is_empty.then_some("No server told it."),
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(names(&chart)[..3], ["told", "behind", "silent 0"]);
         let units: Vec<&str> = chart.panels[2..]
             .iter()
-            .map(|panel| panel.unit.as_str())
+            .map(|panel| panel.label.as_str())
             .collect();
         assert!(
             units[0].starts_with("slow consumers") && units[1].contains("behind"),
