@@ -16,6 +16,10 @@ const LATE: Time = Time::from_millis(1);
 const BOUND_FROM: f64 = 0.85;
 /// Below this part of a core it is not, whatever its ceiling.
 const BUSY_FROM: f64 = 0.5;
+/// The generator is starved if it waits for a core for more than this fraction of the time...
+const WAITING_FROM: f64 = 0.1;
+/// ...and is running or waiting for more than this fraction.
+const RUNNABLE_FROM: f64 = 0.8;
 /// A share of a shorter time says nothing.
 const JUDGED_FROM_NS: u64 = 200_000_000;
 
@@ -92,7 +96,7 @@ impl GeneratorStats {
             0 => 0.0,
             span => rounded(cpu_ns as f64 / span as f64, 6),
         };
-        Self {
+        let mut stats = Self {
             publishing_ns,
             cpu_ns,
             core_share,
@@ -102,7 +106,18 @@ impl GeneratorStats {
             late_starts,
             ceiling: None,
             client_bound: (publishing_ns >= JUDGED_FROM_NS).then_some(core_share > BOUND_FROM),
+        };
+        if stats.starvation().is_some() {
+            stats.client_bound = Some(true);
         }
+        stats
+    }
+
+    /// The fraction of time spent waiting for a core, if that left the generator almost never idle.
+    fn starvation(&self) -> Option<f64> {
+        let waiting = self.waited_for_core_ns? as f64 / self.publishing_ns as f64;
+        let is_starved = waiting > WAITING_FROM && self.core_share + waiting > RUNNABLE_FROM;
+        (self.publishing_ns >= JUDGED_FROM_NS && is_starved).then_some(waiting)
     }
 
     /// Whether it may have been the limit, so that its ceiling is worth knowing.
@@ -129,6 +144,14 @@ impl GeneratorStats {
 
     /// Why the figures of the run say more about the client than about the server, if they do.
     pub fn objection(&self) -> Option<String> {
+        if let Some(waiting) = self.starvation() {
+            return Some(format!(
+                "client-bound: the generator used {:.0} % of a core and waited for one {:.0} % of the \
+                 time; it was starved of CPU, so the results do not show what the servers can do",
+                self.core_share * 100.0,
+                waiting * 100.0
+            ));
+        }
         if self.client_bound != Some(true) {
             return None;
         }
@@ -136,8 +159,8 @@ impl GeneratorStats {
             format!(" and ran at {:.0} % of its ceiling", ceiling.share * 100.0)
         });
         Some(format!(
-            "client-bound: the generator took {:.0} % of a core{of_ceiling}; above {:.0} % the figures \
-             are those of the client",
+            "client-bound: the generator used {:.0} % of a core{of_ceiling}; above {:.0} % the results \
+             measure the client, not the servers",
             self.core_share * 100.0,
             BOUND_FROM * 100.0
         ))

@@ -25,6 +25,8 @@ pub(super) struct GroupRecord {
     pub(super) end: u32,
     pub(super) published: u64,
     pub(super) acknowledged: u64,
+    pub(super) last_sent: u64,
+    pub(super) last_intended: u64,
     pub(super) parts: Parts<GroupPart>,
 }
 
@@ -189,6 +191,8 @@ pub(super) fn group_records(mut groups: Vec<Group>) -> Vec<GroupRecord> {
             end,
             published: 0,
             acknowledged: 0,
+            last_sent: 0,
+            last_intended: 0,
             parts: Parts::default(),
         }
     });
@@ -230,6 +234,9 @@ pub(super) fn group_summaries(
             response_time_ns,
             fairness: jain(members),
             note: record.group.note.clone(),
+            last_sent_ns: (record.published > 0).then_some(record.last_sent),
+            final_lag_ns: (record.published > 0)
+                .then(|| record.last_sent.saturating_sub(record.last_intended)),
         });
     }
     summaries

@@ -196,7 +196,10 @@ impl Recorder {
             return;
         };
         batch.newest = batch.newest.max(u64::from(message.sequence));
-        self.groups[batch.group].published += 1;
+        let group = &mut self.groups[batch.group];
+        group.published += 1;
+        group.last_sent = message.sent;
+        group.last_intended = group.last_intended.max(message.intended);
         if batch.ended {
             self.totals.unacknowledged += 1;
             let sequence = u64::from(message.sequence);

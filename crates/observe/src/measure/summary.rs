@@ -298,6 +298,12 @@ pub struct GroupSummary {
     pub fairness: Option<f64>,
     /// What its latencies mean, where that is not the moment when the ack arrived.
     pub note: Option<String>,
+    /// When the group sent its last message. Null if it sent none, and in older results.
+    #[serde(default)]
+    pub last_sent_ns: Option<u64>,
+    /// How long after the latest intended start that was: how far behind schedule the group finished.
+    #[serde(default)]
+    pub final_lag_ns: Option<u64>,
 }
 
 /// When a fault of the file fired.
