@@ -8,8 +8,8 @@ use super::Failure;
 use super::{print, results};
 use crate::report::chart::{self, MOST_SIDES};
 use crate::report::{
-    Comparison, Finding, Metric, Rules, RunResult, Side, World, comparison_page, comparison_table,
-    write_atomically,
+    Comparison, Finding, Metric, Rules, Side, SideDigest, compare_digests, comparison_page,
+    comparison_table, write_atomically,
 };
 
 const EXAMPLES: &str = "\
@@ -42,7 +42,7 @@ pub(super) struct CompareArguments {
     #[arg(long, value_name = "PERCENT", default_value = "95%", value_parser = confidence)]
     confidence: f64,
     /// The figures that decide, separated by commas
-    #[arg(long, value_name = "FIGURE", value_delimiter = ',', value_parser = metric, default_values_t = Metric::JUDGED.map(Metric::word).map(str::to_owned))]
+    #[arg(long, value_name = "FIGURE", value_delimiter = ',', value_parser = metric)]
     judge: Vec<String>,
     /// End with 1 too where it is unclear whether something got worse
     #[arg(long)]
@@ -61,23 +61,31 @@ pub(super) struct CompareArguments {
 /// Unexpected when a candidate got worse, bad input when a file is no result, surroundings when something
 /// cannot be written.
 pub(super) fn run(arguments: &CompareArguments) -> Result<(), Failure> {
-    let baseline = side(&arguments.baseline)?;
-    let candidates: Vec<Side> = arguments
-        .candidates
-        .iter()
-        .map(|path| side(path))
-        .collect::<Result<_, _>>()?;
-    let judged = Metric::ALL.into_iter();
-    let rules = Rules {
+    let paths = std::iter::once(&arguments.baseline).chain(&arguments.candidates);
+    let sides = std::thread::scope(|scope| {
+        let readers: Vec<_> = paths.map(|path| scope.spawn(|| side(path))).collect();
+        readers
+            .into_iter()
+            .map(|reader| {
+                reader
+                    .join()
+                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            })
+            .collect::<Result<Vec<_>, _>>()
+    })?;
+    let mut rules = Rules {
         confidence: arguments.confidence,
         tolerance: arguments.tolerance,
-        judged: judged
-            .filter(|metric| arguments.judge.iter().any(|word| word == metric.word()))
-            .collect(),
+        ..Rules::for_sides(&sides)
     };
-    let comparison = crate::report::compare(&baseline, &candidates, &rules);
+    if !arguments.judge.is_empty() {
+        let is_named = |metric: &Metric| arguments.judge.iter().any(|word| word == metric.word());
+        rules.judged = Metric::ALL.into_iter().filter(is_named).collect();
+    }
+    let comparison = compare_digests(&sides[0], &sides[1..], &rules);
     if let Some(folder) = &arguments.out {
-        let sides: Vec<&Side> = std::iter::once(&baseline).chain(&candidates).collect();
+        let samples: Vec<Side> = sides.into_iter().map(SideDigest::into_sample).collect();
+        let sides: Vec<&Side> = samples.iter().collect();
         write(folder, &comparison, &sides)?;
     }
     print::out(&if arguments.json {
@@ -140,25 +148,22 @@ fn document(comparison: &Comparison) -> String {
 }
 
 /// The runs behind `path`.
-fn side(path: &Path) -> Result<Side, Failure> {
-    let mut runs: Vec<RunResult> = Vec::new();
-    for file in results::read(path)? {
-        runs.extend(file.into_runs());
-    }
-    let worlds = |world| runs.iter().any(|run: &RunResult| run.world == world);
-    if worlds(World::Sim) && worlds(World::Live) {
-        return Err(Failure::Usage(format!(
-            "{}: holds simulated and live runs; a side is of one world",
-            path.display()
-        )));
-    }
-    if runs.is_empty() {
-        return Err(Failure::Usage(format!("{}: holds no run", path.display())));
-    }
-    Ok(Side {
-        name: path.display().to_string(),
-        runs,
-    })
+fn side(path: &Path) -> Result<SideDigest, Failure> {
+    let name = path.display().to_string();
+    let mut side = SideDigest::new(&name);
+    let mut world = None;
+    results::for_each_run(&results::files(path)?, |run| {
+        if *world.get_or_insert(run.world) != run.world {
+            return Err(Failure::Usage(format!(
+                "{name}: contains both simulated and live runs; pass them as separate arguments"
+            )));
+        }
+        side.add(&run);
+        Ok(())
+    })?;
+    world
+        .map(|_| side)
+        .ok_or_else(|| Failure::Usage(format!("{name}: contains no runs")))
 }
 
 /// A part of one, written as `5%`.

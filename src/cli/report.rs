@@ -9,7 +9,7 @@ use super::print;
 use super::results;
 use crate::report::chart::{self, ChartError};
 use crate::report::{
-    ResultFile, RunResult, latency_log, page, place, series_csv, series_parquet, write_atomically,
+    RunResult, latency_log, page, place, series_csv, series_parquet, write_atomically,
 };
 
 const EXAMPLES: &str = "\
@@ -76,18 +76,34 @@ pub(super) enum ChartFiles {
 /// Bad input when a file is no result, surroundings when something cannot be written. Everything is
 /// read before anything is written.
 pub(super) fn run(arguments: &ReportArguments) -> Result<(), Failure> {
-    let mut files = Vec::with_capacity(arguments.results.len());
+    // Files are validated now and read again below. A pipe can only be read once, so its runs are kept.
+    let mut inputs = Vec::new();
     for path in &arguments.results {
-        files.extend(results::read(path)?);
+        let mut piped = (!path.is_file() && !path.is_dir()).then(Vec::new);
+        let files = results::files(path)?;
+        results::for_each_run(&files, |run| {
+            if let Some(runs) = &mut piped {
+                runs.push(run);
+            }
+            Ok(())
+        })?;
+        inputs.push((files, piped));
     }
     let mut names = Names::default();
     let mut pages = 0;
-    for run in files.iter().flat_map(ResultFile::runs) {
-        let base = arguments.out.join(names.take(&name_of(run)));
-        write_data(run, &base, arguments.data)?;
-        let page = write_run(run, &base, arguments.charts)?;
+    let mut write = |run: RunResult| -> Result<(), Failure> {
+        let base = arguments.out.join(names.take(&name_of(&run)));
+        write_data(&run, &base, arguments.data)?;
+        let page = write_run(&run, &base, arguments.charts)?;
         print::out(&format!("{}\n", page.display()))?;
         pages += 1;
+        Ok(())
+    };
+    for (files, piped) in inputs {
+        match piped {
+            Some(runs) => runs.into_iter().try_for_each(&mut write)?,
+            None => results::for_each_run(&files, &mut write)?,
+        }
     }
     let word = if pages == 1 { "page" } else { "pages" };
     print::note(&format!("{pages} {word} in {}", arguments.out.display()));
@@ -206,6 +222,7 @@ impl Names {
 mod tests {
     use super::*;
     use crate::cli::folder::RESULT_FILE;
+    use crate::report::ResultFile;
 
     #[test]
     fn names_are_safe_and_given_once() {

@@ -29,9 +29,5 @@ pub(super) async fn check(
             )),
         }
     }
-    match options.strict {
-        true => record.objections.extend(stats.objection()),
-        false => record.notes.extend(stats.objection()),
-    }
     record.generator = Some(stats);
 }

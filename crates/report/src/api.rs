@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use super::RunResult;
 use super::rows::quantiles;
-use super::text::{count, duration, printable};
+use super::text::{count, duration, error_code, printable};
 use tidegate_observe::measure::{ApiCalls, Distribution};
 use tidegate_scenario::Expect;
 
@@ -44,8 +44,9 @@ pub(super) fn unmet(
         let unexpected = |code: &u16| !expect.errors.contains(code);
         for (code, refused) in calls.refused.iter().filter(|(code, _)| unexpected(code)) {
             unmet.push(format!(
-                "api_latency: {operation} was refused {} with error {code}",
-                times(*refused)
+                "api_latency: {operation} was refused {} with error {}",
+                times(*refused),
+                error_code(*code)
             ));
         }
     }
@@ -81,7 +82,7 @@ pub(super) fn fates(calls: &ApiCalls) -> String {
     let mut text = format!("{} answered", count(calls.answered));
     for (code, refused) in &calls.refused {
         // Writing to memory does not fail.
-        let _ = write!(text, ", {} x {code}", count(*refused));
+        let _ = write!(text, ", {} x {}", count(*refused), error_code(*code));
     }
     if calls.unanswered > 0 {
         let _ = write!(text, ", {} unanswered", count(calls.unanswered));
@@ -130,7 +131,7 @@ mod tests {
         let expected = [
             "api_latency: expected at most 2s, purge took up to 2 s",
             "api_latency: purge was not answered 2 times",
-            "api_latency: purge was refused once with error 10008",
+            "api_latency: purge was refused once with error 10008 (JetStream system temporarily unavailable)",
         ];
         assert_eq!(found, expected);
         assert_eq!(unmet(&expect(vec![10_008]), &latencies, &calls).len(), 2);

@@ -2,15 +2,21 @@
 //!
 //! A file holds one run, or several with a summary over them.
 
-use std::io;
+use std::fmt;
+use std::io::{self, BufReader, Read};
 use std::path::Path;
 
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use super::{FORMAT, RunResult, RunSet, plausible, write_atomically};
-use tidegate_scenario::InputError;
+use crate::set::tally;
+use tidegate_scenario::{InputError, Settings};
+
+/// Larger files are streamed. Smaller ones are parsed whole, which locates errors more precisely.
+const STREAM_FROM_BYTES: u64 = 4 << 20;
 
 /// What a result file holds.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
@@ -78,21 +84,162 @@ impl ResultFile {
         } else {
             serde_json::from_str(text).map(|run| Self::Run(Box::new(run)))
         };
-        let result = read.map_err(|why| {
+        let mut result = read.map_err(|why| {
             let message = format!("no result of tidegate: {}", without_place(&why));
             error(why.line(), message)
         })?;
-        let values = match &result {
-            Self::Run(_) => std::slice::from_ref(&value),
-            Self::Set(_) => value["runs"].as_array().map_or(&[][..], Vec::as_slice),
-        };
-        for (run, value) in result.runs().iter().zip(values) {
-            plausible::check(run, value).map_err(|(key, message)| InputError {
-                key: Some(key),
-                ..error(0, message)
-            })?;
+        let mut loader = Loader::new(file);
+        match &mut result {
+            Self::Run(run) => loader.accept(run, &value)?,
+            Self::Set(set) => {
+                set.summary.warnings.clear();
+                for (index, run) in set.runs.iter_mut().enumerate() {
+                    loader.accept(run, &value["runs"][index])?;
+                    tally(&mut set.summary.warnings, run);
+                }
+            }
         }
         Ok(result)
+    }
+
+    /// Passes each run of a result file to `each`, using memory independent of the number of runs.
+    ///
+    /// # Errors
+    /// As for [`Self::parse`], or the first error from `each`. Earlier runs may have been passed on.
+    pub fn for_each_run<E: From<InputError>>(
+        file: &str,
+        mut reader: impl Read,
+        mut each: impl FnMut(RunResult) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let loader = Loader::new(file);
+        let mut head = Vec::new();
+        let read = reader
+            .by_ref()
+            .take(STREAM_FROM_BYTES)
+            .read_to_end(&mut head);
+        let length = read.map_err(|why| loader.error(None, format!("cannot be read: {why}")))?;
+        let rest = if (length as u64) < STREAM_FROM_BYTES {
+            String::from_utf8(head).map_err(|_| {
+                loader.error(
+                    None,
+                    "not UTF-8 text; expected a JSON result file".to_owned(),
+                )
+            })?
+        } else {
+            let mut stream = RunStream {
+                loader,
+                each: &mut each,
+                failure: None,
+            };
+            let mut json = serde_json::Deserializer::from_reader(BufReader::new(
+                head.as_slice().chain(reader),
+            ));
+            let rest = json
+                .deserialize_map(&mut stream)
+                .and_then(|rest| json.end().map(|()| rest));
+            match (rest, stream.failure) {
+                (_, Some(failure)) => return Err(failure),
+                (Ok(rest), None) => rest.to_string(),
+                (Err(why), None) => {
+                    let message = format!("not a tidegate result: {}", without_place(&why));
+                    let line = Some(why.line()).filter(|line| *line > 0);
+                    return Err(InputError {
+                        line,
+                        ..stream.loader.error(None, message)
+                    }
+                    .into());
+                }
+            }
+        };
+        Self::parse(file, &rest)?
+            .into_runs()
+            .into_iter()
+            .try_for_each(each)
+    }
+}
+
+/// Validates the runs of one file and upgrades those of earlier versions.
+struct Loader<'a> {
+    file: &'a str,
+    /// The settings validated last; the runs of a set usually share them.
+    valid: Option<Settings>,
+}
+
+impl<'a> Loader<'a> {
+    const fn new(file: &'a str) -> Self {
+        Self { file, valid: None }
+    }
+
+    fn error(&self, key: Option<String>, message: String) -> InputError {
+        InputError {
+            file: self.file.to_owned(),
+            line: None,
+            key,
+            message,
+        }
+    }
+
+    fn accept(&mut self, run: &mut RunResult, source: &Value) -> Result<(), InputError> {
+        let invalid = |(key, message)| self.error(Some(key), message);
+        plausible::check(run, source).map_err(invalid)?;
+        if self.valid.as_ref() != Some(&run.config) {
+            plausible::check_config(run).map_err(invalid)?;
+            self.valid = Some(run.config.clone());
+        }
+        if source.get("warnings").is_none() {
+            run.derive();
+        }
+        Ok(())
+    }
+}
+
+/// Hands over the elements of `runs` as they are parsed, and yields the rest of the document.
+struct RunStream<'a, E> {
+    loader: Loader<'a>,
+    each: &'a mut dyn FnMut(RunResult) -> Result<(), E>,
+    /// An error that serde's error type cannot carry.
+    failure: Option<E>,
+}
+
+impl<'de, E: From<InputError>> DeserializeSeed<'de> for &mut RunStream<'_, E> {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, runs: D) -> Result<Value, D::Error> {
+        runs.deserialize_seq(self)
+    }
+}
+
+impl<'de, E: From<InputError>> Visitor<'de> for &mut RunStream<'_, E> {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a run, or an object with a list of runs")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Value, A::Error> {
+        let mut rest = Value::Object(serde_json::Map::new());
+        while let Some(key) = fields.next_key::<String>()? {
+            rest[&key] = match key.as_str() {
+                "runs" => fields.next_value_seed(&mut *self)?,
+                _ => fields.next_value()?,
+            };
+            if key == "format" {
+                check_format(&rest).map_err(|why| de::Error::custom(format!("format {why}")))?;
+            }
+        }
+        Ok(rest)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut runs: A) -> Result<Value, A::Error> {
+        while let Some(source) = runs.next_element::<Value>()? {
+            let mut run = RunResult::deserialize(&source).map_err(de::Error::custom)?;
+            let accepted = self.loader.accept(&mut run, &source).map_err(E::from);
+            self.failure = accepted.and_then(|()| (self.each)(run)).err();
+            if self.failure.is_some() {
+                return Err(de::Error::custom("stopped"));
+            }
+        }
+        Ok(Value::Array(Vec::new()))
     }
 }
 
@@ -172,6 +319,49 @@ mod tests {
         let more = whole.replacen("\"seed\"", "\"seeed\": 1, \"seed\"", 1);
         let error = ResultFile::parse("r.json", &more).unwrap_err().to_string();
         assert!(error.contains("unknown field `seeed`"), "{error}");
+    }
+
+    #[test]
+    fn a_large_set_is_handed_over_while_it_is_read() {
+        let mut run = result();
+        run.notes.push("x".repeat(STREAM_FROM_BYTES as usize / 2));
+        let text = ResultFile::Set(Box::new(RunSet::new(vec![run.clone(); 3]).unwrap())).to_json();
+        let read = |text: &str| {
+            let mut runs = 0;
+            let outcome = ResultFile::for_each_run("r.json", text.as_bytes(), |read| {
+                runs += usize::from(read == run);
+                Ok::<(), InputError>(())
+            });
+            (
+                runs,
+                outcome
+                    .err()
+                    .map(|error| error.to_string())
+                    .unwrap_or_default(),
+            )
+        };
+        assert_eq!(read(&text), (3, String::new()));
+        for (damaged, runs, message) in [
+            (&text[..text.len() * 5 / 6], 2, "EOF"),
+            (
+                &text.replacen("\"format\": 1", "\"format\": 9", 1),
+                0,
+                "is newer",
+            ),
+            (
+                &text.replace("\"gap_rate\": 0.0", "\"gap_rate\": 2.0"),
+                0,
+                "gap_rate",
+            ),
+            (
+                &text.replace("\"summary\"", "\"sumary\""),
+                3,
+                "unknown field",
+            ),
+        ] {
+            let (seen, error) = read(damaged);
+            assert!(seen == runs && error.contains(message), "{seen}: {error}");
+        }
     }
 
     #[test]

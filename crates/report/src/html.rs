@@ -11,7 +11,8 @@ use base64::engine::general_purpose::STANDARD;
 use super::api::fates;
 use super::chart::{self, ChartError};
 use super::rows::{
-    QUANTILES, generator_rows, notes, quantiles, seconds, server_rows, socket_apart, total_rows,
+    QUANTILES, UNKNOWN, flows, generator_rows, headline_latency, headline_rate, notes,
+    objectives_met, quantiles, seconds, server_rows, socket_apart, total_rows, warnings,
 };
 use super::text::{byte_rate, count, duration, escape_html, mebibytes, percent, short};
 use super::verdict::{is_open, word};
@@ -21,7 +22,8 @@ use tidegate_observe::measure::Distribution;
 /// The page holds what it needs: looks, and data for the download. Everything else is refused, so
 /// that no foreign text could load or run anything even if it were not escaped.
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; base-uri 'none'; form-action 'none'";
-static STYLE: &str = include_str!("../assets/report.css");
+/// The style sheet of every HTML report.
+pub const STYLE: &str = include_str!("../assets/report.css");
 static HOW_TO_READ: &str = include_str!("../assets/how-to-read.html");
 
 /// Ranges of lost messages that a page tells.
@@ -115,6 +117,12 @@ fn told(result: &RunResult) -> String {
     match (is_open(result), result.partial) {
         (true, _) => "partial".to_owned(),
         (false, true) => format!("{}, partial", word(result.verdict)),
+        (false, false) if result.verdict == Verdict::Pass && !result.expected => {
+            "failed".to_owned()
+        }
+        (false, false) if result.verdict == Verdict::Pass && !result.warnings.is_empty() => {
+            "pass with warnings".to_owned()
+        }
         (false, false) => word(result.verdict).to_owned(),
     }
 }
@@ -122,6 +130,7 @@ fn told(result: &RunResult) -> String {
 /// The box on top: what came out, why, and how to see it again.
 fn verdict(page: &mut String, result: &RunResult) {
     let (tone, said) = match (result.expected, result.verdict) {
+        (true, Verdict::Pass) if !result.warnings.is_empty() => ("notable", ""),
         (true, Verdict::Pass) => ("good", "as the file expects"),
         (true, Verdict::Violation | Verdict::Stall | Verdict::Failed) => {
             ("notable", "as the file expects")
@@ -141,6 +150,14 @@ fn verdict(page: &mut String, result: &RunResult) {
         );
     }
     list(page, result.unmet.iter().map(|unmet| escape_html(unmet)));
+    list(
+        page,
+        warnings(result).map(|warning| format!("<b>Warning</b> {}", escape_html(&warning))),
+    );
+    list(
+        page,
+        objectives_met(result).map(|check| escape_html(&check)),
+    );
     list(
         page,
         result.stalls.iter().take(3).map(|stall| {
@@ -164,7 +181,7 @@ fn verdict(page: &mut String, result: &RunResult) {
 }
 
 /// A list of escaped texts, if there are any.
-fn list(page: &mut String, items: impl Iterator<Item = String>) {
+pub(super) fn list(page: &mut String, items: impl Iterator<Item = String>) {
     let mut items = items.peekable();
     if items.peek().is_none() {
         return;
@@ -177,31 +194,36 @@ fn list(page: &mut String, items: impl Iterator<Item = String>) {
 }
 
 fn cards(page: &mut String, result: &RunResult) {
-    let latency = &result.ack_latency_ns;
-    let span = |value: u64| {
-        if latency.count == 0 {
-            "–".to_owned()
-        } else {
-            duration(value)
-        }
-    };
-    let totals = &result.totals;
-    let throughput = &result.throughput;
-    let lost = totals.lost.map_or_else(|| "–".to_owned(), count);
-    let cards = [
+    let known = |value: Option<String>| value.unwrap_or_else(|| UNKNOWN.to_owned());
+    let has_acks = result.ack_latency_ns.count > 0;
+    let (rate, counted) = headline_rate(result);
+    let (latency, [p50, p99]) = headline_latency(result);
+    let mut cards = vec![(rate, format!("msg/s {counted}"))];
+    cards.extend(
+        result
+            .offered_per_second
+            .map(|rate| (short(rate), "msg/s offered".to_owned())),
+    );
+    cards.extend([
+        (p50, format!("{latency} p50")),
+        (p99, format!("{latency} p99")),
         (
-            short(throughput.messages_per_second),
-            "messages/s acknowledged",
+            known(result.totals.lost.map(count)),
+            "messages lost".to_owned(),
         ),
-        (byte_rate(throughput.bytes_per_second), "payload"),
-        (span(latency.p50), "ack latency, half"),
-        (span(latency.p99), "ack latency, 99 %"),
         (
-            percent(result.stall_time_ns.share),
-            "of the time at a shut gate",
+            known(has_acks.then(|| byte_rate(result.throughput.bytes_per_second))),
+            "payload throughput".to_owned(),
         ),
-        (lost, "messages lost"),
-    ];
+        (
+            known(has_acks.then(|| percent(result.stall_time_ns.share))),
+            "of the time with a full window".to_owned(),
+        ),
+    ]);
+    cards.extend(
+        flows(result)
+            .map(|(requested, granted)| (granted, format!("flow granted, {requested} requested"))),
+    );
     page.push_str("<section class=\"cards\">\n");
     for (value, name) in cards {
         put!(
@@ -241,7 +263,7 @@ fn latencies(page: &mut String, result: &RunResult) {
     }
     row(
         "response time, from the intended start",
-        &result.response_time_ns,
+        result.response_time(),
     );
     row("wait at a shut gate", &result.stall_time_ns.waits);
     if result.groups.len() > 1 {
@@ -491,6 +513,7 @@ mod tests {
         result.config_hash = evil.to_owned();
         result.trace_hash = Some(evil.to_owned());
         result.notes = vec![evil.to_owned()];
+        result.warnings = vec![crate::Warning::new(evil, evil)];
         result.unmet = vec![evil.to_owned()];
         result.violations[0].message = evil.to_owned();
         result.violations[0].judge = evil.to_owned();

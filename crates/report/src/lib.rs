@@ -11,6 +11,7 @@ mod compare;
 mod export;
 mod file;
 mod html;
+mod load;
 mod paint;
 mod plausible;
 mod result;
@@ -23,24 +24,26 @@ mod table;
 pub mod text;
 mod verdict;
 mod warm_up;
+mod warning;
 
 pub use atomic::{AtomicFile, Unfinished, discard_unfinished, write_atomically};
 pub use compare::{
-    Basis, Candidate, Comparison, Finding, Metric, Row, Rules, Side, SideSummary, compare,
-    comparison_page, comparison_table,
+    Basis, Candidate, Comparison, Finding, Metric, Row, Rules, Side, SideDigest, SideSummary,
+    compare, compare_digests, comparison_page, comparison_table,
 };
-pub use export::{latency_log, series_csv, series_parquet};
+pub use export::{Column, csv, latency_log, parquet, series_csv, series_parquet};
 pub use file::ResultFile;
-pub use html::page;
+pub use html::{STYLE, page};
 pub use result::{
     Cost, FORMAT, RunLane, RunRecord, RunResult, Stall, Verdict, Violation, World, place,
     replay_command, resolved, shell_word,
 };
-pub use set::{RunSet, SetSummary, SetWriter};
+pub use set::{RunSet, SetSummary, SetWarning, SetWriter};
 pub use slo::{SloCheck, slo_value};
 pub use table::{SetTable, set_table, table};
 pub use text::{duration, escape_html, printable};
 pub use verdict::{Cut, Judgement, judge};
+pub use warning::Warning;
 
 #[cfg(test)]
 use result::tests::record as empty_record;

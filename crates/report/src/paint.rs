@@ -27,6 +27,14 @@ impl Painter {
         self.paint("1;33", text)
     }
 
+    /// The suffix of a headline that names its warnings; empty if there are none.
+    pub(super) fn warning_codes<'a>(self, codes: impl Iterator<Item = &'a str>) -> String {
+        match codes.collect::<Vec<_>>().join(", ").as_str() {
+            "" => String::new(),
+            codes => self.notable(&format!("  WARNING: {}", crate::printable(codes))),
+        }
+    }
+
     pub(super) fn dim(self, text: &str) -> String {
         self.paint("2", text)
     }

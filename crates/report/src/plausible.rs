@@ -24,8 +24,15 @@ pub(super) fn check(run: &RunResult, value: &Value) -> Result<(), Implausible> {
         check_numbers(value, &mut key.clone())?;
     }
     check_columns(run)?;
-    for (key, distribution) in distributions(run) {
-        check_distribution(&key, distribution)?;
+    let all = distributions(run);
+    for (index, (key, distribution)) in all.iter().enumerate() {
+        // Decoding is slow, and a group's distributions are often those of the run.
+        if !all[..index.min(2)]
+            .iter()
+            .any(|(_, checked)| checked == distribution)
+        {
+            check_distribution(key, distribution)?;
+        }
     }
     let parts = [
         ("gap_rate", Some(run.gap_rate)),
@@ -38,6 +45,11 @@ pub(super) fn check(run: &RunResult, value: &Value) -> Result<(), Implausible> {
             return implausible(key, format!("{part} is above 1, the whole"));
         }
     }
+    Ok(())
+}
+
+/// Validates the settings of a run as those of a scenario file.
+pub(super) fn check_config(run: &RunResult) -> Result<(), Implausible> {
     Scenario::from_settings("", &run.config)
         .map(|_| ())
         .map_err(|error| {
@@ -169,6 +181,8 @@ fn distributions(run: &RunResult) -> Vec<(String, &Distribution)> {
         ("response_time_ns".to_owned(), &run.response_time_ns),
         ("stall_time_ns.waits".to_owned(), &run.stall_time_ns.waits),
     ];
+    let open_loop = run.open_loop_response_time_ns.iter();
+    all.extend(open_loop.map(|latency| ("open_loop_response_time_ns".to_owned(), latency)));
     let socket = run.socket_latency_ns.iter();
     all.extend(socket.map(|latency| ("socket_latency_ns".to_owned(), latency)));
     for (index, group) in run.groups.iter().enumerate() {

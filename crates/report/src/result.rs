@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::text::{count, percent};
 use super::verdict::{self, Cut};
-use super::{api, warm_up};
+use super::{SloCheck, Warning, api, warm_up, warning};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tidegate_observe::judge;
@@ -138,6 +138,12 @@ pub struct RunResult {
     pub expected: bool,
     /// The expectations that were not met, in words.
     pub unmet: Vec<String>,
+    /// The ways in which the run did not do, or did not measure, what was asked.
+    #[serde(default)]
+    pub warnings: Vec<Warning>,
+    /// The outcome of each objective in `expect.slo`.
+    #[serde(default)]
+    pub slo: Vec<SloCheck>,
     /// The time limit, a signal or a failure of the surroundings ended the run before its publishers
     /// were done.
     pub partial: bool,
@@ -157,6 +163,12 @@ pub struct RunResult {
     pub totals: Totals,
     /// Rates over the window.
     pub throughput: Throughput,
+    /// The total rate offered by open-loop publishers; the mean if it varies. Null for closed loops.
+    #[serde(default)]
+    pub offered_per_second: Option<f64>,
+    /// The median flow that the server granted during the window. Null without flow acks.
+    #[serde(default)]
+    pub granted_flow: Option<f64>,
     /// From send to the ack that covers the message, as its publisher takes it in.
     pub ack_latency_ns: Distribution,
     /// The same until that ack came out of the publisher's connection. Null unless that is known of every
@@ -165,6 +177,9 @@ pub struct RunResult {
     pub socket_latency_ns: Option<Distribution>,
     /// From the intended start to the ack that covers the message.
     pub response_time_ns: Distribution,
+    /// The response time of the open-loop groups alone. Present only if there are closed-loop groups too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub open_loop_response_time_ns: Option<Distribution>,
     /// Waits at a shut gate within the window.
     pub stall_time_ns: StallTime,
     /// Of the messages of the whole run whose fate became known, the part reported missing: 0 to 1.
@@ -341,7 +356,7 @@ impl RunResult {
             );
             judgement.unmet.extend(late);
         }
-        Self {
+        let mut result = Self {
             format: FORMAT,
             tool_version: env!("CARGO_PKG_VERSION").to_owned(),
             world: record.world,
@@ -353,6 +368,8 @@ impl RunResult {
             verdict: judgement.verdict,
             expected: judgement.unmet.is_empty(),
             unmet: judgement.unmet,
+            warnings: Vec::new(),
+            slo: Vec::new(),
             partial: record.partial || record.unfinished,
             notes,
             replay: record.replay,
@@ -362,9 +379,12 @@ impl RunResult {
             window: summary.window,
             totals,
             throughput: summary.throughput,
+            offered_per_second: None,
+            granted_flow: None,
             ack_latency_ns: summary.ack_latency_ns,
             socket_latency_ns: summary.socket_latency_ns,
             response_time_ns: summary.response_time_ns,
+            open_loop_response_time_ns: None,
             stall_time_ns: summary.stall_time_ns,
             gap_rate: summary.gap_rate,
             fairness: summary.fairness,
@@ -380,7 +400,23 @@ impl RunResult {
             generator: record.generator,
             servers: record.servers,
             config: settings,
+        };
+        result.derive();
+        if !record.partial {
+            if result.config.format >= 2 {
+                result.fail_on(|code| Warning::SEVERE.contains(&code));
+            }
+            result.enforce_slo();
         }
+        result
+    }
+
+    /// Fills in the fields that follow from the measurements, which older results lack.
+    pub(crate) fn derive(&mut self) {
+        self.open_loop_response_time_ns = self.open_loop_response_time();
+        self.offered_per_second = self.offered_rate();
+        self.granted_flow = self.median_flow();
+        self.warnings = warning::detect(self);
     }
 }
 

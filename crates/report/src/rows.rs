@@ -5,9 +5,77 @@ use std::fmt::Write as _;
 
 use super::RunResult;
 use super::chart::fault_name;
-use super::text::{count, duration, mebibytes, percent, printable, short};
+use super::text::{
+    count, duration, error_code, mebibytes, percent, printable, short, three_digits,
+};
 use tidegate_observe::measure::{Distribution, FaultTimes};
 use tidegate_scenario::Fault;
+
+/// Shown in place of a value that was not measured.
+pub(super) const UNKNOWN: &str = "n/a";
+
+/// The headline rate, and whether it counts acknowledged or published messages.
+pub(super) fn headline_rate(result: &RunResult) -> (String, &'static str) {
+    let published = result.throughput.published_per_second;
+    match result.achieved_per_second() {
+        Some(rate) => (short(rate), "acknowledged"),
+        None if published > 0.0 => (short(published), "published"),
+        None => (UNKNOWN.to_owned(), "acknowledged"),
+    }
+}
+
+/// The name of [`RunResult::latency`], with its p50 and p99.
+pub(super) fn headline_latency(result: &RunResult) -> (&'static str, [String; 2]) {
+    let latency = result.latency();
+    let name = if result.is_open_loop() {
+        "response time"
+    } else {
+        "ack latency"
+    };
+    let values = [latency.p50, latency.p99].map(|value| match latency.count {
+        0 => UNKNOWN.to_owned(),
+        _ => duration(value),
+    });
+    (name, values)
+}
+
+/// The requested and the granted flow, if any group uses fast ingest.
+pub(super) fn flows(result: &RunResult) -> Option<(String, String)> {
+    let fast = result
+        .config
+        .publishers
+        .iter()
+        .filter(|group| group.client.is_fast_ingest());
+    let flows = fast.map(|group| group.flow);
+    let requested = match (flows.clone().min()?, flows.max()?) {
+        (min, max) if min == max => min.to_string(),
+        (min, max) => format!("{min} to {max}"),
+    };
+    Some((
+        requested,
+        result
+            .granted_flow
+            .map_or_else(|| UNKNOWN.to_owned(), three_digits),
+    ))
+}
+
+/// The warnings that are not already listed as unmet expectations, unescaped.
+pub(super) fn warnings(result: &RunResult) -> impl Iterator<Item = String> {
+    result
+        .warnings
+        .iter()
+        .map(ToString::to_string)
+        .filter(|warning| !result.unmet.contains(warning))
+}
+
+/// The objectives that were met, unescaped. The others are listed as unmet expectations.
+pub(super) fn objectives_met(result: &RunResult) -> impl Iterator<Item = String> {
+    result
+        .slo
+        .iter()
+        .filter(|check| check.met)
+        .map(ToString::to_string)
+}
 
 /// ` (publisher 1, batch 2)`, or what of it is known.
 pub(super) fn whose(publisher: Option<u32>, batch: Option<u32>) -> String {
@@ -95,7 +163,7 @@ fn error_text(result: &RunResult) -> String {
         return "0".to_owned();
     }
     let each = errors.iter();
-    let each = each.map(|(code, times)| format!("{} x {code}", count(*times)));
+    let each = each.map(|(code, times)| format!("{} x {}", count(*times), error_code(*code)));
     each.collect::<Vec<_>>().join(", ")
 }
 

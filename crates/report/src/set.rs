@@ -62,6 +62,51 @@ pub struct SetSummary {
     pub wall_ns: u64,
     /// The commands that repeat the runs which did not do what their file expects.
     pub replay: Vec<String>,
+    /// The warnings of all runs, one entry per code.
+    #[serde(default)]
+    pub warnings: Vec<SetWarning>,
+}
+
+/// A warning that one or more runs have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SetWarning {
+    /// The warning's code.
+    pub code: String,
+    /// Its message in the first affected run.
+    pub message: String,
+    /// The number of affected runs.
+    pub runs: u64,
+}
+
+impl SetWarning {
+    /// Describes the warning for a set of `total` runs.
+    pub(crate) fn describe(&self, total: u64) -> String {
+        let Self {
+            code,
+            message,
+            runs,
+        } = self;
+        match total {
+            1 => format!("{code}: {message}"),
+            _ => format!("{code} in {runs} of {total} runs; in the first, {message}"),
+        }
+    }
+}
+
+/// Adds the warnings of `run` to `all`.
+pub(crate) fn tally(all: &mut Vec<SetWarning>, run: &RunResult) {
+    for warning in &run.warnings {
+        match all.iter_mut().find(|known| known.code == warning.code) {
+            Some(known) => known.runs += 1,
+            None => all.push(SetWarning {
+                code: warning.code.clone(),
+                message: warning.message.clone(),
+                runs: 1,
+            }),
+        }
+    }
 }
 
 impl RunSet {
@@ -118,6 +163,7 @@ impl Sums {
             Verdict::Failed => &mut sum.failed,
         } += 1;
         sum.partial |= run.partial;
+        tally(&mut sum.warnings, run);
         for (sum, more) in [
             (&mut sum.published, run.totals.published),
             (&mut sum.acknowledged, run.totals.acknowledged),
@@ -139,7 +185,10 @@ impl Sums {
     }
 }
 
-fn merge(all: &mut LatencyHistogram, one: &Distribution) -> Result<(), DistributionError> {
+pub(crate) fn merge(
+    all: &mut LatencyHistogram,
+    one: &Distribution,
+) -> Result<(), DistributionError> {
     if one.count == 0 {
         return Ok(());
     }

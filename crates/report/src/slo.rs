@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use tidegate_observe::measure::Distribution;
 use tidegate_scenario::{Arrival, Slo, SloMetric};
 
-use crate::RunResult;
 use crate::text::{count, duration, percent, short};
+use crate::{RunResult, Warning};
 
 /// The outcome of one objective.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -18,6 +18,26 @@ pub struct SloCheck {
     pub measured: Option<f64>,
     /// Whether the objective is met. One that was not measured is not.
     pub met: bool,
+    /// Why the objective is not met regardless of the measured value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+impl std::fmt::Display for SloCheck {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let outcome = if self.met { "met" } else { "not met" };
+        write!(f, "SLO {} {outcome}: ", self.objective)?;
+        let slo = self.objective.parse::<Slo>().unwrap_or_default();
+        match self.measured.zip(slo.objectives.first()) {
+            Some((value, objective)) => {
+                write!(f, "measured {}", slo_value(objective.metric, value))?;
+            }
+            None => f.write_str("not measured")?,
+        }
+        self.reason
+            .iter()
+            .try_for_each(|reason| write!(f, "; {reason}"))
+    }
 }
 
 impl RunResult {
@@ -32,14 +52,22 @@ impl RunResult {
     /// The latency that the application sees: response time for open-loop load, otherwise ack latency.
     pub fn latency(&self) -> &Distribution {
         match self.is_open_loop() {
-            true => &self.response_time_ns,
+            true => self.response_time(),
             false => &self.ack_latency_ns,
         }
+    }
+
+    /// The response time, undiluted by closed-loop groups that run alongside open-loop ones.
+    pub(crate) fn response_time(&self) -> &Distribution {
+        self.open_loop_response_time_ns
+            .as_ref()
+            .unwrap_or(&self.response_time_ns)
     }
 
     /// The value of a metric, if the run measured it.
     pub fn measure(&self, metric: SloMetric) -> Option<f64> {
         let lost = self.totals.lost.map(|lost| lost as f64);
+        let has_acks = self.ack_latency_ns.count > 0;
         match metric {
             SloMetric::Latency(quantile) => at_quantile(self.latency(), quantile),
             SloMetric::ApiLatency(quantile) => {
@@ -48,11 +76,16 @@ impl RunResult {
                     .filter_map(|latency| at_quantile(latency, quantile))
                     .reduce(f64::max)
             }
-            SloMetric::Throughput => Some(self.throughput.messages_per_second),
+            SloMetric::Throughput => has_acks.then_some(self.throughput.messages_per_second),
             SloMetric::Loss => lost,
             SloMetric::LossRate => Some(lost? / self.totals.published.max(1) as f64),
-            SloMetric::GapRate => Some(self.gap_rate),
-            SloMetric::LongestWait => Some(self.stall_time_ns.waits.max as f64),
+            SloMetric::GapRate => {
+                (self.totals.acknowledged > 0 || self.totals.missing > 0).then_some(self.gap_rate)
+            }
+            SloMetric::LongestWait => {
+                let waits = &self.stall_time_ns.waits;
+                (has_acks || waits.count > 0).then_some(waits.max as f64)
+            }
             _ => None,
         }
     }
@@ -61,13 +94,50 @@ impl RunResult {
     pub fn check_slo(&self, slo: &Slo) -> Vec<SloCheck> {
         let checks = slo.objectives.iter().map(|objective| {
             let measured = self.measure(objective.metric);
+            let reason = self.missing_samples(objective.metric);
             SloCheck {
                 objective: objective.to_string(),
                 measured,
-                met: measured.is_some_and(|value| objective.is_met_by(value)),
+                met: reason.is_none() && measured.is_some_and(|value| objective.is_met_by(value)),
+                reason,
             }
         });
         checks.collect()
+    }
+
+    /// Why a latency distribution lacks its slowest samples, if it does.
+    fn missing_samples(&self, metric: SloMetric) -> Option<String> {
+        match metric {
+            SloMetric::Latency(_) | SloMetric::ApiLatency(_)
+                if self.has_warning(Warning::LOAD_NOT_CARRIED) =>
+            {
+                Some("the load was not carried".to_owned())
+            }
+            SloMetric::ApiLatency(_) => self.api_calls.iter().find_map(|(operation, calls)| {
+                if calls.unanswered > 0 {
+                    Some(format!(
+                        "{} of the {operation} requests timed out",
+                        count(calls.unanswered)
+                    ))
+                } else {
+                    (calls.asked > 0 && calls.answered == 0)
+                        .then(|| format!("no {operation} request succeeded"))
+                }
+            }),
+            _ => None,
+        }
+    }
+
+    /// Checks `expect.slo`, and fails the run for each objective that is not met.
+    pub(crate) fn enforce_slo(&mut self) {
+        match self.config.expect.slo.as_deref().map(str::parse) {
+            None => return,
+            Some(Ok(slo)) => self.slo = self.check_slo(&slo),
+            Some(Err(error)) => self.unmet.push(format!("invalid SLO: {error}")),
+        }
+        let missed = self.slo.iter().filter(|check| !check.met);
+        self.unmet.extend(missed.map(ToString::to_string));
+        self.expected = self.unmet.is_empty();
     }
 }
 

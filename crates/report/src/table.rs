@@ -7,8 +7,8 @@ use std::fmt::Write as _;
 use super::api;
 use super::paint::Painter;
 use super::rows::{
-    QUANTILES, generator_rows, happenings, notes, quantiles, seconds, server_rows, socket_apart,
-    total_rows, whose,
+    QUANTILES, flows, generator_rows, happenings, headline_latency, headline_rate, notes,
+    objectives_met, quantiles, seconds, server_rows, socket_apart, total_rows, warnings, whose,
 };
 use super::text::{byte_rate, count, duration, mebibytes, percent, printable, short, shortened};
 use super::verdict::{is_open, word};
@@ -73,18 +73,18 @@ impl SetTable {
         if *seen > most {
             return;
         }
-        let latency = &run.ack_latency_ns;
+        let slo = run.slo.iter().map(|check| format!("  {check}"));
         // Writing to memory does not fail.
         let _ = writeln!(
             self.rows,
-            "{}  {} seed {}{}  {} msg/s  p50 {}  p99 {}",
+            "{}  {} seed {}{}{}  {}{}",
             badge(run, self.paint),
             printable(&run.file),
             run.seed,
             partial(run, self.paint),
-            short(run.throughput.messages_per_second),
-            duration(latency.p50),
-            duration(latency.p99),
+            warning_codes(run, self.paint),
+            headline(run),
+            printable(&slo.collect::<String>()),
         );
     }
 
@@ -120,6 +120,15 @@ impl SetTable {
             count(summary.stall),
             count(summary.failed),
         );
+        for warning in &summary.warnings {
+            let warning = warning.describe(summary.runs);
+            let _ = writeln!(
+                text,
+                "{}  {}",
+                self.paint.notable("warning"),
+                printable(&warning)
+            );
+        }
         for line in latency_lines(&summary.ack_latency_ns, None, &summary.response_time_ns) {
             let _ = writeln!(text, "{line}");
         }
@@ -140,13 +149,37 @@ fn badge(result: &RunResult, paint: Painter) -> String {
     }
     let verdict = word(result.verdict).to_uppercase();
     match (result.expected, result.verdict) {
-        (true, Verdict::Pass) => paint.good(&verdict),
+        (true, Verdict::Pass) if result.warnings.is_empty() => paint.good(&verdict),
+        (true, Verdict::Pass) => paint.notable(&verdict),
         (true, Verdict::Violation | Verdict::Stall | Verdict::Failed) => {
             paint.notable(&format!("{verdict} (as expected)"))
         }
-        (false, Verdict::Pass) => paint.bad("PASS (not as expected)"),
+        (false, Verdict::Pass) => paint.bad("FAILED (not as expected)"),
         (false, Verdict::Violation | Verdict::Stall | Verdict::Failed) => paint.bad(&verdict),
     }
+}
+
+fn warning_codes(result: &RunResult, paint: Painter) -> String {
+    paint.warning_codes(result.warnings.iter().map(|warning| &*warning.code))
+}
+
+/// Rate, latency and loss in one line.
+fn headline(result: &RunResult) -> String {
+    let (rate, counted) = headline_rate(result);
+    let (latency, [p50, p99]) = headline_latency(result);
+    let offered = result
+        .offered_per_second
+        .map(|rate| format!(" of {} offered", short(rate)));
+    let lost = result
+        .totals
+        .lost
+        .filter(|lost| *lost > 0)
+        .map(|lost| format!("; {} lost", count(lost)));
+    format!(
+        "{rate} msg/s {counted}{}; {latency} p50 {p50}, p99 {p99}{}",
+        offered.unwrap_or_default(),
+        lost.unwrap_or_default()
+    )
 }
 
 fn partial(result: &RunResult, paint: Painter) -> String {
@@ -162,22 +195,29 @@ fn partial(result: &RunResult, paint: Painter) -> String {
 fn head(result: &RunResult, paint: Painter) -> Vec<String> {
     let partial = partial(result, paint);
     let mut lines = vec![format!(
-        "{}  {} {} seed {}{partial}",
+        "{}  {} {} seed {}{}{partial}",
         badge(result, paint),
         place(result.world, result.lane),
         printable(&result.file),
         result.seed,
+        warning_codes(result, paint),
     )];
     let about = printable(&result.config.about);
     if !about.is_empty() {
         lines.push(paint.dim(&about));
     }
+    lines.push(headline(result));
     lines.extend(
         result
             .unmet
             .iter()
-            .map(|unmet| format!("{}  {}", paint.bad("expected"), printable(unmet))),
+            .map(|unmet| format!("{}  {}", paint.bad("unmet"), printable(unmet))),
     );
+    lines.extend(
+        warnings(result)
+            .map(|warning| format!("{}  {}", paint.notable("warning"), printable(&warning))),
+    );
+    lines.extend(objectives_met(result).map(|check| paint.good(&printable(&check))));
     for violation in result.violations.iter().take(TOLD) {
         lines.push(format!(
             "violation  {} [{}] at {}{}: {}",
@@ -239,16 +279,29 @@ fn counts(result: &RunResult) -> Vec<String> {
 
 fn speed(result: &RunResult) -> Vec<String> {
     let throughput = &result.throughput;
-    let mut lines = vec![format!(
-        "throughput     {} msg/s, {} over {}",
-        short(throughput.messages_per_second),
-        byte_rate(throughput.bytes_per_second),
-        duration(result.window.until_ns.saturating_sub(result.window.from_ns)),
-    )];
+    let window = duration(result.window.until_ns.saturating_sub(result.window.from_ns));
+    let rate = if throughput.messages_per_second > 0.0 {
+        format!(
+            "{} msg/s, {} over {window}",
+            short(throughput.messages_per_second),
+            byte_rate(throughput.bytes_per_second)
+        )
+    } else if throughput.published_per_second > 0.0 {
+        format!(
+            "{} msg/s published over {window}, none acknowledged",
+            short(throughput.published_per_second)
+        )
+    } else {
+        "nothing measured".to_owned()
+    };
+    let mut lines = vec![format!("throughput     {rate}")];
+    lines.extend(flows(result).map(|(requested, granted)| {
+        format!("flow           {requested} requested, {granted} granted")
+    }));
     lines.extend(latency_lines(
         &result.ack_latency_ns,
         result.socket_latency_ns.as_ref(),
-        &result.response_time_ns,
+        result.response_time(),
     ));
     let calls = api::rows(result);
     if !calls.is_empty() {
@@ -325,9 +378,9 @@ mod tests {
         let text = table(&trouble(), false);
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[0].starts_with("VIOLATION  sim sims/nats/steady.toml seed 7"));
-        let head = lines[..8].join("\n");
+        let head = lines[..10].join("\n");
         for part in [
-            "expected  verdict: expected pass, got violation",
+            "unmet  verdict: expected pass, got violation",
             "violation  gate [fast.flow.gate] at 4.200000 s (publisher 0, batch 0)",
             "would be released by flow ack 4711",
             "replay  tidegate sim sims/nats/steady.toml --seed 7",
@@ -419,7 +472,7 @@ mod tests {
         let first = text.lines().next().unwrap();
         assert!(first.starts_with("PARTIAL  sim "), "{first}");
         assert!(first.ends_with("ended early, nothing wrong until then"));
-        assert!(text.contains("expected  the run was broken off"), "{text}");
+        assert!(text.contains("unmet  the run was broken off"), "{text}");
         let set = RunSet::new(vec![result, trouble()]).unwrap();
         let text = set_table(&set, false);
         assert!(

@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
+use tidegate_model::nats::error_code::ErrorCode;
+
 /// `text` without anything that could steer a terminal: control characters and marks that turn the
 /// direction of writing are written as escapes.
 pub fn printable(text: &str) -> Cow<'_, str> {
@@ -120,6 +122,35 @@ pub fn byte_rate(value: f64) -> String {
 /// Bytes of memory: `34 MiB`.
 pub(super) fn mebibytes(bytes: u64) -> String {
     format!("{:.0} MiB", bytes as f64 / f64::from(1 << 20))
+}
+
+/// Formats a size in binary units: `64 KiB`, `800 MiB`.
+pub(super) fn byte_size(bytes: u64) -> String {
+    let (shift, unit) = if bytes < 1 << 20 {
+        (10, "KiB")
+    } else {
+        (20, "MiB")
+    };
+    format!(
+        "{} {unit}",
+        three_digits(bytes as f64 / f64::from(1 << shift))
+    )
+}
+
+/// Formats a JetStream error code or a NATS status with its name: `503 (no responders)`.
+pub fn error_code(code: u16) -> String {
+    let name = match (code, ErrorCode::from_number(code)) {
+        (_, Some(ErrorCode::StoreFailed)) => "store failed",
+        (_, Some(error)) => error.text().trim_end_matches(['…', ':', ' ']),
+        (408, None) => "request timeout",
+        (429, None) => "too many requests",
+        (503, None) => "no responders",
+        (_, None) => "",
+    };
+    match name {
+        "" => code.to_string(),
+        name => format!("{code} ({name})"),
+    }
 }
 
 /// A part of one in percent: `0 %`, `0.0123 %`, `12.5 %`.

@@ -1,5 +1,6 @@
 //! The verdict on a run, and whether it is the one its file expects.
 
+use super::text::error_code;
 use super::{RunResult, Stall, Verdict, Violation};
 use tidegate_observe::measure::{BatchOutcome, Ending, Totals};
 use tidegate_scenario::Expect;
@@ -148,7 +149,10 @@ fn first_failure(expect: &Expect, totals: &Totals) -> Option<String> {
     let unexpected = |code: &u16| !expect.errors.contains(code);
     if let Some((code, count)) = totals.errors.iter().find(|(code, _)| unexpected(code)) {
         let times = if *count == 1 { "time" } else { "times" };
-        return Some(format!("error {code} was seen {count} {times}"));
+        return Some(format!(
+            "error {} was seen {count} {times}",
+            error_code(*code)
+        ));
     }
     let bad = |ending: &&Ending| match ending.outcome {
         BatchOutcome::Committed | BatchOutcome::Abandoned | BatchOutcome::Interrupted => false,
@@ -166,7 +170,7 @@ fn first_failure(expect: &Expect, totals: &Totals) -> Option<String> {
     let ending = totals.batches.endings.iter().find(bad)?;
     let code = match ending.code {
         0 => String::new(),
-        code => format!(" with error {code}"),
+        code => format!(" with error {}", error_code(code)),
     };
     let batches = if ending.batches == 1 {
         "batch"

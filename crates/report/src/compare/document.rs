@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Metric;
-use crate::World;
+use crate::{SetWarning, World};
 
 /// What came of a comparison.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -36,6 +36,9 @@ pub struct SideSummary {
     pub runs: u64,
     /// Those that did not do what their file expects.
     pub unexpected: u64,
+    /// The warnings of its runs, one entry per code.
+    #[serde(default)]
+    pub warnings: Vec<SetWarning>,
 }
 
 /// A side against the baseline.

@@ -61,6 +61,10 @@ impl Metric {
     /// What a comparison is judged by unless it is told otherwise.
     pub const JUDGED: [Self; 3] = [Self::Throughput, Self::AckP50, Self::AckP99];
 
+    /// The metrics that decide a comparison of open-loop runs by default.
+    pub const JUDGED_OPEN_LOOP: [Self; 3] =
+        [Self::Throughput, Self::ResponseP50, Self::ResponseP99];
+
     /// Its word on the command line and in files.
     pub const fn word(self) -> &'static str {
         match self {
@@ -95,7 +99,7 @@ impl Metric {
 
     /// The figure of a run; none where it was not measured.
     pub(super) fn of(self, run: &RunResult) -> Option<f64> {
-        let (ack, response) = (&run.ack_latency_ns, &run.response_time_ns);
+        let (ack, response) = (&run.ack_latency_ns, run.response_time());
         let span = |count: u64, ns: u64| (count > 0 && ns > 0).then_some(ns as f64);
         match self {
             Self::Throughput => {
@@ -114,20 +118,22 @@ impl Metric {
         }
     }
 
-    /// The quantile of the ack latency that this is; none for other figures.
-    pub(super) const fn ack_quantile(self) -> Option<f64> {
+    /// The quantile of a latency metric.
+    pub(super) const fn quantile(self) -> Option<f64> {
         match self {
-            Self::AckP50 => Some(0.5),
+            Self::AckP50 | Self::ResponseP50 => Some(0.5),
             Self::AckP90 => Some(0.9),
-            Self::AckP99 => Some(0.99),
-            Self::AckP999 => Some(0.999),
-            Self::Throughput
-            | Self::ResponseP50
-            | Self::ResponseP99
-            | Self::ResponseP999
-            | Self::StallShare
-            | Self::GapRate => None,
+            Self::AckP99 | Self::ResponseP99 => Some(0.99),
+            Self::AckP999 | Self::ResponseP999 => Some(0.999),
+            Self::Throughput | Self::StallShare | Self::GapRate => None,
         }
+    }
+
+    pub(super) const fn is_response_time(self) -> bool {
+        matches!(
+            self,
+            Self::ResponseP50 | Self::ResponseP99 | Self::ResponseP999
+        )
     }
 
     /// Whether more of it is better.

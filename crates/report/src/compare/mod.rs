@@ -6,6 +6,7 @@
 //! blocks twice as long as they are correlated, which says how sure the run is of itself and nothing of what
 //! the next run would give.
 
+mod digest;
 mod document;
 mod metric;
 mod notes;
@@ -15,6 +16,7 @@ mod slices;
 mod statistics;
 mod text;
 
+pub use digest::SideDigest;
 pub use document::{Basis, Candidate, Comparison, Finding, Row, SideSummary};
 pub use metric::Metric;
 pub use page::comparison_page;
@@ -22,7 +24,7 @@ pub use text::comparison_table;
 
 use std::collections::BTreeMap;
 
-use super::{RunResult, World};
+use super::{RunResult, Warning};
 use metric::Scale;
 use slices::Slices;
 use statistics::{hedges_g, mean_and_variance, middle, welch};
@@ -66,8 +68,32 @@ impl Default for Rules {
     }
 }
 
-/// Holds each of `candidates` against `baseline`.
+impl Rules {
+    /// The default rules for these sides: open-loop load is judged by response time, not ack latency.
+    pub fn for_sides(sides: &[SideDigest]) -> Self {
+        let judged = match sides.iter().any(|side| side.open_loop) {
+            true => Metric::JUDGED_OPEN_LOOP,
+            false => Metric::JUDGED,
+        };
+        Self {
+            judged: judged.to_vec(),
+            ..Self::default()
+        }
+    }
+}
+
+/// Compares each of `candidates` with `baseline`.
 pub fn compare(baseline: &Side, candidates: &[Side], rules: &Rules) -> Comparison {
+    let candidates: Vec<SideDigest> = candidates.iter().map(SideDigest::of).collect();
+    compare_digests(&SideDigest::of(baseline), &candidates, rules)
+}
+
+/// Like [`compare`], for sides that were read one run at a time.
+pub fn compare_digests(
+    baseline: &SideDigest,
+    candidates: &[SideDigest],
+    rules: &Rules,
+) -> Comparison {
     // So many intervals are to hold together (Bonferroni).
     let tests = (rules.judged.len() * candidates.len()).max(1) as f64;
     let confidence = 1.0 - (1.0 - rules.confidence) / tests;
@@ -85,41 +111,18 @@ pub fn compare(baseline: &Side, candidates: &[Side], rules: &Rules) -> Compariso
         tool_version: env!("CARGO_PKG_VERSION").to_owned(),
         confidence: rules.confidence,
         tolerance: rules.tolerance,
-        baseline: baseline.summary(),
+        baseline: baseline.summary.clone(),
         candidates: found.collect(),
     }
 }
 
 impl Side {
-    fn summary(&self) -> SideSummary {
-        SideSummary {
-            name: self.name.clone(),
-            world: self.runs.first().map_or(World::Sim, |run| run.world),
-            runs: self.runs.len() as u64,
-            unexpected: self.runs.iter().filter(|run| !run.expected).count() as u64,
-        }
-    }
-
-    /// The figure of each run; empty unless every run has it.
-    fn figures(&self, metric: Metric) -> Vec<f64> {
-        let figures = self.runs.iter().map(|run| metric.of(run));
-        figures.collect::<Option<_>>().unwrap_or_default()
-    }
-
-    /// The slices of its only run.
-    fn slices(&self) -> Option<Slices> {
-        match &self.runs[..] {
-            [run] => Slices::of(run),
-            _ => None,
-        }
-    }
-
     /// All latencies from send, or from the intended start, of all runs.
     pub(super) fn latencies(&self, response: bool) -> LatencyHistogram {
         let mut all = latency_histogram();
         for run in &self.runs {
             let of_run = if response {
-                &run.response_time_ns
+                run.response_time()
             } else {
                 &run.ack_latency_ns
             };
@@ -134,8 +137,8 @@ impl Side {
 
 /// Two sides in comparison.
 struct Pair<'a> {
-    baseline: &'a Side,
-    candidate: &'a Side,
+    baseline: &'a SideDigest,
+    candidate: &'a SideDigest,
     /// Of each interval.
     confidence: f64,
     rules: &'a Rules,
@@ -143,7 +146,15 @@ struct Pair<'a> {
 
 impl Pair<'_> {
     fn compare(&self) -> Candidate {
-        let spreads = self.spreads_within();
+        let mut spreads = self.bootstrap_intervals(false);
+        if self
+            .rules
+            .judged
+            .iter()
+            .any(|metric| metric.is_response_time())
+        {
+            spreads.extend(self.bootstrap_intervals(true));
+        }
         let rows: Vec<Row> = Metric::ALL
             .into_iter()
             .filter_map(|metric| self.row(metric, spreads.get(&metric)))
@@ -154,14 +165,15 @@ impl Pair<'_> {
         };
         let missing = self.missing();
         let finding = match () {
-            () if self.broke() || has(Finding::Worse) => Finding::Worse,
+            () if self.fails_more_often() || has(Finding::Worse) => Finding::Worse,
             () if missing.contains(&Metric::Throughput) && self.stopped() => Finding::Worse,
             () if !missing.is_empty() || has(Finding::Unclear) => Finding::Unclear,
+            () if has(Finding::Better) && self.warns_more_often() => Finding::Unclear,
             () if has(Finding::Better) => Finding::Better,
             () => Finding::Same,
         };
         Candidate {
-            summary: self.candidate.summary(),
+            summary: self.candidate.summary.clone(),
             finding,
             notes: self.notes(&rows, &missing),
             rows,
@@ -173,34 +185,44 @@ impl Pair<'_> {
         let judged = self.rules.judged.iter().copied();
         let sides = [self.baseline, self.candidate];
         judged
-            .filter(|metric| sides.iter().any(|side| side.figures(*metric).is_empty()))
+            .filter(|metric| sides.iter().any(|side| side.values(*metric).is_empty()))
             .collect()
     }
 
     /// Whether nothing was acknowledged in a run of the candidate, and something in each of the baseline.
     fn stopped(&self) -> bool {
-        !self.baseline.figures(Metric::Throughput).is_empty()
-            && self.candidate.figures(Metric::Throughput).is_empty()
+        !self.baseline.values(Metric::Throughput).is_empty()
+            && self.candidate.values(Metric::Throughput).is_empty()
     }
 
-    /// Whether a larger part of the candidate's runs went wrong.
-    fn broke(&self) -> bool {
-        let (base, new) = (self.baseline.summary(), self.candidate.summary());
-        new.unexpected * base.runs > base.unexpected * new.runs
+    /// Whether a larger fraction of the candidate's runs failed, was overloaded or lost acknowledged messages.
+    fn fails_more_often(&self) -> bool {
+        self.more_often(|side| side.summary.unexpected)
+            || Warning::SEVERE
+                .iter()
+                .any(|code| self.more_often(|side| side.warned(code)))
+    }
+
+    fn more_often(&self, runs: impl Fn(&SideDigest) -> u64) -> bool {
+        runs(self.candidate) * self.baseline.summary.runs
+            > runs(self.baseline) * self.candidate.summary.runs
+    }
+
+    /// Whether the candidate has any warning more often, which may explain an apparent improvement.
+    fn warns_more_often(&self) -> bool {
+        let mut warnings = self.candidate.summary.warnings.iter();
+        warnings.any(|warning| self.more_often(|side| side.warned(&warning.code)))
     }
 
     fn row(&self, metric: Metric, within: Option<&(f64, f64)>) -> Option<Row> {
-        let (base, new) = (
-            self.baseline.figures(metric),
-            self.candidate.figures(metric),
-        );
+        let (base, new) = (self.baseline.values(metric), self.candidate.values(metric));
         let scaled = |values: &[f64]| -> Vec<f64> {
             match metric.scale() {
                 Scale::Ratio => values.iter().map(|value| value.ln()).collect(),
                 Scale::Difference => values.to_vec(),
             }
         };
-        let (base, new) = (scaled(&base), scaled(&new));
+        let (base, new) = (scaled(base), scaled(new));
         if base.is_empty() || new.is_empty() {
             return None;
         }
@@ -257,8 +279,12 @@ impl Pair<'_> {
     }
 
     /// For single runs: the middle of what the ratio of two draws comes to, in logarithms.
-    fn spreads_within(&self) -> BTreeMap<Metric, (f64, f64)> {
-        let (Some(base), Some(new)) = (self.baseline.slices(), self.candidate.slices()) else {
+    fn bootstrap_intervals(&self, response: bool) -> BTreeMap<Metric, (f64, f64)> {
+        let slices = |side: &SideDigest| match &side.sample[..] {
+            [run] => Slices::of(run, response),
+            _ => None,
+        };
+        let (Some(base), Some(new)) = (slices(self.baseline), slices(self.candidate)) else {
             return BTreeMap::new();
         };
         let mut differences: BTreeMap<Metric, Vec<f64>> = BTreeMap::new();
@@ -273,7 +299,10 @@ impl Pair<'_> {
         let (base_whole, new_whole) = (base.whole(), new.whole());
         for _ in 0..draws.ceil() as u64 {
             let (base, new) = (base.draw(&mut generator), new.draw(&mut generator));
-            for metric in Metric::ALL {
+            for metric in Metric::ALL
+                .into_iter()
+                .filter(|metric| metric.is_response_time() == response)
+            {
                 if let (Some(base), Some(new)) = (base.figure(metric), new.figure(metric)) {
                     differences
                         .entry(metric)
@@ -285,7 +314,7 @@ impl Pair<'_> {
         // Slices are coarser than the figures of a run, and leave its edges out: what counts is how far
         // draws are from the whole of them.
         let shift = |metric: Metric| {
-            let figure = |side: &Side| side.figures(metric).first().copied();
+            let figure = |side: &SideDigest| side.values(metric).first().copied();
             let told = (figure(self.candidate)? / figure(self.baseline)?).ln();
             let whole = (new_whole.figure(metric)? / base_whole.figure(metric)?).ln();
             Some(told - whole)
@@ -302,15 +331,11 @@ impl Pair<'_> {
 
     /// How often a message of the candidate beats one of the baseline.
     fn chance_faster(&self, metric: Metric) -> Option<f64> {
-        let response = match metric {
-            Metric::AckP50 => false,
-            Metric::ResponseP50 => true,
+        let (base, new) = match metric {
+            Metric::AckP50 => (&self.baseline.ack_latency, &self.candidate.ack_latency),
+            Metric::ResponseP50 => (&self.baseline.response_time, &self.candidate.response_time),
             _ => return None,
         };
-        let (base, new) = (
-            self.baseline.latencies(response),
-            self.candidate.latencies(response),
-        );
         if base.is_empty() || new.is_empty() {
             return None;
         }

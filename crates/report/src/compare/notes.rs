@@ -1,10 +1,7 @@
 //! What a reader of a comparison has to know beside its figures.
 
-use std::collections::BTreeSet;
-
 use super::settings::differing_settings;
-use super::{Basis, Metric, Pair, Row, Side};
-use crate::World;
+use super::{Basis, Metric, Pair, Row, SideDigest};
 
 impl Pair<'_> {
     pub(super) fn notes(&self, rows: &[Row], missing: &[Metric]) -> Vec<String> {
@@ -20,7 +17,9 @@ impl Pair<'_> {
             ));
         }
         notes.extend(self.certainty(rows).map(str::to_owned));
-        if let (Some(base), Some(new)) = (self.baseline.runs.first(), self.candidate.runs.first()) {
+        if let (Some(base), Some(new)) =
+            (self.baseline.sample.first(), self.candidate.sample.first())
+        {
             notes.extend(differing_settings(base, new));
         }
         notes
@@ -29,7 +28,7 @@ impl Pair<'_> {
     /// What the intervals leave out, or why there are none.
     fn certainty(&self, rows: &[Row]) -> Option<&'static str> {
         let has = |basis| rows.iter().any(|row| row.basis == basis);
-        let single = [self.baseline, self.candidate].map(|side| side.runs.len() == 1);
+        let single = [self.baseline, self.candidate].map(|side| side.summary.runs == 1);
         match single {
             [false, false] => None,
             [true, true] if has(Basis::Slices) => Some(
@@ -48,38 +47,22 @@ impl Pair<'_> {
     }
 }
 
-fn of_side(which: &str, side: &Side) -> Vec<String> {
-    let mut notes = Vec::new();
-    let summary = side.summary();
-    let mut count = |runs: usize, what: &str| {
-        if runs > 0 {
-            notes.push(format!(
-                "{runs} of {} runs of the {which} {what}",
-                summary.runs
-            ));
-        }
-    };
-    count(
-        summary.unexpected as usize,
-        "did not do what their file expects",
-    );
-    count(
-        side.runs.iter().filter(|run| run.partial).count(),
-        "ended early",
-    );
-    let first = side.runs.first().map(|run| &run.config_hash);
-    let others = side
-        .runs
-        .iter()
-        .filter(|run| Some(&run.config_hash) != first);
-    count(others.count(), "have other settings than its first");
-    let simulated = side.runs.iter().filter(|run| run.world == World::Sim);
-    let mut seen = BTreeSet::new();
-    let again = simulated
-        .filter(|run| !seen.insert((&run.config_hash, run.seed, run.lane.map(|lane| lane as u8))));
-    count(
-        again.count(),
-        "are one that is there already: equal seeds give equal runs, which say nothing of chance",
-    );
-    notes
+fn of_side(which: &str, side: &SideDigest) -> Vec<String> {
+    let total = side.summary.runs;
+    [
+        (side.summary.unexpected, "did not meet expectations"),
+        (side.partial, "ended early"),
+        (
+            side.other_settings,
+            "have different settings from its first run",
+        ),
+        (
+            side.duplicates,
+            "are duplicates: the same seed gives the same run, which understates the variance",
+        ),
+    ]
+    .into_iter()
+    .filter(|(runs, _)| *runs > 0)
+    .map(|(runs, what)| format!("{runs} of {total} runs of the {which} {what}"))
+    .collect()
 }

@@ -5,11 +5,11 @@
 
 use std::fmt::Write as _;
 
-use super::text::{effect, interval, side};
+use super::text::{effect, interval, side, warnings};
 use super::{Candidate, Comparison, Finding, Row, Side};
 use crate::chart::{self, ChartError};
 use crate::escape_html;
-use crate::html::{close, escape_lines, open, put};
+use crate::html::{close, escape_lines, list, open, put};
 use crate::text::percent;
 
 /// Width of the drawn intervals.
@@ -68,13 +68,14 @@ fn verdict(page: &mut String, candidate: &Candidate, comparison: &Comparison) {
         percent(comparison.confidence),
         percent(comparison.tolerance),
     );
-    if !candidate.notes.is_empty() {
-        page.push_str("<ul>\n");
-        for note in &candidate.notes {
-            put!(page, "<li>{}</li>\n", escape_html(note));
-        }
-        page.push_str("</ul>\n");
-    }
+    let warnings = warnings(comparison, candidate);
+    list(
+        page,
+        warnings
+            .iter()
+            .map(|warning| format!("<b>Warning</b> for the {}", escape_html(warning))),
+    );
+    list(page, candidate.notes.iter().map(|note| escape_html(note)));
     page.push_str("</section>\n");
 }
 

@@ -4,6 +4,7 @@ use super::metric::Metric;
 use super::statistics::{correlation_time, resample};
 use crate::RunResult;
 use tidegate_core::seed::Generator;
+use tidegate_observe::measure::LatencySeries;
 
 /// A run shorter than this many slices that tell something of their own is too short to say how sure its
 /// figures are.
@@ -32,8 +33,14 @@ pub(super) struct Drawn<'s> {
 
 impl Slices {
     /// The slices of `run`; none where it has no histograms over time, or is too short.
-    pub(super) fn of(run: &RunResult) -> Option<Self> {
+    pub(super) fn of(run: &RunResult, response: bool) -> Option<Self> {
         let series = &run.series;
+        let latency = match response {
+            // The series does not separate open-loop groups from closed-loop ones.
+            true if run.open_loop_response_time_ns.is_some() => return None,
+            true => &series.response_time_ns,
+            false => &series.ack_latency_ns,
+        };
         let mut values = Vec::new();
         let mut histograms = Vec::new();
         let (mut seconds, mut acknowledged) = (Vec::new(), Vec::new());
@@ -43,7 +50,7 @@ impl Slices {
             if !inside || to - from < series.bucket_ns {
                 continue;
             }
-            let histogram = series.ack_latency_ns.histogram(index).ok()?;
+            let histogram = latency.histogram(index).ok()?;
             let counts: Vec<(u64, u64)> = histogram
                 .iter()
                 .flat_map(|histogram| {
@@ -71,7 +78,7 @@ impl Slices {
                 .collect()
         });
         let latencies = latencies.collect();
-        let time = Self::correlation(run, &acknowledged);
+        let time = Self::correlation(latency, &acknowledged);
         let count = seconds.len();
         if (count as f64) < LEAST * time {
             return None;
@@ -87,11 +94,10 @@ impl Slices {
     }
 
     /// The longest correlation time among rate, median and tail.
-    fn correlation(run: &RunResult, acknowledged: &[f64]) -> f64 {
+    fn correlation(latency: &LatencySeries, acknowledged: &[f64]) -> f64 {
         let known = |column: &[Option<u64>]| -> Vec<f64> {
             column.iter().flatten().map(|ns| *ns as f64).collect()
         };
-        let latency = &run.series.ack_latency_ns;
         [
             correlation_time(acknowledged),
             correlation_time(&known(&latency.p50)),
@@ -139,7 +145,7 @@ impl Drawn<'_> {
         if metric == Metric::Throughput {
             return (self.acknowledged > 0.0).then(|| self.acknowledged / self.seconds);
         }
-        let quantile = metric.ack_quantile()?;
+        let quantile = metric.quantile()?;
         let wanted = ((self.total as f64 * quantile).ceil() as u64).max(1);
         let mut seen = 0;
         let place = self.counts.iter().position(|count| {

@@ -96,7 +96,8 @@ pub(super) fn welch(base: &[f64], new: &[f64], confidence: f64) -> Option<(f64, 
         return Some((difference, difference));
     }
     let freedom = error * error / (base_weight + new_weight);
-    let student = StudentsT::new(0.0, 1.0, freedom).ok()?;
+    // The distribution is all but normal by then, and inverting it gets slow and imprecise.
+    let student = StudentsT::new(0.0, 1.0, freedom.min(1e4)).ok()?;
     let reach = student.inverse_cdf(0.5 + confidence / 2.0) * error.sqrt();
     Some((difference - reach, difference + reach))
 }
@@ -113,7 +114,9 @@ pub(super) fn hedges_g(base: &[f64], new: &[f64]) -> Option<f64> {
     let free = base_free + new_free;
     let pooled = ((base_variance * base_free + new_variance * new_free) / free).sqrt();
     let correction = 1.0 - 3.0 / (4.0 * free - 1.0);
-    (pooled > 0.0).then(|| correction * (new_mean - base_mean) / pooled)
+    // The variance of identical values is rounding error, not exactly zero.
+    (pooled > 1e-9 * base_mean.abs().max(new_mean.abs()))
+        .then(|| correction * (new_mean - base_mean) / pooled)
 }
 
 #[cfg(test)]

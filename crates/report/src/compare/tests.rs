@@ -1,6 +1,7 @@
 //! Comparisons of made-up runs whose difference is known.
 
 use super::*;
+use crate::World;
 use crate::synthetic::{self, Shape};
 
 /// A run whose slices are independent of one another.
@@ -123,7 +124,7 @@ fn several_runs_are_compared_by_their_spread() {
     let told = scattered
         .notes
         .iter()
-        .filter(|note| !note.contains("there already"));
+        .filter(|note| !note.contains("are duplicates"));
     assert_eq!(told.count(), 0, "{:?}", scattered.notes);
 }
 
@@ -149,7 +150,7 @@ fn runs_that_go_wrong_are_worse_however_fast() {
     wrong.expected = false;
     let found = of(vec![one.clone()], vec![wrong.clone()]);
     assert_eq!(found.finding, Finding::Worse);
-    let told = "1 of 1 runs of the candidate did not do what their file expects";
+    let told = "1 of 1 runs of the candidate did not meet expectations";
     assert!(
         found.notes.iter().any(|note| note == told),
         "{:?}",
@@ -225,7 +226,7 @@ fn a_simulated_run_that_stands_twice_is_named() {
     let told = found
         .notes
         .iter()
-        .filter(|note| note.contains("there already"));
+        .filter(|note| note.contains("are duplicates"));
     assert_eq!(told.count(), 2, "{:?}", found.notes);
 }
 

@@ -11,6 +11,9 @@ use crate::text::{percent, printable};
 /// The table of a comparison.
 pub fn comparison_table(comparison: &Comparison, colour: bool) -> String {
     let paint = Painter { colour };
+    let codes = |side: &SideSummary| {
+        paint.warning_codes(side.warnings.iter().map(|warning| &*warning.code))
+    };
     let mut text = String::new();
     for candidate in &comparison.candidates {
         if !text.is_empty() {
@@ -19,11 +22,21 @@ pub fn comparison_table(comparison: &Comparison, colour: bool) -> String {
         // Writing to memory does not fail.
         let _ = write!(
             text,
-            "{}  {}\nagainst {}\n",
+            "{}  {}{}\nagainst {}{}\n",
             badge(candidate.finding, paint),
             side(&candidate.summary),
+            codes(&candidate.summary),
             side(&comparison.baseline),
+            codes(&comparison.baseline),
         );
+        for warning in warnings(comparison, candidate) {
+            let _ = writeln!(
+                text,
+                "{}  {}",
+                paint.notable("warning"),
+                printable(&warning)
+            );
+        }
         put_rows(&mut text, candidate, paint);
         let _ = writeln!(
             text,
@@ -36,6 +49,20 @@ pub fn comparison_table(comparison: &Comparison, colour: bool) -> String {
         }
     }
     text
+}
+
+/// The warnings of a candidate and of the baseline, unescaped.
+pub(super) fn warnings(comparison: &Comparison, candidate: &Candidate) -> Vec<String> {
+    let sides = [
+        ("candidate", &candidate.summary),
+        ("baseline", &comparison.baseline),
+    ];
+    let lines = sides.into_iter().flat_map(|(which, side)| {
+        side.warnings
+            .iter()
+            .map(move |warning| format!("{which}: {}", warning.describe(side.runs)))
+    });
+    lines.collect()
 }
 
 /// `NAME (3 live runs)`.

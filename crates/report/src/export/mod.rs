@@ -5,50 +5,52 @@
 mod log;
 mod table;
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
+use parquet::basic::{ConvertedType, Repetition, Type as PhysicalType};
 use parquet::data_type::{ByteArray, ByteArrayType, DataType, DoubleType, Int64Type};
 use parquet::errors::ParquetError;
 use parquet::file::properties::WriterProperties;
 use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
-use parquet::schema::parser::parse_message_type;
+use parquet::schema::types::Type;
 
 use super::{RunResult, printable};
-use table::{Column, Values, columns};
+use table::{Values, columns};
 
 pub use log::latency_log;
+pub use table::Column;
 
-/// The figures over time as CSV, with a line of names.
+/// A run's time series as CSV.
 pub fn series_csv(result: &RunResult) -> String {
-    let columns = columns(result);
-    let names: Vec<&str> = columns.iter().map(|column| &*column.name).collect();
-    let mut text = names.join(",");
-    text.push('\n');
-    for row in 0..result.series.len() {
-        for (place, column) in columns.iter().enumerate() {
-            if place > 0 {
-                text.push(',');
-            }
-            // Writing to memory does not fail.
-            let _ = match &column.values {
-                Values::Counts(values) => values[row].map(|value| write!(text, "{value}")),
-                Values::Levels(values) => values[row].map(|value| write!(text, "{value}")),
-                Values::Texts(values) => {
-                    let value = values[row].as_ref();
-                    value.map(|value| write!(text, "{}", quoted(value)))
-                }
-            };
-        }
-        text.push('\n');
+    csv(&columns(result))
+}
+
+/// A table as CSV with a header line. Unknown values are empty, and short columns are padded.
+pub fn csv(columns: &[Column]) -> String {
+    let line = |fields: Vec<String>| fields.join(",") + "\n";
+    let mut text = line(columns.iter().map(|column| quoted(&column.name)).collect());
+    for row in 0..row_count(columns) {
+        let fields = columns.iter().map(|column| match &column.values {
+            Values::Counts(values) => values.get(row)?.map(|value| value.to_string()),
+            Values::Levels(values) => values.get(row)?.map(|value| value.to_string()),
+            Values::Texts(values) => values.get(row)?.as_deref().map(quoted),
+        });
+        text += &line(fields.map(Option::unwrap_or_default).collect());
     }
     text
 }
 
-/// A text as a field of a line.
+fn row_count(columns: &[Column]) -> usize {
+    columns.iter().map(Column::len).max().unwrap_or(0)
+}
+
+/// Escapes a CSV field. A leading apostrophe keeps spreadsheets from evaluating it as a formula.
 fn quoted(text: &str) -> String {
-    let text = printable(text);
-    if text.contains([',', '"']) {
+    let mut text = printable(text);
+    if text.trim_start().starts_with(['=', '+', '-', '@']) {
+        text.to_mut().insert(0, '\'');
+    }
+    if text.contains([',', ';', '"']) {
         format!("\"{}\"", text.replace('"', "\"\""))
     } else {
         text.into_owned()
@@ -61,32 +63,44 @@ fn quoted(text: &str) -> String {
 /// # Errors
 /// When the writer gives up.
 pub fn series_parquet(result: &RunResult) -> Result<Vec<u8>, ParquetError> {
-    let columns = columns(result);
-    let mut schema = "message series {".to_owned();
-    for Column { name, values } in &columns {
-        let _ = match values {
-            Values::Counts(_) => write!(schema, " OPTIONAL INT64 {name};"),
-            Values::Levels(_) => write!(schema, " OPTIONAL DOUBLE {name};"),
-            Values::Texts(_) => write!(schema, " OPTIONAL BYTE_ARRAY {name} (UTF8);"),
+    parquet(&columns(result))
+}
+
+/// A table as a Parquet file. Unknown values are null, and short columns are padded.
+///
+/// # Errors
+/// The Parquet writer fails.
+pub fn parquet(columns: &[Column]) -> Result<Vec<u8>, ParquetError> {
+    let fields = columns.iter().map(|Column { name, values }| {
+        let (physical, converted) = match values {
+            Values::Counts(_) => (PhysicalType::INT64, ConvertedType::NONE),
+            Values::Levels(_) => (PhysicalType::DOUBLE, ConvertedType::NONE),
+            Values::Texts(_) => (PhysicalType::BYTE_ARRAY, ConvertedType::UTF8),
         };
-    }
-    schema.push_str(" }");
-    let schema = Arc::new(parse_message_type(&schema)?);
+        Type::primitive_type_builder(name, physical)
+            .with_repetition(Repetition::OPTIONAL)
+            .with_converted_type(converted)
+            .build()
+            .map(Arc::new)
+    });
+    let schema = Type::group_type_builder("series").with_fields(fields.collect::<Result<_, _>>()?);
+    let schema = Arc::new(schema.build()?);
+    let length = row_count(columns);
     let properties = Arc::new(WriterProperties::new());
     let mut writer = SerializedFileWriter::new(Vec::new(), schema, properties)?;
     let mut rows = writer.next_row_group()?;
-    for column in &columns {
+    for column in columns {
         match &column.values {
             // Counts of a result are at most 2^53.
             Values::Counts(values) => {
-                write_column::<Int64Type, _>(&mut rows, values, |value| *value as i64)?;
+                write_column::<Int64Type, _>(&mut rows, length, values, |value| *value as i64)?;
             }
             Values::Levels(values) => {
-                write_column::<DoubleType, _>(&mut rows, values, |value| *value)?;
+                write_column::<DoubleType, _>(&mut rows, length, values, |value| *value)?;
             }
             Values::Texts(values) => {
                 let bytes = |value: &String| ByteArray::from(value.as_str());
-                write_column::<ByteArrayType, _>(&mut rows, values, bytes)?;
+                write_column::<ByteArrayType, _>(&mut rows, length, values, bytes)?;
             }
         }
     }
@@ -97,6 +111,7 @@ pub fn series_parquet(result: &RunResult) -> Result<Vec<u8>, ParquetError> {
 /// Writes the next column: its values, and in which rows they stand.
 fn write_column<T: DataType, V>(
     rows: &mut SerializedRowGroupWriter<'_, Vec<u8>>,
+    length: usize,
     values: &[Option<V>],
     typed: impl Fn(&V) -> T::T,
 ) -> Result<(), ParquetError> {
@@ -104,9 +119,12 @@ fn write_column<T: DataType, V>(
         return Ok(());
     };
     let known: Vec<T::T> = values.iter().flatten().map(typed).collect();
-    let there = values.iter().map(|value| i16::from(value.is_some()));
-    let there: Vec<i16> = there.collect();
-    place.typed::<T>().write_batch(&known, Some(&there), None)?;
+    let levels = values.iter().map(|value| i16::from(value.is_some()));
+    let mut levels: Vec<i16> = levels.collect();
+    levels.resize(length, 0);
+    place
+        .typed::<T>()
+        .write_batch(&known, Some(&levels), None)?;
     place.close()
 }
 
@@ -150,6 +168,29 @@ mod tests {
             }
         }
         assert_eq!(count, result.series.len());
+    }
+
+    #[test]
+    fn any_table_is_exported_and_text_is_never_a_formula() {
+        let table = [
+            Column::numbers("publishers.0.flow", vec![Some(-1.5), Some(f64::NAN)]),
+            Column::texts("@a, b", vec![Some("=1+1".to_owned())]),
+        ];
+        assert_eq!(csv(&table), "publishers.0.flow,\"'@a, b\"\n-1.5,'=1+1\n,\n");
+        let reader =
+            SerializedFileReader::new(bytes::Bytes::from(parquet(&table).unwrap())).unwrap();
+        let rows: Vec<String> = reader
+            .get_row_iter(None)
+            .unwrap()
+            .map(|row| row.unwrap().to_string())
+            .collect();
+        assert_eq!(
+            rows,
+            [
+                "{publishers.0.flow: -1.5, @a, b: \"=1+1\"}",
+                "{publishers.0.flow: null, @a, b: null}"
+            ]
+        );
     }
 
     #[test]

@@ -6,13 +6,44 @@ use crate::RunResult;
 use crate::at_work::faults_at_work;
 use tidegate_observe::measure::{ApiSeries, LatencySeries, MOMENTS, ServerSeries, rounded};
 
-/// A column of the table.
-pub(super) struct Column {
+/// A named column of a table to export. `None` is an unknown value.
+#[derive(Clone, Debug)]
+pub struct Column {
     pub(super) name: String,
     pub(super) values: Values,
 }
 
+impl Column {
+    /// A column of numbers. Those that are not finite are unknown.
+    pub fn numbers(name: &str, mut values: Vec<Option<f64>>) -> Self {
+        for value in &mut values {
+            value.take_if(|number| !number.is_finite());
+        }
+        Self {
+            name: name.to_owned(),
+            values: Values::Levels(values),
+        }
+    }
+
+    /// A column of strings.
+    pub fn texts(name: &str, values: Vec<Option<String>>) -> Self {
+        Self {
+            name: name.to_owned(),
+            values: Values::Texts(values),
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        match &self.values {
+            Values::Counts(values) => values.len(),
+            Values::Levels(values) => values.len(),
+            Values::Texts(values) => values.len(),
+        }
+    }
+}
+
 /// An entry for each interval; none where it is not known, or nothing happened that has one.
+#[derive(Clone, Debug)]
 pub(super) enum Values {
     Counts(Vec<Option<u64>>),
     Levels(Vec<Option<f64>>),

@@ -1,0 +1,118 @@
+//! One side of a comparison, reduced run by run to what the statistics need.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tidegate_observe::measure::{LatencyHistogram, latency_histogram};
+
+use super::{Metric, Side, SideSummary};
+use crate::set::{SetWarning, merge, tally};
+use crate::{RunResult, World};
+
+/// The number of runs that are kept whole, for charts.
+const SAMPLE_RUNS: usize = 50;
+
+/// A [`Side`] that takes about 200 bytes per run, so that large sets can be streamed into it.
+#[derive(Debug)]
+pub struct SideDigest {
+    pub(super) summary: SideSummary,
+    pub(super) sample: Vec<RunResult>,
+    values: BTreeMap<Metric, Vec<f64>>,
+    pub(super) ack_latency: LatencyHistogram,
+    pub(super) response_time: LatencyHistogram,
+    pub(super) open_loop: bool,
+    pub(super) partial: u64,
+    pub(super) other_settings: u64,
+    pub(super) duplicates: u64,
+    /// The seeds and lanes simulated so far, by config hash.
+    simulated: BTreeSet<(Box<str>, u64, Option<u8>)>,
+}
+
+impl SideDigest {
+    /// Creates a side without runs.
+    pub fn new(name: &str) -> Self {
+        Self {
+            summary: SideSummary {
+                name: name.to_owned(),
+                world: World::Sim,
+                runs: 0,
+                unexpected: 0,
+                warnings: Vec::new(),
+            },
+            sample: Vec::new(),
+            values: BTreeMap::new(),
+            ack_latency: latency_histogram(),
+            response_time: latency_histogram(),
+            open_loop: false,
+            partial: 0,
+            other_settings: 0,
+            duplicates: 0,
+            simulated: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn of(side: &Side) -> Self {
+        let mut digest = Self::new(&side.name);
+        side.runs.iter().for_each(|run| digest.add(run));
+        digest
+    }
+
+    /// Adds a run.
+    pub fn add(&mut self, run: &RunResult) {
+        if self.sample.len() < SAMPLE_RUNS {
+            self.sample.push(run.clone());
+        }
+        self.summary.world = self.sample[0].world;
+        self.summary.runs += 1;
+        self.summary.unexpected += u64::from(!run.expected);
+        tally(&mut self.summary.warnings, run);
+        for metric in Metric::ALL {
+            self.values
+                .entry(metric)
+                .or_default()
+                .extend(metric.of(run));
+        }
+        // Damaged histograms are rejected when a result is read.
+        let _ = merge(&mut self.ack_latency, &run.ack_latency_ns);
+        let _ = merge(&mut self.response_time, run.response_time());
+        self.open_loop |= run.is_open_loop();
+        self.partial += u64::from(run.partial);
+        self.other_settings += u64::from(run.config_hash != self.sample[0].config_hash);
+        if run.world == World::Sim {
+            let key = (
+                run.config_hash.as_str().into(),
+                run.seed,
+                run.lane.map(|lane| lane as u8),
+            );
+            self.duplicates += u64::from(!self.simulated.insert(key));
+        }
+    }
+
+    /// The runs to chart. If they are not all runs, the name says so.
+    pub fn into_sample(self) -> Side {
+        let SideSummary { name, runs, .. } = self.summary;
+        let name = match runs > SAMPLE_RUNS as u64 {
+            true => format!("{name} (first {SAMPLE_RUNS})"),
+            false => name,
+        };
+        Side {
+            name,
+            runs: self.sample,
+        }
+    }
+
+    /// A metric's value in each run; empty unless every run measured it.
+    pub(super) fn values(&self, metric: Metric) -> &[f64] {
+        let values = self.values.get(&metric);
+        values
+            .filter(|values| values.len() as u64 == self.summary.runs)
+            .map_or(&[], Vec::as_slice)
+    }
+
+    /// The number of runs with this warning.
+    pub(super) fn warned(&self, code: &str) -> u64 {
+        let mut warnings = self.summary.warnings.iter();
+        warnings
+            .find(|warning| warning.code == code)
+            .map_or(0, |SetWarning { runs, .. }| *runs)
+    }
+}

@@ -1,0 +1,320 @@
+//! Warnings: the ways in which a run did not do, or did not measure, what was asked.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tidegate_model::nats::header::Status;
+use tidegate_observe::measure::GeneratorStats;
+use tidegate_scenario::{Arrival, ClientKind, MomentShare, Publishers};
+
+use crate::RunResult;
+use crate::load::Shortfall;
+use crate::text::{byte_size, count, duration, percent};
+
+/// A reason not to take a result at face value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Warning {
+    /// A stable identifier, such as `load-not-carried`, as listed in `expect.warnings`.
+    pub code: String,
+    /// What happened. The wording may change between versions.
+    pub message: String,
+}
+
+impl Warning {
+    /// Open-loop publishers ended with a significant backlog.
+    pub const LOAD_NOT_CARRIED: &str = "load-not-carried";
+    /// Acknowledged messages are not in the stream.
+    pub const ACKNOWLEDGED_LOSS: &str = "acknowledged-loss";
+    /// Other published messages are not in the stream.
+    pub const UNACKNOWLEDGED_LOSS: &str = "unacknowledged-loss";
+    /// A fault never fired, or fired after the load had ended.
+    pub const FAULT_WITHOUT_EFFECT: &str = "fault-without-effect";
+    /// The measurement window contains no samples.
+    pub const NOTHING_MEASURED: &str = "nothing-measured";
+    /// A default ended the load before the end of its schedule.
+    pub const LOAD_CUT_SHORT: &str = "load-cut-short";
+    /// The load generator was CPU-bound or starved of CPU.
+    pub const GENERATOR_SATURATED: &str = "generator-saturated";
+    /// Publishers may have more in flight than the ingest queue holds.
+    pub const WINDOW_EXCEEDS_QUEUE: &str = "window-exceeds-queue";
+
+    /// The codes that fail a run from scenario format 2 on.
+    pub(crate) const SEVERE: [&str; 2] = [Self::LOAD_NOT_CARRIED, Self::ACKNOWLEDGED_LOSS];
+
+    /// Creates a warning.
+    pub fn new(code: &str, message: impl Into<String>) -> Self {
+        Self {
+            code: code.to_owned(),
+            message: message.into(),
+        }
+    }
+}
+
+impl std::fmt::Display for Warning {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", self.code, self.message)
+    }
+}
+
+impl RunResult {
+    /// Whether the run has a warning with this code.
+    pub fn has_warning(&self, code: &str) -> bool {
+        self.warnings.iter().any(|warning| warning.code == code)
+    }
+
+    /// Turns every warning that `expect.warnings` does not permit into an unmet expectation.
+    pub fn fail_on_warnings(&mut self) {
+        self.fail_on(|_| true);
+    }
+
+    pub(crate) fn fail_on(&mut self, fails: impl Fn(&str) -> bool) {
+        for warning in &self.warnings {
+            let is_permitted = self.config.expect.warnings.contains(&warning.code);
+            let unmet = warning.to_string();
+            if fails(&warning.code) && !is_permitted && !self.unmet.contains(&unmet) {
+                self.unmet.push(unmet);
+                self.expected = false;
+            }
+        }
+    }
+}
+
+/// The warnings of a run: at most one per code, most serious first.
+pub(crate) fn detect(run: &RunResult) -> Vec<Warning> {
+    let generator = run.generator.as_ref().and_then(GeneratorStats::objection);
+    [
+        (Warning::ACKNOWLEDGED_LOSS, acknowledged_loss(run)),
+        (Warning::LOAD_NOT_CARRIED, load_not_carried(run)),
+        (Warning::UNACKNOWLEDGED_LOSS, unacknowledged_loss(run)),
+        (Warning::NOTHING_MEASURED, nothing_measured(run)),
+        (Warning::GENERATOR_SATURATED, generator),
+        (Warning::FAULT_WITHOUT_EFFECT, fault_without_effect(run)),
+        (Warning::LOAD_CUT_SHORT, load_cut_short(run)),
+        (Warning::WINDOW_EXCEEDS_QUEUE, window_exceeds_queue(run)),
+    ]
+    .into_iter()
+    .filter_map(|(code, message)| Some(Warning::new(code, message?)))
+    .collect()
+}
+
+/// `90 of 100 offered messages (90 %)`.
+fn part_of(part: u64, whole: u64, kind: &str) -> String {
+    let share = percent(part as f64 / whole.max(1) as f64);
+    format!(
+        "{} of {} {kind} messages ({share})",
+        count(part),
+        count(whole)
+    )
+}
+
+/// The first three findings, and the number of others.
+fn listed(mut findings: impl Iterator<Item = String>) -> Option<String> {
+    let first = findings.by_ref().take(3).collect::<Vec<_>>().join("; ");
+    match findings.count() {
+        0 => (!first.is_empty()).then_some(first),
+        more => Some(format!("{first}; and {more} more")),
+    }
+}
+
+fn load_not_carried(run: &RunResult) -> Option<String> {
+    Some(match run.shortfall()? {
+        Shortfall::Unsent { unsent, offered } => format!(
+            "{} were never sent, so the latencies understate the delay",
+            part_of(unsent, offered, "offered")
+        ),
+        Shortfall::Late { lag_ns } => format!(
+            "publishers could not sustain the offered rate and finished {} behind schedule",
+            duration(lag_ns)
+        ),
+    })
+}
+
+/// After a power loss only a lower bound is known: the loss in excess of all unacknowledged messages.
+fn acknowledged_lost(run: &RunResult) -> u64 {
+    let totals = &run.totals;
+    let unacknowledged = totals.published.saturating_sub(totals.acknowledged);
+    let at_least = totals.lost.unwrap_or(0).saturating_sub(unacknowledged);
+    totals.acknowledged_lost.unwrap_or(at_least)
+}
+
+fn acknowledged_loss(run: &RunResult) -> Option<String> {
+    let lost = acknowledged_lost(run);
+    let bound = run.totals.acknowledged_lost.map_or("at least ", |_| "");
+    (lost > 0).then(|| {
+        format!(
+            "{bound}{} were lost",
+            part_of(lost, run.totals.acknowledged, "acknowledged")
+        )
+    })
+}
+
+fn unacknowledged_loss(run: &RunResult) -> Option<String> {
+    let totals = &run.totals;
+    let lost = totals.lost.map_or(totals.missing, |lost| {
+        lost.saturating_sub(acknowledged_lost(run))
+    });
+    let how = match (totals.lost, totals.acknowledged_lost) {
+        (None, _) => "reported missing",
+        _ if run.is_fire_and_forget() => "lost; fire-and-forget publishers are not notified",
+        (_, None) => "lost and may not have been acknowledged",
+        (_, Some(_)) => "lost without being acknowledged",
+    };
+    (lost > 0).then(|| {
+        format!(
+            "{} were {how}",
+            part_of(lost, totals.published, "published")
+        )
+    })
+}
+
+fn nothing_measured(run: &RunResult) -> Option<String> {
+    let has_latency = run.latency().count > 0;
+    let reason = if run.totals.published == 0 {
+        "no message was published"
+    } else if !has_latency && run.throughput.published_per_second == 0.0 {
+        "no message was published in the measurement window; shorten `warm_up` or run for longer"
+    } else if !has_latency && !run.is_fire_and_forget() {
+        "no message in the measurement window was acknowledged"
+    } else if !run.config.probes.is_empty() && run.api_calls.values().all(|calls| calls.asked == 0)
+    {
+        "no API probe was sent in the measurement window"
+    } else {
+        return None;
+    };
+    Some(reason.to_owned())
+}
+
+fn fault_without_effect(run: &RunResult) -> Option<String> {
+    let end = run.window.until_ns;
+    // After the last batch, a fault can still affect probes and stored messages.
+    let matters_later =
+        !run.config.probes.is_empty() || run.totals.lost.is_some_and(|lost| lost > 0);
+    listed(
+        run.config
+            .faults
+            .iter()
+            .enumerate()
+            .filter_map(|(index, fault)| {
+                let times = run
+                    .faults
+                    .iter()
+                    .find(|times| times.fault as usize == index);
+                let what = match (times.and_then(|times| times.at_ns.first()), fault.from) {
+                    (None, Some(from)) if from.0.as_nanos() >= end => {
+                        format!(
+                            "never fired: it was due at {from}, but the load ended at {}",
+                            duration(end)
+                        )
+                    }
+                    (None, _) => "never fired".to_owned(),
+                    (Some(at), Some(_)) if *at > end && !matters_later => {
+                        format!("fired after the load had ended at {}", duration(end))
+                    }
+                    (Some(_), _) => return None,
+                };
+                Some(format!("fault {index} ({}) {what}", fault.action.word()))
+            }),
+    )
+}
+
+fn load_cut_short(run: &RunResult) -> Option<String> {
+    listed(run.measured_groups().filter_map(|(measured, settings)| {
+        let [group] = settings else { return None };
+        let limit = u64::from(group.count) * u64::from(group.messages);
+        // From format 2 on, only a limit that the file states can override `stop` or a replay file.
+        let is_stated = run.config.format >= 2 && (group.stop.is_some() || group.timestamps.is_some());
+        if group.batches != 1 || measured.published < limit || is_stated {
+            return None;
+        }
+        let end = run.last_sent_ns(measured);
+        Some(format!(
+            "group \"{}\" ended at {}, before {}, because of `messages = {}` and the default `batches = 1`; \
+             set `batches = 0` with `stop`, or raise `messages`",
+            group.name,
+            duration(end),
+            unreached(group, end, limit)?,
+            group.messages
+        ))
+    }))
+}
+
+/// The part of a group's schedule that was still ahead when it had sent `sent` messages at `end_ns`.
+fn unreached(group: &Publishers, end_ns: u64, sent: u64) -> Option<String> {
+    let interval = group
+        .rate_per_second
+        .map_or(0.0, |rate| f64::from(group.burst) / rate * 1e9);
+    let is_ahead = |ns: u64| end_ns as f64 + interval < 0.95 * ns as f64;
+    if let Some(stop) = group.stop {
+        return is_ahead(stop.0.as_nanos()).then(|| format!("`stop = \"{stop}\"`"));
+    }
+    if group.messages != Publishers::default().messages {
+        return None;
+    }
+    if let Some(last) = group.rates.last() {
+        return is_ahead(group.start.0.as_nanos() + last.at.0.as_nanos())
+            .then(|| "its last rate change".to_owned());
+    }
+    let copies = match group.timestamps.as_ref()?.read().share {
+        MomentShare::Copy => u64::from(group.count),
+        MomentShare::Deal => 1,
+    };
+    (group.moments.as_ref()?.ns.len() as u64 * copies > sent)
+        .then(|| "the end of its replay file".to_owned())
+}
+
+fn window_exceeds_queue(run: &RunResult) -> Option<String> {
+    let (config, totals) = (&run.config, &run.totals);
+    let server = config.server.clone().unwrap_or_default();
+    let publishers = config.publishers.iter().map(|group| u64::from(group.count));
+    let streams = u64::from(config.stream.count).min(publishers.sum()).max(1);
+    let fast = config
+        .publishers
+        .iter()
+        .filter(|group| group.client.is_fast_ingest());
+    let batches = fast
+        .map(|group| u64::from(group.count))
+        .sum::<u64>()
+        .div_ceil(streams);
+    let flow_share = (u64::from(server.flow_total) / batches.max(1)).max(1);
+    let mean_size = totals.published_bytes.checked_div(totals.published)?;
+    // An open loop fills its window only under overload.
+    let overflowed = totals.errors.contains_key(&Status::TOO_MANY_REQUESTS.code);
+    let (mut messages, mut bytes) = (0_u64, 0_u64);
+    for group in config
+        .publishers
+        .iter()
+        .filter(|group| overflowed || group.arrival == Arrival::Closed)
+    {
+        let window = match group.client {
+            ClientKind::JetstreamAsync => u64::from(group.in_flight.unwrap_or(256)),
+            ClientKind::JetstreamSync => 1,
+            client if client.is_fast_ingest() => {
+                flow_share.min(group.flow.into()) * u64::from(group.outstanding_acks)
+            }
+            _ => 0,
+        };
+        let in_flight = window.min(group.messages.into()) * u64::from(group.count);
+        messages += in_flight;
+        bytes += in_flight
+            * mean_size
+                .max(group.payload.smallest().0)
+                .min(group.largest_payload().0);
+    }
+    let (messages, bytes) = (messages / streams, bytes / streams);
+    let (windows, queue) = if bytes > server.ingest_bytes.0 {
+        (byte_size(bytes), byte_size(server.ingest_bytes.0))
+    } else if messages > u64::from(server.ingest_messages) {
+        (
+            format!("{} messages", count(messages)),
+            count(server.ingest_messages.into()),
+        )
+    } else {
+        return None;
+    };
+    let assumed = config.server.as_ref().map_or(" by default", |_| "");
+    Some(format!(
+        "the publishers' windows (up to {windows}) exceed the stream's ingest queue ({queue}{assumed}), which \
+         drops messages with status 429 when full; lower `flow`, `outstanding_acks` or `in_flight`"
+    ))
+}
