@@ -124,6 +124,64 @@ impl<'de> Deserialize<'de> for FirstOf {
     }
 }
 
+/// Moves an existing default folder to the first free name of `FOLDER.1`, `FOLDER.2` and so on, and
+/// returns that name. Files that are still being written stay where they are.
+///
+/// # Errors
+/// The folder cannot be moved.
+pub(super) fn move_aside(folder: &Path) -> Result<Option<PathBuf>, Failure> {
+    if !folder.is_dir() {
+        return Ok(None);
+    }
+    let moved = || -> std::io::Result<Option<PathBuf>> {
+        let mut entries = folder.read_dir()?.collect::<Result<Vec<_>, _>>()?;
+        entries.retain(|entry| {
+            !entry
+                .file_name()
+                .to_string_lossy()
+                .starts_with(".tidegate-")
+        });
+        if entries.is_empty() {
+            return Ok(None);
+        }
+        let name = folder.file_name().unwrap_or_default().to_string_lossy();
+        let aside = free_name(|number| folder.with_file_name(format!("{name}.{number}")));
+        std::fs::create_dir(&aside)?;
+        for entry in entries {
+            std::fs::rename(entry.path(), aside.join(entry.file_name()))?;
+        }
+        // This fails, as it should, if a file stayed behind.
+        let _ = std::fs::remove_dir(folder);
+        Ok(Some(aside))
+    };
+    moved().map_err(|error| cannot_move(folder, &error))
+}
+
+/// Renames the result file in a folder that the user chose to `result.N.json`, and returns that path.
+///
+/// # Errors
+/// The file cannot be renamed.
+pub(super) fn move_result_aside(folder: &Path) -> Result<PathBuf, Failure> {
+    let aside = free_name(|number| folder.join(format!("result.{number}.json")));
+    std::fs::rename(folder.join(RESULT_FILE), &aside)
+        .map_err(|error| cannot_move(folder, &error))?;
+    Ok(aside)
+}
+
+fn free_name(numbered: impl Fn(u64) -> PathBuf) -> PathBuf {
+    (1..u64::MAX)
+        .map(numbered)
+        .find(|path| path.symlink_metadata().is_err())
+        .expect("a folder has fewer than 2^64 entries")
+}
+
+fn cannot_move(folder: &Path, error: &std::io::Error) -> Failure {
+    Failure::Surroundings(format!(
+        "{}: cannot move the previous result aside: {error}; choose another folder with --out DIR",
+        folder.display()
+    ))
+}
+
 /// The folder of the results. One that was made for them goes again if nothing came into it.
 pub(super) struct Folder {
     /// Where it is.

@@ -6,10 +6,12 @@ use std::fs::File;
 use std::io::{self, BufWriter, Seek as _, Write};
 use std::path::Path;
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use super::exit::Failure;
-use super::folder::{Folder, Ran};
-use super::print;
+use super::folder::{Folder, Ran, move_aside, move_result_aside};
 use super::report::{ChartFiles, write_run};
+use super::{print, results};
 use crate::report::{self, AtomicFile, ResultFile, RunResult, SetTable, SetWriter};
 
 /// Failed runs named on the terminal.
@@ -34,6 +36,54 @@ pub(super) struct Output {
     /// Nothing goes to a folder with `--json` alone.
     folder: Option<Folder>,
     json: bool,
+    replacement: Replacement,
+}
+
+/// Decides what happens to a result that is already in the folder.
+#[derive(Clone, Copy)]
+struct Replacement {
+    is_default_folder: bool,
+    /// The [`fingerprint`] of the new runs.
+    fingerprint: Option<u64>,
+}
+
+/// Extends a hash that identifies a sequence of runs. `None` once a run is not reproducible.
+fn fingerprint(so_far: Option<u64>, run: &RunResult) -> Option<u64> {
+    let identity = (
+        &run.tool_version,
+        &run.config_hash,
+        run.seed,
+        run.trace_hash.as_ref()?,
+    );
+    Some(xxh3_64_with_seed(
+        format!("{identity:?}").as_bytes(),
+        so_far?,
+    ))
+}
+
+impl Replacement {
+    /// Moves the previous result aside, unless the new one reproduces it.
+    fn keep_previous(self, folder: &Folder) -> Result<(), Failure> {
+        if !folder.result().is_file() {
+            return Ok(());
+        }
+        let mut previous = Some(0);
+        let read = results::for_each_run(&[folder.result()], |run| {
+            previous = fingerprint(previous, &run);
+            Ok(())
+        });
+        if read.is_ok() && previous.is_some() && previous == self.fingerprint {
+            return Ok(());
+        }
+        let aside = match self.is_default_folder {
+            true => move_aside(&folder.path)?,
+            false => Some(move_result_aside(&folder.path)?),
+        };
+        if let Some(aside) = aside {
+            print::note(&format!("moved the previous result to {}", aside.display()));
+        }
+        Ok(())
+    }
 }
 
 enum Kept {
@@ -84,6 +134,10 @@ impl Output {
             kept,
             folder,
             json: wanted.json,
+            replacement: Replacement {
+                is_default_folder: wanted.folder.is_none(),
+                fingerprint: Some(0),
+            },
         })
     }
 
@@ -92,6 +146,7 @@ impl Output {
     /// # Errors
     /// It cannot be written.
     pub(super) fn add(&mut self, result: RunResult) -> Result<(), Failure> {
+        self.replacement.fingerprint = fingerprint(self.replacement.fingerprint, &result);
         match &mut self.kept {
             Kept::One(kept) => *kept = Some(Box::new(result)),
             Kept::Several(several) => {
@@ -108,7 +163,12 @@ impl Output {
     /// # Errors
     /// Something cannot be written; what can be is.
     pub(super) fn finish(self, partial: bool) -> Result<Written, Failure> {
-        let Self { folder, json, kept } = self;
+        let Self {
+            folder,
+            json,
+            kept,
+            replacement,
+        } = self;
         let left = folder.as_ref().map_or_else(
             || "on stdout".to_owned(),
             |folder| format!("in {}", folder.path.display()),
@@ -117,8 +177,10 @@ impl Output {
             // Nothing was measured: nothing is left, no folder either.
             Kept::One(None) => return Ok(Written::default()),
             Kept::Several(several) if several.writer.runs() == 0 => return Ok(Written::default()),
-            Kept::One(Some(result)) => finish_one(folder.as_ref(), json, result)?,
-            Kept::Several(several) => finish_several(folder.as_ref(), json, *several, partial)?,
+            Kept::One(Some(result)) => finish_one(folder.as_ref(), replacement, json, result)?,
+            Kept::Several(several) => {
+                finish_several(folder.as_ref(), replacement, json, *several, partial)?
+            }
         };
         if !json {
             print::out(&format!("\nresults {left}\n"))?;
@@ -134,6 +196,7 @@ impl Output {
 
 fn finish_one(
     folder: Option<&Folder>,
+    replacement: Replacement,
     json: bool,
     result: Box<RunResult>,
 ) -> Result<Vec<String>, Failure> {
@@ -146,6 +209,7 @@ fn finish_one(
     // The result first: nothing that fails later may cost what was measured. And the user sees it
     // even where it cannot be written.
     let kept = folder.map_or(Ok(()), |folder| {
+        replacement.keep_previous(folder)?;
         ResultFile::Run(result.clone())
             .write(&folder.result())
             .map_err(|error| cannot_write(Some(folder), &error))?;
@@ -162,6 +226,7 @@ fn finish_one(
 
 fn finish_several(
     folder: Option<&Folder>,
+    replacement: Replacement,
     json: bool,
     several: Several,
     partial: bool,
@@ -179,6 +244,7 @@ fn finish_several(
     } else {
         print::out(&several.table.finish(&summary))
     };
+    folder.map_or(Ok(()), |folder| replacement.keep_previous(folder))?;
     // The file stands whether or not anybody could be told.
     match spool {
         Spool::Beside(file) => file.commit().map_err(cannot)?,
