@@ -98,6 +98,13 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
         }
     }
 
+    /// See [`Publisher::with_ping_interval`].
+    #[must_use]
+    pub fn with_ping_interval(mut self, interval: Option<Time>) -> Self {
+        self.machine = self.machine.with_ping_interval(interval);
+        self
+    }
+
     /// Publishes until the batch is over, which is the error.
     async fn play(&mut self, source: &mut impl Source) -> Result<Infallible, BatchEnd> {
         let mut now = self.emitter.now();

@@ -81,6 +81,7 @@ pub struct Plan {
     messages: u32,
     batches: u32,
     commit: Commit,
+    ping_interval: Option<Time>,
     pauses: Vec<Pause>,
     stop: Time,
     absences: Option<Absences>,
@@ -170,6 +171,7 @@ impl Plan {
             messages,
             batches: group.batches,
             commit: group.commit,
+            ping_interval: group.ping_interval.map(|interval| interval.0),
             pauses,
             stop: stop.unwrap_or(Time::NEVER),
             absences: Absences::of(group, start),
@@ -195,6 +197,11 @@ impl Plan {
     /// How its batches end.
     pub const fn commit(&self) -> Commit {
         self.commit
+    }
+
+    /// Time between pings while the core client waits for a reply, if the scenario sets it.
+    pub const fn ping_interval(&self) -> Option<Time> {
+        self.ping_interval
     }
 
     /// What to do at `now`. A message is handed out once: the plan has moved on.
@@ -894,5 +901,19 @@ mod tests {
             .map(|(plan, group)| (plan.publisher().0, group.name.as_str()))
             .collect();
         assert_eq!(found, [(0, "publishers"), (1, "publishers"), (2, "b")]);
+    }
+
+    #[test]
+    fn the_largest_declared_counts_are_never_iterated() {
+        let mut plan = plan(&Publishers {
+            arrival: Arrival::Constant,
+            rate_per_second: Some(1e7),
+            messages: u32::MAX,
+            batches: u32::MAX,
+            stop: Some(Span(Time::from_secs(86_400))),
+            ..Publishers::default()
+        });
+        assert_eq!(plan.step(Time::from_secs(86_400)), Step::Done);
+        assert_eq!(plan.withheld(Time::NEVER), 864_000_000_000);
     }
 }

@@ -199,11 +199,12 @@ impl<'w, W: World> Runner<'w, W> {
             world: self.world,
             sent: Rc::clone(&self.sent),
         };
+        let ping_interval = self.plan.ping_interval();
         let (jetstream, code) = match &self.carrier {
             Transport::Nats(jetstream, code) => (&**jetstream, *code),
             Transport::Cable(raw) => {
                 return match CoreClient::open_on_cable(raw, &self.settings, &ear) {
-                    Ok(client) => client.publish(self).await,
+                    Ok(client) => client.with_ping_interval(ping_interval).publish(self).await,
                     Err(end) => end,
                 };
             }
@@ -217,7 +218,7 @@ impl<'w, W: World> Runner<'w, W> {
                 }
             }
             ClientCode::Core => match CoreClient::open(&connection, &self.settings, &ear).await {
-                Ok(client) => client.publish(self).await,
+                Ok(client) => client.with_ping_interval(ping_interval).publish(self).await,
                 Err(end) => end,
             },
             ClientCode::Atomic => {

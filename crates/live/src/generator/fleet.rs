@@ -498,3 +498,81 @@ fn make_room_for_connections(count: u64, descriptors: u64) -> Result<(), LiveErr
         ),
     ))
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+
+    use super::*;
+    use tidegate_scenario::Scenario;
+
+    const HEADER: &str = "format = 1\nabout = \"Fleet.\"\n[[publishers]]\n";
+
+    struct Sizes(Vec<u32>);
+
+    impl Observer for Sizes {
+        fn see(&mut self, _: Time, event: &Event) {
+            if let Event::Published {
+                operation, bytes, ..
+            } = *event
+                && operation.stores()
+            {
+                self.0.push(bytes);
+            }
+        }
+    }
+
+    /// Publishes to `url` until the scenario or `stop` ends, and returns the payload sizes.
+    async fn publish(
+        scenario: &Scenario,
+        url: String,
+        stop: impl Future<Output = LiveError>,
+    ) -> Vec<u32> {
+        let settings = &scenario.settings;
+        let connector = Connector::new(&[url]).unwrap();
+        let fleet = Fleet::connect(settings, "", Seed(1), 1, &connector)
+            .await
+            .unwrap();
+        let mut interrupts = Interrupts::from_channel(tokio::sync::broadcast::channel(1).1);
+        let mut sizes = Sizes(Vec::new());
+        {
+            let observers: &mut [&mut dyn Observer] = &mut [&mut sizes];
+            let world = LiveWorld::new(settings, observers);
+            let run = fleet.run(settings, &world, stop, &mut interrupts);
+            tokio::time::timeout(Duration::from_secs(120), run)
+                .await
+                .unwrap();
+        }
+        sizes.0
+    }
+
+    /// With the default interval the first ping would take 20 minutes.
+    #[tokio::test]
+    async fn a_silent_server_is_pinged_at_the_configured_interval() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("nats://{}", listener.local_addr().unwrap());
+        let server = tokio::spawn(async move {
+            let (reader, mut writer) = listener.accept().await.unwrap().0.into_split();
+            let info = b"INFO {\"version\":\"2.15.1\",\"max_payload\":1024}\r\nPONG\r\n";
+            writer.write_all(info).await.unwrap();
+            let mut lines = BufReader::new(reader).lines();
+            for _ in 0..5 {
+                while !lines
+                    .next_line()
+                    .await
+                    .unwrap()
+                    .unwrap()
+                    .ends_with(".1.4.$FI 0")
+                {}
+            }
+            LiveError::Stopped
+        });
+        let text =
+            format!("{HEADER}payload = \"0B\"\nack_timeout = \"1h\"\nping_interval = \"2ms\"\n");
+        let scenario = Scenario::parse("pings.toml", &text).unwrap();
+        assert_eq!(
+            publish(&scenario, url, async { server.await.unwrap() }).await,
+            [0]
+        );
+    }
+}

@@ -218,7 +218,8 @@ impl Host {
         let home = self.subjects[planned.subject as usize];
         self.open = Some(Open {
             number,
-            core: Publisher::new(Arc::clone(settings)),
+            core: Publisher::new(Arc::clone(settings))
+                .with_ping_interval(self.plan.ping_interval()),
             planned: None,
             home,
         });

@@ -25,6 +25,8 @@ const BATCH_UNKNOWN: u16 = 10_208;
 pub struct Publisher {
     /// Shared by the batches of a group.
     settings: Arc<Settings>,
+    /// Overrides the default time between pings.
+    ping_interval: Option<Time>,
     window: Window,
     /// Highest batch sequence sent, an EOB not counted.
     sent: BatchSequence,
@@ -70,12 +72,21 @@ impl Publisher {
         let window = Window::new(settings.flow, settings.outstanding_acks);
         Self {
             settings,
+            ping_interval: None,
             window,
             sent: BatchSequence(0),
             last_sent: Time::ZERO,
             noted: Noted::NOTHING,
             state: State::Idle,
         }
+    }
+
+    /// Sets the time between pings while waiting for a reply. `None` keeps the default: a third of the ack
+    /// timeout, but at least [`Profile::ping_interval_min`].
+    #[must_use]
+    pub const fn with_ping_interval(mut self, interval: Option<Time>) -> Self {
+        self.ping_interval = interval;
+        self
     }
 
     /// Highest batch sequence sent, an EOB not counted.
@@ -129,7 +140,8 @@ impl Publisher {
     /// A third of the ack timeout; clients may have a floor.
     fn ping_interval(&self) -> Time {
         let third = Time::from_nanos(self.settings.ack_timeout.as_nanos() / 3);
-        third.max(self.settings.profile.ping_interval_min)
+        let default = third.max(self.settings.profile.ping_interval_min);
+        self.ping_interval.unwrap_or(default)
     }
 
     /// Takes an offer: sends it, or holds it behind a gate that stands before the send.
@@ -429,6 +441,7 @@ impl Machine for Publisher {
 
     fn wake(&mut self, now: Time, out: &mut dyn Sink<Action>) {
         let interval = self.ping_interval();
+        let is_custom = self.ping_interval.is_some();
         let noted = self.noted_end();
         if let Some(wait) = self.current_wait() {
             if now >= wait.deadline {
@@ -438,8 +451,10 @@ impl Machine for Publisher {
                 };
                 self.end(outcome, code, None, out);
             } else if now >= wait.next_ping {
+                // With a short custom interval, catching up after a late wake-up would send a burst.
+                let from = if is_custom { now } else { wait.next_ping };
                 // The last third ends in the deadline, not in a ping: thirds are rounded down.
-                let next = wait.next_ping + interval.max(Time::from_nanos(1));
+                let next = from + interval.max(Time::from_nanos(1));
                 wait.next_ping = if next + Time::from_nanos(2) >= wait.deadline {
                     Time::NEVER
                 } else {

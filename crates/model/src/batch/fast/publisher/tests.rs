@@ -746,3 +746,19 @@ fn the_rust_client_waits_for_replies_without_pings() {
     scene.step(Input::CommitEob);
     assert_eq!(scene.publisher.due(), Time::from_secs(3));
 }
+
+#[test]
+fn a_custom_ping_interval_skips_missed_pings_and_keeps_the_deadline() {
+    let ms = Time::from_millis;
+    let mut scene = Scene::new(10, 2, GapMode::Fail, Profile::ADR);
+    scene.publisher = scene.publisher.with_ping_interval(Some(ms(200)));
+    scene.step(Input::Offer);
+    let ping = vec![publish(Operation::Ping, 1)];
+    assert_eq!(scene.wake(), (ms(200), ping.clone()));
+    scene.publisher.wake(ms(2_650), &mut Vec::new());
+    assert_eq!(scene.wake(), (ms(2_850), ping));
+    assert_eq!(
+        scene.wake(),
+        (ms(3_000), vec![ended(Outcome::TimedOut, 0, 0, None)])
+    );
+}
