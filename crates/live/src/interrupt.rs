@@ -1,5 +1,7 @@
 //! Requests to end a live run early: signals, or messages on a channel.
 
+use std::process::Command;
+
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
@@ -19,13 +21,28 @@ enum Source {
 
 /// Whether SIGHUP is to end a run: not where it was ignored from the start, as `nohup` has it.
 pub fn hangup_counts() -> bool {
-    // The signals that a process ignores, in hexadecimal; the lowest bit is SIGHUP, which is 1.
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status
+    #[cfg(target_os = "linux")]
+    if let Some(mask) = ignored_signals() {
+        return mask & 1 == 0;
+    }
+    !survives_hangup(&mut Command::new("sh"))
+}
+
+/// The mask of signals that this process ignores. The lowest bit is SIGHUP.
+#[cfg(target_os = "linux")]
+fn ignored_signals() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let mask = status
         .lines()
-        .find_map(|line| line.strip_prefix("SigIgn:"))
-        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_none_or(|mask| mask & 1 == 0)
+        .find_map(|line| line.strip_prefix("SigIgn:"))?;
+    u64::from_str_radix(mask.trim(), 16).ok()
+}
+
+/// A child inherits ignored signals, so a shell survives its own SIGHUP only if its parent ignores it.
+/// Unlike `sigaction`, this needs no unsafe code.
+fn survives_hangup(shell: &mut Command) -> bool {
+    let output = shell.args(["-c", "kill -s HUP $$"]).output();
+    output.is_ok_and(|output| output.status.success())
 }
 
 impl Interrupts {
@@ -75,5 +92,16 @@ async fn hung_up(hangup: &mut Option<Signal>) {
     match hangup {
         Some(hangup) => drop(hangup.recv().await),
         None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_portable_check_detects_nohup() {
+        assert!(survives_hangup(Command::new("nohup").arg("sh")));
+        assert_eq!(survives_hangup(&mut Command::new("sh")), !hangup_counts());
     }
 }

@@ -149,8 +149,12 @@ mod tests {
             measured.unwrap().unwrap()
         };
         let ceiling = measure().await;
-        // The file asks for two messages a second.
-        assert!(ceiling > 1_000.0, "{ceiling}");
+        assert!(ceiling.is_finite() && ceiling > 0.0, "{ceiling}");
+        let unpaced = &at_full_speed(&scenario.settings).publishers[0];
+        assert_eq!(
+            (unpaced.arrival, unpaced.start.0, unpaced.stop),
+            (Arrival::Closed, Time::ZERO, None)
+        );
         assert_eq!(measure().await, ceiling);
         assert_eq!(ceilings.known.len(), 1);
     }

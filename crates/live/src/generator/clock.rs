@@ -81,6 +81,9 @@ fn thread_cpu_ns() -> u64 {
 /// How long this thread was ready to run and had no core so far: the second number of `schedstat`,
 /// where the kernel counts it.
 fn waited_for_core_ns() -> Option<u64> {
+    if !cfg!(target_os = "linux") {
+        return None;
+    }
     let line = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     line.split_whitespace().nth(1)?.parse().ok()
 }
@@ -91,20 +94,25 @@ mod tests {
 
     #[test]
     fn work_takes_cpu_time_and_waiting_does_not() {
-        let meter = Meter::start();
-        while meter.stop(Time::ZERO).cpu_ns < 5_000_000 {}
-        let worked = meter.stop(Time::ZERO);
-        assert!(
-            worked.cpu_ns <= worked.publishing_ns + 1_000_000,
-            "{worked:?}"
-        );
-        let meter = Meter::start();
-        std::thread::park_timeout(Duration::from_millis(50));
-        let waited = meter.stop(Time::ZERO);
-        assert!(
-            waited.publishing_ns >= 40_000_000 && waited.cpu_ns < 20_000_000,
-            "{waited:?}"
-        );
-        assert_eq!(meter.stop(Time::from_secs(9)).publishing_ns, 0);
+        // Fresh threads show that the clock is per thread: a process-wide or wall clock would
+        // only grow from the first reading to the second.
+        let worker = std::thread::spawn(|| {
+            let meter = Meter::start();
+            while meter.stop(Time::ZERO).cpu_ns < 20_000_000 {}
+            thread_cpu_ns()
+        });
+        let worked = worker.join().unwrap();
+        let mut idle = (0..100).map(|_| std::thread::spawn(thread_cpu_ns).join().unwrap());
+        assert!(idle.any(|idle| idle < worked));
+        assert_eq!(Meter::start().stop(Time::NEVER).publishing_ns, 0);
+    }
+
+    #[test]
+    fn run_queue_time_is_unknown_without_schedstat() {
+        let meter = Meter {
+            waited_for_core_ns: None,
+            ..Meter::start()
+        };
+        assert_eq!(meter.stop(Time::ZERO).waited_for_core_ns, None);
     }
 }

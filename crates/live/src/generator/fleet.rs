@@ -494,7 +494,7 @@ fn make_room_for_connections(count: u64, descriptors: u64) -> Result<(), LiveErr
         format!(
             "this process may open {} files; raise the limit (ulimit -n), or let publishers share \
              connections (live.connections)",
-            limit.current.unwrap_or(0)
+            getrlimit(Resource::Nofile).current.unwrap_or(0)
         ),
     ))
 }

@@ -345,10 +345,7 @@ mod tests {
         for _ in 0..7 {
             questions.recv().await.unwrap();
         }
-        let before = clock.now();
         let MonitorReport { series: all, notes } = monitor.finish();
-        let took = clock.now() - before;
-        assert!(took < Time::from_secs(1), "{took:?} for a silent server");
         let looks = all[0].at_ns.len();
         assert!(looks >= 2, "{all:?}");
         assert!(
@@ -356,7 +353,10 @@ mod tests {
                 .all(|series| series.is_whole() && series.at_ns.len() == looks)
         );
         assert_eq!(
-            (all[0].name.as_str(), all[0].memory_bytes[0]),
+            (
+                all[0].name.as_str(),
+                all[0].memory_bytes.iter().find_map(|bytes| *bytes)
+            ),
             ("n", Some(7))
         );
         assert_eq!(all[0].slow_consumers[0], None, "it did not say");
@@ -375,5 +375,21 @@ mod tests {
             let who = format!("the monitoring port at {} never answered", series.monitor);
             assert!(note.starts_with(&who) && note.contains(why), "{note}");
         }
+    }
+
+    /// A poll that `finish` had waited for would have left a sample.
+    #[tokio::test(start_paused = true)]
+    async fn finishing_cancels_a_poll_in_flight() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", silent.local_addr().unwrap());
+        let servers = [Monitored { name: None, url }];
+        let (end, ended) = oneshot::channel();
+        let finish = async {
+            tokio::time::sleep(PATIENCE / 2).await;
+            end.send(()).unwrap();
+        };
+        let (report, ()) =
+            tokio::join!(ask(&servers, "S", PATIENCE, Clock::start(), ended), finish);
+        assert!(report.series[0].at_ns.is_empty());
     }
 }

@@ -252,14 +252,33 @@ impl Drop for Node {
 
 /// Whether a process is there and has not ended; it is not ours to wait for.
 fn is_alive(pid: u32) -> bool {
-    match fs::read_to_string(format!("/proc/{pid}/stat")) {
-        // The state stands behind the name, in brackets; a zombie has ended.
-        Ok(stat) => stat
+    #[cfg(target_os = "linux")]
+    if let Ok(stat) = fs::read_to_string(format!("/proc/{pid}/stat")) {
+        // The state follows the parenthesised name. A zombie has already exited.
+        return stat
             .rsplit_once(") ")
-            .is_none_or(|(_, rest)| !rest.starts_with('Z')),
-        Err(_) => i32::try_from(pid)
-            .ok()
-            .and_then(Pid::from_raw)
-            .is_some_and(|pid| test_kill_process(pid).is_ok()),
+            .is_none_or(|(_, rest)| !rest.starts_with('Z'));
+    }
+    exists(pid)
+}
+
+/// Portable liveness check. A zombie may count as existing until it is reaped.
+fn exists(pid: u32) -> bool {
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
+    pid.is_some_and(|pid| test_kill_process(pid).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_liveness_checks_see_a_process_exit() {
+        let mut child = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+        let pid = child.id();
+        assert!(is_alive(pid) && exists(pid));
+        // Waiting closes its standard input.
+        child.wait().unwrap();
+        assert!(!is_alive(pid) && !exists(pid));
     }
 }
