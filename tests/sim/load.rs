@@ -55,12 +55,17 @@ fn trace(scenario: &Scenario, lane: Lane) -> Trace {
 #[test]
 fn a_short_ping_interval_shortens_recovery_after_a_leader_change() {
     for lane in LANES {
+        // A ping is needed only if the step-down loses messages, so try several points of the ack cycle.
         let longest_wait = |ping_interval: &str| {
-            let text = format!(
-                "flow = 10\ngap = \"ok\"\nack_timeout = \"15s\"\nmessages = 3000\n{ping_interval}\n\
-                 [stream]\nreplicas = 3\n[[faults]]\naction = \"step-down\"\nfrom = \"20ms\"\n"
-            );
-            trace(&scenario(&text), lane).longest_wait
+            let waits = (20_000..20_800).step_by(200).map(|at| {
+                let text = format!(
+                    "flow = 10\noutstanding_acks = 1\ngap = \"ok\"\nack_timeout = \"15s\"\n\
+                     messages = 1000\n{ping_interval}\n[stream]\nreplicas = 3\n\
+                     [[faults]]\naction = \"step-down\"\nfrom = \"{at}us\"\n"
+                );
+                trace(&scenario(&text), lane).longest_wait
+            });
+            waits.max().unwrap()
         };
         let default = longest_wait("");
         assert!(default >= Time::from_secs(5), "{lane:?}: {default}");
