@@ -6,6 +6,7 @@ mod faults;
 mod generator;
 mod interrupt;
 mod monitoring;
+pub mod progress;
 mod run;
 mod servers;
 mod streams;

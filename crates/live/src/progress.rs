@@ -1,0 +1,188 @@
+//! Running totals for a progress display: the run updates them, and another thread samples them.
+//!
+//! These are estimates for a person who is watching. Results come from the recorder.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tidegate_core::machine::Time;
+use tidegate_model::event::{BatchNumber, BatchTable, Event, Observer, Outcome};
+use tidegate_observe::measure::{LatencyHistogram, latency_histogram};
+
+/// After an interval with more messages than this, only one message in [`STRIDE`] is timed.
+const BUSY_MESSAGES: u64 = 20_000;
+/// A prime, so that the timed messages do not line up with the usual flow settings.
+const STRIDE: u64 = 17;
+/// Limits the memory of a batch that receives no acks.
+const MAX_TIMED: usize = 4_096;
+
+/// An observer whose clones share their totals. It takes one lock per buffer of events.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct Meter(Arc<Mutex<State>>);
+
+/// The state of a run at its latest event.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Totals {
+    /// The timestamp of that event, once there is one.
+    pub at: Option<Time>,
+    /// Messages published.
+    pub sent: u64,
+    /// Messages covered by an ack, excluding those reported missing or rejected.
+    pub acked: u64,
+    /// Messages read back from the stream.
+    pub verified: u64,
+    /// Gap reports.
+    pub gaps: u64,
+    /// Error replies, timeouts and client errors.
+    pub errors: u64,
+    /// Publishers that have finished.
+    pub finished: u64,
+    /// The flow granted by the latest flow ack, or 0.
+    pub flow: u16,
+    /// The indexes of the faults that have been injected and not healed.
+    pub faults: BTreeSet<u32>,
+}
+
+#[derive(Default)]
+struct State {
+    totals: Totals,
+    batches: BatchTable<Batch>,
+    latency: Option<LatencyHistogram>,
+    sent_before_interval: u64,
+    busy: bool,
+}
+
+#[derive(Default)]
+struct Batch {
+    sent: u64,
+    covered: u64,
+    /// Messages reported missing or rejected, to be subtracted from the next acks.
+    lost: u64,
+    /// The sequence and intended send time of the timed messages in flight.
+    timed: VecDeque<(u64, Time)>,
+}
+
+impl Meter {
+    /// The current totals.
+    pub fn totals(&self) -> Totals {
+        self.lock().totals.clone()
+    }
+
+    /// The latencies from intended send time to ack since the previous call, if there are any.
+    pub fn take_latency(&self) -> Option<LatencyHistogram> {
+        let mut state = self.lock();
+        state.busy = state.totals.sent - state.sent_before_interval > BUSY_MESSAGES;
+        state.sent_before_interval = state.totals.sent;
+        state.latency.take()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Observer for Meter {
+    fn see(&mut self, at: Time, event: &Event) {
+        self.see_all(&[(at, *event)]);
+    }
+
+    fn see_all(&mut self, events: &[(Time, Event)]) {
+        let mut state = self.lock();
+        for (at, event) in events {
+            state.update(*at, event);
+        }
+    }
+}
+
+impl State {
+    fn update(&mut self, at: Time, event: &Event) {
+        self.totals.at = Some(at);
+        match *event {
+            Event::Published {
+                batch,
+                operation,
+                sequence,
+                intended,
+                ..
+            } if operation.stores() => {
+                self.totals.sent += 1;
+                let timed = !self.busy || self.totals.sent.is_multiple_of(STRIDE);
+                if let Some(batch) = self.batches.get_mut(batch) {
+                    batch.sent = sequence.0;
+                    if timed && batch.timed.len() < MAX_TIMED {
+                        batch.timed.push_back((sequence.0, intended));
+                    }
+                }
+            }
+            Event::AckArrived {
+                batch,
+                flow,
+                sequence,
+                arrived,
+            } => self.ack(arrived, batch, sequence.0, flow),
+            Event::AckSeen {
+                batch,
+                flow,
+                sequence,
+            } => self.ack(at, batch, sequence.0, flow),
+            Event::MessageAckSeen {
+                batch, sequence, ..
+            } => self.ack(at, batch, sequence.0, 0),
+            Event::BatchStarted { batch, .. } => self.batches.insert(batch, Batch::default()),
+            Event::BatchEnded {
+                batch,
+                outcome,
+                acknowledged,
+                ..
+            } => {
+                self.ack(at, batch, acknowledged.0, 0);
+                self.batches.remove(batch);
+                self.totals.errors +=
+                    u64::from(matches!(outcome, Outcome::TimedOut | Outcome::ClientError));
+            }
+            Event::GapSeen {
+                batch,
+                expected,
+                received,
+            } => {
+                self.totals.gaps += 1;
+                self.lose(batch, received.0.saturating_sub(expected.0));
+            }
+            Event::ErrorSeen { batch, .. } => {
+                self.totals.errors += 1;
+                self.lose(batch, 1);
+            }
+            Event::RefusalSeen { .. } => self.totals.errors += 1,
+            Event::Stored { .. } => self.totals.verified += 1,
+            Event::PublisherDone { .. } => self.totals.finished += 1,
+            Event::Fault { fault, .. } => _ = self.totals.faults.insert(fault),
+            Event::Healed { fault } => _ = self.totals.faults.remove(&fault),
+            _ => {}
+        }
+    }
+
+    fn lose(&mut self, batch: BatchNumber, messages: u64) {
+        if let Some(batch) = self.batches.get_mut(batch) {
+            batch.lost = batch.lost.saturating_add(messages);
+        }
+    }
+
+    fn ack(&mut self, at: Time, batch: BatchNumber, sequence: u64, flow: u16) {
+        if flow > 0 {
+            self.totals.flow = flow;
+        }
+        let Some(batch) = self.batches.get_mut(batch) else {
+            return;
+        };
+        let new = sequence.min(batch.sent).saturating_sub(batch.covered);
+        self.totals.acked += new.saturating_sub(batch.lost);
+        batch.lost = batch.lost.saturating_sub(new);
+        batch.covered += new;
+        while let Some((_, intended)) = batch.timed.pop_front_if(|(timed, _)| *timed <= sequence) {
+            let latency = self.latency.get_or_insert_with(latency_histogram);
+            latency.saturating_record(at.since(intended).as_nanos());
+        }
+    }
+}
