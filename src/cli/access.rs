@@ -1,6 +1,6 @@
-//! How to get into servers of the user's own: options, the environment, or a context of the NATS command
-//! line. None of its options takes a secret, which any process
-//! could read there.
+//! Authentication and TLS for existing servers, from options, the environment or a NATS CLI context.
+//!
+//! No option takes a secret as its value, because other processes can read arguments.
 
 use std::path::PathBuf;
 
@@ -13,47 +13,46 @@ use super::exit::Failure;
 use crate::live::{Access, Connector, Identity, LiveError};
 use crate::scenario::InputError;
 
-/// How to get in
 #[derive(Args, Debug, Default)]
-#[command(next_help_heading = "Access to --servers")]
+#[command(next_help_heading = "Authentication and TLS")]
 pub(super) struct AccessArguments {
-    /// A context of the NATS command line: addresses, credentials, TLS, domain
+    /// NATS CLI context to use for URLs, credentials, TLS and the JetStream domain
     #[arg(long, value_name = "NAME", conflicts_with = "local")]
     context: Option<String>,
-    /// User name; the password is NATS_PASSWORD in the environment
+    /// User name; the password is read from NATS_PASSWORD
     #[arg(long, value_name = "NAME", conflicts_with_all = ["local", "creds", "nkey"])]
     user: Option<String>,
-    /// Credentials file: JWT and seed
+    /// Credentials file with a user JWT and an nkey seed
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, conflicts_with_all = ["local", "nkey"])]
     creds: Option<PathBuf>,
-    /// File with the seed of an nkey
+    /// File with an nkey seed
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, conflicts_with = "local")]
     nkey: Option<PathBuf>,
-    /// Certificates that the servers are trusted by, as PEM
+    /// CA certificates for verifying the servers (PEM)
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, conflicts_with = "local")]
     tlsca: Option<PathBuf>,
-    /// Certificate of the client, as PEM
+    /// Client certificate (PEM)
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, conflicts_with = "local", requires = "tlskey")]
     tlscert: Option<PathBuf>,
-    /// Key of that certificate, as PEM
+    /// Private key of the client certificate (PEM)
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, conflicts_with = "local", requires = "tlscert")]
     tlskey: Option<PathBuf>,
-    /// TLS before the greeting, where servers want the handshake first
+    /// Perform the TLS handshake before the server sends INFO
     #[arg(long, conflicts_with = "local")]
     tlsfirst: bool,
     /// JetStream domain
     #[arg(long, value_name = "NAME", conflicts_with_all = ["local", "js_api_prefix"])]
     js_domain: Option<String>,
-    /// What subjects of the JetStream API begin with, instead of $JS.API
+    /// JetStream API subject prefix [default: $JS.API]
     #[arg(long, value_name = "SUBJECT", conflicts_with = "local")]
     js_api_prefix: Option<String>,
 }
 
-/// Ways to give credentials besides the address in the environment.
-const WAYS_IN: &str =
+/// Alternatives to credentials in `NATS_URL`.
+const OTHER_CREDENTIALS: &str =
     ", or use NATS_TOKEN, --user with NATS_PASSWORD, --creds, --nkey or --context";
 
-/// The environment, as far as it counts.
+/// The environment variables that affect a connection.
 pub(super) struct Environment {
     /// `NATS_URL`.
     pub(super) urls: Option<String>,
@@ -61,14 +60,14 @@ pub(super) struct Environment {
     pub(super) password: Option<String>,
     /// `NATS_TOKEN`.
     pub(super) token: Option<String>,
-    /// Where contexts are.
+    /// The folder of NATS CLI contexts.
     pub(super) contexts: Option<PathBuf>,
     /// The home folder, which `~` stands for in a context.
     pub(super) home: Option<PathBuf>,
 }
 
 impl Environment {
-    /// That of this process.
+    /// Reads the environment of this process.
     pub(super) fn of_process() -> Self {
         let text = |name| std::env::var(name).ok().filter(|text| !text.is_empty());
         let home = std::env::home_dir();
@@ -84,8 +83,8 @@ impl Environment {
     }
 }
 
-/// A context of the NATS command line, as far as it counts. What it sets besides must be empty, where
-/// leaving it out would connect otherwise than it says.
+/// The relevant fields of a NATS CLI context. Unsupported fields that would change the connection
+/// must be empty.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct Context {
@@ -108,11 +107,11 @@ struct Context {
 }
 
 impl AccessArguments {
-    /// Addresses of the context, and how to get in. Options win over the context, and both over the
-    /// environment.
+    /// Returns the context's URLs and the connection settings. Options override the context, and both
+    /// override the environment.
     ///
     /// # Errors
-    /// Bad input: a file that cannot be read, or holds something else.
+    /// A referenced file is unreadable or invalid.
     pub(super) fn resolve(
         &self,
         environment: &Environment,
@@ -203,7 +202,7 @@ impl AccessArguments {
                     password: password.clone(),
                 }),
                 None => Err(Failure::Usage(
-                    "--user needs its password in the environment, as NATS_PASSWORD".to_owned(),
+                    "--user requires the environment variable NATS_PASSWORD".to_owned(),
                 )),
             };
         }
@@ -212,14 +211,14 @@ impl AccessArguments {
                 name: context.user.clone(),
                 password: context.password.clone(),
             },
-            // A user alone is a token to the NATS command line.
+            // The NATS CLI treats a user without a password as a token.
             () if !context.user.is_empty() => Identity::Token(context.user.clone()),
             () if !context.token.is_empty() => Identity::Token(context.token.clone()),
             () => Identity::Addresses,
         })
     }
 
-    /// The options as words for the command that repeats a run; there is no secret among them.
+    /// The options for a command that reproduces the run. They contain no secret.
     pub(super) fn words(&self) -> Vec<(&'static str, String)> {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let words = [
@@ -233,11 +232,11 @@ impl AccessArguments {
             ("js-domain", self.js_domain.clone()),
             ("js-api-prefix", self.js_api_prefix.clone()),
         ];
-        let said = words
+        let present = words
             .into_iter()
             .filter_map(|(word, value)| Some((word, value?)));
         let first = self.tlsfirst.then(|| ("tlsfirst", String::new()));
-        said.chain(first).collect()
+        present.chain(first).collect()
     }
 }
 
@@ -245,12 +244,12 @@ fn read_context(name: &str, environment: &Environment) -> Result<(Context, Strin
     let plain = |c: char| c.is_alphanumeric() || "-_.".contains(c);
     if name.is_empty() || name.starts_with('.') || !name.chars().all(plain) {
         return Err(Failure::Usage(format!(
-            "--context {name}: no name of a context; allowed are letters, digits, `-`, `_` and `.`"
+            "--context {name}: invalid context name; use letters, digits, `-`, `_` and `.`"
         )));
     }
     let Some(folder) = &environment.contexts else {
         return Err(Failure::Usage(
-            "--context: there is no home folder to look in".to_owned(),
+            "--context: cannot locate contexts; set HOME or XDG_CONFIG_HOME".to_owned(),
         ));
     };
     let path = folder.join(format!("{name}.json"));
@@ -261,8 +260,8 @@ fn read_context(name: &str, environment: &Environment) -> Result<(Context, Strin
             file: file.clone(),
             line: Some(why.line()),
             key: None,
-            // Not what serde found there: it could be a secret.
-            message: "no context of the NATS command line".to_owned(),
+            // serde's message could quote a secret.
+            message: "not a valid NATS CLI context".to_owned(),
         })
     })?;
     for (key, value) in [
@@ -275,7 +274,7 @@ fn read_context(name: &str, environment: &Environment) -> Result<(Context, Strin
             return Err(bad(
                 &file,
                 key,
-                "is not supported; leave it out, or use options instead of the context",
+                "is not supported; remove it, or use options instead of the context",
             ));
         }
     }
@@ -287,19 +286,19 @@ fn read_context(name: &str, environment: &Environment) -> Result<(Context, Strin
     Ok((context, file))
 }
 
-/// One token of a subject.
+/// Checks that `text` is a single subject token.
 fn token<'t>(text: &'t str, option: &str) -> Result<&'t str, Failure> {
     let fits = !text.is_empty() && !text.chars().any(|c| c.is_whitespace() || ".*>".contains(c));
     if fits {
         Ok(text)
     } else {
         Err(Failure::Usage(format!(
-            "{option} {text:?}: no domain; allowed is one token of a subject"
+            "{option} {text:?}: invalid domain; expected a single subject token"
         )))
     }
 }
 
-/// A subject without wildcards.
+/// Checks that `text` is a subject without wildcards.
 fn subject(text: &str) -> Result<String, Failure> {
     let token = |token: &str| {
         !token.is_empty() && token != "*" && token != ">" && !token.contains(char::is_whitespace)
@@ -308,7 +307,7 @@ fn subject(text: &str) -> Result<String, Failure> {
         Ok(text.to_owned())
     } else {
         Err(Failure::Usage(format!(
-            "{text:?} is no prefix of the JetStream API; allowed is a subject without wildcards"
+            "{text:?} is not a valid JetStream API prefix; expected a subject without wildcards"
         )))
     }
 }
@@ -322,13 +321,18 @@ fn bad(file: &str, key: &str, message: &str) -> Failure {
     })
 }
 
-/// The servers that the user named, and how to get in.
+/// Resolves the server URLs and the connection settings.
 pub(super) fn access(
     servers: &[String],
     arguments: &AccessArguments,
 ) -> Result<(Vec<String>, Access), Failure> {
     let environment = Environment::of_process();
-    let servers = named("--servers", servers, environment.urls.as_deref(), WAYS_IN)?;
+    let servers = named(
+        "--servers",
+        servers,
+        environment.urls.as_deref(),
+        OTHER_CREDENTIALS,
+    )?;
     check_servers(&servers)?;
     let words = arguments.words();
     let (mut urls, mut access) = arguments.resolve(&environment)?;
@@ -337,13 +341,14 @@ pub(super) fn access(
     }
     if let (true, [(word, _), ..]) = (urls.is_empty(), &words[..]) {
         return Err(Failure::Usage(format!(
-            "--{word} is about servers of yours; name them with --servers"
+            "--{word} applies only to existing servers; add --servers"
         )));
     }
     check_servers(&urls)?;
-    // What an address says is nearer than what the environment says of all.
-    let silent = urls.iter().all(|url| !url.contains('@'));
-    if let (Identity::Addresses, true, Some(token)) = (&access.identity, silent, environment.token)
+    // Credentials in a URL take precedence over NATS_TOKEN.
+    let anonymous = urls.iter().all(|url| !url.contains('@'));
+    if let (Identity::Addresses, true, Some(token)) =
+        (&access.identity, anonymous, environment.token)
     {
         access.identity = Identity::Token(token);
     }
@@ -353,7 +358,7 @@ pub(super) fn access(
 fn check_servers(servers: &[String]) -> Result<(), Failure> {
     if servers.iter().any(|server| server.trim().is_empty()) {
         return Err(Failure::Usage(
-            "--servers: an address is empty; write one such as nats://127.0.0.1:4222".to_owned(),
+            "--servers: an address is empty; write for example nats://127.0.0.1:4222".to_owned(),
         ));
     }
     match Connector::new(servers) {
@@ -417,8 +422,11 @@ mod tests {
     #[test]
     fn what_a_context_cannot_say_here_is_one_clear_error() {
         for (text, part) in [
-            ("{", "lab.json:1: no context"),
-            (r#"{ "password": 7 }"#, "lab.json:1: no context"),
+            ("{", "lab.json:1: not a valid NATS CLI context"),
+            (
+                r#"{ "password": 7 }"#,
+                "lab.json:1: not a valid NATS CLI context",
+            ),
             (
                 r#"{ "nsc": "nsc://o/a/u" }"#,
                 "lab.json: nsc: is not supported",
@@ -435,7 +443,7 @@ mod tests {
             (r#"{ "cert": "x" }"#, "a certificate needs its key"),
             (
                 r#"{ "jetstream_api_prefix": "a.>" }"#,
-                "no prefix of the JetStream API",
+                "not a valid JetStream API prefix",
             ),
         ] {
             let error = with_context(text).unwrap_err();
@@ -449,7 +457,7 @@ mod tests {
             };
             let error = arguments.resolve(&environment(Path::new("."))).unwrap_err();
             assert!(
-                error.to_string().contains("no name of a context"),
+                error.to_string().contains("invalid context name"),
                 "{error}"
             );
         }
@@ -573,7 +581,7 @@ mod tests {
                     js_domain: Some("a.b".to_owned()),
                     ..AccessArguments::default()
                 },
-                "no domain",
+                "invalid domain",
             ),
         ] {
             let error = resolved(arguments).unwrap_err().to_string();

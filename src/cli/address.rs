@@ -1,79 +1,78 @@
-//! Addresses of servers as a command names them: written out, or `env` for those in the environment.
+//! Server URLs on the command line: literal, or `env` for those in `NATS_URL`.
 //!
-//! Any process can read arguments, so that only the environment may have credentials in them.
+//! Other processes can read arguments, so only URLs from the environment may contain credentials.
 
 use super::exit::Failure;
 use crate::live::without_credentials;
 
-/// The word for the addresses in the environment.
+/// The argument that selects `NATS_URL`.
 pub(super) const ENVIRONMENT: &str = "env";
 
-/// The addresses that `option` names by `said`, where the environment has `urls` as `NATS_URL`.
+/// Resolves the `values` of `option`. `urls` is the value of `NATS_URL`.
 ///
 /// # Errors
-/// One that is written out has credentials; `instead` names further ways to give them. Or the environment has
-/// no addresses.
+/// `env` is used without `NATS_URL`, or a literal URL contains credentials. In that case the message
+/// ends with `instead`, which lists other ways to authenticate.
 pub(super) fn named(
     option: &str,
-    said: &[String],
+    values: &[String],
     urls: Option<&str>,
     instead: &str,
 ) -> Result<Vec<String>, Failure> {
-    if said == [ENVIRONMENT] {
+    if values == [ENVIRONMENT] {
         let urls = urls.ok_or_else(|| {
             Failure::Usage(format!(
-                "{option} {ENVIRONMENT}: there is no NATS_URL in the environment; it holds addresses, as for the \
-                 NATS command line"
+                "{option} {ENVIRONMENT}: there is no NATS_URL in the environment; set it to the server URLs"
             ))
         })?;
         return Ok(urls.split(',').map(|url| url.trim().to_owned()).collect());
     }
-    if said.iter().any(|url| url.contains('@')) {
+    if values.iter().any(|url| url.contains('@')) {
         return Err(Failure::Usage(format!(
-            "{option} {}: credentials in an argument are for every process to see; put the address into NATS_URL \
-             and say {option} {ENVIRONMENT}{instead}",
-            without_credentials(said)
+            "{option} {}: credentials in an argument are visible to other processes; put the URL in NATS_URL \
+             and pass {option} {ENVIRONMENT}{instead}",
+            without_credentials(values)
         )));
     }
-    Ok(said.to_vec())
+    Ok(values.to_vec())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn say(said: &str, urls: Option<&str>) -> Result<Vec<String>, String> {
-        let named = named("--servers", &[said.to_owned()], urls, ", or not");
+    fn resolve(values: &str, urls: Option<&str>) -> Result<Vec<String>, String> {
+        let named = named("--servers", &[values.to_owned()], urls, ", or not");
         named.map_err(|failure| failure.to_string())
     }
 
     #[test]
     fn only_the_environment_may_have_credentials() {
         let url = "nats://me:hunter2@a:1";
-        let refused = say(url, Some(url)).unwrap_err();
+        let refused = resolve(url, Some(url)).unwrap_err();
         assert!(
             refused.starts_with("--servers nats://a:1: credentials in an argument")
-                && refused.ends_with("say --servers env, or not"),
+                && refused.ends_with("pass --servers env, or not"),
             "{refused}"
         );
         // A token is a secret, too.
-        assert!(say("hunter2@a:1", None).is_err());
+        assert!(resolve("hunter2@a:1", None).is_err());
         let both = format!("{url}, nats://b:2");
         assert_eq!(
-            say("env", Some(&both)),
+            resolve("env", Some(&both)),
             Ok(vec![url.to_owned(), "nats://b:2".to_owned()])
         );
     }
 
-    /// Whoever has `NATS_URL` for other ends does not put load on it unasked.
+    /// A `NATS_URL` that is set for other tools must not receive load by accident.
     #[test]
     fn the_environment_counts_only_where_it_is_named() {
         let named_otherwise = named("--servers", &[], Some("nats://b:2"), "").unwrap();
         assert_eq!(named_otherwise, [""; 0]);
         assert_eq!(
-            say("nats://a:1", Some("nats://b:2")),
+            resolve("nats://a:1", Some("nats://b:2")),
             Ok(vec!["nats://a:1".to_owned()])
         );
-        assert!(say("env", None).unwrap_err().contains("no NATS_URL"));
+        assert!(resolve("env", None).unwrap_err().contains("no NATS_URL"));
     }
 }

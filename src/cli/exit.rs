@@ -1,4 +1,4 @@
-//! Exit codes: 0 as expected, 1 not as expected, 2 bad input, 3 surroundings, 129, 130 and 143 signals.
+//! Exit codes: 0 success, 1 unmet expectation, 2 invalid input, 3 environment, 128 + N for signal N.
 
 use std::process::ExitCode;
 
@@ -6,27 +6,27 @@ use crate::Error;
 use crate::live::LiveError;
 use crate::scenario::InputError;
 
-/// Why a command did not end with 0. Printed on stderr, then mapped to the exit code.
+/// Why a command failed. It is printed on stderr and determines the exit code.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The run did not do what its file expects (exit code 1).
+    /// A run did not meet its expectations (exit code 1).
     #[error("{0}")]
     Unexpected(String),
-    /// Bad usage or bad input (exit code 2).
+    /// Invalid usage (exit code 2).
     #[error("{0}")]
     Usage(String),
-    /// A file is wrong (exit code 2).
+    /// An invalid input file (exit code 2).
     #[error(transparent)]
     Input(#[from] InputError),
-    /// The surroundings: no server, a broken peer, a port taken, a full disk (exit code 3).
+    /// An environment failure, such as an unreachable server, a port in use or a full disk (exit code 3).
     #[error("{0}")]
     Surroundings(String),
-    /// Ended by a signal after the partial result was written (128 + its number).
+    /// Interrupted by a signal; any partial result has been written (exit code 128 + the signal number).
     #[error("interrupted{}", left.as_ref().map_or_else(|| " before anything was measured".to_owned(), |left| format!("; {left}")))]
     Signal {
         /// Number of the signal.
         number: u8,
-        /// What the command leaves, in words; none when there was no result yet.
+        /// A description of the partial output, if there is any.
         left: Option<String>,
     },
 }

@@ -1,42 +1,37 @@
-//! `--lane` and `--substrate`: how a file is simulated.
+//! `--lane` and `--substrate`: how a scenario is simulated.
 
 use clap::{Args, ValueEnum};
 
 use crate::scenario::{Lane, Settings, Substrate};
 
-/// How to simulate; absent: what the clients of the file need.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(super) struct LaneArguments {
-    /// Lane: pure machines on an event queue, or real client code in bytes; the default is event,
-    /// or wire for a file with a client that has code of its own
+    /// Simulation lane [default: event, or wire if the scenario uses a client other than core]
     #[arg(long, value_enum)]
     lane: Option<LaneName>,
-    /// Network under the wire lane
+    /// Network simulator for the wire lane [default: event]
     #[arg(long, value_enum)]
     substrate: Option<SubstrateName>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum LaneName {
-    /// Pure machines on an event queue
+    /// State machines on an event queue; fastest
     Event,
-    /// Real client code, the client protocol in bytes
+    /// Real client code speaking the NATS wire protocol
     Wire,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum SubstrateName {
-    /// Exact time, bandwidth and windows
+    /// Exact timing, with bandwidth and TCP window limits
     Event,
-    /// The crate turmoil: steps of a millisecond, no bandwidth or window, no cuts, 200 publishers
+    /// The turmoil crate: 1 ms steps, up to 200 publishers, no bandwidth limits, windows or cuts
     Turmoil,
 }
 
 impl LaneArguments {
-    /// The lane of a file.
-    ///
-    /// # Errors
-    /// A substrate is asked for and the event lane is meant, which has none.
+    /// The lane for a scenario. Fails if a substrate is combined with the event lane.
     pub(super) fn lane(self, settings: &Settings) -> Result<Lane, String> {
         let lane = match self.lane {
             None => settings.lane(),
@@ -53,7 +48,7 @@ impl LaneArguments {
         }
     }
 
-    /// The same arguments on a command line.
+    /// These options as command-line arguments.
     pub(super) fn words(self) -> Vec<String> {
         let word = |value: Option<clap::builder::PossibleValue>| {
             value.map(|value| value.get_name().to_owned())

@@ -1,17 +1,13 @@
-//! Writing to stdout and stderr: a reader who has gone is no error, and never a panic.
+//! Output to stdout and stderr that tolerates a closed pipe.
 //!
-//! `println!` and `eprintln!` panic there, so no other file of the command line uses them.
+//! `println!` and `eprintln!` panic on one, so the CLI does not use them.
 
 use std::io::{self, ErrorKind, IsTerminal as _, Read, Write as _};
 
 use super::Failure;
 use crate::report::printable;
 
-/// Writes `text` to stdout.
-///
-/// # Errors
-/// When it cannot be written. A closed pipe is no error: its reader has had enough, and the exit
-/// code still says how the run went.
+/// Writes `text` to stdout. A closed pipe is ignored, so that the exit code still reflects the run.
 pub(super) fn out(text: &str) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     written(
@@ -21,16 +17,13 @@ pub(super) fn out(text: &str) -> Result<(), Failure> {
     )
 }
 
-/// Copies `from` to stdout.
-///
-/// # Errors
-/// As [`out`], and when `from` cannot be read.
+/// Copies `from` to stdout, ignoring a closed pipe.
 pub(super) fn copy(from: &mut dyn Read) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     written(io::copy(from, &mut stdout).and_then(|_| stdout.flush()))
 }
 
-/// What came of writing to stdout.
+/// Converts the result of a write to stdout, ignoring a closed pipe.
 pub(super) fn written(result: io::Result<()>) -> Result<(), Failure> {
     match result {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(Failure::Surroundings(format!(
@@ -40,13 +33,13 @@ pub(super) fn written(result: io::Result<()>) -> Result<(), Failure> {
     }
 }
 
-/// Tells the user something on stderr, with the name of the program before it.
+/// Writes a message to stderr, prefixed with the program name.
 pub(super) fn note(text: &str) {
     log(&format!("tidegate: {text}"));
 }
 
-/// Writes lines to stderr. Text of files and servers may be in them: no control character reaches
-/// the terminal. Nobody can be told if it fails.
+/// Writes lines to stderr. Control characters are escaped, because the text may come from a file or a
+/// server. Write errors are ignored: there is nowhere to report them.
 pub(super) fn log(text: &str) {
     let mut stderr = io::stderr().lock();
     for line in text.lines() {
@@ -54,13 +47,13 @@ pub(super) fn log(text: &str) {
     }
 }
 
-/// Whether stdout takes colour: a terminal that can, and a user who wants.
+/// Whether stdout is a colour terminal and `NO_COLOR` is unset or empty.
 pub(super) fn colour() -> bool {
     let refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     io::stdout().is_terminal() && !refused && !is_dumb()
 }
 
-/// Whether the terminal can do no more than print.
+/// Whether the terminal lacks cursor control.
 pub(super) fn is_dumb() -> bool {
     std::env::var_os("TERM").is_some_and(|term| term == "dumb")
 }

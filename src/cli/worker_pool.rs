@@ -1,16 +1,16 @@
-//! Independent jobs on several threads, with results handed over one by one in the order of the jobs.
+//! Runs independent jobs in parallel and delivers their results in job order.
 
 use std::collections::BTreeMap;
 use std::sync::{Condvar, Mutex, PoisonError, mpsc};
 
-/// Jobs that may be done before the first one that is not: bounds what waits for it.
+/// How far workers may run ahead of the oldest unfinished job. This bounds the buffered results.
 const AHEAD: usize = 1_024;
 
-/// Does jobs `0..count` on so many threads. `work` gives `None` for a job that is left out; `take`
-/// gets the results in the order of the jobs, on the thread of the caller.
+/// Runs jobs `0..count` on `threads` threads. `work` returns `None` to skip a job; `take` receives
+/// the results in job order, on the calling thread.
 ///
 /// # Errors
-/// The first error of `take`. Jobs not begun by then are left out.
+/// The first error from `take`. Jobs that have not started by then are skipped.
 pub(super) fn in_order<R: Send, E>(
     count: usize,
     threads: usize,
@@ -26,7 +26,7 @@ pub(super) fn in_order<R: Send, E>(
             scope.spawn(move || {
                 let _guard = ClosesOnPanic(queue);
                 while let Some(index) = queue.next() {
-                    // Nobody listens any more after an error.
+                    // After an error, results are discarded.
                     let _ = sender.send((index, work(index)));
                 }
             });
@@ -48,7 +48,7 @@ pub(super) fn in_order<R: Send, E>(
     })
 }
 
-/// Hands out the numbers of jobs.
+/// Assigns job indexes to workers.
 struct Queue {
     state: Mutex<State>,
     moved: Condvar,
@@ -80,7 +80,7 @@ impl Queue {
         result
     }
 
-    /// The next job; waits while results too far ahead are not taken.
+    /// The next job. Blocks while the workers are too far ahead of the consumer.
     fn next(&self) -> Option<usize> {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let too_far = |state: &mut State| {
