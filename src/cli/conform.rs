@@ -1,7 +1,6 @@
 //! `tidegate conform`: replays recorded exchanges against the model or a real server.
 
-use std::fs::File;
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
@@ -23,62 +22,59 @@ use crate::conform::{
 use crate::report::{AtomicFile, shell_word};
 use crate::scenario::InputError;
 
-/// A run that takes so long is announced.
-const WORTH_SAYING_S: u64 = 3;
-/// Largest file of recordings that is read.
-const LARGEST_BYTES: u64 = 64 << 20;
+/// Runs of at least this many seconds print an estimate first.
+const ANNOUNCE_SECONDS: u64 = 3;
+/// The size limit of a recording.
+const MAX_MEBIBYTES: u64 = 64;
 
 const EXAMPLES: &str = "\
 Examples:
-  tidegate conform tests/vectors/r1-2.15.1.json
-  tidegate conform tests/vectors/*.json --against local
-  tidegate conform cases.json --against nats://127.0.0.1:4222 --json
-  tidegate conform cases.json --against local --record recorded.json
-  tidegate conform --random 10000 --seed 7 --against local
+  tidegate conform --random 200 --against serve
+  tidegate conform --random 10000 --seed 7 --against local --record differences.json
+  tidegate conform --random 1000 --against nats://127.0.0.1:4222 --json
 
-Each case makes a stream `S` for `t.>` and removes it; a server that has such a stream already is
-left alone. Cases that the target cannot run are skipped, and counted by reason; --verbose and --json
-name them all.
+FILE is a recording written by --record, or one from tests/vectors in the source repository.
 
-Exit codes: 0 every case that was run came out as recorded, 1 some did not, 2 bad usage or input,
-3 the surroundings failed, 129, 130 and 143 ended by a signal after the partial result was written.";
+Each case creates a stream `S` on `t.>` and deletes it afterwards; an existing stream is never
+modified. Cases that the target cannot run are skipped and counted by reason; --verbose and --json
+list them.
 
-/// Replay recorded exchanges against the server model or a real server
+Exit codes: 0 every case that ran matched, 1 a case differed, 2 invalid usage or input,
+3 environment failure; 129, 130 or 143 interrupted by a signal (a partial result is written).";
+
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct ConformArguments {
     /// Files of recorded exchanges
     #[arg(required_unless_present = "random", value_name = "FILE", value_hint = ValueHint::FilePath)]
     files: Vec<PathBuf>,
-    /// Instead of files: draw so many random operations, play them on the model and on the server, and
-    /// compare; what differs is shrunk, and given as a file of recordings
+    /// Run N random operations on the model and the server, and shrink each difference to a
+    /// minimal recording
     #[arg(long, value_name = "N", conflicts_with = "files", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) random: Option<u64>,
-    /// Seed of the random operations
+    /// Seed for --random
     #[arg(long, value_name = "N", requires = "random", default_value_t = 1)]
     pub(super) seed: u64,
-    /// Replicas of the streams of random operations
+    /// Stream replicas for --random
     #[arg(long, value_name = "1|3", requires = "random", default_value_t = 1, value_parser = replicas)]
     pub(super) replicas: u64,
-    /// What to hold against the recordings: the model, the model behind a socket, servers started
-    /// for the run, or a running server, with `env` the one of NATS_URL
+    /// Target: the model, the model over TCP, local servers, or an existing server (`env` reads NATS_URL)
     #[arg(
         long,
         value_name = "model|serve|local|URL|env",
         default_value = "model"
     )]
     against: String,
-    /// Only this server version: the one to start, or the one that must be there
+    /// The nats-server version to start, or to require of an existing server
     #[arg(long, value_name = "V")]
     pub(super) server_version: Option<String>,
-    /// Write what the server answers as a new file of recordings, instead of comparing; with --random:
-    /// of the cases that differ
+    /// Record the server's responses instead of comparing them; with --random, record the cases that differ
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub(super) record: Option<PathBuf>,
     /// Print one JSON document on stdout instead of text
     #[arg(long)]
     pub(super) json: bool,
-    /// Name each case as it ends, and every case that is skipped
+    /// List every case, including skipped ones
     #[arg(long, short)]
     verbose: bool,
 }
@@ -87,7 +83,7 @@ fn replicas(text: &str) -> Result<u64, String> {
     match text {
         "1" => Ok(1),
         "3" => Ok(3),
-        _ => Err("1 and 3 are allowed".to_owned()),
+        _ => Err("expected 1 or 3".to_owned()),
     }
 }
 
@@ -100,26 +96,23 @@ fn against(text: &str) -> Result<Against, Failure> {
     }
 }
 
-fn server(said: &str) -> Result<Address, Failure> {
+fn server(value: &str) -> Result<Address, Failure> {
     let urls = Environment::of_process().urls;
-    let urls = named("--against", &[said.to_owned()], urls.as_deref(), "")?;
-    // Several are no address.
+    let urls = named("--against", &[value.to_owned()], urls.as_deref(), "")?;
+    // A list of URLs fails to parse, as it should.
     Address::parse(&urls.join(",")).map_err(|error| {
-        Failure::Usage(match said {
-            // What is there may be a secret.
+        Failure::Usage(match value {
+            // The value may contain a secret.
             ENVIRONMENT => {
                 "--against env: NATS_URL is not the address of one server, such as nats://HOST:PORT"
                     .to_owned()
             }
-            _ => format!("--against: none of `model`, `serve` and `local`, and {error}"),
+            _ => format!("--against: expected `model`, `serve`, `local` or a URL; {error}"),
         })
     })
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// Bad files, a server that is not there, differences, or a signal.
 pub(super) fn conform(arguments: &ConformArguments) -> Result<(), Failure> {
     let against = against(&arguments.against)?;
     if let Some(version) = &arguments.server_version {
@@ -172,28 +165,19 @@ fn read(paths: &[PathBuf]) -> Result<Vec<VectorFile>, Failure> {
                 key: None,
                 message,
             };
-            let mut bytes = Vec::new();
-            File::open(path)
-                .and_then(|file| file.take(LARGEST_BYTES + 1).read_to_end(&mut bytes))
-                .map_err(|error| bad(format!("cannot be read: {error}")))?;
-            if bytes.len() as u64 > LARGEST_BYTES {
-                return Err(
-                    bad("is larger than 64 MiB, the largest file allowed".to_owned()).into(),
-                );
-            }
-            let text = String::from_utf8(bytes).map_err(|_| bad("is not UTF-8 text".to_owned()))?;
+            let text = files::read_file(path, MAX_MEBIBYTES).map_err(bad)?;
             Ok(parse(&file, &text)?)
         })
         .collect()
 }
 
-/// Says beforehand what will take a while.
+/// Prints the estimated duration of a long run.
 fn announce(files: &[VectorFile], against: &Against) {
     let cases = cases(files);
     let seconds = conform::expected_duration(files, against).as_secs();
-    if seconds >= WORTH_SAYING_S {
+    if seconds >= ANNOUNCE_SECONDS {
         print::note(&format!(
-            "{cases} cases, which take about {seconds} s; less where some are skipped"
+            "running {cases} cases; this takes about {seconds} s if none are skipped"
         ));
     }
 }
@@ -209,7 +193,7 @@ fn compare(
 ) -> Result<(), Failure> {
     let progress = Progress::of(cases(files), "cases");
     let (summary, result) = run(files, options, &mut |name, outcome| {
-        progress.run_done();
+        progress.done(1);
         let word = match outcome {
             Outcome::Failed(_) => "FAILED",
             Outcome::Passed if arguments.verbose => "ok",
@@ -219,17 +203,13 @@ fn compare(
     });
     progress.finish();
     print::out(&text_of(&summary, arguments)?)?;
-    result.map_err(|stop| {
-        failure(
-            stop,
-            "what was compared so far is on stdout, marked partial",
-        )
-    })?;
-    // Green with nothing tested would be a lie; the model leaves cases out by design, but not for a version.
+    result.map_err(|stop| failure(stop, "the results so far are on stdout, marked partial"))?;
+    // Testing nothing is not a pass. The exception is the model, which skips some cases by design,
+    // unless a version was requested.
     let by_design = options.against == Against::Model && arguments.server_version.is_none();
     if summary.passed == 0 && summary.failed.is_empty() && !by_design {
         return Err(Failure::Surroundings(
-            "no case could be run; the reasons are with the cases that were skipped".to_owned(),
+            "no case could be run; see the reasons listed for the skipped cases".to_owned(),
         ));
     }
     if summary.is_conform() {
@@ -238,7 +218,7 @@ fn compare(
     let failed = summary.failed.len();
     let cases = if failed == 1 { "case" } else { "cases" };
     Err(Failure::Unexpected(format!(
-        "{failed} {cases} came out otherwise than recorded; they run again with\n  {}",
+        "{failed} {cases} differed from the recording. To reproduce:\n  {}",
         replay(arguments)
     )))
 }
@@ -246,7 +226,7 @@ fn compare(
 fn text_of(summary: &Summary, arguments: &ConformArguments) -> Result<String, Failure> {
     if arguments.json {
         let text = serde_json::to_string_pretty(summary)
-            .map_err(|error| Failure::Surroundings(format!("no JSON: {error}")))?;
+            .map_err(|error| Failure::Surroundings(format!("cannot encode JSON: {error}")))?;
         return Ok(text + "\n");
     }
     let partial = if summary.partial { "partial: " } else { "" };
@@ -257,7 +237,7 @@ fn text_of(summary: &Summary, arguments: &ConformArguments) -> Result<String, Fa
     })
 }
 
-/// The command that compares again.
+/// The command that reproduces the comparison.
 fn replay(arguments: &ConformArguments) -> String {
     let mut command = "tidegate conform".to_owned();
     for file in &arguments.files {
@@ -279,20 +259,18 @@ fn record(
     options: &Options,
     arguments: &ConformArguments,
 ) -> Result<(), Failure> {
-    let cannot = |error: std::io::Error| {
-        Failure::Surroundings(format!("{}: cannot be written: {error}", target.display()))
-    };
-    // Before anything is run: a recording takes its time.
+    let cannot = |error| files::cannot_write(target, &error);
+    // Fail early, because recording is slow.
     let mut file = AtomicFile::create(target).map_err(cannot)?;
     let progress = Progress::of(cases(files), "cases");
     let recorded = record_all(files, options, &mut |name| {
-        progress.run_done();
+        progress.done(1);
         if arguments.verbose {
             progress.log(&format!("        {}", name.escape_debug()));
         }
     });
     progress.finish();
-    let (recorded, skipped) = recorded.map_err(|stop| failure(stop, "nothing is recorded"))?;
+    let (recorded, skipped) = recorded.map_err(|stop| failure(stop, "nothing was recorded"))?;
     for skipped in &skipped {
         print::log(&format!(
             "skipped {}: {}",

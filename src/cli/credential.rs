@@ -3,17 +3,16 @@
 //! A field that should hold a path may hold the secret itself, so errors name the option or the
 //! context key and never its value.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+use super::files;
 use crate::scenario::InputError;
 
 /// Size limit of a context, credentials, seed or PEM file.
-const MAX_BYTES: u64 = 1 << 20;
+const MAX_MEBIBYTES: u64 = 1;
 
 /// The value of a credential field, and where it was written.
 pub(super) struct Credential {
@@ -102,12 +101,5 @@ impl Credential {
 
 /// Reads a small text file. The error does not contain the path.
 pub(super) fn read_limited(path: &Path) -> Result<String, String> {
-    let mut text = String::new();
-    File::open(path)
-        .and_then(|file| file.take(MAX_BYTES + 1).read_to_string(&mut text))
-        .map_err(|why| format!("cannot be read: {why}"))?;
-    if text.len() as u64 > MAX_BYTES {
-        return Err("is larger than 1 MiB".to_owned());
-    }
-    Ok(text)
+    files::read_file(path, MAX_MEBIBYTES)
 }

@@ -1,7 +1,7 @@
-//! `tidegate sim --check-determinism`, and the hidden command `trace` that its other process runs.
+//! `tidegate sim --check-determinism`, and the hidden `trace` command that it runs as a child process.
 
-use std::io::{BufReader, BufWriter};
-use std::path::PathBuf;
+use std::io::{BufReader, BufWriter, Seek as _, Write as _};
+use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,31 +9,30 @@ use clap::Args;
 use serde::Serialize;
 
 use super::exit::Failure;
-use super::files;
 use super::interrupt::Interrupt;
 use super::lane::LaneArguments;
 use super::print;
-use super::sim::{Job, Jobs, replay};
-use crate::scenario::Scenario;
+use super::sim::{Job, Jobs, SimArguments, replay};
+use super::source;
+use super::workload::WorkloadArguments;
 use crate::seed::Seed;
 use crate::sim::determinism::{
     Difference, TraceWriter, compare, trace_from_a_process, trace_in_a_thread,
 };
 use crate::sim::{RunControl, run};
 
-/// Print the trace of one run (used by --check-determinism)
 #[derive(Args, Debug)]
 pub(super) struct TraceArguments {
-    file: PathBuf,
+    file: Option<PathBuf>,
     #[arg(long)]
     seed: u64,
     #[command(flatten)]
     lane: LaneArguments,
-    #[arg(long = "set")]
-    set: Vec<String>,
+    #[command(flatten)]
+    workload: WorkloadArguments,
 }
 
-/// What was compared, as `--json` prints it.
+/// The outcome for one run, as `--json` prints it.
 #[derive(Debug, Serialize)]
 struct Checked {
     file: String,
@@ -41,29 +40,24 @@ struct Checked {
     /// Events compared.
     events: u64,
     equal: bool,
-    /// Where the traces part, in words.
+    /// A description of the first difference.
     difference: Option<String>,
     replay: String,
 }
 
-/// Compares three traces of each job: two threads of this process, and another process.
-///
-/// # Errors
-/// Traces differ, no process can be started, or a signal came.
+/// Compares each job's trace across two threads and a child process.
 pub(super) fn check_determinism(
     jobs: &Jobs,
-    lane: LaneArguments,
-    set: &[String],
-    json: bool,
+    arguments: &SimArguments,
     interrupt: &Interrupt,
 ) -> Result<(), Failure> {
     let mut all = Vec::new();
     for job in jobs.iter() {
-        let checked = check(job, lane, set, interrupt)?;
+        let checked = check(job, arguments, interrupt)?;
         if interrupt.signal().is_some() {
             break;
         }
-        if !json && checked.equal {
+        if !arguments.json && checked.equal {
             print::out(&format!(
                 "{} seed {}: {} events, equal in two threads and two processes\n",
                 checked.file, checked.seed, checked.events
@@ -72,7 +66,7 @@ pub(super) fn check_determinism(
         all.push(checked);
     }
     let partial = interrupt.signal().is_some();
-    if json {
+    if arguments.json {
         let document = serde_json::json!({
             "format": crate::report::FORMAT,
             "checked": all,
@@ -81,7 +75,7 @@ pub(super) fn check_determinism(
         print::out(&format!("{document:#}\n"))?;
     }
     if let Some(number) = interrupt.signal() {
-        let left = Some(format!("{} runs were compared until then", all.len()));
+        let left = Some(format!("{} runs were compared", all.len()));
         return Err(Failure::Signal { number, left });
     }
     let differing: Vec<String> = all
@@ -103,8 +97,7 @@ pub(super) fn check_determinism(
 
 fn check(
     job: Job<'_>,
-    lane: LaneArguments,
-    set: &[String],
+    arguments: &SimArguments,
     interrupt: &Interrupt,
 ) -> Result<Checked, Failure> {
     let trace = || {
@@ -113,16 +106,16 @@ fn check(
     };
     let mut compared = compare(trace(), trace()).map_err(|difference| ("thread", difference));
     if compared.is_ok() {
-        let (mut child, out) = spawn_trace(job, lane, set)?;
+        let (mut child, out) = spawn_trace(job, arguments)?;
         let there = trace_from_a_process(BufReader::new(out))
             .take_while(|_| !interrupt.flag().load(Ordering::Relaxed));
         compared = compare(trace(), there).map_err(|difference| ("process", difference));
-        // On a difference the child still writes: it ends when its output is closed.
+        // After a difference the child is still writing.
         let _ = child.kill();
         let _ = child.wait();
     }
     let (file, seed) = (job.scenario.file.clone(), job.seed.0);
-    let replay = replay(job, lane, set) + " --check-determinism";
+    let replay = replay(job, arguments) + " --check-determinism";
     Ok(Checked {
         file,
         seed,
@@ -133,12 +126,12 @@ fn check(
         equal: compared.is_ok(),
         difference: compared
             .err()
-            .map(|(other, difference)| told(other, difference)),
+            .map(|(other, difference)| describe(other, difference)),
         replay,
     })
 }
 
-fn told(other: &str, difference: Difference) -> String {
+fn describe(other: &str, difference: Difference) -> String {
     let show = |side: Option<String>| side.unwrap_or_else(|| "the end of the trace".to_owned());
     format!(
         "event {} differs in another {other}\n  here:  {}\n  there: {}",
@@ -148,52 +141,51 @@ fn told(other: &str, difference: Difference) -> String {
     )
 }
 
-fn spawn_trace(
-    job: Job<'_>,
-    lane: LaneArguments,
-    set: &[String],
-) -> Result<(Child, ChildStdout), Failure> {
+fn spawn_trace(job: Job<'_>, arguments: &SimArguments) -> Result<(Child, ChildStdout), Failure> {
     let failed = |error: std::io::Error| {
-        Failure::Surroundings(format!("another process cannot be started: {error}"))
+        Failure::Surroundings(format!("cannot start a child process: {error}"))
     };
     let program = std::env::current_exe().map_err(failed)?;
     let mut command = Command::new(program);
     command.args(["trace", "--seed", &job.seed.0.to_string()]);
-    command.args(lane.words());
-    command.args(set.iter().map(|change| format!("--set={change}")));
-    // A name that begins like an option stays a name.
-    command.args(["--", &job.scenario.file]);
-    let mut child = command
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .spawn()
-        .map_err(failed)?;
+    command.args(arguments.lane.words());
+    command.args(
+        arguments
+            .workload
+            .options()
+            .map(|(name, value)| format!("{name}={value}")),
+    );
+    // The file name may start with a dash.
+    command.arg("--").args(job.file).stdin(Stdio::null());
+    if job.file == Some(Path::new("-")) {
+        let mut copy = tempfile::tempfile().map_err(failed)?;
+        copy.write_all(source::stdin()?.as_bytes())
+            .and_then(|()| copy.rewind())
+            .map_err(failed)?;
+        command.stdin(copy);
+    }
+    let mut child = command.stdout(Stdio::piped()).spawn().map_err(failed)?;
     match child.stdout.take() {
         Some(out) => Ok((child, out)),
         None => Err(Failure::Surroundings(
-            "the other process has no output".to_owned(),
+            "the child process has no stdout".to_owned(),
         )),
     }
 }
 
 /// Prints the trace of one run.
-///
-/// # Errors
-/// The file is bad, or stdout cannot be written.
 pub(super) fn trace(arguments: &TraceArguments) -> Result<(), Failure> {
-    let mut names = files::named(std::slice::from_ref(&arguments.file))?;
-    let mut scenario = Scenario::read(&names.remove(0))?;
-    scenario.apply_set(&arguments.set)?;
+    let scenario = arguments.workload.load(arguments.file.as_deref(), None)?;
     let stop = AtomicBool::new(false);
     let mut writer = TraceWriter::new(BufWriter::new(std::io::stdout()));
-    let outside = RunControl {
+    let control = RunControl {
         stop: &stop,
         progress: &mut |_| {},
         observer: Some(&mut writer),
     };
     let lane = arguments.lane.lane(&scenario.settings);
     let lane = lane.map_err(Failure::Usage)?;
-    run(&scenario.settings, Seed(arguments.seed), lane, outside)
+    run(&scenario.settings, Seed(arguments.seed), lane, control)
         .map_err(|error| Failure::Usage(format!("{}: {error}", scenario.file)))?;
     print::written(writer.finish().map(|_| ()))
 }

@@ -1,4 +1,4 @@
-//! `tidegate conform --random`: random operations on the model and on a server.
+//! `tidegate conform --random`: differential testing of the model against a server.
 
 use std::io::Write as _;
 
@@ -15,10 +15,7 @@ use crate::nats::version::ServerVersion;
 use crate::report::AtomicFile;
 use crate::server::ServerModel;
 
-/// Runs `conform` with so many random operations.
-///
-/// # Errors
-/// Bad usage, a server that is not there, differences, or a signal.
+/// Runs random operations on the model and the target, and compares the responses.
 pub(super) fn explore(
     arguments: &ConformArguments,
     operations: u64,
@@ -26,7 +23,7 @@ pub(super) fn explore(
 ) -> Result<(), Failure> {
     if options.against == Against::Model {
         return Err(Failure::Usage(
-            "--random holds the model against something else: add --against local, serve or URL"
+            "--random needs a server to compare the model with; add --against local, serve or URL"
                 .to_owned(),
         ));
     }
@@ -45,8 +42,8 @@ pub(super) fn explore(
     );
     let (tally, result) = play(&random, options, &mut |done| progress.done(done));
     progress.finish();
-    tell(&tally, arguments, result.is_err())?;
-    result.map_err(|stop| failure(stop, "what was played so far is on stdout, marked partial"))?;
+    report(&tally, arguments, result.is_err())?;
+    result.map_err(|stop| failure(stop, "the results so far are on stdout, marked partial"))?;
     verdict(&tally, &random)
 }
 
@@ -57,17 +54,15 @@ fn version(text: Option<&str>) -> Result<ServerVersion, Failure> {
     ServerVersion::from_text(text).ok_or_else(|| {
         let known = ServerVersion::ALL.map(ServerVersion::text).join(", ");
         Failure::Usage(format!(
-            "--server-version {text} is not modelled; modelled are {known}"
+            "--server-version {text} is not modelled; choose one of {known}"
         ))
     })
 }
 
-fn tell(tally: &Tally, arguments: &ConformArguments, partial: bool) -> Result<(), Failure> {
+fn report(tally: &Tally, arguments: &ConformArguments, partial: bool) -> Result<(), Failure> {
     let recording = recording(tally);
     if let (Some(target), Some(recording)) = (&arguments.record, &recording) {
-        let cannot = |error: std::io::Error| {
-            Failure::Surroundings(format!("{}: cannot be written: {error}", target.display()))
-        };
+        let cannot = |error| files::cannot_write(target, &error);
         let mut file = AtomicFile::create(target).map_err(cannot)?;
         file.write_all(format!("{recording:#}\n").as_bytes())
             .and_then(|()| file.commit())
@@ -86,13 +81,13 @@ fn tell(tally: &Tally, arguments: &ConformArguments, partial: bool) -> Result<()
     let mut text = format!("{}\n{} operations\n", summary.brief(), tally.operations);
     if let Some(recording) = recording.filter(|_| arguments.record.is_none()) {
         text.push_str(&format!(
-            "what the server answers, as a file of recordings:\n{recording:#}\n"
+            "recording of the server's responses:\n{recording:#}\n"
         ));
     }
     print::out(&text)
 }
 
-/// In the words of recorded cases: expected is what the model answers.
+/// Summarises the cases like recorded ones, with the model's responses as the expected values.
 fn summary(tally: &Tally) -> Summary {
     let failed = tally.found.iter().map(|found| Failed {
         name: if found.unsteady {
@@ -119,7 +114,7 @@ fn summary(tally: &Tally) -> Summary {
     }
 }
 
-/// All cases that differ in one file; `None` if there are none.
+/// Merges the differing cases into one recording, if there are any.
 fn recording(tally: &Tally) -> Option<Value> {
     let mut recordings = tally.found.iter().map(|found| found.recording.clone());
     let mut first = recordings.next()?;
@@ -133,7 +128,7 @@ fn recording(tally: &Tally) -> Option<Value> {
 fn verdict(tally: &Tally, random: &Random) -> Result<(), Failure> {
     if tally.skipped.len() as u64 == tally.cases {
         return Err(Failure::Surroundings(
-            "no case could be played; the reasons are with the cases that were skipped".to_owned(),
+            "no case could be run; see the reasons listed for the skipped cases".to_owned(),
         ));
     }
     match tally.found.len() {

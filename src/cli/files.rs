@@ -1,43 +1,59 @@
-//! File names on the command line.
+//! Files named on the command line.
 
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use super::Failure;
 
-/// The names as text: results, errors and replay commands name files, and they are text.
-///
-/// # Errors
-/// A name is not UTF-8.
-pub(super) fn named(files: &[PathBuf]) -> Result<Vec<String>, Failure> {
-    let name = |file: &PathBuf| match file.to_str() {
-        Some(name) => Ok(name.to_owned()),
-        None => Err(Failure::Usage(format!(
-            "{}: this name is not UTF-8 text, and results have to name the file; rename it, or \
-             make a link to it",
+/// The path as UTF-8, which results, errors and commands to reproduce a run require.
+pub(super) fn name(file: &Path) -> Result<&str, Failure> {
+    file.to_str().ok_or_else(|| {
+        Failure::Usage(format!(
+            "{}: this name is not UTF-8 text, so a result cannot record it; rename the file or \
+             link to it",
             file.display()
-        ))),
-    };
-    files.iter().map(name).collect()
+        ))
+    })
 }
 
-/// Whether a file that an option names can be made without harm: its folder is there, since a name
-/// that is only mistyped should make none, and it is none of the `inputs`.
-///
-/// # Errors
-/// It is one of the inputs, or its folder is not there.
+/// Reads UTF-8 text up to a size limit. The error is a phrase to follow the name of the input.
+pub(super) fn read_text(input: impl Read, max_mebibytes: u64) -> Result<String, String> {
+    let (limit, mut bytes) = (max_mebibytes << 20, Vec::new());
+    input
+        .take(limit + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|why| format!("cannot be read: {why}"))?;
+    if bytes.len() as u64 > limit {
+        return Err(format!("is larger than {max_mebibytes} MiB"));
+    }
+    String::from_utf8(bytes).map_err(|_| "is not UTF-8 text".to_owned())
+}
+
+/// [`read_text`] for a file. The error does not contain the path.
+pub(super) fn read_file(path: &Path, max_mebibytes: u64) -> Result<String, String> {
+    let file = std::fs::File::open(path).map_err(|why| format!("cannot be read: {why}"))?;
+    read_text(file, max_mebibytes)
+}
+
+pub(super) fn cannot_write(path: &Path, error: &io::Error) -> Failure {
+    Failure::Surroundings(format!("{}: cannot be written: {error}", path.display()))
+}
+
+/// Checks that an output file is not one of the `inputs` and that its folder exists. The folder is not
+/// created, because the path may be a typo.
 pub(super) fn check_output(option: &str, target: &Path, inputs: &[PathBuf]) -> Result<(), Failure> {
     let itself = target.canonicalize().ok();
     let same = |file: &&PathBuf| itself.is_some() && file.canonicalize().ok() == itself;
     if let Some(file) = inputs.iter().find(same) {
         return Err(Failure::Usage(format!(
-            "{option} would overwrite {}, a file that is read; name another",
+            "{option} would overwrite {}, which is an input; choose another path",
             file.display()
         )));
     }
     match target.parent() {
         Some(folder) if !folder.as_os_str().is_empty() && !folder.is_dir() => {
             Err(Failure::Surroundings(format!(
-                "{}: cannot be written: there is no folder {}; make it first",
+                "{}: cannot be written: there is no folder {}; create it first",
                 target.display(),
                 folder.display()
             )))

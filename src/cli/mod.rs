@@ -13,9 +13,11 @@ mod exit;
 mod explore;
 mod files;
 mod folder;
+mod init;
 mod interrupt;
 mod lane;
 mod live;
+mod live_progress;
 mod output;
 mod print;
 mod progress;
@@ -24,38 +26,53 @@ mod results;
 mod serve;
 mod server;
 mod sim;
+mod source;
 mod target;
 mod trace;
 mod worker_pool;
+mod workload;
 
 use interrupt::Interrupt;
 
 pub use exit::Failure;
 
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand, ValueHint};
 
 const ABOUT: &str = "\
 tidegate answers three questions about NATS JetStream batch publishing (ADR-50): which flow and
-outstanding-ack settings to use, why a publisher stalled, and how much a cluster takes. The same
-files run in a deterministic simulator and against real servers.";
+outstanding-ack settings to use, why a publisher stalled, and how much load a cluster sustains.
+The same scenarios run in a deterministic simulator and against real servers.";
 
 const EXAMPLES: &str = "\
 Examples:
-  tidegate sim sims/nats/quickstart.toml
-  tidegate live sims/nats/quickstart.toml --local 1
-  tidegate conform tests/vectors/*.json
-  tidegate serve sims/nats/quickstart.toml
-  tidegate report results
-  tidegate compare results/before results/after
-  tidegate server fetch";
+  # Find the best flow and outstanding-ack settings
+  tidegate tune --publishers 40 --rtt 8ms
+  # Find the highest rate that meets an SLO
+  tidegate capacity --publishers 16 --slo 'p99<50ms'
+  # Reproduce a publisher stall
+  tidegate sim example:window-of-one
+  # Load-test a local three-node cluster
+  tidegate live --publishers 16 --size 1KiB --duration 10s --local 3
+  # Write a commented scenario file to edit
+  tidegate init";
 
 const COMPLETION_EXAMPLES: &str = "\
 Examples:
-  tidegate completions bash > ~/.local/share/bash-completion/completions/tidegate
-  tidegate completions fish > ~/.config/fish/completions/tidegate.fish
-  tidegate completions zsh > \"${fpath[1]}/_tidegate\"";
+  tidegate completions bash > tidegate.bash
+  tidegate completions fish > tidegate.fish
+  tidegate completions zsh > _tidegate
+
+To install the script, move it to ~/.local/share/bash-completion/completions (bash),
+~/.config/fish/completions (fish) or a folder in $fpath (zsh).";
+
+const MAN_EXAMPLES: &str = "\
+Examples:
+  tidegate man man1
+
+To install the pages for the current user, write them to ~/.local/share/man/man1.";
 
 /// Simulate and load-test NATS JetStream batch publishing (ADR-50)
 #[derive(Parser)]
@@ -67,34 +84,43 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run scenario files in the deterministic simulator
+    /// Run a scenario in the deterministic simulator
     Sim(sim::SimArguments),
-    /// Run files with real clients against real servers
+    /// Run a scenario against real NATS servers
     Live(live::LiveArguments),
+    /// Write a commented scenario file from a built-in example
+    Init(init::InitArguments),
     /// Replay recorded exchanges against the server model or a real server
     Conform(conform::ConformArguments),
-    /// Serve the modelled server of a file on a real socket
+    /// Serve the simulated NATS server on a TCP port, for testing any client
     Serve(serve::ServeArguments),
-    /// Make charts and one self-contained page for each run of some result files
+    /// Create charts and a self-contained HTML report from saved results
     Report(report::ReportArguments),
-    /// Hold runs against others: how much changed, how sure that is, and whether it got worse
+    /// Compare runs with a baseline and detect regressions
     Compare(compare::CompareArguments),
-    /// Find or fetch the nats-server that local runs use
+    /// Find or download the nats-server binary for local runs
     Server(server::ServerArguments),
     /// Print shell completions
     #[command(after_help = COMPLETION_EXAMPLES)]
     Completions {
-        /// Which shell
+        /// The shell to generate completions for
         shell: clap_complete::Shell,
+    },
+    /// Write man pages for all commands
+    #[command(after_help = MAN_EXAMPLES)]
+    Man {
+        /// Output folder, created if necessary
+        #[arg(value_name = "DIR", value_hint = ValueHint::DirPath)]
+        folder: PathBuf,
     },
     /// Print the trace of one run (used by --check-determinism)
     #[command(hide = true)]
     Trace(determinism::TraceArguments),
 }
 
-/// Runs the command line of this process.
+/// Parses the process arguments and runs the command.
 pub fn main() -> ExitCode {
-    // Usage errors end with 2 by themselves, help and version with 0.
+    // clap exits with 2 on a usage error, and with 0 after help or version.
     let arguments = Arguments::parse();
     match run(&arguments.command) {
         Ok(()) => ExitCode::SUCCESS,
@@ -109,6 +135,8 @@ fn run(command: &Command) -> Result<(), Failure> {
     match command {
         Command::Sim(arguments) => sim::sim(arguments),
         Command::Live(arguments) => live::live(arguments),
+        Command::Init(arguments) => init::init(arguments),
+        Command::Man { folder } => man(folder),
         Command::Conform(arguments) => conform::conform(arguments),
         Command::Serve(arguments) => serve::serve(arguments),
         Command::Report(arguments) => {
@@ -122,7 +150,7 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Server(arguments) => server::server(arguments),
         Command::Completions { shell } => {
             let command = &mut Arguments::command();
-            // Into memory, where writing does not fail: a closed pipe would be a panic.
+            // Buffered, because the generator panics if it writes to a closed pipe.
             let mut script = Vec::new();
             clap_complete::generate(*shell, command, "tidegate", &mut script);
             print::out(&String::from_utf8_lossy(&script))
@@ -131,5 +159,43 @@ fn run(command: &Command) -> Result<(), Failure> {
             Interrupt::end_at_once()?;
             determinism::trace(arguments)
         }
+    }
+}
+
+fn man(folder: &Path) -> Result<(), Failure> {
+    std::fs::create_dir_all(folder)
+        .and_then(|()| clap_mangen::generate_to(Arguments::command(), folder))
+        .map_err(|error| files::cannot_write(folder, &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn examples(command: &clap::Command) -> Vec<String> {
+        let help = command
+            .get_after_help()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let own = help.lines().filter(|line| line.starts_with("  tidegate "));
+        own.map(str::to_owned)
+            .chain(command.get_subcommands().flat_map(examples))
+            .collect()
+    }
+
+    #[test]
+    fn every_help_example_parses_and_needs_no_checkout() {
+        let mut examples = examples(&Arguments::command());
+        assert!(examples.len() > 20);
+        examples.retain(|line| {
+            let words = line
+                .split_whitespace()
+                .take_while(|word| ![">", "|", "#"].contains(word));
+            Arguments::try_parse_from(words.map(|word| word.trim_matches('\''))).is_err()
+                || [" sims/", " workloads/", " tests/"]
+                    .iter()
+                    .any(|folder| line.contains(folder))
+        });
+        assert_eq!(examples, [""; 0]);
     }
 }

@@ -1,4 +1,4 @@
-//! `tidegate serve`: the modelled server of a file behind a real socket.
+//! `tidegate serve`: serves a scenario's server model on a TCP port.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -16,13 +16,14 @@ use super::exit::Failure;
 use super::files;
 use super::interrupt::Interrupt;
 use super::print;
+use super::source::Source;
 use super::trace::Trace;
 use crate::event::{Event, Observer};
 use crate::fault::Faults;
 use crate::machine::Time;
 use crate::modelled::{self, Modelled};
 use crate::report::FORMAT;
-use crate::scenario::{Scenario, Settings, StreamSettings};
+use crate::scenario::{RunsIn, Scenario, Settings, StreamSettings};
 use crate::seed::Seed;
 use crate::serve::{Clock as _, RealClock, ServerEndpoint, Tally, serve as serve_clients};
 use crate::server::api::{ApiFailure, ApiRequest};
@@ -30,52 +31,51 @@ use crate::server::front::Options;
 use crate::server::{Action, Server};
 use crate::stream::config::StreamConfig;
 
-/// How long a signal may go unnoticed.
-const SIGNAL_STEP: Duration = Duration::from_millis(20);
+/// The polling interval for signals.
+const SIGNAL_POLL: Duration = Duration::from_millis(20);
 
 const EXAMPLES: &str = "\
 Examples:
-  tidegate serve sims/nats/quickstart.toml
-  tidegate serve sims/nats/lost-flow-ack.toml --listen 127.0.0.1:0
-  tidegate serve sims/nats/quickstart.toml --set server.batches_per_stream=1 --speed 0.1
+  tidegate serve example:quickstart
+  tidegate serve example:lost-flow-ack --listen 127.0.0.1:0
+  tidegate serve example:quickstart --set server.batches_per_stream=1 --speed 0.1
 
-Says on stdout where it listens once it does, and what it saw once it is stopped. Faults count
-publishers by the order in which connections first publish to a batch. Publishers, network, time
-limit and expectations of the file are left alone: clients bring their own. docs/serve.md says more.
+Prints its address when it is ready, and a summary when it stops. Faults number the publishers in
+the order in which their connections first publish to a batch. The scenario's publishers, network,
+time limit and expectations are ignored.
 
-Exit codes: 0 stopped by SIGINT, SIGTERM or SIGHUP, 2 bad usage or input, 3 the address cannot be
-listened on, or a file cannot be written; 129, 130 and 143 ended at once by a second signal.";
+Exit codes: 0 stopped by SIGINT, SIGTERM or SIGHUP, 2 invalid usage or input, 3 cannot listen on the
+address or write a file; 129, 130 or 143 aborted by a second signal.";
 
-/// Serve the modelled server of a file on a real socket
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct ServeArguments {
-    /// Scenario or workload file
+    /// Scenario file, - for stdin, or example:NAME (see `tidegate init --list`)
     #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
     file: PathBuf,
-    /// Address to listen on; port 0 takes a free one
+    /// Address to listen on; port 0 selects a free port
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:4222")]
     listen: SocketAddr,
-    /// Seed of the server's draws; the default is the file's, else 1
+    /// Random seed [default: the scenario's seed, or 1]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Change a key of the file, such as server.flow_total=100; repeatable
+    /// Override a scenario key, such as server.flow_total=100; repeatable
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Time of the model by that of the machine: 0.5 is half as fast
+    /// Speed of the model's clock relative to real time; 0.5 is half speed
     #[arg(long, value_name = "X", default_value = "1", value_parser = parse_speed)]
     speed: u64,
-    /// Write each event as a line to this file
+    /// Write every event to this file, one per line
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     trace: Option<PathBuf>,
-    /// Print one JSON document on stdout at the end; where it listens is told on stderr then
+    /// Print the summary as JSON on stdout, and the address on stderr
     #[arg(long)]
     json: bool,
 }
 
-/// A pace in thousandths.
+/// Parses a speed factor into thousandths.
 fn parse_speed(text: &str) -> Result<u64, String> {
-    let allowed = || "allowed is 0.001 to 1000, with at most three decimals".to_owned();
+    let allowed = || "expected 0.001 to 1000, with at most three decimals".to_owned();
     let (whole, decimals) = text.split_once('.').unwrap_or((text, ""));
     let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     if decimals.len() > 3 || !is_number(whole) || !is_number(decimals) || text.len() > 9 {
@@ -92,14 +92,11 @@ fn parse_speed(text: &str) -> Result<u64, String> {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// Bad files, an address that cannot be listened on, a trace that cannot be written.
 pub(super) fn serve(arguments: &ServeArguments) -> Result<(), Failure> {
     let scenario = read(arguments)?;
     let seed = Seed(arguments.seed.unwrap_or(scenario.settings.seed));
-    let patient = patient(&scenario.settings, arguments.speed);
-    let mut modelled = modelled::server(&patient)
+    let scaled = scale_deadline(&scenario.settings, arguments.speed);
+    let mut modelled = modelled::server(&scaled)
         .map_err(|error| Failure::Usage(format!("{}: {error}", scenario.file)))?;
     allow_direct_gets(&mut modelled.server)
         .map_err(|error| Failure::Usage(format!("{}: {}", scenario.file, error.description)))?;
@@ -112,41 +109,37 @@ pub(super) fn serve(arguments: &ServeArguments) -> Result<(), Failure> {
     }
     print::out(&if arguments.json {
         let text = serde_json::to_string_pretty(&served)
-            .map_err(|error| Failure::Surroundings(format!("no JSON: {error}")))?;
+            .map_err(|error| Failure::Surroundings(format!("cannot encode JSON: {error}")))?;
         text + "\n"
     } else {
         served.text()
     })
 }
 
-/// The settings of a server whose clients have the time of the file to take a write by their own clocks.
-fn patient(settings: &Settings, speed_permille: u64) -> Settings {
+/// Scales the write deadline, so that clients get at least its configured length in real time.
+fn scale_deadline(settings: &Settings, speed_permille: u64) -> Settings {
     let mut settings = settings.clone();
     let deadline = &mut settings.server.get_or_insert_default().write_deadline.0;
     *deadline = for_clients(*deadline, speed_permille);
     settings
 }
 
-/// What a faster model's clock shows of a time that clients are given: they and their sockets are no faster.
-/// `speed_permille`: thousandths of the machine's pace.
+/// Converts a client timeout to model time: clients and sockets do not speed up with the model.
+/// `speed_permille` is in thousandths of real time.
 fn for_clients(span: Time, speed_permille: u64) -> Time {
     let nanos = span.as_nanos().saturating_mul(speed_permille.max(1_000));
     Time::from_nanos(nanos / 1_000)
 }
 
 fn read(arguments: &ServeArguments) -> Result<Scenario, Failure> {
-    let names = files::named(std::slice::from_ref(&arguments.file))?;
-    let name = names.first().map_or("", String::as_str);
-    let mut scenario = Scenario::read(name)?;
-    scenario.apply_set(&arguments.set)?;
+    let scenario = Source::open(Some(&arguments.file))?.load(RunsIn::Sim, &arguments.set)?;
     if let Some(trace) = &arguments.trace {
         files::check_output("--trace", trace, std::slice::from_ref(&arguments.file))?;
     }
     Ok(scenario)
 }
 
-/// Lets clients read the stream of the file by direct gets, as most streams of real servers do: there
-/// are no consumers here.
+/// Enables direct gets, as on most real streams. The model has no consumers to read a stream with.
 fn allow_direct_gets(server: &mut Server) -> Result<(), ApiFailure> {
     let streams = server.streams().map(|stream| StreamConfig {
         allow_direct: true,
@@ -159,7 +152,7 @@ fn allow_direct_gets(server: &mut Server) -> Result<(), ApiFailure> {
     Ok(())
 }
 
-/// Serves until a signal comes.
+/// Serves clients until a signal arrives.
 fn run(
     arguments: &ServeArguments,
     scenario: &Scenario,
@@ -190,8 +183,8 @@ fn run(
         };
         let faults = Faults::new(&scenario.settings.faults, 0);
         let observer = Box::new(Traced(Rc::clone(trace)));
-        let hub = ServerEndpoint::new(modelled, options, faults, seed, observer);
-        let hub = Rc::new(RefCell::new(hub));
+        let endpoint = ServerEndpoint::new(modelled, options, faults, seed, observer);
+        let endpoint = Rc::new(RefCell::new(endpoint));
         let clock = Rc::new(RealClock::start(arguments.speed));
         let line = format!(
             "listening on nats://{address}\n{}",
@@ -204,20 +197,20 @@ fn run(
         }
         let signal = async {
             while !interrupt.flag().load(Ordering::Relaxed) {
-                tokio::time::sleep(SIGNAL_STEP).await;
+                tokio::time::sleep(SIGNAL_POLL).await;
             }
         };
-        let (shared, time) = (Rc::clone(&hub), Rc::clone(&clock));
+        let (shared, time) = (Rc::clone(&endpoint), Rc::clone(&clock));
         serve_clients(listener, shared, time, signal)
             .await
             .map_err(|error| broken(&error))?;
         let duration = clock.now();
-        let hub = hub.borrow();
-        Ok(Served::new(scenario, seed, address, duration, &hub))
+        let endpoint = endpoint.borrow();
+        Ok(Served::new(scenario, seed, address, duration, &endpoint))
     })
 }
 
-/// What a client may publish to, in a line.
+/// A one-line description of the stream's subjects.
 fn served(stream: &StreamSettings) -> String {
     const SHOWN: usize = 5;
     let shown: Vec<&str> = stream
@@ -233,7 +226,7 @@ fn served(stream: &StreamSettings) -> String {
     format!("stream {} takes {}{more}", stream.name, shown.join(", "))
 }
 
-/// An id as servers have it: 56 characters of base 32, of which the first is N.
+/// An ID in nats-server's format: 56 base32 characters, starting with N.
 fn server_id(seed: Seed) -> String {
     const CHARACTERS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     let mut generator = seed.generator("server-id", 0);
@@ -241,14 +234,14 @@ fn server_id(seed: Seed) -> String {
     std::iter::once('N').chain(random).collect()
 }
 
-/// Now, as a calendar has it.
+/// The wall-clock time.
 fn unix_nanos() -> u64 {
     let now = std::time::UNIX_EPOCH.elapsed();
     let nanos = now.map_or(0, |since| since.as_nanos());
     u64::try_from(nanos).unwrap_or(u64::MAX)
 }
 
-/// What a served run was, and what it saw.
+/// The summary of a session.
 #[derive(Serialize)]
 struct Served {
     format: u32,
@@ -257,7 +250,7 @@ struct Served {
     file: String,
     seed: u64,
     address: SocketAddr,
-    /// Of the model.
+    /// In model time.
     duration_ns: u64,
     seen: Tally,
     streams: Vec<StreamSeen>,
@@ -278,9 +271,9 @@ impl Served {
         seed: Seed,
         address: SocketAddr,
         duration: Time,
-        hub: &ServerEndpoint,
+        endpoint: &ServerEndpoint,
     ) -> Self {
-        let streams = hub.server().streams().map(|stream| StreamSeen {
+        let streams = endpoint.server().streams().map(|stream| StreamSeen {
             name: stream.name().to_string(),
             messages: stream.log().messages(),
             bytes: stream.log().bytes(),
@@ -294,7 +287,7 @@ impl Served {
             seed: seed.0,
             address,
             duration_ns: duration.as_nanos(),
-            seen: hub.tally(),
+            seen: endpoint.tally(),
             streams: streams.collect(),
         }
     }
@@ -319,17 +312,14 @@ impl Served {
             &[
                 ("connected", seen.connections),
                 ("published batches", seen.publishers),
-                ("turned away", seen.turned_away),
-                ("cut off", seen.cut_off),
+                ("rejected", seen.turned_away),
+                ("disconnected by the server", seen.cut_off),
                 ("slow consumers", seen.slow_consumers),
             ],
         );
         line(
             "batches",
-            &[
-                ("opened", seen.batches),
-                ("forgotten idle", seen.batches_idle),
-            ],
+            &[("opened", seen.batches), ("expired", seen.batches_idle)],
         );
         line(
             "messages",
@@ -338,7 +328,7 @@ impl Served {
                 ("duplicates", seen.duplicates),
                 ("refused", seen.rejected),
                 ("overflowed", seen.overflowed),
-                ("unheard", seen.unheard),
+                ("without responders", seen.unheard),
                 ("plain stored", seen.plain_stored),
             ],
         );
@@ -352,7 +342,7 @@ impl Served {
         );
         line(
             "received",
-            &[("ends of batch", seen.ends), ("pings", seen.pings)],
+            &[("end-of-batch markers", seen.ends), ("pings", seen.pings)],
         );
         line(
             "sent",
@@ -361,13 +351,13 @@ impl Served {
                 ("gaps", seen.sent.gaps),
                 ("flow errors", seen.sent.flow_errors),
                 ("PubAcks", seen.sent.pub_acks),
-                ("refusals", seen.sent.refusals),
+                ("error replies", seen.sent.refusals),
             ],
         );
         line("API", &[("calls", seen.api_calls)]);
         line(
             "faults",
-            &[("fired", seen.faults), ("frames lost", seen.lost)],
+            &[("injected", seen.faults), ("frames lost", seen.lost)],
         );
         for stream in streams {
             line(
@@ -409,20 +399,20 @@ mod tests {
         }
     }
 
-    /// The model's clock shows as much more by then.
+    /// The deadline in model time grows with the speed.
     #[test]
     fn a_faster_model_gives_clients_no_less_time_to_take_a_write() {
         let file = "format = 1\nabout = \"x\"\n[[publishers]]\n";
-        let patience = "[server]\nwrite_deadline = \"1h\"\n";
+        let long_deadline = "[server]\nwrite_deadline = \"1h\"\n";
         let deadline_s = |text: &str, speed: &str| {
             let scenario = Scenario::parse("x.toml", text).unwrap();
-            let patient = patient(&scenario.settings, parse_speed(speed).unwrap());
-            patient.server.unwrap().write_deadline.0.as_secs_f64()
+            let scaled = scale_deadline(&scenario.settings, parse_speed(speed).unwrap());
+            scaled.server.unwrap().write_deadline.0.as_secs_f64()
         };
         for (speed, seconds) in [("0.1", 10.0), ("1", 10.0), ("2.5", 25.0), ("300", 3_000.0)] {
             assert_eq!(deadline_s(file, speed), seconds, "{speed}");
         }
-        let longest = deadline_s(&format!("{file}{patience}"), "1000");
+        let longest = deadline_s(&format!("{file}{long_deadline}"), "1000");
         assert_eq!(longest, 3_600_000.0);
     }
 

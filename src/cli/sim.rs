@@ -1,6 +1,6 @@
-//! `tidegate sim`: runs files in the simulator.
+//! `tidegate sim`: runs scenarios in the simulator.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use clap::{Args, ValueHint};
@@ -15,61 +15,65 @@ use super::output::{Output, Wanted};
 use super::progress::Progress;
 use super::trace::Trace;
 use super::worker_pool;
-use crate::report::{RunResult, World, replay_command};
+use super::workload::WorkloadArguments;
+use crate::report::{RunResult, World};
 use crate::scenario::{Lane, Scenario};
 use crate::seed::Seed;
 use crate::{RunOptions, Target};
 
-/// Sets of more runs hold them without their figures over time.
-const RUNS_IN_FULL: usize = 100;
+/// Larger sets of runs are stored without their time series.
+const MAX_RUNS_WITH_SERIES: usize = 100;
 
 const EXAMPLES: &str = "\
 Examples:
-  tidegate sim sims/nats/quickstart.toml
-  tidegate sim sims/nats/lost-flow-ack.toml --seed 7 --trace events.txt
-  tidegate sim sims/nats/*.toml --seeds 1..20 --json
-  tidegate sim sims/nats/quickstart.toml --set publishers.0.flow=50 --set network.latency=2ms
-  tidegate sim sims/nats/quickstart.toml --check-determinism
+  tidegate sim --publishers 16 --size 1KiB --duration 1s --rtt 8ms
+  tidegate sim --rate 20k --duration 1s --flow 50 --slo 'p99<10ms'
+  tidegate sim example:window-of-one --trace events.txt
+  tidegate sim example:lost-flow-ack --seeds 1..20 --set network.jitter=1ms --json
+  tidegate sim example:quickstart --check-determinism
 
-Results of a set of more than 100 runs leave out series and flow; each run has them when it is run
-again by itself.
+Workload flags override the scenario file. With no file, --duration or --messages, each publisher
+sends 10,000 messages.
 
-Exit codes: 0 the run did what its file expects, 1 it did not, 2 bad usage or input,
-3 the surroundings failed, 129, 130 and 143 ended by a signal after the partial result was written.";
+Sets of more than 100 runs omit the time series (series and flow); repeat a single run to get them.
 
-/// Run scenario files in the deterministic simulator
+Exit codes: 0 every run met its expectations, 1 a run did not, 2 invalid usage or input,
+3 environment failure; 129, 130 or 143 interrupted by a signal (a partial result is written).";
+
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct SimArguments {
-    /// Scenario or workload files
-    #[arg(required = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    /// Scenario files, - for stdin, or example:NAME (see `tidegate init --list`); optional with workload flags
+    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
     files: Vec<PathBuf>,
-    /// Seed of the run; the default is the file's, else 1
+    /// Random seed [default: the scenario's seed, or 1]
     #[arg(long, value_name = "N", conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Run each seed of this range, both ends included
+    /// Run every seed in this inclusive range
     #[arg(long, value_name = "A..B", value_parser = parse_range)]
     seeds: Option<(u64, u64)>,
-    /// Runs at the same time; the default is the number of cores
+    /// Number of parallel runs [default: the number of cores]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
     jobs: Option<u32>,
     #[command(flatten)]
-    lane: LaneArguments,
-    /// Change a key of the file, such as publishers.0.flow=50; repeatable
-    #[arg(long = "set", value_name = "KEY=VALUE")]
-    set: Vec<String>,
-    /// Write results there; the default is results/NAME-sim-seedN, and no folder with --json
+    pub(super) lane: LaneArguments,
+    /// Output folder [default: results/NAME-sim-seedN, or none with --json]
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     out: Option<PathBuf>,
     /// Print one JSON document on stdout instead of a table
     #[arg(long)]
-    json: bool,
-    /// Write each event as a line to this file; one file and one seed only
+    pub(super) json: bool,
+    /// Write every event of a single run to this file, one per line
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     trace: Option<PathBuf>,
-    /// Run twice in threads and once in another process, compare event by event, and leave no result
+    /// Check that two threads and a second process produce identical events; writes no result
     #[arg(long, conflicts_with_all = ["out", "trace"])]
     check_determinism: bool,
+    /// Treat warnings as errors
+    #[arg(long)]
+    strict: bool,
+    #[command(flatten)]
+    pub(super) workload: WorkloadArguments,
 }
 
 fn parse_range(text: &str) -> Result<(u64, u64), String> {
@@ -80,21 +84,22 @@ fn parse_range(text: &str) -> Result<(u64, u64), String> {
     match range {
         Some((Ok(from), Ok(to))) if from <= to && to - from < 1_000_000 => Ok((from, to)),
         _ => Err(
-            "allowed is A..B with whole numbers, A not above B, at most 1000000 seeds".to_owned(),
+            "expected A..B, such as 1..20, with A not above B and at most 1000000 seeds".to_owned(),
         ),
     }
 }
 
-/// The runs to do: each file with each of its seeds.
+/// Every combination of scenario and seed.
 pub(super) struct Jobs {
-    files: Vec<(Scenario, Lane, u64)>,
-    seeds_of_each: u64,
+    files: Vec<(Scenario, Lane, Option<PathBuf>, u64)>,
+    seeds_per_file: u64,
 }
 
-/// One run to do.
+/// A single run.
 #[derive(Clone, Copy)]
 pub(super) struct Job<'a> {
     pub(super) scenario: &'a Scenario,
+    pub(super) file: Option<&'a Path>,
     pub(super) lane: Lane,
     pub(super) seed: Seed,
 }
@@ -102,38 +107,40 @@ pub(super) struct Job<'a> {
 impl Jobs {
     fn read(arguments: &SimArguments) -> Result<Self, Failure> {
         let mut scenarios = Vec::with_capacity(arguments.files.len());
-        for file in files::named(&arguments.files)? {
-            let mut scenario = Scenario::read(&file)?;
-            scenario.apply_set(&arguments.set)?;
+        for file in arguments.workload.inputs(&arguments.files)? {
+            let scenario = arguments.workload.load(file, None)?;
             let lane = arguments.lane.lane(&scenario.settings);
             let lane = lane.map_err(Failure::Usage)?;
-            scenario.check_simulatable(lane)?;
+            scenario
+                .check_simulatable(lane)
+                .map_err(|error| arguments.workload.attribute(error))?;
             let first = match arguments.seeds {
                 Some((first, _)) => first,
                 None => arguments.seed.unwrap_or(scenario.settings.seed),
             };
-            scenarios.push((scenario, lane, first));
+            scenarios.push((scenario, lane, file.map(Path::to_owned), first));
         }
         Ok(Self {
             files: scenarios,
-            seeds_of_each: arguments.seeds.map_or(1, |(first, last)| last - first + 1),
+            seeds_per_file: arguments.seeds.map_or(1, |(first, last)| last - first + 1),
         })
     }
 
     fn len(&self) -> usize {
-        usize::try_from(self.seeds_of_each)
+        usize::try_from(self.seeds_per_file)
             .unwrap_or(usize::MAX)
             .saturating_mul(self.files.len())
     }
 
     fn get(&self, index: usize) -> Option<Job<'_>> {
         let index = index as u64;
-        let file = usize::try_from(index / self.seeds_of_each).ok()?;
-        let (scenario, lane, first) = self.files.get(file)?;
+        let file = usize::try_from(index / self.seeds_per_file).ok()?;
+        let (scenario, lane, file, first) = self.files.get(file)?;
         Some(Job {
             scenario,
+            file: file.as_deref(),
             lane: *lane,
-            seed: Seed(first + index % self.seeds_of_each),
+            seed: Seed(first + index % self.seeds_per_file),
         })
     }
 
@@ -147,13 +154,7 @@ pub(super) fn sim(arguments: &SimArguments) -> Result<(), Failure> {
     let jobs = Jobs::read(arguments)?;
     let interrupt = Interrupt::catch()?;
     if arguments.check_determinism {
-        return check_determinism(
-            &jobs,
-            arguments.lane,
-            &arguments.set,
-            arguments.json,
-            &interrupt,
-        );
+        return check_determinism(&jobs, arguments, &interrupt);
     }
     let runs = jobs.len();
     if arguments.trace.is_some() && runs > 1 {
@@ -171,27 +172,27 @@ pub(super) fn sim(arguments: &SimArguments) -> Result<(), Failure> {
         json: arguments.json,
         ran: Ran {
             world: World::Sim,
-            lane: jobs.files.first().map(|(_, lane, _)| (*lane).into()),
+            lane: jobs.files.first().map(|(_, lane, ..)| (*lane).into()),
             files: &files,
-            seeds: (first, first + (jobs.seeds_of_each - 1)),
-            set: &arguments.set,
+            seeds: (first, first + (jobs.seeds_per_file - 1)),
+            set: &arguments.workload.changes(),
         },
         runs,
     })?;
     let trace = arguments.trace.as_deref().map(Trace::create).transpose()?;
     let trace = Mutex::new(trace);
-    let progress = Progress::new(runs);
+    let progress = Progress::of(runs, "runs");
     let mut done = 0;
     let work = |index| {
         let job = jobs.get(index)?;
-        // The first run begins whatever comes, so that there is a result.
+        // The first run starts even after a signal, so that there is a result.
         if index > 0 && interrupt.signal().is_some() {
             return None;
         }
         let result = run_one(job, arguments, &interrupt, &progress, &trace);
-        progress.run_done();
+        progress.done(1);
         Some(result.map(|result| {
-            if runs > RUNS_IN_FULL {
+            if runs > MAX_RUNS_WITH_SERIES {
                 result.without_series()
             } else {
                 result
@@ -204,12 +205,12 @@ pub(super) fn sim(arguments: &SimArguments) -> Result<(), Failure> {
     });
     progress.finish();
     taken?;
-    let told = output.finish(done < runs);
+    let written = output.finish(done < runs);
     let trace = trace.into_inner().unwrap_or_else(PoisonError::into_inner);
     let traced = trace.map_or(Ok(()), Trace::finish);
-    let told = told?;
+    let written = written?;
     traced?;
-    told.outcome(interrupt.signal())
+    written.outcome(interrupt.signal())
 }
 
 fn threads(arguments: &SimArguments) -> usize {
@@ -224,7 +225,7 @@ fn run_one(
     progress: &Progress,
     trace: &Mutex<Option<Trace>>,
 ) -> Result<RunResult, Failure> {
-    let report_progress = |now| progress.simulated(now, job.scenario.settings.time_limit.0);
+    let report_progress = |now| progress.simulated(now);
     // A trace implies a single run, so the lock is free whenever there is one.
     let mut trace = trace.try_lock().ok();
     let mut options = RunOptions::default()
@@ -232,7 +233,8 @@ fn run_one(
         .lane(job.lane)
         .cancel(&interrupt.cancel)
         .progress(&report_progress)
-        .replay(replay(job, arguments.lane, &arguments.set));
+        .strict(arguments.strict)
+        .replay(replay(job, arguments));
     if let Some(trace) = trace.as_mut().and_then(|trace| trace.as_mut()) {
         options = options.observer(&mut trace.writer);
     }
@@ -240,10 +242,10 @@ fn run_one(
 }
 
 /// The command that repeats a run.
-pub(super) fn replay(job: Job<'_>, lane: LaneArguments, set: &[String]) -> String {
-    let command = replay_command(World::Sim, &job.scenario.file, job.seed.0, set);
-    std::iter::once(command)
-        .chain(lane.words())
+pub(super) fn replay(job: Job<'_>, arguments: &SimArguments) -> String {
+    std::iter::once(arguments.workload.command("sim", job.file, job.seed.0))
+        .chain(arguments.lane.words())
+        .chain(arguments.strict.then(|| "--strict".to_owned()))
         .collect::<Vec<_>>()
         .join(" ")
 }
@@ -280,10 +282,10 @@ mod tests {
         let scenario = |name| Scenario::parse(name, text).unwrap();
         let jobs = Jobs {
             files: vec![
-                (scenario("a"), Lane::Event, u64::MAX - 1),
-                (scenario("b"), Lane::Event, 3),
+                (scenario("a"), Lane::Event, None, u64::MAX - 1),
+                (scenario("b"), Lane::Event, None, 3),
             ],
-            seeds_of_each: 2,
+            seeds_per_file: 2,
         };
         let all: Vec<_> = jobs
             .iter()

@@ -1,21 +1,20 @@
-//! The file of `--trace`: a line for each event, written under a temporary name until it is whole.
+//! The `--trace` file: one line per event, written under a temporary name until it is complete.
 
 use std::io::{BufWriter, IntoInnerError};
 use std::path::{Path, PathBuf};
 
 use super::exit::Failure;
+use super::files::cannot_write;
 use crate::report::AtomicFile;
 use crate::sim::determinism::TraceWriter;
 
-/// The file of `--trace`.
+/// A trace file that is being written.
 pub(super) struct Trace {
     pub(super) writer: TraceWriter<BufWriter<AtomicFile>>,
     path: PathBuf,
 }
 
 impl Trace {
-    /// # Errors
-    /// The file cannot be made.
     pub(super) fn create(path: &Path) -> Result<Self, Failure> {
         let file = AtomicFile::create(path).map_err(|error| cannot_write(path, &error))?;
         Ok(Self {
@@ -24,10 +23,7 @@ impl Trace {
         })
     }
 
-    /// Puts the whole file in its place.
-    ///
-    /// # Errors
-    /// The first error of writing.
+    /// Renames the file into place, or returns the first write error.
     pub(super) fn finish(self) -> Result<(), Failure> {
         let file = self.writer.finish().and_then(|buffer| {
             let file = buffer.into_inner().map_err(IntoInnerError::into_error)?;
@@ -35,8 +31,4 @@ impl Trace {
         });
         file.map_err(|error| cannot_write(&self.path, &error))
     }
-}
-
-fn cannot_write(path: &Path, error: &std::io::Error) -> Failure {
-    Failure::Surroundings(format!("{}: cannot be written: {error}", path.display()))
 }

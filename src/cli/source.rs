@@ -1,0 +1,124 @@
+//! The FILE argument: a path, `-` for stdin, `example:NAME`, `toml:TEXT`, or nothing.
+
+use std::borrow::Cow;
+use std::io::IsTerminal as _;
+use std::path::Path;
+use std::sync::OnceLock;
+
+use super::{Failure, files, init, print};
+use crate::report::shell_word;
+use crate::scenario::{InputError, RunsIn, Scenario};
+
+/// The scenario that workload flags modify when there is no file.
+const BASE: &str = "format = 2\nabout = \"Workload from the command line\"\n[[publishers]]\n";
+/// The longest text from stdin that is copied into a command that reproduces the run.
+const MAX_INLINE_BYTES: usize = 32 << 10;
+/// The characters that `toml:TEXT` escapes, apart from the backslash itself.
+const ESCAPES: [(&str, &str); 3] = [("\n", r"\n"), ("\r", r"\r"), ("\t", r"\t")];
+
+/// Where the text of a scenario comes from.
+pub(super) enum Source<'a> {
+    File(&'a str),
+    Text { name: &'a str, text: Cow<'a, str> },
+}
+
+impl<'a> Source<'a> {
+    /// Resolves the argument. An existing file takes precedence over the `example:` and `toml:` prefixes.
+    pub(super) fn open(file: Option<&'a Path>) -> Result<Self, Failure> {
+        let (name, text) = match file.map(files::name).transpose()? {
+            None => ("workload", BASE.into()),
+            Some("-") => ("stdin", stdin()?.into()),
+            Some(path) => match path.split_once(':').filter(|_| !Path::new(path).exists()) {
+                Some(("example", name)) => (name, init::example(name)?.text.into()),
+                Some(("toml", text)) => ("inline", unescape(text).into()),
+                _ => return Ok(Self::File(path)),
+            },
+        };
+        Ok(Self::Text { name, text })
+    }
+
+    /// Parses the scenario, applies the overrides and validates the result.
+    pub(super) fn load(&self, world: RunsIn, overrides: &[String]) -> Result<Scenario, InputError> {
+        match self {
+            Self::File(path) => Scenario::load(path, world, overrides),
+            Self::Text { name, text } => Scenario::load_text(name, text, world, overrides),
+        }
+    }
+}
+
+/// The text on stdin. It is read once, because a scenario may be loaded several times.
+pub(super) fn stdin() -> Result<&'static str, Failure> {
+    static TEXT: OnceLock<Result<String, String>> = OnceLock::new();
+    let text = TEXT.get_or_init(|| {
+        if std::io::stdin().is_terminal() {
+            print::note("reading a scenario from stdin; end it with Ctrl-D");
+        }
+        files::read_text(std::io::stdin(), 1)
+    });
+    text.as_deref()
+        .map_err(|why| Failure::Usage(format!("stdin: {why}")))
+}
+
+/// The argument as a shell word after a space. Text from stdin is inlined, so that the command is complete.
+pub(super) fn replay(file: Option<&Path>) -> String {
+    let word = match file.map(Path::to_string_lossy).as_deref() {
+        None => return String::new(),
+        Some("-") => match stdin().map(|text| escape(&without_comment_lines(text))) {
+            Ok(text) if text.len() <= MAX_INLINE_BYTES => format!("toml:{text}"),
+            _ => "-".to_owned(),
+        },
+        Some(path) if path.starts_with('-') => format!("./{path}"),
+        Some(path) => path.to_owned(),
+    };
+    format!(" {}", shell_word(&word))
+}
+
+fn without_comment_lines(text: &str) -> String {
+    // Inside a multi-line string, such a line is content.
+    if text.contains("'''") || text.contains(r#"""""#) {
+        return text.to_owned();
+    }
+    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+fn escape(text: &str) -> String {
+    ESCAPES
+        .iter()
+        .fold(text.replace('\\', r"\\"), |text, (raw, escaped)| {
+            text.replace(raw, escaped)
+        })
+}
+
+fn unescape(text: &str) -> String {
+    let parts = text.split(r"\\").map(|part| {
+        ESCAPES
+            .iter()
+            .fold(part.to_owned(), |part, (raw, escaped)| {
+                part.replace(escaped, raw)
+            })
+    });
+    parts.collect::<Vec<_>>().join(r"\")
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::RngExt as _;
+
+    use super::*;
+    use crate::seed::Seed;
+
+    #[test]
+    fn inline_text_is_one_line_and_round_trips() {
+        let alphabet = ['\\', '\\', 'n', 'r', 't', '\n', '\r', '\t', '"', 'é'];
+        let mut random = Seed(1).generator("inline", 0);
+        for _ in 0..2_000 {
+            let text: String = (0..8)
+                .map(|_| alphabet[random.random_range(0..alphabet.len())])
+                .collect();
+            assert!(!escape(&text).contains(char::is_control), "{text:?}");
+            assert_eq!(unescape(&escape(&text)), text);
+        }
+    }
+}

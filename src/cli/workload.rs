@@ -1,0 +1,430 @@
+//! Workload flags: they describe a run without a scenario file, or override one.
+//!
+//! Each flag becomes `key=value` overrides, so the scenario's own validation applies to it.
+
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+
+use clap::Args;
+use serde_json::Value;
+
+use super::source::{self, Source};
+use super::{Failure, print};
+use crate::machine::Time;
+use crate::report::shell_word;
+use crate::scenario::{Arrival, InputError, LiveServers, RunsIn, Scenario, Settings, Slo};
+use crate::units::{Bytes, Count, Span};
+
+/// The time that `--duration` leaves for the last batches to commit.
+const DRAIN: Time = Time::from_secs(60);
+const MAX_TIME_LIMIT: Time = Time::from_secs(24 * 3_600);
+
+// Values stay text, so that errors and commands to reproduce a run quote them as they were typed.
+#[derive(Args, Clone, Debug, Default)]
+pub(super) struct WorkloadArguments {
+    /// Number of publishers [default: 1]
+    #[arg(
+        long,
+        visible_alias = "clients",
+        value_name = "N",
+        help_heading = "Workload"
+    )]
+    publishers: Option<String>,
+    /// Payload size, such as 128 or 4KiB [default: 1KiB]
+    #[arg(long, help_heading = "Workload")]
+    size: Option<String>,
+    /// How long to publish, such as 10s or 1m30s
+    #[arg(long, value_name = "TIME", help_heading = "Workload")]
+    duration: Option<String>,
+    /// Total number of messages, such as 500k, divided equally among the publishers
+    #[arg(
+        long,
+        visible_alias = "msgs",
+        value_name = "N",
+        help_heading = "Workload"
+    )]
+    messages: Option<String>,
+    /// Stream replicas: 1, 3 or 5 [default: 1, or 3 with --local 3]
+    #[arg(long, value_name = "N", help_heading = "Workload")]
+    replicas: Option<String>,
+    /// Total messages per second, such as 50k [default: as fast as acks allow]
+    #[arg(long, value_name = "N", help_heading = "Workload")]
+    rate: Option<String>,
+    /// Requested messages per flow ack [default: 100]
+    #[arg(
+        long,
+        visible_alias = "batch",
+        value_name = "N",
+        help_heading = "Workload"
+    )]
+    flow: Option<String>,
+    /// Outstanding flow acks at which a publisher waits: 1 to 3 [default: 2]
+    #[arg(
+        long,
+        visible_alias = "max-outstanding-acks",
+        value_name = "N",
+        help_heading = "Workload"
+    )]
+    outstanding_acks: Option<String>,
+    /// Round-trip time between client and server; simulated, or added by a proxy to local servers
+    #[arg(long, value_name = "TIME", help_heading = "Workload")]
+    rtt: Option<String>,
+    /// Objectives that a run must meet, such as 'p99<50ms,loss=0'
+    #[arg(long, value_name = "OBJECTIVES", help_heading = "Workload")]
+    slo: Option<String>,
+    /// Override any scenario key, such as stream.storage=memory; repeatable, applied after the other flags
+    #[arg(long, value_name = "KEY=VALUE", help_heading = "Workload")]
+    set: Vec<String>,
+}
+
+/// A workload flag that is present.
+#[derive(Clone, Copy)]
+struct Flag<'a> {
+    name: &'static str,
+    /// Its name in `nats bench`, if that differs.
+    alias: Option<&'static str>,
+    /// The scenario keys whose errors it causes.
+    keys: &'static [&'static str],
+    value: &'a str,
+}
+
+impl Flag<'_> {
+    /// The flag and its value as typed. clap does not report which alias matched.
+    fn label(self) -> String {
+        let typed = |alias: &&str| {
+            std::env::args_os().any(|word| word.to_string_lossy().split('=').next() == Some(alias))
+        };
+        format!(
+            "{} {}",
+            self.alias.filter(typed).unwrap_or(self.name),
+            shell_word(self.value)
+        )
+    }
+
+    fn error(self, message: &str) -> Failure {
+        Failure::Usage(format!("{}: {message}", self.label()))
+    }
+
+    fn parse<T: FromStr<Err = String>>(self) -> Result<T, Failure> {
+        self.value.parse().map_err(|why: String| self.error(&why))
+    }
+
+    fn integer(self) -> Result<u64, Failure> {
+        match self.parse::<Count>()?.get() {
+            count if count > 1e15 => Err(self.error("the number is too large")),
+            count if count >= 1.0 && count.fract() == 0.0 => Ok(count as u64),
+            _ => Err(self.error("expected a whole number of at least 1")),
+        }
+    }
+}
+
+impl WorkloadArguments {
+    fn flags(&self) -> impl Iterator<Item = Flag<'_>> {
+        let all: [(_, _, &'static [&'static str], _); 10] = [
+            (
+                "--publishers",
+                Some("--clients"),
+                &["count", "publishers"],
+                &self.publishers,
+            ),
+            ("--size", None, &["payload"], &self.size),
+            ("--duration", None, &["stop"], &self.duration),
+            (
+                "--messages",
+                Some("--msgs"),
+                &["messages", "batches"],
+                &self.messages,
+            ),
+            ("--replicas", None, &["replicas"], &self.replicas),
+            ("--rate", None, &["rate_per_second"], &self.rate),
+            ("--flow", Some("--batch"), &["flow"], &self.flow),
+            (
+                "--outstanding-acks",
+                Some("--max-outstanding-acks"),
+                &["outstanding_acks"],
+                &self.outstanding_acks,
+            ),
+            ("--rtt", None, &["latency", "delay"], &self.rtt),
+            ("--slo", None, &["slo"], &self.slo),
+        ];
+        all.into_iter().filter_map(|(name, alias, keys, value)| {
+            let value = value.as_deref()?;
+            Some(Flag {
+                name,
+                alias,
+                keys,
+                value,
+            })
+        })
+    }
+
+    fn flag(&self, name: &str) -> Option<Flag<'_>> {
+        self.flags().find(|flag| flag.name == name)
+    }
+
+    /// The inputs of a command that takes several files: those files, or the flags alone.
+    pub(super) fn inputs<'a>(
+        &self,
+        files: &'a [PathBuf],
+    ) -> Result<Vec<Option<&'a Path>>, Failure> {
+        match files {
+            [] if self.options().next().is_none() => Err(Failure::Usage(
+                "nothing to run; pass scenario files (<FILE>...), an example (example:quickstart) or \
+                 workload flags (--publishers 4 --duration 2s)"
+                    .to_owned(),
+            )),
+            [] => Ok(vec![None]),
+            files => Ok(files.iter().map(|file| Some(file.as_path())).collect()),
+        }
+    }
+
+    /// Loads `file`, or the built-in base, with the flags applied. `servers` is `None` for the simulator.
+    pub(super) fn load(
+        &self,
+        file: Option<&Path>,
+        servers: Option<LiveServers>,
+    ) -> Result<Scenario, Failure> {
+        self.resolve(&Source::open(file)?, servers)
+            .map_err(|failure| match failure {
+                Failure::Input(error) => self.attribute(error),
+                other => other,
+            })
+    }
+
+    fn resolve(
+        &self,
+        source: &Source<'_>,
+        servers: Option<LiveServers>,
+    ) -> Result<Scenario, Failure> {
+        let world = servers.map_or(RunsIn::Sim, |_| RunsIn::Live);
+        let load = |overrides: &[String]| source.load(world, overrides);
+        let mut overrides = self.direct_overrides()?;
+        let first = [&overrides[..], &self.set].concat();
+        let loaded = load(&first);
+        let draft = loaded
+            .clone()
+            .or_else(|error| valid_subset(&first, load).ok_or(error))?;
+        if servers == Some(LiveServers::Own(3))
+            && self.replicas.is_none()
+            && !draft.is_explicit("stream.replicas")
+        {
+            overrides.push("stream.replicas=3".to_owned());
+        }
+        self.group_overrides(&draft.settings, &mut overrides)?;
+        self.length_overrides(&draft.settings, &mut overrides)?;
+        let latency = self.one_way_latency(servers)?;
+        if let (Some(latency), None) = (latency, servers) {
+            overrides.push(format!("network.latency={latency}"));
+        }
+        overrides.extend_from_slice(&self.set);
+        let mut scenario = if overrides == first {
+            loaded
+        } else {
+            load(&overrides)
+        }?;
+        if let Some(servers) = servers {
+            if let Some(delay) = latency.filter(|delay| delay.0 > Time::ZERO) {
+                scenario.apply_set(&[proxy_delay(&scenario.settings, delay)])?;
+            }
+            scenario.check_live(servers, false)?;
+        }
+        Ok(scenario)
+    }
+
+    /// The overrides that do not depend on the scenario.
+    fn direct_overrides(&self) -> Result<Vec<String>, Failure> {
+        let mut overrides = Vec::new();
+        for flag in self.flags() {
+            overrides.push(match flag.name {
+                "--publishers" => format!("publishers.*.count={}", flag.integer()?),
+                "--size" => format!("publishers.*.payload={}B", flag.parse::<Bytes>()?.0),
+                "--duration" => format!("publishers.*.stop={}", flag.parse::<Span>()?),
+                "--replicas" => format!("stream.replicas={}", flag.integer()?),
+                "--slo" => format!(
+                    "expect.slo={}",
+                    Value::from(flag.parse::<Slo>()?.to_string())
+                ),
+                _ => continue,
+            });
+        }
+        Ok(overrides)
+    }
+
+    /// The rate and flow control of each publisher group.
+    fn group_overrides(
+        &self,
+        draft: &Settings,
+        overrides: &mut Vec<String>,
+    ) -> Result<(), Failure> {
+        let groups = &draft.publishers;
+        if let (Some(flag), count @ 2..) = (self.flag("--publishers"), groups.len()) {
+            return Err(flag.error(&format!(
+                "the scenario has {count} publisher groups; use --set publishers.0.count=N for one \
+                 group, or --set 'publishers.*.count=N' for each"
+            )));
+        }
+        let any_fast = groups.iter().any(|group| group.client.is_fast_ingest());
+        for (index, group) in groups.iter().enumerate() {
+            let mut set = |change: &str| overrides.push(format!("publishers.{index}.{change}"));
+            if let Some(flag) = self.flag("--rate") {
+                let rate = flag.parse::<Count>()?.get() / draft.publisher_count() as f64;
+                set(&format!("rate_per_second={rate:?}"));
+                if group.arrival == Arrival::Closed {
+                    set("arrival=constant");
+                }
+                if !group.rates.is_empty() {
+                    set("rates=[]");
+                }
+            }
+            // If no group has flow control, validation rejects these flags.
+            if group.client.is_fast_ingest() || !any_fast {
+                if let Some(flag) = self.flag("--flow") {
+                    set(&format!("flow={}", flag.integer()?));
+                }
+                if let Some(flag) = self.flag("--outstanding-acks") {
+                    set(&format!("outstanding_acks={}", flag.integer()?));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets `--duration` or `--messages` end the run, whichever is reached first.
+    fn length_overrides(
+        &self,
+        draft: &Settings,
+        overrides: &mut Vec<String>,
+    ) -> Result<(), Failure> {
+        if let Some(flag) = self.flag("--duration") {
+            let limit = Span((flag.parse::<Span>()?.0 + DRAIN).min(MAX_TIME_LIMIT));
+            if limit > draft.time_limit {
+                overrides.push(format!("time_limit={limit}"));
+            }
+            for (index, group) in draft.publishers.iter().enumerate() {
+                if group.batches != 0 && self.messages.is_none() {
+                    overrides.push(format!("publishers.{index}.batches=0"));
+                }
+            }
+        }
+        let Some(flag) = self.flag("--messages") else {
+            return Ok(());
+        };
+        let requested = flag.integer()?;
+        let share = requested.div_ceil(draft.publisher_count());
+        let mut total = 0;
+        for (index, group) in draft.publishers.iter().enumerate() {
+            // Atomic batches have a size limit, so they keep their size.
+            let messages = match group.client.is_atomic() {
+                true => share.min(group.messages.into()),
+                false => share,
+            };
+            let batches = share.div_ceil(messages);
+            overrides.push(format!("publishers.{index}.messages={messages}"));
+            overrides.push(format!("publishers.{index}.batches={batches}"));
+            total += messages * batches * u64::from(group.count);
+        }
+        if total != requested {
+            print::note(&format!(
+                "{}: rounded up to {total} to divide equally among the publishers",
+                flag.label()
+            ));
+        }
+        Ok(())
+    }
+
+    fn one_way_latency(&self, servers: Option<LiveServers>) -> Result<Option<Span>, Failure> {
+        match self.flag("--rtt") {
+            Some(flag) if servers == Some(LiveServers::Given) => Err(flag.error(
+                "cannot add latency to existing servers; remove the flag to measure the real network, \
+                 or use --local",
+            )),
+            Some(flag) => Ok(Some(Span(Time::from_nanos(flag.parse::<Span>()?.0.as_nanos() / 2)))),
+            None => Ok(None),
+        }
+    }
+
+    /// Makes an error name the flag that the user typed, instead of the override generated for it.
+    pub(super) fn attribute(&self, mut error: InputError) -> Failure {
+        let Some((file, cited)) = error.file.split_once("--set ") else {
+            return error.into();
+        };
+        if self.flags().next().is_some() && !self.set.iter().any(|set| set == cited) {
+            let key = error.key.as_deref().and_then(|key| key.rsplit('.').next());
+            let flag = self
+                .flags()
+                .find(|flag| key.is_some_and(|key| flag.keys.contains(&key)));
+            error.file = flag.map_or_else(
+                || format!("{file}{}", self.replay(None).trim_start()),
+                Flag::label,
+            );
+        }
+        error.into()
+    }
+
+    /// The name and value of each flag that is present, including `--set`.
+    pub(super) fn options(&self) -> impl Iterator<Item = (&str, &str)> {
+        let flags = self.flags().map(|flag| (flag.name, flag.value));
+        flags.chain(self.set.iter().map(|set| ("--set", set.as_str())))
+    }
+
+    /// What distinguishes this run from the unmodified file, for naming its result folder.
+    pub(super) fn changes(&self) -> Vec<String> {
+        let flags = self
+            .flags()
+            .map(|flag| format!("{}={}", flag.name, flag.value));
+        flags.chain(self.set.iter().cloned()).collect()
+    }
+
+    /// The file and the flags as shell words, each after a space.
+    pub(super) fn replay(&self, file: Option<&Path>) -> String {
+        let options = self
+            .options()
+            .map(|(name, value)| format!(" {name} {}", shell_word(value)));
+        source::replay(file) + &options.collect::<String>()
+    }
+
+    /// The start of a `sim` or `live` command that reproduces a run.
+    pub(super) fn command(&self, name: &str, file: Option<&Path>, seed: u64) -> String {
+        format!(
+            "tidegate {name}{} --seed {seed}{}",
+            source::replay(file),
+            self.replay(None)
+        )
+    }
+}
+
+/// The scenario without the overrides that are not valid yet. Totals depend on the scenario, which may in
+/// turn depend on them: `--set publishers.0.arrival=poisson` is valid only once `--rate` is applied.
+fn valid_subset(
+    overrides: &[String],
+    load: impl Fn(&[String]) -> Result<Scenario, InputError>,
+) -> Option<Scenario> {
+    let mut kept = Vec::new();
+    for change in overrides {
+        kept.push(change.clone());
+        if load(&kept).is_err() {
+            kept.pop();
+        }
+    }
+    load(&kept).ok()
+}
+
+/// An override that appends a permanent delay on all client connections to the scenario's faults.
+fn proxy_delay(settings: &Settings, delay: Span) -> String {
+    let faults = settings.faults.iter();
+    let existing: String = faults
+        .map(|fault| inline_toml(&serde_json::json!(fault)) + ", ")
+        .collect();
+    format!(r#"faults=[{existing}{{ action = "slow", from = "0s", delay = "{delay}" }}]"#)
+}
+
+fn inline_toml(value: &Value) -> String {
+    let Value::Object(table) = value else {
+        return value.to_string();
+    };
+    let present = table.iter().filter(|(_, value)| !value.is_null());
+    let entries: Vec<_> = present
+        .map(|(key, value)| format!("{key} = {}", inline_toml(value)))
+        .collect();
+    format!("{{ {} }}", entries.join(", "))
+}
