@@ -1,8 +1,8 @@
-//! Speed and memory of the event lane, with everyone watching: trace hash, judges, recorder.
+//! Throughput and memory of the event lane, with the trace hash, judges and recorder enabled.
 //!
-//! Prints a figure beside each target. Cases are interleaved over several rounds, and the best
-//! round counts: other work on the machine only ever makes a round slower.
-//! `-- --quick` runs fewer messages, `-- --only R3` the cases whose name begins so.
+//! Prints each result beside its target. Cases are interleaved and the best round counts, since
+//! background load only slows a round. `-- --quick` runs fewer messages; `-- --only R3` selects
+//! cases by prefix.
 
 use std::process::Command;
 use std::sync::atomic::AtomicBool;
@@ -45,7 +45,7 @@ fn replicated(count: u32, messages: u32) -> String {
     file.replace("[server]", "[stream]\nreplicas = 3\n[server]")
 }
 
-/// Publishers that send one message and then rest for ten seconds.
+/// Publishers that send one message and then idle for ten seconds.
 fn idle(count: u32) -> String {
     format!(
         "format = 1\nabout = \"benchmark\"\ntime_limit = \"10s\"\n\
@@ -54,7 +54,7 @@ fn idle(count: u32) -> String {
     )
 }
 
-/// What follows this word in the command line.
+/// The argument that follows `word`.
 fn argument_after(word: &str) -> Option<String> {
     std::env::args().skip_while(|it| it != word).nth(1)
 }

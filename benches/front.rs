@@ -1,5 +1,5 @@
-//! Speed of the server's front with the modelled server behind it: bytes of a publisher in, bytes of
-//! acks out, no socket.
+//! Throughput of the protocol front end and the server model, from publish bytes to ack bytes,
+//! without a socket.
 //!
 //! Prints a figure beside its target; the best of several rounds counts.
 //! `-- --quick` runs fewer messages.
@@ -17,7 +17,7 @@ const PAYLOAD_BYTES: usize = 1_024;
 /// Bytes of one read.
 const READ_BYTES: usize = 64 << 10;
 const CLIENT: ConnectionId = ConnectionId(0);
-/// Messages in a second; the whole wire lane aims at 300,000 with a client beside it.
+/// Messages per second. The whole wire lane, including a client, targets 300,000.
 const TARGET: f64 = 1e6;
 
 /// How messages are published.
@@ -27,7 +27,7 @@ enum Kind {
     Fast,
     /// Each with a reply subject of its own.
     Plain,
-    /// To a subscriber, past all streams.
+    /// To a subscriber, bypassing streams.
     Core,
 }
 
@@ -49,7 +49,7 @@ fn bytes(kind: Kind, messages: usize) -> Vec<u8> {
             Kind::Plain => ("t.a", format!("_INBOX.abcdefghijklmnopqrstuv.{message} ")),
             Kind::Core => ("core.a", String::new()),
         };
-        // Into memory: this does not fail.
+        // Writing to memory cannot fail.
         let _ = write!(
             text,
             "PUB {subject} {reply}{PAYLOAD_BYTES}\r\n{payload}\r\n"
@@ -58,10 +58,10 @@ fn bytes(kind: Kind, messages: usize) -> Vec<u8> {
     text.into_bytes()
 }
 
-/// Seconds for all of them.
+/// Total time in seconds.
 fn measure(input: &[u8], messages: usize) -> f64 {
     let options = Options {
-        // As much as is reached in a long run: the oldest content goes.
+        // The steady state of a long run, in which the oldest content is evicted.
         contents_bytes_max: 64 << 20,
         ..Options::default()
     };

@@ -1,12 +1,11 @@
-//! What the live generator costs: CPU time for each message, beside a bare loop over the same
-//! client.
+//! CPU time per message of the live generator, compared with a bare loop over the same client.
 //!
-//! The bare loop does what `jetstream-extra`'s own example `bench_normal_vs_fast` does in its fast
-//! part: one connection, one batch, one static payload of 63 bytes, flow 1000. Both run against the
-//! same server in the same process, in turn, and the best round of each counts; the server is a
-//! process of its own and is not counted. A third run has nobody watching: what is recorded costs the
-//! difference. Plain publishes to nobody show what is the crate async-nats itself, which no publisher over it
-//! gets below; our own publisher runs over it too, beside the connection of our own that it has by default. Against the null sink the publishing thread alone counts, as in `--ceiling`. Without a nats-server it says so.
+//! The bare loop follows the fast part of `jetstream-extra`'s example `bench_normal_vs_fast`: one
+//! connection, one batch, a static 63-byte payload and flow 1000. Cases alternate against one
+//! nats-server, whose CPU time is not counted, and the best round counts. A run without observers
+//! isolates the cost of recording. Plain publishes without a subscriber give the cost of async-nats
+//! itself. The built-in publisher runs over both async-nats and its default raw connection. Against
+//! the null sink only the publishing thread counts, as with `--ceiling`.
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -24,9 +23,9 @@ const ROUNDS: usize = 7;
 const MESSAGES: u32 = 500_000;
 const PAYLOAD_BYTES: usize = 63;
 const TARGET: f64 = 1.10;
-/// What recording may cost of all.
+/// The maximum share of CPU time for recording.
 const RECORDING_TARGET: f64 = 1.05;
-/// What our own connection has to win over that of async-nats, to be worth its code.
+/// The speed-up over async-nats that justifies the raw connection.
 const OWN_TARGET: f64 = 2.0;
 /// Messages per second of CPU time into the null sink.
 const SINK_TARGET: f64 = 1.5e6;
@@ -37,7 +36,7 @@ fn cpu_ns() -> f64 {
     time.tv_sec as f64 * 1e9 + time.tv_nsec as f64
 }
 
-/// `client` may name a driver behind a colon.
+/// `client` may name a driver after a colon.
 fn file(client: &str) -> String {
     let (client, driver) = client.split_once(':').unwrap_or((client, "own"));
     format!(
@@ -47,7 +46,7 @@ fn file(client: &str) -> String {
     )
 }
 
-/// The whole generator, with everyone watching or nobody: nanoseconds of CPU for each message.
+/// CPU nanoseconds per message for the whole generator, with or without observers.
 async fn generator(urls: &[String], client: &str, watched: bool) -> Result<f64, Box<dyn Error>> {
     let scenario = Scenario::parse("bench.toml", &file(client))?;
     let target = Target::prepare(urls, &scenario.settings.streams_of_run()).await?;
@@ -103,7 +102,7 @@ async fn bare(urls: &[String]) -> Result<f64, Box<dyn Error>> {
     Ok(spent / f64::from(MESSAGES))
 }
 
-/// The same messages as plain publishes that nobody listens to: what async-nats takes by itself.
+/// The cost of async-nats alone: plain publishes without a subscriber.
 async fn plain(urls: &[String]) -> Result<f64, Box<dyn Error>> {
     let payload = bytes::Bytes::from(vec![b'x'; PAYLOAD_BYTES]);
     let reply =

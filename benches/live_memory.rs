@@ -1,8 +1,8 @@
-//! What a thousand publishers take of memory: the most that `tidegate live` ever held, on connections that
-//! they share and on one for each, for a run and for one of ten times as many messages.
+//! Peak memory of `tidegate live` with a thousand publishers, on shared and dedicated connections,
+//! for a short run and one ten times as long.
 //!
-//! Every run is a process of its own against a server of its own; the stream keeps the newest messages alone.
-//! TIDEGATE_MEMORY_MESSAGES says how many messages the longer runs have, 10 million unless it does.
+//! Each run has its own process and server, and the stream keeps only the newest messages.
+//! `TIDEGATE_MEMORY_MESSAGES` sets the length of the long runs (default 10 million).
 
 use std::error::Error;
 use std::path::Path;
@@ -13,15 +13,15 @@ use serde_json::Value;
 const PUBLISHERS: u64 = 1_000;
 const SHORT: u64 = 1_000_000;
 const LONG: u64 = 10_000_000;
-/// Connections in words, as a line of `[live]`, and the most MiB.
+/// A label, the `[live]` setting and the limit in MiB.
 const WAYS: [(&str, &str, f64); 2] = [
     ("16 connections", "connections = 16", 64.0),
     ("a connection each", "", 128.0),
 ];
-/// The longer run may hold so much more.
+/// The growth allowed for the long run.
 const GROWTH: f64 = 1.05;
 
-/// MiB at the most, in a run of so many messages in all.
+/// Peak memory in MiB.
 fn peak(folder: &Path, live: &str, messages: u64) -> Result<f64, Box<dyn Error>> {
     let file = folder.join("memory.toml");
     let text = format!(

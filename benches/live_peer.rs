@@ -1,11 +1,10 @@
-//! The live generator beside `nats bench js pub fast`: CPU time for each message, and throughput, with
-//! the same settings on the same server, in turn.
+//! CPU time per message and throughput of the live generator and `nats bench js pub fast`,
+//! alternating on one server with equal settings.
 //!
-//! The server is a process of its own and is not counted. What `nats` needs to start, connect and end
-//! is measured with one message for each client and taken off; the generator's figure is of this whole
-//! process, from its connections to its last PubAck, with everyone watching. The best of the rounds counts
-//! for CPU, the median for throughput: the machine is rarely quiet. Needs a nats-server, and `nats` (the
-//! NATS CLI, 0.5.0 or later) in the PATH or named by NATS_CLI; without them it says so.
+//! The server's CPU time is not counted. The start-up cost of `nats`, measured with one message per
+//! client, is subtracted. The generator's figure covers this whole process with all observers, from
+//! connecting to the last PubAck. CPU time is the best round and throughput the median. Requires
+//! nats-server and the NATS CLI 0.5.0 or later, in `PATH` or named by `NATS_CLI`.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -27,7 +26,7 @@ const OUTSTANDING: u32 = 2;
 const PAYLOAD_BYTES: u32 = 128;
 const STREAM: &str = "BENCH";
 const SUBJECT: &str = "bench";
-/// Ticks of /proc/PID/stat in a second.
+/// Clock ticks per second in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// One row of the table.
@@ -39,7 +38,6 @@ struct Setting {
     messages: u32,
 }
 
-/// What a run took.
 #[derive(Clone, Copy)]
 struct Taken {
     cpu_ns: f64,
@@ -84,7 +82,7 @@ fn scenario(setting: &Setting, clients: u32) -> Result<Scenario, Box<dyn Error>>
     Ok(Scenario::parse("bench.toml", &text)?)
 }
 
-/// The generator, with everyone watching.
+/// The generator with all observers.
 async fn generator(urls: &[String], scenario: &Scenario) -> Result<Taken, Box<dyn Error>> {
     let target = Target::prepare(urls, &scenario.settings.streams_of_run()).await?;
     let mut interrupts = Interrupts::new()?;
@@ -111,7 +109,7 @@ async fn generator(urls: &[String], scenario: &Scenario) -> Result<Taken, Box<dy
     })
 }
 
-/// `nats bench` on a stream that is made and removed around it.
+/// Runs `nats bench` on a temporary stream.
 async fn peer(
     urls: &[String],
     scenario: &Scenario,
@@ -142,7 +140,7 @@ async fn peer(
         .stderr(Stdio::piped())
         .spawn()?;
     let pid = Pid::from_child(&child);
-    // Its output is short: it fits into the pipe while nobody reads.
+    // The output fits in the pipe buffer.
     waitid(
         WaitId::Pid(pid),
         WaitIdOptions::EXITED | WaitIdOptions::NOWAIT,
@@ -165,10 +163,11 @@ fn program() -> OsString {
     std::env::var_os("NATS_CLI").unwrap_or_else(|| "nats".into())
 }
 
-/// User and system time of a process that has ended and that nobody has waited for, in ticks.
+/// User and system ticks of a process that has exited but has not been reaped.
 fn cpu_ticks(pid: Pid) -> Result<f64, Box<dyn Error>> {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()))?;
-    // The name, in parentheses, may hold anything; user and system time are the 12th and 13th behind it.
+    // The parenthesised name may contain anything. User and system time are the 12th and 13th
+    // fields after it.
     let behind_name = stat.rsplit(')').next().unwrap_or_default();
     let fields: Vec<&str> = behind_name.split_whitespace().collect();
     let tick = |index: usize| {

@@ -1,8 +1,8 @@
-//! Speed of RAFT: proposals through three replicas, from the layer above to the layer above.
+//! Raft throughput on three replicas, from proposal to apply.
 //!
-//! A world of its own, as small as it can be: links of constant latency, disks of constant cost, and
-//! layers that look at each entry once. Cases are interleaved over several rounds, and the best
-//! round counts. `-- --quick` runs fewer messages.
+//! The harness is minimal: constant link latency, constant disk cost, and an application that reads
+//! each entry once. Cases are interleaved and the best round counts. `-- --quick` runs fewer
+//! messages.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -15,7 +15,7 @@ const ROUNDS: usize = 5;
 const LATENCY: Time = Time::from_micros(100);
 const REPLICAS: u8 = 3;
 
-/// About what a stream proposes for a message: subject, reply, payload by length and digest.
+/// Approximates a stream's proposal: subject, reply, payload length and digest.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Proposal {
     publisher: u32,
@@ -46,7 +46,7 @@ impl State for Nothing {
 
 struct Case {
     name: &'static str,
-    /// Messages under way at most: what the publishers' windows let through.
+    /// The maximum number of messages in flight, as bounded by publishers' windows.
     window: u64,
     /// Messages of one proposal.
     together: u64,
@@ -60,21 +60,21 @@ enum Happening {
     Wake(NodeId),
 }
 
-/// What a replica wants, by the moment at which it happens.
+/// A scheduled action of a replica.
 struct World {
     nodes: Vec<Node<Proposal, Nothing>>,
     wake_at: Vec<Time>,
-    /// By time and then by order of scheduling, with the place among the happenings.
+    /// Ordered by time, then by scheduling order, with the action's index.
     order: BinaryHeap<Reverse<(Time, u64, u32)>>,
     happenings: Vec<Option<Happening>>,
     free: Vec<u32>,
     scheduled: u64,
-    /// Kept for their memory.
+    /// Reused to avoid allocation.
     spare: Vec<Vec<Action<Proposal, Nothing>>>,
     now: Time,
     write: Time,
     leads: Option<(NodeId, Term)>,
-    /// Sum over what each layer has seen, so that looking at it is not left out.
+    /// A checksum of applied entries, so that the reads are not optimised away.
     seen: [u64; REPLICAS as usize],
     applied: [u64; REPLICAS as usize],
 }
@@ -218,7 +218,7 @@ impl World {
     }
 }
 
-/// Messages of a second of wall time.
+/// Messages per second of wall time.
 fn measure(case: &Case, messages: u64) -> (f64, f64) {
     let mut world = World::new(case.write);
     while world.leads.is_none() {

@@ -1,9 +1,9 @@
-//! Speed and memory of the wire lane with the unmodified crate `jetstream-extra`, and beside it the
-//! same program over loopback sockets to a responder that does nothing but ack. Three replicas are
-//! measured with our own publishers, whose cost is small beside that of the servers.
+//! Throughput and memory of the wire lane with unmodified `jetstream-extra`, compared with loopback
+//! sockets to a responder that only acks. The three-replica case uses the built-in publisher, whose
+//! cost is small relative to the servers.
 //!
-//! Prints a figure beside each target. Cases are interleaved over several rounds, and the best
-//! round counts: other work on the machine only ever makes a round slower.
+//! Prints each result beside its target. Cases are interleaved and the best round counts, since
+//! background load only slows a round.
 
 use std::error::Error;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -38,7 +38,7 @@ fn publishers((count, messages): (u32, u32)) -> String {
     )
 }
 
-/// Our own publishers, and three servers.
+/// Built-in publishers on three servers.
 fn replicated(load: (u32, u32)) -> String {
     publishers(load)
         .replace("\"jetstream-extra\"", "\"core\"")
@@ -48,7 +48,7 @@ fn replicated(load: (u32, u32)) -> String {
         )
 }
 
-/// Publishers that send one message and then rest for ten seconds.
+/// Publishers that send one message and then idle for ten seconds.
 fn idle(count: u32) -> String {
     format!(
         "format = 1\nabout = \"benchmark\"\ntime_limit = \"10s\"\n\
@@ -80,7 +80,7 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// The wall time of as many publishers, each with a connection of its own, on one thread.
+/// Wall time for the same publishers on one thread, with one connection each.
 fn over_sockets((count, messages): (u32, u32)) -> Result<f64, Failure> {
     let address = respond()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -124,7 +124,7 @@ fn respond() -> Result<SocketAddr, Failure> {
     Ok(address)
 }
 
-/// A client that goes ends it, with an error that nobody needs.
+/// Errors from a disconnecting client are irrelevant.
 fn attend(mut stream: TcpStream) -> Result<(), Failure> {
     stream.set_nodelay(true)?;
     let mut input = BufReader::with_capacity(256 << 10, stream.try_clone()?);

@@ -1,10 +1,9 @@
-//! How fast the event substrate is under unmodified clients: messages in a wall second, and what
-//! idle connections cost.
+//! Throughput of the event substrate with unmodified clients, and the cost of idle connections.
 //!
-//! The server is scripted and stores nothing, so this is the ground under the wire lane and not the
-//! lane. The best of some rounds counts.
+//! The server is scripted and stores nothing, so this measures the substrate alone. The best round
+//! counts.
 
-#[path = "../tests/common/scripted.rs"]
+#[path = "../tests/wire/scripted.rs"]
 mod scripted;
 
 use std::cell::Cell;
@@ -28,7 +27,7 @@ const MESSAGES_TARGET: f64 = 300_000.0;
 const IDLE_TARGET_MS: f64 = 20.0;
 const SERVER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
 
-/// Processor time of this thread, which nothing simulates.
+/// This thread's CPU time, which is never simulated.
 fn cpu_seconds() -> f64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
@@ -53,7 +52,7 @@ fn host(number: u16) -> IpAddr {
     IpAddr::from([10, 1, high, low])
 }
 
-/// Messages in a second of processor time.
+/// Messages per CPU second.
 fn publish(publishers: u16, messages: u32) -> Result<f64, SimError> {
     let mut world = world()?;
     let done = Rc::new(Cell::new(0));

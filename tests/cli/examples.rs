@@ -1,12 +1,10 @@
 //! The examples in other languages, run against the served model as their readers would.
 
-use crate::common::served;
-
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use served::{Served, is_there, run, tell_skipped};
+use crate::served::{Served, is_installed, report_skipped, run};
 
 /// Longest time for a command, the install included.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -20,22 +18,28 @@ fn example(name: &str) -> PathBuf {
 #[test]
 fn a_javascript_client_meets_a_lost_flow_ack() {
     const TEST: &str = "a_javascript_client_meets_a_lost_flow_ack";
-    if !is_there("node", "--version") || !is_there("npm", "--version") {
-        tell_skipped(TEST, "no Node.js with npm here");
+    if !is_installed("node", "--version") || !is_installed("npm", "--version") {
+        report_skipped(TEST, "no Node.js with npm here");
         return;
     }
-    // A copy, for the install writes into its folder.
+    // Work on a copy, because npm writes to the folder.
     let folder = tempfile::tempdir().unwrap();
     for file in ["package.json", "publish.mjs"] {
         std::fs::copy(example("javascript").join(file), folder.path().join(file)).unwrap();
     }
     let installed = run(
         Command::new("npm")
-            .args(["install", "--no-package-lock", "--no-audit", "--no-fund"])
+            .args([
+                "install",
+                "--no-package-lock",
+                "--prefer-offline",
+                "--no-audit",
+                "--no-fund",
+            ])
             .current_dir(folder.path()),
         PATIENCE,
     );
-    assert!(installed.ok, "npm install: {}", installed.err);
+    assert_eq!(installed.code, Some(0), "npm install: {}", installed.err);
     let file = example("javascript").join("lost-flow-ack.toml");
     for (more, expected) in [
         (&[][..], r#"{"outcome":"timed out","sent":10,"acked":5}"#),

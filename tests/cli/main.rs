@@ -5,17 +5,28 @@
 #[path = "../common/mod.rs"]
 mod common;
 
-mod commands;
+use common::sandbox;
+
+mod compare;
 mod compatibility;
+mod conform;
 mod examples;
 mod first_run;
+mod fixtures;
 mod input;
+mod live;
+mod output;
+mod raw;
 mod readme;
+mod report;
 mod results;
-mod sandbox;
 mod serve;
 mod serve_clients;
 mod serve_guide;
 mod serve_hostile;
 mod serve_live;
+mod served;
+mod signals;
+mod sim;
 mod study;
+mod usage;

@@ -1,4 +1,4 @@
-//! What README.md shows is what its commands print, to the last digit.
+//! The commands in README.md print exactly the output that it shows.
 //!
 //! A `sh` block that a `text` block follows is run in a folder of its own, and compared with it.
 
@@ -12,7 +12,7 @@ use common::tree::{read, top};
 /// The line of a run that differs from machine to machine.
 const OF_THE_MACHINE: &str = "cost ";
 
-/// Commands with what README.md shows of their output: the two blocks stand in one section.
+/// Pairs of a script and its expected output within one section.
 fn shown(text: &str) -> Vec<(String, String)> {
     let mut shown = Vec::new();
     let mut script: Option<String> = None;

@@ -1,10 +1,6 @@
-//! `tidegate serve` as clients meet it: the unmodified crates async-nats and jetstream-extra, recorded
-//! exchanges, faults, and the command line.
+//! `tidegate serve` with unmodified async-nats and jetstream-extra, recorded exchanges and faults.
 //!
 //! Listens on 127.0.0.1 only, on free ports.
-
-use crate::common::raw;
-use crate::common::served;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -17,11 +13,12 @@ use futures_util::StreamExt as _;
 use jetstream_extra::batch_publish_fast::{FastPublishErrorKind, FastPublishExt as _, GapMode};
 use serde_json::Value;
 
-use raw::Raw;
-use served::{Served, file};
+use crate::raw::Raw;
+use crate::served::{Served, file};
 
-/// Longer than anything here takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+use crate::common::sandbox::{PATIENCE, until};
+use crate::common::timing::widen_until;
+
 const SECOND: Duration = Duration::from_secs(1);
 
 async fn connect(served: &Served) -> async_nats::Client {
@@ -31,27 +28,23 @@ async fn connect(served: &Served) -> async_nats::Client {
         .unwrap()
 }
 
-fn block_on<T>(work: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    runtime.block_on(async { tokio::time::timeout(PATIENCE, work).await.expect("in time") })
+fn with_timeout<T>(work: impl Future<Output = T>) -> T {
+    crate::common::servers::block_on(async { tokio::time::timeout(PATIENCE, work).await.unwrap() })
 }
 
 #[test]
 fn async_nats_finds_a_server_there() {
     let (served, _directory) = Served::with("");
-    block_on(async {
+    with_timeout(async {
         let client = connect(&served).await;
         assert_eq!(client.server_info().version, "2.15.1");
-        // Core: wildcards, request and reply, nobody there.
+        // Core NATS: wildcards, request-reply and no responders.
         let mut all = client.subscribe("core.>").await.unwrap();
         let mut service = client.subscribe("service").await.unwrap();
         client.publish("core.a.b", "hello".into()).await.unwrap();
-        let heard = all.next().await.unwrap();
+        let received = all.next().await.unwrap();
         assert_eq!(
-            (heard.subject.as_str(), &heard.payload[..]),
+            (received.subject.as_str(), &received.payload[..]),
             ("core.a.b", &b"hello"[..])
         );
         let answering = async {
@@ -125,7 +118,7 @@ fn async_nats_finds_a_server_there() {
 #[test]
 fn jetstream_extra_publishes_a_batch() {
     let (served, _directory) = Served::with("");
-    block_on(async {
+    with_timeout(async {
         let context = jetstream::new(connect(&served).await);
         let mut batch = context.fast_publish().flow(10).build().unwrap();
         for message in 1..=99 {
@@ -141,89 +134,96 @@ fn jetstream_extra_publishes_a_batch() {
     });
 }
 
-/// The same program with and without a lost flow ack: what is lost is what the file says.
+/// The same program with and without a dropped PubAck.
 #[test]
 fn a_fault_of_the_file_hits_the_frame_that_it_names() {
     let fault = "[[faults]]\naction = \"drop\"\nframe = \"pub-ack\"\npublisher = 1\n";
     for (more, lost) in [("", false), (fault, true)] {
-        let (mut served, _directory) = Served::with(more);
-        let results = block_on(async {
-            let mut results = Vec::new();
-            // One connection each: the first to publish to a batch is publisher 0.
-            for publisher in 0..2 {
-                let times_out = lost && publisher == 1;
-                let context = jetstream::new(connect(&served).await);
-                let mut batch = context
-                    .fast_publish()
-                    .flow(10)
-                    .gap_mode(GapMode::Fail)
-                    .ack_timeout(if times_out { 2 * SECOND } else { PATIENCE })
-                    .build()
-                    .unwrap();
-                for _ in 0..5 {
-                    batch.add("t.a", "x".into()).await.unwrap();
+        widen_until("a first ack within the ack timeout", |scale| {
+            let (mut served, _directory) = Served::with(more);
+            let results = with_timeout(async {
+                let mut results = Vec::new();
+                // One connection each: the first to publish to a batch is publisher 0.
+                for publisher in 0..2 {
+                    let times_out = lost && publisher == 1;
+                    let context = jetstream::new(connect(&served).await);
+                    let mut batch = context
+                        .fast_publish()
+                        .flow(10)
+                        .gap_mode(GapMode::Fail)
+                        .ack_timeout(if times_out { scale * SECOND } else { PATIENCE })
+                        .build()
+                        .unwrap();
+                    for _ in 0..5 {
+                        batch.add("t.a", "x".into()).await.ok()?;
+                    }
+                    let committed = batch.commit("t.a", "x".into()).await;
+                    results.push(
+                        committed
+                            .map(|ack| ack.batch_size)
+                            .map_err(|error| error.kind()),
+                    );
                 }
-                let committed = batch.commit("t.a", "x".into()).await;
-                results.push(
-                    committed
-                        .map(|ack| ack.batch_size)
-                        .map_err(|error| error.kind()),
-                );
-            }
-            results
+                Some(results)
+            });
+            let Some(results) = results else { return false };
+            let second = if lost {
+                Err(FastPublishErrorKind::Timeout)
+            } else {
+                Ok(6)
+            };
+            assert_eq!(results, [Ok(6), second], "{more}");
+            let (code, text) = served.stop(rustix::process::Signal::INT);
+            assert_eq!(code, Some(0));
+            let faults = format!("{} fired, {} frames lost", u8::from(lost), u8::from(lost));
+            assert!(
+                text.contains(&faults) && text.contains("12 stored"),
+                "{text}"
+            );
+            true
         });
-        let second = if lost {
-            Err(FastPublishErrorKind::Timeout)
-        } else {
-            Ok(6)
-        };
-        assert_eq!(results, [Ok(6), second], "{more}");
-        let (code, text) = served.stop(rustix::process::Signal::INT);
-        assert_eq!(code, Some(0));
-        let faults = format!("{} fired, {} frames lost", u8::from(lost), u8::from(lost));
-        assert!(
-            text.contains(&faults) && text.contains("12 stored"),
-            "{text}"
-        );
     }
 }
 
-/// While it is cut off nobody gets in; afterwards the client is back by itself.
+/// Connections are refused during a cut, and the client reconnects afterwards.
 #[test]
 fn a_cut_ends_connections_and_lets_nobody_in() {
-    let cut = "[[faults]]\naction = \"cut\"\nfrom = \"2s\"\nuntil = \"4s\"\n";
-    // Its own clock begins later.
-    let start = tokio::time::Instant::now();
-    let (mut served, _directory) = Served::with(cut);
-    block_on(async {
-        let client = connect(&served).await;
-        let before = client.request("nobody", "".into()).await;
-        assert!(before.is_err());
-        tokio::time::sleep(Duration::from_millis(2_300)).await;
-        let during = tokio::time::timeout(
-            Duration::from_millis(400),
-            async_nats::ConnectOptions::new().connect(&served.url),
-        );
-        let gets_in = matches!(during.await, Ok(Ok(_)));
-        assert!(!gets_in || start.elapsed() >= 4 * SECOND, "nobody gets in");
-        tokio::time::sleep(Duration::from_millis(2_200)).await;
-        let context = jetstream::new(connect(&served).await);
-        context.get_stream("S").await.unwrap();
-        // The client that was cut off connects again by itself.
-        client.flush().await.unwrap();
+    widen_until("a connection before the cut", |scale| {
+        let (from, end) = (scale, scale + 1);
+        let cut = format!("[[faults]]\naction = \"cut\"\nfrom = \"{from}s\"\nuntil = \"{end}s\"\n");
+        // The server's clock starts after this one.
+        let start = tokio::time::Instant::now();
+        let (mut served, _directory) = Served::with(&cut);
+        with_timeout(async {
+            let client = async_nats::connect(&served.url).await;
+            let mut raw = Raw::silent(served.address());
+            if !raw.is_greeted() || start.elapsed() >= from * SECOND {
+                return false;
+            }
+            assert!(raw.is_closed());
+            until("the end of the cut", || {
+                Raw::silent(served.address()).is_greeted()
+            });
+            assert!(start.elapsed() >= end * SECOND, "accepted during the cut");
+            // A request that is sent before the client has reconnected is lost.
+            let mut context = jetstream::new(client.unwrap());
+            context.set_timeout(SECOND);
+            while context.get_stream("S").await.is_err() {}
+            let (_, text) = served.stop(rustix::process::Signal::TERM);
+            assert!(text.contains("1 fired"), "{text}");
+            true
+        })
     });
-    let (_, text) = served.stop(rustix::process::Signal::TERM);
-    assert!(text.contains("1 fired"), "{text}");
 }
 
 /// Held bytes arrive when the hold is over, and nothing is lost.
 #[test]
 fn a_hold_keeps_bytes_for_later() {
     let hold = "[[faults]]\naction = \"hold\"\nfrom = \"1500ms\"\nuntil = \"3s\"\n";
-    // Its own clock begins later.
+    // The server's clock starts after this one.
     let start = tokio::time::Instant::now();
     let (served, _directory) = Served::with(hold);
-    block_on(async {
+    with_timeout(async {
         let client = connect(&served).await;
         let context = jetstream::new(client.clone());
         tokio::time::sleep(Duration::from_millis(1_900)).await;
@@ -233,8 +233,8 @@ fn a_hold_keeps_bytes_for_later() {
     });
 }
 
-/// While a connection is held, or limited, its socket takes what there is for it: nobody is closed for a few
-/// replies, however long that lasts.
+/// The socket buffer absorbs a few replies on a held or limited connection, so the write deadline
+/// does not apply.
 #[test]
 fn a_hold_beyond_the_write_deadline_closes_nobody_for_a_few_replies() {
     let late = "[server]\nwrite_deadline = \"300ms\"\n[disk]\nsync = \"always\"\nsync_latency = \"700ms\"\n";
@@ -245,7 +245,7 @@ fn a_hold_beyond_the_write_deadline_closes_nobody_for_a_few_replies() {
         let more = format!("{late}[[faults]]\n{fault}\nfrom = \"1s\"\nuntil = \"3s\"\n");
         let (mut served, _directory) = Served::with(&more);
         let mut client = Raw::connect(served.address());
-        client.say("SUB _INBOX.me 1\r\n");
+        client.send("SUB _INBOX.me 1\r\n");
         std::thread::park_timeout(Duration::from_millis(800));
         client.publish("t.a", "_INBOX.me", "x");
         assert!(client.message().contains("\"seq\":1"), "{fault}");
@@ -254,15 +254,14 @@ fn a_hold_beyond_the_write_deadline_closes_nobody_for_a_few_replies() {
     }
 }
 
-/// A client that reads nothing is closed when its socket has taken no more for the write deadline; with the
-/// default it would be there still.
+/// A client that does not read is closed once a write has blocked for the write deadline.
 #[test]
 fn a_write_that_nobody_reads_is_given_up() {
-    for (deadline, closed) in [("300ms", true), ("10s", false)] {
+    let is_closed = |deadline: &str, scale: u32| {
         let more = format!("[server]\nwrite_deadline = \"{deadline}\"\n");
         let (mut served, _directory) = Served::with(&more);
         let mut slow = Raw::connect(served.address());
-        slow.say("SUB large 1\r\n");
+        slow.send("SUB large 1\r\n");
         slow.sync();
         let mut publisher = Raw::connect(served.address());
         let payload = "y".repeat(1 << 20);
@@ -270,26 +269,24 @@ fn a_write_that_nobody_reads_is_given_up() {
             publisher.publish("large", "", &payload);
         }
         publisher.sync();
-        std::thread::park_timeout(Duration::from_millis(1_500));
+        std::thread::park_timeout(scale * SECOND);
         publisher.sync();
         let (_, text) = served.stop(rustix::process::Signal::TERM);
-        assert_eq!(
-            text.contains("1 slow consumers"),
-            closed,
-            "{deadline}: {text}"
-        );
-    }
+        text.contains("1 slow consumer")
+    };
+    widen_until("a slow consumer", |scale| is_closed("300ms", scale));
+    assert!(!is_closed("10m", 1));
 }
 
-/// Bytes come no faster than a wire of that rate brings them, to the server and back.
+/// The bandwidth limit applies in both directions.
 #[test]
 fn a_limit_makes_bytes_take_as_long_as_its_rate_has_them() {
     let limit = "[[faults]]\naction = \"limit\"\nbandwidth = \"400kbit/s\"\nfrom = \"0s\"\n";
     let (mut served, _directory) = Served::with(limit);
-    block_on(async {
+    with_timeout(async {
         let client = connect(&served).await;
         let mut echo = client.subscribe("core.echo").await.unwrap();
-        // A way there and back: the server has read all that came before.
+        // A round trip ensures that the server has read everything so far.
         assert!(client.request("nobody", "".into()).await.is_err());
         let start = tokio::time::Instant::now();
         let payload = vec![7; 20_000];
@@ -303,7 +300,7 @@ fn a_limit_makes_bytes_take_as_long_as_its_rate_has_them() {
     assert!(text.contains("1 fired"), "{text}");
 }
 
-/// What waits before a limit is gone with a cut, and nobody waits until it has passed.
+/// A cut discards data queued at a bandwidth limit instead of draining it.
 #[test]
 fn a_cut_ends_a_connection_whose_output_waits_before_a_limit() {
     let faults = "[[faults]]\naction = \"limit\"\nbandwidth = \"1kbit/s\"\nfrom = \"1s\"\n\
@@ -333,7 +330,7 @@ fn a_cut_ends_a_connection_whose_output_waits_before_a_limit() {
     }
 }
 
-/// Last words are on their way too, and what waits at the end of a limit goes on at once.
+/// The final error is delivered over a limited link before the connection closes.
 #[test]
 fn a_client_that_is_sent_away_over_a_limited_link_is_told_why() {
     let limit =
@@ -351,7 +348,7 @@ fn a_client_that_is_sent_away_over_a_limited_link_is_told_why() {
     assert!(said.contains("-ERR 'Unknown Protocol Operation'"), "{said}");
 }
 
-/// What `conform` says of the exchanges with nats-server 2.15.1.
+/// Replays the recordings of nats-server 2.15.1.
 fn conform(against: &str) -> Value {
     let vectors = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vectors/r1-2.15.1.json");
     let output = tidegate(&["conform", vectors, "--json", "--against", against]);
@@ -360,7 +357,7 @@ fn conform(against: &str) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// On servers of its own, those with limits included: all that the model answers at all.
+/// `conform` starts its own served models, so cases with custom limits run too.
 #[test]
 fn recorded_exchanges_come_out_over_the_socket() {
     let served = conform("serve");
@@ -371,16 +368,16 @@ fn recorded_exchanges_come_out_over_the_socket() {
     assert_eq!(served["skipped"], serde_json::json!([]));
 }
 
-/// As the outside world does it: a server that was started as one starts it, and its address.
+/// Replays against a separately started `tidegate serve`.
 #[test]
 fn recorded_exchanges_come_out_of_a_server_that_runs_already() {
-    // Its stream is none of those that the cases make.
+    // This scenario's stream does not collide with those of the cases.
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/sims/nats/quickstart.toml");
     let served = Served::start(&[file]);
-    let told = conform(&served.url);
-    assert_eq!(told["failed"], serde_json::json!([]));
-    assert_eq!(told["passed"], 174);
-    // These want a server with other limits of batches, or another idle timeout.
+    let output = conform(&served.url);
+    assert_eq!(output["failed"], serde_json::json!([]));
+    assert_eq!(output["passed"], 174);
+    // These need other batch limits or another idle timeout.
     let with_limits = [
         "at-inflight-per-stream",
         "at-timeout",
@@ -392,13 +389,13 @@ fn recorded_exchanges_come_out_of_a_server_that_runs_already() {
         "fi-timeout-then-append-gap-ok",
         "fi-timeout-then-ping",
     ];
-    let skipped = told["skipped"].as_array().unwrap().iter();
+    let skipped = output["skipped"].as_array().unwrap().iter();
     let mut names: Vec<&str> = skipped.map(|case| case["name"].as_str().unwrap()).collect();
     names.sort_unstable();
     assert_eq!(names, with_limits);
 }
 
-/// A server that runs already takes the cases that want no limits of their own.
+/// Cases that need custom limits are skipped on an existing server.
 #[test]
 fn conform_knows_a_served_model_by_its_greeting() {
     let directory = tempfile::tempdir().unwrap();
@@ -451,7 +448,7 @@ fn the_end_is_told_in_text_or_in_one_document() {
     let path = file(directory.path(), "");
     let trace = directory.path().join("events.txt");
     let mut served = Served::start(&[&path, "--trace", trace.to_str().unwrap(), "--seed", "7"]);
-    block_on(async {
+    with_timeout(async {
         let context = jetstream::new(connect(&served).await);
         let mut batch = context.fast_publish().flow(2).build().unwrap();
         batch.add("t.a", "x".into()).await.unwrap();
@@ -474,7 +471,7 @@ fn the_end_is_told_in_text_or_in_one_document() {
         assert!(trace.contains(word), "{word} in {trace}");
     }
 
-    // With --json, where it listens is told on stderr.
+    // With --json, the address goes to stderr.
     let mut child = Command::new(env!("CARGO_BIN_EXE_tidegate"))
         .args(["serve", &path, "--json", "--listen", "127.0.0.1:0"])
         .stdout(Stdio::piped())
@@ -500,11 +497,11 @@ fn the_end_is_told_in_text_or_in_one_document() {
     assert_eq!(document["streams"][0]["name"], "S");
 }
 
-/// Who asks a server to stop has what was expected: any of the three signals will do.
+/// Each of the three signals is a normal shutdown.
 #[test]
 fn every_signal_stops_it_in_order() {
     use rustix::process::Signal;
-    // Under `nohup`, which children inherit, the last one stops nobody.
+    // SIGHUP is ignored under `nohup`.
     let hangup = tidegate::live::hangup_counts().then_some(Signal::HUP);
     for signal in [Signal::INT, Signal::TERM].into_iter().chain(hangup) {
         let (mut served, _directory) = Served::with("");

@@ -1,8 +1,6 @@
-//! Clients of others against `tidegate serve`: the NATS command line tool and the Python client.
+//! Third-party clients against `tidegate serve`: the NATS CLI and nats-py.
 //!
 //! The JavaScript client is in `tests/cli/examples.rs`.
-
-use crate::common::served;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +9,8 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use served::{Done, Served, is_there, run, tell_skipped};
+use crate::sandbox::Done;
+use crate::served::{Served, is_installed, report_skipped, run};
 
 const NATS_CLI: &str = "github.com/nats-io/natscli/nats";
 const NATS_CLI_VERSION: &str = "v0.5.0";
@@ -44,11 +43,11 @@ fn nats_cli() -> PathBuf {
             .env("GOBIN", &folder),
         INSTALL_PATIENCE,
     );
-    assert!(install.ok, "go install: {}", install.err);
+    assert_eq!(install.code, Some(0), "go install: {}", install.err);
     tool
 }
 
-/// The tool at work, with a home of its own: no context of the user's counts.
+/// The NATS CLI with a temporary home directory, isolated from the user's contexts.
 struct Nats {
     tool: PathBuf,
     home: tempfile::TempDir,
@@ -59,7 +58,7 @@ impl Nats {
     fn run(&self, words: &str) -> Done {
         let mut command = Command::new(&self.tool);
         command
-            .args(["--no-context", "--server", &self.url])
+            .args(["--no-context", "--timeout", "1m", "--server", &self.url])
             .args(words.split_whitespace())
             .env("HOME", self.home.path())
             .env("XDG_CONFIG_HOME", self.home.path())
@@ -67,15 +66,21 @@ impl Nats {
         run(&mut command, PATIENCE)
     }
 
-    /// What a command that does well has to say.
-    fn well(&self, words: &str) -> String {
+    /// The output of a command that must succeed.
+    fn succeed(&self, words: &str) -> String {
         let done = self.run(words);
-        assert!(done.ok, "nats {words}: {} {}", done.out, done.err);
+        assert_eq!(
+            done.code,
+            Some(0),
+            "nats {words}: {} {}",
+            done.out,
+            done.err
+        );
         done.out + &done.err
     }
 
     fn json(&self, words: &str) -> Value {
-        let out = self.well(&format!("{words} --json"));
+        let out = self.succeed(&format!("{words} --json"));
         serde_json::from_str(&out).unwrap_or_else(|error| panic!("{error}: {out}"))
     }
 
@@ -87,8 +92,8 @@ impl Nats {
 #[test]
 fn the_nats_command_line_tool_finds_a_server_there() {
     const TEST: &str = "the_nats_command_line_tool_finds_a_server_there";
-    if !is_there("go", "version") {
-        return tell_skipped(TEST, "no Go here");
+    if !is_installed("go", "version") {
+        return report_skipped(TEST, "no Go here");
     }
     let tool = nats_cli();
     let (mut served, _directory) = Served::with("");
@@ -99,7 +104,7 @@ fn the_nats_command_line_tool_finds_a_server_there() {
     };
 
     // Streams: the file's, and one of its own, with the settings that the tool chooses.
-    let added = nats.well("stream add OWN --subjects own.> --defaults --allow-batch");
+    let added = nats.succeed("stream add OWN --subjects own.> --defaults --allow-batch");
     assert!(added.contains("Stream OWN was created"), "{added}");
     let info = nats.json("stream info OWN");
     assert_eq!(info["config"]["subjects"], json!(["own.>"]));
@@ -108,19 +113,19 @@ fn the_nats_command_line_tool_finds_a_server_there() {
     names.as_array_mut().unwrap().sort_by_key(Value::to_string);
     assert_eq!(names, json!(["OWN", "S"]));
 
-    // Messages: to nobody, to a stream without a word, and with its ack.
-    let heard = nats.well("pub nobody hello");
-    assert!(heard.contains("Published 5 bytes"), "{heard}");
-    nats.well("pub own.core hello");
-    let acked = nats.well("pub own.acked hello --jetstream");
+    // Publish without a subscriber, to a stream without an ack, and with an ack.
+    let received = nats.succeed("pub nobody hello");
+    assert!(received.contains("Published 5 bytes"), "{received}");
+    nats.succeed("pub own.core hello");
+    let acked = nats.succeed("pub own.acked hello --jetstream");
     assert!(
         acked.contains("Stored in Stream: OWN Sequence: 2"),
         "{acked}"
     );
     let refused = nats.run("pub nobody hello --jetstream");
-    assert!(!refused.ok, "{}", refused.err);
+    assert_ne!(refused.code, Some(0), "{}", refused.err);
     assert_eq!(nats.messages("OWN"), 2);
-    let read = nats.well("stream get OWN 2");
+    let read = nats.succeed("stream get OWN 2");
     assert!(
         read.contains("own.acked") && read.contains("hello"),
         "{read}"
@@ -128,28 +133,28 @@ fn the_nats_command_line_tool_finds_a_server_there() {
 
     // Fast batches: of the file's stream, and of one that the tool makes.
     let fast = "bench js pub fast t.bench --clients 2 --msgs 3000 --size 64 --no-progress";
-    let told = nats.well(&format!("{fast} --stream S --batch 100"));
-    assert!(told.contains("msgs/sec"), "{told}");
+    let output = nats.succeed(&format!("{fast} --stream S --batch 100"));
+    assert!(output.contains("msgs/sec"), "{output}");
     assert_eq!(nats.messages("S"), 3_000);
     let fast = fast.replace("t.bench", "bench");
-    nats.well(&format!("{fast} --stream BENCH --create"));
+    nats.succeed(&format!("{fast} --stream BENCH --create"));
     assert_eq!(nats.messages("BENCH"), 3_000);
 
-    nats.well("stream purge OWN --force");
+    nats.succeed("stream purge OWN --force");
     assert_eq!(nats.messages("OWN"), 0);
     for stream in ["OWN", "BENCH"] {
-        nats.well(&format!("stream rm {stream} --force"));
+        nats.succeed(&format!("stream rm {stream} --force"));
     }
     assert_eq!(nats.json("stream ls --names"), json!(["S"]));
-    let (code, told) = served.stop(Signal::TERM);
+    let (code, output) = served.stop(Signal::TERM);
     assert_eq!(code, Some(0));
     assert!(
-        told.contains("6000 stored") && told.contains("2 plain stored"),
-        "{told}"
+        output.contains("6000 stored") && output.contains("2 plain stored"),
+        "{output}"
     );
 }
 
-/// Python with nats-py, in a place of its own; installed if it is not there yet.
+/// A virtual environment with nats-py, created on first use.
 fn nats_py() -> PathBuf {
     let folder = folder(&format!("nats-py-{NATS_PY_VERSION}"));
     let python = folder.join("bin").join("python");
@@ -159,26 +164,26 @@ fn nats_py() -> PathBuf {
     }
     let mut make = Command::new("python3");
     let made = run(make.args(["-m", "venv"]).arg(&folder), INSTALL_PATIENCE);
-    assert!(made.ok, "python3 -m venv: {}", made.err);
+    assert_eq!(made.code, Some(0), "python3 -m venv: {}", made.err);
     let mut pip = Command::new(&python);
     pip.args(["-m", "pip", "install", "--disable-pip-version-check"])
         .arg(format!("nats-py=={NATS_PY_VERSION}"));
     let installed = run(&mut pip, INSTALL_PATIENCE);
-    assert!(installed.ok, "pip install: {}", installed.err);
+    assert_eq!(installed.code, Some(0), "pip install: {}", installed.err);
     python
 }
 
 #[test]
 fn the_python_client_finds_a_server_there() {
     const TEST: &str = "the_python_client_finds_a_server_there";
-    if !is_there("python3", "--version") {
-        return tell_skipped(TEST, "no Python here");
+    if !is_installed("python3", "--version") {
+        return report_skipped(TEST, "no Python here");
     }
     let python = nats_py();
     let (served, _directory) = Served::with("");
     let program = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/nats_py.py");
     let done = run(Command::new(python).args([program, &served.url]), PATIENCE);
-    assert!(done.ok, "{}", done.err);
+    assert_eq!(done.code, Some(0), "{}", done.err);
     let seen: Value = serde_json::from_str(&done.out).unwrap();
     let expected = json!({
         "version": 2,

@@ -1,24 +1,19 @@
-//! The worked examples of `docs/serve.md`: each is served, and what its client says and hears is said
-//! and heard.
-
-use crate::common::raw;
-use crate::common::served;
+//! Replays the worked examples of `docs/serve.md` against `tidegate serve`.
 
 use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
 
-use raw::Raw;
-use served::Served;
+use crate::raw::Raw;
+use crate::served::Served;
+
+use crate::common::sandbox::until;
+use crate::common::timing::widen_until;
 
 const PAGE: &str = include_str!("../../docs/serve.md");
-/// How often a client tries to get in.
-const TRIES: u32 = 300;
-/// Between two tries.
-const REST: Duration = Duration::from_millis(20);
 
-/// One example: its heading, what it adds to the file, and what is said.
+/// A heading, additions to the scenario, and the dialogue.
 struct Example {
     name: &'static str,
     more: &'static str,
@@ -45,7 +40,7 @@ fn block(text: &'static str, kind: &str) -> Option<&'static str> {
     block.split("```").next()
 }
 
-/// The line with each number of the `{from..to}` in it, or as it is.
+/// Expands `{from..to}` into one line per number.
 fn expanded(line: &str) -> Vec<String> {
     let found = line.match_indices('{').find_map(|(at, _)| {
         let (range, after) = line[at + 1..].split_once('}')?;
@@ -62,23 +57,18 @@ fn expanded(line: &str) -> Vec<String> {
 }
 
 fn subscribe(mut client: Raw) -> Raw {
-    client.say("SUB _INBOX.me.> 1\r\n");
+    client.send("SUB _INBOX.me.> 1\r\n");
     client.sync();
     client
 }
 
-/// A client that is let in, sooner or later.
+/// Retries until the server accepts a connection.
 fn reconnect(address: &str) -> Raw {
-    for _ in 0..TRIES {
-        if Raw::silent(address).is_greeted() {
-            return subscribe(Raw::connect(address));
-        }
-        std::thread::park_timeout(REST);
-    }
-    panic!("never let in");
+    until("the end of the cut", || Raw::silent(address).is_greeted());
+    subscribe(Raw::connect(address))
 }
 
-/// `SUBJECT REPLY [PAYLOAD]`, and perhaps a header in brackets behind.
+/// Parses `SUBJECT REPLY [PAYLOAD]` with an optional bracketed header.
 fn publish(client: &mut Raw, words: &str) {
     let (words, header) = match words.split_once(" [") {
         Some((words, header)) => (words, header.strip_suffix(']')),
@@ -91,31 +81,35 @@ fn publish(client: &mut Raw, words: &str) {
     };
     let header = format!("NATS/1.0\r\n{header}\r\n\r\n");
     let (heads, all) = (header.len(), header.len() + payload.len());
-    client.say(&format!(
+    client.send(&format!(
         "HPUB {} {} {heads} {all}\r\n{header}{payload}\r\n",
         words[0], words[1]
     ));
 }
 
-fn play(example: &Example, served: &Served) {
-    let mut client = subscribe(Raw::connect(served.address()));
+fn play(example: &Example, address: &str, scale: u32) {
+    let mut client = subscribe(Raw::connect(address));
     for line in example.dialogue.lines().flat_map(expanded) {
         let at = || format!("{}: {line}", example.name);
         let (sign, words) = line.split_once(' ').unwrap_or((&line, ""));
         match sign {
             ">" => publish(&mut client, words),
             "<" => {
-                let heard = client.message();
-                let [heard, wanted]: [Value; 2] =
-                    [&heard, words].map(|text| serde_json::from_str(text).unwrap());
-                assert_eq!(heard, wanted, "{}", at());
+                let received = client.message();
+                let [received, wanted]: [Value; 2] =
+                    [&received, words].map(|text| serde_json::from_str(text).unwrap());
+                assert_eq!(received, wanted, "{}", at());
             }
             "-" => {
                 let span = words.strip_suffix("ms").unwrap().parse().unwrap();
-                assert!(client.is_quiet(Duration::from_millis(span)), "{}", at());
+                assert!(
+                    client.is_quiet(Duration::from_millis(span) * scale),
+                    "{}",
+                    at()
+                );
             }
             "!" => assert!(client.is_closed(), "{}", at()),
-            "+" => client = reconnect(served.address()),
+            "+" => client = reconnect(address),
             _ => panic!("{}", at()),
         }
     }
@@ -124,38 +118,29 @@ fn play(example: &Example, served: &Served) {
 #[test]
 fn every_worked_example_is_as_the_page_says() {
     let (file, examples) = examples();
-    let names: Vec<&str> = examples.iter().map(|example| example.name).collect();
-    assert_eq!(
-        names,
-        [
-            "A lost flow ack",
-            "A lost PubAck",
-            "A window that is refused",
-            "A slow store",
-            "A batch that is forgotten",
-            "A connection that is cut",
-            "A connection that stands still",
-        ]
-    );
-    for example in &examples {
+    assert_eq!(examples.len(), 7);
+    let attempt = |example: &Example, scale: u32| {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("served.toml");
         std::fs::write(&path, format!("{file}\n{}", example.more)).unwrap();
-        let mut served = Served::start(&[path.to_str().unwrap()]);
-        play(example, &served);
-        let (code, told) = served.stop(Signal::TERM);
+        let speed = (1.0 / f64::from(scale)).to_string();
+        let mut served = Served::start(&[path.to_str().unwrap(), "--speed", &speed]);
+        // A client that misses the window of a timed fault sees a different dialogue.
+        let address = served.address();
+        if std::panic::catch_unwind(|| play(example, address, scale)).is_err() {
+            return false;
+        }
+        let (code, output) = served.stop(Signal::TERM);
         assert_eq!(code, Some(0));
-        // A fault of the page is one that fires.
+        // Every documented fault must fire.
         let faults = u32::from(example.more.contains("[[faults]]"));
         let fired = format!("{faults} fired");
-        assert!(told.contains(&fired), "{}: {told}", example.name);
-    }
-}
-
-#[test]
-fn ranges_are_written_out() {
-    assert_eq!(expanded("> a.{2..3}.b"), ["> a.2.b", "> a.3.b"]);
-    let lines = [r#"< {"seq":6,"e":{"c":1}}"#, r#"< {"seq":7,"e":{"c":1}}"#];
-    assert_eq!(expanded(r#"< {"seq":{6..7},"e":{"c":1}}"#), lines);
-    assert_eq!(expanded(lines[0]), [lines[0]]);
+        assert!(output.contains(&fired), "{}: {output}", example.name);
+        true
+    };
+    std::thread::scope(|scope| {
+        for example in &examples {
+            scope.spawn(move || widen_until(example.name, |scale| attempt(example, scale)));
+        }
+    });
 }

@@ -1,24 +1,24 @@
-//! `tidegate serve` among users who mean it ill, or do not know better.
+//! `tidegate serve` with misbehaving clients.
 //!
-//! Whatever they do, others
-//! are served, nothing panics, and what they took is given back.
+//! Other clients are still served, nothing panics, and resources are released.
 
 #![cfg(target_os = "linux")]
 
-use crate::common::raw;
-use crate::common::served;
-use crate::common::ticks;
+use crate::served;
 
 use std::io::Write as _;
 use std::time::Duration;
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit, setrlimit};
 
-use raw::Raw;
-use served::Served;
-use ticks::ticks;
+use crate::raw::Raw;
+use crate::served::Served;
 
-/// Clock ticks of `/proc` in a second.
+use crate::common::process::{is_child, rerun_current_test, ticks};
+use crate::common::sandbox::until;
+use crate::common::timing::timing_checks;
+
+/// Clock ticks per second in `/proc`.
 const TICKS: u64 = 100;
 
 impl Served {
@@ -34,25 +34,29 @@ impl Served {
         kib.parse::<u64>().unwrap() / 1_024
     }
 
-    /// Processor time so far, in ticks.
-    fn ticks(&self) -> u64 {
-        ticks(&self.child)
+    /// Asserts that the server does not spin while it has nothing to do.
+    fn assert_idle(&self) {
+        if timing_checks() {
+            let before = ticks(&self.child);
+            std::thread::park_timeout(Duration::from_secs(2));
+            assert!(ticks(&self.child) - before < TICKS / 2, "busy while idle");
+        }
     }
 
-    /// Somebody else is served.
+    /// Asserts that a new client is served.
     fn serves(&self) {
         let mut other = Raw::connect(self.address());
-        other.say("SUB other 1\r\nPUB other 2\r\nhi\r\n");
+        other.send("SUB other 1\r\nPUB other 2\r\nhi\r\n");
         other.until("MSG other 1 2\r\nhi\r\n");
         other.publish("t.other", "other", "x");
         other.until("{\"stream\":\"S\"");
     }
 
-    /// Ends it by a signal; it ends well and has had nothing to complain of.
-    fn ends_well(mut self) -> String {
-        let (code, told) = self.stop(Signal::TERM);
-        assert_eq!((code, self.stderr()), (Some(0), String::new()), "{told}");
-        told
+    /// Stops the server and asserts a clean exit.
+    fn shut_down(mut self) -> String {
+        let (code, output) = self.stop(Signal::TERM);
+        assert_eq!((code, self.stderr()), (Some(0), String::new()), "{output}");
+        output
     }
 }
 
@@ -66,41 +70,36 @@ fn raise_descriptors() {
     setrlimit(Resource::Nofile, raised).unwrap();
 }
 
-fn pause(span: Duration) {
-    // A park may end early, by chance.
-    for _ in 0..10 {
-        std::thread::park_timeout(span / 10);
-    }
-}
-
 #[test]
 fn a_thousand_clients_hear_one_message_and_the_signal() {
+    // The descriptor limit applies to the whole process.
+    if !is_child() {
+        rerun_current_test();
+        return;
+    }
     raise_descriptors();
     let (served, _directory) = Served::with("");
     let mut clients: Vec<Raw> = (0..1_000).map(|_| Raw::connect(served.address())).collect();
     for client in &mut clients {
-        client.say("SUB all 1\r\n");
+        client.send("SUB all 1\r\n");
         client.sync();
     }
-    clients[0].say("PUB all 5\r\nhello\r\n");
+    clients[0].send("PUB all 5\r\nhello\r\n");
     for client in &mut clients {
         client.until("MSG all 1 5\r\nhello\r\n");
     }
-    // With nothing to do it does nothing: a loop that spins would take all of it.
-    let before = served.ticks();
-    pause(Duration::from_secs(2));
-    assert!(served.ticks() - before < TICKS / 2, "busy while idle");
+    served.assert_idle();
     // Half of them leave, the rest are there when it is stopped.
     clients.truncate(500);
     served.serves();
-    let told = served.ends_well();
-    assert!(told.contains("1001 connected"), "{told}");
+    let output = served.shut_down();
+    assert!(output.contains("1001 connected"), "{output}");
     for mut client in clients {
         assert!(client.is_closed());
     }
 }
 
-/// Bytes without sense, many at a time, by connections that come and go.
+/// Random bytes on short-lived connections.
 fn garbage(served: &Served) {
     let mut state = 1_u64;
     for length in 0..500 {
@@ -118,22 +117,22 @@ fn garbage(served: &Served) {
         let _ = raw.socket.write_all(b"\r\n");
     }
     let mut long = Raw::connect(served.address());
-    long.say(&format!("PUB {} 1\r\n", "a".repeat(100_000)));
+    long.send(&format!("PUB {} 1\r\n", "a".repeat(100_000)));
     long.until("-ERR 'maximum control line exceeded'\r\n");
     let mut large = Raw::connect(served.address());
-    large.say("PUB t.a 99999999\r\n");
+    large.send("PUB t.a 99999999\r\n");
     large.until("-ERR 'Maximum Payload Violation'\r\n");
     assert!(large.is_closed());
 }
 
-/// Clients that say nothing, or stop in the middle of it.
+/// Clients that send nothing or stop mid-frame.
 fn half_open(served: &Served) -> Vec<Raw> {
     let texts = ["", "CONN", "CONNECT {}", "PUB t.a 100000\r\nxxx", "SUB a"];
     let clients = texts.iter().cycle().take(200);
     clients
         .map(|text| {
             let mut raw = Raw::silent(served.address());
-            raw.say(text);
+            raw.send(text);
             raw
         })
         .collect()
@@ -145,22 +144,22 @@ fn flood(served: &Served) {
     for part in 0..120_u32 {
         let own = part * 1_000..(part + 1) * 1_000;
         let text: String = own.map(|id| format!("SUB f.{id}.*.> {id}\r\n")).collect();
-        raw.say(&text);
+        raw.send(&text);
     }
     raw.until("-ERR 'maximum subscriptions exceeded'\r\n");
-    // Many on one subject: a message is multiplied, by what it costs and no more.
+    // Fan-out to many subscriptions on one subject.
     let mut raw = Raw::connect(served.address());
     let text: String = (0..50_000).map(|id| format!("SUB same {id}\r\n")).collect();
-    raw.say(&text);
+    raw.send(&text);
     raw.sync();
     Raw::connect(served.address()).publish("same", "", "x");
     raw.until("MSG same 49999 1\r\nx\r\n");
 }
 
-/// A client that does not read what it asked for is cut off; the publisher is not.
+/// A slow consumer is disconnected and the publisher is not.
 fn slow_consumer(served: &Served) {
     let mut slow = Raw::connect(served.address());
-    slow.say("SUB large 1\r\n");
+    slow.send("SUB large 1\r\n");
     slow.sync();
     let mut publisher = Raw::connect(served.address());
     let payload = "y".repeat(1 << 20);
@@ -174,7 +173,7 @@ fn slow_consumer(served: &Served) {
 /// A publisher of a batch that never reads its acks.
 fn unread_acks(served: &Served) {
     let mut raw = Raw::connect(served.address());
-    raw.say("SUB _INBOX.u.> 1\r\n");
+    raw.send("SUB _INBOX.u.> 1\r\n");
     for sequence in 1..=20_000 {
         let operation = u8::from(sequence > 1);
         let reply = format!("_INBOX.u.b.1.ok.{sequence}.{operation}.$FI");
@@ -184,7 +183,6 @@ fn unread_acks(served: &Served) {
 
 #[test]
 fn others_are_served_whatever_some_do_and_memory_comes_back() {
-    raise_descriptors();
     let (served, _directory) = Served::with("");
     let mut peak = Vec::new();
     for _ in 0..3 {
@@ -199,12 +197,12 @@ fn others_are_served_whatever_some_do_and_memory_comes_back() {
     }
     // Bounded by what one round takes, which is far below what all rounds sent.
     assert!(peak[2] < 300 && peak[2] < peak[0] * 2, "{peak:?} MiB");
-    let told = served.ends_well();
-    assert!(told.contains("plain stored"), "{told}");
+    let output = served.shut_down();
+    assert!(output.contains("plain stored"), "{output}");
 }
 
-/// Without file descriptors nobody gets in, and it does not spin; with them again it goes on at once,
-/// however slow the model's time is.
+/// When descriptors run out, the server waits without spinning and then resumes, at any model
+/// speed.
 #[test]
 fn descriptors_that_run_out_are_waited_for() {
     for speed in ["0.001", "1", "1000"] {
@@ -218,16 +216,18 @@ fn descriptors_that_run_out_are_waited_for() {
         };
         prlimit(Some(pid), Resource::Nofile, few).unwrap();
         let waiting: Vec<Raw> = (0..100).map(|_| Raw::silent(served.address())).collect();
-        let before = served.ticks();
-        pause(Duration::from_secs(1));
-        assert!(served.ticks() - before < TICKS / 2, "busy at speed {speed}");
+        let descriptors = format!("/proc/{}/fd", served.child.id());
+        until("the descriptor limit", || {
+            std::fs::read_dir(&descriptors).unwrap().count() >= 40
+        });
+        served.assert_idle();
         drop(waiting);
         Raw::connect(served.address());
-        served.ends_well();
+        served.shut_down();
     }
 }
 
-/// At both ends of `--speed` a message gets its ack, and a signal is heard.
+/// Acks and signals work at both extremes of `--speed`.
 #[test]
 fn any_pace_serves() {
     for speed in ["0.001", "1000"] {
@@ -235,42 +235,41 @@ fn any_pace_serves() {
         let file = served::file(directory.path(), "");
         let served = Served::start(&[&file, "--speed", speed]);
         served.serves();
-        served.ends_well();
+        served.shut_down();
     }
 }
 
-/// Cuts and holds that are on when the signal comes.
 #[test]
 fn a_signal_is_heard_under_every_fault() {
     let fault = |action: &str, from: &str| {
         format!("[[faults]]\naction = \"{action}\"\nfrom = \"{from}\"\nuntil = \"1h\"\n")
     };
-    // Held: it says nothing, and takes nothing in.
+    // Hold: nothing is sent or read.
     let (served, _directory) = Served::with(&fault("hold", "0s"));
     let mut held = Raw::silent(served.address());
-    held.say("PING\r\n");
+    held.send("PING\r\n");
     assert!(held.is_quiet(Duration::from_millis(300)));
-    let told = served.ends_well();
-    assert!(told.contains("1 connected"), "{told}");
+    let output = served.shut_down();
+    assert!(output.contains("1 connected"), "{output}");
     assert!(held.is_closed());
 
-    // Cut: nobody gets in, and it is told how many tried.
+    // Cut: connections are refused and counted.
     let (served, _directory) = Served::with(&fault("cut", "0s"));
     for _ in 0..3 {
         assert!(Raw::silent(served.address()).is_closed());
     }
-    let told = served.ends_well();
+    let output = served.shut_down();
     assert!(
-        told.contains("0 connected") && told.contains("3 turned away"),
-        "{told}"
+        output.contains("0 connected") && output.contains("3 turned away"),
+        "{output}"
     );
 
-    // Delayed: an answer on its way does not hold it up.
+    // Delay: a pending reply does not block shutdown.
     let delay = "[[faults]]\naction = \"delay\"\nframe = \"message\"\ndelay = \"1h\"\n";
     let (served, _directory) = Served::with(delay);
     let mut late = Raw::connect(served.address());
-    late.say("SUB _INBOX.l.> 1\r\n");
+    late.send("SUB _INBOX.l.> 1\r\n");
     late.publish("t.a", "_INBOX.l.b.5.ok.1.0.$FI", "x");
     late.sync();
-    served.ends_well();
+    served.shut_down();
 }

@@ -1,18 +1,17 @@
-//! `tidegate live` against `tidegate serve`: the two worlds of a file at each other, read-back included.
+//! `tidegate live` against `tidegate serve`, including read-back.
 //!
-//! What `live` finds in the stream comes by direct gets, or by single calls,
-//! since the served model refuses consumers; a planted defect shows that it looks.
-
-use crate::common::served;
+//! The model has no consumers, so read-back uses direct gets or one request per message.
 
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-use served::Served;
+use crate::served::Served;
 
-/// Both clients, payloads of several sizes, and some too short to name themselves.
+use crate::common::servers::block_on;
+
+/// Both clients and several payload sizes, some too short to carry a tag.
 const LOAD: &str = r#"
 format = 1
 about = "both clients"
@@ -68,7 +67,7 @@ fn a_live_run_reads_back_what_it_stored_in_the_served_model() {
     let directory = tempfile::tempdir().unwrap();
     let file = write(directory.path(), "load.toml", LOAD);
     let served = Served::start(&[&file]);
-    // The second run begins behind the messages of the first, which stay: the stream is not its own.
+    // The stream already exists, so the second run appends to the first.
     for _ in 0..2 {
         let (code, result, stderr) = live(&file, &served.url);
         assert_eq!(
@@ -89,7 +88,7 @@ fn a_live_run_reads_back_what_it_stored_in_the_served_model() {
             result["notes"]
         );
     }
-    // A stream of the run's own goes with it.
+    // A stream that the run creates is deleted afterwards.
     let own = LOAD.replace("\"S\"", "\"OWN\"").replace("t.", "own.");
     let own = write(directory.path(), "own.toml", &own);
     let (code, result, stderr) = live(&own, &served.url);
@@ -99,11 +98,11 @@ fn a_live_run_reads_back_what_it_stored_in_the_served_model() {
         "{stderr}"
     );
     let (_, again, stderr) = live(&own, &served.url);
-    assert!(!stderr.contains("is there already"), "{stderr}");
+    assert!(!stderr.contains("already exist"), "{stderr}");
     assert_eq!(again["totals"]["stored"], MESSAGES);
 }
 
-/// A stream that somebody has made without direct gets is read by one call for each message.
+/// Without direct gets, read-back makes one request per message.
 #[test]
 fn a_stream_without_direct_gets_is_read_call_by_call() {
     let directory = tempfile::tempdir().unwrap();
@@ -111,11 +110,7 @@ fn a_stream_without_direct_gets_is_read_call_by_call() {
     let other = LOAD.replace("\"S\"", "\"OTHER\"").replace("t.", "other.");
     let other = write(directory.path(), "other.toml", &other);
     let served = Served::start(&[&other]);
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    runtime.block_on(async {
+    block_on(async {
         let client = async_nats::connect(&served.url).await.unwrap();
         let config = json!({
             "name": "S", "subjects": ["t.>"], "allow_batched": true,
@@ -133,8 +128,7 @@ fn a_stream_without_direct_gets_is_read_call_by_call() {
     );
 }
 
-/// The same checks as on a real server: a server that stores twice, or acks what it does not store,
-/// is found out by what is read back.
+/// Read-back detects a server that stores messages twice.
 #[test]
 fn a_defect_of_the_served_model_is_found_by_reading_back() {
     let directory = tempfile::tempdir().unwrap();

@@ -1,25 +1,20 @@
-//! What several tests share: running a file of the simulator from its text, and the files of the
-//! project.
+//! Helpers shared by the test binaries.
 
 #![allow(dead_code, reason = "each test uses its part")]
 
-pub(crate) mod frames;
-pub(crate) mod known;
-pub(crate) mod page;
-pub(crate) mod raw;
-pub(crate) mod scripted;
-pub(crate) mod served;
-#[cfg(target_os = "linux")]
-pub(crate) mod ticks;
+pub(crate) mod process;
+pub(crate) mod sandbox;
+pub(crate) mod servers;
+pub(crate) mod timing;
 pub(crate) mod tree;
 
 use std::sync::atomic::AtomicBool;
 
 use tidegate::event::Observer;
-use tidegate::report::{Cost, RunLane, RunRecord, RunResult, World};
 use tidegate::scenario::{Lane, Scenario};
 use tidegate::seed::Seed;
 use tidegate::sim::{RunControl, SimOutcome, run as run_world};
+use tidegate::{RunOptions, RunResult, Target};
 
 /// Runs `text` at `seed`.
 pub(crate) fn run(text: &str, seed: u64) -> SimOutcome {
@@ -32,7 +27,7 @@ pub(crate) fn run_scenario(scenario: &Scenario, seed: u64) -> SimOutcome {
     run_in(scenario, seed, scenario.settings.lane(), None)
 }
 
-/// Runs a parsed file at `seed` in a lane, shown to one more observer.
+/// Returns the simulator's raw outcome, for tests that need more than a [`RunResult`] contains.
 pub(crate) fn run_in(
     scenario: &Scenario,
     seed: u64,
@@ -49,32 +44,19 @@ pub(crate) fn run_in(
         .unwrap_or_else(|error| panic!("{}: {error}", scenario.file))
 }
 
-/// The result of a run, with its verdict.
-pub(crate) fn result(scenario: &Scenario, seed: u64, outcome: SimOutcome) -> RunResult {
-    let findings = outcome.seen.findings;
-    RunResult::new(RunRecord {
-        world: World::Sim,
-        lane: Some(RunLane::Event),
-        file: scenario.file.clone(),
-        seed,
-        trace_hash: outcome.seen.trace_hash,
-        partial: outcome.partial,
-        unfinished: outcome.unfinished,
-        summary: outcome.seen.summary,
-        violations: findings.violations.into_iter().map(Into::into).collect(),
-        stalls: findings.stalls.into_iter().map(Into::into).collect(),
-        cost: Cost::default(),
-        generator: None,
-        servers: Vec::new(),
-        objections: Vec::new(),
-        settings: scenario.settings.clone(),
-        notes: Vec::new(),
-        replay: String::new(),
-    })
-}
-
-/// The scenario or workload files of a folder of the project, in order, with their whole paths.
+/// The sorted absolute paths of the TOML files under `folder`.
 pub(crate) fn files(folder: &str) -> Vec<String> {
     let whole = |name: &String| tree::top().join(name).to_string_lossy().into_owned();
     tree::files(folder, "toml").iter().map(whole).collect()
+}
+
+/// Runs a scenario through the public API.
+pub(crate) fn simulate(scenario: &Scenario, seed: u64, lane: Lane) -> RunResult {
+    let options = RunOptions::default().seed(seed).lane(lane);
+    tidegate::run(scenario, Target::Simulator, options).unwrap()
+}
+
+/// A number that `make soak` overrides through the environment variable `name`.
+pub(crate) fn env_or(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }

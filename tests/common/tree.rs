@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-/// The folder of the project.
+/// The repository root.
 pub(crate) fn top() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Names below the top of all files under `folder` with this extension, in order.
+/// The sorted, root-relative paths of the files under `folder` with this extension.
 pub(crate) fn files(folder: &str, extension: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut folders: Vec<PathBuf> = vec![top().join(folder)];
@@ -27,7 +27,7 @@ pub(crate) fn files(folder: &str, extension: &str) -> Vec<String> {
     found
 }
 
-/// The text of a file, by its name below the top.
+/// Reads a file by its root-relative path.
 #[track_caller]
 pub(crate) fn read(name: &str) -> String {
     std::fs::read_to_string(top().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))

@@ -1,4 +1,4 @@
-//! Target: what a server answers, read from any bytes and from what is printed.
+//! Fuzzes the parser of server replies, and its round trip.
 
 use std::borrow::Cow;
 
@@ -49,7 +49,7 @@ const PIECES: &[&str] = &[
 const TEXTS: &[&str] = &[
     "a", "\"", "\\", "<", "&", "\u{2028}", "\0", "\n", "é", "…", ": ", "7",
 ];
-/// No error is longer: it keeps no more than an excerpt of what it complains about.
+/// The maximum error length: an error quotes only an excerpt of the input.
 const ERROR_BYTES_MAX: usize = 400;
 
 pub(crate) fn check(input: &[u8]) {
@@ -60,7 +60,7 @@ pub(crate) fn check(input: &[u8]) {
     round_trip(&mut dice);
 }
 
-/// Any body is an answer, which can be printed and read again, or a short error.
+/// Any body yields a reply that round-trips, or a short error.
 fn read(body: &[u8]) {
     let reply = match parse_reply(body) {
         Ok(reply) => reply,
@@ -100,7 +100,7 @@ fn print(reply: &ServerReply<'_>) -> Option<String> {
     })
 }
 
-/// Any answer prints as what is read back.
+/// Any reply round-trips.
 fn round_trip(dice: &mut Dice<'_>) {
     let sequence = BatchSequence(dice.number());
     let code = dice.pick(ErrorCode::ALL);

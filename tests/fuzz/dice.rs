@@ -1,6 +1,6 @@
-//! Random bytes used as choices: what turns them into input that nearly is right.
+//! Turns random bytes into choices, to generate nearly valid input.
 
-/// Hands out the bytes of an input as choices; 0 for ever when they are used up.
+/// Yields the input's bytes as choices, then zeros.
 pub(crate) struct Dice<'a> {
     bytes: &'a [u8],
 }
@@ -50,7 +50,7 @@ impl<'a> Dice<'a> {
             .collect()
     }
 
-    /// `sample` with up to four changes: a piece put in or over it, a range cut out or doubled.
+    /// `sample` with up to four insertions, replacements, deletions or duplications.
     pub(crate) fn spoiled(&mut self, sample: &[u8], pieces: &[&str]) -> Vec<u8> {
         let mut bytes = sample.to_vec();
         for _ in 0..self.below(5) {

@@ -1,4 +1,4 @@
-//! Target: header blocks, read from any bytes and from what is printed.
+//! Fuzzes the parser of header blocks, and its round trip.
 
 use tidegate::nats::header::{HeaderBlock, Headers, Status};
 
@@ -14,7 +14,7 @@ const PIECES: &[&str] = &[
     "\r\n", "\r", "\n", ":", " ", "\t", "NATS/1.0", "NATS/2.0", "503", "5", "A: x\r\n", "é", "\0",
 ];
 const TEXTS: &[&str] = &["a", "Z", "-", "1", " ", "\t", "\r", "\n", ":", "é", "\0"];
-/// No error is longer: it keeps no more than an excerpt of what it complains about.
+/// The maximum error length: an error quotes only an excerpt of the input.
 const ERROR_BYTES_MAX: usize = 1_000;
 
 pub(crate) fn check(input: &[u8]) {

@@ -1,14 +1,14 @@
-//! Fuzzing of everything that reads what others wrote, on stable Rust.
+//! Fuzzes every parser of external input, on stable Rust.
 //!
-//! Each target takes bytes and panics when something is wrong. Under `cargo test` it gets its
-//! committed seeds, `__fuzz__/<target>/corpus/*`, and then a bounded number of random inputs.
+//! Under `cargo test`, a target runs its corpus, `__fuzz__/<target>/corpus/*`, and then a bounded
+//! number of random inputs.
 //!
 //! # Adding a target
 //!
-//! Write `tests/fuzz/<target>.rs` with `pub(crate) fn check(input: &[u8])`, and add two lines here:
-//! `mod <target>;` and its line in [`targets!`] with the number of random inputs. Use the bytes as
-//! they come, so that seeds are readable files, and also as [`dice::Dice`], so that random bytes
-//! become something that nearly is right. Put seeds into `tests/fuzz/__fuzz__/<target>/corpus/`.
+//! Write `tests/fuzz/<target>.rs` with `pub(crate) fn check(input: &[u8])`, declare the module,
+//! list it in [`targets!`] and add a corpus. Use the bytes both directly, so that seeds are
+//! readable, and through [`dice::Dice`], to generate nearly valid input. A target with structured
+//! input calls `bolero::check!` in its own module instead.
 //!
 //! # Longer runs
 //!
@@ -19,16 +19,20 @@
 //! | `BOLERO_RANDOM_MAX_LEN` | longest random input in bytes |
 //! | `BOLERO_RANDOM_SEED` | run this input first: a failure prints it |
 //!
-//! As many targets run side by side as there are cores. `BOLERO_RANDOM_TEST_TIME_MS=60000 cargo
-//! test --test fuzz` gives each a minute. A failing input that is worth keeping goes into the corpus
-//! as a file.
+//! `BOLERO_RANDOM_TEST_TIME_MS=60000 cargo test --test fuzz` runs each target for a minute. Add
+//! failing inputs to the corpus.
 
 mod answer;
 mod dice;
+mod front;
 mod header_block;
 mod monitor;
 mod reply_subject;
+mod scenario;
 mod subject_matching;
+mod timestamps;
+mod vectors;
+mod wire;
 
 /// Longest random input in bytes.
 const INPUT_BYTES_MAX: usize = 512;
@@ -41,7 +45,7 @@ macro_rules! targets {
             fn $target() {
                 let target = bolero::check!(name = stringify!($target))
                     .with_max_len(INPUT_BYTES_MAX);
-                // A number set here would end a run that is asked to last for a time.
+                // An iteration limit would cut a timed run short.
                 let timed = std::env::var_os("BOLERO_RANDOM_TEST_TIME_MS").is_some();
                 let target = match timed {
                     true => target,
@@ -54,13 +58,12 @@ macro_rules! targets {
         /// A target without seeds would go unnoticed: bolero takes a missing folder for an empty one.
         #[test]
         fn every_target_has_seeds() {
-            $(
-                let folder = concat!(
-                    env!("CARGO_MANIFEST_DIR"), "/tests/fuzz/__fuzz__/", stringify!($target), "/corpus"
-                );
-                let seeds = std::fs::read_dir(folder).map_or(0, Iterator::count);
+            let root = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fuzz/__fuzz__");
+            for target in [$(stringify!($target),)* "scenario_text"] {
+                let folder = format!("{root}/{target}/corpus");
+                let seeds = std::fs::read_dir(&folder).map_or(0, Iterator::count);
                 assert!(seeds > 0, "{folder} has no seeds");
-            )*
+            }
         }
     };
 }

@@ -1,4 +1,4 @@
-//! Target: what a monitoring port answers, read from any bytes and from spoiled answers.
+//! Fuzzes the parser of monitoring responses.
 
 use tidegate::live::{MonitorResponses, lags_of};
 
@@ -46,7 +46,7 @@ pub(crate) fn check(input: &[u8]) {
     read(VARZ, Some(&jsz), Some(&connz));
 }
 
-/// Whatever comes, its figures are such as a result can hold.
+/// Parsed values always fit in a result.
 fn read(varz: &[u8], jsz: Option<&[u8]>, connz: Option<&[u8]>) {
     let Ok(said) = MonitorResponses::read(varz, jsz, connz, "S") else {
         return;

@@ -1,4 +1,4 @@
-//! Target: the fast-ingest reply subject, against a second reading of its rules.
+//! Fuzzes the fast-ingest reply subject parser against a reference implementation.
 
 use tidegate::nats::reply::{
     BATCH_ID_BYTES_MAX, FastReply, Parsed, ReplyPrefix, SEQUENCE_MAX, parse,
@@ -65,7 +65,7 @@ pub(crate) fn check(input: &[u8]) {
     round_trip(&mut dice);
 }
 
-/// The parser and the reference say the same of `text`.
+/// The parser and the reference agree on `text`.
 fn agree(text: &str) {
     let parsed = parse(text);
     match (parsed, reference(text)) {
@@ -81,7 +81,7 @@ fn agree(text: &str) {
     }
 }
 
-/// Any good reply prints, in both ways, as what is read back.
+/// Any valid reply round-trips through both printers.
 fn round_trip(dice: &mut Dice<'_>) {
     let prefix = dice.pick(PREFIXES);
     let batch_id = dice.text(BATCH_ID_BYTES_MAX / 2, &["a", "Z", "9", "é", "$", "_"]);
@@ -121,7 +121,7 @@ enum Verdict<'a> {
     Fast(FastReply<'a>),
 }
 
-/// The rules once more, over a list of tokens and numbers without a limit.
+/// The reference implementation, over a token list and unbounded numbers.
 fn reference(text: &str) -> Verdict<'_> {
     if text == ".$FI" || !text.ends_with(".$FI") {
         return Verdict::NotFast;

@@ -1,4 +1,4 @@
-//! Target: subjects and filters, against a matcher that tries everything.
+//! Fuzzes subject matching against a brute-force matcher.
 
 use tidegate::nats::subject::{check_filter, check_publish, is_literal, matches, overlap};
 
@@ -53,11 +53,11 @@ fn any_pair(filter: &str, subject: &str) {
     assert_eq!(is_literal(filter), !wildcards, "{filter:?}");
     let expected = !list(subject).contains(&String::new()) && taken(&tokens, &list(subject));
     assert_eq!(matches(filter, subject), expected, "{filter:?} {subject:?}");
-    // Never panics, and asks both alike.
+    // Never panics, and is symmetric.
     assert_eq!(overlap(filter, subject), overlap(subject, filter));
 }
 
-/// Whether the filter takes the tokens, by the words of the rule.
+/// The reference matcher.
 fn taken(filter: &[String], subject: &[String]) -> bool {
     match (filter, subject) {
         ([], []) => true,
@@ -70,7 +70,7 @@ fn taken(filter: &[String], subject: &[String]) -> bool {
     }
 }
 
-/// Filters overlap exactly if one of all subjects is taken by both.
+/// Two filters overlap exactly if some subject matches both.
 fn overlap_has_a_witness(one: &str, other: &str) {
     let mut subjects: Vec<String> = vec![String::new()];
     let mut witness = None;

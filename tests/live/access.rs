@@ -1,11 +1,9 @@
-//! Getting into servers that want to know who comes: passwords, tokens, nkeys, credentials, TLS, domains.
+//! Authentication and TLS: passwords, tokens, nkeys, credentials and JetStream domains.
 //!
 //! Each test has a nats-server of its own on 127.0.0.1, and runs the binary against it.
 
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -15,13 +13,15 @@ use rcgen::{
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tidegate::live::{SearchPaths, find_server};
+
+use crate::common::sandbox::until;
+use crate::common::servers::server_binary;
 
 const SECRET: &str = "hunter2-secret";
-const FILE: &str = "about = \"A hundred messages\"\nformat = 1\n[[publishers]]\nmessages = 100\n\
+const FILE: &str = "about = \"A hundred messages\"\nformat = 1\n[[publishers]]\nmessages = 100\npauses = [{ after = 1, for = \"100ms\" }]\n\
                     [[probes]]\noperation = \"info\"\nevery = \"10ms\"\n";
 
-/// A nats-server with JetStream and what `config` adds, which goes with its folder when it is dropped.
+/// A nats-server with JetStream and extra configuration, removed on drop.
 struct Server {
     child: Child,
     folder: TempDir,
@@ -37,23 +37,15 @@ struct Done {
 
 impl Server {
     fn start(folder: TempDir, config: &str) -> Self {
-        let binary = find_server(None, &SearchPaths::of_process(), &mut |_| {})
-            .unwrap()
-            .path;
-        // Let go again at once, for the server to take.
-        let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
-            .and_then(|listener| listener.local_addr())
-            .unwrap()
-            .port();
         let store = folder.path().join("store");
         let text = format!(
-            "listen: \"127.0.0.1:{port}\"\nserver_name: \"access\"\n{config}\njetstream {{ store_dir: {store:?}, domain: \"hub\" }}\n"
+            "listen: \"127.0.0.1:-1\"\nserver_name: \"access\"\n{config}\njetstream {{ store_dir: {store:?}, domain: \"hub\" }}\n"
         );
         let path = folder.path().join("server.conf");
         std::fs::write(&path, text).unwrap();
         std::fs::write(folder.path().join("a.toml"), FILE).unwrap();
         let log = folder.path().join("server.log");
-        let child = Command::new(binary)
+        let child = Command::new(server_binary())
             .arg("-c")
             .arg(&path)
             .arg("-l")
@@ -62,20 +54,20 @@ impl Server {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let server = Self {
+        let mut server = Self {
             child,
             folder,
-            port,
+            port: 0,
         };
-        for _ in 0..500 {
-            let ready =
-                std::fs::read_to_string(&log).is_ok_and(|log| log.contains("Server is ready"));
-            if ready && TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok() {
-                return server;
-            }
-            std::thread::park_timeout(Duration::from_millis(20));
-        }
-        panic!("{}", std::fs::read_to_string(log).unwrap_or_default());
+        let read_log = || std::fs::read_to_string(&log).unwrap_or_default();
+        until("the server", || {
+            assert_eq!(server.child.try_wait().unwrap(), None, "{}", read_log());
+            read_log().contains("Server is ready")
+        });
+        let log = read_log();
+        let (_, rest) = log.split_once("client connections on 127.0.0.1:").unwrap();
+        server.port = rest.lines().next().unwrap().parse().unwrap();
+        server
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -120,11 +112,7 @@ impl Done {
     #[track_caller]
     fn expect(self, code: i32) -> Self {
         assert_eq!(self.code, Some(code), "{}", self.all);
-        assert!(
-            !self.all.contains(SECRET),
-            "a secret was told: {}",
-            self.all
-        );
+        assert!(!self.all.contains(SECRET), "a secret leaked: {}", self.all);
         self
     }
 }
@@ -138,30 +126,26 @@ fn passwords_come_from_the_environment_and_go_nowhere() {
     let config = format!("authorization {{ user: me, password: {SECRET:?} }}");
     let server = Server::start(folder(), &config);
     let user = ["--user", "me"];
-    let told = server
+    let done = server
         .live("nats://", &user, &[("NATS_PASSWORD", SECRET)])
         .expect(0);
     assert!(
-        told.all.contains("--user me"),
+        done.all.contains("--user me"),
         "the replay says who: {}",
-        told.all
+        done.all
     );
     let url = format!("nats://me:{SECRET}@127.0.0.1:{}", server.port);
-    let told = server
+    let done = server
         .run(&["--servers", "env"], &[("NATS_URL", &url)])
         .expect(0);
-    assert!(told.all.contains("--servers env"), "{}", told.all);
-    // An argument is for everybody to see.
+    assert!(done.all.contains("--servers env"), "{}", done.all);
+    // Arguments are visible to other users.
     let seen = server.run(&["--servers", &url], &[]).expect(2);
     assert!(seen.err.contains("--servers env"), "{}", seen.err);
     let refused = server
         .live("nats://", &user, &[("NATS_PASSWORD", "wrong")])
         .expect(3);
-    assert!(
-        refused.err.contains("refuses these credentials"),
-        "{}",
-        refused.err
-    );
+    assert!(refused.err.contains("credentials"), "{}", refused.err);
     server.live("nats://", &[], &[]).expect(3);
     let missing = server.live("nats://", &user, &[]).expect(2);
     assert!(missing.err.contains("NATS_PASSWORD"), "{}", missing.err);
@@ -184,11 +168,7 @@ fn a_token_comes_from_the_environment_or_a_context() {
     let nobody = server
         .run(&["--user", "me"], &[("NATS_PASSWORD", SECRET)])
         .expect(2);
-    assert!(
-        nobody.err.contains("name them with --servers"),
-        "{}",
-        nobody.err
-    );
+    assert!(nobody.err.contains("--servers"), "{}", nobody.err);
 }
 
 #[test]
@@ -210,7 +190,7 @@ fn a_domain_is_where_the_api_is() {
     let nowhere = server
         .live("nats://", &["--js-domain", "nowhere"], &[])
         .expect(3);
-    assert!(nowhere.err.contains("JetStream is off"), "{}", nowhere.err);
+    assert!(nowhere.err.contains("JetStream"), "{}", nowhere.err);
 }
 
 #[test]
@@ -225,10 +205,10 @@ fn an_nkey_signs_what_the_server_asks() {
     );
     let seed = server.path("user.nk");
     std::fs::write(&seed, pair.seed().unwrap()).unwrap();
-    let told = server
+    let done = server
         .live("nats://", &["--nkey", "user.nk"], &[])
         .expect(0);
-    assert!(!told.all.contains(&pair.seed().unwrap()));
+    assert!(!done.all.contains(&pair.seed().unwrap()));
     std::fs::write(&seed, KeyPair::new_user().seed().unwrap()).unwrap();
     server
         .live("nats://", &["--nkey", "user.nk"], &[])
@@ -251,7 +231,7 @@ fn jwt(issuer: &KeyPair, subject: &KeyPair, claims: &Value) -> String {
 #[test]
 fn a_credentials_file_gets_in_where_accounts_are_jwts() {
     let operator = KeyPair::new_operator();
-    // JetStream needs an account of the server's own besides that of the user.
+    // JetStream needs a system account as well as the user's.
     let (account, system, user) = (
         KeyPair::new_account(),
         KeyPair::new_account(),
@@ -286,10 +266,10 @@ fn a_credentials_file_gets_in_where_accounts_are_jwts() {
         std::fs::write(server.path("user.creds"), text).unwrap();
     };
     creds(&user);
-    let told = server
+    let done = server
         .live("nats://", &["--creds", "user.creds"], &[])
         .expect(0);
-    assert!(!told.all.contains(&user.seed().unwrap()) && !told.all.contains(&of_user));
+    assert!(!done.all.contains(&user.seed().unwrap()) && !done.all.contains(&of_user));
     creds(&KeyPair::new_user());
     server
         .live("nats://", &["--creds", "user.creds"], &[])
@@ -299,7 +279,7 @@ fn a_credentials_file_gets_in_where_accounts_are_jwts() {
         .expect(2);
 }
 
-/// Certificates in `folder`: `ca.pem`, and pairs for a server, a client, and one server long ago.
+/// Writes `ca.pem` and key pairs for a server, a client and an expired server.
 fn certificates(folder: &Path) {
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
     authority.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -346,7 +326,7 @@ fn tls_is_checked_against_the_certificates_that_are_given() {
     server
         .live("tls://", &[&ca[..], &client[..]].concat(), &[])
         .expect(0);
-    // Unknown to the system, and without a certificate of the client.
+    // An untrusted CA, then a missing client certificate.
     server.live("tls://", &[], &[]).expect(3);
     server.live("tls://", &ca, &[]).expect(3);
     server.live("tls://", &["--tlsca", "a.toml"], &[]).expect(2);

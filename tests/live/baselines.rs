@@ -1,22 +1,20 @@
-//! What people publish with today, beside fast ingest: core NATS, JetStream one at a time and with many
-//! acks outstanding, atomic batches. Each against a real server of our own on 127.0.0.1, and over the
-//! client protocol in simulated time.
+//! The baseline publishing modes, on a real server and in the wire lane: core NATS, synchronous and
+//! asynchronous JetStream, and atomic batches.
 
 use crate::common;
 
 use tidegate::event::{Event, Observer, Outcome};
-use tidegate::live::{
-    Ended, Interrupts, LocalServers, Options, ReadBack, RunOptions, SearchPaths, Target,
-    find_server, run,
-};
+use tidegate::live::{Ended, LocalServers, ReadBack, RunOptions, Target, run};
 use tidegate::machine::Time;
 use tidegate::report::{RunResult, Verdict};
 use tidegate::scenario::{Lane, Scenario, Substrate};
 use tidegate::seed::Seed;
 
+use crate::common::servers::{block_on, local_server, no_interrupts};
+
 const WIRE: Lane = Lane::Wire(Substrate::Event);
 
-/// The clients that are no fast publishers, each with what it needs.
+/// The settings of each baseline client.
 const CLIENTS: [&str; 6] = [
     "client = \"publish\"",
     "client = \"jetstream-sync\"",
@@ -26,7 +24,7 @@ const CLIENTS: [&str; 6] = [
     "client = \"jetstream-extra-atomic\"\ncommit = \"message\"",
 ];
 
-/// Two publishers of two batches of so many messages.
+/// Two publishers with two batches of 300 messages each.
 fn scenario(client: &str, more: &str) -> Scenario {
     let text = format!(
         "format = 1\nabout = \"test\"\n[stream]\nallow_atomic = true\n[[publishers]]\n{client}\n\
@@ -36,19 +34,18 @@ fn scenario(client: &str, more: &str) -> Scenario {
 }
 
 fn simulated(scenario: &Scenario, seed: u64) -> RunResult {
-    let outcome = common::run_in(scenario, seed, WIRE, None);
-    common::result(scenario, seed, outcome)
+    common::simulate(scenario, seed, WIRE)
 }
 
-/// What the publishers of a live run tell of their acks.
+/// The acks seen in a live run.
 #[derive(Default)]
-struct LossReport {
+struct Acks {
     single: Vec<u64>,
     counted: Vec<u64>,
     ended: Vec<(Outcome, u16, u64)>,
 }
 
-impl Observer for LossReport {
+impl Observer for Acks {
     fn see(&mut self, _: Time, event: &Event) {
         match *event {
             Event::MessageAckSeen { sequence, .. } => self.single.push(sequence.0),
@@ -64,39 +61,33 @@ impl Observer for LossReport {
     }
 }
 
-fn live(servers: &LocalServers, scenario: &Scenario) -> (ReadBack, LossReport) {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    runtime.block_on(async {
-        let mut interrupts = Interrupts::new().unwrap();
+fn live(servers: &LocalServers, scenario: &Scenario) -> (ReadBack, Acks) {
+    block_on(async {
+        let mut interrupts = no_interrupts();
         let target = Target::prepare(servers.urls(), &scenario.settings.streams_of_run()).await;
         let target = target.unwrap();
-        let mut told = LossReport::default();
+        let mut acks = Acks::default();
         let options = RunOptions {
             seed: Seed(1),
             read_back: true,
             own_servers: None,
             say: |_| {},
         };
-        let observers: &mut [&mut dyn Observer] = &mut [&mut told];
+        let observers: &mut [&mut dyn Observer] = &mut [&mut acks];
         let outcome = run(scenario, &target, observers, &options, &mut interrupts).await;
         target.remove().await.unwrap();
         let outcome = outcome.unwrap();
         assert_eq!(outcome.ended, Ended::Complete);
         assert_eq!(outcome.failures, []);
-        (outcome.read_back.unwrap(), told)
+        (outcome.read_back.unwrap(), acks)
     })
 }
 
 #[test]
 fn a_real_server_stores_and_acknowledges_what_each_of_them_publishes() {
-    let surroundings = SearchPaths::of_process();
-    let binary = find_server(None, &surroundings, &mut |text| eprintln!("{text}")).unwrap();
-    let servers = LocalServers::start(1, &Options::new(binary.path)).unwrap();
+    let servers = local_server();
     for client in CLIENTS {
-        let (stream, told) = live(&servers, &scenario(client, ""));
+        let (stream, acks) = live(&servers, &scenario(client, ""));
         assert_eq!(stream.findings, [], "{client}");
         assert_eq!((stream.stored, stream.lost), (1_200, 0), "{client}");
         let copies = (stream.duplicates, stream.out_of_order, stream.foreign);
@@ -106,9 +97,9 @@ fn a_real_server_stores_and_acknowledges_what_each_of_them_publishes() {
             _ if client.contains("atomic") => (0, vec![300; 4], (Outcome::Committed, 0, 300)),
             _ => (1_200, vec![], (Outcome::Committed, 0, 300)),
         };
-        assert_eq!(told.single.len(), single, "{client}");
-        assert_eq!(told.counted, counted, "{client}");
-        assert_eq!(told.ended, [ended; 4], "{client}");
+        assert_eq!(acks.single.len(), single, "{client}");
+        assert_eq!(acks.counted, counted, "{client}");
+        assert_eq!(acks.ended, [ended; 4], "{client}");
     }
     servers.stop().unwrap();
 }
@@ -143,7 +134,7 @@ fn the_wire_lane_plays_each_of_them_and_repeats_it() {
     }
 }
 
-/// Over a way of a millisecond there and back: one message in each, or so many as may be outstanding.
+/// With a 1 ms round trip, throughput is bounded by the number of messages in flight.
 #[test]
 fn what_may_be_outstanding_bounds_the_throughput() {
     let network = "[network]\nlatency = \"500us\"\njitter = \"0s\"\n";
@@ -199,7 +190,7 @@ fn an_atomic_batch_is_stored_whole_or_not_at_all() {
             "{client}"
         );
         let ending = &totals.batches.endings[0];
-        // the batch holds a check that fails: refused at its commit with the code of that
+        // The failed header check rejects the batch at its commit.
         assert_eq!(
             (ending.outcome.as_str(), ending.code),
             ("refused", 10_164),

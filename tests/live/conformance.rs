@@ -1,11 +1,8 @@
-//! The recorded exchanges of `tests/vectors/`, replayed against the server model and, where a
-//! nats-server can be found, against the real one.
+//! Replays the recordings in `tests/vectors/` against the model and a real nats-server.
 //!
 //! Each check is also shown to fail.
 
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use serde_json::{Value, json};
 use tidegate::conform::vector::{Kind, StepKind, VectorFile};
@@ -15,7 +12,10 @@ use tidegate::conform::{
 };
 use tidegate::nats::version::ServerVersion;
 
-/// Recorded on one server, which the model claims to be.
+use crate::common::sandbox::Sandbox;
+use crate::common::servers::{closed_port, server_binary};
+
+/// Single-server recordings of the modelled versions.
 const SINGLE: [&str; 3] = ["r1-2.14.0.json", "r1-2.14.6.json", MODELLED];
 /// The newest of them.
 const MODELLED: &str = "r1-2.15.1.json";
@@ -77,7 +77,7 @@ fn the_model_answers_as_recorded() {
     assert_eq!((summary.passed, summary.skipped.len()), (183, 0));
 }
 
-/// As the newest, and not as each other: held to the recordings of another version, each fails.
+/// Each modelled version matches its own recordings and fails those of the others.
 #[test]
 fn the_model_answers_as_each_version_did() {
     for name in SINGLE {
@@ -104,7 +104,7 @@ fn the_model_answers_as_a_cluster_did() {
     let summary = run_file(file.clone(), Against::Model);
     assert!(summary.is_conform(), "{summary}");
     assert_eq!((summary.passed, summary.skipped.len()), (72, 0));
-    // And not as one server does.
+    // A single server must fail them.
     let mut alone = file;
     for case in &mut alone.cases {
         case.replicas = 1;
@@ -158,7 +158,7 @@ fn every_wrong_expectation_is_found() {
     assert!(tried > 1_400, "only {tried} wrong expectations were tried");
 }
 
-/// The step with something taken away, added, or changed.
+/// Mutations of a step.
 fn wrong_steps(kind: &StepKind) -> Vec<StepKind> {
     match kind {
         StepKind::Expect {
@@ -216,29 +216,14 @@ fn a_wrong_creation_is_found() {
     }
 }
 
-/// Says on the terminal, past the test harness, that a test had nothing to test.
-fn tell_skipped(test: &str, why: &str) {
-    let text = format!("SKIPPED {test}: {why}\n");
-    std::io::stderr().write_all(text.as_bytes()).unwrap();
+/// The version of the local nats-server, which is fetched if necessary.
+fn real_version() -> String {
+    server_binary();
+    local::find(None, false, &mut |_| {}).unwrap().version
 }
 
-/// The version of a real server; `None`, told aloud, if there is no server. None is fetched.
-fn real_version(test: &str) -> Option<String> {
-    match local::find(None, false, &mut |_| {}) {
-        Ok(server) => Some(server.version),
-        Err(why) if std::env::var_os("NATS_SERVER").is_some() => panic!("{why}"),
-        Err(_) => {
-            let hint = "name one in NATS_SERVER, or run `tidegate server fetch`";
-            tell_skipped(test, &format!("no nats-server here; {hint}"));
-            None
-        }
-    }
-}
-
-fn real_answers_as_recorded(test: &str, replicas: u64) {
-    let Some(version) = real_version(test) else {
-        return;
-    };
+fn real_answers_as_recorded(replicas: u64) {
+    let version = real_version();
     let cases = FILES.iter().flat_map(|name| read(name).cases);
     let file = VectorFile {
         file: version.clone(),
@@ -248,10 +233,10 @@ fn real_answers_as_recorded(test: &str, replicas: u64) {
             .filter(|case| case.server_version == version && case.replicas == replicas)
             .collect(),
     };
-    if file.cases.is_empty() {
-        tell_skipped(test, &format!("nothing recorded on {version}, R{replicas}"));
-        return;
-    }
+    assert!(
+        !file.cases.is_empty(),
+        "no R{replicas} recordings of {version}"
+    );
     let cases = file.cases.len();
     let summary = run_file(file, Against::Local);
     assert!(summary.is_conform(), "{summary}");
@@ -260,15 +245,15 @@ fn real_answers_as_recorded(test: &str, replicas: u64) {
 
 #[test]
 fn a_real_server_answers_as_recorded() {
-    real_answers_as_recorded("a_real_server_answers_as_recorded", 1);
+    real_answers_as_recorded(1);
 }
 
 #[test]
 fn a_real_cluster_answers_as_recorded() {
-    real_answers_as_recorded("a_real_cluster_answers_as_recorded", 3);
+    real_answers_as_recorded(3);
 }
 
-/// Recording gives back the very cases, and what was recorded replays without a difference.
+/// Recording reproduces the cases, and the recording replays cleanly.
 #[test]
 fn what_is_recorded_replays() {
     const CASES: &[&str] = &[
@@ -282,9 +267,7 @@ fn what_is_recorded_replays() {
         "at-enable-on-persist-async",
         "dg-next-by-subj",
     ];
-    let Some(version) = real_version("what_is_recorded_replays") else {
-        return;
-    };
+    let version = real_version();
     let mut file = read(MODELLED);
     file.cases
         .retain(|case| CASES.contains(&case.name.as_str()));
@@ -304,15 +287,8 @@ fn what_is_recorded_replays() {
 
 /// Runs the command line: exit code, stdout, stderr.
 fn tidegate(arguments: &[&str]) -> (Option<i32>, String, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_tidegate"))
-        .args(arguments)
-        .output()
-        .unwrap();
-    (
-        output.status.code(),
-        String::from_utf8(output.stdout).unwrap(),
-        String::from_utf8(output.stderr).unwrap(),
-    )
+    let done = Sandbox::new().run(arguments);
+    (done.code, done.out, done.err)
 }
 
 /// A file with one case, which starts a batch and expects these replies.
@@ -377,7 +353,8 @@ fn the_command_line_names_the_place_of_an_error() {
     }
     let (code, _, stderr) = tidegate(&["conform", "no-such-file.json"]);
     assert_eq!(code, Some(2), "{stderr}");
-    let (code, _, stderr) = tidegate(&["conform", &file, "--against", "tls://x"]);
+    let (_reserved, address) = closed_port();
+    let (code, _, stderr) = tidegate(&["conform", &file, "--against", &format!("tls://{address}")]);
     assert_eq!(code, Some(2), "{stderr}");
 }
 
@@ -385,9 +362,7 @@ fn the_command_line_names_the_place_of_an_error() {
 fn the_command_line_tells_of_a_server_that_is_not_there() {
     let directory = tempfile::tempdir().unwrap();
     let file = small_file(directory.path(), &json!({ "expect": [] }));
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = free.local_addr().unwrap().to_string();
-    drop(free);
+    let (_reserved, address) = closed_port();
     let (code, _, stderr) = tidegate(&["conform", &file, "--against", &address]);
     assert_eq!(code, Some(3), "{stderr}");
     assert!(stderr.contains(&address), "{stderr}");
@@ -396,7 +371,7 @@ fn the_command_line_tells_of_a_server_that_is_not_there() {
     assert_eq!(code, Some(3), "{stderr}");
 }
 
-/// The served model and the model are one, so nothing differs; and something must be named to differ.
+/// The served model must agree with the model. `--random` requires a target.
 #[test]
 fn the_command_line_plays_random_operations() {
     let arguments = [

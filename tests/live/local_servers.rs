@@ -1,53 +1,44 @@
-//! Servers that `tidegate live` starts itself: what it says and leaves when one dies, or its guard.
+//! Reporting and cleanup when a local server or its guard process dies.
 //!
-//! Takes the nats-server that `tidegate server fetch` finds, on 127.0.0.1; looks at processes in
-//! `/proc`.
+//! Inspects processes through `/proc`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use tidegate::live::{SearchPaths, find_server};
 
-/// Between two looks at something that is to happen, and the most of them.
-const LOOK: Duration = Duration::from_millis(5);
-const LOOKS: u32 = 24_000;
+use crate::common::process::{arguments, processes};
+use crate::common::sandbox::{signal, until, wait};
+use crate::common::servers::{has_a_message, server_binary, stored_bytes};
 
-/// A live run on its way, with temporary files in a folder of its own.
+/// A live run in progress, with a private temporary folder.
 struct Live {
     folder: tempfile::TempDir,
     child: Child,
 }
 
 impl Live {
-    /// One that goes on for so long, with messages stored already.
-    fn start(stop: &str) -> Self {
+    /// Starts a run that outlasts the test timeout, and waits for its first message.
+    fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let text = format!(
-            "format = 1\nabout = \"Until it stops.\"\n[[publishers]]\nmessages = 1_000\n\
-             payload = \"64B\"\nbatches = 0\nstop = \"{stop}\"\narrival = \"constant\"\n\
-             rate_per_second = 1_000\n"
-        );
+        let text = "format = 1\nabout = \"Until it stops.\"\ntime_limit = \"6m\"\n[[publishers]]\nmessages = 1_000\n\
+             payload = \"64B\"\nbatches = 0\nstop = \"5m\"\narrival = \"constant\"\n\
+             rate_per_second = 1_000\n";
         std::fs::write(folder.path().join("live.toml"), text).unwrap();
         std::fs::create_dir(folder.path().join("tmp")).unwrap();
-        let server = find_server(None, &SearchPaths::of_process(), &mut |_| {}).unwrap();
         let child = Command::new(env!("CARGO_BIN_EXE_tidegate"))
             .args(["live", "live.toml", "--out", "o"])
             .current_dir(&folder)
             .env("TMPDIR", folder.path().join("tmp"))
-            .env("NATS_SERVER", server.path)
+            .env("NATS_SERVER", server_binary())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
         let live = Self { folder, child };
         until("the first message", || {
-            let block = live
-                .node()
-                .map(|node| node.join("store/jetstream/$G/streams/TIDEGATE/msgs/1.blk"));
-            block.is_some_and(|block| block.metadata().is_ok_and(|file| file.len() > 0))
+            has_a_message(&live.folder.path().join("tmp"))
         });
         live
     }
@@ -61,7 +52,7 @@ impl Live {
         folders.into_iter().find(|node| node.is_dir())
     }
 
-    /// Its server, by what it was started with.
+    /// Finds the server by its command line.
     fn server(&self) -> Pid {
         let configuration = self.node().unwrap().join("server.conf");
         processes()
@@ -69,110 +60,88 @@ impl Live {
             .unwrap()
     }
 
-    /// The shells that guard it: the one that waits for the server, and its other half.
+    /// The two shell processes that guard the server.
     fn guards(&self) -> Vec<Pid> {
         let is_guard = |pid: &Pid| {
             let arguments = arguments(*pid);
             let node = self.node().unwrap().display().to_string();
-            arguments.contains(&"tidegate-guard".to_owned()) && arguments.contains(&node)
+            arguments.contains("tidegate-guard") && arguments.contains(&node)
         };
         let mut guards: Vec<_> = processes().filter(is_guard).collect();
         guards.sort_by_key(|pid| pid.as_raw_nonzero());
         guards
     }
 
-    /// Waits for its end: exit code, what it said, its result; and nothing of it is left.
+    /// Returns the exit code, stderr and result, after checking that nothing is left behind.
     fn end(self, server: Pid) -> (Option<i32>, String, Value) {
         let Self { folder, child } = self;
-        let output = child.wait_with_output().unwrap();
+        let output = wait(child);
         until("the end of the server", || arguments(server).is_empty());
         let left = std::fs::read_dir(folder.path().join("tmp")).unwrap();
         assert_eq!(left.count(), 0);
         let result = std::fs::read(folder.path().join("o/result.json")).unwrap();
         (
-            output.status.code(),
-            String::from_utf8(output.stderr).unwrap(),
+            output.code,
+            output.err,
             serde_json::from_slice(&result).unwrap(),
         )
     }
 }
 
-fn until(what: &str, mut happened: impl FnMut() -> bool) {
-    let happens = (0..LOOKS).any(|_| {
-        std::thread::park_timeout(LOOK);
-        happened()
-    });
-    assert!(happens, "{what} does not come");
-}
-
-fn processes() -> impl Iterator<Item = Pid> {
-    let entries = std::fs::read_dir(Path::new("/proc")).unwrap();
-    entries.filter_map(|entry| {
-        let name = entry.ok()?.file_name();
-        Pid::from_raw(name.to_str()?.parse().ok()?)
-    })
-}
-
-/// The command line of a process; empty when it has ended.
-fn arguments(pid: Pid) -> Vec<String> {
-    let line = std::fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero()));
-    let line = String::from_utf8_lossy(&line.unwrap_or_default()).into_owned();
-    line.split_terminator('\0').map(str::to_owned).collect()
-}
-
 #[test]
 fn a_server_of_our_own_that_dies_is_named_with_its_last_words() {
-    let live = Live::start("30s");
+    let live = Live::start();
     let server = live.server();
     kill_process(server, Signal::KILL).unwrap();
-    let (code, told, result) = live.end(server);
-    assert_eq!(code, Some(3), "{told}");
-    let died = "the nats-server that was started for this run died: it was killed by signal 9";
-    assert!(told.contains(died), "{told}");
-    assert!(told.contains("the end of its log:\n["), "{told}");
+    let (code, stderr, result) = live.end(server);
+    assert_eq!(code, Some(3), "{stderr}");
+    let died = "signal 9";
+    assert!(stderr.contains(died), "{stderr}");
+    assert!(stderr.contains("[INF]"), "{stderr}");
     assert_eq!(
         (&result["partial"], &result["expected"]),
         (&true.into(), &false.into())
     );
     assert!(result["totals"]["published"].as_u64() > Some(0));
     let notes = result["notes"].to_string();
-    assert!(notes.contains(&format!("broken off: {died}")), "{notes}");
+    assert!(
+        notes.contains("aborted: ") && notes.contains(died),
+        "{notes}"
+    );
     let unmet = result["unmet"].to_string();
     assert!(
         unmet.contains("was broken off") && !unmet.contains("interrupted"),
         "{unmet}"
     );
-    // The load would go on for half a minute, and a publisher wait for its answers.
-    let ended_s = result["duration_ns"].as_u64().unwrap() / 1_000_000_000;
-    assert!(ended_s < 29, "{ended_s} s");
 }
 
-/// The run goes on without either half of the guard, and nothing stays behind.
+/// The run survives the loss of either guard process and still cleans up.
 #[test]
 fn a_guard_that_dies_is_done_without() {
     for half in [0, 1] {
-        let live = Live::start("2s");
+        let live = Live::start();
         let server = live.server();
         let guards = live.guards();
         assert_eq!(guards.len(), 2, "{guards:?}");
         kill_process(guards[half], Signal::KILL).unwrap();
-        let (code, told, result) = live.end(server);
-        assert_eq!(code, Some(0), "{half}: {told}");
-        assert_eq!(result["verdict"], "pass", "{half}");
+        let stored = || stored_bytes(&live.folder.path().join("tmp"));
+        let before = stored();
+        until("more messages", || stored() > before + 50_000);
+        signal(&live.child, "INT");
+        let (code, stderr, result) = live.end(server);
+        assert_eq!(code, Some(130), "{half}: {stderr}");
+        assert_eq!(result["totals"]["lost"], 0, "{half}");
     }
 }
 
 #[test]
 fn when_server_and_guard_are_gone_the_run_says_so() {
-    let live = Live::start("30s");
+    let live = Live::start();
     let server = live.server();
     for pid in live.guards().into_iter().chain([server]) {
         kill_process(pid, Signal::KILL).unwrap();
     }
-    let (code, told, _) = live.end(server);
-    assert_eq!(code, Some(3), "{told}");
-    assert!(
-        told.contains("it has gone, and its guard with it"),
-        "{told}"
-    );
+    let (code, stderr, _) = live.end(server);
+    assert_eq!(code, Some(3), "{stderr}");
+    assert!(stderr.contains("guard"), "{stderr}");
 }

@@ -6,6 +6,7 @@
 mod common;
 
 mod access;
+mod api;
 mod baselines;
 mod conformance;
 mod faults;

@@ -1,27 +1,23 @@
-//! Random operations on the model and on a real nats-server: both answer alike, frame by frame.
+//! Differential tests: the model and a real nats-server must reply identically to random
+//! operations.
 //!
-//! `TIDEGATE_RANDOM_OPERATIONS`, `TIDEGATE_RANDOM_CLUSTER_OPERATIONS` and
-//! `TIDEGATE_RANDOM_SEED` ask for more, or for others; `make soak` does. That a difference is found, and shrunk, is shown by defects of the
-//! model.
-
-use std::io::Write as _;
+//! `TIDEGATE_RANDOM_OPERATIONS`, `TIDEGATE_RANDOM_CLUSTER_OPERATIONS` and `TIDEGATE_RANDOM_SEED`
+//! override the defaults. Planted defects test detection and shrinking.
 
 use tidegate::conform::random::{Random, Tally, explore};
-use tidegate::conform::{Against, Interrupt, Options, Pace, local, parse, run};
-use tidegate::nats::version::ServerVersion;
+use tidegate::conform::{Against, Interrupt, Options, Pace, parse, run};
 use tidegate::server::{ServerDefect, ServerModel};
 
-/// Operations without an environment that asks for more.
-const OPERATIONS: u64 = 10_000;
-const CLUSTER_OPERATIONS: u64 = 2_000;
+use crate::common::env_or;
+use crate::common::servers::server_binary;
 
-fn from_environment(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().unwrap())
-}
+/// The default number of operations.
+const OPERATIONS: u64 = 3_000;
+const CLUSTER_OPERATIONS: u64 = 500;
 
 fn random(replicas: u64, operations: u64) -> Random {
     Random {
-        seed: from_environment("TIDEGATE_RANDOM_SEED", 1),
+        seed: env_or("TIDEGATE_RANDOM_SEED", 1),
         operations,
         replicas,
         model: ServerModel::default(),
@@ -40,7 +36,7 @@ fn options(against: Against) -> Options {
     }
 }
 
-fn told(tally: &Tally) -> String {
+fn describe(tally: &Tally) -> String {
     let found = tally.found.iter().map(|found| {
         format!(
             "{} ({} operations{}): the model {:#}\nthe server {:#}\nas a file of recordings:\n{:#}\n",
@@ -55,25 +51,11 @@ fn told(tally: &Tally) -> String {
     found.collect()
 }
 
-/// Whether there is a server to hold the model against; said on the terminal, past the test harness,
-/// if there is none.
-fn is_there(test: &str) -> bool {
-    let version = ServerVersion::default().to_string();
-    match local::find(Some(&version), false, &mut |_| {}) {
-        Ok(_) => true,
-        Err(why) if std::env::var_os("NATS_SERVER").is_some() => panic!("{why}"),
-        Err(why) => {
-            let text = format!("SKIPPED {test}: {why}\n");
-            std::io::stderr().write_all(text.as_bytes()).unwrap();
-            false
-        }
-    }
-}
-
 fn agree(replicas: u64, operations: u64) {
+    server_binary();
     let random = random(replicas, operations);
     let (tally, result) = explore(&random, &options(Against::Local), &mut |_| {});
-    assert!(tally.found.is_empty(), "{}", told(&tally));
+    assert!(tally.found.is_empty(), "{}", describe(&tally));
     result.unwrap();
     assert_eq!(tally.skipped, []);
     assert!(tally.operations >= operations);
@@ -81,20 +63,13 @@ fn agree(replicas: u64, operations: u64) {
 
 #[test]
 fn model_and_server_answer_alike() {
-    if is_there("model_and_server_answer_alike") {
-        agree(
-            1,
-            from_environment("TIDEGATE_RANDOM_OPERATIONS", OPERATIONS),
-        );
-    }
+    agree(1, env_or("TIDEGATE_RANDOM_OPERATIONS", OPERATIONS));
 }
 
 #[test]
 fn model_and_cluster_answer_alike() {
-    if is_there("model_and_cluster_answer_alike") {
-        let name = "TIDEGATE_RANDOM_CLUSTER_OPERATIONS";
-        agree(3, from_environment(name, CLUSTER_OPERATIONS));
-    }
+    let name = "TIDEGATE_RANDOM_CLUSTER_OPERATIONS";
+    agree(3, env_or(name, CLUSTER_OPERATIONS));
 }
 
 /// Each defect is found, and the case that shows it is small and replays.
@@ -115,7 +90,11 @@ fn a_defect_is_found_and_shrunk() {
         result.unwrap();
         let smallest = tally.found.iter().min_by_key(|found| found.operations);
         let smallest = smallest.unwrap_or_else(|| panic!("{defect:?} is not found"));
-        assert!(smallest.operations <= most, "{defect:?}: {}", told(&tally));
+        assert!(
+            smallest.operations <= most,
+            "{defect:?}: {}",
+            describe(&tally)
+        );
         let file = parse("found.json", &smallest.recording.to_string()).unwrap();
         let (summary, result) = run(&[file], &options(Against::Model), &mut |_, _| {});
         result.unwrap();

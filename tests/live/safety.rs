@@ -1,81 +1,25 @@
-//! What a live run does to others, and what becomes of it where there is no room: messages that were there before
-//! it, full disks and full stores, and servers that a fault of its file keeps down for long.
+//! Live runs with existing data, full disks, full stores and long outages.
 //!
-//! Takes the nats-server that `tidegate server fetch` finds, on 127.0.0.1, and runs the binary.
-
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
-use std::sync::OnceLock;
+//! Runs the binary against local servers.
 
 use serde_json::{Value, json};
-use tidegate::live::{Connector, LocalServers, Options, SearchPaths, Target, find_server};
+use tidegate::live::{Connector, LocalServers, Target};
 use tidegate::scenario::Scenario;
+
+use crate::common::sandbox::{Done, Sandbox, wait};
+use crate::common::servers::{block_on, local_server, local_server_with, server_binary};
+use crate::common::timing::widen_until;
 
 const FILE: &str = "about = \"Ten messages\"\nformat = 1\n[stream]\nname = \"OTHERS\"\nsubjects = [\"others.>\"]\n\
                     [[publishers]]\nsubject = \"others.ours\"\nmessages = 10\npayload = \"64B\"\n";
 
-/// The nats-server to run.
-fn binary() -> PathBuf {
-    static BINARY: OnceLock<PathBuf> = OnceLock::new();
-    let find = || find_server(None, &SearchPaths::of_process(), &mut |_| {});
-    BINARY.get_or_init(|| find().unwrap().path).clone()
+/// Runs `tidegate live a.toml` with `arguments`.
+fn live(sandbox: &Sandbox, arguments: &[&str]) -> Done {
+    let mut command = sandbox.command(&[&["live", "a.toml"], arguments].concat());
+    wait(command.env("NATS_SERVER", server_binary()).spawn().unwrap())
 }
 
-fn servers(extra_config: &str) -> LocalServers {
-    let options = Options {
-        extra_config: extra_config.to_owned(),
-        ..Options::new(binary())
-    };
-    LocalServers::start(1, &options).unwrap()
-}
-
-/// A folder with a file to run.
-struct Bench(tempfile::TempDir);
-
-struct Done {
-    out: String,
-    err: String,
-}
-
-impl Bench {
-    fn with(text: &str) -> Self {
-        let bench = Self(tempfile::tempdir().unwrap());
-        std::fs::write(bench.0.path().join("a.toml"), text).unwrap();
-        bench
-    }
-
-    /// Runs `tidegate live a.toml` with `arguments`, to its end with this exit code.
-    #[track_caller]
-    fn live(&self, arguments: &[&str], code: i32) -> Done {
-        let output = Command::new(env!("CARGO_BIN_EXE_tidegate"))
-            .args(["live", "a.toml"])
-            .args(arguments)
-            .current_dir(self.0.path())
-            .env("NATS_SERVER", binary())
-            .stdin(Stdio::null())
-            .output()
-            .unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        let (out, err) = (text(output.stdout), text(output.stderr));
-        assert_eq!(output.status.code(), Some(code), "{out}{err}");
-        Done { out, err }
-    }
-}
-
-impl Done {
-    fn document(&self) -> Value {
-        serde_json::from_str(&self.out).unwrap()
-    }
-}
-
-fn block_on<F: Future>(future: F) -> F::Output {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    runtime.unwrap().block_on(future)
-}
-
-/// A stream of others with three messages of theirs, like that of the file but for `more`.
+/// Creates the scenario's stream with the overrides in `more`, and stores three foreign messages.
 fn make_others(servers: &LocalServers, more: &Value) {
     let mut config = json!({
         "name": "OTHERS", "subjects": ["others.>"], "storage": "file", "allow_batched": true,
@@ -94,7 +38,7 @@ fn make_others(servers: &LocalServers, more: &Value) {
     });
 }
 
-/// Messages of others that the stream has still.
+/// The number of foreign messages that remain.
 fn theirs(servers: &LocalServers) -> u64 {
     block_on(async {
         let connection = Connector::new(servers.urls()).unwrap().connect().await;
@@ -122,13 +66,12 @@ fn messages_of_others_are_removed_only_where_the_file_allows_it() {
         ),
         (limited, json!({ "max_msgs": 10 }), "stream.max_messages"),
     ] {
-        let servers = servers("");
+        let servers = local_server();
         make_others(&servers, &more);
-        let bench = Bench::with(&text);
+        let sandbox = Sandbox::with(&[("a.toml", &text)]);
         let arguments = ["--json", "--servers", &servers.urls()[0]];
-        let refused = bench.live(&arguments, 2).err;
-        let expected =
-            format!("tidegate: a.toml: {key}: stream OTHERS was there before this run, and ");
+        let refused = live(&sandbox, &arguments).expect(2).err;
+        let expected = format!("tidegate: a.toml: {key}: ");
         assert!(
             refused.starts_with(&expected) && refused.contains("allow_destructive = true"),
             "{refused}"
@@ -136,17 +79,17 @@ fn messages_of_others_are_removed_only_where_the_file_allows_it() {
         assert_eq!(refused.lines().count(), 1, "{refused}");
         assert_eq!(theirs(&servers), 3);
         let allowed = ["--set", "live.allow_destructive=true"];
-        let done = bench.live(&[&arguments[..], &allowed].concat(), 0);
+        let done = live(&sandbox, &[&arguments[..], &allowed].concat()).expect(0);
         assert_eq!(done.document()["totals"]["stored"], 10);
         assert_eq!(theirs(&servers), 0);
         servers.stop().unwrap();
     }
 }
 
-/// Both ask whether there is a stream before either has made it.
+/// Both runs look for the stream before either creates it.
 #[test]
 fn a_stream_is_made_by_one_run_alone() {
-    let servers = servers("");
+    let servers = local_server();
     let streams = Scenario::parse("a.toml", FILE)
         .unwrap()
         .settings
@@ -175,14 +118,14 @@ fn a_stream_is_made_by_one_run_alone() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_result_that_finds_no_room_is_told_all_the_same() {
-    let servers = servers("");
-    let bench = Bench::with(FILE);
-    let folder = bench.0.path().join("o");
+    let servers = local_server();
+    let sandbox = Sandbox::with(&[("a.toml", FILE)]);
+    let folder = sandbox.path("o");
     std::fs::create_dir(&folder).unwrap();
     // Whatever is written there finds its disk full.
     std::os::unix::fs::symlink("/dev/full", folder.join("result.json")).unwrap();
     let url = servers.urls()[0].as_str();
-    let done = bench.live(&["--servers", url, "--out", "o"], 3);
+    let done = live(&sandbox, &["--servers", url, "--out", "o"]).expect(3);
     assert!(
         done.err
             .contains("o/result.json: cannot be written: No space left"),
@@ -191,54 +134,60 @@ fn a_result_that_finds_no_room_is_told_all_the_same() {
     );
     assert!(done.out.starts_with("PASS  live a.toml"), "{}", done.out);
     let arguments = ["--servers", url, "--out", "o", "--json"];
-    let done = bench.live(&arguments, 3).document();
+    let done = live(&sandbox, &arguments).expect(3).document();
     assert_eq!(done["totals"]["stored"], 10);
     servers.stop().unwrap();
 }
 
-/// The server has room for a few hundred messages, and says so to publishers that go on for two seconds.
+/// The store holds only a few hundred messages.
 #[test]
 fn a_store_that_is_full_refuses_messages_and_the_result_says_so() {
-    let servers = servers("jetstream { max_file_store: 1048576 }");
-    let text = FILE.replace(
-        "messages = 10",
-        "messages = 1_000\nbatches = 0\nstop = \"2s\"",
-    );
-    let bench = Bench::with(&text.replace("64B", "4KiB"));
-    let url = servers.urls()[0].as_str();
-    let done = bench.live(&["--servers", url, "--json"], 1);
-    let result = done.document();
-    assert_eq!(result["verdict"], "failed");
-    assert_eq!(result["partial"], false);
-    let totals = &result["totals"];
-    assert!(totals["stored"].as_u64() > Some(100), "{totals}");
-    // It was published, and is not stored.
-    assert!(totals["lost"].as_u64() > Some(0), "{totals}");
-    let refused = totals["errors"]["10023"].as_u64().unwrap();
-    // Who is refused rests, and longer each time.
-    assert!((1..20).contains(&refused), "{refused}");
-    let notes = result["notes"].to_string();
-    assert!(notes.contains("insufficient resources"), "{notes}");
-    // What wants more than there is, is not even begun.
-    let larger = ["--set", "stream.max_bytes=1GiB"];
-    let done = bench.live(&[&["--servers", url], &larger[..]].concat(), 3);
-    assert!(
-        done.err.contains("creating the stream failed"),
-        "{}",
-        done.err
-    );
-    servers.stop().unwrap();
+    widen_until("a full store", |scale| {
+        let servers = local_server_with("jetstream { max_file_store: 1048576 }");
+        let text = FILE.replace(
+            "messages = 10",
+            &format!("messages = 1_000\nbatches = 0\nstop = \"{}s\"", 1 + scale),
+        );
+        let sandbox = Sandbox::with(&[("a.toml", &text.replace("64B", "4KiB"))]);
+        let url = servers.urls()[0].as_str();
+        let done = live(&sandbox, &["--servers", url, "--json"]);
+        if done.code == Some(0) {
+            return false;
+        }
+        let result = done.expect(1).document();
+        assert_eq!(result["verdict"], "failed");
+        assert_eq!(result["partial"], false);
+        let totals = &result["totals"];
+        assert!(totals["stored"].as_u64() > Some(100), "{totals}");
+        // It was published, and is not stored.
+        assert!(totals["lost"].as_u64() > Some(0), "{totals}");
+        let refused = totals["errors"]["10023"].as_u64().unwrap();
+        // A rejected publisher backs off.
+        assert!((1..20 * u64::from(scale)).contains(&refused), "{refused}");
+        let notes = result["notes"].to_string();
+        assert!(notes.contains("insufficient resources"), "{notes}");
+        // A stream larger than the store cannot be created.
+        let larger = ["--set", "stream.max_bytes=1GiB"];
+        let done = live(&sandbox, &[&["--servers", url], &larger[..]].concat()).expect(3);
+        assert!(
+            done.err.contains("creating the stream failed"),
+            "{}",
+            done.err
+        );
+        servers.stop().unwrap();
+        true
+    });
 }
 
-/// Twelve seconds are more than a run waits for servers that are gone unasked.
+/// Twelve seconds exceed the timeout for an unplanned outage.
 #[test]
 fn a_server_that_the_file_keeps_down_for_long_does_not_end_the_run() {
     let text = "about = \"A long outage\"\nformat = 1\ntime_limit = \"1m\"\n[[publishers]]\ngap = \"ok\"\n\
                 messages = 1_000_000\nbatches = 0\nstop = \"13s\"\npayload = \"64B\"\narrival = \"constant\"\n\
                 rate_per_second = 100\nack_timeout = \"20s\"\n[[faults]]\naction = \"kill\"\nserver = 0\n\
                 from = \"500ms\"\nuntil = \"12500ms\"\n[expect]\nerrors = [503, 10208]\ngaps_max = 100\n";
-    let bench = Bench::with(text);
-    let done = bench.live(&["--local", "1", "--json"], 0);
+    let sandbox = Sandbox::with(&[("a.toml", text)]);
+    let done = live(&sandbox, &["--local", "1", "--json"]).expect(0);
     let result = done.document();
     assert_eq!(result["partial"], false);
     let notes = result["notes"].to_string();

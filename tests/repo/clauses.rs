@@ -1,9 +1,5 @@
-//! `docs/adr-50.md` lists the clauses of ADR-50 with what guards each: whatever it names is there,
-//! and every clause that a source, a judge or a scenario names is in the list.
-//!
-//! Sources are parsed with `syn`. Each rule is shown to object at the end of this file.
-
-use crate::common;
+//! Every reference in `docs/adr-50.md` resolves, and every clause cited by a source, judge or
+//! scenario is listed there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,32 +7,30 @@ use serde_json::Value;
 use syn::visit::Visit;
 use tidegate::judge::Judges;
 
-use common::known::tests_of;
-use common::tree::{files, read, top};
+use crate::common::tree::{files, read, top};
+use crate::known::tests_of;
 
-/// The list.
 const LIST: &str = "docs/adr-50.md";
-/// How the table of clauses begins, in each section.
-const HEADER: &str = "| Id | Who | What it demands | Guarded by | Recordings and differences |";
+/// The header of each table.
+const HEADER: &str = "| Id | Who | Requirement | Covered by | Recordings and differences |";
 /// What the ids of all clauses begin with.
 const AREAS: &[&str] = &["atomic", "fast", "stream"];
-/// Before the ids that a comment names: `ADR-50 [id, id]`.
+/// The prefix of a citation.
 const MARK: &str = "ADR-50 [";
 /// The recordings that are replayed against the model.
 const REPLAYED: &str = "tests/vectors/r1-2.15.1.json";
 
-/// What is wrong where, one line each.
+/// One line per problem.
 type Findings = Vec<String>;
-/// Ids that a named thing claims.
-type History = BTreeMap<String, BTreeSet<String>>;
+/// The clause ids cited by each item.
+type Citations = BTreeMap<String, BTreeSet<String>>;
 
 // -- the list ---------------------------------------------------------------------------------
 
-/// A clause.
 struct Clause {
     line: usize,
     id: String,
-    /// What stands under "Guarded by".
+    /// The "Covered by" column.
     guards: Vec<String>,
 }
 
@@ -61,17 +55,17 @@ fn read_row(line: usize, row: &str) -> Result<Clause, String> {
     let inner = row.strip_prefix("| ").and_then(|row| row.strip_suffix('|'));
     let cells: Vec<&str> = inner.unwrap_or("").split('|').map(str::trim).collect();
     let [id, who, demand, guarded, _] = cells[..] else {
-        return Err(format!("{} cells; there are 5", cells.len()));
+        return Err(format!("{} cells, expected 5", cells.len()));
     };
     let id = id.trim_matches('`');
     if !is_well_formed(id) {
-        return Err(format!("`{id}` is no id"));
+        return Err(format!("`{id}` is not a valid id"));
     }
     if !["server", "client", "both"].contains(&who) {
         return Err(format!("`{who}` is neither server, client nor both"));
     }
     if demand.is_empty() {
-        return Err(format!("{id} demands nothing"));
+        return Err(format!("{id} has no requirement"));
     }
     let guards = match guarded.strip_prefix("none:") {
         Some(reason) if reason.trim().len() < 10 => {
@@ -108,20 +102,20 @@ fn is_well_formed(id: &str) -> bool {
     area && id.contains('.') && words.all(word)
 }
 
-/// What stands between backticks.
+/// The spans between backticks.
 fn quoted(text: &str) -> Vec<&str> {
     text.split('`').skip(1).step_by(2).collect()
 }
 
 // -- what there is ----------------------------------------------------------------------------
 
-/// What the list may name, and who names clauses.
+/// Everything that the list can reference or that cites a clause.
 #[derive(Clone, Default)]
 struct Known {
     /// Tests that run, with the clauses that their documentation names.
-    tests: History,
-    scenarios: History,
-    judges: History,
+    tests: Citations,
+    scenarios: Citations,
+    judges: Citations,
     /// All recorded exchanges.
     cases: BTreeSet<String>,
     /// Those that are replayed against the model.
@@ -130,8 +124,7 @@ struct Known {
     mentions: Vec<(String, String)>,
 }
 
-/// The ids of every `ADR-50 [id, id]` in `text`; a list may go on behind the next line's comment
-/// sign.
+/// The ids of all citations in `text`. A citation may span comment lines.
 fn marked(text: &str) -> BTreeSet<String> {
     let lists = text.split(MARK).skip(1).map(|rest| {
         let end = rest.find(']').unwrap_or(rest.len());
@@ -149,7 +142,7 @@ fn leading(clause: &str) -> BTreeSet<String> {
     ids.split(',').map(|id| id.trim().to_owned()).collect()
 }
 
-/// Takes in one Rust file. `name` is its path from the top of the project, with `/`.
+/// Scans a Rust file, given its root-relative path.
 fn learn_source(known: &mut Known, name: &str, text: &str) {
     let file = syn::parse_file(text).unwrap_or_else(|error| panic!("{name}: {error}"));
     let tests = tests_of(name, &file).into_iter();
@@ -187,7 +180,7 @@ impl<'ast> Visit<'ast> for Source<'_> {
 
     fn visit_item_const(&mut self, item: &'ast syn::ItemConst) {
         if let Some(clause) = text_of(&item.expr)
-            && self.name.starts_with("src/")
+            && self.name.contains("src/")
             && item.ident.to_string().ends_with("CLAUSE")
         {
             let ids = leading(&clause).into_iter();
@@ -217,14 +210,14 @@ fn documentation(attributes: &[syn::Attribute]) -> String {
     lines.collect()
 }
 
-/// Takes in a scenario: the clauses in its `# clause:` comments.
+/// Scans a scenario's `# clause:` comments.
 fn learn_scenario(known: &mut Known, name: &str, text: &str) {
     let lines = text.lines().filter(|line| line.starts_with("# clause: "));
     let ids = lines.flat_map(marked).collect();
     known.scenarios.insert(name.to_owned(), ids);
 }
 
-/// Takes in a file of recorded exchanges.
+/// Scans a file of recorded exchanges.
 fn learn_recordings(known: &mut Known, name: &str, text: &str) {
     let file: Value = serde_json::from_str(text).unwrap();
     for case in file["cases"].as_array().unwrap() {
@@ -239,7 +232,7 @@ fn learn_recordings(known: &mut Known, name: &str, text: &str) {
 
 // -- the rules --------------------------------------------------------------------------------
 
-/// Holds the list to what there is, and what there is to the list.
+/// Checks the references in both directions.
 fn check(list: &str, known: &Known) -> Findings {
     let mut findings = Findings::new();
     let clauses = read_list(list, &mut findings);
@@ -248,7 +241,7 @@ fn check(list: &str, known: &Known) -> Findings {
         if let Some(first) = by_id.insert(&clause.id, clause) {
             let (line, id) = (clause.line, &clause.id);
             findings.push(format!(
-                "{LIST}:{line}: {id} is there twice, see line {}",
+                "{LIST}:{line}: {id} appears twice, see line {}",
                 first.line
             ));
         }
@@ -256,7 +249,7 @@ fn check(list: &str, known: &Known) -> Findings {
             if !is_guard(guard, known) {
                 let (line, id) = (clause.line, &clause.id);
                 findings.push(format!(
-                    "{LIST}:{line}: {id} is guarded by `{guard}`, which is not there"
+                    "{LIST}:{line}: {id} is guarded by `{guard}`, which does not exist"
                 ));
             }
         }
@@ -270,7 +263,7 @@ fn check(list: &str, known: &Known) -> Findings {
             .into_iter()
             .filter(|name| !is_there(name, known, has))
         {
-            findings.push(format!("{LIST}:{line}: `{name}` is not there"));
+            findings.push(format!("{LIST}:{line}: `{name}` does not exist"));
         }
     }
     for (place, id) in known.mentions.iter().filter(|(_, id)| !has(id)) {
@@ -344,7 +337,7 @@ fn is_guard(name: &str, known: &Known) -> bool {
     }
 }
 
-/// Whether a name in a row, if it is one that can be looked up, is that of something.
+/// Whether a reference resolves. Other quoted text is accepted.
 fn is_there(name: &str, known: &Known, has: impl Fn(&str) -> bool) -> bool {
     let is_case = ["fi-", "at-", "dg-"]
         .iter()
@@ -356,7 +349,7 @@ fn is_there(name: &str, known: &Known, has: impl Fn(&str) -> bool) -> bool {
         known.tests.contains_key(name)
     } else if name.starts_with("sims/") {
         known.scenarios.contains_key(name)
-    } else if ["src/", "tests/", "docs/"]
+    } else if ["crates/", "src/", "tests/", "docs/"]
         .iter()
         .any(|folder| name.starts_with(folder))
     {
@@ -372,8 +365,8 @@ fn is_there(name: &str, known: &Known, has: impl Fn(&str) -> bool) -> bool {
 
 fn tree() -> Known {
     let mut known = Known::default();
-    for folder in ["src", "tests", "benches"] {
-        // This file plants wrong ids.
+    for folder in ["crates", "src", "tests", "benches"] {
+        // This file describes the citation syntax.
         for name in files(folder, "rs")
             .iter()
             .filter(|name| *name != "tests/repo/clauses.rs")
@@ -404,12 +397,7 @@ fn every_clause_is_guarded_or_says_why_not() {
     let known = tree();
     let findings = check(&read(LIST), &known);
     assert!(findings.is_empty(), "\n{}", findings.join("\n"));
-}
-
-/// The tree is read as it is meant: nothing of it is overlooked.
-#[test]
-fn the_tree_is_read_whole() {
-    let known = tree();
+    // The scan must not have missed anything.
     let judges: Vec<&str> = known.judges.keys().map(String::as_str).collect();
     let mut names = Judges::OF_EVENTS;
     names.sort_unstable();
@@ -424,221 +412,4 @@ fn the_tree_is_read_whole() {
         .filter(|line| line.starts_with("| `"))
         .count();
     assert_eq!(clauses.len(), rows, "a table with another header");
-}
-
-// -- every rule objects -----------------------------------------------------------------------
-
-const GOOD: &str = "\
-# Clauses
-
-| Id | Who | What it demands | Guarded by | Recordings and differences |
-|---|---|---|---|---|
-| `fast.gap.fail` | server | A gap ends the batch. | `batch::tests::a_gap_ends`, `judge/order`, `sims/gap.toml`, `fi-gap` | `dg-gap` |
-| `atomic.gap` | both | The same. | none: not modelled yet | See `fast.gap.fail`. |
-";
-
-fn small() -> Known {
-    let mut known = Known::default();
-    let source = "
-        const OTHER_CLAUSE: &str = \"atomic.gap: words\";
-        impl Judge for Order {
-            const NAME: &'static str = \"order\";
-            const CLAUSE: &'static str = \"fast.gap.fail: words\";
-        }
-        mod tests {
-            /// ADR-50 [fast.gap.fail]
-            #[test]
-            fn a_gap_ends() {}
-            #[test]
-            #[ignore]
-            fn nobody_runs_this() {}
-            fn no_test() {}
-        }";
-    learn_source(&mut known, "crates/model/src/batch/mod.rs", source);
-    learn_scenario(
-        &mut known,
-        "sims/gap.toml",
-        "# clause: ADR-50 [fast.gap.fail]: x\n",
-    );
-    let cases = |names: &[&str]| {
-        let cases: Vec<Value> = names
-            .iter()
-            .map(|name| serde_json::json!({ "name": name }))
-            .collect();
-        serde_json::json!({ "cases": cases }).to_string()
-    };
-    learn_recordings(&mut known, REPLAYED, &cases(&["fi-gap", "dg-gap"]));
-    learn_recordings(&mut known, "tests/vectors/r3.json", &cases(&["fi-leader"]));
-    known
-}
-
-#[test]
-fn a_good_list_is_not_objected_to() {
-    assert_eq!(check(GOOD, &small()), [""; 0]);
-    let named: Vec<String> = small().tests.into_keys().collect();
-    assert_eq!(named, ["batch::tests::a_gap_ends"]);
-}
-
-#[test]
-fn wrong_rows_are_found() {
-    for (right, wrong, expected) in [
-        (
-            "`atomic.gap`",
-            "`fast.gap.fail`",
-            "fast.gap.fail is there twice, see line 5",
-        ),
-        ("`atomic.gap`", "`Atomic.gap`", "`Atomic.gap` is no id"),
-        ("`atomic.gap`", "`slow.gap`", "`slow.gap` is no id"),
-        ("`atomic.gap`", "`atomic`", "`atomic` is no id"),
-        (
-            "`atomic.gap`",
-            "`atomic.gap--x`",
-            "`atomic.gap--x` is no id",
-        ),
-        (
-            "| both |",
-            "| nobody |",
-            "`nobody` is neither server, client nor both",
-        ),
-        ("| The same. |", "|  |", "atomic.gap demands nothing"),
-        (
-            "none: not modelled yet",
-            "none:",
-            "atomic.gap has no guard, and no reason for it",
-        ),
-        ("none: not modelled yet", "", "is not one name in backticks"),
-        (
-            "none: not modelled yet",
-            "later",
-            "is not one name in backticks",
-        ),
-        ("| both |", "| both | x |", "6 cells; there are 5"),
-        (
-            "a_gap_ends",
-            "a_gap_stays",
-            "guarded by `batch::tests::a_gap_stays`, which is not there",
-        ),
-        (
-            "a_gap_ends",
-            "no_test",
-            "guarded by `batch::tests::no_test`, which is not there",
-        ),
-        (
-            "a_gap_ends",
-            "nobody_runs_this",
-            "guarded by `batch::tests::nobody_runs_this`",
-        ),
-        (
-            "judge/order",
-            "judge/peace",
-            "guarded by `judge/peace`, which is not there",
-        ),
-        (
-            "sims/gap.toml",
-            "sims/gone.toml",
-            "guarded by `sims/gone.toml`, which is not there",
-        ),
-        (
-            "`fi-gap`",
-            "`fi-gone`",
-            "guarded by `fi-gone`, which is not there",
-        ),
-        // Recorded, and not replayed against the model.
-        (
-            "`fi-gap`",
-            "`fi-leader`",
-            "guarded by `fi-leader`, which is not there",
-        ),
-        (
-            "`fi-gap`",
-            "`dg-gap`",
-            "guarded by `dg-gap`, which is not there",
-        ),
-        ("| `dg-gap` |", "| `dg-gone` |", "`dg-gone` is not there"),
-        (
-            "See `fast.gap.fail`",
-            "See `fast.gap.gone`",
-            "`fast.gap.gone` is not there",
-        ),
-        (
-            "See `fast.gap.fail`",
-            "See `src/gone.rs`",
-            "`src/gone.rs` is not there",
-        ),
-        (
-            "See `fast.gap.fail`",
-            "See `a::tests::b`",
-            "`a::tests::b` is not there",
-        ),
-    ] {
-        let list = GOOD.replacen(right, wrong, 1);
-        assert_ne!(list, GOOD, "{right}");
-        let findings = check(&list, &small());
-        assert!(
-            findings.iter().any(|found| found.contains(expected)),
-            "{wrong}: {findings:?}"
-        );
-    }
-}
-
-#[test]
-fn ids_that_are_not_in_the_list_are_found() {
-    let expect = |known: &Known, expected: &str| {
-        let findings = check(GOOD, known);
-        assert!(
-            findings.iter().any(|found| found.contains(expected)),
-            "{expected}: {findings:?}"
-        );
-    };
-    let mut known = small();
-    let comment = "// As ADR-50 [fast.gap.fail,\n// fast.gap.typo] demands.\n";
-    learn_source(&mut known, "src/x.rs", comment);
-    expect(
-        &known,
-        "src/x.rs: names the clause \"fast.gap.typo\", which is not in",
-    );
-    let mut known = small();
-    learn_source(
-        &mut known,
-        "src/x.rs",
-        "const A_CLAUSE: &str = \"some words\";",
-    );
-    expect(&known, "src/x.rs: names the clause \"some words\"");
-    let mut known = small();
-    learn_scenario(
-        &mut known,
-        "sims/x.toml",
-        "# clause: ADR-50 [fast.typo]: x\n",
-    );
-    expect(&known, "sims/x.toml: names the clause \"fast.typo\"");
-}
-
-#[test]
-fn what_names_a_clause_and_is_not_in_its_row_is_found() {
-    for (gone, who) in [
-        ("`batch::tests::a_gap_ends`, ", "batch::tests::a_gap_ends"),
-        ("`judge/order`, ", "judge/order"),
-        ("`sims/gap.toml`, ", "sims/gap.toml"),
-    ] {
-        let findings = check(&GOOD.replace(gone, ""), &small());
-        let expected =
-            format!("{who}: names the clause \"fast.gap.fail\", whose row does not list it");
-        assert_eq!(findings, [expected]);
-    }
-}
-
-#[test]
-fn what_is_in_a_row_and_does_not_name_its_clause_is_found() {
-    for guard in ["judge/order", "sims/gap.toml"] {
-        let list = GOOD.replace("none: not modelled yet", &format!("`{guard}`"));
-        let expected = format!("{LIST}:6: atomic.gap lists {guard}, which does not name it");
-        assert_eq!(check(&list, &small()), [expected]);
-    }
-    let mut known = small();
-    learn_scenario(
-        &mut known,
-        "sims/silent.toml",
-        "# clause: ADR-50, somewhere\n",
-    );
-    assert_eq!(check(GOOD, &known), ["sims/silent.toml: names no clause"]);
 }

@@ -1,4 +1,4 @@
-//! Documents and generated files agree with the code.
+//! The documentation agrees with the code.
 
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -6,7 +6,8 @@
 mod common;
 
 mod clauses;
+mod known;
+mod page;
 mod pages;
 mod schema;
 mod server_tests;
-mod third_party;

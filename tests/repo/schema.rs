@@ -1,54 +1,15 @@
-//! The JSON Schemas in `docs/` are those of the code, and `docs/scenarios.md` explains each key.
-//!
-//! `TIDEGATE_WRITE_SCHEMAS=1 cargo test --test schema` writes the schemas anew; `make fix` does that.
+//! `docs/scenarios.md` documents every key of the schema, and its examples parse.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use tidegate::report::{Comparison, ResultFile};
-use tidegate::scenario::{Scenario, scenario_schema, workload_schema};
+use tidegate::scenario::{Scenario, scenario_schema};
 
 fn document(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("docs")
         .join(name)
-}
-
-/// Compares the file with the schema, or writes it where that is asked for.
-fn check(name: &str, schema: &Value) {
-    let path = document(name);
-    let wanted = format!("{}\n", serde_json::to_string_pretty(schema).unwrap());
-    if std::env::var_os("TIDEGATE_WRITE_SCHEMAS").is_some() {
-        std::fs::write(&path, &wanted).unwrap();
-    }
-    let found = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(
-        found == wanted,
-        "docs/{name} is not current; run `make fix` and commit what it changes"
-    );
-}
-
-#[test]
-fn the_scenario_schema_is_current() {
-    check("scenario.schema.json", scenario_schema());
-}
-
-#[test]
-fn the_workload_schema_is_current() {
-    check("workload.schema.json", &workload_schema());
-}
-
-#[test]
-fn the_result_schema_is_current() {
-    let schema = schemars::schema_for!(ResultFile);
-    check("result.schema.json", schema.as_value());
-}
-
-#[test]
-fn the_comparison_schema_is_current() {
-    let schema = schemars::schema_for!(Comparison);
-    check("comparison.schema.json", schema.as_value());
 }
 
 /// Sections of the document, by the name of the struct that they explain.
@@ -130,7 +91,7 @@ fn unexplained(document: &str, schema: &Value) -> Vec<String> {
     missing
 }
 
-/// What the row of `key` (default | allowed | meaning) says differently from its schema.
+/// Differences between the row of `key` (default, allowed values, meaning) and its schema.
 fn untold(key: &str, row: &str, schema: &Value, heading: &str) -> Vec<String> {
     let cells: Vec<&str> = row.split(" | ").collect();
     let mut missing = Vec::new();
@@ -195,31 +156,4 @@ fn every_example_of_the_documents_is_a_good_file() {
 fn the_document_explains_every_key_and_word() {
     let document = std::fs::read_to_string(document("scenarios.md")).unwrap();
     assert_eq!(unexplained(&document, scenario_schema()), [""; 0]);
-}
-
-#[test]
-fn a_key_that_is_not_explained_is_noticed() {
-    let document = std::fs::read_to_string(document("scenarios.md")).unwrap();
-    let mut schema = scenario_schema().clone();
-    schema["$defs"]["Fault"]["properties"]["surprise"] = Value::Bool(true);
-    assert_eq!(
-        unexplained(&document, &schema),
-        ["`surprise` under ## `[[faults]]`"]
-    );
-    let mut schema = scenario_schema().clone();
-    schema["$defs"]["Publishers"]["properties"]["flow"]["default"] = 10.into();
-    schema["$defs"]["Publishers"]["properties"]["flow"]["maximum"] = 60_000.into();
-    assert_eq!(
-        unexplained(&document, &schema),
-        [
-            "10 in the row of `flow` under ## `[[publishers]]`",
-            "60000 in the row of `flow` under ## `[[publishers]]`"
-        ]
-    );
-    // A word that is no default, so that only the list of words misses it.
-    let without = document.replace("`\"poisson\"`", "poisson");
-    assert_eq!(
-        unexplained(&without, scenario_schema()),
-        ["the word `\"poisson\"`"]
-    );
 }

@@ -1,4 +1,4 @@
-//! What requests of the API take in the modelled server, idle and under load.
+//! API latency in the model, idle and under load.
 
 use std::sync::atomic::AtomicBool;
 

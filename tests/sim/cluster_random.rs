@@ -1,7 +1,7 @@
-//! Random clusters with random faults of their servers, routes and disks: no judge objects, RAFT's
-//! included, because neither server nor publisher does anything wrong.
+//! Random clusters with server, route and disk faults. Servers and publishers are correct, so no
+//! judge may report a violation.
 //!
-//! `TIDEGATE_CLUSTER_SEEDS` says how many worlds; 250 without.
+//! `TIDEGATE_CLUSTER_SEEDS` sets the number of seeds (default 250).
 
 use crate::common;
 
@@ -54,13 +54,13 @@ fn world(seed: u64) -> String {
         power_of_all(&mut text, replicas, draw);
     }
     if text.contains("power-loss") {
-        // What the model leaves out: a group that has less than the snapshot of a replica.
+        // Not modelled: a group whose log falls behind a replica's snapshot.
         text = text.replace("snapshot_entries = 8\n", "snapshot_entries = 65536\n");
     }
     text
 }
 
-/// The power of the house goes: all servers lose it at once, and get it back one by one.
+/// All servers lose power together and recover one by one.
 fn power_of_all(text: &mut String, replicas: u8, draw: &mut Generator) {
     let from: u32 = draw.random_range(0..=800);
     for server in 0..replicas {
@@ -141,8 +141,7 @@ fn fault(text: &mut String, replicas: u8, draw: &mut Generator) {
 
 #[test]
 fn no_judge_objects_to_a_cluster_whose_servers_fail() {
-    let seeds = std::env::var("TIDEGATE_CLUSTER_SEEDS");
-    let seeds: u64 = seeds.map_or(250, |seeds| seeds.parse().unwrap());
+    let seeds = common::env_or("TIDEGATE_CLUSTER_SEEDS", 250);
     let (mut changes, mut lost, mut rewound, mut excused) = (0, 0, 0, 0);
     for seed in 0..seeds {
         let text = world(seed);
@@ -167,14 +166,14 @@ fn no_judge_objects_to_a_cluster_whose_servers_fail() {
         rewound += totals.lost_to_power;
         excused += u64::from(!findings.excused.is_empty());
     }
-    // The worlds are not tame.
+    // The faults must have had an effect.
     assert!(changes as u64 > seeds / 2, "{changes} leader changes");
     assert!(lost > 10 * seeds, "{lost} messages lost");
     assert!(rewound > 0, "no power failure lost anything");
     assert!(excused > 0, "no power failure broke a promise of RAFT");
 }
 
-/// The judges of RAFT see what happens in a world: `tests/sim/raft` has a bug for each of them.
+/// The Raft judges are connected to the full simulation. `tests/sim/raft` tests each of them.
 #[test]
 fn bugs_of_raft_are_found_in_running_clusters() {
     let bugs = [
@@ -191,8 +190,7 @@ fn bugs_of_raft_are_found_in_running_clusters() {
     }
 }
 
-/// What was proposed before a leader was overrun still goes into its log, be it far more than the
-/// limit.
+/// Proposals queued before an overrun still enter the log, even far beyond the limit.
 #[test]
 fn nobody_objects_to_what_a_leader_had_queued_when_it_was_overrun() {
     let text = "format = 1\nabout = \"Bursts, one message in each append entry.\"\n\

@@ -6,7 +6,9 @@ use std::process::Command;
 
 use tidegate::scenario::Scenario;
 
-/// Jitter, Poisson arrivals, drawn sizes, several groups, faults: everything that draws.
+use common::sandbox::{Sandbox, project};
+
+/// Every source of randomness: jitter, Poisson arrivals, sizes, several groups and faults.
 const BUSY: &str = r#"
 format = 1
 about = "Everything that draws."
@@ -88,18 +90,17 @@ fn equal_in_two_processes() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("busy.toml");
     std::fs::write(&file, BUSY).unwrap();
-    let trace_hash = |out: &str| {
+    let trace_hash = || {
         let output = Command::new(env!("CARGO_BIN_EXE_tidegate"))
-            .args(["sim", "--seed", "7", "--json", "--out"])
-            .arg(folder.path().join(out))
+            .args(["sim", "--seed", "7", "--json"])
             .arg(&file)
             .output()
             .unwrap();
         let result: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         result["trace_hash"].as_str().unwrap().to_owned()
     };
-    let first = trace_hash("a");
-    assert_eq!(first, trace_hash("b"));
+    let first = trace_hash();
+    assert_eq!(first, trace_hash());
     assert_eq!(
         first,
         format!("{:016x}", hash(BUSY, 7)),
@@ -120,25 +121,14 @@ fn every_file_of_the_project_is_deterministic() {
 
 #[test]
 fn the_check_says_so_for_any_file() {
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/sims/nats/lost-flow-ack.toml");
-    let output = Command::new(env!("CARGO_BIN_EXE_tidegate"))
-        .args([
-            "sim",
-            file,
-            "--check-determinism",
-            "--set",
-            "network.jitter=20us",
-        ])
-        .output()
-        .unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
-    assert!(
-        output.status.success(),
-        "{text}{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    assert!(
-        text.contains("equal in two threads and two processes"),
-        "{text}"
-    );
+    let file = project("sims/nats/lost-flow-ack.toml");
+    let done = Sandbox::new().run(&[
+        "sim",
+        &file,
+        "--check-determinism",
+        "--json",
+        "--set",
+        "network.jitter=20us",
+    ]);
+    assert_eq!(done.expect(0).document()["checked"][0]["equal"], true);
 }

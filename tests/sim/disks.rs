@@ -1,4 +1,4 @@
-//! What the disk under a stream costs and keeps, by the settings of files.
+//! Disk latency and durability under each setting.
 
 use crate::common;
 

@@ -1,4 +1,4 @@
-//! Experimental rules for flow: what they change, in worlds where it matters.
+//! The effects of the experimental flow policies.
 
 use crate::common;
 

@@ -1,4 +1,4 @@
-//! Every judge objects to the defect it is there for, in a running world, and is silent without.
+//! Each judge detects its planted defect and reports nothing without it.
 
 use crate::common;
 
@@ -26,7 +26,7 @@ nth = 5
 count = 3
 "#;
 
-/// The judges that object to `text`.
+/// The judges that report a violation for `text`.
 fn objections(text: &str) -> Vec<&'static str> {
     let mut names: Vec<_> = common::run(text, 1)
         .seen

@@ -1,5 +1,5 @@
-//! Lawful worlds with faults: whatever is lost, doubled, late, refused or abandoned, no judge
-//! objects, because neither server nor publisher does anything wrong.
+//! Lost, duplicated, delayed, rejected and abandoned messages cause no violation when the server
+//! and publisher are correct.
 
 use crate::common;
 
@@ -9,7 +9,7 @@ use tidegate::judge::Stall;
 
 const HEAD: &str = "format = 1\nabout = \"lawful\"\ntime_limit = \"60s\"\n";
 
-/// Runs `text` and insists that no judge objects; the stalls, for those that care.
+/// Runs `text`, asserts that there is no violation, and returns the stalls.
 fn lawful(text: &str) -> Vec<Stall> {
     let findings = common::run(text, 1).seen.findings;
     assert!(
@@ -96,7 +96,7 @@ fn refused_messages_make_no_judge_object() {
     }
 }
 
-/// With replicas a duplicate is known before what comes before it is stored.
+/// With replicas, a duplicate is detected before earlier messages are stored.
 #[test]
 fn duplicates_of_messages_in_flight_make_no_judge_object() {
     for gap in ["ok", "fail"] {
@@ -137,7 +137,7 @@ fn a_batch_is_judged_after_its_publisher_has_left() {
 
 #[test]
 fn a_slow_link_with_a_large_window_times_nobody_out() {
-    // The flow shrinks while seconds of messages are under way; acks keep coming.
+    // The flow shrinks with seconds of messages in flight, and acks keep arriving.
     let text = format!(
         "{HEAD}[network]\nbandwidth = \"1Mbit/s\"\n[[publishers]]\nflow = 500\nmessages = 3000\n\
          [[publishers]]\nname = \"late\"\nsubject = \"tidegate.late.{{publisher}}\"\ncount = 20\nstart = \"500ms\"\n\

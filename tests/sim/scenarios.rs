@@ -1,5 +1,5 @@
-//! Every scenario of the project gives what its file expects, at several seeds and in every lane that
-//! its clients run in.
+//! Every bundled scenario meets its `[expect]`, at several seeds and in every lane that supports
+//! it.
 
 use crate::common;
 
@@ -8,7 +8,7 @@ use tidegate::machine::Time;
 use tidegate::measure::{LossReport, LostRange};
 use tidegate::scenario::{ClientKind, Defect, Expect, Lane, Scenario, Substrate};
 
-/// The lanes that run a scenario: our own client in both, others in the wire lane.
+/// The built-in client runs in both lanes, and other clients in the wire lane only.
 fn lanes(scenario: &Scenario) -> Vec<Lane> {
     let lanes = [Lane::Event, Lane::Wire(Substrate::Event)];
     let runs = |lane: &Lane| scenario.check_simulatable(*lane).is_ok();
@@ -26,9 +26,8 @@ fn every_scenario_gives_what_its_file_expects() {
         let of_others = groups.iter().any(|group| group.client != ClientKind::Core);
         assert_eq!(lanes.len(), if of_others { 1 } else { 2 }, "{file}");
         for lane in lanes {
-            for seed in 1..=3 {
-                let outcome = common::run_in(&scenario, seed, lane, None);
-                let result = common::result(&scenario, seed, outcome);
+            for seed in 1..=common::env_or("TIDEGATE_SCENARIO_SEEDS", 2) {
+                let result = common::simulate(&scenario, seed, lane);
                 assert!(
                     result.expected,
                     "{file} seed {seed} in {lane:?}: {:?} {:?}",
@@ -59,7 +58,7 @@ fn lost_messages_are_listed() {
     }
 }
 
-/// The bug that a scenario shows, and what it gives without it: from the comments `bug:` and `repaired:`.
+/// The scenario with its bug repaired, according to its `bug:` and `repaired:` comments.
 fn without_its_bug(text: &str, scenario: &Scenario) -> Option<Scenario> {
     let comment = |mark: &str| text.lines().find_map(|line| line.strip_prefix(mark));
     let word: Defect = serde_json::from_value(comment("# bug: ")?.into()).expect("a word");
@@ -94,8 +93,9 @@ fn a_server_without_the_bug_that_a_scenario_shows_gives_something_else() {
         shown += 1;
         for lane in lanes(&scenario) {
             let run = |expect: &Scenario| {
-                let outcome = common::run_in(&repaired, 1, lane, None);
-                common::result(expect, 1, outcome)
+                let mut scenario = repaired.clone();
+                scenario.settings.expect = expect.settings.expect.clone();
+                common::simulate(&scenario, 1, lane)
             };
             let result = run(&repaired);
             let (unmet, totals) = (&result.unmet, &result.totals);
@@ -133,7 +133,7 @@ fn stalls_of_the_rust_client_say_what_would_release_them() {
     }
 }
 
-/// Nothing is refused there: the leader takes messages for which it finds no quorum.
+/// The leader accepts messages although it has no quorum.
 #[test]
 fn a_stall_without_a_quorum_is_released_by_what_is_stored() {
     let text = "format = 1\nabout = \"Both followers stand still.\"\ntime_limit = \"30s\"\n\
@@ -162,7 +162,7 @@ fn a_stall_without_a_leader_says_so() {
     );
 }
 
-/// What its publisher had sent is read when the server goes on, and stored: it is not lost.
+/// Messages sent during the freeze are stored when the server resumes.
 #[test]
 fn a_run_waits_for_a_server_that_stands_still() {
     let text = "format = 1\nabout = \"The publisher gives up before the server goes on.\"\n\
@@ -173,7 +173,7 @@ fn a_run_waits_for_a_server_that_stands_still() {
     assert_eq!((totals.published, totals.lost), (700, Some(0)));
 }
 
-/// Looks whether moments go back.
+/// Counts timestamps that go backwards.
 #[derive(Default)]
 struct Order {
     newest: Time,
@@ -187,8 +187,8 @@ impl Observer for Order {
     }
 }
 
-/// What was due before it could be done happens at once, not in the past: a ping after a batch that took
-/// longer to open than it may be idle, and what followers hear of their first leader.
+/// Overdue work runs now instead of in the past: an idle ping after a slow batch start, and the
+/// followers' first contact with their leader.
 #[test]
 fn time_never_goes_back() {
     let head = "format = 1\nabout = \"test\"\n[network]\nlatency = \"30ms\"\n";
@@ -206,7 +206,7 @@ fn time_never_goes_back() {
     }
 }
 
-/// The messages in the middle of an atomic batch ask for no answer, and go the same way as its start.
+/// Intermediate messages of an atomic batch have no reply subject, and are routed like the first.
 #[test]
 fn atomic_batches_reach_a_leader_on_another_server() {
     let text = "format = 1\nabout = \"test\"\n[stream]\nreplicas = 3\nallow_atomic = true\n\

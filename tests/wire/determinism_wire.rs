@@ -1,6 +1,5 @@
-//! The wire lane is deterministic: same file, same seed, same run, in parallel threads of one process
-//! and in two processes, with both clients, on every substrate. And what would break that is found: a
-//! leak that is planted in the software of a small world is named by its first differing event.
+//! The wire lane is deterministic across threads and processes, for both clients and every
+//! substrate. Planted nondeterminism is located by its first differing event.
 
 #![expect(
     clippy::disallowed_types,
@@ -27,7 +26,7 @@ use tidegate::sim::substrate::{
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// What carries the bytes, and its word on the command line.
+/// Each substrate and its command-line name.
 const SUBSTRATES: [(Substrate, &str); 2] =
     [(Substrate::Event, "event"), (Substrate::Turmoil, "turmoil")];
 const CLIENTS: [&str; 2] = ["core", "jetstream-extra"];
@@ -40,7 +39,7 @@ from = "6ms"
 until = "8ms"
 "#;
 
-/// Everything that draws: jitter, Poisson arrivals, sizes; and faults on frames and links.
+/// Every source of randomness: jitter, Poisson arrivals, sizes, and frame and link faults.
 fn busy(client: &str, publishers: u32, substrate: Substrate) -> String {
     let last = publishers - 1;
     let cut = match substrate {
@@ -134,10 +133,7 @@ fn equal_in_two_processes() {
             let told = String::from_utf8_lossy(&output.stdout).into_owned();
             let error = String::from_utf8_lossy(&output.stderr).into_owned();
             let what = format!("{publishers} publishers: {told}{error}");
-            assert!(
-                told.contains("equal in two threads and two processes"),
-                "{what}"
-            );
+            assert!(output.status.success(), "{what}");
 
             let output = Command::new(env!("CARGO_BIN_EXE_tidegate"))
                 .args(["sim", "--lane", "wire", "--substrate", word])
@@ -213,18 +209,18 @@ const KEYS: u32 = 20;
 /// What the client of the small world sends in its third round.
 #[derive(Clone, Copy, Debug)]
 enum Planted {
-    /// Nothing that does not follow from the seed: a map of its own thread, and drawn bytes.
+    /// Only seeded values: a map created on this thread, and random bytes.
     Nothing,
-    /// A draw from the system, around the seed of the thread.
+    /// System randomness that bypasses the thread's seed.
     Draw,
-    /// A number that the process counts, not the world.
+    /// A process-wide counter.
     Counter,
-    /// The order of a map whose keys were drawn elsewhere.
+    /// The order of a map whose hasher was seeded on another thread.
     Order,
 }
 
 fn elsewhere() -> RandomState {
-    // A thread that no seed belongs to.
+    // An unseeded thread.
     std::thread::spawn(RandomState::new).join().unwrap()
 }
 

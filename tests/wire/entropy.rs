@@ -1,4 +1,4 @@
-//! Armed threads draw from the seed and see simulated time; all others keep what the system gives.
+//! Armed threads get seeded randomness and simulated time. Other threads are unaffected.
 
 #![expect(
     clippy::disallowed_types,
@@ -7,17 +7,15 @@
 )]
 
 use std::collections::HashMap;
-use std::process::Command;
 use std::sync::mpsc;
 use std::time::{Duration, Instant, SystemTime};
 
 use async_nats::rustls::crypto::ring::default_provider;
 use sim_entropy::{Refused, arm, is_armed, is_supported, isolated, set_elapsed_ns};
 
-/// Set in the environment of a second process of these tests.
-const CHILD: &str = "TIDEGATE_TEST_CHILD";
+use crate::common::process::{is_child, rerun_current_test};
 
-/// What code of others makes of the randomness of its thread.
+/// Samples the thread's randomness as third-party code would.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Drawn {
     order: Vec<u32>,
@@ -90,17 +88,12 @@ fn two_processes_draw_the_same() {
         return;
     }
     let drawn = format!("drawn {:?}", isolated(7, draw).unwrap());
-    if std::env::var_os(CHILD).is_some() {
+    if is_child() {
         println!("\n{drawn}");
         return;
     }
-    let child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "two_processes_draw_the_same", "--nocapture"])
-        .env(CHILD, "1")
-        .output()
-        .unwrap();
-    let told = String::from_utf8(child.stdout).unwrap();
-    let told = told.lines().find(|line| line.starts_with("drawn "));
+    let stdout = rerun_current_test();
+    let told = stdout.lines().find(|line| line.starts_with("drawn "));
     assert_eq!(told, Some(drawn.as_str()));
 }
 

@@ -1,5 +1,5 @@
-//! The crate in the place of tokio: the operating system's sockets without a network, the installed
-//! network's with one, and tasks that belong to hosts.
+//! The tokio facade: system sockets by default, simulated sockets once a network is installed, and
+//! tasks owned by hosts.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use tokio::hook::{self, Connecting, Listener, Network};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::runtime::{LocalOptions, LocalRuntime};
-// House rule: a `select!` is biased. Those of client crates are not, and are what is tested here.
+// tidegate always uses a biased `select!`. Client crates use the fair form tested here.
 use tokio::select as select_fairly;
 use tokio::time::{Duration, sleep};
 
@@ -218,7 +218,7 @@ fn loopback(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
-/// A network that nobody answers on: it writes down what it is asked.
+/// A mock network that records requests.
 #[derive(Default)]
 struct Notes {
     asked: RefCell<Vec<String>>,
@@ -370,7 +370,7 @@ fn the_panic_of_a_hidden_task_is_told() {
 
 // -- select! ---------------------------------------------------------------------------------
 
-/// Which of two ready branches wins, so many times.
+/// The winners of `count` races between two ready branches.
 async fn winners(count: usize) -> Vec<u8> {
     let mut winners = Vec::new();
     for _ in 0..count {

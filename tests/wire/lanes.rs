@@ -1,16 +1,17 @@
-//! Both lanes of the simulator speak the same protocol: our own client gives the same verdict, the
-//! same counts and the same frames of each batch in the event lane and in the wire lane.
+//! The built-in client produces the same verdict, counts and frames in the event lane and the wire
+//! lane.
 
 use crate::common;
 
-use common::frames::{Answer, Batch, Frames};
+use crate::frames::{Answer, Batch, Frames};
 use tidegate::machine::Time;
 use tidegate::report::{RunResult, Verdict};
 use tidegate::scenario::{FaultAction, Lane, Scenario, Settings, Substrate};
+use tidegate::{RunOptions, Target};
 
 const WIRE: Lane = Lane::Wire(Substrate::Event);
 
-/// A run: what came of it, and its frames.
+/// The result and frames of a run.
 struct Ran {
     result: RunResult,
     frames: Frames,
@@ -18,14 +19,17 @@ struct Ran {
 
 fn ran(scenario: &Scenario, seed: u64, lane: Lane) -> Ran {
     let mut frames = Frames::default();
-    let outcome = common::run_in(scenario, seed, lane, Some(&mut frames));
+    let options = RunOptions::default()
+        .seed(seed)
+        .lane(lane)
+        .observer(&mut frames);
     Ran {
-        result: common::result(scenario, seed, outcome),
+        result: tidegate::run(scenario, Target::Simulator, options).unwrap(),
         frames,
     }
 }
 
-/// The scenarios that only have clients of our own.
+/// The scenarios that use only the built-in client.
 fn core_scenarios() -> Vec<Scenario> {
     let files = common::files("sims/nats");
     let scenarios = files.iter().map(|file| Scenario::read(file).unwrap());
@@ -35,8 +39,8 @@ fn core_scenarios() -> Vec<Scenario> {
         .collect()
 }
 
-/// The server refuses 200 messages in one turn: the replies are more than `max_pending`, and the socket of the
-/// client has room for all of them. So nobody is too slow.
+/// The replies to 200 rejected messages exceed `max_pending` but fit in the socket buffer, so the
+/// client is not a slow consumer.
 fn many_replies_at_once() -> Scenario {
     let text = "format = 1\nabout = \"Refused.\"\n[[publishers]]\nflow = 100\noutstanding_acks = 3\n\
                 gap = \"ok\"\nack_timeout = \"3s\"\nmessages = 2000\npayload = \"16B\"\n\
@@ -45,10 +49,9 @@ fn many_replies_at_once() -> Scenario {
     Scenario::parse("many-replies.toml", text).unwrap()
 }
 
-/// The batches of a run, and what to call them. Of publishers that start at the same moment chance
-/// decides who is first, and with it who is granted the full flow and who begins at 1: their
-/// batches are ordered by what is in them instead. Where servers fail, the first batch of each is
-/// compared: how much a later one is granted depends on when its ghost is forgotten.
+/// The labelled batches of a run. Among publishers that start together, a random one gets the full
+/// flow, so their batches are sorted by content. With server faults only first batches are
+/// compared, since later flows depend on when ghost batches expire.
 fn comparable(scenario: &Scenario, frames: Frames) -> Vec<(String, Batch)> {
     let groups = &scenario.settings.publishers;
     let is_alone = scenario.settings.publisher_count() == 1;
@@ -88,7 +91,7 @@ fn is_shared(settings: &Settings) -> bool {
     groups.any(|group| u64::from(group.flow) > share)
 }
 
-/// Leaves out what two batches were answered after the first batch of their run was over.
+/// Drops the replies sent after the run's first batch ended.
 fn while_all_are_there(one: &mut Batch, other: &mut Batch) {
     let counts = [&*one, &*other].map(|batch| batch.answered_with_all.unwrap_or(usize::MAX));
     let count = counts.into_iter().min().unwrap_or_default();
@@ -107,9 +110,8 @@ fn without_last_ack(batch: &mut Batch) {
     }
 }
 
-/// Whether servers are restarted one after the other. Each step waits for the one before, and clients find
-/// another server after a constant time in one lane and as their code does it in the other: whose
-/// messages meet a handover of some 26 ms is timing.
+/// Whether the scenario has a rolling restart. The lanes reconnect differently, so which messages
+/// hit the 26 ms handover depends on timing.
 fn rolls(settings: &Settings) -> bool {
     let mut faults = settings.faults.iter();
     faults.any(|fault| fault.action == FaultAction::RollingRestart)
@@ -117,11 +119,9 @@ fn rolls(settings: &Settings) -> bool {
 
 /// Every frame of every batch, in both directions, each in its order.
 ///
-/// Two things are left out where there are several publishers. The stream's own sequence in a
-/// PubAck: it counts the messages of all of them, and which of two that arrive within a microsecond
-/// comes first is timing. And, where they share the server's flow, the answers after the first of
-/// them is done: the others are granted more from their next ack on, and which one that is for is
-/// timing too. So is, with replicas, the ack of the last message.
+/// Three timing-dependent things are excluded: stream sequences with several publishers, replies
+/// after the first of several flow-sharing batches has ended, and the last message's ack with
+/// replicas.
 #[test]
 fn scenarios_give_the_same_frames_in_both_lanes() {
     let scenarios = core_scenarios();
@@ -183,7 +183,7 @@ fn scenarios_come_to_the_same_in_both_lanes() {
     }
 }
 
-/// The comparison does object: a gate that stands elsewhere shows in the frames.
+/// The comparison detects a different window check.
 #[test]
 fn other_frames_are_found() {
     let file = common::tree::top().join("sims/nats/window-of-one.toml");
@@ -210,9 +210,9 @@ fn over_a_link_that(client: &str, action: &str, until: &str) -> Ran {
     ran(&Scenario::parse("link.toml", &text).unwrap(), 1, WIRE)
 }
 
-/// The connection is reset: what is under way is lost, what the client has kept is sent when it is
-/// connected again, and the batch goes on with one gap. An attempt to connect that is lost is made
-/// again after one second and then after two, so that even a short cut costs a second.
+/// A reset loses the data in flight. The client resends its buffer after reconnecting, and the
+/// batch continues with one gap. Lost connection attempts are retried after one second and then
+/// two, so even a short cut costs a second.
 #[test]
 fn clients_connect_again_after_a_cut() {
     for client in ["core", "jetstream-extra"] {
@@ -240,7 +240,7 @@ fn clients_connect_again_after_a_cut() {
     }
 }
 
-/// Nothing is lost over a route that is down for three seconds, and nobody connects anew.
+/// A three-second outage causes neither loss nor a reconnect.
 #[test]
 fn a_hold_makes_late_and_loses_nothing() {
     for client in ["core", "jetstream-extra"] {
@@ -255,7 +255,7 @@ fn a_hold_makes_late_and_loses_nothing() {
     }
 }
 
-/// Both lanes make what is sent meanwhile late by the same, and lose nothing.
+/// Both lanes add the same delay and lose nothing.
 #[test]
 fn a_slow_link_makes_acks_later_by_both_ways() {
     let text = "format = 1\nabout = \"Slow.\"\n[[publishers]]\nflow = 10\nmessages = 200\n\
@@ -266,7 +266,7 @@ fn a_slow_link_makes_acks_later_by_both_ways() {
         let Ran { result, .. } = ran(&scenario, 1, lane);
         assert_eq!(result.verdict, Verdict::Pass, "{lane:?}");
         assert_eq!((result.totals.stored, result.totals.gaps), (Some(200), 0));
-        // Before, and amid.
+        // Before and during the fault.
         let latency = &result.ack_latency_ns;
         (latency.min / 1_000_000, latency.max / 1_000_000)
     });
@@ -300,8 +300,7 @@ fn a_limited_link_takes_as_long_as_its_rate_has_it_in_both_lanes() {
     }
 }
 
-/// A publisher that gives up while its answer is on its way, or while it is not connected, has not
-/// stalled: the server answers, or would.
+/// A timeout while a reply is in flight or the client is disconnected is not a stall.
 #[test]
 fn an_answer_on_its_way_is_no_stall() {
     let text = |timeout: &str| {
@@ -322,21 +321,21 @@ fn an_answer_on_its_way_is_no_stall() {
         }
     }
     let cut = "[[faults]]\naction = \"cut\"\nfrom = \"500ms\"\nuntil = \"600ms\"\n";
-    // The attempts at 500 ms is lost, the next one is made at 1500 ms.
+    // The attempt at 500 ms is lost, and the next is at 1500 ms.
     let scenario = Scenario::parse("cut.toml", &(text("700ms") + cut)).unwrap();
     let result = ran(&scenario, 1, WIRE).result;
     assert_eq!(result.verdict, Verdict::Failed, "{:?}", result.stalls);
 }
 
-/// Nobody takes their subject: each frame that arrives is told as such and answered with status 503,
-/// and a fault takes those that it is meant for.
+/// Frames on a subject without a stream are reported and answered with 503, and faults still apply
+/// to them.
 #[test]
 fn frames_that_nobody_takes_come_to_the_same_in_both_lanes() {
     let lost = "[[faults]]\naction = \"drop\"\nframe = \"message\"\n";
     let late = "[[faults]]\naction = \"duplicate\"\nframe = \"message\"\ndelay = \"1ms\"\n";
     for (fault, dropped) in [
         ("", &[("no-responders", 1)][..]),
-        // The ping that asks again finds nobody either.
+        // The retry ping has no responders either.
         (lost, &[("fault", 1), ("no-responders", 1)]),
         (late, &[("no-responders", 2)]),
     ] {

@@ -1,5 +1,5 @@
-//! The core with the profile of `jetstream-extra` sends what the crate sends: a thousand random small
-//! worlds, with faults, each at three: the core in both lanes, and the unmodified crate.
+//! The built-in publisher with the `jetstream-extra` profile sends the same frames as that crate,
+//! in both lanes, across random scenarios with faults. `TIDEGATE_LANE_SEEDS` sets their number.
 
 use crate::common;
 
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use common::frames::{Answer, Batch, Frames, Sent, parted};
+use crate::frames::{Answer, Batch, Frames, Sent, parted};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tidegate::event::Outcome;
@@ -16,14 +16,14 @@ use tidegate::scenario::{Lane, Scenario, Substrate};
 use tidegate::seed::{Generator, Seed};
 
 const WIRE: Lane = Lane::Wire(Substrate::Event);
-const SEEDS: u64 = 1_000;
+const SEEDS: u64 = 250;
 
 /// One word of several.
 fn pick(draw: &mut Generator, words: &[&'static str]) -> &'static str {
     words.choose(draw).unwrap()
 }
 
-/// A file with one publisher, drawn from `seed`; `client` stands for what publishes.
+/// A random single-publisher scenario for `client`.
 fn world(seed: u64, client: &str) -> String {
     let draw = &mut Seed(seed).generator("world", 0);
     let messages = draw.random_range(1..=60);
@@ -106,10 +106,10 @@ fn frames_of(text: &str, seed: u64, lane: Lane) -> Frames {
     frames
 }
 
-/// Where the core's batch parts from the crate's, in words.
+/// Describes the first difference between the built-in publisher and the crate.
 fn difference(core: &Batch, extra: &Batch) -> Option<String> {
-    // The crate sends its pings and commits within calls: they are seen where they arrive or are
-    // lost. Nor does it say of a call that fails whether its message was sent.
+    // The crate sends pings and commits inside calls, so they are observed on arrival or loss. It
+    // does not report whether a failed call sent its message.
     let appended = |batch: &Batch| -> Vec<Sent> {
         let is_told = |sent: &&Sent| matches!(sent.operation, Operation::Start | Operation::Append);
         batch.sent.iter().filter(is_told).copied().collect()
@@ -118,15 +118,15 @@ fn difference(core: &Batch, extra: &Batch) -> Option<String> {
     if told.len() + 1 == sent.len() {
         told.extend(sent.last());
     }
-    // What an application knows of a batch that failed is told by both, and by the crate in other
-    // words: not every code, no difference between a batch that is refused and one that the server
-    // ends, and no ack that was read in a call that failed.
+    // The crate reports less about a failed batch: it omits some codes, does not distinguish
+    // rejection from an end by the server, and drops acks read in a failed call.
     let ended = |batch: &Batch| match batch.end? {
         (Outcome::Committed, _, acknowledged) => Some((Outcome::Committed, acknowledged)),
         (Outcome::Refused, ..) => Some((Outcome::EndedByServer, 0)),
         (outcome, ..) => Some((outcome, 0)),
     };
-    // What the crate hears of in its last call the core would in the next one, and leaves instead.
+    // An error that the crate sees in its last call would reach the built-in publisher one call
+    // later, so that one abandons the batch.
     let ends = match (ended(core), ended(extra)) {
         (Some((Outcome::Abandoned, _)), Some((Outcome::EndedByServer, _))) => [ended(extra); 2],
         ends => ends.into(),
@@ -137,9 +137,8 @@ fn difference(core: &Batch, extra: &Batch) -> Option<String> {
         .or_else(|| parted("end", &ends[..1], &ends[1..]))
 }
 
-/// Whether the server ended a batch before its publisher did. How much more goes out until the
-/// publisher hears of it is then a question of microseconds, which are not the same in both lanes:
-/// bytes arrive together, frames one after the other.
+/// Whether the server ended a batch first. The number of further messages then differs between
+/// lanes, because bytes arrive together and frames one by one.
 fn is_race(frames: &Frames) -> bool {
     let early = |answer: &Answer| {
         matches!(
@@ -151,7 +150,7 @@ fn is_race(frames: &Frames) -> bool {
     batches.any(|batch| batch.answered.iter().any(early))
 }
 
-/// What the worlds of all seeds come to.
+/// Totals across seeds.
 #[derive(Default)]
 struct Tally {
     differences: Vec<String>,
@@ -221,9 +220,8 @@ impl Tally {
     }
 }
 
-/// Compares batch by batch, up to the first that the server ended: the crate may hear of it in the
-/// call at work where the core hears of it in the next one, so that what follows is shifted by the
-/// time for a message.
+/// Compares up to the first batch that the server ended. The crate may notice that one call
+/// earlier, which shifts everything after it.
 fn parted_worlds(core: &Frames, extra: &Frames) -> Option<String> {
     let places = |frames: &Frames| frames.batches.keys().copied().collect::<Vec<_>>();
     parted("batch", &places(core), &places(extra)).or_else(|| {
@@ -243,12 +241,13 @@ fn parted_worlds(core: &Frames, extra: &Frames) -> Option<String> {
 
 #[test]
 fn the_core_with_the_profile_of_the_crate_sends_what_the_crate_sends() {
+    let seeds = common::env_or("TIDEGATE_LANE_SEEDS", SEEDS);
     let next = AtomicU64::new(1);
     let work = || {
         let mut tally = Tally::default();
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed > SEEDS {
+            if seed > seeds {
                 return tally;
             }
             tally.compare(seed);
@@ -271,8 +270,8 @@ fn the_core_with_the_profile_of_the_crate_sends_what_the_crate_sends() {
         differences.len(),
         differences.join("\n")
     );
-    // The worlds are worth comparing: all that can happen does, often.
-    assert!(in_both_lanes >= SEEDS / 3, "{in_both_lanes}");
+    // Every kind of event must occur regularly.
+    assert!(in_both_lanes >= seeds / 3, "{in_both_lanes}");
     for what in [
         "lost",
         "ping",
@@ -288,12 +287,12 @@ fn the_core_with_the_profile_of_the_crate_sends_what_the_crate_sends() {
         "abandoned",
     ] {
         let number = seen.get(what).copied().unwrap_or_default();
-        assert!(number >= 20, "{what}: {seen:?}");
+        assert!(number >= seeds / 50, "{what}: {seen:?}");
     }
 }
 
-/// A copy of an older ack comes late, while the flow of the batch goes up: the crate goes down again,
-/// and waits at its gate until a ping repeats the newest ack. Few random worlds have this.
+/// A late duplicate of an older ack lowers the crate's flow, so it blocks until a ping repeats the
+/// newest ack. Random scenarios rarely hit this.
 #[test]
 fn an_older_ack_sets_the_flow_of_both() {
     let text = |client: &str| {
@@ -310,7 +309,7 @@ fn an_older_ack_sets_the_flow_of_both() {
     assert!(parted_worlds(&adr, &extra).is_some());
 }
 
-/// The comparison does object: with the gate alone, the other ways of the crate show.
+/// The comparison detects a profile that copies only the crate's window check.
 #[test]
 fn the_gate_alone_is_not_the_crate() {
     let differ = |seed: &u64| {

@@ -1,5 +1,5 @@
-//! Clients that do not take what their server sends them: each of the two limits closes one, in both lanes of
-//! the simulator, and nothing else does.
+//! In both lanes, `max_pending` and `write_deadline` each disconnect a slow consumer, and nothing
+//! else does.
 
 use crate::common;
 
@@ -15,7 +15,7 @@ use tidegate::sim::{RunControl, run};
 
 const LANES: [Lane; 2] = [Lane::Event, Lane::Wire(Substrate::Event)];
 
-/// Keeps who was closed, and what was lost by that.
+/// Records disconnects and the resulting losses.
 #[derive(Default)]
 struct Closed {
     clients: Vec<(Time, Option<PublisherId>, Exceeded)>,
@@ -63,7 +63,8 @@ fn a_write_that_is_not_done_in_time_closes_its_client_and_more_time_does_not() {
         assert_eq!(closed.limits(), [Exceeded::WriteDeadline], "{lane:?}");
         assert_eq!(summary.totals.slow_consumers, Some(1));
         assert_eq!(closed.clients[0].1, Some(PublisherId(0)));
-        // The write began two seconds before, after the hold had, and all are told before the hold ends.
+        // The write began two seconds earlier, during the hold, and every disconnect is reported
+        // before the hold ends.
         let at = closed.clients[0].0;
         assert!(at > Time::from_millis(4_100) && at < Time::from_millis(6_100));
 
@@ -99,7 +100,7 @@ fn too_much_that_is_pending_closes_its_client_and_more_room_does_not() {
     }
 }
 
-/// A greeting that takes longer than a client waits for it: the run never starts, and says so.
+/// If the handshake times out, the run fails to start with an error.
 #[test]
 fn a_run_whose_clients_cannot_connect_ends() {
     let narrow = ["network.window=1B", "network.latency=20ms"];
@@ -122,8 +123,8 @@ fn a_run_whose_clients_cannot_connect_ends() {
     }
 }
 
-/// Three acks come at once into a held link, of which one goes into the window. It arrives with the end of the
-/// hold, and the others never.
+/// Of three acks sent into a held link, one fits in the window and arrives after the hold. The
+/// others are lost.
 #[test]
 fn what_a_socket_has_taken_arrives_before_its_client_knows() {
     for lane in LANES {
@@ -158,10 +159,10 @@ impl Observer for Acks {
     }
 }
 
-/// A message every half second takes the server 0.3 s. The link is held from 2.1 s on: the ack of message 5
-/// waits from 2.3 s, and its client is closed at 2.8 s. Message 6 is on its way then and lost, and so is message
-/// 7, which is sent at 3 s to a connection that is none. What follows the end of the hold waits for the next
-/// connection, and the server tells of the gap.
+/// Messages are 0.5 s apart and take 0.3 s to process. The link is held from 2.1 s, the ack of
+/// message 5 blocks from 2.3 s, and the client is closed at 2.8 s. Message 6 is lost in flight, and
+/// message 7 is sent at 3 s on the dead connection. Later messages wait for the reconnect, and the
+/// server reports the gap.
 #[test]
 fn what_is_sent_to_a_closed_connection_is_lost_and_what_follows_waits() {
     let text = "format = 1\nabout = \"Slow.\"\n[[publishers]]\nflow = 1\noutstanding_acks = 3\ngap = \"ok\"\n\
@@ -184,8 +185,7 @@ fn what_is_sent_to_a_closed_connection_is_lost_and_what_follows_waits() {
     assert_eq!(totals.batches.endings.len(), 1, "committed all the same");
 }
 
-/// A probe is a client like others: one whose answers do not fit into its window and come late is closed, asks
-/// anew, and gives up what was under way.
+/// A probe can be a slow consumer too. It reconnects and abandons its pending requests.
 #[test]
 fn a_probe_is_closed_like_any_other_client() {
     let text = "format = 1\nabout = \"Slow.\"\n[[publishers]]\nmessages = 10\narrival = \"constant\"\n\
@@ -205,8 +205,7 @@ fn a_probe_is_closed_like_any_other_client() {
     assert_eq!(summary.totals.stored, Some(10));
 }
 
-/// Limits that are never reached leave no trace: neither those of a usual run, nor of one in which clients are
-/// behind all the time.
+/// Limits that are never reached do not affect the trace, even when clients lag.
 #[test]
 fn limits_that_are_not_reached_change_no_event() {
     let files = [

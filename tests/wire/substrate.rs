@@ -26,7 +26,7 @@ const PORT: u16 = 4_222;
 const US: fn(u64) -> Time = Time::from_micros;
 const MS: fn(u64) -> Time = Time::from_millis;
 
-/// One way 150 us; bandwidth (a byte takes no picosecond) and window out of the way.
+/// 150 us one way, with effectively unlimited bandwidth and window.
 fn link() -> LinkSettings {
     LinkSettings {
         latency: US(150),
@@ -36,10 +36,10 @@ fn link() -> LinkSettings {
     }
 }
 
-/// What software says, with the time at which it says it.
+/// Timestamped log entries from the hosts.
 type Said = Rc<RefCell<Vec<(Time, String)>>>;
 
-/// A world and what was said in it.
+/// A world and its log.
 struct Scene {
     world: EventSubstrate,
     said: Said,
@@ -57,7 +57,7 @@ impl Scene {
         Self { world, said }
     }
 
-    /// A voice for software: says something at its time.
+    /// Returns a function that logs with a timestamp.
     fn voice(&self) -> impl Fn(&str) + Clone + 'static {
         let (said, clock) = (Rc::clone(&self.said), self.world.clock());
         move |text| said.borrow_mut().push((clock.now(), text.to_owned()))
@@ -67,7 +67,7 @@ impl Scene {
         self.world.host(host, Box::pin(software));
     }
 
-    /// Runs to `until`, and gives what was said since the last call.
+    /// Runs to `until` and drains the log.
     fn run(&mut self, until: Time) -> Vec<(Time, String)> {
         loop {
             match self.world.step(until) {
@@ -100,7 +100,7 @@ async fn listen() -> TcpListener {
     TcpListener::bind(("0.0.0.0", PORT)).await.unwrap()
 }
 
-/// Sends back what it reads, connection by connection.
+/// An echo server.
 async fn echo() {
     let listener = listen().await;
     loop {
@@ -503,8 +503,7 @@ fn a_full_backlog_makes_the_next_one_come_again() {
 
 // -- faults ----------------------------------------------------------------------------------
 
-/// A client that sends numbers every ten milliseconds to a server that says when they arrive, and
-/// says itself when its connection fails.
+/// A client sends a number every 10 ms. The server logs arrivals and the client logs failures.
 fn ticking(scene: &mut Scene) {
     let say = scene.voice();
     scene.host(SERVER, async move {
@@ -672,7 +671,7 @@ async fn hiding(ticks: Rc<Cell<u32>>) {
     }));
 }
 
-/// Says how the connection of each host ends.
+/// Logs how each host's connection ends.
 async fn watching(say: impl Fn(&str) + Clone + 'static) {
     let listener = listen().await;
     loop {

@@ -1,11 +1,10 @@
-//! Client crates that nobody changed, in the simulator: they connect, lose their connection and
-//! come back, publish fast batches, and do the same again for the same seed.
+//! Unmodified client crates connect, reconnect and publish fast batches deterministically in the
+//! simulator.
 
-use crate::common::scripted;
+use crate::scripted;
 
 use std::cell::RefCell;
 use std::net::IpAddr;
-use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,10 +22,10 @@ use tidegate::sim::substrate::{
     Clock, EventSubstrate, LinkSettings, Links, Progress, Substrate, TurmoilSubstrate, isolated,
 };
 
+use crate::common::process::{is_child, rerun_current_test};
+
 const MS: fn(u64) -> Time = Time::from_millis;
 const SERVER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
-/// Set in the environment of a second process of these tests.
-const CHILD: &str = "TIDEGATE_TEST_CHILD";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
@@ -68,7 +67,7 @@ fn run(world: &mut dyn Substrate, until: Time) {
 /// What happened, with times: equal for equal runs.
 type Notes = Rc<RefCell<Vec<String>>>;
 
-/// A voice for software: notes something with its time.
+/// Returns a function that logs with a timestamp.
 fn voice(world: &dyn Substrate, notes: &Notes) -> impl Fn(&str) + Clone + 'static {
     let (clock, notes) = (world.clock(), Rc::clone(notes));
     move |text| notes.borrow_mut().push(format!("{} {text}", clock.now()))
@@ -76,12 +75,12 @@ fn voice(world: &dyn Substrate, notes: &Notes) -> impl Fn(&str) + Clone + 'stati
 
 fn start_server(world: &mut dyn Substrate, notes: &Notes) {
     let say = voice(world, notes);
-    let ear: scripted::EventTap =
+    let on_read: scripted::EventTap =
         Rc::new(move |from, count| say(&format!("{} {count}", from.ip())));
-    world.host(SERVER, Box::pin(scripted::serve(ear)));
+    world.host(SERVER, Box::pin(scripted::serve(on_read)));
 }
 
-/// Notices soon that a connection is dead.
+/// Detects a dead connection quickly.
 fn attentive() -> ConnectOptions {
     ConnectOptions::new()
         .ping_interval(Duration::from_millis(200))
@@ -118,8 +117,8 @@ fn an_unmodified_client_connects_and_asks() {
             assert_eq!(words.len(), 2, "{kind:?} {words:?}");
             assert_eq!((words[0].1, words[1].1), ("connected", "question"));
             if kind == Kind::Event {
-                // The server has a connection after one and a half round trips, its greeting comes
-                // after two, the answer to the first ping after three; and some wire.
+                // Accept takes 1.5 round trips, INFO arrives after two and the first PONG after
+                // three, plus transmission time.
                 assert!(words[0].0.starts_with("0.006000"), "{words:?}");
                 assert!(words[1].0.starts_with("0.008000"), "{words:?}");
             }
@@ -227,7 +226,7 @@ async fn publish_by_extra(messages: u32) -> u64 {
     publisher.close().await.unwrap().batch_size
 }
 
-/// Tells the events of the core client by its voice.
+/// Logs the built-in client's events.
 struct Ears<F> {
     clock: Rc<dyn Clock>,
     say: F,
@@ -247,7 +246,7 @@ impl<F: Fn(&str)> ClientContext for Ears<F> {
     }
 }
 
-/// So many messages, as fast as the client takes them, and then the end of the batch.
+/// Publishes at full speed, then ends the batch.
 struct Rush(u32);
 
 impl Source for Rush {
@@ -323,7 +322,7 @@ fn batches((kind, publishes, publishers, messages): Run, seed: u64) -> Vec<Strin
 /// The substrate, whose code publishes, how many publishers, and messages of each.
 type Run = (Kind, Publishes, u8, u32);
 
-/// Runs that are held to be equal.
+/// The runs whose determinism is checked.
 const RUNS: [Run; 8] = [
     (Kind::Event, Publishes::Extra, 1, 1_000),
     (Kind::Event, Publishes::Extra, 100, 60),
@@ -369,18 +368,12 @@ fn equal_seeds_are_equal_runs_in_two_processes() {
         "hash {:032x}",
         xxhash_rust::xxh3::xxh3_128(notes.as_bytes())
     );
-    if std::env::var_os(CHILD).is_some() {
+    if is_child() {
         println!("\n{hash}");
         return;
     }
-    let name = "equal_seeds_are_equal_runs_in_two_processes";
-    let child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", name, "--nocapture"])
-        .env(CHILD, "1")
-        .output()
-        .unwrap();
-    let told = String::from_utf8(child.stdout).unwrap();
-    let told = told.lines().find(|line| line.starts_with("hash "));
+    let stdout = rerun_current_test();
+    let told = stdout.lines().find(|line| line.starts_with("hash "));
     assert_eq!(told, Some(hash.as_str()));
 }
 

@@ -1,8 +1,8 @@
-//! What the event substrate needs to be true of the pinned tokio, fact by fact.
+//! The event substrate's assumptions about the pinned tokio.
 //!
-//! A failure here after a bump of tokio means that `crates/sim/src/sim/substrate/event/mod.rs` (`park`,
-//! `advance`, `set_fence`) no longer stands on firm ground: read how the new version parks a
-//! current-thread runtime with a paused clock, change those functions, then these facts.
+//! A failure after upgrading tokio invalidates `park`, `advance` and `set_fence` in
+//! `crates/sim/src/sim/substrate/event/mod.rs`. Check how the new version parks a current-thread
+//! runtime with a paused clock, then update those functions and these tests.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -47,7 +47,7 @@ fn advance(step: Duration) {
     let _ = pin!(tokio::time::advance(step)).poll(&mut Context::from_waker(Waker::noop()));
 }
 
-/// The moments, since the start, at which the runtime was about to park while `main` ran.
+/// The elapsed times at which the runtime was about to park while `main` ran.
 fn parks(
     main: impl Future<Output = ()>,
     mut hook: impl FnMut(Duration) + 'static,

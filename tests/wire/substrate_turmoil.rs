@@ -1,7 +1,6 @@
-//! The turmoil substrate: the same seam, in ticks of a millisecond.
+//! The turmoil substrate, which implements the same interface in 1 ms ticks.
 //!
-//! What both substrates say of client crates is in `substrate_nats.rs`; this is about the seam
-//! alone.
+//! `substrate_nats.rs` tests client crates on both substrates.
 
 use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, Ipv4Addr};
@@ -63,7 +62,7 @@ async fn echo() {
     }
 }
 
-/// Sends a byte every ten milliseconds and says when it is back.
+/// Sends a byte every 10 ms and logs its echo.
 async fn ticking(say: impl Fn(String)) {
     let mut stream = TcpStream::connect("server:7").await.unwrap();
     for number in 0.. {

@@ -9,7 +9,7 @@ use super::world::World;
 
 const LONG: Time = Time::from_secs(60);
 
-/// A calm world with a leader, at some moment of its second.
+/// A fault-free group with a leader, at a random phase within a second.
 fn settled(seed: u64) -> (World, NodeId) {
     let seed = Seed(seed);
     let mut world = World::new(Plan::calm(), seed, true);
@@ -20,7 +20,7 @@ fn settled(seed: u64) -> (World, NodeId) {
     (world, leader)
 }
 
-/// How long it takes until another one than `old` leads and has said so.
+/// The time until a replica other than `old` announces leadership.
 fn until_next_leader(world: &mut World, old: NodeId) -> Time {
     let from = world.now;
     let next = |world: &World| world.leader().filter(|leader| *leader != old);
@@ -57,7 +57,8 @@ fn a_killed_leader_is_replaced_after_the_shorter_of_two_timers() {
         (shortest, longest) = (shortest.min(took), longest.max(took));
     }
     let mean = sum / runs;
-    // The smaller of two draws from 4 s to 9 s: 5.67 s on average, deviating by 1.18 s.
+    // The minimum of two uniform samples from 4 s to 9 s has mean 5.67 s and standard deviation
+    // 1.18 s.
     assert!((5_490..=5_850).contains(&mean), "{mean} ms");
     let (least, most) = (Time::from_millis(3_990), Time::from_secs(9));
     assert!(
@@ -105,6 +106,6 @@ fn a_candidate_that_is_behind_is_refused_and_a_better_one_leads() {
         assert_eq!(world.leader(), Some(other));
         refused += u32::from(world.node(other).term().0 > term + 1);
     }
-    // Whose timer is the shorter one is a draw.
+    // Either replica may have the shorter timer.
     assert!((10..=40).contains(&refused), "{refused}");
 }

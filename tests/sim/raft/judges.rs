@@ -1,4 +1,4 @@
-//! Every judge objects to what it is there for, in a running world, and is silent without.
+//! Each judge detects its planted defect and reports nothing without it.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +22,8 @@ fn names(violations: &[Violation]) -> Names {
     judges.collect()
 }
 
-/// Who objects to `defect`, over `seeds` runs of a scene in which nobody does without it. Where
-/// power was lost, who has nothing to excuse without it.
+/// The judges that detect `defect` in `seeds` runs and report nothing without it, excused findings
+/// included.
 fn objections(defect: RaftDefect, seeds: u64, scene: Scene) -> Names {
     let mut objecting = Names::new();
     for seed in (1..=seeds).map(Seed) {
@@ -43,14 +43,14 @@ fn world(mut plan: Plan, seed: Seed, defects: RaftDefects) -> World {
     World::new(plan, seed, true)
 }
 
-/// A world as the seed draws it.
+/// A random world.
 fn drawn(seed: Seed, defects: RaftDefects) -> World {
     let mut world = world(Plan::drawn(seed), seed, defects);
     world.run_for(TROUBLE);
     world
 }
 
-/// A drawn world in which machines lose power and nothing else goes wrong. Nothing is synced.
+/// A random world with power loss as its only fault, and no syncing.
 fn blackouts(seed: Seed, defects: RaftDefects) -> World {
     let mut plan = Plan::drawn(seed);
     plan.settings.members = 3;
@@ -113,8 +113,8 @@ fn leads_again(seed: Seed, defects: RaftDefects) -> World {
     world
 }
 
-/// An ack is under way for so long that its leader has lost and won an election meanwhile, and
-/// nobody hears its new term.
+/// An ack is delayed until its leader has lost and regained leadership, in a term that the others
+/// have not seen.
 fn late_ack(seed: Seed, defects: RaftDefects) -> World {
     let (mut world, [first, second, third]) = settled(Plan::calm(), seed, defects);
     world.fall_silent();
@@ -134,8 +134,8 @@ fn late_ack(seed: Seed, defects: RaftDefects) -> World {
     world
 }
 
-/// A leader of a term gives it up, loses power with all that it wrote in that term, and is asked
-/// for its vote in the same term once more.
+/// A leader steps down, loses that term's writes in a power failure, and is asked to vote in the
+/// same term again.
 fn asked_again(seed: Seed, defects: RaftDefects) -> World {
     let mut plan = Plan::calm();
     plan.sync_every = Time::from_secs(600);
@@ -247,7 +247,7 @@ fn each_defect_is_found() {
     assert_eq!(found, Names::from_iter(RaftJudges::NAMES));
 }
 
-/// Judges that object to what a loss of power takes from a group that does not sync.
+/// The judges that detect data lost in a power failure without syncing.
 const LOST: [&str; 3] = [
     "leaders-have-what-is-committed",
     "replicas-apply-the-same",

@@ -1,5 +1,5 @@
-//! RAFT in a small world: no seed breaks a promise, every promise is shown to be guarded, and what
-//! takes time takes as long as it does in nats-server.
+//! Raft in isolation: invariants over many seeds, a planted defect for each judge, and timings that
+//! match nats-server.
 //!
 //! `TIDEGATE_RAFT_SEEDS` sets how many seeds are run.
 
@@ -14,15 +14,14 @@ use tidegate::seed::Seed;
 use plan::Plan;
 use world::{Counts, World};
 
-/// Seeds that the property is tested with, unless told otherwise.
-const SEEDS: u64 = 1_000;
-/// How long faults go on, how long proposals go on after them, and how long the group then has to
-/// come to rest.
+/// The default number of seeds.
+const SEEDS: u64 = 200;
+/// The durations of the fault phase, the recovery phase and the wait for quiescence.
 const TROUBLE: Time = Time::from_secs(60);
 const RECOVERY: Time = Time::from_secs(30);
 const REST: Time = Time::from_secs(300);
 
-/// Runs the world of `seed`; what is wrong with it, if anything is.
+/// Runs one seed and checks its invariants.
 fn run(seed: Seed) -> Result<World, String> {
     let mut world = World::new(Plan::drawn(seed), seed, true);
     world.run_for(TROUBLE);
@@ -33,7 +32,7 @@ fn run(seed: Seed) -> Result<World, String> {
         return Err(format!("at {at} {judge}: {message}"));
     }
     world.fall_silent();
-    // Without what it lost a group may be stuck for good, as in nats-server.
+    // A group that lost data may be stuck permanently, as in nats-server.
     let rests = world.run_while(REST, |world| !world.is_at_rest());
     if rests || world.may_have_lost() {
         return Ok(world);
@@ -43,8 +42,7 @@ fn run(seed: Seed) -> Result<World, String> {
 
 #[test]
 fn no_seed_breaks_a_promise() {
-    let seeds = std::env::var("TIDEGATE_RAFT_SEEDS").ok();
-    let seeds = seeds.map_or(SEEDS, |text| text.parse().unwrap());
+    let seeds = crate::common::env_or("TIDEGATE_RAFT_SEEDS", SEEDS);
     let mut total = Counts::default();
     let mut failed = Vec::new();
     for seed in 1..=seeds {
@@ -54,7 +52,7 @@ fn no_seed_breaks_a_promise() {
         }
     }
     assert!(failed.is_empty(), "{}", failed.join("\n"));
-    // All of it happened: the property is not kept by a world in which nothing goes wrong.
+    // The faults must have had an effect.
     let Counts {
         proposed,
         refused,

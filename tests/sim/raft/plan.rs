@@ -1,25 +1,25 @@
-//! How a world is, and what goes wrong in it: by hand, or drawn from a seed.
+//! Fixed and random configurations of the Raft harness.
 
 use rand_chacha::rand_core::Rng;
 use tidegate::machine::Time;
 use tidegate::raft::{Range, Settings};
 use tidegate::seed::{Generator, Seed};
 
-/// How the world is, and what goes wrong in it.
+/// The environment and its faults.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) settings: Settings,
-    /// One way, each message.
+    /// One-way latency.
     pub(crate) delay: Range,
     /// The same for what a catch-up sends, which runs beside the rest.
     pub(crate) catchup_delay: Range,
-    /// Messages lost, of a thousand.
+    /// Messages lost per thousand.
     pub(crate) loss_permille: u64,
     pub(crate) write: Range,
     pub(crate) sync: Time,
     /// How often the disk syncs what was written.
     pub(crate) sync_every: Time,
-    /// How often each layer that leads proposes, how many messages at most, and how large.
+    /// The interval, maximum count and size of a leader's proposals.
     pub(crate) propose_every: Time,
     pub(crate) proposals: u64,
     pub(crate) message_bytes: u64,
@@ -27,17 +27,17 @@ pub(crate) struct Plan {
     pub(crate) apply: Time,
     /// Append entries after which it makes a snapshot; 0 for never.
     pub(crate) snapshot_every: u64,
-    /// How long it takes to hear that its replica leads or has stepped down.
+    /// The delay before the application learns of a leadership change.
     pub(crate) notice: Range,
     /// How far faults are apart; `None` for a world without.
     pub(crate) fault_every: Option<Range>,
     pub(crate) faults: Vec<Fault>,
 }
 
-/// What can go wrong. Replicas and spans are drawn.
+/// The kinds of fault. Replicas and durations are random.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fault {
-    /// One replica no longer hears another.
+    /// A one-way partition.
     CutOneWay,
     /// One replica is cut off from all others.
     Isolate,
@@ -48,11 +48,11 @@ pub(crate) enum Fault {
     StepDown,
     SlowDisk,
     SlowApply,
-    /// One replica hears another late.
+    /// A one-way delay.
     SlowLink,
 }
 
-/// Everything a run can do wrong but lose power.
+/// Every fault except power loss.
 pub(crate) const FAULTS: [Fault; 7] = [
     Fault::CutOneWay,
     Fault::Isolate,
@@ -99,7 +99,7 @@ impl Plan {
         }
     }
 
-    /// Any world that this seed names: small limits, so that they are reached.
+    /// A random plan, with limits small enough to be reached.
     pub(crate) fn drawn(seed: Seed) -> Self {
         let mut dice = Dice(seed.generator("plan", 0));
         let power = dice.below(3);
@@ -137,7 +137,6 @@ impl Plan {
     }
 }
 
-/// Draws.
 pub(crate) struct Dice(pub(crate) Generator);
 
 impl Dice {

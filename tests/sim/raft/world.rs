@@ -1,4 +1,4 @@
-//! A small world around replicas of one group: links, disks, the layer above, faults, judges.
+//! A harness for one Raft group: links, disks, application, faults and judges.
 //!
 //! Everything that happens follows from the plan and its seed.
 
@@ -35,7 +35,7 @@ impl Entry for Message {
     }
 }
 
-/// All that was applied, in one word.
+/// A digest of the applied entries.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct Applied {
     pub(crate) messages: u64,
@@ -55,14 +55,14 @@ impl Applied {
     }
 }
 
-/// What the layer above a replica does.
+/// The application state of a replica.
 #[derive(Debug, Default)]
 struct Layer {
     /// It proposes in this term.
     leads: Option<Term>,
     state: Applied,
     queue: VecDeque<Work>,
-    /// It is busy with the first so many of the queue.
+    /// The number of queued entries being applied.
     busy_with: usize,
     snapshot_at: LogIndex,
 }
@@ -78,7 +78,7 @@ struct Host {
     node: Node<Message, Applied>,
     layer: Layer,
     up: bool,
-    /// Goes up with each crash: what was under way then comes to nothing.
+    /// Incremented by each crash, which cancels pending work.
     life: u32,
     wake_at: Time,
     slow_disk_until: Time,
@@ -89,7 +89,7 @@ struct Host {
 struct Link {
     cut_until: Time,
     slow_until: Time,
-    /// What its messages take beyond the plan.
+    /// Extra latency.
     extra: Time,
     /// When the last message arrives, of each of the two lanes.
     last: [Time; 2],
@@ -164,7 +164,6 @@ impl Counts {
     }
 }
 
-/// The world.
 pub(crate) struct World {
     plan: Plan,
     pub(crate) now: Time,
@@ -180,7 +179,7 @@ pub(crate) struct World {
     judges: Option<RaftJudges>,
     pub(crate) counts: Counts,
     actions: Vec<Action<Message, Applied>>,
-    /// When each leader was told, newest last.
+    /// When each leader was announced, oldest first.
     pub(crate) leaders: Vec<(Time, NodeId, Term)>,
     /// When leaders stepped down, newest last.
     pub(crate) ended: Vec<(Time, NodeId)>,
@@ -239,7 +238,7 @@ impl World {
         &self.hosts[usize::from(node.0)].node
     }
 
-    /// The replica that leads and has said so, of the highest term.
+    /// The announced leader with the highest term.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let leading = self
             .hosts
@@ -268,7 +267,7 @@ impl World {
 
     // -- driving it ----------------------------------------------------------------------------
 
-    /// Lets things happen up to `until`.
+    /// Runs until `until`.
     pub(crate) fn run_until(&mut self, until: Time) {
         while let Some(Reverse(next)) = self.queue.peek()
             && next.at <= until
@@ -305,7 +304,7 @@ impl World {
         self.plan.proposals = 0;
     }
 
-    /// From now on up to so many messages are proposed at a time.
+    /// Sets the maximum number of messages per proposal.
     pub(crate) const fn speak(&mut self, proposals: u64) {
         self.plan.proposals = proposals;
     }
@@ -320,7 +319,7 @@ impl World {
         hosts.all(|host| host.up && host.node.applied() == all)
     }
 
-    /// Ends all faults; whoever is down starts in time.
+    /// Ends all faults. Stopped replicas restart as scheduled.
     pub(crate) fn heal(&mut self) {
         self.plan.fault_every = None;
         self.plan.loss_permille = 0;
@@ -351,7 +350,7 @@ impl World {
         self.schedule(self.now + down, Happening::Start(node, restart));
     }
 
-    /// From now on `to` hears nothing of `from`, for `span`.
+    /// Drops messages from `from` to `to` for `span`.
     pub(crate) fn cut(&mut self, from: NodeId, to: NodeId, span: Time) {
         let until = self.now + span;
         self.link(from, to).cut_until = until;
@@ -679,7 +678,7 @@ impl World {
         }
     }
 
-    /// Takes what is queued, not too much at once: a slow time may end.
+    /// Takes a bounded part of the queue, because a slowdown may end meanwhile.
     fn begin_apply(&mut self, node: NodeId) {
         let host = &mut self.hosts[usize::from(node.0)];
         host.layer.busy_with = host.layer.queue.len().min(16);

@@ -1,12 +1,12 @@
-//! Pages of `docs/` that list things and name what of ours shows each: reading their tables, and what
-//! there is that they may name.
+//! Parses the coverage tables in `docs/` and resolves their references.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use serde_json::Value;
 
 use super::known::tests_of;
-use super::tree::{files, read, top};
+use crate::common::tree::{files, read, top};
 
 /// The recordings that are replayed against the model.
 const REPLAYED: [&str; 7] = [
@@ -22,7 +22,7 @@ const REPLAYED: [&str; 7] = [
 /// How the names of recorded exchanges begin.
 const KINDS: [&str; 5] = ["fi-", "at-", "dg-", "api-", "plain-"];
 
-/// What a page may name.
+/// The valid references.
 #[derive(Default)]
 pub(crate) struct Known {
     /// Tests, as `module::tests::name` or `tests/file.rs::name`.
@@ -32,10 +32,15 @@ pub(crate) struct Known {
 }
 
 impl Known {
-    /// All that the project has.
-    pub(crate) fn of_the_tree() -> Self {
+    /// Scans the repository once.
+    pub(crate) fn of_the_tree() -> &'static Self {
+        static KNOWN: LazyLock<Known> = LazyLock::new(Known::scan);
+        &KNOWN
+    }
+
+    fn scan() -> Self {
         let mut known = Self::default();
-        for folder in ["src", "tests"] {
+        for folder in ["crates", "src", "tests"] {
             for name in files(folder, "rs") {
                 let file = syn::parse_file(&read(&name)).expect("a source that parses");
                 known.tests.extend(tests_of(&name, &file).into_keys());
@@ -50,7 +55,7 @@ impl Known {
         known
     }
 
-    /// Whether a name that shows something is that of a test, a recorded exchange or a scenario.
+    /// Whether `name` is a test, a recorded exchange or a scenario.
     pub(crate) fn has(&self, name: &str) -> bool {
         match name.split_once('/') {
             Some(("sims", _)) => top().join(name).is_file(),
@@ -62,7 +67,7 @@ impl Known {
     }
 }
 
-/// The rows of all tables of a page that begin with `header`: line, and what stands in each cell.
+/// The line number and cells of each row in the tables that start with `header`.
 pub(crate) fn rows<'a>(page: &'a str, header: &str) -> Vec<(usize, Vec<&'a str>)> {
     let mut rows = Vec::new();
     let mut in_table = false;
@@ -73,25 +78,26 @@ pub(crate) fn rows<'a>(page: &'a str, header: &str) -> Vec<(usize, Vec<&'a str>)
             rows.push((line, inner.collect()));
         }
     }
+    assert!(!rows.is_empty(), "no table starts with {header}");
     rows
 }
 
-/// What stands between backticks.
+/// The spans between backticks.
 pub(crate) fn quoted(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// What is wrong with the cell that names what shows a thing: nothing is named, without a reason behind
-/// one of the words `exempt`; or what is named is not there.
+/// Checks a coverage cell: its references must resolve, and a cell without any needs an `exempt`
+/// marker and a reason.
 pub(crate) fn check_shown(cell: &str, exempt: &[&str], known: &Known) -> Vec<String> {
     let reason = exempt.iter().find_map(|words| cell.split_once(words));
     let is_exempt = reason.is_some_and(|(_, reason)| reason.trim_matches(':').len() > 10);
     let absent = quoted(cell).filter(|name| !known.has(name));
     let mut findings: Vec<String> = absent
-        .map(|name| format!("`{name}` is not there"))
+        .map(|name| format!("`{name}` does not exist"))
         .collect();
     if quoted(cell).next().is_none() && !is_exempt {
-        findings.push("has no cover, and no reason".to_owned());
+        findings.push("has neither a test nor a reason".to_owned());
     }
     findings
 }

@@ -20,23 +20,23 @@ use tokio::net::{TcpListener, TcpStream};
 /// The port of a NATS server.
 pub(crate) const PORT: u16 = 4_222;
 
-/// Hears what the server reads: from whom, and how many bytes at once.
+/// Called with the peer and size of each read.
 pub(crate) type EventTap = Rc<dyn Fn(SocketAddr, usize)>;
 
 /// Serves every connection until the host ends.
-pub(crate) async fn serve(ear: EventTap) {
+pub(crate) async fn serve(on_read: EventTap) {
     let listener = TcpListener::bind(("0.0.0.0", PORT)).await.expect("a port");
     loop {
         let (stream, from) = listener.accept().await.expect("a connection");
-        let ear = Rc::clone(&ear);
+        let on_read = Rc::clone(&on_read);
         tokio::task::spawn_local(async move {
-            // A client that leaves ends its connection as it likes.
-            let _ = converse(stream, from, ear).await;
+            // Errors from a disconnecting client are irrelevant.
+            let _ = converse(stream, from, on_read).await;
         });
     }
 }
 
-async fn converse(mut stream: TcpStream, from: SocketAddr, ear: EventTap) -> io::Result<()> {
+async fn converse(mut stream: TcpStream, from: SocketAddr, on_read: EventTap) -> io::Result<()> {
     let mut session = Session::default();
     let mut decoder = Decoder::<ClientFrame>::new(Limits::default());
     let mut incoming = BytesMut::with_capacity(64 << 10);
@@ -50,7 +50,7 @@ async fn converse(mut stream: TcpStream, from: SocketAddr, ear: EventTap) -> io:
         if count == 0 {
             return Ok(());
         }
-        ear(from, count);
+        on_read(from, count);
         decoder.push(&incoming);
         while let Some(frame) = decoder.next_frame().map_err(io::Error::other)? {
             session.answer(frame, &mut outgoing);
@@ -113,8 +113,7 @@ impl Session {
         }
     }
 
-    /// What a message of a fast batch is answered with: a start and a ping always, others as often
-    /// as the client asked.
+    /// Replies to every start and ping, and to other messages at the requested flow.
     fn batched(&self, batch: &str, flow: u64, operation: &str) -> Option<Bytes> {
         let mut batches = self.batches.borrow_mut();
         if !batches.contains_key(batch) {

@@ -1,13 +1,13 @@
-//! Any bytes as a file of moments: an error that names a line of it, or moments in order.
+//! Fuzzes timestamp files: the result is sorted timestamps or an error that names a valid line.
 //!
-//! As a plain test it runs some random inputs; `cargo bolero test` goes on for as long as it is let.
+//! Use `cargo bolero test` for an unbounded run.
 
 use bolero::check;
 use tidegate::scenario::{
     MomentOrigin, MomentShare, MomentUnit, Moments, MomentsError, TimestampsFile,
 };
 
-/// Ways to read a file, by a few bits.
+/// Derives parser options from `bits`.
 fn how(bits: u8) -> TimestampsFile {
     const UNITS: [MomentUnit; 4] = [
         MomentUnit::S,
@@ -33,7 +33,7 @@ fn how(bits: u8) -> TimestampsFile {
 fn reads_or_explains(bytes: &[u8], bits: u8) {
     const DAY_NS: u64 = 24 * 3_600 * 1_000_000_000;
     let how = how(bits);
-    let lines = 1 + bytes.iter().filter(|byte| **byte == b'\n').count();
+    let lines = 1 + bytes.iter().filter(|byte| b"\r\n".contains(byte)).count();
     let message = match Moments::parse(bytes, &how) {
         Ok(moments) => {
             assert!(!moments.ns.is_empty() && moments.ns.len() <= lines);

@@ -1,4 +1,4 @@
-//! What is measured for the tables: files, settings and places.
+//! The workload and settings for each table cell.
 
 /// A run that fills a cell of a table.
 pub(crate) struct Cell {
@@ -11,7 +11,7 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
-    /// What to type.
+    /// The equivalent command line.
     pub(crate) fn command(&self) -> String {
         let mut command = format!("tidegate live {} --local {}", self.file, self.servers);
         for set in &self.set {
@@ -67,7 +67,7 @@ const MODES: [(&str, &str, &[&str]); 8] = [
 const SIZES: [&str; 3] = ["128B", "1KiB", "16KiB"];
 const ASKED_FLOWS: [u32; 4] = [10, 100, 500, 1_000];
 
-/// What of the API is measured beside: column, servers, publishers, payload, flow.
+/// The load during API measurements: column, servers, publishers, payload, flow.
 const BESIDE: [(&str, u8, u32, &str, u32); 6] = [
     ("R1, idle", 1, 0, "", 0),
     ("R1, 16 publishers, 128 B, flow 1,000", 1, 16, "128B", 1_000),
@@ -138,7 +138,6 @@ const FAULT_FILES: [(&str, &str, &str); 10] = [
     ),
 ];
 
-/// All of them, table by table.
 pub(crate) fn all() -> Vec<Cell> {
     let mut cells = Vec::new();
     for (row, file, extra) in MODES {

@@ -1,23 +1,17 @@
-//! A `tidegate serve` under test: started on a free port of 127.0.0.1, killed when dropped.
-//!
-//! Taken in by `#[path]`, so that a test that wants no more has no more.
+//! A `tidegate serve` process on a free port of 127.0.0.1, killed on drop.
 
-#![allow(dead_code, reason = "each test uses its part")]
-
-use std::io::{BufRead as _, BufReader, Read as _, Seek as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Between two looks at a command.
-const LOOK: Duration = Duration::from_millis(10);
+use crate::sandbox::{Done, wait_for};
 
 /// A server under test.
 pub(crate) struct Served {
     pub(crate) child: Child,
-    /// Where it listens.
     pub(crate) url: String,
     stdout: BufReader<ChildStdout>,
 }
@@ -41,7 +35,7 @@ impl Served {
             let _ = child.stderr.take().unwrap().read_to_string(&mut stderr);
             panic!("{line:?} {stderr}");
         };
-        // Which stream takes which subjects.
+        // Skip the line that lists the stream's subjects.
         stdout.read_line(&mut String::new()).unwrap();
         Self {
             url: url.to_owned(),
@@ -70,7 +64,7 @@ impl Served {
         (self.child.wait().unwrap().code(), rest)
     }
 
-    /// What it wrote to stderr; once it has ended.
+    /// Reads stderr. Call this after the process has exited.
     pub(crate) fn stderr(&mut self) -> String {
         let mut text = String::new();
         if let Some(mut stderr) = self.child.stderr.take() {
@@ -98,59 +92,25 @@ pub(crate) fn file(directory: &Path, more: &str) -> String {
     path.to_str().unwrap().to_owned()
 }
 
-/// Says on the terminal, past the test harness, that a test had nothing to test; where CI wants the
-/// clients of others to be there, it fails.
-pub(crate) fn tell_skipped(test: &str, why: &str) {
+/// Reports a skipped test on the terminal. Fails instead if `TIDEGATE_TEST_CLIENTS=all`, as in CI.
+pub(crate) fn report_skipped(test: &str, why: &str) {
     let text = format!("SKIPPED {test}: {why}\n");
     std::io::stderr().write_all(text.as_bytes()).unwrap();
     let is_wanted = std::env::var_os("TIDEGATE_TEST_CLIENTS").is_some_and(|value| value == "all");
     assert!(!is_wanted, "{text}");
 }
 
-/// Whether a program runs here and tells its version by `argument`.
-pub(crate) fn is_there(program: &str, argument: &str) -> bool {
+/// Whether `program` is installed. `argument` must print its version.
+pub(crate) fn is_installed(program: &str, argument: &str) -> bool {
     let version = Command::new(program).arg(argument).output();
     version.is_ok_and(|output| output.status.success())
 }
 
-/// How a command ended.
-pub(crate) struct Done {
-    pub(crate) ok: bool,
-    pub(crate) out: String,
-    pub(crate) err: String,
-}
-
 /// Runs a command that must end within `patience`.
 pub(crate) fn run(command: &mut Command, patience: Duration) -> Done {
-    let [out, err] = [(); 2].map(|()| tempfile::tempfile().unwrap());
-    let mut child = command
+    command
         .stdin(Stdio::null())
-        .stdout(out.try_clone().unwrap())
-        .stderr(err.try_clone().unwrap())
-        .spawn()
-        .unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let looks = patience.as_millis() / LOOK.as_millis();
-    let status = (0..looks).find_map(|_| {
-        let status = child.try_wait().unwrap();
-        if status.is_none() {
-            std::thread::park_timeout(LOOK);
-        }
-        status
-    });
-    if status.is_none() {
-        child.kill().unwrap();
-        child.wait().unwrap();
-    }
-    let [out, err] = [out, err].map(|mut file| {
-        let mut bytes = Vec::new();
-        file.rewind().unwrap();
-        file.read_to_end(&mut bytes).unwrap();
-        String::from_utf8_lossy(&bytes).into_owned()
-    });
-    let ok = status.unwrap_or_else(|| panic!("{command:?} does not end: {out} {err}"));
-    Done {
-        ok: ok.success(),
-        out,
-        err,
-    }
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    wait_for(command.spawn().unwrap(), patience)
 }

@@ -1,5 +1,4 @@
-//! Fuzzing of the reader of recorded exchanges: whatever a file says, it is read or refused with
-//! one error that has a message, and never panics or takes all memory.
+//! Fuzzes the parser of recorded exchanges, which must never panic or exhaust memory.
 
 use serde_json::{Value, json};
 use tidegate::conform::parse;
@@ -18,7 +17,7 @@ fn any_text() {
         .for_each(|text| reads_or_refuses(text));
 }
 
-/// Values that stand where others are awaited.
+/// Values of unexpected types and sizes.
 fn odd_value(choice: u8) -> Value {
     match choice % 16 {
         0 => Value::Null,

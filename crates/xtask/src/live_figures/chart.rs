@@ -20,13 +20,13 @@ struct Row<'a> {
     values: Vec<Option<f64>>,
 }
 
-/// Thousand messages of 128 B a second, by the way they are published.
-pub(crate) fn throughput(figures: &Figures) -> String {
+/// Throughput of 128 B messages by publishing mode.
+pub(super) fn throughput(figures: &Figures) -> String {
     let rows = rows(figures, BASELINES, &["R1, 128B", "R3, 128B"], |cell| {
         median(&cell.runs, |run| run.messages_per_second)
     });
     bars(
-        "Messages of 128 B a second, by the way they are published",
+        "Throughput by publishing mode (128 B messages per second)",
         &["one server", "three servers, three replicas"],
         &rows,
         |value| match value {
@@ -36,8 +36,8 @@ pub(crate) fn throughput(figures: &Figures) -> String {
     )
 }
 
-/// The longest of the calls of the API, on three servers.
-pub(crate) fn api(figures: &Figures) -> String {
+/// API latency p90 on three servers.
+pub(super) fn api(figures: &Figures) -> String {
     let columns = [
         "R3, idle",
         "R3, 16 publishers, 128 B, flow 100",
@@ -66,12 +66,8 @@ pub(crate) fn api(figures: &Figures) -> String {
         })
         .collect();
     bars(
-        "Milliseconds to the answer of a call, 90th percentile, three servers",
-        &[
-            "idle",
-            "beside 16 publishers, 128 B",
-            "beside 16 publishers, 16 KiB",
-        ],
+        "API latency p90, three servers",
+        &["idle", "16 publishers, 128 B", "16 publishers, 16 KiB"],
         &rows,
         |value| format!("{value:.1} ms"),
     )

@@ -1,24 +1,22 @@
-//! Measures: runs every cell in turn, round by round, so that a machine that gets slower is unfair to
-//! none.
+//! Runs the cells in interleaved rounds, so that drift in machine speed affects them equally.
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use tidegate::report::RunResult;
 use tidegate::scenario::ClientKind;
+use tidegate::{Cluster, RunOptions, RunResult, Scenario, Target};
 
 use super::cells::{API, Cell, FAULTS, all as cells};
-use super::{CellFigures, FIGURES, Figures, RunFigures, common};
+use super::{CellFigures, FIGURES, Figures, RunFigures};
 
 /// Rounds of everything but calls of the API and faults.
 const ROUNDS: usize = 3;
-/// Repeats of each fault, unless TIDEGATE_REPEATS says otherwise. They take an hour; where
-/// TIDEGATE_FAULT_RESULTS names a folder with `STEM-N/result.json` for each file `STEM.toml`, as many as
-/// there are, those count instead.
+/// Runs per fault, overridden by `TIDEGATE_REPEATS`. They take an hour. To reuse earlier runs, set
+/// `TIDEGATE_FAULT_RESULTS` to a folder with `STEM-N/result.json` for each `STEM.toml`.
 const REPEATS: usize = 20;
 
-pub(crate) fn all() {
+pub(crate) fn measure() {
     let repeats = std::env::var("TIDEGATE_REPEATS").ok();
     let repeats = repeats.map_or(REPEATS, |repeats| repeats.parse().unwrap());
     let cells = cells();
@@ -34,7 +32,7 @@ pub(crate) fn all() {
         for (cell, runs) in cells.iter().zip(&mut runs) {
             let wanted = match cell.table {
                 FAULTS => repeats,
-                // Sixty calls each are in one run.
+                // One run makes sixty calls per operation.
                 API => 1,
                 _ => ROUNDS,
             };
@@ -67,25 +65,18 @@ pub(crate) fn all() {
     };
     let mut text = serde_json::to_string_pretty(&figures).unwrap();
     text.push('\n');
-    std::fs::write(common::tree::top().join(FIGURES), text).unwrap();
+    std::fs::write(crate::top().join(FIGURES), text).unwrap();
 }
 
 fn run(cell: &Cell) -> RunResult {
-    let command = cell.command();
-    let arguments = command.split(' ').skip(1);
-    let out = tempfile::tempdir().unwrap();
-    let status = Command::new(env!("CARGO_BIN_EXE_tidegate"))
-        .args(arguments)
-        .args(["--out", out.path().to_str().unwrap()])
-        .current_dir(common::tree::top())
-        .stdout(Stdio::null())
-        .status()
-        .unwrap();
-    assert!(matches!(status.code(), Some(0 | 1)), "{command}: {status}");
-    read(&out.path().join("result.json"))
+    let path = crate::top().join(cell.file);
+    let mut scenario = Scenario::read(path.to_str().unwrap()).unwrap();
+    scenario.apply_set(&cell.set).unwrap();
+    let mut cluster = Cluster::local(cell.servers).unwrap();
+    tidegate::run(&scenario, Target::Live(&mut cluster), RunOptions::default()).unwrap()
 }
 
-/// What was measured of a file before.
+/// Loads earlier results of a workload.
 fn results_in(folder: &Path, file: &str) -> Vec<RunFigures> {
     let stem = Path::new(file).file_stem().unwrap().to_str().unwrap();
     let number = |name: &str| {
@@ -142,7 +133,7 @@ fn figures(result: &RunResult) -> RunFigures {
     RunFigures {
         expected: result.expected,
         messages_per_second: match result.config.publishers[0].client {
-            // Nobody acks these.
+            // Core publishes have no acks.
             ClientKind::Publish => result.throughput.published_per_second,
             _ => result.throughput.messages_per_second,
         },
@@ -166,7 +157,6 @@ fn figures(result: &RunResult) -> RunFigures {
     }
 }
 
-/// Today, as `date` says.
 fn day() -> String {
     let said = Command::new("date").args(["-u", "+%F"]).output().unwrap();
     String::from_utf8(said.stdout).unwrap().trim().to_owned()

@@ -1,4 +1,4 @@
-//! The tests of the project by name, as documents name them, read from the sources.
+//! Extracts test names from the sources, in the form that the documentation uses.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,19 @@ pub(crate) fn tests_of(name: &str, file: &syn::File) -> Tests {
     found.tests
 }
 
-/// How a test in this file is named: by module in `src`, by file elsewhere.
+/// Unit tests are named by their module path below `tidegate::`, integration tests by their file.
 fn test_path(name: &str) -> String {
-    let Some(path) = name.strip_prefix("src/") else {
+    let Some((package, path)) = name.split_once("src/") else {
         return name.to_owned();
     };
-    let path = path.trim_end_matches(".rs").trim_end_matches("/mod");
-    path.replace('/', "::")
+    let path = path
+        .trim_end_matches(".rs")
+        .trim_end_matches("/mod")
+        .replace('/', "::");
+    match package.trim_start_matches("crates/").trim_end_matches('/') {
+        module @ ("conform" | "live" | "report" | "scenario") => format!("{module}::{path}"),
+        _ => path,
+    }
 }
 
 struct Found {
@@ -46,7 +52,7 @@ impl<'ast> Visit<'ast> for Found {
             };
             function.attrs.iter().any(last)
         };
-        // A test that nobody runs shows nothing.
+        // An ignored test covers nothing.
         if has("test") && !has("ignore") {
             let test = format!("{}::{}", self.path.join("::"), function.sig.ident);
             self.tests.insert(test, function.attrs.clone());

@@ -1,5 +1,4 @@
-//! Fuzzing of the wire protocol: no bytes panic the decoders, no split changes what they give, and
-//! what is encoded decodes to itself.
+//! Fuzzes the wire codec: it never panics, is independent of how input is split, and round-trips.
 
 use bytes::{Bytes, BytesMut};
 use tidegate::nats::wire::{
@@ -39,7 +38,7 @@ fn splits_agree<F: Direction + PartialEq + std::fmt::Debug>(bytes: &[u8], length
     assert_eq!(whole, decode::<F>([head, tail].into_iter()));
 }
 
-/// Words of the protocol, so that random choices form lines that come far.
+/// Protocol tokens, so that random choices form plausible lines.
 #[rustfmt::skip]
 const WORDS: &[&[u8]] = &[
     b"PUB",

@@ -1,10 +1,8 @@
-//! The frames of each batch as a run tells them: what tests compare between lanes and clients.
+//! Records the frames of each batch, for comparing lanes and clients.
 //!
-//! Times are left out. What is told at different stages of a frame's way is kept apart, each in its
-//! own order: what a publisher sends, what is lost, what arrives, what becomes of messages in the
-//! stream, what the server answers. How these interleave is timing. A batch goes by its publisher
-//! and by its place among the batches of that publisher, since the numbers of batches follow the
-//! order in which all publishers open theirs.
+//! Timing is excluded: sent, lost, received, stored and answered frames are kept in separate lists.
+//! A batch is identified by its publisher and its index within that publisher, because global batch
+//! numbers depend on timing.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -13,7 +11,7 @@ use tidegate::event::{BatchNumber, Event, Observer, Outcome, PublisherId};
 use tidegate::machine::Time;
 use tidegate::nats::Operation;
 
-/// A batch: its publisher, and its place among the batches of it.
+/// A publisher and the index of one of its batches.
 pub(crate) type Place = (u32, u32);
 
 /// All batches of a run.
@@ -29,7 +27,7 @@ pub(crate) struct Frames {
 pub(crate) struct Batch {
     /// What its publisher sent.
     pub(crate) sent: Vec<Sent>,
-    /// What of it was lost on its way.
+    /// Frames lost in transit.
     pub(crate) lost: Vec<Sent>,
     /// Pings and ends of batch that arrived.
     pub(crate) controls: Vec<Sent>,
@@ -37,13 +35,13 @@ pub(crate) struct Batch {
     pub(crate) fates: Vec<FrameAction>,
     /// What the server sent.
     pub(crate) answered: Vec<Answer>,
-    /// So many of these answers were sent before the first batch of the run was over for the server.
+    /// The number of replies sent before the server finished the run's first batch.
     pub(crate) answered_with_all: Option<usize>,
     /// How it ended for its publisher: outcome, error, and what was acknowledged.
     pub(crate) end: Option<(Outcome, u16, u64)>,
 }
 
-/// A frame of a publisher; `bytes` is 0 where they are not told.
+/// A publisher's frame. `bytes` is 0 if unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sent {
     pub(crate) operation: Operation,
@@ -60,14 +58,14 @@ pub(crate) enum FrameAction {
 }
 
 impl FrameAction {
-    /// What is refused or known already is dealt with on receipt, what is stored when a quorum has it: with
-    /// replicas which of the two comes first is timing.
+    /// Rejections and duplicates are handled on receipt and stores after a quorum, so with replicas
+    /// their order depends on timing.
     pub(crate) const fn is_stored(self) -> bool {
         matches!(self, Self::Stored { .. })
     }
 }
 
-/// A frame of the server. Where the stream's own sequence is told, other publishers count in it.
+/// A server's frame. Stream sequences depend on other publishers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     Ack { sequence: u64, flow: u16 },
@@ -154,7 +152,7 @@ impl Batch {
         }
     }
 
-    /// The same without what other publishers have a share in: the stream's own sequences.
+    /// Clears the stream sequences, which depend on other publishers.
     pub(crate) fn alone(mut self) -> Self {
         for answer in &mut self.answered {
             if let Answer::PubAck {
@@ -167,7 +165,7 @@ impl Batch {
         self
     }
 
-    /// Where two batches part first, in words.
+    /// Describes the first difference.
     pub(crate) fn parts_from(&self, other: &Self) -> Option<String> {
         parted("sent", &self.sent, &other.sent)
             .or_else(|| parted("answered", &self.answered, &other.answered))
@@ -175,7 +173,7 @@ impl Batch {
             .or_else(|| parted("end", &[self.end], &[other.end]))
     }
 
-    /// The same as the server sees it: what arrives of the batch, and what comes of it.
+    /// Describes the first difference that the server can see.
     pub(crate) fn arrives_not_as(&self, other: &Self) -> Option<String> {
         parted("fate", &self.fates, &other.fates)
             .or_else(|| parted("control", &self.controls, &other.controls))
@@ -183,7 +181,7 @@ impl Batch {
     }
 }
 
-/// The first place at which two lists part, in words.
+/// Describes the first difference.
 pub(crate) fn parted<T: PartialEq + Debug>(what: &str, one: &[T], other: &[T]) -> Option<String> {
     let length = one.len().max(other.len());
     let index = (0..length).find(|index| one.get(*index) != other.get(*index))?;

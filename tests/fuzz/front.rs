@@ -1,5 +1,5 @@
-//! Fuzzing of the server's front: no bytes of a client panic it, no split of them changes what it
-//! does, and what it keeps stays small.
+//! Fuzzes the server's front end: it never panics, is independent of how input is split, and uses
+//! bounded memory.
 
 use bolero::check;
 use tidegate::machine::Time;
@@ -19,13 +19,13 @@ fn options() -> Options {
         subscription_bytes_max: 256,
         subjects_max: 8,
         contents_bytes_max: 1_024,
-        // Or nobody is ever too slow.
+        // Otherwise no client becomes a slow consumer.
         socket_bytes: 0,
         ..Options::default()
     }
 }
 
-/// Frames that come far, with and without mistakes.
+/// Valid and invalid frames that reach deep code paths.
 const FRAMES: &[&str] = &[
     "CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true}\r\n",
     "CONNECT {}\r\n",
@@ -72,7 +72,7 @@ const FRAMES: &[&str] = &[
     "\r\n",
 ];
 
-/// Who says what, and everything that all clients read.
+/// A server and everything that its clients have received.
 struct Run {
     coupled: InMemoryServer,
     now: Time,
@@ -119,7 +119,7 @@ impl Run {
         }
     }
 
-    /// Bytes of a client, in pieces of this length; only then does time go on.
+    /// Delivers `bytes` in chunks of `length`, then advances time.
     fn say(&mut self, id: u32, bytes: &[u8], length: usize) {
         for chunk in bytes.chunks(length) {
             let mut actions = Vec::new();
@@ -181,7 +181,7 @@ fn any_frames_of_two_clients_and_any_split() {
         });
 }
 
-/// Good frames with a byte changed, put in or taken out here and there.
+/// Valid frames with a few bytes changed, inserted or removed.
 #[test]
 fn spoiled_frames_and_any_split() {
     type Spoil = (u16, u8, u8);

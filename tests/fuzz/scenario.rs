@@ -1,7 +1,6 @@
 //! Any text as a scenario file, and any text as `--set`: an error or a scenario, never a panic.
 //!
-//! As a plain test each runs some random inputs, and the first one its seed corpus in
-//! `__fuzz__/scenario_text/corpus` too; `cargo bolero test` goes on for as long as it is let.
+//! The corpus is in `__fuzz__/scenario_text/corpus`.
 
 use bolero::check;
 use tidegate::scenario::{Scenario, config_hash};
@@ -51,7 +50,7 @@ fn deep_nesting_is_refused() {
 /// Random bytes are seldom TOML, so this takes a good file and damages it.
 #[test]
 fn a_damaged_file_parses_or_explains() {
-    const GOOD: &str = include_str!("../crates/scenario/src/tests/full.toml");
+    const GOOD: &str = include_str!("../../crates/scenario/src/tests/full.toml");
     check!()
         .with_type::<(u16, u8, String)>()
         .for_each(|(at, length, text)| {
@@ -63,7 +62,7 @@ fn a_damaged_file_parses_or_explains() {
 
 #[test]
 fn any_set_applies_or_explains() {
-    const GOOD: &str = include_str!("../crates/scenario/src/tests/full.toml");
+    const GOOD: &str = include_str!("../../crates/scenario/src/tests/full.toml");
     let good = Scenario::parse("fuzz.toml", GOOD).expect("the file is good");
     check!()
         .with_type::<(u8, String)>()

@@ -5,15 +5,14 @@ use std::fmt::Write as _;
 use super::cells::{API, BASELINES, FAULTS, FLOWS};
 use super::{CellFigures, Figures, RunFigures};
 
-pub(crate) fn of(figures: &Figures) -> String {
+pub(super) fn of(figures: &Figures) -> String {
     let mut text = format!(
-        "# Figures of real servers\n\n\
-         What the files in `workloads/` give on {}, one process for each server, on one machine with {}\n\
-         processors that publishers and servers share, over the loopback. Measured on {}\n\
-         with `make live-tables`, which writes this page; every run is in `results/live-figures.json`, with the\n\
-         command that repeats it. These are figures of that machine: they say how the ways to publish compare,\n\
-         and not what a cluster of yours takes.\n\n\
-         ![Messages a second by the way they are published](images/live-throughput.svg)\n",
+        "# Measurements on real servers\n\n\
+         Results of the files in `workloads/` on {}. The servers, one process each, and the publishers\n\
+         share one machine with {} cores and communicate over loopback. Measured on {} with `make live-tables`,\n\
+         which generates this page. `results/live-figures.json` contains every run and its command.\n\
+         Use these figures to compare publishing modes. They do not predict the capacity of another cluster.\n\n\
+         ![Throughput by publishing mode](images/live-throughput.svg)\n",
         figures.server, figures.processors, figures.measured
     );
     throughput(figures, &mut text);
@@ -74,9 +73,9 @@ fn grid(
 fn throughput(figures: &Figures, text: &mut String) {
     text.push_str(
         "\n## Throughput\n\n\
-         Thousand acked messages a second, the median of three runs of two seconds (least to most). Core publish\n\
-         has no acks and no stream: what a connection takes. Fast ingest asks for flow 1,000 and gets 500, or\n\
-         500 divided by the publishers; two acks may be outstanding.\n",
+         Thousands of acked messages per second: median (min–max) of three two-second runs. Core publish has no\n\
+         acks and no stream, so it shows the limit of a connection. Fast ingest requests flow 1,000 with two\n\
+         outstanding acks, and is granted 500 divided by the number of publishers.\n",
     );
     grid(figures, BASELINES, "", text, |runs| {
         spread(runs, |run| run.messages_per_second / 1e3, thousands)
@@ -86,9 +85,9 @@ fn throughput(figures: &Figures, text: &mut String) {
 fn latency(figures: &Figures, text: &mut String) {
     text.push_str(
         "\n## Ack latency\n\n\
-         Milliseconds from the send to the ack that covers the message, p50 and p99, medians of the same runs.\n\
-         All publishers send as fast as they may, so this is the time spent in queues that they fill\n\
-         themselves. Messages of an atomic batch are acked by its commit.\n",
+         Milliseconds from sending a message to the ack that covers it: p50 / p99, as medians of the same runs.\n\
+         Publishers run in a closed loop, so this is queueing delay that they cause themselves. The commit\n\
+         acknowledges all messages of an atomic batch.\n",
     );
     grid(figures, BASELINES, "", text, |runs| {
         if runs.iter().all(|run| run.ack_max_ns == 0) {
@@ -105,8 +104,8 @@ fn latency(figures: &Figures, text: &mut String) {
 
 fn flows(figures: &Figures, text: &mut String) {
     text.push_str(
-        "\n## Asked flow\n\n\
-         One fast publisher, 128 B, two outstanding acks: thousand messages a second by the flow it asks for.\n",
+        "\n## Requested flow\n\n\
+         Thousands of messages per second for one fast publisher, with 128 B messages and two outstanding acks.\n",
     );
     grid(figures, FLOWS, "Flow", text, |runs| {
         spread(runs, |run| run.messages_per_second / 1e3, thousands)
@@ -115,9 +114,9 @@ fn flows(figures: &Figures, text: &mut String) {
 
 fn api(figures: &Figures, text: &mut String) {
     text.push_str(
-        "\n## Calls of the API meanwhile\n\n\
-         Milliseconds to the answer, p50 / p90 / longest, one call every 100 ms, some sixty of each. ADR-50 wants\n\
-         two seconds at most.\n\n\
+        "\n## API latency under load\n\n\
+         Milliseconds: p50 / p90 / max of about sixty calls per operation, 100 ms apart. The target in ADR-50 is\n\
+         at most two seconds.\n\n\
          ![Latency of API calls on three servers](images/live-api.svg)\n",
     );
     let columns: Vec<&CellFigures> = cells(figures, API).collect();
@@ -143,7 +142,7 @@ fn api(figures: &Figures, text: &mut String) {
         }
         text.push('\n');
     }
-    text.push_str("| *messages a second* |");
+    text.push_str("| *messages per second* |");
     for cell in &columns {
         let rate = median(&cell.runs, |run| run.messages_per_second);
         let shown = match cell.runs.iter().all(|run| run.published > 1) {
@@ -158,10 +157,10 @@ fn api(figures: &Figures, text: &mut String) {
 fn faults(figures: &Figures, text: &mut String) {
     text.push_str(
         "\n## Faults\n\n\
-         Three servers, three replicas, 16 publishers of 250 messages of 128 B a second each. Spans are least /\n\
-         median / most of all runs. Every run was read back: no acked message was missing, nothing was stored\n\
-         twice, and in gap mode ok what was missing had been reported.\n\n\
-         | Fault | Gap mode | Runs | As expected | Without a leader | Longest wait of a publisher | Lost, of all publishers | Batches committed | ended otherwise |\n\
+         Three servers, three replicas and 16 publishers, each sending 250 messages of 128 B per second. Ranges are\n\
+         min / median / max over all runs. Every stream was read back: no acked message was missing, none was stored\n\
+         twice, and in gap mode ok every loss had been reported.\n\n\
+         | Fault | Gap mode | Runs | As expected | Time without a leader | Longest publisher wait | Messages lost | Batches committed | Other batches |\n\
          |---|---|---|---|---|---|---|---|---|\n",
     );
     for cell in cells(figures, FAULTS) {
@@ -176,7 +175,7 @@ fn faults(figures: &Figures, text: &mut String) {
         let all: u64 = runs.iter().flat_map(|run| run.endings.values()).sum();
         let leaderless: Vec<f64> = runs
             .iter()
-            .filter_map(|run| run.leaderless_ns.map(|span| span as f64))
+            .filter_map(|run| run.leaderless_ns.map(|duration| duration as f64))
             .collect();
         let lost = |run: &RunFigures| run.lost.unwrap_or(0) as f64;
         writeln!(
@@ -186,10 +185,10 @@ fn faults(figures: &Figures, text: &mut String) {
             cell.column,
             runs.len(),
             runs.iter().filter(|run| run.expected).count(),
-            range(leaderless, span),
+            range(leaderless, duration),
             range(
                 runs.iter().map(|run| run.longest_wait_ns as f64).collect(),
-                span
+                duration
             ),
             range(runs.iter().map(lost).collect(), |lost| format!("{lost:.0}")),
             of("committed"),
@@ -204,7 +203,7 @@ fn sorted(mut values: Vec<f64>) -> Vec<f64> {
     values
 }
 
-pub(crate) fn median(runs: &[RunFigures], of: impl Fn(&RunFigures) -> f64) -> f64 {
+pub(super) fn median(runs: &[RunFigures], of: impl Fn(&RunFigures) -> f64) -> f64 {
     let values = sorted(runs.iter().map(of).collect());
     values[values.len() / 2]
 }
@@ -215,12 +214,12 @@ fn spread(
     show: impl Fn(f64) -> String,
 ) -> String {
     let values = sorted(runs.iter().map(of).collect());
-    let (least, most) = (values[0], values[values.len() - 1]);
+    let (min, max) = (values[0], values[values.len() - 1]);
     format!(
         "{} ({}–{})",
         show(values[values.len() / 2]),
-        show(least),
-        show(most)
+        show(min),
+        show(max)
     )
 }
 
@@ -229,9 +228,9 @@ fn range(values: Vec<f64>, show: impl Fn(f64) -> String) -> String {
     match values.as_slice() {
         [] => "–".to_owned(),
         values => {
-            let (least, most) = (values[0], values[values.len() - 1]);
+            let (min, max) = (values[0], values[values.len() - 1]);
             let middle = values[values.len() / 2];
-            format!("{} / {} / {}", show(least), show(middle), show(most))
+            format!("{} / {} / {}", show(min), show(middle), show(max))
         }
     }
 }
@@ -251,7 +250,7 @@ fn milliseconds(nanoseconds: f64) -> String {
     }
 }
 
-fn span(nanoseconds: f64) -> String {
+fn duration(nanoseconds: f64) -> String {
     match nanoseconds / 1e6 {
         ms if ms >= 1_000.0 => format!("{:.2} s", ms / 1e3),
         ms => format!("{ms:.1} ms"),

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-/// Longest wait for anything; what takes longer hangs.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
-/// Between two looks at something that is to happen.
+/// The timeout that detects a hang.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
+/// The polling interval.
 pub(crate) const LOOK: Duration = Duration::from_millis(5);
 
 /// A folder to work in, and the binary to work with.
@@ -19,7 +19,7 @@ pub(crate) struct Sandbox {
     pub(crate) folder: tempfile::TempDir,
 }
 
-/// What a command came to.
+/// The exit code and output of a command.
 pub(crate) struct Done {
     pub(crate) code: Option<i32>,
     pub(crate) out: String,
@@ -54,6 +54,8 @@ impl Sandbox {
             .current_dir(self.folder.path())
             .env_remove("NO_COLOR")
             .env_remove("NATS_URL")
+            .env_remove("NATS_PASSWORD")
+            .env_remove("NATS_TOKEN")
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
@@ -83,8 +85,12 @@ impl Done {
     }
 }
 
-/// Waits for the end of `child`, and takes it down if that does not come.
-pub(crate) fn wait(mut child: Child) -> Done {
+/// Waits for `child` to exit, and kills it on timeout.
+pub(crate) fn wait(child: Child) -> Done {
+    wait_for(child, PATIENCE)
+}
+
+pub(crate) fn wait_for(mut child: Child, timeout: Duration) -> Done {
     fn gather(pipe: Option<impl Read + Send + 'static>) -> std::sync::mpsc::Receiver<Vec<u8>> {
         let (sender, receiver) = channel();
         std::thread::spawn(move || {
@@ -97,14 +103,14 @@ pub(crate) fn wait(mut child: Child) -> Done {
         receiver
     }
     let (out, err) = (gather(child.stdout.take()), gather(child.stderr.take()));
-    let mut left = PATIENCE;
+    let mut left = timeout;
     let status = loop {
         if let Some(status) = child.try_wait().unwrap() {
             break status;
         }
         if left.is_zero() {
             child.kill().unwrap();
-            panic!("it hangs");
+            panic!("the process did not exit within {timeout:?}");
         }
         std::thread::park_timeout(LOOK);
         left = left.saturating_sub(LOOK);
@@ -120,7 +126,7 @@ pub(crate) fn wait(mut child: Child) -> Done {
 pub(crate) fn until(what: &str, mut happened: impl FnMut() -> bool) {
     let mut left = PATIENCE;
     while !happened() {
-        assert!(!left.is_zero(), "{what} does not happen");
+        assert!(!left.is_zero(), "timed out waiting for {what}");
         std::thread::park_timeout(LOOK);
         left = left.saturating_sub(LOOK);
     }
@@ -136,7 +142,7 @@ pub(crate) fn signal_process(pid: u32, name: &str) {
     assert!(sent.unwrap().success());
 }
 
-/// The arguments of the command that an output says would repeat a run.
+/// The arguments of the replay command in `text`.
 pub(crate) fn replay_of(text: &str) -> Vec<String> {
     let line = text
         .lines()

@@ -1,0 +1,88 @@
+//! `cargo xtask`: writes the generated files of this repository.
+
+#![expect(clippy::unwrap_used, reason = "a maintenance script may panic")]
+
+mod leader_changes;
+mod live_figures;
+mod third_party;
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use schemars::schema_for;
+use serde_json::Value;
+use tidegate::report::{Comparison, ResultFile};
+use tidegate::scenario::{scenario_schema, workload_schema};
+
+const USAGE: &str = "\
+Usage: cargo xtask <TASK>
+
+Tasks:
+  generate        Write the JSON Schemas, THIRD-PARTY.md and docs/live-figures.md
+  leader-changes  Simulate leader changes and write docs/leader-changes.md
+  live-figures    Measure workloads/ on local servers, then generate (run it with `make live-tables`)";
+
+fn main() -> ExitCode {
+    let task = std::env::args().skip(1).collect::<Vec<_>>().join(" ");
+    let files = match task.as_str() {
+        "generate" => generated(),
+        "leader-changes" => vec![leader_changes::document()],
+        "live-figures" => {
+            live_figures::measure();
+            live_figures::documents()
+        }
+        _ => {
+            eprintln!("{USAGE}");
+            return ExitCode::from(2);
+        }
+    };
+    for (name, text) in files {
+        std::fs::write(top().join(name), text).unwrap();
+        println!("{name}");
+    }
+    ExitCode::SUCCESS
+}
+
+/// A path relative to the repository root, and its contents.
+type Generated = (&'static str, String);
+
+/// The files that are derived from the sources without running a scenario.
+fn generated() -> Vec<Generated> {
+    let json = |schema: &Value| format!("{schema:#}\n");
+    let mut files = vec![
+        ("docs/scenario.schema.json", json(scenario_schema())),
+        ("docs/workload.schema.json", json(&workload_schema())),
+        (
+            "docs/result.schema.json",
+            json(schema_for!(ResultFile).as_value()),
+        ),
+        (
+            "docs/comparison.schema.json",
+            json(schema_for!(Comparison).as_value()),
+        ),
+        third_party::document(),
+    ];
+    files.extend(live_figures::documents());
+    files
+}
+
+/// The repository root.
+fn top() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .unwrap()
+}
+
+fn read(name: &str) -> String {
+    std::fs::read_to_string(top().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+}
+
+#[test]
+fn generated_files_are_current() {
+    let stale = generated()
+        .into_iter()
+        .filter(|(name, text)| read(name) != *text);
+    let stale: Vec<_> = stale.map(|(name, _)| name).collect();
+    assert!(stale.is_empty(), "run `cargo xtask generate`: {stale:?}");
+}
