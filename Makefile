@@ -1,28 +1,28 @@
-# `make verify` checks everything and writes nothing into the tree; `make fix` is what writes.
-# CI runs `.ci/run`, which does what `make verify` does.
+# `make verify` runs the same checks as CI and modifies nothing. `make help` lists the targets.
 
 CARGO ?= cargo
-# Seeds of each scenario, and milliseconds of each fuzz target, in a soak.
+TARGET_DIR = $(or $(CARGO_TARGET_DIR),target)
+TIDEGATE = $(TARGET_DIR)/release/tidegate
+
+# Sizes for `make soak`.
 SEEDS ?= 1..200
-FUZZ_MS ?= 60000
-# Worlds of RAFT in a soak.
+SCENARIO_SEEDS ?= 20
 RAFT_SEEDS ?= 10000
-# Random clusters in a soak.
 CLUSTER_SEEDS ?= 10000
-# Random operations on the model and on a real nats-server, and on a cluster of three, in a soak.
+LANE_SEEDS ?= 1000
 RANDOM_OPERATIONS ?= 1000000
 RANDOM_CLUSTER_OPERATIONS ?= 50000
-
-# Releases before the newest, which the same is played on.
+FUZZ_MS ?= 60000
+# Older nats-server releases to compare with the model.
 RELEASES ?= 2.14.0 2.14.1 2.14.2 2.14.3 2.14.4 2.14.5 2.14.6 2.15.0
 
-# Repeats of each workload with faults against real servers.
+# Runs of each fault workload in `make soak-live`.
 REPEATS ?= 20
 FAULT_FILES = $(sort $(wildcard workloads/*-gap-*.toml))
 
-.PHONY: help verify fmt-check lint test doc fix bench soak soak-live tables live-tables deny audit
+.PHONY: help verify fmt-check lint test doc fix bench release dist check-install soak soak-timing soak-live tables live-tables deny audit
 
-help: ## This list
+help: ## List the targets
 	@grep -E '^[a-z-]+:.*##' Makefile | sed 's/:.*##/	/'
 
 verify: fmt-check lint test doc ## Format, lints, tests (dependency rules included), documentation
@@ -39,40 +39,67 @@ test: ## All tests
 doc:
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --no-deps
 
-fix: ## Formats; writes the JSON Schemas and the list of third-party crates anew
+fix: ## Format the code and regenerate the schemas and THIRD-PARTY.md
 	$(CARGO) fmt --all
-	TIDEGATE_WRITE_SCHEMAS=1 $(CARGO) test --locked --test schema schema_is_current
-	TIDEGATE_WRITE_THIRD_PARTY=1 $(CARGO) test --locked --test third_party list_of_crates
+	$(CARGO) xtask generate
 
-bench: ## Benchmarks of the event lane, its substrate, RAFT and the live generator; speed is judged here and never in tests
-	$(CARGO) bench --locked
+bench: ## Run the benchmarks
+	$(CARGO) bench --locked --bench '*'
 
-soak: ## Every scenario and RAFT with many seeds, a million random operations, every fuzz target for a while
-	$(CARGO) run --locked --release -- sim sims/nats/*.toml --seeds $(SEEDS)
-	TIDEGATE_RAFT_SEEDS=$(RAFT_SEEDS) $(CARGO) test --locked --release --test raft
-	TIDEGATE_CLUSTER_SEEDS=$(CLUSTER_SEEDS) $(CARGO) test --locked --release --test cluster_random
-	TIDEGATE_RANDOM_OPERATIONS=$(RANDOM_OPERATIONS) \
-	  TIDEGATE_RANDOM_CLUSTER_OPERATIONS=$(RANDOM_CLUSTER_OPERATIONS) $(CARGO) test --locked --release --test random
+release:
+	$(CARGO) build --locked --release --bin tidegate
+
+dist: NAME = $(shell $(TIDEGATE) --version | tr ' ' -)-$(shell rustc --print host-tuple)
+dist: STAGE = $(TARGET_DIR)/dist/$(NAME)
+dist: release ## Archive the binary, completions, man pages and licences in target/dist
+	rm -rf "$(STAGE)"
+	mkdir -p "$(STAGE)/completions" "$(STAGE)/man"
+	cp $(TIDEGATE) README.md CHANGELOG.md LICENSE NOTICE THIRD-PARTY.md \
+	  crates/report/assets/Roboto-LICENSE.txt "$(STAGE)"
+	$(TIDEGATE) completions bash > "$(STAGE)/completions/tidegate.bash"
+	$(TIDEGATE) completions fish > "$(STAGE)/completions/tidegate.fish"
+	$(TIDEGATE) completions zsh > "$(STAGE)/completions/_tidegate"
+	$(TIDEGATE) man "$(STAGE)/man"
+	tar -czf "$(STAGE).tar.gz" -C "$(TARGET_DIR)/dist" "$(NAME)"
+
+check-install: ## Check that the tokio patch resolves with -p, without Cargo.lock and in cargo install
+	$(CARGO) build --locked -p tidegate
+	copy=$$(mktemp -d) && trap 'rm -rf "$$copy"' EXIT && \
+	  git ls-files ':!Cargo.lock' | tar -cf - -T - | tar -xf - -C "$$copy" && \
+	  cd "$$copy" && $(CARGO) check -p tidegate
+	$(CARGO) install --locked --debug --force --path . --root $(TARGET_DIR)/installed
+	$(TARGET_DIR)/installed/bin/tidegate --version
+
+soak: release soak-timing ## Run the randomised tests and fuzz targets at length
+	$(TIDEGATE) sim sims/nats/*.toml --seeds $(SEEDS)
+	TIDEGATE_RAFT_SEEDS=$(RAFT_SEEDS) TIDEGATE_CLUSTER_SEEDS=$(CLUSTER_SEEDS) \
+	  TIDEGATE_SCENARIO_SEEDS=$(SCENARIO_SEEDS) TIDEGATE_LANE_SEEDS=$(LANE_SEEDS) \
+	  $(CARGO) test --locked --release --test sim --test wire
+	TIDEGATE_RANDOM_OPERATIONS=$(RANDOM_OPERATIONS) TIDEGATE_RANDOM_CLUSTER_OPERATIONS=$(RANDOM_CLUSTER_OPERATIONS) \
+	  $(CARGO) test --locked --release --test live random::
 	for version in $(RELEASES); do for replicas in 1 3; do \
-	  $(CARGO) run --locked --release -- conform --random $(RANDOM_CLUSTER_OPERATIONS) --replicas $$replicas \
+	  $(TIDEGATE) conform --random $(RANDOM_CLUSTER_OPERATIONS) --replicas $$replicas \
 	    --against local --server-version $$version || exit 1; \
 	done; done
 	BOLERO_RANDOM_TEST_TIME_MS=$(FUZZ_MS) BOLERO_RANDOM_ITERATIONS=1000000000 \
-	  $(CARGO) test --locked --release --test 'fuzz*'
+	  $(CARGO) test --locked --release --test fuzz
 
-soak-live: ## Every workload with faults against three real servers, REPEATS times; a table, and results/soak-live
-	$(CARGO) run --locked --release -- live \
+soak-timing: ## Also assert on wall time and CPU share; needs an idle machine
+	TIDEGATE_TIMING_CHECKS=1 $(CARGO) test --locked --release --test cli --test live -- --test-threads 1
+
+soak-live: release ## Run each fault workload REPEATS times on three local servers
+	$(TIDEGATE) live \
 	  $(foreach file,$(FAULT_FILES),$(foreach repeat,$(shell seq $(REPEATS)),$(file))) \
 	  --local 3 --out results/soak-live
 
-live-tables: ## Measures workloads/ on real servers, for an hour and a half, and writes docs/live-figures.md
-	TIDEGATE_MEASURE_LIVE=1 TIDEGATE_WRITE_TABLES=1 $(CARGO) test --locked --release --test live_figures
+live-tables: ## Measure workloads/ on local servers and write docs/live-figures.md (90 minutes)
+	$(CARGO) run --locked --release --bin xtask -- live-figures
 
-tables: ## Writes the tables of the documents anew
-	TIDEGATE_WRITE_TABLES=1 $(CARGO) test --locked --release --test leader_changes
+tables: ## Regenerate docs/leader-changes.md
+	$(CARGO) xtask leader-changes
 
-deny: ## The dependency rules by cargo-deny (cargo install cargo-deny --locked)
+deny: ## Check the dependency rules with cargo-deny (cargo install cargo-deny --locked)
 	cargo-deny --locked check bans licenses sources
 
-audit: ## Known security advisories; fetches their database
+audit: ## Check for security advisories (downloads the database)
 	cargo-deny --locked check advisories
