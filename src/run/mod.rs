@@ -17,7 +17,7 @@ pub use error::Error;
 pub use options::RunOptions;
 
 use crate::report::RunResult;
-use crate::scenario::Scenario;
+use crate::scenario::{RunsIn, Scenario};
 
 /// Where a scenario runs.
 #[non_exhaustive]
@@ -44,8 +44,13 @@ pub fn run(
     target: Target<'_>,
     options: RunOptions<'_>,
 ) -> Result<RunResult, Error> {
-    match target {
-        Target::Simulator => simulated::run(scenario, options),
-        Target::Live(cluster) => live::run(scenario, cluster, options),
+    let strict = options.strict;
+    let mut result = match target {
+        Target::Simulator => simulated::run(&scenario.for_world(RunsIn::Sim)?, options),
+        Target::Live(cluster) => live::run(&scenario.for_world(RunsIn::Live)?, cluster, options),
+    }?;
+    if strict {
+        result.fail_on_warnings();
     }
+    Ok(result)
 }
