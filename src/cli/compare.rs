@@ -1,4 +1,4 @@
-//! `tidegate compare`: runs against others, with an exit code for gates.
+//! `tidegate compare`: compares runs with a baseline, with an exit code for CI.
 
 use std::path::{Path, PathBuf};
 
@@ -18,36 +18,37 @@ Examples:
   tidegate compare results/quickstart-sim-seed1 results/quickstart-live-seed1 --out comparison
   tidegate compare main-runs/ branch-runs/ --tolerance 3% --judge throughput,ack-p99 --strict
 
-A side is a result file, the folder of one, or a folder with the folders of several: those are the runs
-of that side. Several runs of each side, made in turn, say how sure a change is; of single runs only
-their own unevenness is known.
+Each side is a result file, its folder, or a folder of such folders. Use several interleaved runs
+per side: single runs cannot show the variance between runs. A candidate is also worse if more of
+its runs fail, do not carry the load or lose acknowledged messages.
 
-Exit codes: 0 nothing that is judged got worse, 1 something did (with --strict: or may have), 2 bad
-usage or a file that is no result, 3 something cannot be written, 129, 130 and 143 ended by a signal.";
+Exit codes: 0 no regression, 1 a regression (with --strict, also an inconclusive comparison),
+2 bad usage or an invalid result, 3 output cannot be written, 129, 130 and 143 ended by a signal.";
 
-/// Hold runs against others: how much changed, how sure that is, and whether it got worse
+/// Compare runs with a baseline and detect regressions
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct CompareArguments {
-    /// What the others are held against: a result, or a folder of results
+    /// The baseline: a result file or a folder of results
     #[arg(value_name = "BASELINE", value_hint = ValueHint::AnyPath)]
     baseline: PathBuf,
-    /// What is held against it
+    /// The results to compare with the baseline
     #[arg(required = true, value_name = "CANDIDATE", value_hint = ValueHint::AnyPath, num_args = 1..MOST_SIDES)]
     candidates: Vec<PathBuf>,
-    /// Changes up to this part do not matter
+    /// Ignore changes up to this size
     #[arg(long, value_name = "PERCENT", default_value = "5%", value_parser = part)]
     tolerance: f64,
-    /// How sure all findings are together
+    /// Joint confidence level of all findings
     #[arg(long, value_name = "PERCENT", default_value = "95%", value_parser = confidence)]
     confidence: f64,
-    /// The figures that decide, separated by commas
-    #[arg(long, value_name = "FIGURE", value_delimiter = ',', value_parser = metric)]
+    /// Comma-separated metrics that decide the outcome (default: throughput with response-p50 and
+    /// response-p99 for open-loop load, otherwise with ack-p50 and ack-p99)
+    #[arg(long, value_name = "METRIC", value_delimiter = ',', value_parser = metric)]
     judge: Vec<String>,
-    /// End with 1 too where it is unclear whether something got worse
+    /// Also exit with 1 if the comparison is inconclusive
     #[arg(long)]
     strict: bool,
-    /// Folder for charts and a page; none are made without
+    /// Write charts and an HTML report to this folder
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     out: Option<PathBuf>,
     /// Print the comparison as JSON
@@ -58,8 +59,7 @@ pub(super) struct CompareArguments {
 /// Runs the command.
 ///
 /// # Errors
-/// Unexpected when a candidate got worse, bad input when a file is no result, surroundings when something
-/// cannot be written.
+/// A candidate regressed, a result file is invalid, or the output cannot be written.
 pub(super) fn run(arguments: &CompareArguments) -> Result<(), Failure> {
     let paths = std::iter::once(&arguments.baseline).chain(&arguments.candidates);
     let sides = std::thread::scope(|scope| {
@@ -114,7 +114,7 @@ fn judge(comparison: &Comparison, strict: bool) -> Result<(), Failure> {
     }
     if strict && !unclear.is_empty() {
         return Err(Failure::Unexpected(format!(
-            "not sure that it is no worse than the baseline: {unclear}"
+            "cannot rule out a regression: {unclear}"
         )));
     }
     Ok(())
@@ -142,12 +142,12 @@ fn write(folder: &Path, comparison: &Comparison, sides: &[&Side]) -> Result<(), 
 
 fn document(comparison: &Comparison) -> String {
     let mut text = serde_json::to_string_pretty(comparison)
-        .expect("comparisons have text keys only, so they can be written");
+        .expect("comparisons have only string keys, so they serialise");
     text.push('\n');
     text
 }
 
-/// The runs behind `path`.
+/// Reads the runs at `path`.
 fn side(path: &Path) -> Result<SideDigest, Failure> {
     let name = path.display().to_string();
     let mut side = SideDigest::new(&name);
@@ -166,26 +166,26 @@ fn side(path: &Path) -> Result<SideDigest, Failure> {
         .ok_or_else(|| Failure::Usage(format!("{name}: contains no runs")))
 }
 
-/// A part of one, written as `5%`.
+/// Parses a percentage such as `5%` into a fraction.
 fn part(text: &str) -> Result<f64, String> {
-    // Without the sign nobody knows whether 0.5 is a half or half a percent.
+    // Without the percent sign, 0.5 would be ambiguous.
     let digits = text
         .strip_suffix('%')
-        .ok_or("no percent sign; allowed are parts such as `5%` or `0.5%`")?;
+        .ok_or("missing percent sign; write for example `5%` or `0.5%`")?;
     let value: f64 = digits
         .trim_end()
         .parse()
-        .map_err(|_| "no number; allowed are parts such as `5%` or `0.5%`".to_owned())?;
+        .map_err(|_| "not a number; write for example `5%` or `0.5%`".to_owned())?;
     let value = value / 100.0;
     if (0.0..1.0).contains(&value) {
         Ok(value)
     } else {
-        Err("out of range; allowed are 0% to below 100%".to_owned())
+        Err("out of range; expected at least 0% and less than 100%".to_owned())
     }
 }
 
 fn confidence(text: &str) -> Result<f64, String> {
-    let allowed = "out of range; allowed are 50% to 99.99%";
+    let allowed = "out of range; expected 50% to 99.99%";
     let value = part(text).map_err(|why| {
         if why.starts_with("out of range") {
             allowed.to_owned()
@@ -206,7 +206,10 @@ fn metric(text: &str) -> Result<String, String> {
     if known.contains(&text) {
         Ok(text.to_owned())
     } else {
-        Err(format!("unknown; allowed are {}", known.join(", ")))
+        Err(format!(
+            "unknown metric; expected one of {}",
+            known.join(", ")
+        ))
     }
 }
 

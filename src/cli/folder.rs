@@ -1,4 +1,4 @@
-//! The folder of the results: how it is called, and that it goes again if nothing came into it.
+//! Result folders: naming, creation, and keeping earlier results.
 
 use std::fmt;
 use std::fs::File;
@@ -13,16 +13,16 @@ use super::Failure;
 use crate::report::{RunLane, Unfinished, World, place, resolved};
 use crate::scenario::{Scenario, config_hash};
 
-/// The result of a run, or of several, in their folder.
+/// The name of the result file in a folder.
 pub(super) const RESULT_FILE: &str = "result.json";
 
-/// What is to run, as far as its folder is called after it.
+/// The properties of a command that determine its default folder.
 pub(super) struct Ran<'a> {
-    /// In which world.
+    /// Simulated or live.
     pub(super) world: World,
-    /// How it is simulated, if it is.
+    /// The lane of a simulated run.
     pub(super) lane: Option<RunLane>,
-    /// Each file, with `--set` done.
+    /// The scenarios, with `--set` applied.
     pub(super) files: &'a [&'a Scenario],
     /// First and last seed of the first file.
     pub(super) seeds: (u64, u64),
@@ -31,12 +31,11 @@ pub(super) struct Ran<'a> {
 }
 
 impl Ran<'_> {
-    /// The folder below `results`, whose WORLD is `live`, `sim`, or `wire` in that lane: `NAME-WORLD-seedN`, `NAME-WORLD-seedsA-B` for several seeds of one
-    /// file, `several-WORLD-DIGITS` for several files.
+    /// The default folder under `results`: `NAME-WORLD-seedN`, `NAME-WORLD-seedsA-B` for several
+    /// seeds, or `several-WORLD-DIGITS` for several files. WORLD is `live`, `sim` or `wire`.
     ///
-    /// With `--set`, eight digits of the configuration hash follow; and eight over the name of the
-    /// file where `results` has the folder already, and in it the result of another file. So only
-    /// what is run again replaces a result.
+    /// With `--set`, eight digits of the config hash are appended. If the folder already holds
+    /// another file's result, eight digits of a hash of the file's path are appended.
     pub(super) fn folder(&self, results: &Path) -> PathBuf {
         let world = place(self.world, self.lane);
         let (first, last) = self.seeds;
@@ -49,8 +48,7 @@ impl Ran<'_> {
                 digits(xxh3_64(all.as_bytes()))
             ));
         };
-        let stem = Path::new(&file.file).file_stem();
-        let stem = stem.map_or_else(|| "run".into(), |stem| stem.to_string_lossy());
+        let stem = stem(&file.file);
         let mut name = if first == last {
             format!("{stem}-{world}-seed{first}")
         } else {
@@ -69,12 +67,21 @@ impl Ran<'_> {
     }
 }
 
+/// The NAME part of a scenario's default folder.
+pub(super) fn stem(file: &str) -> String {
+    let stem = Path::new(file).file_stem();
+    stem.map_or_else(
+        || "run".to_owned(),
+        |stem| stem.to_string_lossy().into_owned(),
+    )
+}
+
 /// The first eight hexadecimal digits of a hash, as results show it.
 fn digits(hash: u64) -> String {
     format!("{:08x}", hash >> 32)
 }
 
-/// Whether the folder has the result of another file than `file`, or of nobody knows what.
+/// Whether the folder holds a result that is unreadable or from a scenario other than `file`.
 fn holds_another(folder: &Path, file: &str) -> bool {
     let Ok(result) = File::open(folder.join(RESULT_FILE)) else {
         return false;
@@ -86,13 +93,13 @@ fn holds_another(folder: &Path, file: &str) -> bool {
     }
 }
 
-/// `./a` is `a`.
+/// Normalises `./a` to `a`.
 fn plain(file: &str) -> PathBuf {
     let parts = Path::new(file).components();
     parts.filter(|part| *part != Component::CurDir).collect()
 }
 
-/// What a result says of the file it comes from.
+/// The fields of a result that name its scenario.
 #[derive(Deserialize)]
 struct Known {
     file: Option<String>,
@@ -100,7 +107,7 @@ struct Known {
     runs: FirstOf,
 }
 
-/// The file of the first of several runs; the others are passed over.
+/// The scenario of a set's first run. The other runs are skipped.
 #[derive(Default)]
 struct FirstOf(Option<String>);
 
@@ -168,7 +175,8 @@ pub(super) fn move_result_aside(folder: &Path) -> Result<PathBuf, Failure> {
     Ok(aside)
 }
 
-fn free_name(numbered: impl Fn(u64) -> PathBuf) -> PathBuf {
+/// The first of `numbered(1)`, `numbered(2)` and so on that does not exist.
+pub(super) fn free_name(numbered: impl Fn(u64) -> PathBuf) -> PathBuf {
     (1..u64::MAX)
         .map(numbered)
         .find(|path| path.symlink_metadata().is_err())
@@ -182,19 +190,19 @@ fn cannot_move(folder: &Path, error: &std::io::Error) -> Failure {
     ))
 }
 
-/// The folder of the results. One that was made for them goes again if nothing came into it.
+/// An output folder. If it was newly created and is still empty, it is removed on drop.
 pub(super) struct Folder {
-    /// Where it is.
+    /// Its path.
     pub(super) path: PathBuf,
-    /// Made for these results.
+    /// Set if the folder was newly created.
     made: Option<Unfinished>,
 }
 
 impl Folder {
-    /// Makes the folder, unless it is there, and finds out whether it can be written.
+    /// Creates the folder if needed and checks that it is writable.
     ///
     /// # Errors
-    /// It cannot be made or written.
+    /// It cannot be created or is not writable.
     pub(super) fn open(path: &Path) -> Result<Self, Failure> {
         let refused = |why: String| {
             Failure::Surroundings(format!(
@@ -204,13 +212,13 @@ impl Folder {
         };
         let is_new = !path.exists();
         if !is_new && !path.is_dir() {
-            return Err(refused("is no folder".to_owned()));
+            return Err(refused("is not a folder".to_owned()));
         }
         let made = is_new.then(|| Unfinished::folder(path)).transpose();
-        // Made first, so that it is taken away again if nothing can be written there.
+        // Construct the guard first, so that the folder is removed if the write test fails.
         let folder = Self {
             path: path.to_owned(),
-            made: made.map_err(|error| refused(format!("cannot be made: {error}")))?,
+            made: made.map_err(|error| refused(format!("cannot be created: {error}")))?,
         };
         tempfile::tempfile_in(path)
             .and_then(|mut file| file.write_all(b"?"))

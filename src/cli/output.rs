@@ -1,6 +1,6 @@
-//! What a command of runs leaves: result file, charts, page, and a table or JSON on stdout.
+//! The output of `sim` and `live`: result file, charts, HTML report, and a table or JSON on stdout.
 //!
-//! Runs are written as they come in, so that any number of them takes no more memory than a few.
+//! Runs are written as they finish, so they do not accumulate in memory.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Seek as _, Write};
@@ -14,26 +14,26 @@ use super::report::{ChartFiles, write_run};
 use super::{print, results};
 use crate::report::{self, AtomicFile, ResultFile, RunResult, SetTable, SetWriter};
 
-/// Failed runs named on the terminal.
+/// The maximum number of failed runs listed on the terminal.
 const SHOWN: usize = 10;
 
-/// How results are told.
+/// Output options.
 pub(super) struct Wanted<'a> {
     /// `--out`.
     pub(super) folder: Option<&'a Path>,
     /// `--json`.
     pub(super) json: bool,
-    /// What is to run: results go to a folder of this name without `--out`.
+    /// Determines the folder without `--out`.
     pub(super) ran: Ran<'a>,
-    /// How many runs there will be.
+    /// The number of runs.
     pub(super) runs: usize,
 }
 
-/// Results on their way out.
+/// Writes a command's results.
 pub(super) struct Output {
-    // Before the folder, which can go only when nothing of a set in work is in it.
+    // Dropped before `folder`, which cannot be removed while it holds a set's temporary file.
     kept: Kept,
-    /// Nothing goes to a folder with `--json` alone.
+    /// `None` with `--json` and no `--out`.
     folder: Option<Folder>,
     json: bool,
     replacement: Replacement,
@@ -91,13 +91,13 @@ enum Kept {
     Several(Box<Several>),
 }
 
-/// A set in work.
+/// A set being written.
 struct Several {
     writer: SetWriter<BufWriter<Spool>>,
     table: SetTable,
 }
 
-/// What finished output leaves.
+/// What was written, for the exit status.
 #[derive(Default)]
 pub(super) struct Written {
     left: Option<String>,
@@ -105,10 +105,10 @@ pub(super) struct Written {
 }
 
 impl Output {
-    /// Makes the folder, and finds out whether it can be written before a long run.
+    /// Creates the folder and checks that it is writable before a long run starts.
     ///
     /// # Errors
-    /// It cannot be made or written.
+    /// It cannot be created or is not writable.
     pub(super) fn open(wanted: &Wanted<'_>) -> Result<Self, Failure> {
         let folder = match (wanted.folder, wanted.json) {
             (None, true) => None,
@@ -141,7 +141,7 @@ impl Output {
         })
     }
 
-    /// Takes the next result.
+    /// Adds the next result.
     ///
     /// # Errors
     /// It cannot be written.
@@ -158,10 +158,10 @@ impl Output {
         Ok(())
     }
 
-    /// Writes what is left to write and tells the user. `partial`: runs are missing.
+    /// Writes the remaining output and prints the summary. `partial` means that runs are missing.
     ///
     /// # Errors
-    /// Something cannot be written; what can be is.
+    /// Some output cannot be written. The rest is still attempted.
     pub(super) fn finish(self, partial: bool) -> Result<Written, Failure> {
         let Self {
             folder,
@@ -174,7 +174,7 @@ impl Output {
             |folder| format!("in {}", folder.path.display()),
         );
         let unexpected = match kept {
-            // Nothing was measured: nothing is left, no folder either.
+            // Without any result, leave nothing behind, not even the folder.
             Kept::One(None) => return Ok(Written::default()),
             Kept::Several(several) if several.writer.runs() == 0 => return Ok(Written::default()),
             Kept::One(Some(result)) => finish_one(folder.as_ref(), replacement, json, result)?,
@@ -186,9 +186,7 @@ impl Output {
             print::out(&format!("\nresults {left}\n"))?;
         }
         Ok(Written {
-            left: Some(format!(
-                "what was measured so far is {left}, marked partial"
-            )),
+            left: Some(format!("the results so far are {left}, marked partial")),
             unexpected,
         })
     }
@@ -206,8 +204,7 @@ fn finish_one(
         vec![result.replay.clone()]
     };
     let table = report::table(&result, print::colour());
-    // The result first: nothing that fails later may cost what was measured. And the user sees it
-    // even where it cannot be written.
+    // Save the result first, so that a later failure cannot lose it. Print it even if saving fails.
     let kept = folder.map_or(Ok(()), |folder| {
         replacement.keep_previous(folder)?;
         ResultFile::Run(result.clone())
@@ -220,8 +217,8 @@ fn finish_one(
     } else {
         table
     };
-    let told = print::out(&text);
-    kept.and(told).map(|()| unexpected)
+    let printed = print::out(&text);
+    kept.and(printed).map(|()| unexpected)
 }
 
 fn finish_several(
@@ -236,7 +233,7 @@ fn finish_several(
     let mut spool = spool
         .into_inner()
         .map_err(|error| cannot(error.into_error()))?;
-    let told = if json {
+    let printed = if json {
         spool
             .rewind()
             .map_err(cannot)
@@ -245,19 +242,19 @@ fn finish_several(
         print::out(&several.table.finish(&summary))
     };
     folder.map_or(Ok(()), |folder| replacement.keep_previous(folder))?;
-    // The file stands whether or not anybody could be told.
+    // Keep the file even if printing failed.
     match spool {
         Spool::Beside(file) => file.commit().map_err(cannot)?,
         Spool::Nameless(_) => {}
     }
-    told.map(|()| summary.replay)
+    printed.map(|()| summary.replay)
 }
 
 impl Written {
-    /// How the command ends; `signal` is the one that ended it early.
+    /// The command's outcome. `signal` is the signal that ended it early, if any.
     ///
     /// # Errors
-    /// The signal, or runs that did not do what their file expects.
+    /// There was a signal, or a run did not meet its expectations.
     pub(super) fn outcome(self, signal: Option<u8>) -> Result<(), Failure> {
         if let Some(number) = signal {
             let left = self.left;
@@ -267,9 +264,9 @@ impl Written {
             return Ok(());
         }
         let mut message = match self.unexpected.len() {
-            1 => "a run did not do what its file expects; it runs again with".to_owned(),
+            1 => "the run did not meet its expectations. To reproduce:".to_owned(),
             count => {
-                format!("{count} runs did not do what their files expect; they run again with")
+                format!("{count} runs did not meet their expectations. To reproduce:")
             }
         };
         for replay in self.unexpected.iter().take(SHOWN) {
@@ -277,7 +274,7 @@ impl Written {
             message.push_str(replay);
         }
         if self.unexpected.len() > SHOWN {
-            message.push_str("\n  and more, named in the result");
+            message.push_str("\n  and more, listed in the result file");
         }
         Err(Failure::Unexpected(message))
     }
@@ -291,7 +288,7 @@ fn cannot_write(folder: Option<&Folder>, error: &io::Error) -> Failure {
     Failure::Surroundings(format!("{what}: cannot be written: {error}"))
 }
 
-/// Where a set is gathered.
+/// The file to which a set is streamed.
 enum Spool {
     Beside(AtomicFile),
     Nameless(File),

@@ -1,4 +1,4 @@
-//! `tidegate report`: charts and one page for each run of some result files.
+//! `tidegate report`: renders stored results as HTML, charts and data files.
 
 use std::path::{Path, PathBuf};
 
@@ -18,34 +18,34 @@ Examples:
   tidegate report results --out pages --charts none
   tidegate report results/quickstart-live-seed1 --data parquet
 
-Pages and charts are named FILE-WORLD-seedN, with a number behind it where there are several of that
-name. stdout is the path of each page, one a line.
+Each run gets one report, named FILE-WORLD-seedN, with a number appended to duplicate names.
+The path of each report is printed on stdout, one per line.
 
-Exit codes: 0 all pages are written, 2 bad usage or a file that is no result, 3 something cannot be
-written, 129, 130 and 143 ended by a signal.";
+Exit codes: 0 success, 2 bad usage or an invalid result, 3 output cannot be written,
+129, 130 and 143 ended by a signal.";
 
-/// Make charts and one self-contained page for each run of some result files
+/// Render stored results as self-contained HTML reports and charts
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct ReportArguments {
-    /// Result files as written by sim and live, the folders that they are in, or a folder of such folders
+    /// Result files from sim or live, their folders, or a folder of such folders
     #[arg(required = true, value_name = "RESULT", value_hint = ValueHint::AnyPath)]
     results: Vec<PathBuf>,
-    /// Folder for pages and charts
+    /// Output folder
     #[arg(long, value_name = "DIR", default_value = "report", value_hint = ValueHint::DirPath)]
     out: PathBuf,
-    /// Chart files to write beside the page, which holds the charts anyhow
+    /// Separate chart files to write; the report always embeds the charts
     #[arg(long, value_enum, value_name = "KIND", default_value_t = ChartFiles::All)]
     charts: ChartFiles,
-    /// Figures over time to write for other tools
+    /// Export the time series for other tools
     #[arg(long, value_enum, value_name = "KIND", default_value_t = DataFiles::None)]
     data: DataFiles,
 }
 
-/// Figures over time to write
+/// Time series formats
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum DataFiles {
-    /// All of them
+    /// Every format
     All,
     /// BASE-series.csv: everything on one time axis
     Csv,
@@ -53,7 +53,7 @@ pub(super) enum DataFiles {
     Parquet,
     /// BASE-latency.hlog: latencies as an HdrHistogram interval log
     Hlog,
-    /// None of them
+    /// No data files
     None,
 }
 
@@ -66,15 +66,15 @@ pub(super) enum ChartFiles {
     Svg,
     /// PNG only
     Png,
-    /// The page alone
+    /// No chart files
     None,
 }
 
-/// Runs the command. Prints the path of each page on stdout.
+/// Runs the command and prints the path of each report on stdout.
 ///
 /// # Errors
-/// Bad input when a file is no result, surroundings when something cannot be written. Everything is
-/// read before anything is written.
+/// A result file is invalid, or the output cannot be written. All input is validated before
+/// anything is written.
 pub(super) fn run(arguments: &ReportArguments) -> Result<(), Failure> {
     // Files are validated now and read again below. A pipe can only be read once, so its runs are kept.
     let mut inputs = Vec::new();
@@ -110,8 +110,8 @@ pub(super) fn run(arguments: &ReportArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes the charts as `BASE-NAME.svg` and `.png`, and last the page as `BASE.html`: who finds the
-/// page finds the charts.
+/// Writes the charts as `BASE-NAME.svg` and `.png`, then `BASE.html`, so that the charts exist once
+/// the page does.
 pub(super) fn write_run(
     run: &RunResult,
     base: &Path,
@@ -138,7 +138,7 @@ pub(super) fn write_run(
     Ok(path)
 }
 
-/// Writes the figures over time as `BASE-series.csv` and the like.
+/// Writes the time series as `BASE-series.csv` and the other requested formats.
 fn write_data(run: &RunResult, base: &Path, kind: DataFiles) -> Result<(), Failure> {
     let cannot = |path: &Path, why: &dyn std::fmt::Display| {
         Failure::Surroundings(format!("cannot write {}: {why}", path.display()))
@@ -158,7 +158,7 @@ fn write_data(run: &RunResult, base: &Path, kind: DataFiles) -> Result<(), Failu
         match latency_log(run).map_err(|why| cannot(&path, &why))? {
             Some(log) => write_atomically(&path, &log).map_err(|why| cannot(&path, &why))?,
             None => print::note(&format!(
-                "{}: an earlier version kept no latencies over time; there is no log",
+                "{}: skipped the latency log: this result has no per-interval histograms",
                 run.file
             )),
         }
@@ -172,13 +172,13 @@ fn with_suffix(base: &Path, suffix: &str) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// `FILE-WORLD-seedN`, as the folder of the run is called.
+/// `FILE-WORLD-seedN`, like the run's default folder.
 fn name_of(run: &RunResult) -> String {
     let stem = stem_of(Path::new(&run.file));
     format!("{stem}-{}-seed{}", place(run.world, run.lane), run.seed)
 }
 
-/// The name of a file without folder and extension, fit for a file name anywhere.
+/// The file stem, reduced to characters that are portable in file names.
 fn stem_of(path: &Path) -> String {
     let stem = path.file_stem().map(|stem| stem.to_string_lossy());
     let safe = |c: char| {
@@ -200,7 +200,7 @@ fn stem_of(path: &Path) -> String {
     }
 }
 
-/// Gives each name once: a second taker gets a number behind it.
+/// Makes names unique by appending a number.
 #[derive(Default)]
 struct Names {
     taken: std::collections::BTreeSet<String>,
@@ -261,7 +261,7 @@ mod tests {
             let page = out.join(format!("steady-sim-seed{page}.html"));
             assert!(page.is_file(), "{}", page.display());
         }
-        // Three pages, and five charts and three files of data each.
+        // Three pages, each with five charts and three data files.
         assert_eq!(out.read_dir().unwrap().count(), 27);
     }
 

@@ -1,4 +1,4 @@
-//! Results of earlier runs that a command is given: files, the folders of such, or a folder of such folders.
+//! Reads stored results: files, their folders, or a folder of such folders.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -33,7 +33,8 @@ pub(super) fn for_each_run(
     Ok(())
 }
 
-/// The result files behind `path`: itself, or those in the folders of a folder without one.
+/// `path` itself or, for a folder without a result, the result files of its subfolders in name
+/// order.
 pub(super) fn files(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     if !path.is_dir() || path.join(RESULT_FILE).exists() {
         return Ok(vec![path.to_owned()]);
@@ -46,16 +47,16 @@ pub(super) fn files(path: &Path) -> Result<Vec<PathBuf>, Failure> {
         if folder.join(RESULT_FILE).is_file() {
             inside.push(folder.join(RESULT_FILE));
         } else if folder.is_dir() {
-            // A run that came to nothing must not go unnoticed.
+            // A run that produced no result must not go unnoticed.
             print::note(&format!(
-                "{} holds no result and is left out",
+                "skipping {}: it contains no result",
                 folder.display()
             ));
         }
     }
     inside.sort_unstable();
     if inside.is_empty() {
-        // Reading it tells what is missing.
+        // Reading it produces the error that names the missing file.
         inside.push(path.to_owned());
     }
     Ok(inside)

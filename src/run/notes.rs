@@ -1,4 +1,4 @@
-//! What a reader of a result should know besides its numbers.
+//! The notes that accompany a result.
 
 use crate::client::BatchEnd;
 use crate::event::Outcome;
@@ -6,19 +6,19 @@ use crate::live::{Ended, LiveOutcome, PublisherFailure, ReadBack};
 use crate::nats::error_code::ErrorCode;
 use crate::sim::SimOutcome;
 
-/// Why a run is partial that a signal ended.
+/// The note for a run ended by a signal.
 pub(super) const BY_SIGNAL: &str = "a signal ended the run";
 
-/// Of a large fleet one trouble hits many: so many publishers that came to grief are named.
-const FAILURES_NAMED: usize = 8;
+/// The maximum number of failed publishers listed, since one fault can affect thousands.
+const MAX_LISTED_FAILURES: usize = 8;
 
-/// What a reader of a simulated result should know.
+/// The notes of a simulated run.
 pub(super) fn sim_notes(outcome: &SimOutcome) -> Vec<String> {
     let by_signal = outcome.partial.then(|| BY_SIGNAL.to_owned());
     let excused = outcome.seen.findings.excused.first().map(|first| {
         format!(
-            "promises of RAFT were broken because machines lost power and disk.sync = \"never\" let \
-             them keep entries unsynced, which is no violation; the first: {}: {}",
+            "Raft guarantees did not hold because servers lost power with unsynced entries. This \
+             is not a violation, since disk.sync = \"never\" permits it. First finding: {}: {}",
             first.judge, first.message
         )
     });
@@ -27,30 +27,31 @@ pub(super) fn sim_notes(outcome: &SimOutcome) -> Vec<String> {
     let unheard = match unheard.map(|ending| ending.batches).sum::<u64>() {
         0 => None,
         batches => Some(format!(
-            "{batches} batches met a moment in which nobody took their messages; a publisher whose first \
-             message of a batch finds nobody goes no further"
+            "{batches} batches ended with no responders; a publisher stops if the first message \
+             of a batch has no responders"
         )),
     };
     let notes = by_signal.into_iter().chain(excused);
     notes.chain(unheard).collect()
 }
 
-/// What a reader of a live result should know.
+/// The notes of a live run.
 pub(super) fn notes(outcome: &LiveOutcome) -> Vec<String> {
     let mut notes = vec![format!(
         "nats-server {} at {}",
         outcome.server_version, outcome.servers
     )];
     notes.extend(outcome.notes.iter().cloned());
-    let named = outcome.failures.iter().take(FAILURES_NAMED);
+    let named = outcome.failures.iter().take(MAX_LISTED_FAILURES);
     notes.extend(named.map(failure_note));
-    let more = outcome.failures.len().saturating_sub(FAILURES_NAMED);
-    notes.extend((more > 0).then(|| {
-        format!("{more} more publishers came to grief; batches by ending, and errors, tell how")
-    }));
+    let more = outcome.failures.len().saturating_sub(MAX_LISTED_FAILURES);
+    notes.extend(
+        (more > 0)
+            .then(|| format!("{more} more publishers failed; see the batch outcomes and errors")),
+    );
     match outcome.ended {
         Ended::Complete => {}
-        Ended::TimeLimit => notes.push("the time limit of the file ended the run".to_owned()),
+        Ended::TimeLimit => notes.push("the scenario's time limit ended the run".to_owned()),
         Ended::Signal(_) => notes.push(BY_SIGNAL.to_owned()),
     }
     notes.push(match &outcome.read_back {
@@ -62,7 +63,7 @@ pub(super) fn notes(outcome: &LiveOutcome) -> Vec<String> {
     notes
 }
 
-/// How a publisher came to grief, with the code and what its client said.
+/// Describes a publisher's failure, with the error code and the client's message.
 fn failure_note(failure: &PublisherFailure) -> String {
     let BatchEnd {
         outcome,
@@ -71,13 +72,13 @@ fn failure_note(failure: &PublisherFailure) -> String {
         detail,
     } = &failure.end;
     let what = match outcome {
-        Outcome::TimedOut => "gave up: no reply came within its ack timeout",
-        Outcome::Refused => "was refused its batch by the server",
-        Outcome::NoResponders => "found nobody who takes its messages",
-        Outcome::ClientError => "was stopped by an error of its client",
+        Outcome::TimedOut => "timed out: no reply within its ack timeout",
+        Outcome::Refused => "had its batch rejected by the server",
+        Outcome::NoResponders => "got no responders",
+        Outcome::ClientError => "failed with a client error",
         Outcome::EndedByServer => "had its batch ended by the server",
         Outcome::Interrupted => "was interrupted",
-        Outcome::Abandoned => "left its batch",
+        Outcome::Abandoned => "abandoned its batch",
         Outcome::Committed => "committed its batch",
     };
     let mut note = format!(
@@ -94,12 +95,12 @@ fn failure_note(failure: &PublisherFailure) -> String {
     }
     note.push_str(&format!("; acknowledged up to message {acknowledged}"));
     if !detail.is_empty() {
-        note.push_str(&format!("; the client says \"{detail}\""));
+        note.push_str(&format!("; the client reported \"{detail}\""));
     }
     note
 }
 
-/// What the stream has, and whether it is what publishers were told.
+/// Describes the stream's contents and whether they match the replies that publishers received.
 fn read_back_note(found: &ReadBack) -> String {
     let findings = found.findings.len() as u64 + found.more_findings;
     let mut note = format!(
@@ -109,45 +110,43 @@ fn read_back_note(found: &ReadBack) -> String {
     if !found.complete || found.foreign > 0 || found.evicted > 0 {
         let by_probes = match found.probes_are_known {
             true => "",
-            false => ", those that probes removed among them: the run ended before that was told",
+            false => " (including removals by probes, which were unconfirmed when the run ended)",
         };
         note.push_str(&format!(
-            "; {} messages of others, {} gone again when the stream was read, by a limit, a purge or a \
+            "; {} messages from other clients, {} removed before read-back by a limit, purge or \
              delete{by_probes}",
             found.foreign, found.evicted
         ));
     }
     if !found.loss_is_known {
-        note.push_str("; so nobody knows which of the missing ones are lost");
+        note.push_str("; loss cannot be distinguished from removal");
     }
     if found.only_counted > 0 {
         note.push_str(&format!(
-            "; {} too short to name themselves are counted by subject",
+            "; {} messages too short to carry an ID were counted by subject",
             found.only_counted
         ));
     }
     if found.false_gaps > 0 {
         note.push_str(&format!(
-            "; gaps that are none were told to {} of the batches, as a leader does that stood still or was cut \
-             off (server bug deposed-leader-speaks)",
+            "; {} batches received false gap reports from a stale leader (server bug deposed-leader-speaks)",
             found.false_gaps
         ));
     }
     if found.unheard_gaps > 0 {
         note.push_str(&format!(
-            "; some of that was not told to {} of the batches: a connection was lost meanwhile, and a gap is \
-             told once",
+            "; {} batches missed a gap report: it is sent only once, and their connection was down",
             found.unheard_gaps
         ));
     }
     match findings {
         0 if found.unheard_gaps > 0 => {
-            note.push_str("; all else agrees with what publishers were told");
+            note.push_str("; otherwise consistent with the replies to publishers");
         }
-        0 => note.push_str("; this agrees with what publishers were told"),
-        1 => note.push_str("; 1 contradiction to what publishers were told"),
+        0 => note.push_str("; consistent with the replies to publishers"),
+        1 => note.push_str("; 1 inconsistency with the replies to publishers"),
         _ => note.push_str(&format!(
-            "; {findings} contradictions to what publishers were told"
+            "; {findings} inconsistencies with the replies to publishers"
         )),
     }
     note
@@ -175,20 +174,20 @@ mod tests {
         };
         assert_eq!(
             note(Outcome::TimedOut, 0, ""),
-            "publisher 3 (late) gave up: no reply came within its ack timeout; acknowledged up to \
+            "publisher 3 (late) timed out: no reply within its ack timeout; acknowledged up to \
              message 40"
         );
         let refused = note(Outcome::Refused, 10_211, "");
         assert!(
             refused.starts_with(
-                "publisher 3 (late) was refused its batch by the server (error 10211, "
+                "publisher 3 (late) had its batch rejected by the server (error 10211, "
             ),
             "{refused}"
         );
         let broken = note(Outcome::ClientError, 503, "broken pipe");
         assert!(
-            broken.contains("error of its client (status 503)")
-                && broken.ends_with("the client says \"broken pipe\""),
+            broken.contains("client error (status 503)")
+                && broken.ends_with("the client reported \"broken pipe\""),
             "{broken}"
         );
     }

@@ -44,7 +44,7 @@ pub(super) fn record(
     }
 }
 
-/// The server's side of a live run, which no event tells while it happens.
+/// Adds the server-side outcomes of a live run, which are only known after read-back.
 pub(super) fn add_read_back(found: &ReadBack, end: Time, seen: &mut Observations) {
     let totals = &mut seen.summary.totals;
     let known = |messages: u64| found.loss_is_known.then_some(messages);

@@ -1,4 +1,4 @@
-//! What is told of the requests of probes: whether they were as fast as expected, and their rows.
+//! API probe results: the check of `expect.api_latency`, and table rows.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,11 +9,11 @@ use super::text::{count, duration, error_code, printable};
 use tidegate_observe::measure::{ApiCalls, Distribution};
 use tidegate_scenario::Expect;
 
-/// The bound of ADR-50 for calls of the API, in nanoseconds: "Realistically we can't have those take more
-/// than 2 seconds" ("Flow Control").
+/// ADR-50's bound on API calls, in nanoseconds: "Realistically we can't have those take more than 2
+/// seconds" ("Flow Control").
 pub(super) const BOUND_NS: u64 = 2_000_000_000;
 
-/// What of `expect.api_latency` was not met, in words.
+/// Describes each way in which `expect.api_latency` was not met.
 pub(super) fn unmet(
     expect: &Expect,
     latencies: &BTreeMap<String, Distribution>,
@@ -60,7 +60,7 @@ fn times(number: u64) -> String {
     }
 }
 
-/// A row for each operation, under the heads of `rows::QUANTILES`.
+/// One row per operation, with the columns of `rows::QUANTILES`.
 pub(super) fn rows(result: &RunResult) -> Vec<String> {
     let nothing = Distribution::default();
     let calls = result.api_calls.iter();
@@ -77,7 +77,7 @@ pub(super) fn rows(result: &RunResult) -> Vec<String> {
         .collect()
 }
 
-/// How requests fared: `20 answered`, and whatever else became of some.
+/// Summarises request outcomes: `20 answered`, followed by any failures.
 pub(super) fn fates(calls: &ApiCalls) -> String {
     let mut text = format!("{} answered", count(calls.answered));
     for (code, refused) in &calls.refused {
@@ -92,7 +92,7 @@ pub(super) fn fates(calls: &ApiCalls) -> String {
         let unsent = count(wanted - calls.asked);
         let _ = write!(
             text,
-            " ({unsent} never sent: no message of its own to ask for)"
+            " ({unsent} never sent: the probe had no message to request)"
         );
     }
     text
@@ -146,7 +146,7 @@ mod tests {
             refused: BTreeMap::new(),
             unanswered: 5,
         };
-        let told = "2 answered, 5 unanswered (4 never sent: no message of its own to ask for)";
+        let told = "2 answered, 5 unanswered (4 never sent: the probe had no message to request)";
         assert_eq!(fates(&calls), told);
     }
 

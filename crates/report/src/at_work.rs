@@ -1,4 +1,4 @@
-//! When the faults of a run were at work: as they fired and ended, and where that was not told as the file says.
+//! When each fault was active: as recorded, or failing that, as configured.
 
 use super::RunResult;
 use tidegate_observe::measure::FaultTimes;
@@ -6,12 +6,12 @@ use tidegate_scenario::{Fault, FaultAction};
 
 /// A fault that fired.
 pub(super) struct AtWork<'r> {
-    /// Number of the fault, from 0 in the order of the file.
+    /// The fault's zero-based index in the scenario.
     pub(super) number: u32,
     pub(super) fault: &'r Fault,
-    /// The first moments at which it struck; none for one that lasts, but for each restart of a rolling one.
+    /// Its first timestamps. Empty for a lasting fault, except for the steps of a rolling restart.
     pub(super) moments: &'r [u64],
-    /// The span in which it lasted, or in which it struck after those moments.
+    /// The period for which it lasted, or kept firing after those timestamps.
     pub(super) span: Option<(u64, u64)>,
 }
 
@@ -39,10 +39,10 @@ pub(super) fn faults_at_work(result: &RunResult) -> Vec<AtWork<'_>> {
     fired.collect()
 }
 
-/// When a fault that lasts was over, at the latest at the end of the run.
+/// When a lasting fault ended, capped at the end of the run.
 fn over(fault: &Fault, times: &FaultTimes, end: u64) -> u64 {
     let planned = match fault.down_for {
-        // The last server was up again then.
+        // The time at which the last server came back up.
         Some(down_for) => Some(times.last_ns.saturating_add(down_for.0.as_nanos())),
         None => fault.until.map(|until| until.0.as_nanos()),
     };
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
     use crate::empty_record;
 
-    /// The first fault of a run of 10 s, which fired as `times` says.
+    /// The activity of a fault that fired at `times` in a 10 s run.
     fn at_work(fault: serde_json::Value, times: FaultTimes) -> (Vec<u64>, Option<(u64, u64)>) {
         let mut record = empty_record();
         record.settings.faults = vec![serde_json::from_value(fault).unwrap()];

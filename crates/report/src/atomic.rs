@@ -1,4 +1,4 @@
-//! Files that are whole or not there: written under a temporary name, then renamed.
+//! Atomic file writes: write under a temporary name, then rename.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -8,9 +8,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tempfile::NamedTempFile;
 
-/// A file in work. Dropped before [`AtomicFile::commit`] it leaves nothing behind.
+/// A file being written. Dropping it before [`AtomicFile::commit`] leaves nothing behind.
 ///
-/// A device, a pipe or the like is written to as it is: a rename would put a file in its place.
+/// Devices and pipes are written directly, because a rename would replace them with a regular file.
 #[derive(Debug)]
 pub struct AtomicFile {
     path: PathBuf,
@@ -24,10 +24,10 @@ enum Kind {
 }
 
 impl AtomicFile {
-    /// A file that is to be at `path`; folders on the way are made.
+    /// Starts writing the file for `path`, creating parent folders.
     ///
     /// # Errors
-    /// When the folder cannot be made, or nothing can be written there.
+    /// The folder cannot be created or is not writable.
     pub fn create(path: &Path) -> io::Result<Self> {
         let kind = match std::fs::metadata(path) {
             Ok(there) if there.is_dir() => return Err(io::ErrorKind::IsADirectory.into()),
@@ -40,10 +40,10 @@ impl AtomicFile {
         })
     }
 
-    /// Puts the file in its place. An old file stands untouched until then.
+    /// Moves the file into place. An existing file is untouched until then.
     ///
     /// # Errors
-    /// When what was written does not reach the disk, or the file cannot be renamed.
+    /// The file cannot be synced or renamed.
     pub fn commit(self) -> io::Result<()> {
         match self.kind {
             Kind::Temporary(file) => {
@@ -84,35 +84,34 @@ impl Seek for AtomicFile {
     }
 }
 
-/// Writes `bytes` to `path` in one step.
+/// Writes `bytes` to `path` atomically.
 ///
 /// # Errors
-/// When the folder cannot be made or the file not written; an old file then stands untouched.
+/// The folder cannot be created or the file cannot be written. An existing file is then untouched.
 pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = AtomicFile::create(path)?;
     file.write_all(bytes)?;
     file.commit()
 }
 
-/// What is there only until something is done. A process that ends in the middle takes it away.
+/// The paths to remove if the process has to exit abruptly.
 static UNFINISHED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 fn unfinished() -> MutexGuard<'static, BTreeSet<PathBuf>> {
     UNFINISHED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A file in work, or a folder that is nothing yet: [`discard_unfinished`] removes it while this
-/// lives.
+/// Registers an incomplete file or a new folder with [`discard_unfinished`] until dropped.
 #[derive(Debug)]
 pub struct Unfinished(PathBuf);
 
 impl Unfinished {
-    /// Makes the folder `path`, in work from here on.
+    /// Creates and registers the folder `path`.
     ///
     /// # Errors
-    /// It cannot be made.
+    /// The folder cannot be created.
     pub fn folder(path: &Path) -> io::Result<Self> {
-        // Locked, so that no signal comes between the folder and its mark.
+        // Hold the lock so that signal cleanup cannot run between creation and registration.
         let mut marks = unfinished();
         std::fs::create_dir_all(path)?;
         marks.insert(path.to_owned());
@@ -126,8 +125,8 @@ impl Drop for Unfinished {
     }
 }
 
-/// Removes every file in work, and every folder in work with nothing in it: for a process that ends
-/// at once. Nobody can finish or begin a file while what is returned lives.
+/// Removes all incomplete files and empty new folders before an abrupt exit. No file can be started
+/// or committed while the returned guard lives.
 pub fn discard_unfinished() -> impl Drop {
     let paths = unfinished();
     remove(&paths);
@@ -135,7 +134,7 @@ pub fn discard_unfinished() -> impl Drop {
 }
 
 fn remove(paths: &BTreeSet<PathBuf>) {
-    // Files first: a folder goes only when it is empty.
+    // Remove files first, since only empty folders can be removed.
     for path in paths {
         let _ = std::fs::remove_file(path);
     }
@@ -144,7 +143,7 @@ fn remove(paths: &BTreeSet<PathBuf>) {
     }
 }
 
-/// A file under a temporary name; dropped, it goes.
+/// A temporary file that is deleted on drop.
 #[derive(Debug)]
 pub(super) struct Temporary {
     file: NamedTempFile,
@@ -152,18 +151,18 @@ pub(super) struct Temporary {
 }
 
 impl Temporary {
-    /// Where it is.
+    /// Its path.
     pub(super) fn path(&self) -> &Path {
         self.file.path()
     }
 
-    /// Gives it its name.
+    /// Renames the file to `path`.
     ///
     /// # Errors
-    /// It cannot be renamed.
+    /// The rename fails.
     pub(super) fn persist(self, path: &Path) -> io::Result<()> {
         let Self { file, mark } = self;
-        // Locked, so that it is either finished or taken away.
+        // Hold the lock so that the rename cannot race with signal cleanup.
         let locked = unfinished();
         let done = file.persist(path);
         drop(locked);
@@ -172,7 +171,7 @@ impl Temporary {
     }
 }
 
-/// A temporary file in the folder of `path`, which is made if need be.
+/// Creates a temporary file next to `path`, creating the folder if needed.
 pub(super) fn temporary_beside(path: &Path, suffix: &str) -> io::Result<Temporary> {
     let folder = match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
@@ -180,11 +179,10 @@ pub(super) fn temporary_beside(path: &Path, suffix: &str) -> io::Result<Temporar
     };
     let mut builder = tempfile::Builder::new();
     builder.prefix(".tidegate-").suffix(suffix);
-    // A temporary file is its owner's alone by default; a result is an ordinary file.
+    // Temporary files are owner-only by default, but a result should get normal permissions.
     #[cfg(unix)]
     builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o666));
-    // Locked, so that no signal comes between the file and its mark, and none takes the folder away that is
-    // made again here.
+    // Hold the lock so that signal cleanup can neither miss the file nor remove its folder.
     let mut marks = unfinished();
     std::fs::create_dir_all(folder)?;
     let file = builder.tempfile_in(folder)?;
@@ -225,7 +223,7 @@ mod tests {
     fn what_is_in_work_can_be_taken_away_at_once() {
         let folder = tempfile::tempdir().unwrap();
         let (path, empty) = (folder.path().join("file"), folder.path().join("empty"));
-        // Of all the marks of this process, those of this test.
+        // The registry is shared by the process, so select this test's paths.
         let marks = || -> BTreeSet<PathBuf> {
             let all = unfinished();
             let ours = all.iter().filter(|path| path.starts_with(folder.path()));
@@ -248,7 +246,7 @@ mod tests {
     #[test]
     fn what_is_no_ordinary_file_stays_what_it_is() {
         use std::os::unix::fs::FileTypeExt as _;
-        // A socket cannot be opened as a file, so it is an error; above all it is not replaced.
+        // Opening a socket as a file fails, and it must not be replaced.
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("socket");
         let _listener = std::os::unix::net::UnixListener::bind(&path).unwrap();

@@ -1,6 +1,6 @@
-//! Result files: written whole or not at all, read back strictly.
+//! Result files: written atomically and validated when read.
 //!
-//! A file holds one run, or several with a summary over them.
+//! A file contains one run, or a set of runs with a summary.
 
 use std::fmt;
 use std::io::{self, BufReader, Read};
@@ -18,7 +18,7 @@ use tidegate_scenario::{InputError, Settings};
 /// Larger files are streamed. Smaller ones are parsed whole, which locates errors more precisely.
 const STREAM_FROM_BYTES: u64 = 4 << 20;
 
-/// What a result file holds.
+/// The contents of a result file.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 #[serde(untagged)]
 pub enum ResultFile {
@@ -37,7 +37,7 @@ impl ResultFile {
         }
     }
 
-    /// The runs themselves.
+    /// Converts the file into its runs.
     pub fn into_runs(self) -> Vec<RunResult> {
         match self {
             Self::Run(run) => vec![*run],
@@ -45,26 +45,28 @@ impl ResultFile {
         }
     }
 
-    /// The file as JSON, with a line end.
+    /// The file as JSON, with a trailing newline.
     pub fn to_json(&self) -> String {
         let mut text = serde_json::to_string_pretty(self)
-            .expect("results have text keys only, so they can be written");
+            .expect("results have only string keys, so they serialise");
         text.push('\n');
         text
     }
 
-    /// Writes the file under a temporary name and renames it.
+    /// Writes the file atomically.
     ///
     /// # Errors
-    /// When the folder cannot be made or the file not written; the old file then stands untouched.
+    /// The folder cannot be created or the file cannot be written. An existing file is then
+    /// untouched.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         write_atomically(path, self.to_json().as_bytes())
     }
 
-    /// Reads what [`ResultFile::write`] wrote; `file` is what errors call it.
+    /// Parses what [`ResultFile::write`] wrote; `file` is its name in errors. Warnings and other
+    /// derived fields are filled in for older results.
     ///
     /// # Errors
-    /// When the text is no JSON, no result, or of a newer format.
+    /// The text is not JSON, is not a valid result, or has a newer format.
     pub fn parse(file: &str, text: &str) -> Result<Self, InputError> {
         let error = |line: usize, message: String| InputError {
             file: file.to_owned(),
@@ -72,20 +74,24 @@ impl ResultFile {
             key: None,
             message,
         };
-        let value: Value = serde_json::from_str(text)
-            .map_err(|why| error(why.line(), format!("no JSON: {}", without_place(&why))))?;
+        let value: Value = serde_json::from_str(text).map_err(|why| {
+            error(
+                why.line(),
+                format!("invalid JSON: {}", without_position(&why)),
+            )
+        })?;
         check_format(&value).map_err(|message| InputError {
             key: Some("format".to_owned()),
             ..error(0, message)
         })?;
-        // Read from the text again, so that an error has its line.
+        // Parse the text again so that errors have line numbers.
         let read = if value.get("runs").is_some() {
             serde_json::from_str(text).map(|set| Self::Set(Box::new(set)))
         } else {
             serde_json::from_str(text).map(|run| Self::Run(Box::new(run)))
         };
         let mut result = read.map_err(|why| {
-            let message = format!("no result of tidegate: {}", without_place(&why));
+            let message = format!("not a tidegate result: {}", without_position(&why));
             error(why.line(), message)
         })?;
         let mut loader = Loader::new(file);
@@ -141,7 +147,7 @@ impl ResultFile {
                 (_, Some(failure)) => return Err(failure),
                 (Ok(rest), None) => rest.to_string(),
                 (Err(why), None) => {
-                    let message = format!("not a tidegate result: {}", without_place(&why));
+                    let message = format!("not a tidegate result: {}", without_position(&why));
                     let line = Some(why.line()).filter(|line| *line > 0);
                     return Err(InputError {
                         line,
@@ -243,15 +249,15 @@ impl<'de, E: From<InputError>> Visitor<'de> for &mut RunStream<'_, E> {
     }
 }
 
-/// `format` must be there and one that this version reads.
+/// Checks that `format` is present and supported.
 fn check_format(value: &Value) -> Result<(), String> {
     let format = value
         .get("format")
         .and_then(Value::as_u64)
-        .ok_or("missing; a result of tidegate has `\"format\": 1`")?;
+        .ok_or("missing; a tidegate result has `\"format\": 1`")?;
     match u32::try_from(format) {
         Ok(1..=FORMAT) => Ok(()),
-        Ok(0) => Err("0 is no format; the first is 1".to_owned()),
+        Ok(0) => Err("0 is not a valid format; the first is 1".to_owned()),
         _ => Err(format!(
             "{format} is newer than this tidegate ({}), which reads up to {FORMAT}",
             env!("CARGO_PKG_VERSION")
@@ -260,7 +266,7 @@ fn check_format(value: &Value) -> Result<(), String> {
 }
 
 /// The message of a JSON error without the line and column that it ends with.
-fn without_place(error: &serde_json::Error) -> String {
+fn without_position(error: &serde_json::Error) -> String {
     let text = error.to_string();
     match text.rfind(" at line ") {
         Some(end) => text[..end].to_owned(),
@@ -297,19 +303,19 @@ mod tests {
     fn what_is_no_result_is_refused_with_its_place() {
         let whole = ResultFile::Run(Box::new(result())).to_json();
         let cases = [
-            ("", "r.json:1: no JSON: EOF while parsing a value"),
-            ("{\n]", "r.json:2: no JSON: key must be a string"),
+            ("", "r.json:1: invalid JSON: EOF while parsing a value"),
+            ("{\n]", "r.json:2: invalid JSON: key must be a string"),
             (
                 "{}",
-                "r.json: format: missing; a result of tidegate has `\"format\": 1`",
+                "r.json: format: missing; a tidegate result has `\"format\": 1`",
             ),
             ("[]", "r.json: format: missing"),
-            ("{\"format\": 0}", "r.json: format: 0 is no format"),
+            ("{\"format\": 0}", "r.json: format: 0 is not a valid format"),
             ("{\"format\": 2}", "r.json: format: 2 is newer than"),
             ("{\"format\": 99999999999}", "is newer than"),
             (
                 "{\"format\": 1}",
-                "r.json:1: no result of tidegate: missing",
+                "r.json:1: not a tidegate result: missing",
             ),
         ];
         for (text, part) in cases {

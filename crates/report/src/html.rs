@@ -1,7 +1,6 @@
-//! One self-contained page for one run: verdict, figures, charts, settings, and the result itself.
+//! The self-contained HTML report of a run: verdict, metrics, charts, settings and the result file.
 //!
-//! Nothing is loaded from anywhere, no script runs, and every text that did not come from tidegate
-//! is escaped.
+//! The page loads nothing, runs no scripts and escapes all untrusted text.
 
 use std::fmt::Write as _;
 
@@ -11,25 +10,25 @@ use base64::engine::general_purpose::STANDARD;
 use super::api::fates;
 use super::chart::{self, ChartError};
 use super::rows::{
-    QUANTILES, UNKNOWN, flows, generator_rows, headline_latency, headline_rate, notes,
-    objectives_met, quantiles, seconds, server_rows, socket_apart, total_rows, warnings,
+    QUANTILES, UNKNOWN, distinct_socket_latency, flows, generator_rows, headline_latency,
+    headline_rate, notes, objectives_met, quantiles, seconds, server_rows, total_rows, warnings,
 };
 use super::text::{byte_rate, count, duration, escape_html, mebibytes, percent, short};
 use super::verdict::{is_open, word};
 use super::{ResultFile, RunLane, RunResult, Verdict, World};
 use tidegate_observe::measure::Distribution;
 
-/// The page holds what it needs: looks, and data for the download. Everything else is refused, so
-/// that no foreign text could load or run anything even if it were not escaped.
+/// Allows only inline styles and data URLs, so that untrusted text could not load or run anything
+/// even if it were not escaped.
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; base-uri 'none'; form-action 'none'";
 /// The style sheet of every HTML report.
 pub const STYLE: &str = include_str!("../assets/report.css");
 static HOW_TO_READ: &str = include_str!("../assets/how-to-read.html");
 
-/// Ranges of lost messages that a page tells.
+/// The maximum number of lost ranges listed.
 const LOST_RANGES: usize = 20;
 
-/// Adds to a page; writing to memory does not fail.
+/// Appends to a page. Writing to a string cannot fail.
 macro_rules! put {
     ($page:expr, $($part:tt)*) => {{
         let _ = write!($page, $($part)*);
@@ -37,7 +36,7 @@ macro_rules! put {
 }
 pub(super) use put;
 
-/// Begins a page: `title` is escaped already.
+/// Starts a page. `title` must already be escaped.
 pub(super) fn open(page: &mut String, title: &str) {
     page.push_str("<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n");
     page.push_str("<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n");
@@ -56,17 +55,17 @@ pub(super) fn close(page: &mut String) {
     page.push_str("</main>\n</body>\n</html>\n");
 }
 
-/// The page of a run.
+/// Renders a run as HTML.
 ///
 /// # Errors
-/// When a chart cannot be drawn.
+/// A chart cannot be drawn.
 pub fn page(result: &RunResult) -> Result<String, ChartError> {
     let mut page = String::with_capacity(256 << 10);
     let title = format!(
         "{}, seed {}: {}",
         escape_html(&result.file),
         result.seed,
-        told(result)
+        outcome(result)
     );
     open(&mut page, &title);
     head(&mut page, result);
@@ -81,7 +80,7 @@ pub fn page(result: &RunResult) -> Result<String, ChartError> {
     totals(&mut page, result);
     violations(&mut page, result);
     lost_ranges(&mut page, result);
-    happenings(&mut page, result);
+    timeline(&mut page, result);
     settings(&mut page, result);
     page.push_str(HOW_TO_READ);
     whole_result(&mut page, result);
@@ -112,8 +111,8 @@ fn head(page: &mut String, result: &RunResult) {
     );
 }
 
-/// The verdict, and that a run ended early.
-fn told(result: &RunResult) -> String {
+/// The verdict, qualified by warnings, unmet expectations or an early end.
+fn outcome(result: &RunResult) -> String {
     match (is_open(result), result.partial) {
         (true, _) => "partial".to_owned(),
         (false, true) => format!("{}, partial", word(result.verdict)),
@@ -127,26 +126,24 @@ fn told(result: &RunResult) -> String {
     }
 }
 
-/// The box on top: what came out, why, and how to see it again.
+/// The top box: the verdict, its reasons and the command to reproduce the run.
 fn verdict(page: &mut String, result: &RunResult) {
     let (tone, said) = match (result.expected, result.verdict) {
         (true, Verdict::Pass) if !result.warnings.is_empty() => ("notable", ""),
-        (true, Verdict::Pass) => ("good", "as the file expects"),
-        (true, Verdict::Violation | Verdict::Stall | Verdict::Failed) => {
-            ("notable", "as the file expects")
-        }
-        (false, _) if is_open(result) => ("bad", "nothing wrong was seen until the run ended"),
-        (false, _) => ("bad", "not as the file expects"),
+        (true, Verdict::Pass) => ("good", "as expected"),
+        (true, Verdict::Violation | Verdict::Stall | Verdict::Failed) => ("notable", "as expected"),
+        (false, _) if is_open(result) => ("bad", "no failures before the run ended"),
+        (false, _) => ("bad", "expectations not met"),
     };
     put!(
         page,
         "<section class=\"verdict {tone}\">\n<strong>{}</strong> {said}\n",
-        told(result)
+        outcome(result)
     );
     if result.partial {
         page.push_str(
-            "<p>The run ended early: by its time limit, a signal, or a failure around it. What \
-             follows was measured up to then.</p>\n",
+            "<p>The time limit, a signal or an environment failure ended the run early. The \
+             results cover the time until then.</p>\n",
         );
     }
     list(page, result.unmet.iter().map(|unmet| escape_html(unmet)));
@@ -172,7 +169,7 @@ fn verdict(page: &mut String, result: &RunResult) {
     if !result.expected || result.verdict != Verdict::Pass {
         put!(
             page,
-            "<p>See it again:</p>\n<pre>{}</pre>\n",
+            "<p>To reproduce:</p>\n<pre>{}</pre>\n",
             escape_html(&result.replay)
         );
     }
@@ -180,7 +177,7 @@ fn verdict(page: &mut String, result: &RunResult) {
     list(page, notes(result).map(|note| escape_html(&note)));
 }
 
-/// A list of escaped texts, if there are any.
+/// Appends a list of already escaped items, unless it is empty.
 pub(super) fn list(page: &mut String, items: impl Iterator<Item = String>) {
     let mut items = items.peekable();
     if items.peek().is_none() {
@@ -235,7 +232,7 @@ fn cards(page: &mut String, result: &RunResult) {
 }
 
 fn latencies(page: &mut String, result: &RunResult) {
-    page.push_str("<h2>Latencies</h2>\n<div class=\"scroll\"><table>\n<tr><th>what</th>");
+    page.push_str("<h2>Latencies</h2>\n<div class=\"scroll\"><table>\n<tr><th>metric</th>");
     for name in ["count"].iter().chain(&QUANTILES) {
         put!(page, "<th class=\"number\">{name}</th>");
     }
@@ -258,20 +255,20 @@ fn latencies(page: &mut String, result: &RunResult) {
     };
     row("ack latency, from send", &result.ack_latency_ns);
     let socket = result.socket_latency_ns.as_ref();
-    if let Some(socket) = socket_apart(&result.ack_latency_ns, socket) {
+    if let Some(socket) = distinct_socket_latency(&result.ack_latency_ns, socket) {
         row("ack latency, at the socket", socket);
     }
     row(
         "response time, from the intended start",
         result.response_time(),
     );
-    row("wait at a shut gate", &result.stall_time_ns.waits);
+    row("wait on a full window", &result.stall_time_ns.waits);
     if result.groups.len() > 1 {
         for group in &result.groups {
             let name = escape_html(&group.name);
             row(&format!("{name}: ack latency"), &group.ack_latency_ns);
             let socket = group.socket_latency_ns.as_ref();
-            if let Some(socket) = socket_apart(&group.ack_latency_ns, socket) {
+            if let Some(socket) = distinct_socket_latency(&group.ack_latency_ns, socket) {
                 row(&format!("{name}: ack latency, at the socket"), socket);
             }
             row(&format!("{name}: response time"), &group.response_time_ns);
@@ -322,7 +319,7 @@ fn violations(page: &mut String, result: &RunResult) {
     if !result.violations.is_empty() {
         page.push_str(
             "<h2>Violations</h2>\n<div class=\"scroll\"><table>\n<tr><th>at</th><th>judge</th>\
-             <th>clause</th><th>publisher</th><th>batch</th><th>what</th></tr>\n",
+             <th>clause</th><th>publisher</th><th>batch</th><th>details</th></tr>\n",
         );
         let known = |number: Option<u32>| number.map_or_else(|| "–".to_owned(), |n| n.to_string());
         for violation in &result.violations {
@@ -342,7 +339,7 @@ fn violations(page: &mut String, result: &RunResult) {
     }
     if !result.stalls.is_empty() {
         page.push_str(
-            "<h2>Stalls</h2>\n<div class=\"scroll\"><table>\n<tr><th>found at</th>\
+            "<h2>Stalls</h2>\n<div class=\"scroll\"><table>\n<tr><th>detected at</th>\
              <th>publisher</th><th>batch</th><th>would be released by</th></tr>\n",
         );
         for stall in &result.stalls {
@@ -359,7 +356,7 @@ fn violations(page: &mut String, result: &RunResult) {
     }
 }
 
-/// What was published and is not stored.
+/// Messages that were published but not stored.
 fn lost_ranges(page: &mut String, result: &RunResult) {
     let lost = &result.lost_ranges;
     if lost.ranges.is_empty() {
@@ -367,7 +364,7 @@ fn lost_ranges(page: &mut String, result: &RunResult) {
     }
     page.push_str(
         "<h2>Lost messages</h2>\n<div class=\"scroll\"><table>\n<tr><th>publisher</th><th>batch</th>\
-         <th class=\"number\">from</th><th class=\"number\">to</th><th>its publisher was told</th></tr>\n",
+         <th class=\"number\">from</th><th class=\"number\">to</th><th>reported to the publisher</th></tr>\n",
     );
     for range in lost.ranges.iter().take(LOST_RANGES) {
         put!(
@@ -388,13 +385,16 @@ fn lost_ranges(page: &mut String, result: &RunResult) {
     }
 }
 
-/// Faults and leader changes: what was done to the run.
-fn happenings(page: &mut String, result: &RunResult) {
-    let rows = super::rows::happenings(result);
+/// The table of faults and leader changes.
+fn timeline(page: &mut String, result: &RunResult) {
+    let rows = super::rows::timeline(result);
     if rows.is_empty() {
         return;
     }
-    page.push_str("<h2>What happened</h2>\n<div class=\"scroll\"><table>\n<tr><th>what</th><th>when</th></tr>\n");
+    page.push_str(
+        "<h2>Faults and leader changes</h2>\n<div \
+     class=\"scroll\"><table>\n<tr><th>event</th><th>time</th></tr>\n",
+    );
     for (what, when) in &rows {
         let what = escape_html(what);
         put!(page, "<tr><td>{what}</td><td>{when}</td></tr>\n");
@@ -405,11 +405,11 @@ fn happenings(page: &mut String, result: &RunResult) {
 fn settings(page: &mut String, result: &RunResult) {
     let text = toml::to_string(&result.config).unwrap_or_else(|_| {
         serde_json::to_string_pretty(&result.config)
-            .expect("settings have text keys only, so they can be written")
+            .expect("settings have only string keys, so they serialise")
     });
     put!(
         page,
-        "<h2>Settings</h2>\n<details><summary>The whole file with its defaults filled in</summary>\n\
+        "<h2>Settings</h2>\n<details><summary>The scenario, including defaults</summary>\n\
              <pre>{}</pre></details>\n",
         escape_lines(&text)
     );
@@ -420,15 +420,15 @@ fn whole_result(page: &mut String, result: &RunResult) {
     put!(
         page,
         "<h2>Result</h2>\n<p><a download=\"result.json\" \
-             href=\"data:application/json;base64,{}\">Download the result file</a>, from which \
-             this page was made.</p>\n<details><summary>Read it here</summary>\n\
+             href=\"data:application/json;base64,{}\">Download the result file</a> that this \
+              report is based on.</p>\n<details><summary>Show the JSON</summary>\n\
              <pre id=\"result\">{}</pre></details>\n",
         STANDARD.encode(&json),
         escape_lines(&json)
     );
 }
 
-/// Escapes a text of several lines, keeping its line ends.
+/// Escapes multi-line text, keeping its newlines.
 pub(super) fn escape_lines(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for line in text.lines() {
@@ -481,7 +481,7 @@ mod tests {
         let page = page(&trouble()).unwrap();
         let top = &page[..page.find("class=\"cards\"").unwrap()];
         for part in [
-            "<strong>violation</strong> not as the file expects",
+            "<strong>violation</strong> expectations not met",
             "released by: <b>flow ack 4711, which was dropped at the server&#39;s output</b>",
             "<pre>tidegate sim sims/nats/steady.toml --seed 7</pre>",
         ] {
@@ -495,7 +495,7 @@ mod tests {
         record.partial = true;
         let interrupted = page(&RunResult::new(record)).unwrap();
         assert!(interrupted.contains("seed 7: partial</title>"));
-        assert!(interrupted.contains("<strong>partial</strong> nothing wrong was seen until"));
+        assert!(interrupted.contains("<strong>partial</strong> no failures before"));
         assert!(!interrupted.contains("<strong>pass"));
         let mut broken = trouble();
         broken.partial = true;

@@ -1,7 +1,7 @@
-//! Telling what a run did: result files, terminal table, charts, and one page that holds it all.
+//! Result files, terminal tables, charts, HTML reports and comparisons.
 //!
-//! Everything here reads a [`RunResult`] and nothing of the worlds, so a result says the same years
-//! later.
+//! Everything here depends only on a [`RunResult`], not on the simulator or the live driver, so
+//! stored results can be rendered at any later time.
 
 mod api;
 mod at_work;

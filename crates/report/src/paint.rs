@@ -1,6 +1,6 @@
-//! Colour on a terminal, where somebody looks.
+//! Terminal colours.
 
-/// Paints texts, or leaves them as they are.
+/// Applies ANSI colours, if enabled.
 #[derive(Clone, Copy)]
 pub(super) struct Painter {
     pub(super) colour: bool,

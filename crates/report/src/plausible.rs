@@ -1,5 +1,5 @@
-//! What the types of a result cannot say: columns of one length, histograms that decode, numbers
-//! that a run can come to. Charts and pages may then rely on it.
+//! Validates what a result's types cannot express: equal column lengths, decodable histograms and
+//! plausible numbers. Charts and reports rely on these checks.
 
 use serde_json::Value;
 
@@ -7,14 +7,14 @@ use super::RunResult;
 use tidegate_observe::measure::{Distribution, LatencySeries};
 use tidegate_scenario::Scenario;
 
-/// No run counts so far, or lasts so long: 104 days in nanoseconds.
+/// The upper bound on any count or duration; 104 days in nanoseconds.
 const MOST: f64 = (1_u64 << 53) as f64;
 /// More buckets over time than any version of tidegate has written.
-const MOST_BUCKETS: usize = 10_000;
-/// Keys that may hold any number: what they mean is checked as a file is.
+const MAX_BUCKETS: usize = 10_000;
+/// Keys exempt from the range check. They are validated as in a scenario file.
 const FREE: [&str; 2] = ["seed", "config"];
 
-/// What is wrong: the key, and why.
+/// The invalid key and the reason.
 pub(super) type Implausible = (String, String);
 
 /// Checks a run, and `value`, which it was read from.
@@ -42,7 +42,7 @@ pub(super) fn check(run: &RunResult, value: &Value) -> Result<(), Implausible> {
     let groups = run.groups.iter().map(|group| ("groups", group.fairness));
     for (key, part) in parts.into_iter().chain(groups) {
         if let Some(part) = part.filter(|part| *part > 1.0) {
-            return implausible(key, format!("{part} is above 1, the whole"));
+            return implausible(key, format!("{part} is above 1; expected a fraction"));
         }
     }
     Ok(())
@@ -62,7 +62,7 @@ fn implausible<T>(key: &str, why: impl Into<String>) -> Result<T, Implausible> {
     Err((key.to_owned(), why.into()))
 }
 
-/// Every number below `value`, whose path is `path`.
+/// Checks the range of every number in `value`, which is at `path`.
 fn check_numbers(value: &Value, path: &mut String) -> Result<(), Implausible> {
     let length = path.len();
     match value {
@@ -70,7 +70,7 @@ fn check_numbers(value: &Value, path: &mut String) -> Result<(), Implausible> {
             Some(number) if (0.0..=MOST).contains(&number) => Ok(()),
             _ => implausible(
                 path,
-                format!("{number} is out of range; allowed are 0 to 2^53"),
+                format!("{number} is out of range; expected 0 to 2^53"),
             ),
         },
         Value::Array(items) => items.iter().enumerate().try_for_each(|(index, item)| {
@@ -102,7 +102,7 @@ fn check_columns(run: &RunResult) -> Result<(), Implausible> {
         series.in_flight_max.len(),
         series.blocked_mean.len(),
     ];
-    // Earlier versions kept fewer columns, and of some worlds there is less to tell.
+    // These columns may be absent from older results and from live runs.
     let later = [series.stored.len(), series.pings.len()];
     columns.extend(later.into_iter().filter(|length| *length > 0));
     for api in series.api.values() {
@@ -124,8 +124,8 @@ fn check_columns(run: &RunResult) -> Result<(), Implausible> {
         if !server.is_whole() {
             return implausible(&key, "its columns differ in length");
         }
-        if server.at_ns.len() > MOST_BUCKETS {
-            return implausible(&key, format!("has more than {MOST_BUCKETS} entries"));
+        if server.at_ns.len() > MAX_BUCKETS {
+            return implausible(&key, format!("has more than {MAX_BUCKETS} entries"));
         }
     }
     let flow = &run.flow;
@@ -136,19 +136,19 @@ fn check_columns(run: &RunResult) -> Result<(), Implausible> {
         ("series", series.len(), series.bucket_ns),
         ("flow", flow.mean.len(), flow.bucket_ns),
     ] {
-        if length > MOST_BUCKETS {
+        if length > MAX_BUCKETS {
             return implausible(
                 key,
-                format!("has {length} buckets; most are {MOST_BUCKETS}"),
+                format!("has {length} buckets; the maximum is {MAX_BUCKETS}"),
             );
         }
         if length > 0 && bucket_ns == 0 {
-            return implausible(key, "its buckets have no width");
+            return implausible(key, "its buckets have zero width");
         }
     }
     if flow.mean.len() != series.len() || (!series.is_empty() && flow.bucket_ns != series.bucket_ns)
     {
-        return implausible("flow", "its buckets are not those of series");
+        return implausible("flow", "its buckets do not match `series`");
     }
     Ok(())
 }
@@ -162,13 +162,13 @@ fn check_latencies(name: &str, latency: &LatencySeries, buckets: usize) -> Resul
     let key = format!("series.{name}.hdr_histogram_v2");
     let kept = latency.hdr_histogram_v2.len();
     if kept > 0 && kept != buckets {
-        return implausible(&key, "its length is not that of the other columns");
+        return implausible(&key, "its length differs from the other columns");
     }
-    for index in 0..kept.min(MOST_BUCKETS) {
+    for index in 0..kept.min(MAX_BUCKETS) {
         if latency.histogram(index).is_err() {
             return implausible(
                 &format!("{key}[{index}]"),
-                "no base64 of an HdrHistogram in V2 encoding with two digits",
+                "not a base64 HdrHistogram in V2 encoding with two digits",
             );
         }
     }
@@ -212,7 +212,7 @@ fn check_distribution(key: &str, distribution: &Distribution) -> Result<(), Impl
         ..
     } = *distribution;
     if ![min, p50, p90, p99, p999, max].is_sorted() {
-        return implausible(key, "its percentiles do not go up");
+        return implausible(key, "its percentiles are not in ascending order");
     }
     if count > 0 {
         distribution
@@ -230,7 +230,7 @@ mod tests {
     use crate::ResultFile;
     use crate::synthetic::trouble;
 
-    /// What comes of a result in which `change` was made.
+    /// The error from parsing a result after applying `change`.
     fn error(change: impl FnOnce(&mut Value)) -> Option<String> {
         let mut value = serde_json::to_value(trouble()).unwrap();
         change(&mut value);
@@ -259,7 +259,7 @@ mod tests {
             });
             let changed = changed.unwrap();
             assert!(
-                changed.contains("18446744073709551615 is out of range; allowed are 0 to 2^53"),
+                changed.contains("18446744073709551615 is out of range; expected 0 to 2^53"),
                 "{key}: {changed}"
             );
             let dotted = key.replace('/', ".").replace(".0", "[0]");
@@ -291,15 +291,15 @@ mod tests {
                 |run| {
                     run["series"]["response_time_ns"]["hdr_histogram_v2"][3] = json!("AAAA");
                 },
-                "series.response_time_ns.hdr_histogram_v2[3]: no base64",
+                "series.response_time_ns.hdr_histogram_v2[3]: not a base64",
             ),
             (
                 |run| run["series"]["ack_latency_ns"]["hdr_histogram_v2"] = json!(["AAAA"]),
-                "series.ack_latency_ns.hdr_histogram_v2: its length is not",
+                "series.ack_latency_ns.hdr_histogram_v2: its length differs",
             ),
             (
                 |run| run["series"]["ack_latency_ns"]["hdr_histogram_v2"][3] = json!("AAAA"),
-                "series.ack_latency_ns.hdr_histogram_v2[3]: no base64",
+                "series.ack_latency_ns.hdr_histogram_v2[3]: not a base64",
             ),
             (
                 |run| run["gap_rate"] = json!(1.5),
@@ -308,15 +308,15 @@ mod tests {
             (|run| run["fairness"] = json!(2.0), "fairness: 2 is above 1"),
             (
                 |run| run["series"]["bucket_ns"] = json!(0),
-                "series: its buckets have no width",
+                "series: its buckets have zero width",
             ),
             (
                 |run| run["ack_latency_ns"]["p50"] = json!(1_u64 << 50),
-                "ack_latency_ns: its percentiles do not go up",
+                "ack_latency_ns: its percentiles are not in ascending order",
             ),
             (
                 |run| run["groups"][0]["ack_latency_ns"]["count"] = json!(1),
-                "groups[0].ack_latency_ns: `hdr_histogram_v2` is no base64",
+                "groups[0].ack_latency_ns: `hdr_histogram_v2` is not a base64",
             ),
             (
                 |run| run["flow"]["mean"] = json!(vec![1.0; 10_001]),
@@ -324,7 +324,7 @@ mod tests {
             ),
             (
                 |run| run["flow"] = json!({ "bucket_ns": 1, "mean": [], "min": [], "max": [] }),
-                "flow: its buckets are not those of series",
+                "flow: its buckets do not match `series`",
             ),
             (
                 |run| run["config"]["publishers"][0]["flow"] = json!(0),

@@ -1,4 +1,4 @@
-//! The result of one run: every field of the result file, and how it comes from what was recorded.
+//! The result of one run: the fields of the result file, and how they are built from a record.
 
 use std::collections::BTreeMap;
 
@@ -16,21 +16,21 @@ use tidegate_scenario::{Lane, Settings, Substrate, config_hash};
 
 pub use tidegate_scenario::ExpectedVerdict as Verdict;
 
-/// Version of the result file.
+/// The format version of result files.
 pub const FORMAT: u32 = 1;
 
 /// Where a run took place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum World {
-    /// The simulator: equal file, seed and tool version give an equal run.
+    /// The simulator. The same file, seed and tool version give an identical run.
     Sim,
     /// A live server or cluster.
     Live,
 }
 
 impl World {
-    /// The word in files, which is the name of the command too.
+    /// The name used in results, which is also the subcommand.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Sim => "sim",
@@ -39,15 +39,15 @@ impl World {
     }
 }
 
-/// How a world was simulated.
+/// How a run was simulated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RunLane {
-    /// Pure machines on an event queue.
+    /// Pure state machines on an event queue.
     Event,
-    /// Real client code over the client protocol, on our own network.
+    /// Real client code speaking the client protocol over tidegate's simulated network.
     Wire,
-    /// The same on the network of the crate turmoil.
+    /// The same over turmoil's simulated network.
     WireTurmoil,
 }
 
@@ -61,7 +61,7 @@ impl From<Lane> for RunLane {
     }
 }
 
-/// One word for where a run took place: the world, or the lane where it is not the event lane.
+/// A short label for where a run took place: the lane for wire runs, otherwise the world.
 pub const fn place(world: World, lane: Option<RunLane>) -> &'static str {
     match lane {
         Some(RunLane::Wire) => "wire",
@@ -70,73 +70,73 @@ pub const fn place(world: World, lane: Option<RunLane>) -> &'static str {
     }
 }
 
-/// What a world hands over when its run is over.
+/// The raw outcome of a simulated or live run.
 #[derive(Clone, Debug)]
 pub struct RunRecord {
     /// Where the run took place.
     pub world: World,
     /// How it was simulated; none for a live run.
     pub lane: Option<RunLane>,
-    /// The file, as the user named it.
+    /// The scenario's path, as given by the user.
     pub file: String,
     /// The seed.
     pub seed: u64,
-    /// The hash over all events; none where a run cannot be repeated.
+    /// The hash of all events; `None` if the run is not reproducible.
     pub trace_hash: Option<u64>,
-    /// A signal, or a failure of the surroundings, ended the run.
+    /// A signal or an environment failure ended the run.
     pub partial: bool,
-    /// The time limit came before the publishers were done.
+    /// The time limit was reached before the publishers finished.
     pub unfinished: bool,
     /// What was measured.
     pub summary: Summary,
-    /// What judges objected to.
+    /// Violations found by the judges.
     pub violations: Vec<Violation>,
-    /// Who waited for a reply that would not come.
+    /// Waits for replies that would never arrive.
     pub stalls: Vec<Stall>,
-    /// What the run cost this machine.
+    /// The resources used on this machine.
     pub cost: Cost,
-    /// What the generator had left; none for a simulated run.
+    /// Load generator statistics; `None` for a simulated run.
     pub generator: Option<GeneratorStats>,
-    /// What servers said of themselves over time; none for a simulated run.
+    /// Server monitoring data; empty for a simulated run.
     pub servers: Vec<ServerSeries>,
-    /// What the command asked for besides the file, and the run did not do.
+    /// Unmet requirements that come from the caller and not from the scenario.
     pub objections: Vec<String>,
-    /// The file as resolved; the result adds the defaults of the model where there was one.
+    /// The resolved settings. A simulated result adds the model's defaults.
     pub settings: Settings,
-    /// What a reader has to know: what a latency means here, what was left out.
+    /// Context for the reader, such as how latency was measured or what was skipped.
     pub notes: Vec<String>,
-    /// The command that repeats the run; see [`replay_command`].
+    /// The command that reproduces the run; see [`replay_command`].
     pub replay: String,
 }
 
-/// The result of one run, as its file holds it.
+/// The result of one run, as stored in its file.
 ///
-/// The measured part repeats the fields of [`Summary`], and is not flattened from it: serde cannot
-/// refuse unknown fields of a flattened struct.
+/// The fields of [`Summary`] are repeated, not flattened, because serde cannot reject unknown
+/// fields of a flattened struct.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RunResult {
     /// Version of the format: 1.
     pub format: u32,
-    /// The version of tidegate that ran.
+    /// The version of tidegate that produced it.
     pub tool_version: String,
     /// Where the run took place.
     pub world: World,
     /// How it was simulated. Null for a live run.
     pub lane: Option<RunLane>,
-    /// The file, as the user named it.
+    /// The scenario's path, as given by the user.
     pub file: String,
     /// The seed.
     pub seed: u64,
-    /// Sixteen hexadecimal digits over `config`: equal for equal settings.
+    /// The hash of `config`, as 16 hexadecimal digits.
     pub config_hash: String,
-    /// Sixteen hexadecimal digits over all events. Null where a run cannot be repeated.
+    /// The hash of all events, as 16 hexadecimal digits. Null if the run is not reproducible.
     pub trace_hash: Option<String>,
-    /// What the run came to.
+    /// The verdict on protocol behaviour. See `expected` for the overall outcome.
     pub verdict: Verdict,
-    /// Whether it did what its file expects.
+    /// Whether the run met all expectations. This decides the exit code.
     pub expected: bool,
-    /// The expectations that were not met, in words.
+    /// A description of each unmet expectation.
     pub unmet: Vec<String>,
     /// The ways in which the run did not do, or did not measure, what was asked.
     #[serde(default)]
@@ -144,20 +144,20 @@ pub struct RunResult {
     /// The outcome of each objective in `expect.slo`.
     #[serde(default)]
     pub slo: Vec<SloCheck>,
-    /// The time limit, a signal or a failure of the surroundings ended the run before its publishers
-    /// were done.
+    /// The time limit, a signal or an environment failure ended the run before its publishers
+    /// finished.
     pub partial: bool,
-    /// What a reader has to know.
+    /// Context for interpreting the numbers.
     pub notes: Vec<String>,
-    /// The command that repeats the run.
+    /// The command that reproduces the run.
     pub replay: String,
-    /// What judges objected to.
+    /// Violations found by the judges.
     pub violations: Vec<Violation>,
-    /// Who waited for a reply that would not come.
+    /// Waits for replies that would never arrive.
     pub stalls: Vec<Stall>,
-    /// When the run ended, from its start.
+    /// The duration of the run.
     pub duration_ns: u64,
-    /// The part of the run that rates and latencies cover.
+    /// The measurement window: the period that rates and latencies cover.
     pub window: Window,
     /// Counts over the whole run.
     pub totals: Totals,
@@ -169,67 +169,66 @@ pub struct RunResult {
     /// The median flow that the server granted during the window. Null without flow acks.
     #[serde(default)]
     pub granted_flow: Option<f64>,
-    /// From send to the ack that covers the message, as its publisher takes it in.
+    /// Time from sending a message until the client processes the ack that covers it.
     pub ack_latency_ns: Distribution,
-    /// The same until that ack came out of the publisher's connection. Null unless that is known of every
-    /// message.
+    /// Time from sending until that ack reached the socket. Null unless known for every message.
     #[serde(default)]
     pub socket_latency_ns: Option<Distribution>,
-    /// From the intended start to the ack that covers the message.
+    /// Time from a message's intended start until the ack that covers it.
     pub response_time_ns: Distribution,
     /// The response time of the open-loop groups alone. Present only if there are closed-loop groups too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_loop_response_time_ns: Option<Distribution>,
-    /// Waits at a shut gate within the window.
+    /// Time blocked on a full window.
     pub stall_time_ns: StallTime,
-    /// Of the messages of the whole run whose fate became known, the part reported missing: 0 to 1.
+    /// The fraction reported missing, from 0 to 1, of all messages in the run with a known outcome.
     pub gap_rate: f64,
     /// Jain's index over publishers. Null when nothing was acknowledged.
     pub fairness: Option<f64>,
-    /// The groups of publishers.
+    /// Measurements per publisher group.
     pub groups: Vec<GroupSummary>,
     /// Flow over time.
     pub flow: FlowSeries,
-    /// Other figures over time.
+    /// The other time series.
     pub series: Series,
-    /// From the intended start of a request to its answer, of the requests of probes that were wanted
-    /// within the window and answered with success, by operation.
+    /// Latency from the intended start of successful probe requests scheduled within the window, by
+    /// operation.
     pub api_latency_ns: BTreeMap<String, Distribution>,
-    /// How all requests of the window fared, by operation.
+    /// The outcomes of all probe requests in the window, by operation.
     #[serde(default)]
     pub api_calls: BTreeMap<String, ApiCalls>,
-    /// Who led when.
+    /// Changes of stream leader.
     pub leader_changes: Vec<LeaderChange>,
-    /// When faults of the file fired.
+    /// When the scenario's faults fired.
     pub faults: Vec<FaultTimes>,
-    /// What was published and is not stored. Empty where nobody looked.
+    /// Messages that were published but not stored. Empty if not verified.
     #[serde(default)]
     pub lost_ranges: LostRanges,
-    /// What the run cost this machine. The only part that differs between equal runs.
+    /// The resources used on this machine: the only field that differs between identical runs.
     pub cost: Cost,
-    /// What the load generator of a live run took and had left. Null for a simulated run.
+    /// Load generator statistics. Null for a simulated run.
     #[serde(default)]
     pub generator: Option<GeneratorStats>,
-    /// What the servers of a live run said of themselves over time. Empty where nobody was asked.
+    /// Server monitoring data of a live run. Empty if no server was polled.
     #[serde(default)]
     pub servers: Vec<ServerSeries>,
-    /// The whole file as resolved.
+    /// The fully resolved scenario.
     pub config: Settings,
 }
 
-/// A judge objected.
+/// A violation found by a judge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Violation {
-    /// Which judge.
+    /// The judge's name.
     pub judge: String,
-    /// The clause it guards.
+    /// The clause that it checks.
     pub clause: String,
-    /// When.
+    /// Time since the start of the run.
     pub at_ns: u64,
-    /// The publisher concerned, from 0.
+    /// The affected publisher's zero-based index.
     pub publisher: Option<u32>,
-    /// The batch concerned, from 0.
+    /// The affected batch's zero-based index.
     pub batch: Option<u32>,
     /// What was wrong.
     pub message: String,
@@ -239,13 +238,13 @@ pub struct Violation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Stall {
-    /// The publisher, from 0.
+    /// The publisher's zero-based index.
     pub publisher: u32,
-    /// The batch, from 0.
+    /// The batch's zero-based index.
     pub batch: u32,
-    /// When it was found to be stalled.
+    /// When the stall was detected.
     pub at_ns: u64,
-    /// The event that would have let it go on.
+    /// The event that would have released it.
     pub release: String,
 }
 
@@ -273,7 +272,7 @@ impl From<judge::Stall> for Stall {
     }
 }
 
-/// What a run cost the machine that ran it.
+/// The resources that a run used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Cost {
@@ -281,9 +280,9 @@ pub struct Cost {
     pub wall_ns: u64,
     /// Messages sent per second of wall time.
     pub messages_per_wall_second: f64,
-    /// Seconds of the run per second of wall time: above 1 where the simulator is faster than life.
+    /// Run time per second of wall time; above 1 if the simulator is faster than real time.
     pub simulated_seconds_per_wall_second: f64,
-    /// Most memory that the process held so far. Null where the system does not say.
+    /// The peak resident memory of the process so far. Null if the system does not report it.
     pub peak_rss_bytes: Option<u64>,
 }
 
@@ -312,7 +311,7 @@ impl Cost {
 }
 
 impl RunResult {
-    /// The run without its figures over time, which make up most of its size, and with lost ranges only counted.
+    /// Drops the time series, which make up most of a result's size, and the list of lost ranges.
     pub fn without_series(self) -> Self {
         Self {
             flow: FlowSeries::default(),
@@ -323,7 +322,8 @@ impl RunResult {
         }
     }
 
-    /// The result of a recorded run: judged by what its file expects, and told in full.
+    /// Builds the result of a recorded run, with its warnings, and checks it against the scenario's
+    /// expectations.
     pub fn new(record: RunRecord) -> Self {
         let RunRecord {
             settings, summary, ..
@@ -420,8 +420,8 @@ impl RunResult {
     }
 }
 
-/// The settings as a result shows them, and hashes them: the model is part of what a simulated one
-/// comes from.
+/// The settings that a result stores and hashes. For a simulated run they include the model's
+/// parameters.
 pub fn resolved(world: World, settings: Settings) -> Settings {
     let settings = settings.with_digests();
     match world {
@@ -430,7 +430,7 @@ pub fn resolved(world: World, settings: Settings) -> Settings {
     }
 }
 
-/// Whoever waits for ever has no latency: a sentence where that is one message in a thousand, or more.
+/// Unacknowledged messages have no latency. Returns a note if they are at least 0.1 % of the load.
 fn untimed(totals: &Totals) -> Option<String> {
     let never_sent = totals.offered.saturating_sub(totals.published);
     let never_acked = totals.offered.saturating_sub(totals.acknowledged);
@@ -441,8 +441,7 @@ fn untimed(totals: &Totals) -> Option<String> {
     };
     (share >= 0.001).then(|| {
         format!(
-            "{} of {} messages that the load wanted ({}) were never acked{of_them}: no latency and no response \
-             time tells of them",
+            "{} of {} offered messages ({}) were never acked{of_them}; latencies exclude them",
             count(never_acked),
             count(totals.offered),
             percent(share),
@@ -457,9 +456,9 @@ fn stalled_publishers(stalls: &[Stall]) -> u64 {
     publishers.len() as u64
 }
 
-/// The command that repeats a run, fit for a shell: `sets` are the `key=value` of `--set`.
+/// The shell command that reproduces a run. `sets` are the `key=value` arguments of `--set`.
 pub fn replay_command(world: World, file: &str, seed: u64, sets: &[String]) -> String {
-    // A name that begins like an option must not be taken for one.
+    // Keep a name with a leading dash from being parsed as an option.
     let here = if file.starts_with('-') { "./" } else { "" };
     let mut command = format!(
         "tidegate {} {} --seed {seed}",
@@ -473,7 +472,7 @@ pub fn replay_command(world: World, file: &str, seed: u64, sets: &[String]) -> S
     command
 }
 
-/// `text` as one word of a shell.
+/// Quotes `text` as one shell word.
 pub fn shell_word(text: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,@%+".contains(c);
     if !text.is_empty() && text.chars().all(plain) {
@@ -487,7 +486,7 @@ pub fn shell_word(text: &str) -> String {
 pub(crate) mod tests {
     use super::*;
 
-    /// A small file.
+    /// A minimal scenario.
     pub(crate) fn settings() -> Settings {
         serde_json::from_value(serde_json::json!({
             "format": 1,
@@ -535,8 +534,8 @@ pub(crate) mod tests {
         assert_eq!(
             notes(9_000, 8_500),
             [
-                "1,500 of 10,000 messages that the load wanted (15 %) were never acked, 1,000 of them never sent: \
-                 no latency and no response time tells of them"
+                "1,500 of 10,000 offered messages (15 %) were never acked, 1,000 of them never \
+                 sent; latencies exclude them"
             ]
         );
         assert!(
@@ -609,10 +608,7 @@ pub(crate) mod tests {
             ..record()
         });
         assert!(by_signal.partial && !by_signal.expected);
-        assert_eq!(
-            by_signal.unmet,
-            ["the run was broken off before it was over"]
-        );
+        assert_eq!(by_signal.unmet, ["the run was interrupted"]);
     }
 
     #[test]

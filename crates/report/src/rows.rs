@@ -1,4 +1,4 @@
-//! What is told of a run, by name: the same on a terminal and on a page.
+//! Labelled values shared by the terminal and HTML reports.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -77,7 +77,7 @@ pub(super) fn objectives_met(result: &RunResult) -> impl Iterator<Item = String>
         .map(ToString::to_string)
 }
 
-/// ` (publisher 1, batch 2)`, or what of it is known.
+/// ` (publisher 1, batch 2)`, omitting unknown parts.
 pub(super) fn whose(publisher: Option<u32>, batch: Option<u32>) -> String {
     match (publisher, batch) {
         (None, None) => String::new(),
@@ -87,15 +87,15 @@ pub(super) fn whose(publisher: Option<u32>, batch: Option<u32>) -> String {
     }
 }
 
-/// A moment of the run, to the microsecond.
+/// Formats a timestamp with microsecond precision.
 pub(super) fn seconds(nanoseconds: u64) -> String {
     format!("{:.6} s", nanoseconds as f64 / 1e9)
 }
 
-/// The totals of a run by name: the same in every telling of it.
+/// A run's totals, with labels.
 pub(super) fn total_rows(result: &RunResult) -> Vec<(&'static str, String)> {
     let totals = &result.totals;
-    let known = |value: Option<u64>| value.map_or_else(|| "not looked at".to_owned(), count);
+    let known = |value: Option<u64>| value.map_or_else(|| "not verified".to_owned(), count);
     let mut rows = vec![
         ("offered", count(totals.offered)),
         ("published", count(totals.published)),
@@ -115,10 +115,10 @@ pub(super) fn total_rows(result: &RunResult) -> Vec<(&'static str, String)> {
         rows.push(("never sent", count(unsent)));
     }
     if let Some(under_way) = totals.under_way.filter(|messages| *messages > 0) {
-        rows.push(("under way", count(under_way)));
+        rows.push(("in flight", count(under_way)));
     }
     if totals.lost_to_power > 0 {
-        rows.push(("power lost", count(totals.lost_to_power)));
+        rows.push(("power loss", count(totals.lost_to_power)));
     }
     for (name, messages) in [
         ("acked and lost", totals.acknowledged_lost),
@@ -136,7 +136,7 @@ pub(super) fn total_rows(result: &RunResult) -> Vec<(&'static str, String)> {
         let causes = totals.dropped.iter();
         let causes =
             causes.map(|(cause, frames)| format!("{} {}", count(*frames), printable(cause)));
-        rows.push(("frames lost", causes.collect::<Vec<_>>().join(", ")));
+        rows.push(("frames dropped", causes.collect::<Vec<_>>().join(", ")));
     }
     if let Some(slow) = totals.slow_consumers.filter(|slow| *slow > 0) {
         rows.push(("slow consumers", count(slow)));
@@ -191,8 +191,8 @@ fn batch_text(result: &RunResult) -> String {
     text
 }
 
-/// What was done to a run and who led it, in the order of the file and then of time: what, and when.
-pub(super) fn happenings(result: &RunResult) -> Vec<(String, String)> {
+/// Faults in file order, then leader changes in time order, each with its time.
+pub(super) fn timeline(result: &RunResult) -> Vec<(String, String)> {
     let numbered = result.config.faults.iter().enumerate();
     let faults = numbered.map(|(number, fault)| {
         let mut fired = result.faults.iter();
@@ -213,7 +213,7 @@ pub(super) fn happenings(result: &RunResult) -> Vec<(String, String)> {
     faults.chain(leaders).collect()
 }
 
-/// When a fault fired: the first moments, or when it was to.
+/// The first times at which a fault fired, or its schedule if it never did.
 fn when(fault: &Fault, fired: Option<&FaultTimes>) -> String {
     const SHOWN: usize = 5;
     match (fired, fault.from, fault.until) {
@@ -232,22 +232,22 @@ fn when(fault: &Fault, fired: Option<&FaultTimes>) -> String {
     }
 }
 
-/// What the servers of a live run took, by name.
+/// The resource usage of each live server.
 pub(super) fn server_rows(result: &RunResult) -> Vec<(String, String)> {
     let rows = result.servers.iter().map(|series| {
         let cpu: Vec<f64> = series.cpu_percent.iter().copied().flatten().collect();
         let memory = series.memory_bytes.iter().flatten().max();
         let mut said = match cpu.len() {
             0 if !series.at_ns.is_empty() && !series.answered() => "never answered".to_owned(),
-            0 => "CPU not told".to_owned(),
+            0 => "CPU not reported".to_owned(),
             looks => format!(
-                "{:.0} % of a core on the mean, {:.0} % at the most",
+                "CPU mean {:.0} %, max {:.0} %",
                 cpu.iter().sum::<f64>() / looks as f64,
                 cpu.iter().copied().fold(0.0, f64::max)
             ),
         };
         if let Some(bytes) = memory {
-            let _ = write!(said, "; up to {}", mebibytes(*bytes));
+            let _ = write!(said, "; peak memory {}", mebibytes(*bytes));
         }
         let dropped = series.slow_consumers.iter().flatten();
         if let Some(dropped) = dropped.max().filter(|dropped| **dropped > 0) {
@@ -257,7 +257,7 @@ pub(super) fn server_rows(result: &RunResult) -> Vec<(String, String)> {
         if let Some(entries) = behind.max().filter(|entries| **entries > 0) {
             let _ = write!(
                 said,
-                "; its replica up to {} append entries behind",
+                "; replica lag up to {} append entries",
                 count(*entries)
             );
         }
@@ -266,7 +266,7 @@ pub(super) fn server_rows(result: &RunResult) -> Vec<(String, String)> {
     rows.collect()
 }
 
-/// The generator of a live run, by name: what it took, how late it was, and what it could have done.
+/// The load generator's CPU usage, ceiling and wake-up lag.
 pub(super) fn generator_rows(result: &RunResult) -> Vec<(&'static str, String)> {
     let Some(generator) = &result.generator else {
         return Vec::new();
@@ -285,9 +285,9 @@ pub(super) fn generator_rows(result: &RunResult) -> Vec<(&'static str, String)> 
     )];
     if let Some(ceiling) = generator.ceiling {
         rows.push((
-            "its ceiling",
+            "client ceiling",
             format!(
-                "{} msg/s, of which the run took {}{}",
+                "{} msg/s, of which the run used {}{}",
                 short(ceiling.messages_per_cpu_second),
                 percent(ceiling.share),
                 match generator.client_bound {
@@ -300,9 +300,9 @@ pub(super) fn generator_rows(result: &RunResult) -> Vec<(&'static str, String)> 
     if let Some(late) = generator.late_starts {
         let lag = &generator.wake_lag_ns;
         rows.push((
-            "its lateness",
+            "wake-up lag",
             format!(
-                "woke late by p50 {}, p99 {}, max {}; {} late starts",
+                "p50 {}, p99 {}, max {}; {} late starts",
                 duration(lag.p50),
                 duration(lag.p99),
                 duration(lag.max),
@@ -313,7 +313,7 @@ pub(super) fn generator_rows(result: &RunResult) -> Vec<(&'static str, String)> 
     rows
 }
 
-/// What a reader has to know, of the run and of its groups; foreign text as it came.
+/// The notes of the run and its groups, unescaped.
 pub(super) fn notes(result: &RunResult) -> impl Iterator<Item = Cow<'_, str>> {
     let groups = result.groups.iter().filter_map(|group| {
         let note = group.note.as_ref()?;
@@ -323,16 +323,16 @@ pub(super) fn notes(result: &RunResult) -> impl Iterator<Item = Cow<'_, str>> {
     run.map(|note| Cow::Borrowed(note.as_str())).chain(groups)
 }
 
-/// What is told of every distribution, in this order; see [`quantiles`].
+/// The column headings for a distribution; see [`quantiles`].
 pub(super) const QUANTILES: [&str; 5] = ["p50", "p90", "p99", "p99.9", "max"];
 
-/// The latency up to the socket, where it does not read as `latency` does.
-pub(super) fn socket_apart<'a>(
+/// The latency at the socket, unless it would print the same as `latency`.
+pub(super) fn distinct_socket_latency<'a>(
     latency: &Distribution,
     socket: Option<&'a Distribution>,
 ) -> Option<&'a Distribution> {
-    let told = |distribution| quantiles(distribution).map(duration);
-    socket.filter(|socket| told(socket) != told(latency))
+    let formatted = |distribution| quantiles(distribution).map(duration);
+    socket.filter(|socket| formatted(socket) != formatted(latency))
 }
 
 /// The values of [`QUANTILES`].

@@ -1,4 +1,4 @@
-//! Several runs in one file: the summary over them, and a writer that holds one run at a time.
+//! Sets of runs: their summary, and a streaming writer.
 
 use std::io::{self, Write};
 
@@ -10,57 +10,57 @@ use tidegate_observe::measure::{
     Distribution, DistributionError, LatencyHistogram, latency_histogram,
 };
 
-/// Several runs: seeds of a file, or files.
+/// The runs of several seeds or files.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RunSet {
     /// Version of the format: 1.
     pub format: u32,
-    /// The version of tidegate that ran.
+    /// The version of tidegate that produced it.
     pub tool_version: String,
     /// Each run, in the order of files and seeds.
     pub runs: Vec<RunResult>,
-    /// Over all runs.
+    /// The summary of all runs.
     pub summary: SetSummary,
 }
 
-/// Figures over several runs.
+/// Aggregates over a set of runs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetSummary {
-    /// How many runs there are.
+    /// The number of runs.
     pub runs: u64,
-    /// How many the command was to make.
+    /// The number of runs requested.
     #[serde(default)]
     pub wanted: u64,
-    /// Runs that did what their file expects.
+    /// Runs that met their expectations.
     pub expected: u64,
     /// Runs that did not.
     pub unexpected: u64,
-    /// Something ended the command early: runs are missing, or not whole.
+    /// The command ended early, so runs are missing or partial.
     #[serde(default)]
     pub partial: bool,
-    /// Runs by verdict.
+    /// The number of runs with this verdict.
     pub pass: u64,
-    /// Runs by verdict.
+    /// The number of runs with this verdict.
     pub violation: u64,
-    /// Runs by verdict.
+    /// The number of runs with this verdict.
     pub stall: u64,
-    /// Runs by verdict.
+    /// The number of runs with this verdict.
     pub failed: u64,
     /// Messages sent.
     pub published: u64,
     /// Messages acknowledged.
     pub acknowledged: u64,
-    /// Messages lost in those runs where somebody looked.
+    /// Messages lost, in the runs that verified loss.
     pub lost: u64,
-    /// Latency from send over all messages of all runs.
+    /// The pooled ack latency of all runs.
     pub ack_latency_ns: Distribution,
-    /// Latency from the intended start over all messages of all runs.
+    /// The pooled response time of all runs.
     pub response_time_ns: Distribution,
-    /// Wall time of all runs added up.
+    /// Total wall time.
     pub wall_ns: u64,
-    /// The commands that repeat the runs which did not do what their file expects.
+    /// The commands that reproduce the runs with unmet expectations.
     pub replay: Vec<String>,
     /// The warnings of all runs, one entry per code.
     #[serde(default)]
@@ -110,10 +110,10 @@ pub(crate) fn tally(all: &mut Vec<SetWarning>, run: &RunResult) {
 }
 
 impl RunSet {
-    /// Puts runs together.
+    /// Creates a set and its summary.
     ///
     /// # Errors
-    /// When a histogram of a run is damaged; runs of this process have none.
+    /// A run has a corrupt histogram, which cannot happen for runs made by this process.
     pub fn new(runs: Vec<RunResult>) -> Result<Self, DistributionError> {
         let mut sums = Sums::new(runs.len() as u64);
         for run in &runs {
@@ -128,7 +128,7 @@ impl RunSet {
     }
 }
 
-/// A summary in work.
+/// Accumulates a summary.
 struct Sums {
     summary: SetSummary,
     ack_latency: LatencyHistogram,
@@ -195,18 +195,17 @@ pub(crate) fn merge(
     all.add(one.histogram()?).map_err(|_| DistributionError)
 }
 
-/// Writes a [`RunSet`] run by run, one run a line, so that any number of runs takes no more memory
-/// than one.
+/// Writes a [`RunSet`] incrementally, one run per line, without keeping the runs in memory.
 pub struct SetWriter<W: Write> {
     out: W,
     sums: Sums,
 }
 
 impl<W: Write> SetWriter<W> {
-    /// Begins a set of `wanted` runs on `out`; buffer it. With fewer the set is partial.
+    /// Starts a set of `wanted` runs; with fewer it is partial. `out` should be buffered.
     ///
     /// # Errors
-    /// When `out` refuses.
+    /// Writing fails.
     pub fn new(mut out: W, wanted: u64) -> io::Result<Self> {
         let version = env!("CARGO_PKG_VERSION");
         write!(
@@ -227,7 +226,7 @@ impl<W: Write> SetWriter<W> {
     /// Writes the next run.
     ///
     /// # Errors
-    /// When `out` refuses, or a histogram of the run is damaged.
+    /// Writing fails, or the run has a corrupt histogram.
     pub fn add(&mut self, run: &RunResult) -> io::Result<()> {
         let comma = if self.sums.summary.runs > 0 { "," } else { "" };
         self.sums.add(run).map_err(io::Error::other)?;
@@ -236,11 +235,11 @@ impl<W: Write> SetWriter<W> {
         Ok(())
     }
 
-    /// Writes the summary; gives it and `out` back. `partial`: something ended the command early,
-    /// even where no run is missing.
+    /// Writes the summary and returns it with the writer. `partial` marks the set as ended early
+    /// even if no run is missing.
     ///
     /// # Errors
-    /// When `out` refuses.
+    /// Writing fails.
     pub fn finish(self, partial: bool) -> io::Result<(SetSummary, W)> {
         let Self { mut out, sums } = self;
         let summary = sums.finish(partial);

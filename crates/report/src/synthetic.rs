@@ -1,6 +1,6 @@
-//! Made-up runs for tests and for looking at: publishers, acks and trouble of a set shape.
+//! Synthetic runs for tests and for visual inspection.
 //!
-//! With `TIDEGATE_LOOK=folder` the test below leaves charts and pages in that folder.
+//! With `TIDEGATE_LOOK=folder`, the test below writes its charts and pages to that folder.
 
 use std::collections::BTreeMap;
 
@@ -21,17 +21,17 @@ use tidegate_observe::measure::{
 };
 use tidegate_scenario::WarmUp;
 
-/// The shape of a made-up run.
+/// The parameters of a synthetic run.
 pub(super) struct Shape {
     pub(super) publishers: u32,
     pub(super) seconds: f64,
-    /// Messages that each publisher sends per second, all in all.
+    /// Messages per second per publisher.
     pub(super) rate: f64,
     pub(super) latency_us: f64,
     pub(super) trouble: bool,
 }
 
-/// A generator that took 0.9 s of a core for 180,000 messages, and woke late once in ten.
+/// A generator that used 0.9 s of CPU for 180,000 messages and woke late one time in ten.
 pub(super) fn generator() -> GeneratorStats {
     let spent = CpuUsage {
         publishing_ns: 1_000_000_000,
@@ -76,13 +76,13 @@ pub(super) fn record(shape: &Shape) -> RunRecord {
         ..super::result::tests::record()
     };
     if shape.trouble {
-        add_trouble(&mut record, &mut settings, shape.seconds);
+        add_failures(&mut record, &mut settings, shape.seconds);
     }
     record.settings = settings;
     record
 }
 
-fn add_trouble(record: &mut RunRecord, settings: &mut tidegate_scenario::Settings, seconds: f64) {
+fn add_failures(record: &mut RunRecord, settings: &mut tidegate_scenario::Settings, seconds: f64) {
     let at = |part: f64| (seconds * part * 1e9) as u64;
     settings.faults = serde_json::from_value(serde_json::json!([
         { "action": "drop", "frame": "flow-ack", "nth": 3 },
@@ -123,7 +123,7 @@ fn add_trouble(record: &mut RunRecord, settings: &mut tidegate_scenario::Setting
     record.servers = servers(seconds);
 }
 
-/// A server that never answers, a leader, and a follower that stands still for a tenth of the run.
+/// An unresponsive server, a leader, and a follower that is frozen for a tenth of the run.
 fn servers(seconds: f64) -> Vec<ServerSeries> {
     let figures = |number: u64, look: u64| ServerFigures {
         cpu_percent: Some((40 + 5 * number + look % 7) as f64),
@@ -151,7 +151,7 @@ fn servers(seconds: f64) -> Vec<ServerSeries> {
     (0..3).map(server).collect()
 }
 
-/// Sends, acks after a varying latency, and gaps now and then.
+/// Emits publishes, acks with varying latency, and occasional gaps.
 struct Player<'a> {
     shape: &'a Shape,
     recorder: &'a mut Recorder,
@@ -196,7 +196,7 @@ impl Player<'_> {
         self.see(now, &stored);
     }
 
-    /// What follows from a message that was sent at this part of the run.
+    /// Schedules the replies to a message sent at this fraction of the run.
     fn follow(&mut self, now: u64, batch: BatchNumber, sequence: BatchSequence, part: f64) {
         let tail = self.random.random_range(0.0..1.0_f64).powi(40) * 30.0;
         let cut = self.shape.trouble && (0.55..0.65).contains(&part);
@@ -226,7 +226,7 @@ impl Player<'_> {
         }
     }
 
-    /// A request of each probe; those of the second are not answered while the link is cut.
+    /// Sends one request per probe. The second probe times out while the link is cut.
     fn ask(&mut self, now: u64, part: f64) {
         for (probe, operation) in [(0, ApiOperation::Update), (1, ApiOperation::Purge)] {
             let asked = Event::ApiAsked {
@@ -311,7 +311,8 @@ fn play(shape: &Shape, end: Time, recorder: &mut Recorder) {
     }
 }
 
-/// Shapes that charts and pages must stand: short and long, small and large, calm and not.
+/// The runs that charts and pages must handle: short and long, small and large, with and without
+/// faults.
 pub(super) fn shapes() -> Vec<(&'static str, Shape)> {
     let calm = |publishers, seconds, rate, latency_us| Shape {
         publishers,
@@ -336,7 +337,7 @@ pub(super) fn shapes() -> Vec<(&'static str, Shape)> {
     ]
 }
 
-/// The run with trouble of every kind.
+/// A run with every kind of failure.
 pub(super) fn trouble() -> RunResult {
     let shapes = shapes();
     let (_, shape) = shapes.iter().find(|(name, _)| *name == "trouble").unwrap();

@@ -1,28 +1,28 @@
-//! The summary on a terminal: the verdict first, then what was counted, then how fast it was.
+//! The terminal summary: verdict and headline first, then totals, then performance.
 //!
-//! Colour is the caller's choice: only where a person looks.
+//! The caller decides whether to use colour.
 
 use std::fmt::Write as _;
 
 use super::api;
 use super::paint::Painter;
 use super::rows::{
-    QUANTILES, flows, generator_rows, happenings, headline_latency, headline_rate, notes,
-    objectives_met, quantiles, seconds, server_rows, socket_apart, total_rows, warnings, whose,
+    QUANTILES, distinct_socket_latency, flows, generator_rows, headline_latency, headline_rate,
+    notes, objectives_met, quantiles, seconds, server_rows, timeline, total_rows, warnings, whose,
 };
 use super::text::{byte_rate, count, duration, mebibytes, percent, printable, short, shortened};
 use super::verdict::{is_open, word};
 use super::{RunResult, RunSet, SetSummary, Verdict, place};
 use tidegate_observe::measure::Distribution;
 
-/// Violations and stalls told in full; the rest is counted.
-const TOLD: usize = 5;
-/// Faults and leader changes told in full.
-const HAPPENINGS: usize = 20;
-/// Runs of a set that went as expected and are told one by one; the rest is counted.
+/// The maximum number of violations, and of stalls, listed.
+const MAX_FINDINGS: usize = 5;
+/// The maximum number of faults and leader changes listed.
+const MAX_EVENTS: usize = 20;
+/// The maximum number of runs listed that met their expectations.
 const RUNS: usize = 20;
 /// The same for runs that did not.
-const WRONG_RUNS: usize = 200;
+const MAX_FAILED_RUNS: usize = 200;
 
 /// The summary of one run.
 pub fn table(result: &RunResult, colour: bool) -> String {
@@ -43,7 +43,7 @@ pub fn set_table(set: &RunSet, colour: bool) -> String {
     table.finish(&set.summary)
 }
 
-/// The summary of several runs, told one after the other.
+/// Builds the summary of a set one run at a time.
 pub struct SetTable {
     paint: Painter,
     rows: String,
@@ -52,7 +52,7 @@ pub struct SetTable {
 }
 
 impl SetTable {
-    /// No run yet.
+    /// Creates an empty table.
     pub const fn new(colour: bool) -> Self {
         Self {
             paint: Painter { colour },
@@ -62,12 +62,12 @@ impl SetTable {
         }
     }
 
-    /// The next run. The first ones get a row each, and more of those that went wrong.
+    /// Adds a run. Only the first runs get a row, with a higher limit for failed ones.
     pub fn add(&mut self, run: &RunResult) {
         let (seen, most) = if run.expected {
             (&mut self.as_expected, RUNS)
         } else {
-            (&mut self.not, WRONG_RUNS)
+            (&mut self.not, MAX_FAILED_RUNS)
         };
         *seen += 1;
         if *seen > most {
@@ -88,12 +88,12 @@ impl SetTable {
         );
     }
 
-    /// The whole table.
+    /// Renders the table.
     pub fn finish(self, summary: &SetSummary) -> String {
         let mut text = self.rows;
         for (seen, most, what) in [
             (self.as_expected, RUNS, "as expected"),
-            (self.not, WRONG_RUNS, "not as expected"),
+            (self.not, MAX_FAILED_RUNS, "not as expected"),
         ] {
             if seen > most {
                 let _ = writeln!(text, "… and {} more {what}", count((seen - most) as u64));
@@ -132,17 +132,18 @@ impl SetTable {
         for line in latency_lines(&summary.ack_latency_ns, None, &summary.response_time_ns) {
             let _ = writeln!(text, "{line}");
         }
-        for replay in summary.replay.iter().take(WRONG_RUNS) {
+        for replay in summary.replay.iter().take(MAX_FAILED_RUNS) {
             let _ = writeln!(text, "replay  {}", printable(replay));
         }
-        if summary.replay.len() > WRONG_RUNS {
+        if summary.replay.len() > MAX_FAILED_RUNS {
             let _ = writeln!(text, "… and more in the result file");
         }
         text
     }
 }
 
-/// The verdict, and whether it was expected. A run that ended early without trouble has not passed.
+/// The verdict and whether it was expected. A run that ended early has not passed, even without
+/// failures.
 fn badge(result: &RunResult, paint: Painter) -> String {
     if is_open(result) {
         return paint.bad("PARTIAL");
@@ -184,7 +185,7 @@ fn headline(result: &RunResult) -> String {
 
 fn partial(result: &RunResult, paint: Painter) -> String {
     if is_open(result) {
-        paint.notable("  ended early, nothing wrong until then")
+        paint.notable("  ended early, no failures until then")
     } else if result.partial {
         paint.notable("  partial: ended early")
     } else {
@@ -218,7 +219,7 @@ fn head(result: &RunResult, paint: Painter) -> Vec<String> {
             .map(|warning| format!("{}  {}", paint.notable("warning"), printable(&warning))),
     );
     lines.extend(objectives_met(result).map(|check| paint.good(&printable(&check))));
-    for violation in result.violations.iter().take(TOLD) {
+    for violation in result.violations.iter().take(MAX_FINDINGS) {
         lines.push(format!(
             "violation  {} [{}] at {}{}: {}",
             printable(&violation.judge),
@@ -229,7 +230,7 @@ fn head(result: &RunResult, paint: Painter) -> Vec<String> {
         ));
     }
     lines.extend(more(result.violations.len(), "violations"));
-    for stall in result.stalls.iter().take(TOLD) {
+    for stall in result.stalls.iter().take(MAX_FINDINGS) {
         lines.push(format!(
             "stall  publisher {} in batch {} at {}: would be released by {}",
             stall.publisher,
@@ -242,18 +243,18 @@ fn head(result: &RunResult, paint: Painter) -> Vec<String> {
     if !result.expected || result.verdict != Verdict::Pass {
         lines.push(format!("replay  {}", printable(&result.replay)));
     }
-    let happenings = happenings(result);
-    let told = happenings.iter().take(HAPPENINGS);
-    lines.extend(told.map(|(what, when)| format!("{what}, {when}")));
-    if happenings.len() > HAPPENINGS {
-        lines.push(format!("… and {} more", happenings.len() - HAPPENINGS));
+    let timeline = timeline(result);
+    let shown = timeline.iter().take(MAX_EVENTS);
+    lines.extend(shown.map(|(what, when)| format!("{what}, {when}")));
+    if timeline.len() > MAX_EVENTS {
+        lines.push(format!("… and {} more", timeline.len() - MAX_EVENTS));
     }
     lines.push(String::new());
     lines
 }
 
 fn more(all: usize, what: &str) -> Option<String> {
-    (all > TOLD).then(|| format!("… and {} more {what}", all - TOLD))
+    (all > MAX_FINDINGS).then(|| format!("… and {} more {what}", all - MAX_FINDINGS))
 }
 
 /// Two columns of totals.
@@ -311,7 +312,7 @@ fn speed(result: &RunResult) -> Vec<String> {
     let waits = &result.stall_time_ns;
     if waits.total > 0 {
         lines.push(format!(
-            "waits at gate  {} of the time, longest {}",
+            "window full    {} of the time, longest {}",
             percent(waits.share),
             duration(waits.waits.max)
         ));
@@ -333,7 +334,7 @@ fn speed(result: &RunResult) -> Vec<String> {
     lines.extend(generator.map(|(name, value)| format!("{name:<15}{value}")));
     let servers = server_rows(result).into_iter();
     lines.extend(servers.map(|(name, value)| {
-        // A server that was given no name has an id of 56 characters.
+        // An unnamed server reports its 56-character ID.
         format!("{:<15}{value}", shortened(&name, 14))
     }));
     if let Some(hash) = &result.trace_hash {
@@ -360,7 +361,8 @@ fn latency_lines(
         format!("{name:<15}{cells}")
     };
     let head: String = QUANTILES.iter().map(|name| format!("{name:>10}")).collect();
-    let socket = socket_apart(latency, socket).map(|socket| row("  at the socket", socket));
+    let socket =
+        distinct_socket_latency(latency, socket).map(|socket| row("  at the socket", socket));
     let mut lines = vec![format!("{:<15}{head}", ""), row("ack latency", latency)];
     lines.extend(socket);
     lines.push(row("response time", response));
@@ -423,7 +425,7 @@ mod tests {
             ("server 0", "never answered"),
             (
                 "server 2",
-                "1 slow consumers; its replica up to 10 append entries behind",
+                "1 slow consumers; replica lag up to 10 append entries",
             ),
         ] {
             let line = text.lines().find(|line| line.starts_with(name));
@@ -435,14 +437,14 @@ mod tests {
     #[test]
     fn a_latency_at_the_socket_is_told_where_it_is_another() {
         let mut result = trouble();
-        for (socket, told) in [
+        for (socket, shown) in [
             (result.ack_latency_ns.clone(), false),
             (result.response_time_ns.clone(), true),
         ] {
             result.socket_latency_ns = Some(socket);
             let page = crate::page(&result).unwrap();
-            assert_eq!(table(&result, false).contains("\n  at the socket"), told);
-            assert_eq!(page.contains("<td>ack latency, at the socket</td>"), told);
+            assert_eq!(table(&result, false).contains("\n  at the socket"), shown);
+            assert_eq!(page.contains("<td>ack latency, at the socket</td>"), shown);
         }
     }
 
@@ -454,13 +456,13 @@ mod tests {
         let text = table(&result, false);
         for line in [
             "generator      90 % of a core, waited 5 ms for one; 200k msg/s of CPU time",
-            "its ceiling    240k msg/s, of which the run took 75 %: client-bound",
-            "its lateness   woke late by p50 50 us, p99 2 ms, max 2 ms; 3 late starts",
+            "client ceiling 240k msg/s, of which the run used 75 %: client-bound",
+            "wake-up lag    p50 50 us, p99 2 ms, max 2 ms; 3 late starts",
         ] {
             assert!(text.contains(line), "{line}\n{text}");
         }
         let page = crate::page(&result).unwrap();
-        assert!(page.contains("<th>its ceiling</th><td>240k msg/s"));
+        assert!(page.contains("<th>client ceiling</th><td>240k msg/s"));
     }
 
     #[test]
@@ -471,8 +473,8 @@ mod tests {
         let text = table(&result, false);
         let first = text.lines().next().unwrap();
         assert!(first.starts_with("PARTIAL  sim "), "{first}");
-        assert!(first.ends_with("ended early, nothing wrong until then"));
-        assert!(text.contains("unmet  the run was broken off"), "{text}");
+        assert!(first.ends_with("ended early, no failures until then"));
+        assert!(text.contains("unmet  the run was interrupted"), "{text}");
         let set = RunSet::new(vec![result, trouble()]).unwrap();
         let text = set_table(&set, false);
         assert!(
@@ -492,7 +494,7 @@ mod tests {
         assert!(!plain.contains('\u{202e}'));
         let set = RunSet::new(vec![result.clone()]).unwrap();
         assert!(!set_table(&set, false).contains(steering));
-        // With colour the only escapes are ours, which end in `m`.
+        // With colour, the only escapes are colour codes, which end in `m`.
         let coloured = table(&result, true);
         for part in coloured.split('\x1b').skip(1) {
             let code: String = part.chars().take_while(|c| *c != 'm').collect();

@@ -1,19 +1,18 @@
-//! Text for people: numbers with fitting units, and foreign text made harmless.
+//! Number formatting, and escaping of untrusted text.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use tidegate_model::nats::error_code::ErrorCode;
 
-/// `text` without anything that could steer a terminal: control characters and marks that turn the
-/// direction of writing are written as escapes.
+/// Escapes control characters and bidirectional marks, making `text` safe to print on a terminal.
 pub fn printable(text: &str) -> Cow<'_, str> {
-    if !text.chars().any(steers) {
+    if !text.chars().any(needs_escaping) {
         return Cow::Borrowed(text);
     }
     let mut safe = String::with_capacity(text.len() + 8);
     for c in text.chars() {
-        if steers(c) {
+        if needs_escaping(c) {
             safe.extend(c.escape_default());
         } else {
             safe.push(c);
@@ -22,7 +21,7 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     Cow::Owned(safe)
 }
 
-/// `text` fit for an element or a quoted attribute of HTML, and harmless as in [`printable`].
+/// Escapes `text` for an HTML element or quoted attribute, after applying [`printable`].
 pub fn escape_html(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     for c in printable(text).chars() {
@@ -38,15 +37,15 @@ pub fn escape_html(text: &str) -> String {
     safe
 }
 
-/// Controls, directional marks, separators, characters without a width, and what is none.
-fn steers(c: char) -> bool {
+/// Controls, bidirectional marks, separators, zero-width characters and noncharacters.
+fn needs_escaping(c: char) -> bool {
     c.is_control()
         || matches!(c,
             '\u{061c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}'
             | '\u{2060}'..='\u{2069}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
-/// The first characters of `text`, with an ellipsis where some are left out.
+/// Truncates the end of `text` with an ellipsis.
 pub(super) fn shortened(text: &str, most: usize) -> Cow<'_, str> {
     match text.char_indices().nth(most) {
         None => Cow::Borrowed(text),
@@ -57,7 +56,7 @@ pub(super) fn shortened(text: &str, most: usize) -> Cow<'_, str> {
     }
 }
 
-/// The last characters of `text`, with an ellipsis where some are left out: for paths.
+/// Truncates the start of `text` with an ellipsis, which suits paths.
 pub(super) fn shortened_front(text: &str, most: usize) -> Cow<'_, str> {
     let length = text.chars().count();
     if length <= most {
@@ -67,7 +66,7 @@ pub(super) fn shortened_front(text: &str, most: usize) -> Cow<'_, str> {
     Cow::Owned(format!("…{kept}"))
 }
 
-/// A count with its thousands set apart: `1,234,567`.
+/// Formats a count with thousands separators: `1,234,567`.
 pub fn count(value: u64) -> String {
     let digits = value.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -80,14 +79,14 @@ pub fn count(value: u64) -> String {
     text
 }
 
-/// A span of nanoseconds with three digits and a fitting unit: `250 us`, `1.25 ms`, `3.5 s`,
-/// `12 min`, `1.5 h`.
+/// Formats nanoseconds with three significant digits: `250 us`, `1.25 ms`, `3.5 s`, `12 min`, `1.5
+/// h`.
 pub fn duration(nanoseconds: u64) -> String {
     let (scale, unit) = duration_unit(nanoseconds as f64);
     format!("{} {unit}", three_digits(nanoseconds as f64 / scale))
 }
 
-/// The unit in which a span is best said: nanoseconds in one, and its name.
+/// The best unit for a duration: its length in nanoseconds and its symbol.
 pub(super) fn duration_unit(nanoseconds: f64) -> (f64, &'static str) {
     match nanoseconds {
         ns if ns < 999.5 => (1.0, "ns"),
@@ -99,7 +98,7 @@ pub(super) fn duration_unit(nanoseconds: f64) -> (f64, &'static str) {
     }
 }
 
-/// A number with three digits and a letter for thousands: `950`, `1.25k`, `3.4M`.
+/// Formats a number with three significant digits and an SI prefix: `950`, `1.25k`, `3.4M`.
 pub fn short(value: f64) -> String {
     let (scale, letter) = match value.abs() {
         v if v < 999.5 => (1.0, ""),
@@ -125,11 +124,12 @@ pub(super) fn mebibytes(bytes: u64) -> String {
 }
 
 /// Formats a size in binary units: `64 KiB`, `800 MiB`.
-pub(super) fn byte_size(bytes: u64) -> String {
-    let (shift, unit) = if bytes < 1 << 20 {
-        (10, "KiB")
-    } else {
-        (20, "MiB")
+pub fn byte_size(bytes: u64) -> String {
+    let (shift, unit) = match bytes.max(1).ilog2() {
+        0..10 => (0, "B"),
+        10..20 => (10, "KiB"),
+        20..30 => (20, "MiB"),
+        _ => (30, "GiB"),
     };
     format!(
         "{} {unit}",
@@ -153,12 +153,12 @@ pub fn error_code(code: u16) -> String {
     }
 }
 
-/// A part of one in percent: `0 %`, `0.0123 %`, `12.5 %`.
+/// Formats a fraction as a percentage: `0 %`, `0.0123 %`, `12.5 %`.
 pub fn percent(part: f64) -> String {
     format!("{} %", three_digits(part * 100.0))
 }
 
-/// At most three digits that count; no zeros behind the point.
+/// Formats a number with three significant digits and no trailing zeros.
 pub fn three_digits(value: f64) -> String {
     if value == 0.0 || !value.is_finite() {
         return "0".to_owned();

@@ -1,35 +1,34 @@
-//! The verdict on a run, and whether it is the one its file expects.
+//! A run's verdict, and its check against `[expect]`.
 
 use super::text::error_code;
 use super::{RunResult, Stall, Verdict, Violation};
 use tidegate_observe::measure::{BatchOutcome, Ending, Totals};
 use tidegate_scenario::Expect;
 
-/// What a run came to.
+/// A verdict with the unmet expectations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Judgement {
     /// The verdict.
     pub verdict: Verdict,
-    /// The expectations that were not met, in words; none: the run did what its file expects.
+    /// A description of each unmet expectation.
     pub unmet: Vec<String>,
 }
 
-/// What ended a run before it was over.
+/// Why a run ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// The time limit of its file. Where a pass is expected that is not met, for what the load
-    /// wanted was not all tried; where trouble is expected, waiting for the limit may be the very
-    /// trouble.
+    /// The scenario's time limit. This fails an expected pass, since part of the load never ran. If
+    /// another verdict is expected, reaching the limit may be the expected symptom.
     TimeLimit,
-    /// A signal, or its surroundings. The verdict is about what was seen until then, and such a run
-    /// is never what its file expects: the rest was not tried.
+    /// A signal or an environment failure. The verdict covers what ran, and expectations are never
+    /// met.
     Interrupted,
 }
 
-/// Judges a run by what its file expects.
+/// Determines a run's verdict and checks its expectations.
 ///
-/// A violation outranks a stall, and a stall a failure: each may well be the cause of the next.
-/// `cut`: what ended the run before its publishers were done, if anything did.
+/// A violation outranks a stall, and a stall outranks a failure, because each can cause the next.
+/// `cut` is why the run ended early, if it did.
 pub fn judge(
     expect: &Expect,
     totals: &Totals,
@@ -49,7 +48,7 @@ pub fn judge(
     };
     let mut unmet = Vec::new();
     let interrupted = cut == Some(Cut::Interrupted);
-    // What an interrupted run did not come to may have been ahead of it.
+    // An interrupted run might still have reached the expected verdict.
     if verdict != expect.verdict && !(interrupted && verdict == Verdict::Pass) {
         let why = match verdict {
             Verdict::Pass => String::new(),
@@ -76,10 +75,10 @@ pub fn judge(
     }
     match cut {
         Some(Cut::TimeLimit) if expect.verdict == Verdict::Pass => {
-            unmet.push("the time limit came before the publishers were done".to_owned());
+            unmet.push("the time limit was reached before the publishers finished".to_owned());
         }
         Some(Cut::Interrupted) => {
-            unmet.push("the run was broken off before it was over".to_owned());
+            unmet.push("the run was interrupted".to_owned());
             return Judgement { verdict, unmet };
         }
         Some(Cut::TimeLimit) | None => {}
@@ -88,19 +87,19 @@ pub fn judge(
     for judge in &expect.judges {
         if !violations.iter().any(|violation| violation.judge == *judge) {
             unmet.push(format!(
-                "judges: {judge} was expected to object and did not"
+                "judges: {judge} did not report the expected violation"
             ));
         }
     }
     Judgement { verdict, unmet }
 }
 
-/// Whether a run ended early with nothing wrong seen, so that `pass` would say too much.
+/// Whether a run ended early without failures, so that `pass` would overstate it.
 pub(super) fn is_open(result: &RunResult) -> bool {
     result.partial && !result.expected && result.verdict == Verdict::Pass
 }
 
-/// The verdict as files write it.
+/// The verdict's name in files.
 pub(super) const fn word(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Pass => "pass",
@@ -124,7 +123,9 @@ fn unmet_counts(expect: &Expect, totals: &Totals) -> Vec<String> {
                 unmet.push(format!("{name}: expected {expected}, got {got}"));
             }
             (Some(expected), None) => {
-                unmet.push(format!("{name}: expected {expected}, but nobody looked"));
+                unmet.push(format!(
+                    "{name}: expected {expected}, but the stream was not verified"
+                ));
             }
             (Some(_) | None, _) => {}
         }
@@ -150,13 +151,13 @@ fn first_failure(expect: &Expect, totals: &Totals) -> Option<String> {
     if let Some((code, count)) = totals.errors.iter().find(|(code, _)| unexpected(code)) {
         let times = if *count == 1 { "time" } else { "times" };
         return Some(format!(
-            "error {} was seen {count} {times}",
+            "error {} occurred {count} {times}",
             error_code(*code)
         ));
     }
     let bad = |ending: &&Ending| match ending.outcome {
         BatchOutcome::Committed | BatchOutcome::Abandoned | BatchOutcome::Interrupted => false,
-        // A batch that a gap ended is what a file with gaps asks for.
+        // A scenario that expects gaps also expects them to end batches.
         BatchOutcome::EndedByServer if ending.code == 0 => {
             let asked = [expect.gaps, expect.gaps_min, expect.gaps_max];
             asked.into_iter().flatten().max().unwrap_or(0) == 0
@@ -302,11 +303,11 @@ mod tests {
             judge(&expect, &totals, &[], &[], None).unmet,
             [
                 "stored: expected 10, got 9",
-                "lost: expected 0, but nobody looked",
+                "lost: expected 0, but the stream was not verified",
                 "gaps: expected 1, got 0",
                 "pings: expected at least 3, got 2",
                 "pings: expected at most 1, got 2",
-                "judges: order was expected to object and did not",
+                "judges: order did not report the expected violation",
             ]
         );
     }
@@ -318,7 +319,7 @@ mod tests {
         let limit = Some(Cut::TimeLimit);
         assert_eq!(
             judge(&expect, &totals, &[], &[], limit).unmet,
-            ["the time limit came before the publishers were done"]
+            ["the time limit was reached before the publishers finished"]
         );
         expect.verdict = Verdict::Violation;
         let found = [violation("gate")];
@@ -329,7 +330,7 @@ mod tests {
     fn an_interrupted_run_is_never_what_a_file_expects() {
         let totals = ended(BatchOutcome::Interrupted, 0);
         let interrupted = Some(Cut::Interrupted);
-        let only = ["the run was broken off before it was over"];
+        let only = ["the run was interrupted"];
         for verdict in [
             Verdict::Pass,
             Verdict::Violation,
@@ -338,7 +339,7 @@ mod tests {
         ] {
             let expect = Expect {
                 verdict,
-                // Its messages may have been ahead of it: no word about them.
+                // The messages might still have been stored, so this is not reported.
                 stored: Some(10),
                 ..Expect::default()
             };

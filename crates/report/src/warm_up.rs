@@ -1,15 +1,15 @@
-//! What a reader has to know of a warm-up that was found.
+//! The note about a run's warm-up.
 
 use super::text::duration;
 use tidegate_observe::measure::Window;
 
-/// A sentence on how the window begins, where that was not for the file to say, or leaves nothing of the run.
+/// Describes a warm-up that was detected automatically or that outlasted the load.
 pub(super) fn note(window: &Window) -> Option<String> {
     let Some(found) = window.warm_up else {
         let is_empty = window.until_ns > 0 && window.from_ns >= window.until_ns;
         return is_empty.then(|| {
             format!(
-                "The last batch ended at {}, before the warm-up did: rates and latencies are about nothing.",
+                "The last batch ended at {}, before the warm-up did: no rates or latencies were measured.",
                 duration(window.until_ns)
             )
         });
@@ -20,29 +20,29 @@ pub(super) fn note(window: &Window) -> Option<String> {
     Some(
         if let Some(changes) = changes.filter(|changes| !found.steady && *changes > middle) {
             format!(
-                "No end of the warm-up was found: the file itself changes the rates until {}, so there is no steady \
-             load. Figures are about the whole run, and means over loads that differ; write warm_up as a span \
-             to leave a part out.",
+                "No steady state was detected: the scenario changes the rates until {}, so there \
+                 is no steady load. Results average over the whole run; set warm_up to a duration \
+                 to exclude its start.",
                 duration(changes)
             )
         } else if !found.steady {
             format!(
-                "No end of the warm-up was found (MSER-5 over {over}): the run is too short or never becomes \
-             steady, and figures are about the whole of it."
+                "No steady state was detected (MSER-5 over {over}): the run is too short or never becomes \
+             steady, so results cover the whole run."
             )
         } else if found.until_ns == 0 {
             format!(
-                "The run is steady from its start (MSER-5 over {over}): nothing is left out of the figures."
+                "The run is steady from its start (MSER-5 over {over}): no warm-up is excluded."
             )
         } else {
             let changes = changes.map_or_else(String::new, |changes| {
                 format!(
-                    "; the file itself changes the rates until {}",
+                    "; the scenario changes the rates until {}",
                     duration(changes)
                 )
             });
             format!(
-                "The warm-up was found to end at {} (MSER-5 over {over}{changes}); figures leave it out.",
+                "The detected warm-up ends at {} (MSER-5 over {over}{changes}) and is excluded.",
                 duration(found.until_ns)
             )
         },
@@ -88,14 +88,13 @@ mod tests {
         };
         let changing = told(false, 0, Some(1_900_000_000));
         assert!(
-            changing.contains(
-                "the file itself changes the rates until 1.9 s, so there is no steady load"
-            ),
+            changing
+                .contains("the scenario changes the rates until 1.9 s, so there is no steady load"),
             "{changing}"
         );
         let settled = told(true, 600_000_000, Some(550_000_000));
         assert!(
-            settled.starts_with("The warm-up was found to end at 600 ms")
+            settled.starts_with("The detected warm-up ends at 600 ms")
                 && settled.contains("changes the rates until 550 ms"),
             "{settled}"
         );

@@ -1,18 +1,18 @@
-//! Judge: an ack covers what it claims.
+//! Judge: an ack only covers messages that the server has.
 
 use super::contiguous::Contiguous;
 use super::{CheckContext, Judge, Start};
 use tidegate_model::event::Event;
 use tidegate_model::nats::{BatchSequence, GapMode};
 
-/// In gap mode fail a flow ack means that everything up to its sequence is stored, or is the
-/// duplicate of something stored. In gap mode ok it only may not run ahead of what arrived.
+/// In gap mode `fail`, a flow ack means that every message up to its sequence is stored or
+/// deduplicated. In gap mode `ok`, it only must not exceed the highest sequence received.
 #[derive(Clone, Debug)]
 pub struct AcksCoverWhatTheyClaim {
     gap: GapMode,
-    /// Everything up to here is stored or a duplicate, without a hole.
+    /// The contiguous prefix of stored or deduplicated messages.
     contiguous: Contiguous,
-    /// The highest sequence that the server has met.
+    /// The highest sequence that the server has received.
     highest: BatchSequence,
 }
 
@@ -52,8 +52,8 @@ impl Judge for AcksCoverWhatTheyClaim {
 impl AcksCoverWhatTheyClaim {
     fn judge(&self, sequence: BatchSequence, check: &mut CheckContext<'_>) {
         let (covered, what) = match self.gap {
-            GapMode::Fail => (self.contiguous.up_to(), "is stored without a hole up to"),
-            GapMode::Ok => (self.highest, "has arrived up to"),
+            GapMode::Fail => (self.contiguous.up_to(), "is stored contiguously only up to"),
+            GapMode::Ok => (self.highest, "has arrived only up to"),
         };
         if sequence > covered {
             check.report::<Self>(format!(

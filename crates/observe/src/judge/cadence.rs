@@ -1,12 +1,12 @@
-//! Judge: the server acks as often as it promised.
+//! Judge: the server acks at the interval that it announced.
 
 use super::{CheckContext, Judge, Start};
 use tidegate_model::event::Event;
 use tidegate_model::nats::BatchSequence;
 
-/// Each flow ack names the number of messages to the next one; that one comes no later. Only a
-/// jump (a gap, refused or duplicate messages) may carry an ack over several intervals, and a
-/// commit on the boundary is answered by its PubAck alone. No flow is above the one asked for.
+/// Each flow ack announces the maximum number of messages until the next. Only a jump (a gap,
+/// rejected messages or duplicates) lets an ack span several intervals, and a commit on the
+/// boundary gets only its PubAck. The granted flow never exceeds the requested one.
 #[derive(Clone, Debug)]
 pub struct AcksComeAsOftenAsPromised {
     asked: u16,
@@ -14,8 +14,8 @@ pub struct AcksComeAsOftenAsPromised {
     acked: BatchSequence,
     stored: BatchSequence,
     jumped: bool,
-    /// The last gap ended here: on a stream with replicas it is told before the messages before it are
-    /// acked.
+    /// The end of the last gap. A replicated stream reports a gap before it acks the preceding
+    /// messages.
     gap_end: BatchSequence,
 }
 
@@ -49,12 +49,12 @@ impl Judge for AcksComeAsOftenAsPromised {
                 self.gap_end = received;
             }
             Event::Deduplicated { .. } | Event::Rejected { .. } => self.jumped = true,
-            // Acks may have gone down with the old leader; the new one begins with its own.
+            // Acks may have been lost with the old leader, and the new one starts its own cadence.
             Event::LeaderChanged { .. } => self.jumped = true,
             Event::AckSent { flow, sequence, .. } => self.judge(flow, sequence, check),
             Event::PubAckSent { count, .. } if count.0 > self.due() && !self.jumped => {
                 check.report::<Self>(format!(
-                    "the last ack was for {} with a flow of {}, the batch came to {count}",
+                    "the last ack was for {} with a flow of {}, but the batch reached {count}",
                     self.acked, self.flow
                 ));
             }
@@ -71,20 +71,20 @@ impl AcksComeAsOftenAsPromised {
     fn judge(&mut self, flow: u16, sequence: BatchSequence, check: &mut CheckContext<'_>) {
         if flow > self.asked {
             check.report::<Self>(format!(
-                "the server grants a flow of {flow}, asked were {}",
+                "the server granted a flow of {flow}, above the requested {}",
                 self.asked
             ));
         }
         if sequence.0 > self.due() && !self.jumped {
             check.report::<Self>(format!(
-                "after an ack for {} with a flow of {} the next is for {sequence}",
+                "after an ack for {} with a flow of {}, the next was for {sequence}",
                 self.acked, self.flow
             ));
         }
         if sequence > self.acked {
             self.jumped = sequence < self.gap_end;
         }
-        // One of a former leader may come late, over a slow route.
+        // An ack from a former leader may arrive late over a slow route.
         if sequence >= self.acked {
             self.acked = sequence;
             self.flow = flow;

@@ -1,6 +1,6 @@
-//! How far a batch is dealt with at the server without a hole.
+//! The contiguous prefix of a batch that the server has processed.
 //!
-//! With replicas a duplicate is known as it is checked, before what comes before it is stored.
+//! A replicated stream detects a duplicate before it has stored the preceding messages.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +10,12 @@ use tidegate_model::nats::BatchSequence;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Contiguous {
     up_to: u64,
-    /// Duplicates above that.
+    /// Duplicates beyond the prefix.
     ahead: BTreeSet<u64>,
 }
 
 impl Contiguous {
-    /// Up to here there is no hole; 0 before the first message.
+    /// The end of the prefix; 0 before the first message.
     pub(super) const fn up_to(&self) -> BatchSequence {
         BatchSequence(self.up_to)
     }

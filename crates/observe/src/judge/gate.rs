@@ -1,4 +1,4 @@
-//! Judge: a publisher sends nothing through a shut gate.
+//! Judge: a publisher does not send while its window is full.
 
 use super::{CheckContext, Judge, Start};
 use tidegate_model::batch::fast::window::Window;
@@ -6,15 +6,15 @@ use tidegate_model::event::Event;
 use tidegate_model::nats::ack::FlowAck;
 use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 
-/// No message is sent while the gate is shut by the newest ack that the publisher has received. A
-/// flow that shrinks leaves a publisher over its window lawfully; it must only not send. Pings are
-/// free. The second message waits for the first reply.
+/// No message is sent while the window is full according to the latest ack received. A shrinking
+/// flow may leave a publisher above its window, which is allowed as long as it does not send. Pings
+/// are exempt. The second message must wait for the first reply.
 #[derive(Clone, Debug)]
 pub struct NothingSentThroughAShutGate {
     window: Window,
     opened: bool,
-    /// The client tells no flow with its acks: its gate cannot be judged.
-    untold: bool,
+    /// The client does not report the flow of its acks, so its window cannot be checked.
+    flow_unknown: bool,
     errors_count_as_acks: bool,
 }
 
@@ -28,7 +28,7 @@ impl Judge for NothingSentThroughAShutGate {
         Self {
             window: Window::new(start.flow, outstanding_acks),
             opened: false,
-            untold: false,
+            flow_unknown: false,
             errors_count_as_acks: start.manner.errors_count_as_acks && start.gap == GapMode::Ok,
         }
     }
@@ -45,7 +45,7 @@ impl Judge for NothingSentThroughAShutGate {
             }
             Event::AckSeen { flow, sequence, .. } => {
                 self.opened = true;
-                self.untold |= flow == 0;
+                self.flow_unknown |= flow == 0;
                 self.window.on_ack(FlowAck {
                     sequence,
                     messages: flow,
@@ -63,14 +63,17 @@ impl Judge for NothingSentThroughAShutGate {
 impl NothingSentThroughAShutGate {
     fn judge(&self, sequence: BatchSequence, check: &mut CheckContext<'_>) {
         let sent = BatchSequence(sequence.0.saturating_sub(1));
-        if self.untold || sent.0 == 0 || (self.opened && self.window.is_open_at(sent)) {
+        if self.flow_unknown || sent.0 == 0 || (self.opened && self.window.is_open_at(sent)) {
             return;
         }
         let (acked, flow) = (self.window.acked(), self.window.flow());
         check.report::<Self>(if self.opened {
-            format!("{sequence} was sent with {sent} out, acked {acked} at a flow of {flow}")
+            format!(
+                "message {sequence} was sent with a full window: {sent} sent, {acked} acked, \
+             at a flow of {flow}"
+            )
         } else {
-            format!("{sequence} was sent before the first reply came")
+            format!("message {sequence} was sent before the first reply arrived")
         });
     }
 }

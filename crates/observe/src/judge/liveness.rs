@@ -1,21 +1,21 @@
-//! Judge: every publisher ends, and one that waits in vain is a stall with its release.
+//! Judge: every publisher terminates. Also detects stalls and the event that would release each.
 //!
-//! A *stall* is a wait of at least one ack timeout for a reply that the server,
-//! given what it has received, will not send, even if the client then ends with an error.
+//! A *stall* is a wait of at least one ack timeout for a reply that the server will not send, given
+//! what it has received. It counts even if the client then fails with an error.
 
 use super::{CheckContext, Judge, Start};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, Event, Outcome, PublisherId};
 use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 
-/// A publisher that waited for what would not come.
+/// A publisher's wait for a reply that would never arrive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stall {
-    /// Who waited.
+    /// The stalled publisher.
     pub publisher: PublisherId,
-    /// In which batch.
+    /// Its batch.
     pub batch: BatchNumber,
-    /// When the wait ended, or the run.
+    /// When the wait or the run ended.
     pub at: Time,
     /// How long it waited.
     pub waited: Time,
@@ -30,29 +30,31 @@ enum Wait {
     PubAck,
 }
 
-/// Every batch ends within its publisher's ack timeout; waits for what will not come are stalls.
+/// No wait outlasts the publisher's ack timeout, and a wait for a reply that will never arrive is a
+/// stall.
 #[derive(Clone, Debug)]
 pub struct EveryPublisherEnds {
     ack_timeout: Time,
     gap: GapMode,
     wait: Option<(Wait, Time)>,
-    /// Nothing of this batch is under way, in either direction or inside the server.
+    /// Nothing of this batch is in flight, in either direction or inside the server.
     at_rest: bool,
 
-    // what the client knows
+    // Client-side state.
     published: BatchSequence,
     acked: BatchSequence,
     flow: u16,
-    /// Messages refused from the one on at which the next flow ack is due.
+    /// Messages rejected at or after the sequence at which the next flow ack is due.
     refused_when_due: u64,
-    /// The last message that is known to be refused.
+    /// The last message known to be rejected.
     refused_to: BatchSequence,
-    /// Messages refused since the last ack, of which the client does not tell which they are.
-    refused_untold: u64,
-    /// So many of them were told at this moment: an ack of the same moment may have come before them.
+    /// Messages rejected since the last ack whose sequences the client does not report.
+    refused_unidentified: u64,
+    /// How many of those were reported at this timestamp. An ack with the same timestamp may
+    /// precede them.
     refused_at: (Time, u64),
 
-    // what the server knows
+    // Server-side state.
     opened: bool,
     forgotten: bool,
     pub_ack_sent: bool,
@@ -62,7 +64,7 @@ pub struct EveryPublisherEnds {
     commit: Option<BatchSequence>,
     ack_sent: BatchSequence,
     ack_flow: u16,
-    /// The lowest sequence that was lost on its way in.
+    /// The lowest sequence lost in transit to the server.
     lost: Option<BatchSequence>,
     /// A message was refused since the last flow ack was sent.
     refused: bool,
@@ -118,13 +120,14 @@ impl EveryPublisherEnds {
         })
     }
 
-    /// Without the server's side: at the gate the next ack is due at acked + flow; if the client
-    /// has not sent that far, or everything from there on was refused, it waits for an ack that
-    /// nothing can trigger.
+    /// Infers the release from client events alone. The next ack is due at `acked + flow`. If the
+    /// client has not sent that far, or every message from there on was rejected, nothing can
+    /// trigger that ack.
     fn release_as_the_client_sees_it(&self, wait: Wait) -> Option<String> {
         let due = self.due();
         let sent_when_due = (self.published.0 + 1).saturating_sub(due);
-        let refused_all = self.refused_untold >= self.published.0.saturating_sub(self.acked.0);
+        let refused_all =
+            self.refused_unidentified >= self.published.0.saturating_sub(self.acked.0);
         if wait != Wait::Gate || (sent_when_due > self.refused_when_due && !refused_all) {
             return None;
         }
@@ -150,7 +153,7 @@ impl EveryPublisherEnds {
 impl Judge for EveryPublisherEnds {
     const NAME: &'static str = "every-publisher-ends";
     const CLAUSE: &'static str =
-        "fast.flow.no-stall, fast.flow.timeout, fast.ack.final: no wait lasts for ever";
+        "fast.flow.no-stall, fast.flow.timeout, fast.ack.final: every wait ends";
 
     fn new(start: &Start) -> Self {
         let zero = BatchSequence(0);
@@ -164,7 +167,7 @@ impl Judge for EveryPublisherEnds {
             flow: start.flow,
             refused_when_due: 0,
             refused_to: zero,
-            refused_untold: 0,
+            refused_unidentified: 0,
             refused_at: (Time::ZERO, 0),
             opened: false,
             forgotten: false,
@@ -192,18 +195,18 @@ impl Judge for EveryPublisherEnds {
             Event::AckSeen { flow, sequence, .. } => self.ack_seen(at, flow, sequence),
             Event::AckArrived { flow, .. } if flow > 0 => self.flow = flow,
             Event::AckSent { flow, sequence, .. } => {
-                // A ping repeats the newest.
+                // A ping repeats the latest ack.
                 self.refused &= sequence <= self.ack_sent;
                 self.ack_sent = sequence;
                 self.ack_flow = flow;
                 self.found(sequence.next());
             }
-            // What is missing is known from here on: the lost message holds nothing up any more.
+            // Once the gap is detected, the lost message no longer blocks progress.
             Event::GapSent {
                 expected, received, ..
             } => {
                 self.found(received);
-                // In gap mode fail nothing is stored behind one.
+                // In gap mode `fail`, nothing is stored after a gap.
                 self.dealt_with = match self.gap {
                     GapMode::Ok => self
                         .dealt_with
@@ -221,7 +224,7 @@ impl Judge for EveryPublisherEnds {
                 self.refused = true;
             }
             Event::Blocked { .. } => self.wait = Some((Wait::Gate, at)),
-            // A publisher that ends at its gate is not unblocked before.
+            // A publisher that ends while blocked is not unblocked first.
             Event::Unblocked { .. } if matches!(self.wait, Some((Wait::Gate, _))) => {
                 self.wait = None;
             }
@@ -230,7 +233,7 @@ impl Judge for EveryPublisherEnds {
                 self.refused_when_due += u64::from(sequence.0 >= self.due());
                 self.refused_to = self.refused_to.max(sequence);
                 if sequence == BatchSequence(0) {
-                    self.refused_untold(at);
+                    self.refused_unidentified(at);
                 }
                 self.trouble(at);
             }
@@ -270,7 +273,7 @@ impl EveryPublisherEnds {
         match operation {
             Operation::Start => self.wait = Some((Wait::FirstReply, at)),
             Operation::Commit | Operation::CommitEob => self.wait = Some((Wait::PubAck, at)),
-            // The gap that had ended the batch was none, and the publisher goes on.
+            // The gap report that ended the batch was false, and the publisher continues.
             Operation::Append if matches!(self.wait, Some((Wait::PubAck, _))) => {
                 self.wait = None;
                 self.end_received = false;
@@ -279,15 +282,15 @@ impl EveryPublisherEnds {
         }
     }
 
-    fn refused_untold(&mut self, at: Time) {
-        self.refused_untold += 1;
+    fn refused_unidentified(&mut self, at: Time) {
+        self.refused_unidentified += 1;
         if self.refused_at.0 != at {
             self.refused_at = (at, 0);
         }
         self.refused_at.1 += 1;
     }
 
-    /// An ack that says more starts the wait anew: the publisher has come further.
+    /// An ack that makes progress restarts the wait.
     fn ack_seen(&mut self, at: Time, flow: u16, sequence: BatchSequence) {
         let is_news = sequence > self.acked;
         if is_news {
@@ -295,14 +298,15 @@ impl EveryPublisherEnds {
                 *since = at;
             }
             let (last, together) = self.refused_at;
-            self.refused_untold = if last == at { together } else { 0 };
+            self.refused_unidentified = if last == at { together } else { 0 };
         }
         if sequence >= self.acked {
             self.acked = sequence;
             self.flow = if flow == 0 { self.flow } else { flow };
         }
         if is_news {
-            // Answers come in the order of messages, but a client may tell errors before the ack that came first.
+            // Replies arrive in message order, but a client may report errors ahead of an earlier
+            // ack.
             let beyond = (self.refused_to.0 + 1).saturating_sub(self.due());
             self.refused_when_due = self.refused_when_due.min(beyond);
         }
@@ -316,7 +320,7 @@ impl EveryPublisherEnds {
         self.lost = self.lost.filter(|lost| *lost >= sequence);
     }
 
-    /// Trouble in gap mode fail: what the publisher waits for from here on is the PubAck.
+    /// After a gap or error in gap mode `fail`, the publisher waits for the PubAck.
     fn trouble(&mut self, at: Time) {
         if self.gap == GapMode::Fail {
             self.wait = Some((Wait::PubAck, at));
@@ -339,7 +343,7 @@ impl EveryPublisherEnds {
         if outcome == Outcome::Interrupted && waited > self.ack_timeout {
             let timeout = self.ack_timeout;
             check.report::<Self>(format!(
-                "the publisher waits since {since}, its ack timeout is {timeout}"
+                "the publisher has been waiting since {since}, beyond its ack timeout of {timeout}"
             ));
         }
         if let Some(release) = self.release(wait, check.server_told()) {
@@ -356,8 +360,8 @@ mod tests {
 
     const BATCH: BatchNumber = BatchNumber(0);
 
-    /// A batch as its client alone tells it: flow 5, an ack for 5, 14 messages sent, `refused` of
-    /// them without saying which, and then nothing until the timeout.
+    /// A batch seen from the client only: flow 5, an ack for 5, 14 messages sent, `refused`
+    /// unidentified rejections, then silence until the timeout.
     fn findings(refused: u64) -> Findings {
         let manner = PublisherConfig {
             ack_timeout: Time::from_secs(3),
@@ -445,8 +449,8 @@ mod tests {
         assert_eq!((judge.wait, judge.end_received), (None, false));
     }
 
-    /// As a client tells it that reads its inbox only inside calls: two errors, and then the ack
-    /// that had come before them, at one moment.
+    /// A client that reads its inbox only inside calls reports two errors and then an earlier ack,
+    /// all with one timestamp.
     #[test]
     fn an_ack_that_is_told_together_with_errors_may_be_older_than_they_are() {
         let start = Start {
@@ -461,15 +465,15 @@ mod tests {
         };
         let mut judge = EveryPublisherEnds::new(&start);
         for at in [1, 2, 2] {
-            judge.refused_untold(Time::from_secs(at));
+            judge.refused_unidentified(Time::from_secs(at));
         }
         judge.ack_seen(Time::from_secs(2), 5, BatchSequence(5));
-        assert_eq!(judge.refused_untold, 2);
+        assert_eq!(judge.refused_unidentified, 2);
         judge.ack_seen(Time::from_secs(3), 5, BatchSequence(10));
-        assert_eq!(judge.refused_untold, 0);
+        assert_eq!(judge.refused_unidentified, 0);
     }
 
-    /// Three messages are told to be refused, and then the ack for 5 that had come before them.
+    /// Three rejections are reported ahead of the earlier ack for 5.
     #[test]
     fn refused_messages_that_are_told_before_an_older_ack_still_count() {
         let mut judges = Judges::new(Vec::new(), false);
@@ -514,7 +518,8 @@ mod tests {
         assert!(stalls[0].release.starts_with(release), "{stalls:?}");
     }
 
-    /// It asked for an ack every 100 messages and got one every 5, which only the arrival of the ack tells.
+    /// The client requested a flow of 100 and was granted 5, which only the ack's arrival event
+    /// shows.
     #[test]
     fn a_client_need_not_tell_how_often_acks_come() {
         let stalls = |told: &[Event]| {
@@ -566,7 +571,7 @@ mod tests {
         let release =
             "one more message that the server accepts: refused ones up to 14 moved no ack";
         assert!(stalls[0].release.starts_with(release), "{stalls:?}");
-        // one of them may have been accepted, and its ack be on the way
+        // One of them may have been accepted, with its ack still in flight.
         assert_eq!(findings(8).stalls, []);
     }
 }

@@ -1,8 +1,8 @@
-//! Judges: each holds a run to one promise of ADR-50.
+//! Judges: each checks one guarantee of ADR-50.
 //!
-//! A judge reads events, keeps its own idea of the truth, and never believes a client. What the
-//! server stored is what `Stored` says. A judge is the state of one batch; [`Judges`] finds the
-//! batch of an event once for all of them.
+//! A judge builds its own state from events and never trusts a client: only `Stored` events
+//! determine what the server stored. Each judge instance tracks one batch, and [`Judges`] looks up
+//! an event's batch once for all of them.
 
 mod acks;
 mod cadence;
@@ -26,65 +26,65 @@ pub use liveness::{EveryPublisherEnds, Stall};
 pub use once::NothingStoredTwice;
 pub use pub_ack::PubAckAgreesWithTheStream;
 
-/// A broken promise.
+/// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The judge that objects.
+    /// The judge that detected it.
     pub judge: &'static str,
-    /// The clause of ADR-50 that it guards.
+    /// The ADR-50 clause that the judge checks.
     pub clause: &'static str,
-    /// When it was seen.
+    /// When it was detected.
     pub at: Time,
-    /// Whose batch.
+    /// The affected publisher.
     pub publisher: Option<PublisherId>,
-    /// Which batch.
+    /// The affected batch.
     pub batch: Option<BatchNumber>,
-    /// What was promised and what came instead.
+    /// The expected and the observed behaviour.
     pub message: String,
 }
 
-/// One promise, kept or broken in one batch.
+/// Checks one guarantee for one batch.
 pub trait Judge {
-    /// Its name, as results and `[expect]` write it.
+    /// The name used in results and in `[expect]`.
     const NAME: &'static str;
-    /// The clause of ADR-50 that it guards.
+    /// The ADR-50 clause that the judge checks.
     const CLAUSE: &'static str;
 
-    /// A batch begins.
+    /// Creates the state for a new batch.
     fn new(start: &Start) -> Self;
 
-    /// Takes one event of the batch.
+    /// Processes one event of the batch.
     fn see(&mut self, event: &Event, check: &mut CheckContext<'_>);
 }
 
-/// How a batch begins.
+/// The initial parameters of a batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Start {
-    /// Asked flow.
+    /// The requested flow.
     pub flow: u16,
     /// Outstanding acks.
     pub outstanding_acks: u16,
     /// Gap mode.
     pub gap: GapMode,
-    /// Whose batch it is.
+    /// The publisher's settings.
     pub manner: PublisherConfig,
 }
 
-/// How a publisher behaves, as far as judges must know.
+/// The publisher settings that judges depend on.
 #[derive(Clone, Copy, Debug)]
 pub struct PublisherConfig {
     /// Its ack timeout.
     pub ack_timeout: Time,
-    /// It counts a refused message as acked (gap mode ok).
+    /// Whether it counts a rejected message as acked in gap mode `ok`.
     pub errors_count_as_acks: bool,
-    /// It publishes by fast ingest: its batches are what most judges are about.
+    /// Whether it uses fast ingest. Most judges apply only to fast batches.
     pub fast_ingest: bool,
 }
 
 /// At most this many violations are kept; the rest are counted.
 const KEPT: usize = 100;
 
-/// Where judges put what they find in one batch at one moment.
+/// Collects the findings for one event of one batch.
 pub struct CheckContext<'a> {
     at: Time,
     publisher: PublisherId,
@@ -94,17 +94,17 @@ pub struct CheckContext<'a> {
 }
 
 impl CheckContext<'_> {
-    /// The moment of the event in hand.
+    /// The timestamp of the current event.
     pub const fn at(&self) -> Time {
         self.at
     }
 
-    /// Whether events tell the server's side: they do in the simulator.
+    /// Whether server-side events are available, as they are in the simulator.
     pub const fn server_told(&self) -> bool {
         self.server_told
     }
 
-    /// `J` objects.
+    /// Reports a violation found by `J`.
     pub fn report<J: Judge>(&mut self, message: String) {
         if self.findings.violations.len() == KEPT {
             self.findings.violations_left_out += 1;
@@ -126,7 +126,7 @@ impl CheckContext<'_> {
         self.report::<J>(message);
     }
 
-    /// The publisher waited in vain.
+    /// Reports a stall.
     pub fn stall(&mut self, waited: Time, release: String) {
         let (publisher, batch, at) = (self.publisher, self.batch, self.at);
         self.findings.stalls.push(Stall {
@@ -139,17 +139,17 @@ impl CheckContext<'_> {
     }
 }
 
-/// The judges of one batch. It is open until the batch is over for both its publisher and the
-/// server: what a server does after a publisher has left is judged too.
+/// The judges of one batch. They live until the batch has ended for both publisher and server, so
+/// that the server is still checked after the publisher has left.
 #[derive(Clone, Debug)]
 struct Case {
     publisher: PublisherId,
-    /// Whether it is one of fast ingest. Of any other must hold that nothing is stored twice, and that
-    /// it ends.
+    /// Whether this is a fast batch. Others are only checked for termination and for messages
+    /// stored twice.
     fast: bool,
     ended: bool,
     open_at_server: bool,
-    /// Its stream lost stored messages with the power of machines: what it holds proves nothing.
+    /// The stream lost messages in a power failure, so its contents prove nothing.
     rewound: bool,
     acks: AcksCoverWhatTheyClaim,
     pub_ack: PubAckAgreesWithTheStream,
@@ -228,31 +228,31 @@ impl Case {
 /// What the judges found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// Broken promises, the first hundred.
+    /// The first 100 violations.
     pub violations: Vec<Violation>,
-    /// How many more there were.
+    /// The number omitted from the list.
     pub violations_left_out: u64,
-    /// Publishers that waited for what would not come.
+    /// Waits for replies that would never arrive.
     pub stalls: Vec<Stall>,
-    /// What would be violations, had machines not lost with their power what the settings let them
-    /// keep unsynced.
+    /// Findings that are not violations because a power loss discarded data that the settings
+    /// allowed to be unsynced.
     pub excused: Vec<Violation>,
 }
 
-/// All judges over one run.
+/// All judges of one run.
 #[derive(Clone, Debug)]
 pub struct Judges {
-    /// How each publisher behaves, by number.
-    manners: Vec<PublisherConfig>,
+    /// Settings, indexed by publisher.
+    configs: Vec<PublisherConfig>,
     cases: BatchTable<Case>,
     server_told: bool,
-    /// Of the stream's replicas, where it has several.
+    /// Present for replicated streams.
     raft: Option<RaftJudges>,
     findings: Findings,
 }
 
 impl Judges {
-    /// The names of the judges that read events while a run lasts.
+    /// The names of the judges that process events during a run.
     pub const OF_EVENTS: [&'static str; 6] = [
         AcksCoverWhatTheyClaim::NAME,
         PubAckAgreesWithTheStream::NAME,
@@ -262,15 +262,15 @@ impl Judges {
         EveryPublisherEnds::NAME,
     ];
 
-    /// The judge that objects when the stream, read back after a live run, breaks what publishers
-    /// were promised. `live` does the reading and the comparing.
+    /// The judge that reports when the stream, read back after a live run, contradicts the replies
+    /// that publishers received. The `live` crate implements it.
     pub const OF_READ_BACK: &'static str = "the-stream-has-what-acks-cover";
 
-    /// The clauses of ADR-50 that the judge of the read-back guards.
+    /// The ADR-50 clauses that the read-back checks.
     pub const READ_BACK_CLAUSE: &'static str =
         "fast.ack.covers-fail, fast.gap.order, fast.gap.report: the stream holds what was promised";
 
-    /// The names of all judges, as results and `[expect]` write them.
+    /// The names of all judges, as used in results and in `[expect]`.
     pub const NAMES: [&'static str; 18] = {
         let mut names = [Self::OF_READ_BACK; 18];
         let mut place = 0;
@@ -285,11 +285,11 @@ impl Judges {
         names
     };
 
-    /// Judges for a run whose publishers behave like this, by number. `server_told`: events tell
-    /// the server's side.
-    pub fn new(manners: Vec<PublisherConfig>, server_told: bool) -> Self {
+    /// Creates the judges for these publishers. `server_told` is whether server-side events are
+    /// available.
+    pub fn new(configs: Vec<PublisherConfig>, server_told: bool) -> Self {
         Self {
-            manners,
+            configs,
             cases: BatchTable::default(),
             server_told,
             raft: None,
@@ -297,20 +297,20 @@ impl Judges {
         }
     }
 
-    /// The same, and the judges of RAFT over the replicas of the stream.
+    /// Adds the Raft judges for the stream's replicas.
     #[must_use]
     pub fn over_replicas(mut self, settings: &Settings) -> Self {
         self.raft = Some(RaftJudges::new(settings));
         self
     }
 
-    /// The findings at the end of the run; a batch that has not ended by then is one.
+    /// Returns the findings at the end of the run. A batch that is still open counts as one.
     pub fn finish(mut self, at: Time) -> Findings {
         for (batch, case) in self.cases.iter().filter(|(_, case)| !case.ended) {
             let server_told = self.server_told;
             let mut check = case.check(at, batch, server_told, &mut self.findings);
             check.report::<EveryPublisherEnds>(
-                "the run is over and the batch has not ended".to_owned(),
+                "the batch was still open at the end of the run".to_owned(),
             );
         }
         if let Some(raft) = self.raft {
@@ -342,7 +342,7 @@ impl Observer for Judges {
             gap,
         } = *event
         {
-            let manner = self.manners.get(publisher.0 as usize).copied();
+            let manner = self.configs.get(publisher.0 as usize).copied();
             let start = Start {
                 flow,
                 outstanding_acks,

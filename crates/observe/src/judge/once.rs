@@ -33,7 +33,7 @@ impl Judge for NothingStoredTwice {
             if sequence <= self.last {
                 let last = self.last;
                 check.report::<Self>(format!(
-                    "{sequence} is stored at {stream_sequence}, after {last} of the same batch"
+                    "message {sequence} was stored at {stream_sequence}, after message {last} of the same batch"
                 ));
             }
             self.last = sequence.max(self.last);

@@ -5,26 +5,26 @@ use super::{CheckContext, Judge, Start};
 use tidegate_model::event::Event;
 use tidegate_model::nats::{BatchSequence, GapMode, Operation, StreamSequence};
 
-/// `seq` is the stream sequence of the last message that the batch stored, and `count` the batch
-/// sequence up to which it came: in gap mode fail without a hole, in gap mode ok the highest.
+/// `seq` is the stream sequence of the batch's last stored message. `count` is the batch sequence
+/// reached: the end of the contiguous prefix in gap mode `fail`, the highest in gap mode `ok`.
 #[derive(Clone, Debug)]
 pub struct PubAckAgreesWithTheStream {
     gap: GapMode,
     contiguous: Contiguous,
     highest: BatchSequence,
-    /// The commit, once it is sent: refused, it does not count.
+    /// The commit's sequence, once sent. A rejected commit does not count.
     commit: Option<BatchSequence>,
     commit_refused: bool,
     last_stored: StreamSequence,
-    /// The server has forgotten the batch: its PubAck may still wait to be sent, and what arrives
-    /// from here on is no part of it.
+    /// The server has discarded the batch. Its PubAck may still be queued, but later messages do
+    /// not belong to it.
     over: bool,
 }
 
 impl Judge for PubAckAgreesWithTheStream {
     const NAME: &'static str = "pub-ack-agrees-with-the-stream";
     const CLAUSE: &'static str = "fast.pub-ack.count, fast.pub-ack.count-fail, fast.pub-ack.sequence, \
-         fast.gap.fail, fast.gap.order: the PubAck says how far the batch came";
+         fast.gap.fail, fast.gap.order: the PubAck reports the batch's progress";
 
     fn new(start: &Start) -> Self {
         Self {
@@ -64,7 +64,8 @@ impl Judge for PubAckAgreesWithTheStream {
                 ..
             } => self.commit = Some(sequence),
             Event::BatchForgotten { .. } => self.over = true,
-            // A gap found by an end of batch or a ping moves the count up to the one before it.
+            // A gap detected by an end of batch or a ping advances the count to the preceding
+            // sequence.
             Event::GapSent { received, .. } if received.0 > 0 => {
                 self.met(BatchSequence(received.0 - 1));
             }
@@ -92,12 +93,12 @@ impl PubAckAgreesWithTheStream {
         };
         if count != right {
             check.report::<Self>(format!(
-                "the PubAck counts {count}, the batch came to {right}"
+                "the PubAck counts {count}, but the batch reached {right}"
             ));
         }
         if sequence != self.last_stored {
             check.report::<Self>(format!(
-                "the PubAck names stream sequence {sequence}, the last one stored is {}",
+                "the PubAck reports stream sequence {sequence}, but the last one stored is {}",
                 self.last_stored
             ));
         }

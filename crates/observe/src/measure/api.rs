@@ -1,4 +1,4 @@
-//! What probes asked and were answered: latencies and counts by operation.
+//! API probe latencies and counts, by operation.
 
 use std::collections::BTreeMap;
 
@@ -10,28 +10,28 @@ use super::parts::{Part, Parts, Places, Spans};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{ApiOperation, Event};
 
-/// How the requests of one operation fared that were wanted within the window. What was under way when
-/// the run ended is in `asked` alone.
+/// The outcomes of one operation's requests scheduled within the window. Requests in flight at the
+/// end of the run count only in `asked`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApiCalls {
-    /// Sent.
+    /// Requests sent.
     pub asked: u64,
-    /// Answered with success: these have a latency.
+    /// Successful requests. Only these have a latency.
     pub answered: u64,
-    /// Refused, by code.
+    /// Rejected requests, by error code.
     pub refused: BTreeMap<u16, u64>,
-    /// Given up after the timeout of their probe.
+    /// Requests that timed out.
     pub unanswered: u64,
 }
 
-/// Latencies and counts by operation, of each part of the run.
+/// Latencies and counts by operation, for each part of the run.
 #[derive(Debug, Default)]
 pub(super) struct ApiRecord {
     by_operation: BTreeMap<ApiOperation, Parts<ApiPart>>,
 }
 
-/// How the requests of one operation fared that were wanted within a part of the run.
+/// The outcomes of one operation's requests scheduled within one part of the run.
 #[derive(Clone, Debug, Default)]
 struct ApiPart {
     latencies: Spans,
@@ -51,7 +51,7 @@ impl Part for ApiPart {
 }
 
 impl ApiRecord {
-    /// Takes an event about a request, which belongs to the part in which it was wanted.
+    /// Records a request event in the part in which the request was scheduled.
     pub(super) fn see(&mut self, at: Time, event: &Event, places: &Places) {
         let (operation, since) = match *event {
             Event::ApiAsked {
@@ -82,12 +82,12 @@ impl ApiRecord {
         }
     }
 
-    /// Each two parts are one from now on.
+    /// Merges adjacent pairs of parts.
     pub(super) fn fold(&mut self) {
         self.by_operation.values_mut().for_each(Parts::fold);
     }
 
-    /// Latencies and counts from part `place` on, by the names of operations.
+    /// Latencies and counts from part `place` onwards, by operation name.
     pub(super) fn window(
         self,
         place: usize,

@@ -1,4 +1,4 @@
-//! Requests of probes over time: in each bucket of the series how long each operation took, and how often it failed.
+//! API probe time series: the latency and failures of each operation per bucket.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use super::ApiSeries;
 use super::latencies::{Latencies, Spare};
 use tidegate_model::event::{ApiOperation, Event};
 
-/// What requests of each operation came to in one bucket; holds nothing while nobody asks.
+/// Request outcomes in one bucket, by operation. Empty without probes.
 #[derive(Default)]
 pub(super) struct ApiBucket(BTreeMap<ApiOperation, Fates>);
 
@@ -17,7 +17,7 @@ struct Fates {
 }
 
 impl ApiBucket {
-    /// Takes the end of a request.
+    /// Records a completed request.
     pub(super) fn see(&mut self, event: &Event, spare: &mut Spare) {
         match *event {
             Event::ApiAnswered {
@@ -36,7 +36,7 @@ impl ApiBucket {
         }
     }
 
-    /// Takes in the bucket that follows.
+    /// Merges the following bucket into this one.
     pub(super) fn absorb(&mut self, next: Self, spare: &mut Spare) {
         for (operation, fates) in next.0 {
             let mine = self.0.entry(operation).or_default();
@@ -46,7 +46,7 @@ impl ApiBucket {
     }
 }
 
-/// The columns of each operation that somebody asked for, by its name.
+/// The columns of each probed operation, by name.
 pub(super) fn columns<'b>(
     buckets: &(impl Iterator<Item = &'b ApiBucket> + Clone),
 ) -> BTreeMap<String, ApiSeries> {

@@ -1,4 +1,4 @@
-//! When acks came out of the connection of a publisher that takes them in later.
+//! Socket arrival times of acks that the client processes later.
 
 use std::collections::VecDeque;
 
@@ -7,11 +7,11 @@ use super::in_flight::{InFlight, Stretch};
 use tidegate_core::machine::Time;
 use tidegate_model::event::BatchNumber;
 
-/// The acks of one batch that its publisher has not taken in yet, in their order.
+/// The acks of one batch that the client has not processed yet, in order.
 #[derive(Default)]
 pub(super) struct Arrivals {
     waiting: VecDeque<Arrival>,
-    /// Somebody tells of them.
+    /// Whether arrivals are reported.
     told: bool,
 }
 
@@ -25,20 +25,21 @@ impl Arrivals {
     /// An ack for messages up to `covers` came at `at`.
     pub(super) fn push(&mut self, covers: u64, at: u64) {
         self.told = true;
-        // One that repeats another covers nothing new.
+        // A repeated ack covers nothing new.
         let newest = self.waiting.back();
         if newest.is_none_or(|newest| newest.covers < covers) {
             self.waiting.push_back(Arrival { covers, at });
         }
     }
 
-    /// Whether arrivals are told of this batch at all.
-    pub(super) const fn are_told(&self) -> bool {
+    /// Whether arrivals are reported for this batch.
+    pub(super) const fn are_reported(&self) -> bool {
         self.told
     }
 
-    /// As [`InFlight::next_covered`], for what the publisher takes in at `now`; with when the first ack for
-    /// these messages had come, if arrivals are told. It is there by `now`, whether or not that was told yet.
+    /// Like [`InFlight::next_covered`] for an ack processed at `now`, but also returns when the
+    /// first ack for these messages arrived, if arrivals are reported. That is `now` at the latest,
+    /// even if the report is still pending.
     #[inline]
     pub(super) fn next_covered(
         &mut self,
@@ -60,7 +61,7 @@ impl Arrivals {
 }
 
 impl Recorder {
-    /// An ack is there for a publisher to take in: what it covers, and since when. `flow` 0: it brings none.
+    /// Records the arrival of an ack at the socket. `flow` is 0 if the ack carries none.
     pub(super) fn ack_arrived(
         &mut self,
         now: Time,
@@ -105,7 +106,7 @@ mod tests {
         for (covers, at) in [(3, 10), (3, 15), (6, 20)] {
             arrivals.push(covers, at);
         }
-        // Seen before the news of its arrival: that is no later than now.
+        // Processed before its arrival was reported, so it arrived no later than now.
         assert_eq!(
             taken(&mut arrivals, 7),
             [(2, Some(10)), (3, Some(20)), (1, Some(100))]

@@ -1,4 +1,4 @@
-//! What is known of one batch while it lives.
+//! The recorder's per-batch state.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::arrivals::Arrivals;
 use super::in_flight::InFlight;
 use super::sequences::Sequences;
 
-/// What is known of a live batch.
+/// The state of an active batch.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) in_flight: InFlight,
@@ -17,41 +17,42 @@ pub(super) struct Batch {
     pub(super) started: u64,
     pub(super) blocked_since: Option<u64>,
     pub(super) last_stored: u64,
-    /// Where the server is with it.
+    /// Its state on the server.
     pub(super) at_server: AtServer,
     /// Highest sequence sent.
     pub(super) newest: u64,
-    /// Highest sequence whose fate the server has told.
+    /// Highest sequence whose outcome the server has reported.
     pub(super) decided: u64,
-    /// Sequences above `decided` that were lost on the way.
+    /// Sequences above `decided` that were lost in transit.
     pub(super) dropped: BTreeSet<u64>,
     /// Pings that are counted, and those that the server received.
     pub(super) pings_counted: u32,
     pub(super) pings_received: u32,
-    /// Over for its publisher.
+    /// Whether it has ended for its publisher.
     pub(super) ended: bool,
-    /// Stored, or known to the stream by their ids.
+    /// Sequences stored or deduplicated.
     pub(super) there: Sequences,
-    /// What the server reported missing or refused: the first and last of each range.
+    /// Inclusive ranges that the server reported missing or rejected.
     pub(super) reported: Vec<(u64, u64)>,
-    /// What no ack had covered when it was over for its publisher.
+    /// Ranges still unacknowledged when the batch ended for its publisher.
     pub(super) unacknowledged: Vec<(u64, u64)>,
 }
 
-/// A batch as its server knows it.
+/// The state of a batch on the server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum AtServer {
-    /// Not heard of yet.
+    /// Not received yet.
     #[default]
     Coming,
-    /// Open: its events still come.
+    /// Open; more events will follow.
     Open,
-    /// Refused, over, or never to arrive: nothing of it will be stored any more.
+    /// Rejected, ended or never arriving; no more of it will be stored.
     Over,
 }
 
 impl Batch {
-    /// The server told the fate of a message, and with it that of all before: links keep the order.
+    /// Records that the outcome of a message is known, and so of all earlier ones, since links
+    /// preserve order.
     #[inline]
     pub(super) fn decide(&mut self, sequence: u64) {
         self.decided = self.decided.max(sequence);
@@ -67,7 +68,7 @@ impl Batch {
         }
     }
 
-    /// A message was lost on the way in. Without its first message a batch never opens.
+    /// Records a message lost in transit. A batch never opens without its first message.
     pub(super) fn lose(&mut self, sequence: u64) {
         match self.at_server {
             AtServer::Coming if sequence == 1 => self.at_server = AtServer::Over,

@@ -1,7 +1,7 @@
-//! Open batches by number: found by two indices, forgotten without trace.
+//! A paged slab of open batches, indexed by batch number.
 //!
-//! A run may open millions of batches and hold thousands. Numbers lead through small pages to
-//! slots; pages without a live batch are freed, slots are used again.
+//! A run may open millions of batches but holds only thousands at once. Small pages map numbers to
+//! slots; empty pages are freed and slots are reused.
 
 use std::collections::VecDeque;
 
@@ -44,7 +44,7 @@ impl<T: Default> Batches<T> {
         self.slots.get_mut(slot as usize)
     }
 
-    /// Makes `batch` live with `value`; replaces the value of a live one.
+    /// Inserts or replaces the value of `batch`.
     pub(super) fn insert(&mut self, batch: BatchNumber, value: T) {
         if let Some(old) = self.get_mut(batch) {
             *old = value;
@@ -66,7 +66,7 @@ impl<T: Default> Batches<T> {
         page.slots.get_or_insert_with(|| Box::new([NONE; PAGE]))[number % PAGE] = slot;
     }
 
-    /// Forgets `batch`; its slot keeps what `recycle` leaves in it.
+    /// Removes `batch`. Its slot keeps whatever `recycle` leaves for reuse.
     pub(super) fn remove(&mut self, batch: BatchNumber, recycle: impl FnOnce(&mut T)) {
         let number = batch.0 as usize;
         let Some(index) = (number / PAGE).checked_sub(self.first_page) else {
@@ -91,7 +91,7 @@ impl<T: Default> Batches<T> {
         }
     }
 
-    /// Frees a page if nothing in it lives, and with it all empty pages at the front.
+    /// Frees a page if it is empty, along with all empty pages at the front.
     fn free_page(&mut self, index: usize) {
         if self.pages[index].live > 0 {
             return;
@@ -103,7 +103,7 @@ impl<T: Default> Batches<T> {
         }
     }
 
-    /// The value that a freed slot holds, to be used again by [`Batches::insert`].
+    /// Takes the value from a freed slot, for reuse with [`Batches::insert`].
     pub(super) fn take_spare(&mut self) -> T {
         match self.free.last() {
             Some(slot) => std::mem::take(&mut self.slots[*slot as usize]),
@@ -116,7 +116,7 @@ impl<T: Default> Batches<T> {
         self.slots.len() - self.free.len()
     }
 
-    /// Every live value, with its batch, in the order of numbers.
+    /// The numbers of all live batches, in order.
     pub(super) fn live(&self) -> Vec<BatchNumber> {
         let mut live = Vec::with_capacity(self.len());
         for (index, page) in self.pages.iter().enumerate() {
@@ -130,15 +130,15 @@ impl<T: Default> Batches<T> {
         live
     }
 
-    /// Slots, pages and held page tables: what memory depends on.
+    /// The numbers of slots, pages and page tables, which determine memory use.
     #[cfg(test)]
     pub(super) fn footprint(&self) -> (usize, usize, usize) {
         let held = self.pages.iter().filter(|page| page.slots.is_some());
         (self.slots.len(), self.pages.len(), held.count())
     }
 
-    /// The page with this number, made if need be. Numbers rise with few exceptions, so pages are
-    /// added at the back; one that was freed early comes back at the front.
+    /// Returns this page, creating it if needed. Numbers mostly increase, so pages are appended;
+    /// one that was freed early is recreated at the front.
     fn page_mut(&mut self, number: usize) -> &mut Page {
         if self.pages.is_empty() {
             self.first_page = number;

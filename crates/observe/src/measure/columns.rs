@@ -1,4 +1,4 @@
-//! Figures over time as results hold them: one column for each figure.
+//! Time series as stored in results: one column per metric.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::distribution::{DistributionError, LatencyHistogram, decode};
 use super::latencies::bucket_shape;
 
-/// Figures over time, as columns: entry *i* is the bucket from `i * bucket_ns` on. The last bucket
+/// Time series in columns. Entry *i* is the bucket that starts at `i * bucket_ns`; the last one
 /// ends at `end_ns`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -21,9 +21,9 @@ pub struct Series {
     pub published: Vec<u64>,
     /// Messages acknowledged.
     pub acknowledged: Vec<u64>,
-    /// Their bytes.
+    /// The size of those messages in bytes.
     pub acknowledged_bytes: Vec<u64>,
-    /// Messages stored. Empty where nobody watched the server, and in results of earlier versions.
+    /// Messages stored. Empty without server-side events, and in older results.
     #[serde(default)]
     pub stored: Vec<u64>,
     /// Gaps seen.
@@ -37,57 +37,57 @@ pub struct Series {
     pub pings: Vec<u64>,
     /// Mean number of messages in flight.
     pub in_flight_mean: Vec<f64>,
-    /// Most messages in flight.
+    /// Maximum number of messages in flight.
     pub in_flight_max: Vec<u64>,
-    /// Mean number of publishers whose gate is shut.
+    /// Mean number of publishers blocked on a full window.
     pub blocked_mean: Vec<f64>,
-    /// Ack latency from send, by the moment of the ack.
+    /// Ack latency, bucketed by the time of the ack.
     pub ack_latency_ns: LatencySeries,
-    /// The same from the intended start. Empty in results of earlier versions.
+    /// Response time, bucketed likewise. Empty in older results.
     #[serde(default)]
     pub response_time_ns: LatencySeries,
-    /// What requests of probes came to, by operation. Empty where none was answered or given up, and in results of
-    /// earlier versions.
+    /// API probe outcomes, by operation. Empty if no request completed or timed out, and in older
+    /// results.
     #[serde(default)]
     pub api: BTreeMap<String, ApiSeries>,
 }
 
-/// What requests of one operation came to over time, as columns like [`Series`], by the moment of the answer.
+/// One operation's outcomes in columns like [`Series`], bucketed by the time of the response.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApiSeries {
-    /// Answered with success.
+    /// Successful requests.
     pub answered: Vec<u64>,
-    /// Refused, or given up after the timeout of their probe.
+    /// Requests that were rejected or timed out.
     pub failed: Vec<u64>,
-    /// From the intended start to the answer, of those answered with success.
+    /// Latency of successful requests, from their intended start.
     pub latency_ns: LatencySeries,
 }
 
-/// Percentiles over time; null where nothing came.
+/// Percentiles over time; null for buckets without samples.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LatencySeries {
-    /// Half were at most this long.
+    /// Median.
     pub p50: Vec<Option<u64>>,
-    /// 90 % were at most this long.
+    /// 90th percentile.
     pub p90: Vec<Option<u64>>,
-    /// 99 % were at most this long.
+    /// 99th percentile.
     pub p99: Vec<Option<u64>>,
-    /// Longest.
+    /// Maximum.
     pub max: Vec<Option<u64>>,
-    /// Every latency of the bucket: HdrHistogram V2 encoding, uncompressed, in base64, two digits. Empty
-    /// in results of earlier versions.
+    /// Each bucket's HdrHistogram with two significant digits: uncompressed V2 encoding in base64.
+    /// Empty in older results.
     #[serde(default)]
     pub hdr_histogram_v2: Vec<Option<String>>,
 }
 
 impl LatencySeries {
-    /// The latencies of bucket `index`, to two digits; none where no ack came, or where the result is of
-    /// a version that kept none.
+    /// The histogram of bucket `index`, with two significant digits. `None` if the bucket has no
+    /// samples or the result predates these histograms.
     ///
     /// # Errors
-    /// The text is damaged.
+    /// The encoding is corrupt.
     pub fn histogram(&self, index: usize) -> Result<Option<LatencyHistogram>, DistributionError> {
         match self.hdr_histogram_v2.get(index) {
             Some(Some(text)) => match decode(text, &bucket_shape()) {
@@ -99,7 +99,7 @@ impl LatencySeries {
     }
 }
 
-/// The flow in force (an ack every so many messages) over time, as columns like [`Series`].
+/// The granted flow (messages per ack) over time, in columns like [`Series`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FlowSeries {
@@ -107,14 +107,14 @@ pub struct FlowSeries {
     pub bucket_ns: u64,
     /// Mean over time and open batches; null where none was open.
     pub mean: Vec<Option<f64>>,
-    /// Lowest flow that an ack brought; null where no ack came.
+    /// Lowest flow granted by an ack; null without acks.
     pub min: Vec<Option<u16>>,
-    /// Highest flow that an ack brought; null where no ack came.
+    /// Highest flow granted by an ack; null without acks.
     pub max: Vec<Option<u16>>,
 }
 
 impl Series {
-    /// How many buckets there are.
+    /// The number of buckets.
     pub fn len(&self) -> usize {
         self.published.len()
     }

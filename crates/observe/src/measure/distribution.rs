@@ -1,4 +1,4 @@
-//! Latency distributions: an HdrHistogram while a run lasts, percentiles and its V2 form after.
+//! Latency distributions: recorded in an HdrHistogram, stored as percentiles and its V2 encoding.
 
 use std::ops::RangeInclusive;
 
@@ -11,48 +11,49 @@ use serde::{Deserialize, Serialize};
 
 use super::rounded;
 
-/// A histogram of spans in nanoseconds: 1 ns to 1 h, three digits.
+/// A histogram of durations in nanoseconds, from 1 ns to 1 h with three significant digits.
 pub type LatencyHistogram = Histogram<u64>;
 
-/// Longest span that a histogram tells apart: 1 h. Longer ones count as this.
+/// The highest trackable duration, 1 h. Longer ones saturate.
 const LONGEST_NS: u64 = 3_600_000_000_000;
-/// No run measures more; a sum of such counts would overflow.
+/// The largest plausible sample count. Sums of larger counts could overflow.
 const MOST: u64 = 1 << 53;
 /// Bytes before the counts of a V2 encoding.
 const HEADER_BYTES: usize = 40;
 
-/// An empty histogram from 1 ns to 1 h with three digits.
+/// An empty histogram from 1 ns to 1 h with three significant digits.
 pub fn latency_histogram() -> LatencyHistogram {
     Histogram::new_with_bounds(1, LONGEST_NS, 3).expect("the bounds are constants, and valid")
 }
 
-/// Spans in nanoseconds: how many, and how long. All are 0 when `count` is.
+/// A distribution of durations in nanoseconds. If `count` is 0, the other values are 0 and mean
+/// nothing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Distribution {
-    /// How many were measured.
+    /// Number of samples.
     pub count: u64,
-    /// Shortest.
+    /// Minimum.
     pub min: u64,
     /// Mean.
     pub mean: f64,
-    /// Half are at most this long.
+    /// Median.
     pub p50: u64,
-    /// 90 % are at most this long.
+    /// 90th percentile.
     pub p90: u64,
-    /// 99 % are at most this long.
+    /// 99th percentile.
     pub p99: u64,
-    /// 99.9 % are at most this long.
+    /// 99.9th percentile.
     pub p999: u64,
-    /// Longest.
+    /// Maximum.
     pub max: u64,
     /// The whole histogram: HdrHistogram V2 encoding, uncompressed, in base64.
     pub hdr_histogram_v2: String,
 }
 
-/// Text that should be an HdrHistogram and is not.
+/// An encoded HdrHistogram is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`hdr_histogram_v2` is no base64 of an HdrHistogram in V2 encoding with `count` entries")]
+#[error("`hdr_histogram_v2` is not a base64 HdrHistogram in V2 encoding with `count` entries")]
 pub struct DistributionError;
 
 impl Distribution {
@@ -64,8 +65,7 @@ impl Distribution {
                 ..Self::default()
             };
         }
-        // A histogram answers with the upper end of the range it cannot tell apart; nothing may
-        // come out above what was seen.
+        // A histogram returns the upper end of a bucket; never report more than the maximum.
         let at = |quantile| histogram.value_at_quantile(quantile).min(histogram.max());
         Self {
             count: histogram.len(),
@@ -80,10 +80,10 @@ impl Distribution {
         }
     }
 
-    /// The histogram behind the percentiles.
+    /// Decodes the full histogram.
     ///
     /// # Errors
-    /// When the text is damaged, or holds another number of spans than `count`.
+    /// The encoding is corrupt, or its sample count differs from `count`.
     pub fn histogram(&self) -> Result<LatencyHistogram, DistributionError> {
         let whole = Shape {
             digits: 3,
@@ -99,7 +99,7 @@ impl Distribution {
     }
 }
 
-/// What the header of an encoded histogram must say.
+/// The required header values of an encoded histogram.
 pub(super) struct Shape {
     pub(super) digits: u32,
     pub(super) lowest: u64,
@@ -127,11 +127,11 @@ impl Shape {
     }
 }
 
-/// The histogram of `shape` behind this text; none if it is damaged or of another shape.
+/// Decodes a histogram; `None` if it is corrupt or does not match `shape`.
 pub(super) fn decode(text: &str, shape: &Shape) -> Option<LatencyHistogram> {
     let bytes = STANDARD.decode(text).ok()?;
-    // The header names the length of what follows and the precision, and the decoder allocates as it
-    // says: look before it leaps.
+    // The decoder allocates according to the length and precision in the header, so validate them
+    // first.
     if !shape.fits(&bytes) {
         return None;
     }

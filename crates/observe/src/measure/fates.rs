@@ -1,17 +1,19 @@
-//! What became of messages where events tell what the server does: which are lost, and what publishers were told.
+//! Message outcomes from server-side events: which messages were lost, and what their publishers
+//! were notified of.
 //!
-//! A batch is looked at when it is over for publisher and server, or when much was reported of it: what acks
-//! have passed over is done with then, so that memory follows what is in flight.
+//! A batch is evaluated when it has ended for both publisher and server, or after many loss
+//! reports. State for acknowledged ranges is then dropped, so memory is proportional to the
+//! messages in flight.
 
 use super::batch::{AtServer, Batch};
 use super::{InsertOutcome, LossReport, LostRange, LostRanges, Recorder, ReportedLosses};
 use tidegate_core::machine::Time;
 use tidegate_model::event::BatchNumber;
 
-/// Reports of a batch that are kept before it is looked at.
+/// The number of loss reports after which a batch is evaluated early.
 const REPORTS: usize = 1_000;
 
-/// What is known of all messages so far.
+/// The outcomes of all messages so far.
 #[derive(Default)]
 pub(super) struct Fates {
     lost: LostRanges,
@@ -21,7 +23,7 @@ pub(super) struct Fates {
 }
 
 impl Fates {
-    /// Takes what of the messages up to `last` is not there.
+    /// Records the messages up to `last` that were not stored as lost.
     fn take(&mut self, number: BatchNumber, batch: &Batch, last: u64) {
         let heard = ReportedLosses {
             reported: batch.reported.iter().copied().collect(),
@@ -48,8 +50,8 @@ impl Fates {
         self.lost.add(range);
     }
 
-    /// A message was stored behind the end of its batch: it is not lost after all.
-    pub(super) fn come_late(&mut self, number: BatchNumber, sequence: u64) {
+    /// Retracts the loss of a message that was stored after its batch ended.
+    pub(super) fn stored_late(&mut self, number: BatchNumber, sequence: u64) {
         let ranges = &mut self.lost.ranges;
         let has_it = |range: &LostRange| {
             range.batch == number.0 && (range.first..=range.last).contains(&sequence)
@@ -87,7 +89,7 @@ impl Recorder {
     pub(super) fn store(&mut self, now: Time, number: BatchNumber, sequence: u64) {
         let Some(batch) = self.batches.get_mut(number) else {
             self.count_new(now);
-            self.fates.come_late(number, sequence);
+            self.fates.stored_late(number, sequence);
             return;
         };
         batch.decide(sequence);
@@ -97,7 +99,8 @@ impl Recorder {
         self.count_stored(now, came, is_behind);
     }
 
-    /// A message was stored, whose batch lives. Within a batch the server stores upwards.
+    /// Counts a stored message of an active batch. The server normally stores a batch in ascending
+    /// order.
     #[inline]
     fn count_stored(&mut self, now: Time, came: InsertOutcome, is_behind: bool) {
         match (is_behind, came) {
@@ -113,13 +116,13 @@ impl Recorder {
     #[inline]
     fn count_new(&mut self, now: Time) {
         self.stored += 1;
-        // A live run tells of this when it reads back, and not when it was.
+        // A live run learns of this during read-back, so the timestamp is meaningless.
         if self.server_watched {
             self.series.stored(now);
         }
     }
 
-    /// The stream knows a message by its id.
+    /// Records a message that the stream deduplicated by its ID.
     pub(super) fn deduplicate(&mut self, number: BatchNumber, sequence: u64) {
         self.deduplicated += 1;
         if let Some(batch) = self.batches.get_mut(number) {
@@ -146,7 +149,7 @@ impl Recorder {
         }
     }
 
-    /// A batch is over for its publisher and the server.
+    /// Evaluates a batch that has ended for both publisher and server.
     pub(super) fn settle_batch(&mut self, number: BatchNumber) {
         let Some(batch) = self.batches.get_mut(number) else {
             return;
@@ -162,7 +165,7 @@ impl Recorder {
             self.fates.unacknowledged_stored += batch.there.count(*first, *last);
         }
         self.fates.take(number, batch, last);
-        // Lost on the way behind what the server has dealt with.
+        // Messages lost in transit beyond the last one that the server processed.
         for lost in batch
             .dropped
             .range(last.saturating_add(1)..)

@@ -1,4 +1,4 @@
-//! The end of measuring: from a [`Recorder`] to the [`Summary`] that is left of the run.
+//! Turns a [`Recorder`] into the [`Summary`] of its run.
 
 use super::groups::{GroupPart, group_summaries, socket_latency};
 use super::series::Slice;
@@ -11,7 +11,7 @@ use tidegate_core::machine::Time;
 use tidegate_model::event::DropCause;
 
 impl Recorder {
-    /// Ends the measuring at `end`. What is still open counts up to there.
+    /// Stops measuring at `end`. Open batches and waits count up to that time.
     pub fn finish(mut self, end: Time) -> Summary {
         let open = self.open_batches;
         let live = self.batches.live();
@@ -92,9 +92,9 @@ impl Recorder {
         }
     }
 
-    /// The first part of the window, and how it was found if it had to be: where messages acknowledged (or
-    /// sent, if nothing is ever acknowledged) and messages in flight have both become steady, and the file
-    /// changes the load no more.
+    /// The first part of the measurement window and, for an automatic warm-up, how it was detected.
+    /// The window starts once messages acknowledged (or sent, without any acks) and messages in
+    /// flight are both steady and the configured rates no longer change.
     fn warm_up(&self, until: u64) -> (usize, Option<FoundWarmUp>) {
         let Some(slice_ns) = self.places.slice_width() else {
             return (0, None);
@@ -115,7 +115,7 @@ impl Recorder {
         let changed = begun.map(|(_, changed)| changed.as_nanos().min(until));
         let changes_ns = changed.max().unwrap_or(0);
         let changes = (changes_ns.div_ceil(slice_ns).saturating_sub(first)) as usize;
-        // As with the others: what goes on in the second half is a trend.
+        // As for the other criteria, a change in the second half counts as a trend.
         let load = (changes <= slices.len() / 2).then_some(changes);
         let ends = [steady_from(&moved), steady_from(&in_flight), load];
         let steady = ends.into_iter().collect::<Option<Vec<usize>>>();
@@ -135,7 +135,7 @@ impl Recorder {
         (place, Some(found))
     }
 
-    /// `under_way`: what batches have under way at the end.
+    /// `under_way` is the number of messages still in transit or queued at the end.
     fn totals(&self, under_way: u64) -> Totals {
         let endings = self
             .endings
@@ -152,7 +152,7 @@ impl Recorder {
             .saturating_sub(self.stored)
             .saturating_sub(self.deduplicated);
         let under_way = under_way.min(never_stored);
-        // Whether acks covered what went with the power of machines is not known.
+        // After a power failure it is unknown which of the lost messages were acknowledged.
         let are_known = self.server_watched && self.totals.lost_to_power == 0;
         Totals {
             offered: self.totals.published + self.withheld,
@@ -181,7 +181,7 @@ impl Recorder {
     }
 }
 
-/// Without what only a server that is watched tells, where none was.
+/// Clears the columns that need server-side events if there were none.
 fn known(series: Series, server_watched: bool) -> Series {
     let stored = if server_watched {
         series.stored

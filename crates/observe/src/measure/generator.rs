@@ -1,5 +1,4 @@
-//! What the generator of a live run had left: its CPU time, how late it woke, and whether it or the
-//! server was the limit.
+//! Load generator headroom in a live run: CPU time, wake-up lag, and whether it was the bottleneck.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,65 +9,66 @@ use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, Observer};
 use tidegate_model::nats::Operation;
 
-/// A message that is sent so long after it could have been is late.
+/// A message is late if it is sent more than this long after it could have been.
 const LATE: Time = Time::from_millis(1);
-/// Above this part of a core, or of its ceiling, the generator itself is the limit.
+/// Above this fraction of a core or of its ceiling, the generator is the bottleneck.
 const BOUND_FROM: f64 = 0.85;
-/// Below this part of a core it is not, whatever its ceiling.
+/// Below this fraction of a core, its ceiling is not worth measuring.
 const BUSY_FROM: f64 = 0.5;
 /// The generator is starved if it waits for a core for more than this fraction of the time...
 const WAITING_FROM: f64 = 0.1;
 /// ...and is running or waiting for more than this fraction.
 const RUNNABLE_FROM: f64 = 0.8;
-/// A share of a shorter time says nothing.
+/// CPU usage over a shorter time is not meaningful.
 const JUDGED_FROM_NS: u64 = 200_000_000;
 
-/// The load generator of a live run: the one thread that publishes for all publishers, reads their
-/// acks and measures.
+/// Statistics of a live run's load generator: the single thread that drives all publishers, reads
+/// their acks and records measurements.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GeneratorStats {
     /// How long publishing took, from the start of the first publisher to the end of the last.
     pub publishing_ns: u64,
-    /// CPU time of the thread meanwhile, user and system.
+    /// The thread's user and system CPU time during that period.
     pub cpu_ns: u64,
-    /// `cpu_ns` of `publishing_ns`: 1 is a whole core.
+    /// `cpu_ns` divided by `publishing_ns`; 1 is a full core.
     pub core_share: f64,
-    /// How long the thread could have run and had no core. Null where the system does not say.
+    /// How long the thread was runnable but waiting for a core. Null if the system does not report
+    /// it.
     pub waited_for_core_ns: Option<u64>,
     /// Messages sent per second of CPU time.
     pub messages_per_cpu_second: f64,
-    /// How late the thread woke for intended starts that it had waited for.
+    /// How late the thread woke up for scheduled sends.
     pub wake_lag_ns: Distribution,
-    /// Messages sent more than a millisecond after they could have been: after their intended start,
-    /// and after the gate last opened. Null without an open loop.
+    /// Messages sent more than 1 ms after both their intended start and the last time the window
+    /// opened. Null without an open loop.
     pub late_starts: Option<u64>,
-    /// What it can do at the most. Null where that was not measured.
+    /// The generator's maximum rate. Null if not measured.
     pub ceiling: Option<Ceiling>,
-    /// The generator was the limit, not the server: it took more than 85 % of a core or of its ceiling.
-    /// Null where publishing was too short to tell, below 200 ms.
+    /// Whether the generator was the bottleneck: it used more than 85 % of a core or of its
+    /// ceiling, or was starved of CPU. Null if publishing took less than 200 ms.
     pub client_bound: Option<bool>,
 }
 
-/// What a generator does at the most: publishing the same messages to a server in its own process that
-/// throws them away and acks.
+/// The generator's maximum rate, measured by sending the same messages to an in-process server that
+/// acks and discards them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Ceiling {
-    /// Messages sent per second of CPU time: what one core can do.
+    /// Messages sent per second of CPU time, which is the capacity of one core.
     pub messages_per_cpu_second: f64,
-    /// The rate of the run, of that.
+    /// The run's rate as a fraction of the ceiling.
     pub share: f64,
 }
 
-/// What a thread took while it published.
+/// A thread's CPU usage while publishing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CpuUsage {
-    /// Time that passed.
+    /// Elapsed time.
     pub publishing_ns: u64,
     /// CPU time.
     pub cpu_ns: u64,
-    /// Time in which it could have run and had no core, where the system says.
+    /// Time spent runnable but waiting for a core, if the system reports it.
     pub waited_for_core_ns: Option<u64>,
 }
 
@@ -80,7 +80,7 @@ impl CpuUsage {
 }
 
 impl GeneratorStats {
-    /// The figures of a generator that sent `messages`; its ceiling is not measured yet.
+    /// The statistics of a generator that sent `messages`, without a ceiling.
     pub fn new(
         spent: CpuUsage,
         messages: u64,
@@ -120,18 +120,18 @@ impl GeneratorStats {
         (self.publishing_ns >= JUDGED_FROM_NS && is_starved).then_some(waiting)
     }
 
-    /// Whether it may have been the limit, so that its ceiling is worth knowing.
+    /// Whether it may have been the bottleneck, so that its ceiling is worth measuring.
     pub fn is_busy(&self) -> bool {
         self.client_bound.is_some() && self.core_share > BUSY_FROM
     }
 
-    /// Held to a ceiling of so many messages per second of CPU time.
+    /// Adds the measured ceiling and updates `client_bound`.
     #[must_use]
     pub fn below(mut self, messages_per_cpu_second: f64) -> Self {
         if messages_per_cpu_second <= 0.0 {
             return self;
         }
-        // Messages per second is messages per CPU second by the share of a core.
+        // The wall-clock rate is the rate per CPU second times the CPU share.
         let rate = self.messages_per_cpu_second * self.core_share;
         let share = rounded(rate / messages_per_cpu_second, 6);
         self.ceiling = Some(Ceiling {
@@ -142,7 +142,7 @@ impl GeneratorStats {
         self
     }
 
-    /// Why the figures of the run say more about the client than about the server, if they do.
+    /// Explains why the run measured the client and not the server, if it did.
     pub fn objection(&self) -> Option<String> {
         if let Some(waiting) = self.starvation() {
             return Some(format!(
@@ -174,10 +174,10 @@ fn per_second(messages: u64, nanoseconds: u64) -> f64 {
     }
 }
 
-/// Counts messages that the generator sent late by its own fault.
+/// Counts messages that were sent late because of the generator itself.
 ///
-/// A message could have been sent from its intended start on, once the gate of its batch had opened,
-/// the batch before was over, and, for what follows a start, once that was answered.
+/// A message can be sent once its intended start has passed, the window has room, the previous
+/// batch has ended and, after a start, the first reply has arrived.
 pub struct LateStarts {
     batches: Batches<Gate>,
     /// When the last batch of each publisher ended.
@@ -185,12 +185,12 @@ pub struct LateStarts {
     count: u64,
 }
 
-/// One batch, as far as it kept messages from being sent.
+/// The batch state that can delay a send.
 #[derive(Clone, Copy, Default)]
 struct Gate {
     publisher: usize,
     open_since: Time,
-    /// The start is sent, and nothing behind it.
+    /// Only the start has been sent.
     opening: bool,
 }
 
@@ -205,13 +205,13 @@ impl Default for LateStarts {
 }
 
 impl LateStarts {
-    /// So many messages were late.
+    /// The number of late messages.
     pub const fn count(&self) -> u64 {
         self.count
     }
 
     fn published(gate: &mut Gate, at: Time, operation: Operation, intended: Time) -> bool {
-        // What follows a start waits for the answer to it.
+        // The message after a start waits for the first reply.
         if std::mem::replace(&mut gate.opening, operation == Operation::Start) {
             gate.open_since = at;
         }

@@ -1,21 +1,21 @@
-//! Groups of publishers: each with counts and histograms of its own.
+//! Counts and histograms per publisher group.
 
 use super::parts::{Part, Parts, Spans};
 use super::series::SeriesRecorder;
 use super::summary::GroupSummary;
 use super::{Distribution, LatencyHistogram, jain};
 
-/// Groups with histograms of their own; further ones share the last.
+/// The maximum number of groups measured separately. Further groups share the last entry.
 const GROUPS: usize = 16;
 
-/// A group of publishers with figures of its own.
+/// A publisher group that is measured separately.
 #[derive(Clone, Debug, Default)]
 pub struct Group {
     /// Name in the file.
     pub name: String,
-    /// How many publishers.
+    /// Number of publishers.
     pub publishers: u32,
-    /// What its latencies mean, where that is not the moment when the ack arrived.
+    /// How its latencies are measured, if not at the arrival of the ack.
     pub note: Option<String>,
 }
 
@@ -30,19 +30,19 @@ pub(super) struct GroupRecord {
     pub(super) parts: Parts<GroupPart>,
 }
 
-/// What a group has of a part of the run, by when messages were sent.
+/// A group's measurements for the messages sent in one part of the run.
 #[derive(Default)]
 pub(super) struct GroupPart {
     pub(super) acknowledged: u64,
-    /// Latencies of messages whose response time is the same: sent when the load wanted it.
+    /// Latencies of messages sent on schedule, which equal their response times.
     punctual: Spans,
-    /// The others, once there is one.
+    /// The other messages; allocated on first use.
     late: Option<Box<Late>>,
-    /// From send until the ack came out of the connection, where that is told.
+    /// From send until the ack reached the socket, if reported.
     socket: Spans,
 }
 
-/// Messages sent later than the load wanted.
+/// Messages sent behind schedule.
 #[derive(Default)]
 struct Late {
     latency: Spans,
@@ -76,7 +76,7 @@ impl GroupPart {
         self.with(self.late.as_ref().map(|late| &late.response))
     }
 
-    /// All are made alike, so adding cannot fail.
+    /// The histograms have the same bounds, so adding cannot fail.
     fn with(&self, late: Option<&Spans>) -> LatencyHistogram {
         let mut sum = self.punctual.histogram();
         if let Some(late) = late {
@@ -87,17 +87,17 @@ impl GroupPart {
     }
 }
 
-/// What is measured of a message that is acknowledged, and in which part of the run it was sent.
+/// The timings of an acknowledged message, and the part of the run in which it was sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Times {
     pub(super) latency: u64,
     pub(super) response: u64,
-    /// Until its ack came out of the connection; none where nobody tells.
+    /// Time until its ack reached the socket, if reported.
     pub(super) socket: Option<u64>,
     pub(super) place: Option<usize>,
 }
 
-/// Messages in a row with equal times.
+/// Consecutive messages with equal timings.
 pub(super) struct Run {
     of_each: Times,
     messages: u32,
@@ -131,14 +131,14 @@ impl Run {
     }
 }
 
-/// Gathers equal times, so that a histogram is asked once for all of them.
+/// Coalesces equal timings into one histogram update.
 #[derive(Default)]
 pub(super) struct Runs {
     run: Option<Run>,
 }
 
 impl Runs {
-    /// Takes so many messages; gives back the run that they end.
+    /// Adds messages, and returns the previous run if they end it.
     #[inline]
     pub(super) fn next(&mut self, of_each: Times, messages: u32) -> Option<Run> {
         match &mut self.run {
@@ -155,13 +155,13 @@ impl Runs {
     }
 }
 
-/// From send until the ack came out of the connection, if that is known of all `messages` of these parts.
+/// The latency at the socket, if it is known for all `messages` of these parts.
 pub(super) fn socket_latency(parts: &[GroupPart], messages: u64) -> Option<Distribution> {
-    let told = parts.iter().filter(|part| !part.socket.is_empty());
-    let known = told.map(|part| part.socket.histogram());
+    let reported = parts.iter().filter(|part| !part.socket.is_empty());
+    let known = reported.map(|part| part.socket.histogram());
     let known = known.reduce(|mut sum, next| {
         let added = sum.add(next);
-        debug_assert!(added.is_ok(), "all are made alike");
+        debug_assert!(added.is_ok(), "the histograms have the same bounds");
         sum
     })?;
     (known.len() == messages).then(|| Distribution::of(&known))
@@ -199,7 +199,7 @@ pub(super) fn group_records(mut groups: Vec<Group>) -> Vec<GroupRecord> {
     records.collect()
 }
 
-/// `window`: what each group has of the window.
+/// `window` holds each group's measurements within the measurement window.
 pub(super) fn group_summaries(
     groups: &[GroupRecord],
     window: &[GroupPart],
@@ -210,7 +210,7 @@ pub(super) fn group_summaries(
     let last = groups.len() - 1;
     let mut summaries = Vec::with_capacity(groups.len());
     for (index, (record, part)) in groups.iter().zip(window).enumerate() {
-        // Whoever is numbered beyond all groups is counted with the last.
+        // Publishers numbered beyond all groups count towards the last.
         let end = if index == last {
             publishers.len()
         } else {

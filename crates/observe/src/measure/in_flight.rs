@@ -1,16 +1,16 @@
-//! The messages of one batch that no ack has covered yet, in the order of their sequences.
+//! The unacknowledged messages of one batch, in sequence order.
 
 use std::collections::VecDeque;
 
-/// Places that a finished batch may leave to the next.
-const SPARE_PLACES: usize = 1_024;
+/// The ring capacity that a finished batch may pass on to the next.
+const SPARE_CAPACITY: usize = 1_024;
 
-/// A message under way.
+/// A message in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Message {
     /// When it was sent.
     pub(super) sent: u64,
-    /// When the load wanted it sent.
+    /// Its intended start.
     pub(super) intended: u64,
     /// Its batch sequence.
     pub(super) sequence: u32,
@@ -18,19 +18,19 @@ pub(super) struct Message {
     pub(super) bytes: u32,
 }
 
-/// Neighbours that are alike in all but their sequences: a burst costs one place.
+/// Consecutive messages that differ only in sequence, so that a burst takes one entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stretch {
     /// When they were sent.
     pub(super) sent: u64,
-    /// When the load wanted them sent.
+    /// Their intended start.
     pub(super) intended: u64,
     first: u32,
-    /// How many messages they are.
+    /// The number of messages.
     pub(super) messages: u32,
     /// The size of each.
     pub(super) bytes: u32,
-    /// Reported missing or refused: they keep their place, and get no credit.
+    /// Reported missing or rejected. They stay in the ring but never count as acknowledged.
     dead: bool,
 }
 
@@ -46,12 +46,12 @@ impl Stretch {
         }
     }
 
-    /// The sequence behind its last.
+    /// One past the last sequence.
     const fn end(&self) -> u64 {
         self.first as u64 + self.messages as u64
     }
 
-    fn goes_on_with(&self, message: Message) -> bool {
+    fn is_continued_by(&self, message: Message) -> bool {
         self.end() == u64::from(message.sequence)
             && self.sent == message.sent
             && self.intended == message.intended
@@ -59,7 +59,7 @@ impl Stretch {
             && !self.dead
     }
 
-    /// Takes off everything below `sequence`, which lies within.
+    /// Splits off the messages below `sequence`, which must be in range.
     fn split_before(&mut self, sequence: u64) -> Self {
         let mut before = *self;
         before.messages = (sequence - u64::from(self.first)) as u32;
@@ -69,25 +69,25 @@ impl Stretch {
     }
 }
 
-/// A ring of messages under way.
+/// A ring buffer of messages in flight.
 #[derive(Default)]
 pub(super) struct InFlight {
     ring: VecDeque<Stretch>,
 }
 
 impl InFlight {
-    /// Takes a message whose sequence is above all before; says whether it did.
+    /// Appends a message if its sequence is the highest so far, and returns whether it did.
     #[inline]
     pub(super) fn push(&mut self, message: Message) -> bool {
         match self.ring.back_mut() {
             Some(last) if u64::from(message.sequence) < last.end() => return false,
-            Some(last) if last.goes_on_with(message) => last.messages += 1,
+            Some(last) if last.is_continued_by(message) => last.messages += 1,
             _ => self.ring.push_back(Stretch::of(message)),
         }
         true
     }
 
-    /// Takes out the first messages that are alike and not above `sequence`, if there are any.
+    /// Removes the first run of equal messages at or below `sequence`, if any.
     #[inline]
     pub(super) fn next_covered(&mut self, sequence: u64) -> Option<Stretch> {
         loop {
@@ -106,7 +106,7 @@ impl InFlight {
         }
     }
 
-    /// Takes out one message, wherever it stands; `None` if it is not there or struck.
+    /// Removes one message from any position; `None` if it is absent or excluded.
     pub(super) fn take(&mut self, sequence: u64) -> Option<Stretch> {
         let mut index = self
             .ring
@@ -126,8 +126,8 @@ impl InFlight {
         Some(self.ring[index].split_before(sequence + 1))
     }
 
-    /// Strikes the messages `from..until`, so that no ack covers them; says how many those were.
-    pub(super) fn strike(&mut self, from: u64, until: u64) -> u64 {
+    /// Excludes the messages `from..until` from being acknowledged, and returns their number.
+    pub(super) fn exclude(&mut self, from: u64, until: u64) -> u64 {
         let mut index = self.ring.partition_point(|stretch| stretch.end() <= from);
         let mut struck = 0;
         while let Some(stretch) = self.ring.get_mut(index) {
@@ -135,7 +135,7 @@ impl InFlight {
             if first >= until {
                 break;
             }
-            // parts outside of the range stay as they are, in places of their own
+            // Messages outside the range are split into separate entries.
             if first < from {
                 let before = stretch.split_before(from);
                 self.ring.insert(index, before);
@@ -148,14 +148,14 @@ impl InFlight {
             }
             index += 1;
         }
-        // No ack has to pass them, and there are clients without such acks.
+        // Drop them without waiting for a cumulative ack, which some clients never receive.
         while self.ring.len() > 1 && self.ring.front().is_some_and(|first| first.dead) {
             self.ring.pop_front();
         }
         struck
     }
 
-    /// The messages under way, but for struck ones: the first and last of each range.
+    /// The inclusive ranges of messages in flight, without excluded ones.
     pub(super) fn ranges(&self) -> Vec<(u64, u64)> {
         let mut ranges: Vec<(u64, u64)> = Vec::new();
         for stretch in self.ring.iter().filter(|stretch| !stretch.dead) {
@@ -173,18 +173,19 @@ impl InFlight {
         self.ring.front().map(|stretch| u64::from(stretch.first))
     }
 
-    /// Empties the ring and frees what is large; says how many messages were under way.
+    /// Empties the ring, shrinks it if large, and returns the number of messages that were in
+    /// flight.
     pub(super) fn clear(&mut self) -> u64 {
         let left = self.ring.iter().filter(|stretch| !stretch.dead);
         let left = left.map(|stretch| u64::from(stretch.messages)).sum();
         self.ring.clear();
-        if self.ring.capacity() > SPARE_PLACES {
+        if self.ring.capacity() > SPARE_CAPACITY {
             self.ring = VecDeque::new();
         }
         left
     }
 
-    /// Places that the ring holds memory for.
+    /// The allocated capacity, in entries.
     #[cfg(test)]
     pub(super) fn capacity(&self) -> usize {
         self.ring.capacity()
@@ -192,7 +193,7 @@ impl InFlight {
 }
 
 impl Stretch {
-    /// Says how many that were alive.
+    /// Returns the number of messages that were not already excluded.
     fn kill(&mut self) -> u64 {
         let was_dead = std::mem::replace(&mut self.dead, true);
         if was_dead {
@@ -226,10 +227,10 @@ mod tests {
             assert!(flight.push(message(sequence)));
         }
         assert!(!flight.push(message(6)), "not above all before");
-        assert_eq!(flight.strike(2, 6), 3);
-        assert_eq!(flight.strike(2, 7), 1);
-        assert_eq!(flight.strike(9, u64::MAX), 0);
-        assert_eq!(flight.strike(5, 2), 0);
+        assert_eq!(flight.exclude(2, 6), 3);
+        assert_eq!(flight.exclude(2, 7), 1);
+        assert_eq!(flight.exclude(9, u64::MAX), 0);
+        assert_eq!(flight.exclude(5, 2), 0);
         assert_eq!(flight.next_covered(3), Some(Stretch::of(message(1))));
         assert_eq!(flight.next_covered(3), None);
         assert!(flight.push(message(7)));
@@ -250,7 +251,7 @@ mod tests {
         assert_eq!(flight.clear(), 6_000);
     }
 
-    /// Stretches against a map with an entry for each message.
+    /// Checks the run-length encoding against a map with one entry per message.
     #[test]
     fn agrees_with_one_entry_for_each_message() {
         let mut draw = Seed(7).generator("in flight", 0);
@@ -294,7 +295,7 @@ mod tests {
                         let before = plain.len();
                         plain.retain(|sequence, _| !(from..until).contains(sequence));
                         let struck = (before - plain.len()) as u64;
-                        assert_eq!(flight.strike(from, until), struck);
+                        assert_eq!(flight.exclude(from, until), struck);
                     }
                 }
             }
@@ -302,7 +303,7 @@ mod tests {
         }
     }
 
-    /// As of a client whose messages are refused one by one, and which hears no acks that cover them.
+    /// Models a client whose messages are rejected one by one and never covered by an ack.
     #[test]
     fn struck_messages_need_no_ack_to_go() {
         let mut flight = InFlight::default();
@@ -311,7 +312,7 @@ mod tests {
                 sent: sequence.into(),
                 ..message(sequence)
             });
-            flight.strike(sequence.into(), u64::from(sequence) + 1);
+            flight.exclude(sequence.into(), u64::from(sequence) + 1);
         }
         assert!(flight.capacity() < 10, "{}", flight.capacity());
     }

@@ -1,23 +1,22 @@
-//! Latencies of one bucket of the series: a small histogram that is made when it is first needed, and used again
-//! when its bucket has become one with another.
+//! Per-bucket latency histograms, allocated on first use and recycled when buckets merge.
 
 use hdrhistogram::Histogram;
 
 use super::LatencySeries;
 use super::distribution::{Shape, encode};
 
-/// Finest latency that the histogram of a bucket tells apart.
+/// The resolution of a bucket's histogram.
 const FINEST_NS: u64 = 128;
-/// Longest one: 1 h. Longer ones count as this.
+/// The highest trackable latency, 1 h. Longer ones saturate.
 const LONGEST_NS: u64 = 3_600_000_000_000;
-/// Digits that it keeps.
+/// Significant digits.
 const DIGITS: u8 = 2;
 const GROWS: &str = "the histogram grows on demand within a range that fits into memory";
 
-/// Two digits, grown on demand.
+/// An auto-resizing histogram with two significant digits.
 type BucketHistogram = Histogram<u32>;
 
-/// What the histogram of a bucket looks like when it is written.
+/// The header values of an encoded bucket histogram.
 pub(super) fn bucket_shape() -> Shape {
     Shape {
         digits: DIGITS.into(),
@@ -26,7 +25,7 @@ pub(super) fn bucket_shape() -> Shape {
     }
 }
 
-/// Histograms that nobody needs at the moment.
+/// A pool of unused histograms.
 #[derive(Default)]
 pub(super) struct Spare(Vec<BucketHistogram>);
 
@@ -35,7 +34,7 @@ pub(super) struct Spare(Vec<BucketHistogram>);
 pub(super) struct Latencies(Option<BucketHistogram>);
 
 impl Latencies {
-    /// Takes a latency, so many times over.
+    /// Records a latency the given number of times.
     #[inline]
     pub(super) fn record(&mut self, latency_ns: u64, times: u32, spare: &mut Spare) {
         let histogram = self
@@ -46,7 +45,7 @@ impl Latencies {
             .expect(GROWS);
     }
 
-    /// Takes in the latencies of the bucket that follows.
+    /// Merges the following bucket's latencies into these.
     pub(super) fn absorb(&mut self, next: Self, spare: &mut Spare) {
         match (&mut self.0, next.0) {
             (Some(mine), Some(mut theirs)) => {
@@ -59,7 +58,7 @@ impl Latencies {
         }
     }
 
-    /// These and `others` together.
+    /// The union of these latencies and `others`.
     pub(super) fn and(&self, others: Option<&Self>) -> Self {
         let mut sum = Self(self.0.clone());
         if let Some(others) = others {
@@ -68,12 +67,12 @@ impl Latencies {
         sum
     }
 
-    /// How many there are.
+    /// The number of samples.
     pub(super) fn len(&self) -> u64 {
         self.0.as_ref().map_or(0, Histogram::len)
     }
 
-    /// Writes them behind the buckets that `columns` have.
+    /// Appends this bucket to `columns`.
     pub(super) fn write(&self, columns: &mut LatencySeries) {
         let at = |quantile: f64| Some(self.0.as_ref()?.value_at_quantile(quantile));
         columns.p50.push(at(0.5));

@@ -1,43 +1,43 @@
-//! Messages that were published and are not stored: the ranges of them that a result lists, and what their
-//! publishers were told.
+//! Ranges of messages that were published but not stored, and what was reported to their
+//! publishers.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Most ranges that a result lists.
+/// The maximum number of ranges in a result.
 const LISTED: usize = 1_000;
 
-/// What was published and is not stored.
+/// Messages that were published but not stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LostRanges {
     /// The first 1,000 ranges.
     pub ranges: Vec<LostRange>,
-    /// How many more there were.
+    /// The number omitted from the list.
     pub more: u64,
 }
 
-/// Neighbours of one batch that are lost, with the same said of all.
+/// Consecutive lost messages of one batch that were reported in the same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LostRange {
-    /// Whose they are, from 0.
+    /// The publisher's zero-based index.
     pub publisher: u32,
-    /// Of which batch of the run, from 0.
+    /// The batch's zero-based index within the run.
     pub batch: u32,
-    /// Batch sequence of the first.
+    /// The first batch sequence.
     pub first: u64,
-    /// Batch sequence of the last.
+    /// The last batch sequence.
     pub last: u64,
-    /// What their publisher was told of them.
+    /// What was reported to the publisher.
     pub told: LossReport,
 }
 
-/// What a publisher was told of lost messages.
+/// What was reported to a publisher about lost messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum LossReport {
-    /// That they are missing or refused: by a gap or an error.
+    /// A gap or an error reported them missing or rejected.
     Missing,
     /// Nothing: no ack covers them.
     Nothing,
@@ -48,7 +48,7 @@ pub enum LossReport {
 }
 
 impl LossReport {
-    /// For people.
+    /// A human-readable description.
     pub const fn in_words(self) -> &'static str {
         match self {
             Self::Missing => "missing or refused",
@@ -60,13 +60,13 @@ impl LossReport {
 }
 
 impl LostRange {
-    /// How many messages these are.
+    /// The number of messages.
     pub const fn messages(&self) -> u64 {
         self.last.saturating_sub(self.first).saturating_add(1)
     }
 
-    /// Whether `next` goes on where this ends, with the same said of it.
-    fn goes_on_with(&self, next: &Self) -> bool {
+    /// Whether `next` directly follows this range and was reported in the same way.
+    fn is_continued_by(&self, next: &Self) -> bool {
         let end = Self {
             first: next.first,
             last: next.last,
@@ -77,11 +77,11 @@ impl LostRange {
 }
 
 impl LostRanges {
-    /// Adds a range; one that goes on where the newest ends is part of it.
+    /// Adds a range, merging it into the last one if it continues that.
     pub fn add(&mut self, range: LostRange) {
         if let Some(newest) = self.ranges.last_mut()
             && self.more == 0
-            && newest.goes_on_with(&range)
+            && newest.is_continued_by(&range)
         {
             newest.last = range.last;
         } else if self.ranges.len() < LISTED {
@@ -91,7 +91,7 @@ impl LostRanges {
         }
     }
 
-    /// Lists none of them any more.
+    /// Drops the list and keeps only the count.
     #[must_use]
     pub fn only_counted(self) -> Self {
         Self {
@@ -101,12 +101,12 @@ impl LostRanges {
     }
 }
 
-/// Sequences as ranges, the first and last of each, in order.
+/// A set of sequences as sorted, inclusive ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ranges(Vec<(u64, u64)>);
 
 impl FromIterator<(u64, u64)> for Ranges {
-    /// Takes them in any order, and overlapping; one that ends before it begins holds nothing.
+    /// Accepts unordered and overlapping ranges. An inverted range is empty.
     fn from_iter<T: IntoIterator<Item = (u64, u64)>>(ranges: T) -> Self {
         let ranges = ranges.into_iter().filter(|(first, last)| first <= last);
         let mut ranges: Vec<_> = ranges.collect();
@@ -125,7 +125,7 @@ impl FromIterator<(u64, u64)> for Ranges {
 }
 
 impl Ranges {
-    /// Whether `sequence` is in one of them, and up to which sequence that stays so.
+    /// Whether `sequence` is in the set, and the last sequence with the same answer.
     fn at(&self, sequence: u64) -> (bool, u64) {
         let next = self.0.partition_point(|(_, last)| *last < sequence);
         match self.0.get(next) {
@@ -136,19 +136,19 @@ impl Ranges {
     }
 }
 
-/// What a publisher was told of the messages of one batch.
+/// What was reported to a publisher about the messages of one batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReportedLosses {
-    /// By gaps and errors: missing or refused.
+    /// Reported missing or rejected by gaps and errors.
     pub reported: Ranges,
-    /// Covered by no ack.
+    /// Not covered by any ack.
     pub unacknowledged: Ranges,
     /// Perhaps reported, or duplicates of stored messages.
     pub unclear: Ranges,
 }
 
 impl ReportedLosses {
-    /// The messages `first..=last` in pieces of which the same was told: the first and last of each.
+    /// Splits `first..=last` into inclusive ranges that were reported in the same way.
     pub fn pieces(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, u64, LossReport)> {
         let mut next = Some(first);
         std::iter::from_fn(move || {
@@ -160,7 +160,7 @@ impl ReportedLosses {
         })
     }
 
-    /// What was told of a message, and up to which one that stays so.
+    /// How a message was reported, and the last sequence reported in the same way.
     fn of(&self, sequence: u64) -> (LossReport, u64) {
         let mut until = u64::MAX;
         for (ranges, told) in [
@@ -217,7 +217,7 @@ mod tests {
         for sequence in 1..=1_200 {
             all.add(lost(2 * sequence, 2 * sequence, LossReport::Nothing));
         }
-        // Behind what is not listed it is no neighbour.
+        // It follows an unlisted range, so it is not merged.
         all.add(lost(2_001, 2_001, LossReport::Nothing));
         assert_eq!((all.ranges.len(), all.more), (1_000, 201));
         assert_eq!(all.only_counted().more, 1_201);

@@ -1,5 +1,5 @@
-//! What falls into a part of the run: counts by when messages were sent, and what of waits and open batches
-//! lies within it.
+//! Measurements for one part of a run: counts by send time, and the overlap of waits and open
+//! batches with the part.
 
 use super::LatencyHistogram;
 use super::groups::GroupRecord;
@@ -13,12 +13,13 @@ pub(super) struct Measured {
     /// Of those, the ones acknowledged, and their bytes.
     pub(super) acknowledged: u64,
     pub(super) bytes: u64,
-    /// The same for each publisher.
+    /// Acknowledged messages per publisher.
     shares: Vec<u64>,
-    /// Waits at a shut gate that began within, and what of earlier ones was left at its start.
+    /// Full-window waits that began in this part, and the remainders of those in progress at its
+    /// start.
     begun: Spans,
     rest: Spans,
-    /// What of all waits, and of the time of open batches, lies within.
+    /// The total wait time and open-batch time within this part.
     pub(super) waited: u64,
     pub(super) open_time: u64,
 }
@@ -35,21 +36,21 @@ impl Part for Measured {
             *mine += theirs;
         }
         self.begun.absorb(next.begun);
-        // what was left at the start of the second lies within the first, or was left at its start
+        // `next.rest` is dropped: those waits are already in `begun` or `rest` of this part.
         self.waited += next.waited;
         self.open_time += next.open_time;
     }
 }
 
 impl Measured {
-    /// Messages acknowledged to each of so many publishers.
+    /// Acknowledged messages per publisher, padded to `publishers` entries.
     pub(super) fn shares(&mut self, publishers: usize) -> Vec<u64> {
         let mut shares = std::mem::take(&mut self.shares);
         shares.resize(publishers, 0);
         shares
     }
 
-    /// All waits, each by what of it lies within this part and later ones.
+    /// All waits, clipped to the start of this part.
     pub(super) fn waits(&self) -> LatencyHistogram {
         let mut waits = self.begun.clone();
         waits.absorb(self.rest.clone());
@@ -57,7 +58,7 @@ impl Measured {
     }
 }
 
-/// A publisher waited at a shut gate.
+/// Records a wait on a full window.
 pub(super) fn wait(parts: &mut Parts<Measured>, places: &Places, since: u64, until: u64) {
     if let Some(place) = places.of(since) {
         parts.at(place).begun.record(until.saturating_sub(since), 1);
@@ -71,14 +72,14 @@ pub(super) fn wait(parts: &mut Parts<Measured>, places: &Places, since: u64, unt
     });
 }
 
-/// A batch was open.
+/// Records the period during which a batch was open.
 pub(super) fn open(parts: &mut Parts<Measured>, places: &Places, since: u64, until: u64) {
     spread(parts, places, (since, until), |part, span| {
         part.open_time += span;
     });
 }
 
-/// Adds to each part what of a span of time lies within it.
+/// Distributes a period over the parts that it overlaps.
 fn spread(
     parts: &mut Parts<Measured>,
     places: &Places,
@@ -93,10 +94,10 @@ fn spread(
     }
 }
 
-/// What one ack covers of messages sent in the same part.
+/// The messages covered by one ack that were sent in the same part.
 #[derive(Default)]
 pub(super) struct Credit {
-    /// Of no part in a warm-up that is known.
+    /// `None` during a fixed warm-up.
     pub(super) place: Option<usize>,
     pub(super) messages: u64,
     pub(super) bytes: u64,

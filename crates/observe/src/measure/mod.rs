@@ -1,7 +1,7 @@
-//! What a run measured: latencies, throughput, flow, gaps, fairness, from the stream of events.
+//! Measures latency, throughput, flow, gaps and fairness from a run's events.
 //!
-//! [`Recorder`] watches a run in constant memory and ends in a [`Summary`], the part of a result
-//! that comes from events.
+//! [`Recorder`] observes a run in constant memory and produces a [`Summary`], the part of a result
+//! that is derived from events.
 
 mod api;
 mod api_series;

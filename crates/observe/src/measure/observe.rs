@@ -1,4 +1,4 @@
-//! Which event means what to the [`Recorder`].
+//! Dispatches events to the [`Recorder`].
 
 use super::Recorder;
 use super::batch::AtServer;
@@ -36,7 +36,7 @@ impl Observer for Recorder {
                 ..
             } => self.start(at, publisher, batch, flow),
             Event::GapSeen { .. } | Event::ErrorSeen { .. } | Event::RefusalSeen { .. } => {
-                self.see_trouble(at, event);
+                self.see_gap_or_error(at, event);
             }
             Event::PubAckSeen { .. } | Event::BatchEnded { .. } => self.see_end(at, event),
             Event::MessageAckSeen {
@@ -85,7 +85,7 @@ impl Observer for Recorder {
             Event::SlowConsumer { .. } => self.slow_consumers += 1,
             // Judges read these.
             Event::Raft { .. } => {}
-            // What the server sends is counted when it is seen; judges compare the two.
+            // Replies are counted when the client receives them; judges compare sent with received.
             Event::ControlReceived {
                 batch,
                 operation: Operation::Ping,
@@ -101,9 +101,9 @@ impl Observer for Recorder {
     }
 }
 
-/// Whether slices of the run grow for this. A live run tells much of what a server does when it reads back, long
-/// after the last message, and that is no part of the run.
-const fn has_a_place(event: &Event) -> bool {
+/// Whether this event extends the run's slices. A live run emits many server events during
+/// read-back, long after the last message, and those must not lengthen the run.
+const fn extends_the_run(event: &Event) -> bool {
     match event {
         Event::Published { .. }
         | Event::AckSeen { .. }
@@ -148,7 +148,7 @@ const fn has_a_place(event: &Event) -> bool {
 impl Recorder {
     #[inline]
     fn make_room(&mut self, at: Time, event: &Event) {
-        if has_a_place(event) {
+        if extends_the_run(event) {
             self.reach(at);
         }
     }
@@ -202,14 +202,14 @@ impl Recorder {
         }
     }
 
-    fn see_trouble(&mut self, at: Time, event: &Event) {
+    fn see_gap_or_error(&mut self, at: Time, event: &Event) {
         if let Event::GapSeen {
             batch,
             expected,
             received,
         } = *event
         {
-            let missing = self.strike(batch, expected.0, received.0);
+            let missing = self.exclude(batch, expected.0, received.0);
             self.totals.gaps += 1;
             self.totals.missing += missing;
             self.series.gap(at, missing);
@@ -220,7 +220,7 @@ impl Recorder {
             sequence,
         } = *event
         {
-            let refused = self.strike(batch, sequence.0, sequence.0.saturating_add(1));
+            let refused = self.exclude(batch, sequence.0, sequence.0.saturating_add(1));
             self.report(batch, sequence.0, sequence.0);
             self.totals.refused += refused;
             self.series.left_flight(at, refused);
@@ -232,8 +232,8 @@ impl Recorder {
     }
 
     fn refusal_sent(&mut self, batch: BatchNumber, code: u16) {
-        // A full queue refuses one message, and so does an open batch's stream while nobody leads;
-        // everything else refuses the batch.
+        // A full queue, or a leaderless stream with the batch open, rejects one message. Any other
+        // error rejects the batch.
         let leaderless = code == Status::NO_RESPONDERS.code
             && self
                 .batches

@@ -1,34 +1,34 @@
-//! Figures kept apart by when their messages were sent, so that the window can be chosen at the end.
+//! Measurements partitioned by send time, so that the window can be chosen after the run.
 //!
-//! Where the file says how long the warm-up is there is one part, the window. Where it is to be found there
-//! is a part for each slice of the run, five buckets of the series long; as those double in width, so do
-//! slices, and there are never more than [`SLICES`].
+//! With a fixed warm-up there is one part, the window. With an automatic warm-up there is one part
+//! per slice of five series buckets. Slices double in width with the buckets, so there are at most
+//! [`SLICES`].
 
 use std::ops::Range;
 
 use super::series::{BUCKETS, FIRST_WIDTH_NS};
 use super::{LatencyHistogram, latency_histogram};
 
-/// Buckets of the series that make a slice.
+/// Series buckets per slice.
 pub(super) const BUCKETS_OF_SLICE: usize = 5;
-/// Most slices of a run; an even number, so that each two can become one.
+/// The maximum number of slices. It is even, so that they merge in pairs.
 const SLICES: u64 = (BUCKETS / BUCKETS_OF_SLICE) as u64;
-/// Longest span that a histogram tells apart: 1 h.
+/// The highest trackable duration, 1 h.
 const LONGEST_NS: u64 = 3_600_000_000_000;
 
-/// Which part a moment belongs to.
+/// Maps timestamps to parts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Places {
     /// Start of the first part.
     from: u64,
-    /// Width of a part; of the only one all there is.
+    /// Width of a part; unbounded if there is only one.
     width: u64,
-    /// End of the last part that there may be.
+    /// End of the last possible part.
     end: u64,
 }
 
 impl Places {
-    /// One part, from the end of a warm-up that is known.
+    /// A single part that starts after a fixed warm-up.
     pub(super) const fn after(warm_up: u64) -> Self {
         Self {
             from: warm_up,
@@ -47,11 +47,11 @@ impl Places {
         }
     }
 
-    /// The part of `moment`; none in a warm-up that is known.
+    /// The part that contains `moment`; `None` during a fixed warm-up.
     #[inline]
     pub(super) fn of(&self, moment: u64) -> Option<usize> {
         let since = moment.checked_sub(self.from)?;
-        // a division for each message costs, and one part needs none
+        // Avoid a division per message when there is only one part.
         Some(if self.width == u64::MAX {
             0
         } else {
@@ -59,19 +59,19 @@ impl Places {
         })
     }
 
-    /// Whether `now` is beyond the last slice: each two must become one.
+    /// Whether `now` is beyond the last slice, so that slices must be merged.
     #[inline]
     pub(super) const fn are_outgrown(&self, now: u64) -> bool {
         now >= self.end
     }
 
-    /// Each two slices are one from now on.
+    /// Merges adjacent pairs of slices.
     pub(super) const fn fold(&mut self) {
         self.width = self.width.saturating_mul(2);
         self.end = self.end.saturating_mul(2);
     }
 
-    /// The width of a slice; none where the warm-up is known.
+    /// The width of a slice; `None` with a fixed warm-up.
     pub(super) const fn slice_width(&self) -> Option<u64> {
         if self.width == u64::MAX {
             None
@@ -94,18 +94,18 @@ impl Places {
     }
 }
 
-/// A figure of one part.
+/// A measurement of one part.
 pub(super) trait Part: Default {
-    /// Takes in the part that follows.
+    /// Merges the following part into this one.
     fn absorb(&mut self, next: Self);
 }
 
-/// A figure of each part.
+/// One measurement per part.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Parts<T>(Vec<T>);
 
 impl<T: Part> Parts<T> {
-    /// The figure of part `place`.
+    /// The measurement of part `place`.
     #[inline]
     pub(super) fn at(&mut self, place: usize) -> &mut T {
         if place >= self.0.len() {
@@ -119,7 +119,7 @@ impl<T: Part> Parts<T> {
         self.0.resize_with(place + 1, T::default);
     }
 
-    /// Makes one part of each two.
+    /// Merges adjacent pairs of parts.
     pub(super) fn fold(&mut self) {
         let mut old = std::mem::take(&mut self.0).into_iter();
         while let Some(mut first) = old.next() {
@@ -130,7 +130,7 @@ impl<T: Part> Parts<T> {
         }
     }
 
-    /// The figure of part `place` and all later ones together.
+    /// Merges part `place` with all later ones.
     pub(super) fn from(&mut self, place: usize) -> T {
         let mut whole = T::default();
         let mut parts = std::mem::take(&mut self.0).into_iter().skip(place);
@@ -142,13 +142,12 @@ impl<T: Part> Parts<T> {
     }
 }
 
-/// A histogram of spans that is made when it is first needed and grows as it must: the same in its counts as
-/// one of [`latency_histogram`].
+/// A lazily allocated, auto-resizing histogram with the same buckets as [`latency_histogram`].
 #[derive(Clone, Debug, Default)]
 pub(super) struct Spans(Option<Box<LatencyHistogram>>);
 
 impl Spans {
-    /// Takes a span, so many times over; what is above an hour counts as an hour.
+    /// Records a duration the given number of times, saturating at one hour.
     #[inline]
     pub(super) fn record(&mut self, ns: u64, times: u64) {
         let histogram = self.0.get_or_insert_with(|| Box::new(growing()));
@@ -157,7 +156,7 @@ impl Spans {
             .expect("it grows on demand within a range that fits into memory");
     }
 
-    /// Whether there is none.
+    /// Whether there are no samples.
     pub(super) const fn is_empty(&self) -> bool {
         self.0.is_none()
     }

@@ -1,8 +1,8 @@
-//! The recorder: watches a run and keeps counts, histograms and series, never events.
+//! The recorder reduces a run's events to counts, histograms and time series.
 //!
-//! A publish is held until an ack covers it, so memory is bounded by what is in flight. Acks are
-//! cumulative: one flow ack credits every message up to its sequence, and a later ack credits what
-//! a lost one would have.
+//! A publish is tracked until an ack covers it, so memory is bounded by the messages in flight.
+//! Acks are cumulative: a flow ack credits every message up to its sequence, including those of a
+//! lost earlier ack.
 
 use std::collections::BTreeMap;
 
@@ -21,21 +21,22 @@ use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, Outcome, PublisherId};
 use tidegate_model::nats::BatchSequence;
 
-/// Moments kept of each fault, and of changes of the leader.
+/// The number of timestamps kept per fault, and for leader changes.
 pub const MOMENTS: usize = 64;
 
 /// What to measure.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Rates and latencies leave out messages sent before; none: where the run becomes steady is to be
-    /// found.
+    /// Rates and latencies exclude messages sent before this time. `None` detects the warm-up
+    /// automatically.
     pub warm_up: Option<Time>,
-    /// When the load that is offered begins to change by itself, and has changed: a run is not steady before.
+    /// The start and end of each configured rate change. A run is not steady before the last one
+    /// ends.
     pub load_changes: Vec<(Time, Time)>,
-    /// The groups of the file, in its order; publishers are numbered through them. Empty: one
-    /// group of everybody.
+    /// The scenario's groups in order, with publishers numbered consecutively. If empty, all
+    /// publishers form one group.
     pub groups: Vec<Group>,
-    /// Whether events tell what the server stores (the simulator) or not (a live cluster).
+    /// Whether server-side events are available: true in the simulator, false on live servers.
     pub server_watched: bool,
 }
 
@@ -50,16 +51,16 @@ impl Default for Options {
     }
 }
 
-/// Watches a run in constant memory.
+/// Observes a run in constant memory.
 pub struct Recorder {
     pub(super) places: Places,
     pub(super) load_changes: Vec<(Time, Time)>,
     pub(super) server_watched: bool,
-    /// Nothing is on its way to the stream any more.
+    /// No more messages are in transit to the stream.
     pub(super) settled: bool,
     pub(super) batches: Batches<Batch>,
     pub(super) groups: Vec<GroupRecord>,
-    /// Publishers that have started: one more than the highest number of them.
+    /// One more than the highest index of a started publisher.
     pub(super) publishers: usize,
     pub(super) totals: Totals,
     pub(super) series: SeriesRecorder,
@@ -73,7 +74,7 @@ pub struct Recorder {
     pub(super) first_start: Option<u64>,
     pub(super) last_end: u64,
     pub(super) endings: BTreeMap<(Outcome, u16), u64>,
-    /// By the causes of [`DROP_CAUSES`].
+    /// Indexed like [`DROP_CAUSES`].
     pub(super) dropped: [u64; DROP_CAUSES.len()],
     pub(super) api: ApiRecord,
     pub(super) faults: BTreeMap<u32, FaultTimes>,
@@ -82,7 +83,7 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// A recorder that has seen nothing.
+    /// Creates an empty recorder.
     pub fn new(options: Options) -> Self {
         Self {
             places: match options.warm_up {
@@ -115,7 +116,7 @@ impl Recorder {
         }
     }
 
-    /// Makes room for what happens at `now`.
+    /// Merges parts until they cover `now`.
     #[inline]
     pub(super) fn reach(&mut self, now: Time) {
         if self.places.are_outgrown(now.as_nanos()) {
@@ -125,7 +126,7 @@ impl Recorder {
 
     #[cold]
     fn fold(&mut self, now: u64) {
-        // as in the series: a moment near the end of time would never be reached
+        // Clamp as the series does: doubling would never reach a timestamp near `u64::MAX`.
         let now = now.min(u64::MAX / 4);
         while self.places.are_outgrown(now) {
             self.places.fold();
@@ -135,18 +136,18 @@ impl Recorder {
         }
     }
 
-    /// Nothing is on its way to the stream any more.
+    /// No more messages are in transit to the stream.
     pub const fn settle(&mut self) {
         self.settled = true;
     }
 
-    /// So many stored messages are gone.
+    /// Records stored messages lost in a power failure.
     pub(super) const fn rewound(&mut self, lost: u64) {
         self.totals.lost_to_power += lost;
         self.stored = self.stored.saturating_sub(lost);
     }
 
-    /// Messages published so far: for a progress line.
+    /// Messages published so far, for progress reporting.
     pub const fn published(&self) -> u64 {
         self.totals.published
     }
@@ -206,13 +207,13 @@ impl Recorder {
             batch.unacknowledged.push((sequence, sequence));
             return;
         }
-        // A sequence that a client sends again is counted; the first of the two is timed.
+        // A resent sequence is counted, but only its first send is timed.
         if batch.in_flight.push(message) {
             self.series.published(now);
         }
     }
 
-    /// A flow ack has come.
+    /// Records a flow ack.
     pub(super) fn ack(
         &mut self,
         now: Time,
@@ -224,8 +225,8 @@ impl Recorder {
         let Some(batch) = self.batches.get_mut(number) else {
             return;
         };
-        // What this client does not tell may have been told when the ack arrived.
-        if !batch.ended && (flow > 0 || !batch.arrivals.are_told()) {
+        // If the client does not report the flow, the ack's arrival event may have.
+        if !batch.ended && (flow > 0 || !batch.arrivals.are_reported()) {
             self.series.granted(now, &mut batch.flow, flow);
         }
         self.credit(now, number, sequence);
@@ -250,7 +251,8 @@ impl Recorder {
         });
     }
 
-    /// Credits what `next` takes out of the messages under way, with when their ack arrived, if known.
+    /// Credits the messages that `next` removes from those in flight, with their ack's arrival time
+    /// if known.
     #[inline]
     fn credit_all(
         &mut self,
@@ -301,12 +303,12 @@ impl Recorder {
         self.totals.acknowledged_bytes += bytes;
     }
 
-    /// Takes `from..until` out of what acks may credit; says how many those were.
-    pub(super) fn strike(&mut self, number: BatchNumber, from: u64, until: u64) -> u64 {
+    /// Excludes `from..until` from being acknowledged, and returns the number of messages affected.
+    pub(super) fn exclude(&mut self, number: BatchNumber, from: u64, until: u64) -> u64 {
         let Some(batch) = self.batches.get_mut(number) else {
             return 0;
         };
-        batch.in_flight.strike(from, until)
+        batch.in_flight.exclude(from, until)
     }
 
     pub(super) fn block(&mut self, now: Time, number: BatchNumber) {
@@ -330,7 +332,7 @@ impl Recorder {
         measured::wait(&mut self.measured, &self.places, since, now.as_nanos());
     }
 
-    /// The batch is over for its publisher: nothing of it is in flight any more.
+    /// Ends a batch for its publisher, leaving none of its messages in flight.
     pub(super) fn close(&mut self, now: Time, number: BatchNumber) {
         self.unblock(now, number);
         let Some(batch) = self.batches.get_mut(number) else {
@@ -372,7 +374,7 @@ impl Recorder {
         if let Some(batch) = self.batches.get_mut(number)
             && batch.ended
             && match batch.at_server {
-                // Its first message may be under way.
+                // Its first message may still be in transit.
                 AtServer::Coming => !self.server_watched,
                 AtServer::Open => false,
                 AtServer::Over => true,
@@ -389,7 +391,7 @@ impl Recorder {
         }
     }
 
-    /// The server tells where it is with a batch.
+    /// Records a change of a batch's state on the server.
     pub(super) fn server_moves(&mut self, number: BatchNumber, at_server: AtServer) {
         if let Some(batch) = self.batches.get_mut(number) {
             batch.at_server = at_server;
@@ -397,7 +399,7 @@ impl Recorder {
         self.forget_if_over(number);
     }
 
-    /// A publisher tells of a ping.
+    /// Records a ping reported by a publisher.
     pub(super) fn ping(&mut self, now: Time, number: BatchNumber) {
         self.totals.pings += 1;
         self.series.ping(now);
@@ -406,7 +408,8 @@ impl Recorder {
         }
     }
 
-    /// A ping arrived. It counts here if its client tells of none, as those of others do not.
+    /// Records a ping at the server. It counts only if the client did not report it, as with
+    /// third-party clients.
     pub(super) fn ping_received(&mut self, now: Time, number: BatchNumber) {
         let Some(batch) = self.batches.get_mut(number) else {
             return;
@@ -453,7 +456,7 @@ impl Recorder {
     }
 }
 
-/// What results call a server.
+/// A server's name in results.
 fn named(server: u8) -> String {
     format!("server {server}")
 }

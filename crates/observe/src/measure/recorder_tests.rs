@@ -1,11 +1,11 @@
-//! Scenes with latencies worked out by hand, and the promises that hold for every run.
+//! Scripted runs with known latencies, and invariants that hold for every run.
 
 use super::*;
 use crate::measure::{BatchOutcome, LossReport, Summary};
 use tidegate_model::event::{ApiOperation, DropCause, Event, Observer};
 use tidegate_model::nats::{GapMode, Operation, StreamSequence};
 
-/// A run written down by hand; times in microseconds.
+/// A scripted run, with times in microseconds.
 struct Scene {
     recorder: Recorder,
     now: Time,
@@ -123,7 +123,7 @@ impl Scene {
     }
 }
 
-/// The latencies of a distribution in microseconds, sorted, each as often as it was measured.
+/// Every sample of a distribution in microseconds, sorted.
 fn latencies(distribution: &crate::measure::Distribution) -> Vec<u64> {
     let histogram = distribution.histogram().unwrap();
     let mut found = Vec::new();
@@ -142,7 +142,7 @@ fn a_later_ack_credits_what_a_lost_one_would_have() {
     scene.at(20).publish(0, 3);
     // The ack for 2 is lost; the one for 3 covers all three.
     scene.at(520).ack(0, 10, 3);
-    // Said again: nothing is counted twice.
+    // Repeated acks count nothing twice.
     scene.at(700).ack(0, 10, 3).ack(0, 10, 2);
     let summary = scene.finish(1_000);
     assert_eq!(latencies(&summary.ack_latency_ns), [500, 510, 520]);
@@ -158,7 +158,7 @@ fn response_time_runs_from_the_intended_start() {
     let mut scene = Scene::new(Options::default());
     scene.at(0).start(0, 0);
     scene.at(300).publish_meant_at(0, 1, Time::from_micros(100));
-    // A start in the future cannot be: it counts from the send.
+    // An intended start in the future is clamped to the send time.
     scene.publish_meant_at(0, 2, Time::from_micros(900));
     scene.at(400).ack(0, 10, 2);
     let summary = scene.finish(400);
@@ -252,7 +252,7 @@ fn the_end_of_a_batch_credits_what_its_publisher_knows_to_be_covered() {
     assert_eq!(summary.window.until_ns, 40_000);
 }
 
-/// A second of one message each 100 us that is acked after `latency` of its number.
+/// One message every 100 us for a second, each acked after a latency that depends on its index.
 fn steady_after(latency_ns: impl Fn(u64) -> u64, warm_up: Option<Time>) -> Summary {
     let mut scene = Scene::new(Options {
         warm_up,
@@ -278,7 +278,7 @@ fn steady_after(latency_ns: impl Fn(u64) -> u64, warm_up: Option<Time>) -> Summa
     scene.recorder.finish(Time::from_micros(1_010_000))
 }
 
-/// What a found warm-up leaves of the run is what the same warm-up leaves that a file says.
+/// A detected warm-up gives the same results as a fixed one of the same length.
 #[test]
 fn a_warm_up_that_is_found_is_as_one_that_is_known() {
     let slow_start = |sequence: u64| match sequence {
@@ -288,7 +288,7 @@ fn a_warm_up_that_is_found_is_as_one_that_is_known() {
     let found = steady_after(slow_start, None);
     let warm_up = found.window.warm_up.unwrap();
     assert!(warm_up.steady, "{warm_up:?}");
-    // 200 ms, to a slice and a latency
+    // 200 ms, give or take one slice and one latency.
     assert!(
         (180_000_000..=280_000_000).contains(&warm_up.until_ns),
         "{warm_up:?}"
@@ -311,7 +311,7 @@ fn a_run_that_is_steady_leaves_out_its_first_acks_at_most_and_one_that_never_is_
         let found = steady_after(latency, None);
         let warm_up = found.window.warm_up.unwrap();
         assert_eq!(warm_up.steady, steady, "{warm_up:?}");
-        // before the first ack there is less to see than later
+        // There is less activity before the first ack.
         let most = if steady { warm_up.slice_ns } else { 0 };
         assert!(warm_up.until_ns <= most, "{warm_up:?}");
         let mut known = steady_after(latency, Some(Time::from_nanos(warm_up.until_ns)));
@@ -320,7 +320,8 @@ fn a_run_that_is_steady_leaves_out_its_first_acks_at_most_and_one_that_never_is_
     }
 }
 
-/// Rates over time may look even where nothing can go faster: what the file does counts, too.
+/// A saturated run looks steady even while the offered rate changes, so the configuration counts
+/// too.
 #[test]
 fn no_run_is_steady_while_its_file_changes_the_load() {
     let found = |until| {
@@ -353,7 +354,8 @@ fn no_run_is_steady_while_its_file_changes_the_load() {
     );
 }
 
-/// Six seconds of one message each millisecond, and what is seen when they are over and slices would double.
+/// One message per millisecond for six seconds, then `later` at a time that would double the
+/// slices.
 fn six_seconds_and(later: &[Event]) -> Summary {
     let mut scene = Scene::new(Options {
         warm_up: None,
@@ -371,7 +373,7 @@ fn six_seconds_and(later: &[Event]) -> Summary {
     scene.finish(6_000_000)
 }
 
-/// A live run tells what was stored when it reads back.
+/// A live run emits `Stored` events during read-back.
 #[test]
 fn what_servers_did_does_not_change_how_a_warm_up_is_found() {
     let alone = six_seconds_and(&[]);
@@ -405,7 +407,7 @@ fn a_request_answered_after_the_end_leaves_a_warm_up_to_be_found() {
     assert_eq!((warm_up.slice_ns, warm_up.slices), (256_000_000, 23));
 }
 
-/// Waits and open batches count by what of them lies within the window, wherever that begins.
+/// Waits and open batches are clipped to the window, wherever it starts.
 #[test]
 fn a_wait_over_the_end_of_a_found_warm_up_counts_by_what_is_left_of_it() {
     let tracker = |warm_up| {
@@ -416,7 +418,7 @@ fn a_wait_over_the_end_of_a_found_warm_up_counts_by_what_is_left_of_it() {
         scene.at(0).start(0, 0);
         for sequence in 1..=400_u64 {
             let sent = sequence * 1_000;
-            // shut over each border of slices, longer at the beginning
+            // Blocked across every slice boundary, and for longer at the start.
             scene.at(sent).publish(0, sequence);
             scene.see(Event::Blocked {
                 batch: BatchNumber(0),
@@ -526,13 +528,13 @@ fn what_is_under_way_at_the_end_is_not_lost() {
         sequence: BatchSequence(sequence),
     };
     let mut scene = Scene::watched();
-    // Of eight: 1 and 3 stored, 2 and 6 dropped, 4 refused; 5, 7 and 8 are under way.
+    // Of eight messages, 1 and 3 are stored, 2 and 6 dropped, 4 rejected, and 5, 7 and 8 in flight.
     scene.at(0).start(0, 0).see(opened(0));
     for sequence in 1..=8 {
         scene.publish(0, sequence);
     }
     scene.see(dropped(0, 2)).see(dropped(0, 6));
-    // A lost ping is no message.
+    // A lost ping does not count as a message.
     scene.see(Event::Dropped {
         batch: BatchNumber(0),
         cause: DropCause::Fault,
@@ -544,10 +546,10 @@ fn what_is_under_way_at_the_end_is_not_lost() {
         code: 10071,
         sequence: BatchSequence(4),
     });
-    // The server has not heard of this batch, and its publisher has left it.
+    // The server has not received this batch, and its publisher has abandoned it.
     scene.start(1, 1).publish(1, 1).publish(1, 2);
     scene.end(1, Outcome::Interrupted, 0, 0);
-    // This one never arrives, and that one is refused: what follows their first message is lost.
+    // One batch never arrives and the next is rejected, so their later messages are lost.
     scene.start(2, 2).publish(2, 1).see(dropped(2, 1));
     scene.publish(2, 2);
     scene.start(3, 3).publish(3, 1).publish(3, 2);
@@ -567,7 +569,7 @@ fn what_is_under_way_at_the_end_is_not_lost() {
     assert_eq!(totals.lost, Some(3 + 2 + 2 + 1));
 }
 
-/// While nobody leads, a message of an open batch is answered with 503, and the batch goes on.
+/// Without a leader, a message of an open batch gets a 503 and the batch continues.
 #[test]
 fn a_503_ends_no_batch_that_is_open() {
     let states = |code| {
@@ -645,7 +647,7 @@ fn lost_messages_are_listed_with_what_their_publisher_was_told() {
         code: 10071,
         sequence: BatchSequence(5),
     });
-    // Nobody says a word of 6, and the ack passes over it.
+    // Message 6 is never reported, yet the ack covers it.
     scene.store(0, 7).store(0, 8).ack(0, 10, 6);
     scene.end(0, Outcome::TimedOut, 0, 6);
     scene.see(Event::BatchForgotten {
@@ -671,7 +673,7 @@ fn lost_messages_are_listed_with_what_their_publisher_was_told() {
     assert_eq!(totals.out_of_order, Some(0));
 }
 
-/// As what a new leader applies of its predecessor, when publisher and server have given the batch up.
+/// A new leader may apply its predecessor's entries after both sides have abandoned the batch.
 #[test]
 fn what_is_stored_behind_the_end_of_its_batch_is_not_lost() {
     let mut scene = Scene::watched();
@@ -706,7 +708,7 @@ fn what_is_stored_behind_a_later_message_is_stored_once() {
     assert_eq!((totals.out_of_order, totals.stored_again), (Some(1), 1));
 }
 
-/// Every second message of a batch without an end is missing, which is told.
+/// Every second message of an endless batch is reported missing.
 #[test]
 fn what_acks_have_passed_over_takes_no_memory() {
     let mut scene = Scene::watched();
@@ -795,7 +797,7 @@ fn an_ack_that_is_taken_in_late_has_both_latencies() {
         latencies(&summary.ack_latency_ns),
         [100, 100, 100, 100, 120]
     );
-    // Nothing was told of the PubAck's arrival: it was there when it was taken in.
+    // The PubAck has no arrival event, so it counts as arriving when it was processed.
     let socket = summary.socket_latency_ns.unwrap();
     assert_eq!(latencies(&socket), [30, 30, 30, 50, 120]);
     assert_eq!(summary.groups[0].socket_latency_ns.as_ref(), Some(&socket));
@@ -903,8 +905,8 @@ fn events_of_unknown_batches_and_absurd_numbers_do_no_harm() {
     // The batch is over.
     scene.publish(0, 2);
     let totals = scene.finish(1).totals;
-    // Of batch 0 the first message is covered; the second goes back in its batch, which is counted
-    // and not timed; batch 3 never began.
+    // Batch 0's first message is acknowledged. Its second has a lower sequence, so it is counted
+    // but not timed. Batch 3 never started.
     assert_eq!((totals.published, totals.acknowledged), (4, 1));
     assert_eq!(totals.unacknowledged, 2);
 }
@@ -1010,7 +1012,7 @@ fn every_covered_message_is_credited_exactly_once() {
 #[test]
 fn memory_does_not_grow_with_the_run() {
     let mut scene = Scene::watched();
-    // 100000 batches of 4 messages after another, on two publishers.
+    // 100,000 consecutive batches of 4 messages, from two publishers.
     let mut places = 0;
     for batch in 0..100_000_u32 {
         scene.at(u64::from(batch) * 10).start(batch % 2, batch);
@@ -1070,7 +1072,7 @@ fn a_fault_that_lasts_has_an_end() {
     let (fault, server) = (3, Some(1));
     scene.at(10).see(Event::Fault { fault, server });
     scene.at(50).see(Event::Healed { fault });
-    // Of this one nobody has heard.
+    // This fault never fired.
     scene.see(Event::Healed { fault: 4 });
     let summary = scene.finish(100);
     let times = &summary.faults[0];

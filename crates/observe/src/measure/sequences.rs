@@ -1,35 +1,35 @@
-//! Which batch sequences have come: the highest, and the holes below it.
+//! A set of received batch sequences, stored as the highest one and the holes below it.
 //!
-//! Memory follows the holes, not the sequences.
+//! Memory is proportional to the number of holes.
 
 use std::collections::BTreeMap;
 
-/// How a sequence came.
+/// How an inserted sequence relates to earlier ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum InsertOutcome {
-    /// Above all before.
+    /// The highest so far.
     First,
-    /// Behind a later one.
+    /// Out of order.
     Late,
-    /// Not for the first time.
+    /// A duplicate.
     Again,
 }
 
-/// Sequences from 1 that have come.
+/// A set of received sequences, which start at 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sequences {
     highest: u64,
-    /// Ranges below `highest` that have not come: first and last of each.
+    /// The missing inclusive ranges below `highest`.
     holes: BTreeMap<u64, u64>,
 }
 
 impl Sequences {
-    /// The highest that has come; 0: none has.
+    /// The highest sequence, or 0 if empty.
     pub const fn highest(&self) -> u64 {
         self.highest
     }
 
-    /// The lowest that has come; `u64::MAX`: none has.
+    /// The lowest sequence, or `u64::MAX` if empty.
     pub fn lowest(&self) -> u64 {
         match self.holes.first_key_value() {
             _ if self.highest == 0 => u64::MAX,
@@ -38,7 +38,7 @@ impl Sequences {
         }
     }
 
-    /// One comes.
+    /// Inserts a sequence.
     #[inline]
     pub fn take(&mut self, sequence: u64) -> InsertOutcome {
         if sequence > self.highest {
@@ -65,20 +65,20 @@ impl Sequences {
         InsertOutcome::Late
     }
 
-    /// Whether all from 1 to `last` have come.
+    /// Whether all of `1..=last` are present.
     #[inline]
     pub fn is_whole(&self, last: u64) -> bool {
         self.highest >= last && self.holes.is_empty()
     }
 
-    /// How many of `first..=last` have come.
+    /// How many of `first..=last` are present.
     pub fn count(&self, first: u64, last: u64) -> u64 {
         let holes = self.missing(last).filter(|(_, end)| *end >= first);
         let missing: u64 = holes.map(|(start, end)| end - start.max(first) + 1).sum();
         last.saturating_add(1).saturating_sub(first) - missing
     }
 
-    /// What has not come up to there is wanted no more.
+    /// Stops tracking the holes up to `up_to`.
     pub fn pass(&mut self, up_to: u64) {
         while let Some(hole) = self.holes.first_entry().filter(|hole| *hole.key() <= up_to) {
             let last = hole.remove();
@@ -89,7 +89,7 @@ impl Sequences {
         }
     }
 
-    /// Ranges of `1..=up_to` that have not come, the first and last of each.
+    /// The missing inclusive ranges within `1..=up_to`.
     pub fn missing(&self, up_to: u64) -> impl Iterator<Item = (u64, u64)> {
         let tail = (self.highest < up_to).then_some((self.highest + 1, up_to));
         self.holes
@@ -99,7 +99,7 @@ impl Sequences {
             .chain(tail)
     }
 
-    /// The first that has come of these ranges, each its first and the first beyond it.
+    /// The first sequence present in these half-open ranges.
     pub fn first_within(&self, mut ranges: impl Iterator<Item = (u64, u64)>) -> Option<u64> {
         ranges.find_map(|(first, beyond)| {
             let mut next = first;

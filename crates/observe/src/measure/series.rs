@@ -1,7 +1,7 @@
-//! Figures over time in constant memory: buckets that double their width as the run grows.
+//! Time series in constant memory.
 //!
-//! There are at most [`BUCKETS`] of them. When a run outgrows them, each two become one and the
-//! width doubles, so that between half and all of them are in use.
+//! There are at most [`BUCKETS`] buckets. When a run outgrows them, adjacent pairs merge and the
+//! width doubles, so between half and all of them are in use.
 
 use super::api_series::{self, ApiBucket};
 use super::latencies::{Latencies, Spare};
@@ -10,12 +10,12 @@ use super::{FlowSeries, Series, rounded};
 use tidegate_core::machine::Time;
 use tidegate_model::event::Event;
 
-/// Most buckets of a run.
+/// The maximum number of buckets.
 pub(super) const BUCKETS: usize = 240;
 /// Width of a bucket before the first doubling: 100 us.
 pub(super) const FIRST_WIDTH_NS: u64 = 100_000;
 
-/// What happened during one bucket. Areas are a level times nanoseconds.
+/// The measurements of one bucket. An area is a gauge integrated over nanoseconds.
 #[derive(Default)]
 struct Bucket {
     published: u64,
@@ -31,17 +31,17 @@ struct Bucket {
     flow_area: u128,
     flowing_area: u128,
     blocked_area: u128,
-    /// Lowest and highest flow that an ack brought; none if the lowest is above the highest.
+    /// The lowest and highest granted flow. Without acks, the minimum exceeds the maximum.
     flow_min: u16,
     flow_max: u16,
-    /// Latencies of messages whose response time is the same: sent when the load wanted it.
+    /// Latencies of messages sent on schedule, which equal their response times.
     punctual: Latencies,
-    /// The others, once there is one.
+    /// The other messages; allocated on first use.
     late: Option<Box<Late>>,
     api: ApiBucket,
 }
 
-/// Messages sent later than the load wanted.
+/// Messages sent behind schedule.
 #[derive(Default)]
 struct Late {
     latency: Latencies,
@@ -57,7 +57,7 @@ impl Bucket {
         }
     }
 
-    /// Takes in the bucket that follows.
+    /// Merges the following bucket into this one.
     fn absorb(&mut self, next: Self, spare: &mut Spare) {
         self.published += next.published;
         self.acknowledged += next.acknowledged;
@@ -87,7 +87,7 @@ impl Bucket {
     }
 }
 
-/// Gathers the series while the run goes on.
+/// Builds the time series during a run.
 pub(super) struct SeriesRecorder {
     width: u64,
     /// End of the current bucket.
@@ -96,28 +96,28 @@ pub(super) struct SeriesRecorder {
     current: Bucket,
     spare: Spare,
     in_flight: u64,
-    /// Up to where `in_flight_area` has been counted.
+    /// The time up to which `in_flight_area` is integrated.
     in_flight_since: u64,
     levels: Levels,
-    /// Up to where the areas of `levels` have been counted.
+    /// The time up to which `levels` are integrated.
     levels_since: u64,
 }
 
-/// What happened in a few buckets in a row.
+/// The totals of several consecutive buckets.
 pub(super) struct Slice {
     pub(super) published: u64,
     pub(super) acknowledged: u64,
     pub(super) in_flight: u64,
 }
 
-/// Levels that change seldom.
+/// Gauges that rarely change.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Levels {
-    /// Sum of the flows in force over open batches.
+    /// The sum of the current flows of open batches.
     pub(super) flow_total: u64,
     /// Open batches whose flow is known.
     pub(super) flowing: u64,
-    /// Batches whose gate is shut.
+    /// Batches blocked on a full window.
     pub(super) blocked: u64,
 }
 
@@ -146,7 +146,7 @@ impl SeriesRecorder {
         current.in_flight_max = current.in_flight_max.max(self.in_flight);
     }
 
-    /// `messages` of `bytes` in all were acknowledged.
+    /// Records acknowledged messages and their total size.
     #[inline]
     pub(super) fn acknowledged(&mut self, now: Time, messages: u64, bytes: u64) {
         self.left_flight(now, messages);
@@ -154,7 +154,8 @@ impl SeriesRecorder {
         self.current.acknowledged_bytes += bytes;
     }
 
-    /// A latency and a response time of the current bucket (see [`SeriesRecorder::reach`]), `times` over.
+    /// Records `times` samples of latency and response time in the current bucket; see
+    /// [`SeriesRecorder::reach`].
     #[inline]
     pub(super) fn latency(&mut self, latency_ns: u64, response_ns: u64, times: u32) {
         let (current, spare) = (&mut self.current, &mut self.spare);
@@ -167,7 +168,7 @@ impl SeriesRecorder {
         }
     }
 
-    /// `messages` will not be acknowledged any more, or were.
+    /// Records that `messages` are no longer in flight, acknowledged or not.
     #[inline]
     pub(super) fn left_flight(&mut self, now: Time, messages: u64) {
         self.reach(now);
@@ -197,13 +198,13 @@ impl SeriesRecorder {
         self.current.pings += 1;
     }
 
-    /// A request of a probe was answered, or given up.
+    /// Records a probe request that completed or timed out.
     pub(super) fn api(&mut self, now: Time, event: &Event) {
         self.reach(now);
         self.current.api.see(event, &mut self.spare);
     }
 
-    /// An ack brought `flow` to a batch that had `before`; 0: nobody knows which.
+    /// Records that an ack changed a batch's flow from `before` to `flow`; 0 means unknown.
     #[inline]
     pub(super) fn granted(&mut self, now: Time, before: &mut u16, flow: u16) {
         if flow > 0 {
@@ -220,18 +221,18 @@ impl SeriesRecorder {
         }
     }
 
-    /// Levels change from now on.
+    /// Updates the gauges as of `now`.
     pub(super) fn change(&mut self, now: Time, change: impl FnOnce(&mut Levels)) {
         self.reach(now);
         self.count_levels(now.as_nanos());
         change(&mut self.levels);
     }
 
-    /// What happened in each slice of `width` that is over by now: messages sent, acknowledged, and
-    /// thousandths of a message in flight on the mean.
+    /// For each completed slice of `width`: messages sent, messages acknowledged, and the mean in
+    /// flight in thousandths.
     ///
-    /// Slices are at least [`BUCKETS_OF_SLICE`] buckets long, and longer where something was placed in them
-    /// after the last bucket: both double.
+    /// A slice spans at least [`BUCKETS_OF_SLICE`] buckets. It spans more if an event after the
+    /// last bucket has doubled the slices but not the buckets.
     pub(super) fn slices(&self, width: u64) -> Vec<Slice> {
         assert!(
             width.is_multiple_of(self.width * BUCKETS_OF_SLICE as u64),
@@ -257,7 +258,7 @@ impl SeriesRecorder {
         self.count_in_flight(end);
         self.count_levels(end);
         self.done.push(std::mem::take(&mut self.current));
-        // What fell on the end or was told after it belongs before it: no bucket is without a width.
+        // Events at or after the end go into the previous bucket, so that no bucket has zero width.
         while let Some(before) = self.done.len().checked_sub(2)
             && (before as u64 + 1) * self.width >= end
             && let Some(last) = self.done.pop()
@@ -277,7 +278,7 @@ impl SeriesRecorder {
 
     #[cold]
     fn advance(&mut self, now: u64) {
-        // A moment near the end of time would be reached only after doubling past it.
+        // Doubling would overflow before reaching a timestamp near `u64::MAX`.
         let now = now.min(u64::MAX / 4);
         while now >= self.end {
             self.count_in_flight(self.end);
@@ -291,7 +292,7 @@ impl SeriesRecorder {
         }
     }
 
-    /// Makes one bucket of each two. The number of finished buckets is even here.
+    /// Merges adjacent pairs of buckets. The number of finished buckets is even here.
     fn fold(&mut self) {
         let mut folded = Vec::with_capacity(BUCKETS);
         let mut old = std::mem::take(&mut self.done).into_iter();
@@ -439,7 +440,7 @@ mod tests {
     #[test]
     fn response_times_are_kept_apart_where_they_differ_and_survive_folding() {
         let mut series = SeriesRecorder::new();
-        // 5 s, long enough to fold; each third message was wanted a millisecond earlier.
+        // 5 s is long enough to merge buckets. Every third message is sent 1 ms late.
         for step in 0..5_000 {
             series.reach(Time::from_millis(step));
             let response = if step % 3 == 0 { 1_300_000 } else { 300_000 };
@@ -475,7 +476,7 @@ mod tests {
         series.api(Time::from_millis(1), &answered(0));
         series.api(Time::from_millis(1), &answered(10_008));
         series.api(Time::from_millis(999), &unanswered);
-        // Told after the end: it belongs to the last bucket.
+        // An event after the end belongs to the last bucket.
         series.api(Time::from_millis(1_500), &answered(0));
         let (series, _) = series.finish(Time::from_secs(1));
         let info = &series.api["info"];

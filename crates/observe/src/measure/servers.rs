@@ -1,45 +1,46 @@
-//! What the servers of a live run say of themselves over time: columns of a result, one set for each server.
+//! Monitoring time series of a live run, one set of columns per server.
 //!
-//! Nothing of it comes from events. A value that nobody told is missing, and never a zero.
+//! These values are polled, not derived from events. An unreported value is null, never zero.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Most looks that a result keeps. With more each second one goes, and from then on each second is left out.
-const MOST_LOOKS: usize = 1_200;
+/// The maximum number of samples in a result. Beyond it, every second sample is dropped and the
+/// sampling rate is halved.
+const MAX_SAMPLES: usize = 1_200;
 
-/// One server over time: entry *i* of each column is what was known at `at_ns[i]`, null where the server did not
-/// answer or did not say.
+/// One server's time series. Entry *i* of each column was sampled at `at_ns[i]`, and is null if the
+/// server did not respond or omitted the value.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ServerSeries {
-    /// The server: `server 0` of our own, or what it calls itself.
+    /// `server N` for a local server, otherwise the name that it reports.
     pub name: String,
-    /// Where it was asked, without credentials.
+    /// The monitoring address, without credentials.
     pub monitor: String,
-    /// When it was asked.
+    /// The sample times.
     pub at_ns: Vec<u64>,
-    /// CPU time of its process in hundredths of a core, as it measures it, about once a second.
+    /// CPU usage in percent of a core, which the server measures about once a second.
     pub cpu_percent: Vec<Option<f64>>,
     /// Resident memory of its process.
     pub memory_bytes: Vec<Option<u64>>,
-    /// Clients and servers that it has dropped so far because they did not read.
+    /// Cumulative number of clients and servers dropped as slow consumers.
     pub slow_consumers: Vec<Option<u64>>,
-    /// Connections of clients.
+    /// Client connections.
     pub connections: Vec<Option<u64>>,
-    /// Bytes that wait to be written to clients, of the 256 for whom most do.
+    /// Bytes pending to the 256 clients with the largest backlog.
     pub pending_bytes: Vec<Option<u64>>,
-    /// Requests of the JetStream API so far.
+    /// Cumulative number of JetStream API requests.
     pub api_requests: Vec<Option<u64>>,
-    /// Requests of the API that wait or are in work.
+    /// API requests queued or in progress.
     pub api_in_flight: Vec<Option<u64>>,
-    /// Whether it leads the stream, as it says itself.
+    /// Whether it reports being the stream leader.
     pub leads: Vec<Option<bool>>,
-    /// Append entries that its replica of the stream is behind, as the leader says.
+    /// Its replica's lag in append entries, according to the leader.
     pub raft_lag: Vec<Option<u64>>,
 }
 
-/// What a server said at one look.
+/// One monitoring sample of a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ServerFigures {
     /// As in [`ServerSeries`].
@@ -62,7 +63,7 @@ pub struct ServerFigures {
     pub raft_lag: Option<u64>,
 }
 
-/// Does the same with each column of a series.
+/// Applies an operation to every column of a series.
 macro_rules! each_column {
     ($series:expr, $column:ident => $act:expr) => {{
         let Self {
@@ -88,7 +89,7 @@ macro_rules! each_column {
 }
 
 impl ServerSeries {
-    /// A server that nobody has asked yet.
+    /// Creates an empty series.
     pub fn new(name: String, monitor: String) -> Self {
         Self {
             name,
@@ -97,7 +98,7 @@ impl ServerSeries {
         }
     }
 
-    /// Takes in what it said at `at_ns`; nothing, if it did not answer.
+    /// Appends a sample, which is empty if the server did not respond.
     pub fn push(&mut self, at_ns: u64, said: ServerFigures) {
         self.at_ns.push(at_ns);
         self.cpu_percent.push(said.cpu_percent);
@@ -111,12 +112,12 @@ impl ServerSeries {
         self.raft_lag.push(said.raft_lag);
     }
 
-    /// Whether there are as many looks as a result keeps.
+    /// Whether the series has the maximum number of samples.
     pub fn is_full(&self) -> bool {
-        self.at_ns.len() >= MOST_LOOKS
+        self.at_ns.len() >= MAX_SAMPLES
     }
 
-    /// Lets every second look go.
+    /// Drops every second sample.
     pub fn thin_out(&mut self) {
         let mut index = 0;
         self.at_ns.retain(|_| {
@@ -132,12 +133,12 @@ impl ServerSeries {
         });
     }
 
-    /// Whether it answered at any look.
+    /// Whether the server ever responded.
     pub fn answered(&self) -> bool {
         each_column!(self, column => column.iter().any(Option::is_some)).contains(&true)
     }
 
-    /// Whether every column has an entry for each look.
+    /// Whether every column has one entry per sample.
     pub fn is_whole(&self) -> bool {
         let looks = self.at_ns.len();
         each_column!(self, column => column.len())
@@ -153,7 +154,7 @@ mod tests {
     #[test]
     fn a_long_run_keeps_every_second_look_and_columns_stay_whole() {
         let mut series = ServerSeries::new("server 0".to_owned(), String::new());
-        for look in 0..MOST_LOOKS as u64 {
+        for look in 0..MAX_SAMPLES as u64 {
             assert!(!series.is_full());
             let said = ServerFigures {
                 memory_bytes: (look % 3 != 0).then_some(look),

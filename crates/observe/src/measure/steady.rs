@@ -1,21 +1,21 @@
-//! From where on a run is steady: the end of a warm-up that the file leaves to be found.
+//! Automatic warm-up detection.
 //!
-//! The method is MSER-5 (White, "An effective truncation heuristic for bias reduction in simulation output",
-//! 1997; White, Cobb and Spratt, 2000): of all beginnings that could be cut off, the one whose rest has a mean
-//! with the least standard error, looked for over means of five observations. A run is not steady if that
-//! lies in its second half: then there is a trend that goes on. Whole numbers up to the last division, so
-//! that every machine finds the same.
+//! The method is MSER-5 (White, "An effective truncation heuristic for bias reduction in simulation
+//! output", 1997; White, Cobb and Spratt, 2000): over means of five observations, choose the
+//! truncation point that minimises the standard error of the remaining mean. A point in the second
+//! half indicates a continuing trend, and the run is not steady. Arithmetic is integer until the
+//! final division, so results are identical on every machine.
 
-/// Fewer slices than this say nothing.
-pub(super) const FEWEST: usize = 10;
+/// The minimum number of slices for detection.
+pub(super) const MIN_SLICES: usize = 10;
 
-/// How many of the first values are no part of the steady rest; none if the rest never becomes steady or
-/// there are too few values to say.
+/// The number of leading values to truncate; `None` if there are too few values or they never
+/// become steady.
 ///
-/// Of ends that are as good the earliest counts. The last quarter of the values is never looked for by itself:
-/// so few values may agree by chance.
+/// Ties go to the earliest point. Points in the last quarter are not considered, because so few
+/// values may agree by chance.
 pub(super) fn steady_from(values: &[u64]) -> Option<usize> {
-    if values.len() < FEWEST {
+    if values.len() < MIN_SLICES {
         return None;
     }
     let last = values.len() * 3 / 4;
@@ -26,7 +26,7 @@ pub(super) fn steady_from(values: &[u64]) -> Option<usize> {
         sum += value;
         squares = squares.saturating_add(value.saturating_mul(value));
         let error = standard_error(sum, squares, (values.len() - index) as u128);
-        // from the back, so that the earliest of equals is kept
+        // Iterating backwards with `<=` keeps the earliest of equal points.
         if index <= last && error <= best.1 {
             best = (index, error);
         }
@@ -34,7 +34,7 @@ pub(super) fn steady_from(values: &[u64]) -> Option<usize> {
     (best.0 <= values.len() / 2).then_some(best.0)
 }
 
-/// The square of the standard error of the mean of `count` values, but for a constant.
+/// The squared standard error of the mean of `count` values, up to a constant factor.
 fn standard_error(sum: u128, squares: u128, count: u128) -> f64 {
     let spread = squares
         .saturating_mul(count)
@@ -48,7 +48,7 @@ mod tests {
     use rand::RngExt;
     use tidegate_core::seed::Seed;
 
-    /// 48 values, as many as a run has slices, with noise of a tenth.
+    /// 48 values, one per slice of a run, with 10 % noise.
     fn noisy(seed: u64, mean: impl Fn(usize) -> f64) -> Vec<u64> {
         let mut draw = Seed(seed).generator("noise", 0);
         (0..48)
@@ -56,7 +56,7 @@ mod tests {
             .collect()
     }
 
-    /// How many of 200 noisy series are judged so.
+    /// How many of 200 noisy series satisfy the predicate.
     fn judged(mean: impl Fn(usize) -> f64, so: impl Fn(Option<usize>) -> bool) -> usize {
         let judged = (0..200).filter(|seed| so(steady_from(&noisy(*seed, &mean))));
         judged.count()
@@ -118,8 +118,8 @@ mod tests {
     #[test]
     fn too_few_values_say_nothing() {
         assert_eq!(steady_from(&[]), None);
-        assert_eq!(steady_from(&[5; FEWEST - 1]), None);
-        assert_eq!(steady_from(&[5; FEWEST]), Some(0));
+        assert_eq!(steady_from(&[5; MIN_SLICES - 1]), None);
+        assert_eq!(steady_from(&[5; MIN_SLICES]), Some(0));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What is left of a run when its events are gone: totals, rates, distributions, series.
+//! The summary of a run: totals, rates, distributions and time series.
 
 use std::collections::BTreeMap;
 
@@ -12,84 +12,83 @@ use tidegate_model::event::Outcome;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Summary {
-    /// When the run ended, from its start.
+    /// The duration of the run.
     pub duration_ns: u64,
-    /// The part of the run that rates and latencies cover.
+    /// The measurement window: the period that rates and latencies cover.
     pub window: Window,
     /// Counts over the whole run.
     pub totals: Totals,
     /// Rates over the window.
     pub throughput: Throughput,
-    /// From send to the ack that covers the message, as its publisher takes it in.
+    /// Time from sending a message until the client processes the ack that covers it.
     pub ack_latency_ns: Distribution,
-    /// The same until that ack came out of the publisher's connection. Null unless that is known of every
-    /// message.
+    /// Time from sending until that ack reached the socket. Null unless known for every message.
     pub socket_latency_ns: Option<Distribution>,
-    /// From the intended start to the ack that covers the message.
+    /// Time from a message's intended start until the ack that covers it.
     pub response_time_ns: Distribution,
-    /// Waits at a shut gate.
+    /// Time blocked on a full window.
     pub stall_time_ns: StallTime,
-    /// Of the messages of the whole run whose fate became known, the part reported missing: 0 to 1.
+    /// The fraction reported missing, from 0 to 1, of all messages in the run with a known outcome.
     pub gap_rate: f64,
-    /// Jain's index over the messages acknowledged to each publisher within the window: 1 is even,
-    /// 1/n is all to one of n. Null when nothing was acknowledged.
+    /// Jain's index over each publisher's acknowledged messages in the window: 1 is an even split,
+    /// 1/n means that one of n got everything. Null if nothing was acknowledged.
     pub fairness: Option<f64>,
-    /// The same for each group of publishers.
+    /// Measurements per publisher group.
     pub groups: Vec<GroupSummary>,
     /// Flow over time.
     pub flow: FlowSeries,
-    /// Other figures over time.
+    /// The other time series.
     pub series: Series,
-    /// From the intended start of a request to its answer, of the requests of probes that were wanted
-    /// within the window and answered with success, by operation.
+    /// Latency from the intended start of successful probe requests scheduled within the window, by
+    /// operation.
     pub api_latency_ns: BTreeMap<String, Distribution>,
-    /// How all requests of the window fared, by operation.
+    /// The outcomes of all probe requests in the window, by operation.
     pub api_calls: BTreeMap<String, ApiCalls>,
-    /// When faults of the file fired.
+    /// When the scenario's faults fired.
     pub faults: Vec<FaultTimes>,
-    /// When the stream got another leader, or lost its own; the first 64 times.
+    /// The first 64 times that the stream changed or lost its leader.
     pub leader_changes: Vec<LeaderChange>,
-    /// What was published and is not stored.
+    /// Messages that were published but not stored.
     pub lost_ranges: LostRanges,
 }
 
-/// The stream got another leader.
+/// A change of stream leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LeaderChange {
-    /// When.
+    /// Time since the start of the run.
     pub at_ns: u64,
     /// The new leader; null while there is none.
     pub leader: Option<String>,
 }
 
-/// The part of the run that rates and latencies cover.
+/// The measurement window: the period that rates and latencies cover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Window {
     /// The later of the end of the warm-up and the first batch.
     pub from_ns: u64,
-    /// When the last batch ended, or the run while one was open.
+    /// The end of the last batch, or of the run if a batch was still open.
     pub until_ns: u64,
-    /// How the end of the warm-up was found, where the file leaves it to be found.
+    /// How the warm-up was detected, with `warm_up = "auto"`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warm_up: Option<FoundWarmUp>,
 }
 
-/// How the end of a warm-up was found: by MSER-5, over messages acknowledged and messages in flight.
+/// The outcome of warm-up detection: MSER-5 over messages acknowledged and messages in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FoundWarmUp {
     /// Whether the run became steady in its first half. If not, the window is the whole run.
     pub steady: bool,
-    /// Until when the file itself changes the rates of publishers, if it does: the run is not steady before.
+    /// The end of the last configured rate change, if any. The run is not steady before it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_changes_until_ns: Option<u64>,
-    /// The end of the warm-up; 0 where nothing was left out.
+    /// The end of the warm-up; 0 if nothing was excluded.
     pub until_ns: u64,
     /// Length of the slices that were compared: five buckets of `series`.
     pub slice_ns: u64,
-    /// How many those were.
+    /// The number of slices.
     pub slices: u64,
 }
 
@@ -104,40 +103,39 @@ impl Window {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Totals {
-    /// Messages that the load wanted sent: those published, and those that an open loop still owed
-    /// when it stopped or that a batch took and did not send.
+    /// Messages offered: those published, those left in an open loop's backlog, and those that a
+    /// batch accepted but did not send.
     pub offered: u64,
     /// Messages sent: operations start, append and commit.
     pub published: u64,
-    /// Their bytes.
+    /// The size of those messages in bytes.
     pub published_bytes: u64,
-    /// Messages covered by an ack that reached their publisher, but for those reported missing or
-    /// refused.
+    /// Messages covered by an ack that reached their publisher, except those reported missing or
+    /// rejected.
     pub acknowledged: u64,
-    /// Their bytes.
+    /// The size of those messages in bytes.
     pub acknowledged_bytes: u64,
     /// Messages whose batch or run ended before an ack covered them.
     pub unacknowledged: u64,
-    /// Messages stored, each counted once. Null when nobody looked.
+    /// Messages stored, each counted once. Null if not verified.
     pub stored: Option<u64>,
-    /// Messages sent that will never be stored: lost on the way, refused, or come too late.
-    /// Duplicates of stored messages are not among them. Null when nobody looked.
+    /// Messages sent that will never be stored: lost in transit, rejected or too late. Excludes
+    /// duplicates of stored messages. Null if not verified.
     pub lost: Option<u64>,
-    /// Those among them that were stored, and that servers lost with their power before they had
-    /// synced them.
+    /// Lost messages that were stored but not yet synced when servers lost power.
     #[serde(default)]
     pub lost_to_power: u64,
-    /// Messages whose fate was open when the run ended: sent, and then still on a link or in a queue
-    /// of the server. Above 0 only where a run was cut off. Null when nobody watched the server.
+    /// Messages still on a link or in a server queue at the end, which happens only if the run was
+    /// cut off. Null without server-side events.
     pub under_way: Option<u64>,
-    /// Those among the lost that an ack covers, and that no gap or error reported: the server broke its word.
-    /// Null when nobody looked, and where servers lost their power.
+    /// Lost messages that were acknowledged and never reported by a gap or error. Null if not
+    /// verified, or after a power loss.
     #[serde(default)]
     pub acknowledged_lost: Option<u64>,
-    /// Messages stored, and covered by no ack that reached their publisher. Null when nobody looked.
+    /// Messages stored without an ack reaching their publisher. Null if not verified.
     #[serde(default)]
     pub unacknowledged_stored: Option<u64>,
-    /// Messages stored behind a later one of the same batch. Null when nobody looked.
+    /// Messages stored after a later one of the same batch. Null if not verified.
     #[serde(default)]
     pub out_of_order: Option<u64>,
     /// Messages stored again under the sequence of a stored one.
@@ -148,13 +146,13 @@ pub struct Totals {
     pub missing: u64,
     /// Messages in flight that flow errors reported refused.
     pub refused: u64,
-    /// Messages known to the stream by their id, as the server tells; PubAcks that say
-    /// `duplicate`, where the server is not watched.
+    /// Messages deduplicated by ID. Without server-side events, the number of PubAcks marked
+    /// `duplicate`.
     pub duplicates: u64,
     /// Errors that publishers saw, by code.
     pub errors: BTreeMap<u16, u64>,
-    /// Pings sent; of a client that does not tell when it pings those that arrived, or, in a live run, that
-    /// were answered.
+    /// Pings sent. For a client that does not report them, pings received by the server or, in a
+    /// live run, answered.
     pub pings: u64,
     /// Publishers that stalled.
     pub stalls: u64,
@@ -162,8 +160,7 @@ pub struct Totals {
     pub flow_acks: u64,
     /// PubAcks that publishers saw.
     pub pub_acks: u64,
-    /// Clients that a server closed since they did not take what it sent them. Null when nobody watched the
-    /// server.
+    /// Clients disconnected as slow consumers. Null without server-side events.
     #[serde(default)]
     pub slow_consumers: Option<u64>,
     /// Frames lost, by cause.
@@ -176,13 +173,13 @@ pub struct Totals {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BatchTotals {
-    /// Begun by publishers.
+    /// Batches started.
     pub started: u64,
     /// How they ended.
     pub endings: Vec<Ending>,
 }
 
-/// How some batches ended.
+/// The number of batches with one outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Ending {
@@ -190,11 +187,11 @@ pub struct Ending {
     pub outcome: BatchOutcome,
     /// The error that ended them, or 0.
     pub code: u16,
-    /// How many.
+    /// The number of batches.
     pub batches: u64,
 }
 
-/// How a batch ended, as results say it.
+/// How a batch ended.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -208,9 +205,9 @@ pub enum BatchOutcome {
     Refused,
     /// No ack came within the ack timeout.
     TimedOut,
-    /// Nobody listens on its subject.
+    /// Its subject has no responders.
     NoResponders,
-    /// Its publisher left it open, as its file says.
+    /// Its publisher left it open, as configured.
     Abandoned,
     /// The run ended first.
     Interrupted,
@@ -219,7 +216,7 @@ pub enum BatchOutcome {
 }
 
 impl BatchOutcome {
-    /// The word in results.
+    /// The name used in results.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Committed => "committed",
@@ -255,21 +252,21 @@ impl From<Outcome> for BatchOutcome {
 pub struct Throughput {
     /// Acknowledged messages.
     pub messages_per_second: f64,
-    /// Their bytes.
+    /// The size of those messages in bytes.
     pub bytes_per_second: f64,
     /// Sent messages.
     pub published_per_second: f64,
 }
 
-/// Waits at a shut gate within the window; of a wait that began before it counts the rest.
+/// Time that publishers were blocked on a full window, clipped to the measurement window.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StallTime {
-    /// All waits added up.
+    /// Total time blocked.
     pub total: u64,
-    /// The part of the time of open batches within the window that was spent waiting: 0 to 1.
+    /// The fraction of open-batch time spent blocked, from 0 to 1.
     pub share: f64,
-    /// Each wait, by what of it lies within the window.
+    /// The distribution of individual waits.
     pub waits: Distribution,
 }
 
@@ -279,24 +276,24 @@ pub struct StallTime {
 pub struct GroupSummary {
     /// Name in the file.
     pub name: String,
-    /// How many publishers.
+    /// Number of publishers.
     pub publishers: u64,
     /// Messages sent in the whole run.
     pub published: u64,
     /// Messages acknowledged in the whole run.
     pub acknowledged: u64,
-    /// Acknowledged messages over the window.
+    /// Messages acknowledged per second in the window.
     pub messages_per_second: f64,
-    /// As for the run.
+    /// Like the run's field of the same name, for this group.
     pub ack_latency_ns: Distribution,
-    /// As for the run.
+    /// Like the run's field of the same name, for this group.
     #[serde(default)]
     pub socket_latency_ns: Option<Distribution>,
-    /// As for the run.
+    /// Like the run's field of the same name, for this group.
     pub response_time_ns: Distribution,
-    /// As for the run.
+    /// Like the run's field of the same name, for this group.
     pub fairness: Option<f64>,
-    /// What its latencies mean, where that is not the moment when the ack arrived.
+    /// How its latencies are measured, if not at the arrival of the ack.
     pub note: Option<String>,
     /// When the group sent its last message. Null if it sent none, and in older results.
     #[serde(default)]
@@ -306,32 +303,31 @@ pub struct GroupSummary {
     pub final_lag_ns: Option<u64>,
 }
 
-/// When a fault of the file fired.
+/// When one of the scenario's faults fired.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FaultTimes {
-    /// Number of the fault, from 0 in the order of the file.
+    /// The fault's zero-based index in the scenario.
     pub fault: u32,
     /// How often it fired.
     pub count: u64,
-    /// The first 64 moments.
+    /// The first 64 timestamps.
     pub at_ns: Vec<u64>,
-    /// The server that was hit, at each moment at which one was; empty for other faults.
+    /// The affected server, each time there was one. Empty for other faults.
     pub servers: Vec<String>,
-    /// The last moment.
+    /// The last timestamp.
     pub last_ns: u64,
-    /// When it was over, if it lasts. Null where it was not by the end of the run, and in results of earlier
-    /// versions.
+    /// When a lasting fault ended. Null if it outlasted the run, and in older results.
     #[serde(default)]
     pub over_ns: Option<u64>,
 }
 
-/// `value` with at most this many decimals: what a reader can use, and what every JSON reader gives
-/// back to the last bit.
+/// Rounds to this many decimals, so that the value is readable and round-trips through any JSON
+/// parser.
 pub fn rounded(value: f64, decimals: i32) -> f64 {
     let scale = 10_f64.powi(decimals);
     let scaled = (value * scale).round();
-    // Beyond 2^53 there are no decimals to cut.
+    // Values beyond 2^53 have no fractional part.
     if scaled.abs() < 9e15 {
         scaled / scale
     } else {
@@ -339,7 +335,7 @@ pub fn rounded(value: f64, decimals: i32) -> f64 {
     }
 }
 
-/// Jain's fairness index of `shares`; `None` when nobody got anything.
+/// Jain's fairness index of `shares`; `None` if all are zero.
 pub fn jain(shares: &[u64]) -> Option<f64> {
     let sum: f64 = shares.iter().map(|share| *share as f64).sum();
     let squares: f64 = shares.iter().map(|share| (*share as f64).powi(2)).sum();

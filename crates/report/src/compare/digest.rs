@@ -23,7 +23,7 @@ pub struct SideDigest {
     pub(super) partial: u64,
     pub(super) other_settings: u64,
     pub(super) duplicates: u64,
-    /// The seeds and lanes simulated so far, by config hash.
+    /// The config hash, seed and lane of each simulated run.
     simulated: BTreeSet<(Box<str>, u64, Option<u8>)>,
 }
 

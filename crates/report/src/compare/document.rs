@@ -1,4 +1,4 @@
-//! A comparison as a document: what came of it, side by side and figure by figure.
+//! The JSON document of a comparison.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,25 +6,25 @@ use serde::{Deserialize, Serialize};
 use super::Metric;
 use crate::{SetWarning, World};
 
-/// What came of a comparison.
+/// The outcome of a comparison.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Comparison {
     /// Version of this document: 1.
     pub format: u32,
-    /// The version of tidegate that compared.
+    /// The version of tidegate that made the comparison.
     pub tool_version: String,
-    /// How sure the findings are together: 0 to 1.
+    /// The joint confidence level of all findings, from 0 to 1.
     pub confidence: f64,
-    /// Changes up to this part do not matter.
+    /// Changes up to this fraction are ignored.
     pub tolerance: f64,
-    /// The side that the others are held against.
+    /// The reference side.
     pub baseline: SideSummary,
-    /// The others.
+    /// The sides compared with it.
     pub candidates: Vec<Candidate>,
 }
 
-/// What a side is made of.
+/// A summary of one side's runs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SideSummary {
@@ -32,87 +32,88 @@ pub struct SideSummary {
     pub name: String,
     /// Where it ran.
     pub world: World,
-    /// Its runs.
+    /// The number of runs.
     pub runs: u64,
-    /// Those that did not do what their file expects.
+    /// The number of runs that did not meet expectations.
     pub unexpected: u64,
     /// The warnings of its runs, one entry per code.
     #[serde(default)]
     pub warnings: Vec<SetWarning>,
 }
 
-/// A side against the baseline.
+/// One side's comparison with the baseline.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Candidate {
-    /// What it is made of.
+    /// A summary of its runs.
     #[serde(rename = "side")]
     pub summary: SideSummary,
-    /// What all of it comes to: `worse` if anything that counts is, `unclear` if nothing is and something
-    /// could be.
+    /// The overall finding: `worse` if any judged metric is, otherwise `unclear` if one might be.
     pub finding: Finding,
-    /// Every figure that both sides measured.
+    /// Every metric that both sides measured.
     pub rows: Vec<Row>,
-    /// What a reader has to know.
+    /// Context for interpreting the numbers.
     pub notes: Vec<String>,
 }
 
-/// One figure of both sides.
+/// The comparison of one metric.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Row {
-    /// Which.
+    /// The metric.
     pub metric: Metric,
-    /// Of the baseline: nanoseconds, messages per second, or a part. The mean over runs; the geometric
-    /// one, but for parts.
+    /// The baseline's value in nanoseconds, messages per second or as a fraction. It is the
+    /// geometric mean over runs, or the arithmetic mean for fractions.
     pub baseline: f64,
-    /// Of the candidate.
+    /// The candidate's value.
     pub candidate: f64,
-    /// Of the baseline, as a part of it: 0.1 is ten percent more. For parts the difference.
+    /// The change relative to the baseline: 0.1 is 10 % more. For fractions, the absolute
+    /// difference.
     pub change: f64,
-    /// The interval around it. Null where nothing says how sure it is.
+    /// The confidence interval of the change. Null if it cannot be estimated.
     pub interval: Option<[f64; 2]>,
-    /// What the interval comes from.
+    /// How the interval was estimated.
     pub basis: Basis,
-    /// Difference in standard deviations over runs (Hedges' g). Null for single runs.
+    /// The effect size in standard deviations (Hedges' g). Null for single runs, or without
+    /// variance.
     pub hedges_g: Option<f64>,
-    /// How often a message of the candidate is faster than one of the baseline, ties by half. Null for
-    /// what is no latency.
+    /// The probability that a candidate message is faster than a baseline message, with ties
+    /// counting half. Null except for median latencies.
     pub chance_faster: Option<f64>,
-    /// What it comes to.
+    /// The finding for this metric.
     pub finding: Finding,
-    /// Whether the comparison is judged by it.
+    /// Whether it counts towards the overall finding.
     pub judged: bool,
 }
 
-/// What an interval comes from.
+/// How a confidence interval was estimated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Basis {
-    /// The spread from run to run.
+    /// From the variance between runs.
     Runs,
-    /// The slices of a single run each; what the next run would give is not in it.
+    /// From the time slices of one run per side, which excludes variance between runs.
     Slices,
-    /// There is none.
+    /// There is no interval.
     Nothing,
 }
 
-/// What a change comes to.
+/// The classification of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Finding {
-    /// For the better, beyond the tolerance, and surely not for the worse.
+    /// A statistically significant improvement beyond the tolerance.
     Better,
-    /// Surely within the tolerance.
+    /// The whole confidence interval is within the tolerance.
     Same,
-    /// Neither is sure.
+    /// Inconclusive.
     Unclear,
-    /// For the worse, beyond the tolerance, and surely not for the better.
+    /// A statistically significant regression beyond the tolerance.
     Worse,
 }
 
 impl Finding {
-    /// The word in files.
+    /// The name used in JSON.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Better => "better",

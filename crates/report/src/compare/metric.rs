@@ -1,4 +1,4 @@
-//! What two sides are compared by: where a figure stands in a result, and which way is better.
+//! The metrics of a comparison: how each is read from a result, and which direction is better.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,45 +6,45 @@ use serde::{Deserialize, Serialize};
 use crate::RunResult;
 use crate::text::{duration, percent, short};
 
-/// A figure of a run.
+/// A metric of a run.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Metric {
-    /// Messages acknowledged in a second.
+    /// Messages acknowledged per second.
     Throughput,
-    /// Half of the messages were acked within, from their send.
+    /// Median ack latency.
     AckP50,
-    /// 90 % were.
+    /// Its 90th percentile.
     AckP90,
-    /// 99 % were.
+    /// Its 99th percentile.
     AckP99,
-    /// 99.9 % were.
+    /// Its 99.9th percentile.
     AckP999,
-    /// Half of the messages were acked within, from their intended start.
+    /// Median response time.
     ResponseP50,
-    /// 99 % were.
+    /// Its 99th percentile.
     ResponseP99,
-    /// 99.9 % were.
+    /// Its 99.9th percentile.
     ResponseP999,
-    /// Part of the time of open batches behind a shut gate.
+    /// The fraction of open-batch time spent blocked on a full window.
     StallShare,
-    /// Part of the messages of known fate that gaps reported missing.
+    /// The fraction of messages with a known outcome that gaps reported missing.
     GapRate,
 }
 
-/// How a change of a figure is told.
+/// How a metric's change is expressed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Scale {
-    /// As a part of the baseline: the figure is above zero.
+    /// Relative to the baseline, for positive metrics.
     Ratio,
-    /// As a difference: the figure is a part itself.
+    /// As a difference, for metrics that are fractions.
     Difference,
 }
 
 impl Metric {
-    /// All, in the order of a table.
+    /// All metrics, in display order.
     pub const ALL: [Self; 10] = [
         Self::Throughput,
         Self::AckP50,
@@ -58,14 +58,14 @@ impl Metric {
         Self::GapRate,
     ];
 
-    /// What a comparison is judged by unless it is told otherwise.
+    /// The metrics that decide a comparison of closed-loop runs by default.
     pub const JUDGED: [Self; 3] = [Self::Throughput, Self::AckP50, Self::AckP99];
 
     /// The metrics that decide a comparison of open-loop runs by default.
     pub const JUDGED_OPEN_LOOP: [Self; 3] =
         [Self::Throughput, Self::ResponseP50, Self::ResponseP99];
 
-    /// Its word on the command line and in files.
+    /// The name used on the command line and in JSON.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Throughput => "throughput",
@@ -81,7 +81,7 @@ impl Metric {
         }
     }
 
-    /// What people read.
+    /// The display name.
     pub const fn title(self) -> &'static str {
         match self {
             Self::Throughput => "throughput",
@@ -92,12 +92,12 @@ impl Metric {
             Self::ResponseP50 => "response time p50",
             Self::ResponseP99 => "response time p99",
             Self::ResponseP999 => "response time p99.9",
-            Self::StallShare => "time at shut gates",
+            Self::StallShare => "window-full time",
             Self::GapRate => "gap rate",
         }
     }
 
-    /// The figure of a run; none where it was not measured.
+    /// The value in a run; `None` if it was not measured.
     pub(super) fn of(self, run: &RunResult) -> Option<f64> {
         let (ack, response) = (&run.ack_latency_ns, run.response_time());
         let span = |count: u64, ns: u64| (count > 0 && ns > 0).then_some(ns as f64);
@@ -136,12 +136,12 @@ impl Metric {
         )
     }
 
-    /// Whether more of it is better.
+    /// Whether higher is better.
     pub(super) const fn more_is_better(self) -> bool {
         matches!(self, Self::Throughput)
     }
 
-    /// The tolerance for its changes: a lost message is never within one.
+    /// The tolerance for this metric. Message loss has none.
     pub(super) const fn tolerated(self, tolerance: f64) -> f64 {
         match self {
             Self::GapRate => 0.0,
@@ -163,8 +163,8 @@ impl Metric {
         }
     }
 
-    /// A figure for people, with its unit.
-    pub(crate) fn told(self, value: f64) -> String {
+    /// Formats a value with its unit.
+    pub(crate) fn format(self, value: f64) -> String {
         match self {
             Self::Throughput => format!("{} msg/s", short(value)),
             Self::StallShare | Self::GapRate => percent(value),
@@ -178,8 +178,8 @@ impl Metric {
         }
     }
 
-    /// A change of it for people: of the baseline in percent, or in percentage points.
-    pub(crate) fn told_change(self, change: f64) -> String {
+    /// Formats a change in percent of the baseline, or in percentage points.
+    pub(crate) fn format_change(self, change: f64) -> String {
         if self.scale() == Scale::Ratio && change > 9.0 {
             return format!("x {}", short(change + 1.0));
         }

@@ -1,10 +1,8 @@
-//! Two or more sides of runs against each other: how much a figure changed, how sure that is, and
-//! whether it is for the worse.
+//! Compares sets of runs with a baseline and detects regressions.
 //!
-//! Where both sides have several runs, a run is one observation, and the spread from run to run is what
-//! the interval comes from (Welch). Where a side has a single run, its time slices are drawn again in
-//! blocks twice as long as they are correlated, which says how sure the run is of itself and nothing of what
-//! the next run would give.
+//! With several runs per side, each run is one observation and confidence intervals are Welch's.
+//! With one run per side, they come from a block bootstrap of its time slices, with blocks twice
+//! the autocorrelation time. That captures the variance within a run, but not between runs.
 
 mod digest;
 mod document;
@@ -31,30 +29,30 @@ use statistics::{hedges_g, mean_and_variance, middle, welch};
 use tidegate_core::seed::Seed;
 use tidegate_observe::measure::{LatencyHistogram, latency_histogram, rounded};
 
-/// Version of the document of a comparison.
+/// The format version of the comparison document.
 const FORMAT: u32 = 1;
-/// How often the slices of a run are drawn at least, and at most.
-const DRAWS: (f64, f64) = (1_000.0, 20_000.0);
-/// So many draws must lie beyond each end of an interval for it to say something.
-const BEYOND: f64 = 10.0;
+/// The minimum and maximum number of bootstrap resamples.
+const RESAMPLES: (f64, f64) = (1_000.0, 20_000.0);
+/// The number of resamples required in each tail of an interval.
+const MIN_TAIL_RESAMPLES: f64 = 10.0;
 
-/// Runs of one thing.
+/// The runs of a baseline or of a candidate.
 #[derive(Clone, Debug)]
 pub struct Side {
-    /// What people call it: where its results came from.
+    /// The display name, usually the path of its results.
     pub name: String,
-    /// At least one.
+    /// At least one run.
     pub runs: Vec<RunResult>,
 }
 
 /// How a comparison is judged.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Rules {
-    /// How sure the findings are together: 0 to 1.
+    /// The joint confidence level of all findings, from 0 to 1.
     pub confidence: f64,
-    /// Changes up to this part do not matter: 0 to 1.
+    /// Changes up to this fraction, from 0 to 1, are ignored.
     pub tolerance: f64,
-    /// By what it is judged; the other figures are told only.
+    /// The metrics that decide the finding. The others are only reported.
     pub judged: Vec<Metric>,
 }
 
@@ -94,7 +92,7 @@ pub fn compare_digests(
     candidates: &[SideDigest],
     rules: &Rules,
 ) -> Comparison {
-    // So many intervals are to hold together (Bonferroni).
+    // Bonferroni correction, so that all intervals hold jointly.
     let tests = (rules.judged.len() * candidates.len()).max(1) as f64;
     let confidence = 1.0 - (1.0 - rules.confidence) / tests;
     let found = candidates.iter().map(|candidate| {
@@ -117,7 +115,7 @@ pub fn compare_digests(
 }
 
 impl Side {
-    /// All latencies from send, or from the intended start, of all runs.
+    /// The pooled ack latencies or response times of all runs.
     pub(super) fn latencies(&self, response: bool) -> LatencyHistogram {
         let mut all = latency_histogram();
         for run in &self.runs {
@@ -135,11 +133,11 @@ impl Side {
     }
 }
 
-/// Two sides in comparison.
+/// A baseline and one candidate.
 struct Pair<'a> {
     baseline: &'a SideDigest,
     candidate: &'a SideDigest,
-    /// Of each interval.
+    /// The confidence level of each interval.
     confidence: f64,
     rules: &'a Rules,
 }
@@ -180,7 +178,7 @@ impl Pair<'_> {
         }
     }
 
-    /// The figures to judge by that a side has not measured in each of its runs.
+    /// The judged metrics that some run did not measure.
     fn missing(&self) -> Vec<Metric> {
         let judged = self.rules.judged.iter().copied();
         let sides = [self.baseline, self.candidate];
@@ -189,7 +187,7 @@ impl Pair<'_> {
             .collect()
     }
 
-    /// Whether nothing was acknowledged in a run of the candidate, and something in each of the baseline.
+    /// Whether a candidate run had no throughput although every baseline run had some.
     fn stopped(&self) -> bool {
         !self.baseline.values(Metric::Throughput).is_empty()
             && self.candidate.values(Metric::Throughput).is_empty()
@@ -278,7 +276,8 @@ impl Pair<'_> {
         }
     }
 
-    /// For single runs: the middle of what the ratio of two draws comes to, in logarithms.
+    /// For single runs, the percentile bootstrap interval of each log ratio: for response times, or
+    /// for the other metrics.
     fn bootstrap_intervals(&self, response: bool) -> BTreeMap<Metric, (f64, f64)> {
         let slices = |side: &SideDigest| match &side.sample[..] {
             [run] => Slices::of(run, response),
@@ -289,12 +288,12 @@ impl Pair<'_> {
         };
         let mut differences: BTreeMap<Metric, Vec<f64>> = BTreeMap::new();
         let tail = (1.0 - self.confidence) / 2.0;
-        let draws = (BEYOND / tail).clamp(DRAWS.0, DRAWS.1);
-        if draws * tail < BEYOND {
-            // So sure nobody can be from so few draws.
+        let draws = (MIN_TAIL_RESAMPLES / tail).clamp(RESAMPLES.0, RESAMPLES.1);
+        if draws * tail < MIN_TAIL_RESAMPLES {
+            // Too few resamples for this confidence level.
             return BTreeMap::new();
         }
-        // Fixed: the same files give the same document.
+        // A fixed seed makes the comparison reproducible.
         let mut generator = Seed(1).generator("compare", 0);
         let (base_whole, new_whole) = (base.whole(), new.whole());
         for _ in 0..draws.ceil() as u64 {
@@ -311,13 +310,13 @@ impl Pair<'_> {
                 }
             }
         }
-        // Slices are coarser than the figures of a run, and leave its edges out: what counts is how far
-        // draws are from the whole of them.
+        // Slices are coarser than the run's own metrics and omit its edges, so centre the interval
+        // on the reported values.
         let shift = |metric: Metric| {
             let figure = |side: &SideDigest| side.values(metric).first().copied();
-            let told = (figure(self.candidate)? / figure(self.baseline)?).ln();
+            let reported = (figure(self.candidate)? / figure(self.baseline)?).ln();
             let whole = (new_whole.figure(metric)? / base_whole.figure(metric)?).ln();
-            Some(told - whole)
+            Some(reported - whole)
         };
         let middles = differences
             .into_iter()
@@ -329,7 +328,7 @@ impl Pair<'_> {
         middles.collect()
     }
 
-    /// How often a message of the candidate beats one of the baseline.
+    /// The probability that a candidate message is faster than a baseline message.
     fn chance_faster(&self, metric: Metric) -> Option<f64> {
         let (base, new) = match metric {
             Metric::AckP50 => (&self.baseline.ack_latency, &self.candidate.ack_latency),

@@ -1,4 +1,4 @@
-//! What a reader of a comparison has to know beside its figures.
+//! Caveats that accompany a comparison.
 
 use super::settings::differing_settings;
 use super::{Basis, Metric, Pair, Row, SideDigest};
@@ -12,7 +12,7 @@ impl Pair<'_> {
         if !missing.is_empty() {
             let words: Vec<&str> = missing.iter().map(|metric| metric.title()).collect();
             notes.push(format!(
-                "judged by what was not measured in every run: {}",
+                "judged metrics that were not measured in every run: {}",
                 words.join(", ")
             ));
         }
@@ -32,16 +32,15 @@ impl Pair<'_> {
         match single {
             [false, false] => None,
             [true, true] if has(Basis::Slices) => Some(
-                "a side has one run: intervals come from its time slices and leave out what changes \
-                 from run to run; compare several runs of each side, made in turn",
+                "each side has one run, so intervals come from time slices and exclude variance \
+                 between runs; use several interleaved runs per side",
             ),
             [true, true] => Some(
-                "a side has one run, too short or from a file too old to say how sure its figures are, \
-                 or not as sure as is asked for",
+                "no confidence intervals: each side has one run, and one is too short for this \
+                 confidence level or has no time series; use several runs per side",
             ),
             [_, _] => Some(
-                "one side has a single run, so that nothing says how sure a change is; give both sides \
-                 several runs",
+                "no confidence intervals: one side has a single run; use several runs per side",
             ),
         }
     }

@@ -1,7 +1,7 @@
-//! A comparison as one self-contained page: what it comes to, every figure with its interval drawn, and
-//! the sides laid over one another.
+//! The self-contained HTML report of a comparison: findings, metrics with intervals, and overlaid
+//! charts.
 //!
-//! As with the page of a run, nothing is loaded, no script runs, and foreign text is escaped.
+//! Like a run's report, it loads nothing, runs no scripts and escapes untrusted text.
 
 use std::fmt::Write as _;
 
@@ -15,17 +15,17 @@ use crate::text::percent;
 /// Width of the drawn intervals.
 const WIDTH: f64 = 150.0;
 
-/// The page of a comparison of these sides, the baseline first.
+/// Renders a comparison as HTML. The baseline comes first in `sides`.
 ///
 /// # Errors
-/// When a chart cannot be drawn.
+/// A chart cannot be drawn.
 pub fn comparison_page(comparison: &Comparison, sides: &[&Side]) -> Result<String, ChartError> {
     let baseline = escape_html(&side(&comparison.baseline));
     let mut page = String::with_capacity(64 << 10);
     open(&mut page, &format!("comparison with {baseline}"));
     put!(
         page,
-        "<h1>Comparison</h1>\n<p>Held against <b>{baseline}</b>.</p>\n"
+        "<h1>Comparison</h1>\n<p>Baseline: <b>{baseline}</b>.</p>\n"
     );
     for candidate in &comparison.candidates {
         verdict(&mut page, candidate, comparison);
@@ -42,14 +42,14 @@ pub fn comparison_page(comparison: &Comparison, sides: &[&Side]) -> Result<Strin
 }
 
 const HOW_TO_READ: &str = "<h2>How to read this</h2>\n<dl>\n\
-<dt>Change</dt><dd>Of the baseline, in percent; of parts, in percentage points. Figures of several runs \
-are geometric means over runs, those of parts plain means.</dd>\n\
-<dt>Interval</dt><dd>Where the true change lies, so surely that all judged figures hold together. From \
-run to run (Welch) where both sides have several runs. Within one run where each side has one: its time slices are \
-drawn again and again, in blocks twice as long as they are correlated; what changes from run to run is not \
-in it.</dd>\n\
+<dt>Change</dt><dd>In percent of the baseline, or in percentage points for fractions. Several \
+runs are combined by geometric mean, or by arithmetic mean for fractions.</dd>\n\
+<dt>Interval</dt><dd>The confidence interval of the change, corrected so that those of all judged \
+metrics hold jointly. With several runs per side it is Welch's interval. With one run per side it \
+is a block bootstrap of time slices, which excludes variance between runs.</dd>\n\
 <dt>Better, worse</dt><dd>The change is beyond the tolerance, and the interval is on that side of zero. \
-<b>Same</b>: the whole interval is within the tolerance. <b>Unclear</b>: neither.</dd>\n\
+<b>Same</b>: the whole interval is within the tolerance. <b>Unclear</b>: neither. A candidate is \
+also worse if more of its runs fail, do not carry the load or lose acknowledged messages.</dd>\n\
 <dt>g</dt><dd>Hedges' g: the change in standard deviations from run to run. 0.2 is small, 0.8 is \
 large.</dd>\n</dl>\n";
 
@@ -61,8 +61,8 @@ fn verdict(page: &mut String, candidate: &Candidate, comparison: &Comparison) {
     };
     put!(
         page,
-        "<section class=\"verdict {tone}\">\n<strong>{}</strong> {}\n<p>Judged by the figures marked *, \
-         {} sure together, changes up to {} aside.</p>\n",
+        "<section class=\"verdict {tone}\">\n<strong>{}</strong> {}\n<p>Judged by the metrics \
+         marked *, with {} joint confidence and {} tolerance.</p>\n",
         candidate.finding.as_str(),
         escape_html(&side(&candidate.summary)),
         percent(comparison.confidence),
@@ -93,9 +93,9 @@ fn figures(page: &mut String, candidate: &Candidate, tolerance: f64) {
              <td class=\"number\">{}</td><td class=\"moment\">{}</td><td>{}</td><td>{}{}</td></tr>\n",
             row.metric.title(),
             if row.judged { " *" } else { "" },
-            row.metric.told(row.baseline),
-            row.metric.told(row.candidate),
-            row.metric.told_change(row.change),
+            row.metric.format(row.baseline),
+            row.metric.format(row.candidate),
+            row.metric.format_change(row.change),
             interval(row),
             drawn(row, reach, row.metric.tolerated(tolerance)),
             row.finding.as_str(),
@@ -105,7 +105,7 @@ fn figures(page: &mut String, candidate: &Candidate, tolerance: f64) {
     page.push_str("</table></div>\n");
 }
 
-/// How far to both sides of zero the drawn intervals reach: as far as the judged ones do.
+/// The half-width of the interval plots, chosen to fit the judged metrics.
 fn reach(rows: &[Row], tolerance: f64) -> f64 {
     let ends = rows.iter().filter(|row| row.judged);
     let ends = ends.flat_map(|row| row.interval.into_iter().flatten().chain([row.change]));
@@ -114,7 +114,7 @@ fn reach(rows: &[Row], tolerance: f64) -> f64 {
         .clamp(0.01, 2.0)
 }
 
-/// The interval on a line, with zero in the middle and the tolerance shaded.
+/// Plots an interval with zero in the middle and the tolerance shaded.
 fn drawn(row: &Row, reach: f64, tolerance: f64) -> String {
     let at = |change: f64| {
         let part = (change / reach).clamp(-1.0, 1.0);
@@ -152,7 +152,7 @@ fn drawn(row: &Row, reach: f64, tolerance: f64) -> String {
 
 fn whole_document(page: &mut String, comparison: &Comparison) {
     let json = serde_json::to_string_pretty(comparison)
-        .expect("comparisons have text keys only, so they can be written");
+        .expect("comparisons have only string keys, so they serialise");
     put!(
         page,
         "<details><summary>The comparison as JSON</summary>\n<pre>{}</pre></details>\n",

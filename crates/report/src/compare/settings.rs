@@ -1,4 +1,4 @@
-//! In which settings two runs differ.
+//! The differences between the settings of two runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,14 +6,14 @@ use serde_json::Value;
 
 use crate::RunResult;
 
-/// Settings told that differ; the rest is counted.
+/// The maximum number of differences listed.
 const DIFFERENCES: usize = 12;
 
 /// The settings in which two runs differ, in one sentence; none if they do not.
 pub(super) fn differing_settings(base: &RunResult, new: &RunResult) -> Option<String> {
     if base.world != new.world {
         return Some(format!(
-            "the baseline ran in {}, the candidate in {}: the model of the one stands for the surroundings of the other",
+            "the baseline ran in {}, the candidate in {}, so differences include modelling error",
             base.world.as_str(),
             new.world.as_str()
         ));
@@ -24,11 +24,11 @@ pub(super) fn differing_settings(base: &RunResult, new: &RunResult) -> Option<St
     let (mut before, mut after) = (BTreeMap::new(), BTreeMap::new());
     for (run, leaves) in [(base, &mut before), (new, &mut after)] {
         let config = serde_json::to_value(&run.config)
-            .expect("settings have text keys only, so they can be written");
+            .expect("settings have only string keys, so they serialise");
         gather_leaves(&config, "", leaves);
     }
     let keys: BTreeSet<_> = before.keys().chain(after.keys()).collect();
-    let told = |leaves: &BTreeMap<String, String>, key: &String| {
+    let shown = |leaves: &BTreeMap<String, String>, key: &String| {
         leaves
             .get(key)
             .cloned()
@@ -37,7 +37,13 @@ pub(super) fn differing_settings(base: &RunResult, new: &RunResult) -> Option<St
     let mut differing: Vec<String> = keys
         .into_iter()
         .filter(|key| before.get(*key) != after.get(*key))
-        .map(|key| format!("{key} {} became {}", told(&before, key), told(&after, key)))
+        .map(|key| {
+            format!(
+                "{key} from {} to {}",
+                shown(&before, key),
+                shown(&after, key)
+            )
+        })
         .collect();
     let more = differing.len().saturating_sub(DIFFERENCES);
     differing.truncate(DIFFERENCES);
@@ -49,7 +55,7 @@ pub(super) fn differing_settings(base: &RunResult, new: &RunResult) -> Option<St
     Some(format!("settings differ: {}{more}", differing.join(", ")))
 }
 
-/// Every value of a document that is no list or table, by its dotted path.
+/// Collects every scalar of a document by its dotted path.
 fn gather_leaves(value: &Value, path: &str, leaves: &mut BTreeMap<String, String>) {
     let below = |key: &str| {
         if path.is_empty() {

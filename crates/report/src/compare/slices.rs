@@ -1,4 +1,4 @@
-//! One run cut into the time slices of its series, to be drawn again and again in blocks.
+//! A run's time slices, for the block bootstrap.
 
 use super::metric::Metric;
 use super::statistics::{correlation_time, resample};
@@ -6,24 +6,23 @@ use crate::RunResult;
 use tidegate_core::seed::Generator;
 use tidegate_observe::measure::LatencySeries;
 
-/// A run shorter than this many slices that tell something of their own is too short to say how sure its
-/// figures are.
-const LEAST: f64 = 40.0;
+/// The minimum effective sample size, in independent slices.
+const MIN_EFFECTIVE_SLICES: f64 = 40.0;
 
 /// The slices of a run within its measured window.
 pub(super) struct Slices {
     seconds: Vec<f64>,
     acknowledged: Vec<f64>,
-    /// Of each slice: which of `values`, and how often.
+    /// For each slice, indexes into `values` with their counts.
     latencies: Vec<Vec<(u32, u64)>>,
     /// Every latency that occurs, in nanoseconds, lowest first.
     values: Vec<u64>,
-    /// How many slices in a row stay together when they are drawn.
+    /// The block length, in slices.
     block: usize,
 }
 
-/// Slices drawn with replacement.
-pub(super) struct Drawn<'s> {
+/// One bootstrap resample.
+pub(super) struct Resample<'s> {
     slices: &'s Slices,
     seconds: f64,
     acknowledged: f64,
@@ -32,7 +31,8 @@ pub(super) struct Drawn<'s> {
 }
 
 impl Slices {
-    /// The slices of `run`; none where it has no histograms over time, or is too short.
+    /// The slices of `run` with its response times or ack latencies; `None` if it is too short or
+    /// has no per-bucket histograms.
     pub(super) fn of(run: &RunResult, response: bool) -> Option<Self> {
         let series = &run.series;
         let latency = match response {
@@ -80,7 +80,7 @@ impl Slices {
         let latencies = latencies.collect();
         let time = Self::correlation(latency, &acknowledged);
         let count = seconds.len();
-        if (count as f64) < LEAST * time {
+        if (count as f64) < MIN_EFFECTIVE_SLICES * time {
             return None;
         }
         let block = (2.0 * time).max((count as f64).cbrt()).ceil() as usize;
@@ -107,18 +107,18 @@ impl Slices {
         .fold(1.0, f64::max)
     }
 
-    /// As many slices as there are, drawn in blocks.
-    pub(super) fn draw(&self, generator: &mut Generator) -> Drawn<'_> {
+    /// Draws a resample of the original size.
+    pub(super) fn draw(&self, generator: &mut Generator) -> Resample<'_> {
         self.together(resample(self.seconds.len(), self.block, generator))
     }
 
-    /// Each slice once.
-    pub(super) fn whole(&self) -> Drawn<'_> {
+    /// The original sample.
+    pub(super) fn whole(&self) -> Resample<'_> {
         self.together((0..self.seconds.len()).collect())
     }
 
-    fn together(&self, indexes: Vec<usize>) -> Drawn<'_> {
-        let mut drawn = Drawn {
+    fn together(&self, indexes: Vec<usize>) -> Resample<'_> {
+        let mut drawn = Resample {
             slices: self,
             seconds: 0.0,
             acknowledged: 0.0,
@@ -139,8 +139,8 @@ impl Slices {
     }
 }
 
-impl Drawn<'_> {
-    /// The figure; none where it cannot be had from slices, or nothing was acknowledged.
+impl Resample<'_> {
+    /// The metric's value; `None` if slices cannot provide it or nothing was acknowledged.
     pub(super) fn figure(&self, metric: Metric) -> Option<f64> {
         if metric == Metric::Throughput {
             return (self.acknowledged > 0.0).then(|| self.acknowledged / self.seconds);

@@ -1,6 +1,6 @@
-//! What a comparison needs to know about chance: correlated values, resampling in blocks, Welch's test.
+//! Statistics for comparisons: autocorrelation, block resampling and Welch's interval.
 //!
-//! Pure: the generator is the caller's.
+//! All functions are pure; the caller supplies the random number generator.
 
 use rand::RngExt as _;
 use statrs::distribution::{ContinuousCDF as _, StudentsT};
@@ -18,12 +18,11 @@ pub(super) fn mean_and_variance(values: &[f64]) -> (f64, f64) {
     (mean, squares / (count - 1.0).max(1.0))
 }
 
-/// How many values in a row say as much as one that stands alone: 1 for independent values, up to
-/// their number for a drift.
+/// The integrated autocorrelation time: 1 for independent values, up to their number for a drift.
 ///
-/// The integrated autocorrelation time, cut off by the initial positive sequence of C. J. Geyer
-/// ("Practical Markov Chain Monte Carlo", 1992): sums of two neighbouring autocovariances, as long as
-/// they are above zero and do not rise.
+/// The sum is truncated by the initial positive sequence of C. J. Geyer ("Practical Markov Chain
+/// Monte Carlo", 1992): sums of adjacent autocovariances count while they are positive and
+/// non-increasing.
 pub(super) fn correlation_time(values: &[f64]) -> f64 {
     let count = values.len();
     let (mean, _) = mean_and_variance(values);
@@ -51,8 +50,7 @@ pub(super) fn correlation_time(values: &[f64]) -> f64 {
     (sum / variance).clamp(1.0, count as f64)
 }
 
-/// Blocks that begin anywhere and lie end to end, round the end of `count` values to their start, until
-/// there are `count` indexes: what is correlated stays together.
+/// Draws `count` indexes by circular block bootstrap, which keeps correlated values together.
 pub(super) fn resample(count: usize, block: usize, generator: &mut Generator) -> Vec<usize> {
     let mut indexes = Vec::with_capacity(count + block);
     while indexes.len() < count {
@@ -63,7 +61,7 @@ pub(super) fn resample(count: usize, block: usize, generator: &mut Generator) ->
     indexes
 }
 
-/// The values between which the middle part `confidence` (0 to 1) of `values` lies; none of fewer than
+/// The central interval that contains the fraction `confidence` of `values`; `None` for fewer than
 /// two.
 pub(super) fn middle(values: &mut [f64], confidence: f64) -> Option<(f64, f64)> {
     if values.len() < 2 {
@@ -76,8 +74,8 @@ pub(super) fn middle(values: &mut [f64], confidence: f64) -> Option<(f64, f64)> 
     Some((at(tail), at(1.0 - tail)))
 }
 
-/// Welch's interval for how far the mean of `new` is above that of `base`, at `confidence` (0 to 1):
-/// the two may vary differently. None where either has fewer than two values.
+/// Welch's confidence interval for the mean of `new` minus that of `base`, allowing unequal
+/// variances. `None` if either has fewer than two values.
 pub(super) fn welch(base: &[f64], new: &[f64], confidence: f64) -> Option<(f64, f64)> {
     if base.len() < 2 || new.len() < 2 {
         return None;
@@ -92,7 +90,7 @@ pub(super) fn welch(base: &[f64], new: &[f64], confidence: f64) -> Option<(f64, 
     let difference = new_mean - base_mean;
     let error = base_error + new_error;
     if error <= 0.0 {
-        // Runs that do not differ at all: two of one seed, say.
+        // No variance, for example because the runs share a seed.
         return Some((difference, difference));
     }
     let freedom = error * error / (base_weight + new_weight);
@@ -102,8 +100,8 @@ pub(super) fn welch(base: &[f64], new: &[f64], confidence: f64) -> Option<(f64, 
     Some((difference - reach, difference + reach))
 }
 
-/// Hedges' g: the difference of the means in standard deviations, corrected for few values. None where
-/// there are fewer than two values, or nothing varies.
+/// Hedges' g: the standardised mean difference, corrected for small samples. `None` with fewer than
+/// two values or without variance.
 pub(super) fn hedges_g(base: &[f64], new: &[f64]) -> Option<f64> {
     if base.len() < 2 || new.len() < 2 {
         return None;
@@ -124,7 +122,7 @@ mod tests {
     use super::*;
     use tidegate_core::seed::Seed;
 
-    /// Each value is `carry` of the last, and chance.
+    /// An AR(1) process with coefficient `carry`.
     fn carried(carry: f64, count: usize) -> Vec<f64> {
         let mut generator = Seed(1).generator("noise", 0);
         let mut value = 0.0;
@@ -137,7 +135,7 @@ mod tests {
 
     #[test]
     fn correlation_time_is_that_of_the_theory() {
-        // (1 + carry) / (1 - carry) for values of which each carries over from the last.
+        // For an AR(1) process it is (1 + carry) / (1 - carry).
         for (carry, theory) in [(0.0, 1.0), (0.5, 3.0), (0.8, 9.0)] {
             let found = correlation_time(&carried(carry, 20_000));
             assert!((found / theory - 1.0).abs() < 0.15, "{carry}: {found}");
@@ -158,7 +156,7 @@ mod tests {
 
     #[test]
     fn a_textbook_example_of_welch_and_hedges() {
-        // Worked by hand: means 20.82 and 23, variances 8.337 and 2.5.
+        // Means 20.82 and 23, variances 8.337 and 2.5.
         let base = [17.2, 20.9, 22.6, 18.1, 21.7, 24.4];
         let new = [21.5, 22.8, 21.0, 23.0, 24.8, 24.9];
         let (low, high) = welch(&base, &new, 0.95).unwrap();

@@ -1,4 +1,4 @@
-//! Comparisons of made-up runs whose difference is known.
+//! Comparisons of synthetic runs with known differences.
 
 use super::*;
 use crate::World;
@@ -16,7 +16,7 @@ fn run(latency_us: f64, rate: f64) -> RunResult {
     run
 }
 
-/// A run in which latency goes up and down a few times: made-up runs do.
+/// A synthetic run, whose latency oscillates a few times.
 fn waving(latency_us: f64, rate: f64) -> RunResult {
     RunResult::new(synthetic::record(&Shape {
         publishers: 4,
@@ -27,7 +27,7 @@ fn waving(latency_us: f64, rate: f64) -> RunResult {
     }))
 }
 
-/// The same order for columns of the same length.
+/// Applies the same permutation to all columns of one length.
 fn shuffle<T: Clone>(column: &mut [T]) {
     let old = column.to_vec();
     let mut order: Vec<usize> = (0..old.len()).collect();
@@ -116,7 +116,7 @@ fn several_runs_are_compared_by_their_spread() {
     assert!((rate.change + 0.105).abs() < 0.01, "{rate:?}");
     assert!(rate.hedges_g.unwrap() < -3.0);
     assert_eq!(slower.finding, Finding::Worse);
-    // As far apart in the middle, and too scattered to be sure.
+    // The same mean difference, but too much variance to be significant.
     let scattered = of(base, at_rates(&one, &[0.6, 1.2, 0.7, 1.1]));
     let rate = row(&scattered, Metric::Throughput);
     assert_eq!(rate.finding, Finding::Unclear);
@@ -166,11 +166,11 @@ fn what_is_too_short_to_be_sure_of_is_unclear() {
     let found = of(vec![short.clone()], vec![short.clone()]);
     assert_eq!(found.finding, Finding::Unclear);
     assert_eq!(row(&found, Metric::Throughput).interval, None);
-    // Only a few waves: the slices say little of their own.
+    // With only a few oscillations, the slices are strongly correlated.
     let waves = waving(250.0, 2_000.0);
     let found = of(vec![waves.clone()], vec![waves]);
     assert_eq!(row(&found, Metric::AckP50).interval, None);
-    // A file of an earlier version.
+    // A result from an earlier version.
     short.series.ack_latency_ns.hdr_histogram_v2.clear();
     assert_eq!(
         of(vec![short.clone()], vec![short]).finding,
@@ -237,7 +237,7 @@ fn settings_that_differ_are_named() {
     other.config.publishers[0].flow = 50;
     other.config_hash = "other".to_owned();
     let found = of(vec![one.clone()], vec![other]);
-    let told = "settings differ: publishers.0.flow 100 became 50";
+    let told = "settings differ: publishers.0.flow from 100 to 50";
     assert!(
         found.notes.iter().any(|note| note == told),
         "{:?}",

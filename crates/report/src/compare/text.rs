@@ -1,6 +1,6 @@
-//! A comparison on a terminal: what it comes to first, then each figure.
+//! Terminal output of a comparison: the finding first, then each metric.
 //!
-//! Colour is the caller's choice: only where a person looks.
+//! The caller decides whether to use colour.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use super::{Candidate, Comparison, Finding, Row, SideSummary};
 use crate::paint::Painter;
 use crate::text::{percent, printable};
 
-/// The table of a comparison.
+/// Renders a comparison for the terminal.
 pub fn comparison_table(comparison: &Comparison, colour: bool) -> String {
     let paint = Painter { colour };
     let codes = |side: &SideSummary| {
@@ -40,7 +40,7 @@ pub fn comparison_table(comparison: &Comparison, colour: bool) -> String {
         put_rows(&mut text, candidate, paint);
         let _ = writeln!(
             text,
-            "judged by the figures marked *, {} sure together, changes up to {} aside",
+            "judged by the metrics marked *, with {} joint confidence and {} tolerance",
             percent(comparison.confidence),
             percent(comparison.tolerance),
         );
@@ -84,9 +84,9 @@ fn put_rows(text: &mut String, candidate: &Candidate, paint: Painter) {
             text,
             "{mark} {:19} {:>12} {:>12} {:>9}   {:18} {}{}",
             row.metric.title(),
-            row.metric.told(row.baseline),
-            row.metric.told(row.candidate),
-            row.metric.told_change(row.change),
+            row.metric.format(row.baseline),
+            row.metric.format(row.candidate),
+            row.metric.format_change(row.change),
             interval(row),
             finding(row.finding, paint),
             effect(row),
@@ -94,21 +94,21 @@ fn put_rows(text: &mut String, candidate: &Candidate, paint: Painter) {
     }
 }
 
-/// The interval in words.
+/// Formats the confidence interval.
 pub(super) fn interval(row: &Row) -> String {
     match row.interval {
         None => "none".to_owned(),
         Some([low, high]) => format!(
             "{} to {}",
-            row.metric.told_change(low),
-            row.metric.told_change(high)
+            row.metric.format_change(low),
+            row.metric.format_change(high)
         )
         .replace(" % to", " to")
         .replace(" points to", " to"),
     }
 }
 
-/// What else is known of the size of a change.
+/// Formats the effect sizes.
 pub(super) fn effect(row: &Row) -> String {
     let mut parts = Vec::new();
     if let Some(g) = row.hedges_g {

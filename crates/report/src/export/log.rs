@@ -1,4 +1,4 @@
-//! Latencies over time as an HdrHistogram interval log, for the tools that read those.
+//! Exports latencies as an HdrHistogram interval log.
 
 use std::io;
 use std::time::Duration;
@@ -10,16 +10,15 @@ use super::table::plain;
 use crate::{RunResult, printable};
 use tidegate_observe::measure::{LatencyHistogram, LatencySeries, Series};
 
-/// The log has times in milliseconds: no interval may be shorter.
+/// The log's time resolution, and so the shortest interval.
 const SHORTEST_NS: u64 = 1_000_000;
 
-/// Latencies of each interval as an HdrHistogram interval log, version 1.3: times in seconds since the start of the
-/// run, the longest of each interval in milliseconds, values in nanoseconds. Tags say what was measured: `ack`,
-/// `response`, and `api-` with the operation. `None` where the result is of a version that kept no histograms over
-/// time.
+/// A run's latencies as an HdrHistogram interval log, version 1.3. Timestamps are seconds since the
+/// start of the run, interval maxima are milliseconds and values are nanoseconds. The tags are
+/// `ack`, `response` and `api-OPERATION`. `None` if the result predates per-bucket histograms.
 ///
 /// # Errors
-/// The writer gives up.
+/// The log writer fails.
 pub fn latency_log(result: &RunResult) -> io::Result<Option<Vec<u8>>> {
     let series = &result.series;
     if series.ack_latency_ns.hdr_histogram_v2.len() != series.len() {
@@ -42,7 +41,7 @@ pub fn latency_log(result: &RunResult) -> io::Result<Option<Vec<u8>>> {
         let buckets = first..(first + together).min(series.len());
         let (from, to) = (series.span_of(first).0, series.span_of(buckets.end - 1).1);
         let start = Duration::from_nanos(from);
-        // Readers divide by it, and the last may be short.
+        // Readers divide by the length, and the last interval may be short.
         let length = Duration::from_nanos((to - from).max(SHORTEST_NS));
         for (tag, latency) in &measured {
             if let Some(histogram) = sum(latency, buckets.clone()) {
@@ -54,7 +53,7 @@ pub fn latency_log(result: &RunResult) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(text))
 }
 
-/// What was measured over time, by its tag.
+/// Each latency series with its tag.
 fn measured(series: &Series) -> Vec<(String, &LatencySeries)> {
     let mut measured = vec![
         ("ack".to_owned(), &series.ack_latency_ns),
@@ -68,12 +67,12 @@ fn measured(series: &Series) -> Vec<(String, &LatencySeries)> {
     measured
 }
 
-/// The latencies of some buckets together; none where there are none.
+/// Merges the histograms of these buckets; `None` if all are empty.
 fn sum(latency: &LatencySeries, buckets: std::ops::Range<usize>) -> Option<LatencyHistogram> {
     let kept = buckets.filter_map(|index| latency.histogram(index).ok().flatten());
     kept.reduce(|mut sum, next| {
         sum.auto(true);
-        // A sum that does not fit into memory is none of a run.
+        // This fails only for ranges too large to allocate, which no run produces.
         let _ = sum.add(next);
         sum
     })
@@ -90,7 +89,7 @@ mod tests {
     use super::*;
     use crate::synthetic::{self, trouble};
 
-    /// Of each tag: starts of intervals, and how many latencies they hold together.
+    /// The interval start times and total sample count of each tag.
     fn read(log: &[u8]) -> BTreeMap<String, (Vec<Duration>, u64)> {
         let mut found: BTreeMap<String, (Vec<Duration>, u64)> = BTreeMap::new();
         for entry in IntervalLogIterator::new(log) {
@@ -128,7 +127,7 @@ mod tests {
         assert!(latency_log(&old).unwrap().is_none());
     }
 
-    /// Buckets of a short run are shorter than what the log can say.
+    /// A short run's buckets are below the log's resolution.
     #[test]
     fn intervals_of_a_short_run_have_a_length_and_starts_of_their_own() {
         let shapes = synthetic::shapes();

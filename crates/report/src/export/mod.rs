@@ -1,6 +1,6 @@
-//! Figures over time for other tools: CSV, Parquet, and an HdrHistogram interval log.
+//! Exports to CSV, Parquet and the HdrHistogram interval log.
 //!
-//! One row is one bucket of the series; what is not known there is empty.
+//! A run's time series has one row per bucket. Unknown values are empty.
 
 mod log;
 mod table;
@@ -57,11 +57,11 @@ fn quoted(text: &str) -> String {
     }
 }
 
-/// The same as a Parquet file: every column optional, counts as `INT64`, means and rates as `DOUBLE`, texts as
-/// strings.
+/// A run's time series as Parquet. Every column is optional: counts are `INT64`, means and rates
+/// `DOUBLE`, and text is UTF-8.
 ///
 /// # Errors
-/// When the writer gives up.
+/// The Parquet writer fails.
 pub fn series_parquet(result: &RunResult) -> Result<Vec<u8>, ParquetError> {
     parquet(&columns(result))
 }
@@ -108,7 +108,7 @@ pub fn parquet(columns: &[Column]) -> Result<Vec<u8>, ParquetError> {
     writer.into_inner()
 }
 
-/// Writes the next column: its values, and in which rows they stand.
+/// Writes the next column's values and definition levels.
 fn write_column<T: DataType, V>(
     rows: &mut SerializedRowGroupWriter<'_, Vec<u8>>,
     length: usize,
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
     use crate::synthetic::trouble;
 
-    /// The cells of a table, its names first.
+    /// The cells of a table, starting with the header.
     fn cells(csv: &str) -> Vec<Vec<&str>> {
         csv.lines().map(|line| line.split(',').collect()).collect()
     }

@@ -1,6 +1,6 @@
-//! The table over time: everything that a run measured or was told, on the axis of its series.
+//! Table columns, and the table of all of a run's time series on one time axis.
 //!
-//! What has moments of its own is put into the interval that it falls into.
+//! Timestamped values go into the interval that contains them.
 
 use crate::RunResult;
 use crate::at_work::faults_at_work;
@@ -42,7 +42,7 @@ impl Column {
     }
 }
 
-/// An entry for each interval; none where it is not known, or nothing happened that has one.
+/// One entry per row; `None` if unknown or not applicable.
 #[derive(Clone, Debug)]
 pub(super) enum Values {
     Counts(Vec<Option<u64>>),
@@ -50,7 +50,7 @@ pub(super) enum Values {
     Texts(Vec<Option<String>>),
 }
 
-/// Every column: the same for each run up to `faults`, then those of its probes and servers.
+/// All columns: a fixed set up to `faults`, then those of the run's probes and servers.
 pub(super) fn columns(result: &RunResult) -> Vec<Column> {
     let mut table = Table::new(result);
     table.add_messages();
@@ -67,7 +67,7 @@ pub(super) fn columns(result: &RunResult) -> Vec<Column> {
     table.columns
 }
 
-/// `text` with nothing in it but letters, digits and `filler`.
+/// Replaces everything but ASCII letters and digits with `filler`.
 pub(super) fn plain(text: &str, filler: char) -> String {
     let plain = text.chars().map(|c| match c {
         'a'..='z' | 'A'..='Z' | '0'..='9' => c,
@@ -98,7 +98,7 @@ impl<'r> Table<'r> {
         table
     }
 
-    /// The interval of a moment; what falls on the end of the last belongs to it.
+    /// The interval that contains a timestamp. The last interval includes its end.
     fn row_of(&self, moment: u64) -> Option<usize> {
         let row = self.spans.partition_point(|(from, _)| *from <= moment);
         let row = row.checked_sub(1)?;
@@ -110,7 +110,7 @@ impl<'r> Table<'r> {
         self.columns.push(Column { name, values });
     }
 
-    /// A column that older results do not have is empty.
+    /// Pads a column to the table's length, since older results lack some columns.
     fn filled<T: Clone>(&self, values: impl Iterator<Item = Option<T>>) -> Vec<Option<T>> {
         let mut values: Vec<Option<T>> = values.take(self.spans.len()).collect();
         values.resize(self.spans.len(), None);
@@ -132,7 +132,7 @@ impl<'r> Table<'r> {
         self.add(name, Values::Levels(values));
     }
 
-    /// A column of counts, per second.
+    /// Adds a column of counts converted to rates per second.
     fn rates(&mut self, name: &str, values: &[u64]) {
         let rates = values.iter().zip(&self.spans).map(|(count, (from, to))| {
             let seconds = (to - from) as f64 / 1e9;
@@ -188,7 +188,7 @@ impl<'r> Table<'r> {
         }
     }
 
-    /// How often the leader changed, and who led at the end of each interval.
+    /// Adds the number of leader changes in each interval and the leader at its end.
     fn add_leaders(&mut self) {
         let changes = &self.result.leader_changes;
         let mut times = vec![Some(0); self.spans.len()];
@@ -199,7 +199,7 @@ impl<'r> Table<'r> {
             };
             times[row] = times[row].map(|times| times + 1);
             leaders[row..].fill(change.leader.clone());
-            // No more changes are kept than these: nobody knows what came after the last.
+            // The list of changes is truncated here, so later leaders are unknown.
             if number + 1 >= MOMENTS {
                 times[row..].fill(None);
                 leaders[row..].fill(None);
@@ -209,7 +209,7 @@ impl<'r> Table<'r> {
         self.add("leader", Values::Texts(leaders));
     }
 
-    /// The faults at work in each interval: number and word of each, as in `0:kill 2:cut`.
+    /// Adds the active faults of each interval by index and action, as in `0:kill 2:cut`.
     fn add_faults(&mut self) {
         let mut rows = vec![None; self.spans.len()];
         for fault in faults_at_work(self.result) {
@@ -242,7 +242,7 @@ impl<'r> Table<'r> {
         self.percentiles(&of, &api.latency_ns);
     }
 
-    /// What a server said of itself, by its place in `servers` of the result.
+    /// Adds a server's monitoring data, named by its index in `servers`.
     fn add_server(&mut self, number: usize, server: &ServerSeries) {
         let name = |figure: &str| format!("server_{number}_{figure}");
         let cpu = self.newest(server, &server.cpu_percent);
@@ -256,15 +256,15 @@ impl<'r> Table<'r> {
             ("api_in_flight", &server.api_in_flight),
             ("raft_lag", &server.raft_lag),
         ] {
-            let told = self.newest(server, column);
-            self.known_counts(&name(figure), &told);
+            let samples = self.newest(server, column);
+            self.known_counts(&name(figure), &samples);
         }
         let leads = self.newest(server, &server.leads).into_iter();
         let leads: Vec<Option<u64>> = leads.map(|leads| leads.map(u64::from)).collect();
         self.known_counts(&name("leads"), &leads);
     }
 
-    /// The last that a server told in each interval, and nothing where it told nothing.
+    /// A server's last sample in each interval, if any.
     fn newest<T: Copy>(&self, server: &ServerSeries, column: &[Option<T>]) -> Vec<Option<T>> {
         let mut rows = vec![None; self.spans.len()];
         for (at_ns, said) in server.at_ns.iter().zip(column) {
@@ -351,8 +351,8 @@ mod tests {
             server.push(at_ns, said);
         }
         result.servers = vec![server];
-        let told = counts(&result, "server_0_connections");
-        assert_eq!(told, [None, Some(2), None, Some(4)]);
+        let samples = counts(&result, "server_0_connections");
+        assert_eq!(samples, [None, Some(2), None, Some(4)]);
         let leads = counts(&result, "server_0_leads");
         assert_eq!(leads, [None, Some(1), None, Some(1)]);
     }

@@ -1,4 +1,4 @@
-//! Judges of elections: votes, leaders, and what a leader must have.
+//! Election judges: votes, leaders and leader completeness.
 
 use std::collections::BTreeMap;
 
@@ -56,12 +56,14 @@ impl RaftJudge for OneLeaderPerTerm {
         if let RaftEvent::Elected { term } = *event
             && let Some(other) = self.leaders.insert(term, node)
         {
-            check.report::<Self>(format!("{other} and {node} lead in term {term}"));
+            check.report::<Self>(format!(
+                "{other} and {node} are both leaders in term {term}"
+            ));
         }
     }
 }
 
-/// Whoever leads has everything that is committed.
+/// A leader's log contains every committed entry.
 #[derive(Clone, Copy, Debug)]
 pub struct LeadersHaveWhatIsCommitted;
 
@@ -88,22 +90,21 @@ impl RaftJudge for LeadersHaveWhatIsCommitted {
                 let (index, of) = (missing.index, missing.term);
                 check.report_at::<Self>(
                     index,
-                    format!("{node} leads in term {term} without {index} of term {of}"),
+                    format!("{node} is leader in term {term} but lacks committed entry {index} of term {of}"),
                 );
             }
         }
     }
 }
 
-/// The layer above hears that its replica leads when all that leaders before it committed is
-/// applied, its own first entry included.
+/// The stream is notified of leadership only after all entries committed by earlier leaders, and
+/// the new leader's first entry, are applied.
 #[derive(Clone, Copy, Debug)]
 pub struct LeadsAfterItsFirstEntry;
 
 impl RaftJudge for LeadsAfterItsFirstEntry {
     const NAME: &'static str = "leads-after-its-first-entry";
-    const RULE: &'static str =
-        "raft.go, switchToLeader: leadership is told when the first entry of the term is processed";
+    const RULE: &'static str = "raft.go, switchToLeader: leadership is announced when the first entry of the term is processed";
 
     #[inline]
     fn see(
@@ -118,7 +119,7 @@ impl RaftJudge for LeadsAfterItsFirstEntry {
             let applied = replica.applied;
             if replica.term_at(applied) != Some(term) {
                 check.report::<Self>(format!(
-                    "{node} is told to lead in term {term}, and has applied {applied} only"
+                    "{node} announces leadership in term {term} but has applied only up to {applied}"
                 ));
             }
         }

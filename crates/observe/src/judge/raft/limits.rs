@@ -1,16 +1,17 @@
-//! Judges of the brakes: what happens to a replica that is overrun.
+//! Backpressure judges: the behaviour of an overrun replica.
 
 use std::collections::BTreeSet;
 
 use super::{RaftCheckContext, RaftJudge, View};
 use tidegate_model::raft::{NodeId, RaftEvent, Settings};
 
-/// A leader whose commits or applies do not keep up takes no more proposals: it steps down.
+/// A leader whose commits or applies fall behind stops accepting proposals and steps down.
 ///
-/// It does so with the next proposal, and what was queued before still goes into its log. So the
-/// judge looks at what is taken, not at what is stored; and objects only where the leader is overrun
-/// for certain. With more than twice the limit not applied, either the uncommitted are more than the
-/// limit or the unapplied; one more may have been stored while the last proposals were let through.
+/// It steps down on the next proposal, and proposals already queued still enter its log. The judge
+/// therefore checks what is accepted, not what is stored, and only when the leader is certainly
+/// overrun: with more than twice the limit not applied, either the uncommitted or the unapplied
+/// entries exceed the limit. One more entry may have been stored while the last proposals were
+/// admitted.
 #[derive(Clone, Copy, Debug)]
 pub struct OverrunLeadersStepDown {
     most: u64,
@@ -26,8 +27,8 @@ impl OverrunLeadersStepDown {
 
 impl RaftJudge for OverrunLeadersStepDown {
     const NAME: &'static str = "overrun-leaders-step-down";
-    const RULE: &'static str = "raft.go, isLeaderOverrun: a leader with more than the limit uncommitted or unapplied takes \
-         no proposal";
+    const RULE: &'static str = "raft.go, isLeaderOverrun: a leader with more than the limit \
+     uncommitted or unapplied accepts no proposals";
 
     #[inline]
     fn see(
@@ -42,14 +43,14 @@ impl RaftJudge for OverrunLeadersStepDown {
             let unapplied = replica.last_index().since(replica.applied);
             if unapplied > self.most {
                 check.report::<Self>(format!(
-                    "{node} takes proposals with {unapplied} append entries stored and not applied"
+                    "{node} accepts proposals with {unapplied} append entries stored and not applied"
                 ));
             }
         }
     }
 }
 
-/// A follower that takes no more append entries does not ask for any.
+/// A follower that has stopped accepting append entries does not request any.
 #[derive(Clone, Debug, Default)]
 pub struct PausedFollowersAskForNothing {
     paused: BTreeSet<NodeId>,
@@ -58,7 +59,7 @@ pub struct PausedFollowersAskForNothing {
 impl RaftJudge for PausedFollowersAskForNothing {
     const NAME: &'static str = "paused-followers-ask-for-nothing";
     const RULE: &'static str =
-        "raft.go, processAppendEntry: a follower that is overrun gives its catch-up up";
+        "raft.go, processAppendEntry: a follower that is overrun cancels its catch-up";
 
     #[inline]
     fn see(&mut self, node: NodeId, event: &RaftEvent, _: &View, check: &mut RaftCheckContext<'_>) {
@@ -71,7 +72,7 @@ impl RaftJudge for PausedFollowersAskForNothing {
             }
             RaftEvent::AskedForCatchup if self.paused.contains(&node) => {
                 check.report::<Self>(format!(
-                    "{node} asks for append entries that it passes over"
+                    "{node} requests append entries while discarding them"
                 ));
             }
             _ => {}

@@ -1,4 +1,4 @@
-//! Judges of logs: what is stored, committed and applied.
+//! Log judges: stored, committed and applied entries.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +7,19 @@ use super::{RaftCheckContext, RaftJudge, View};
 use tidegate_model::raft::message::Position;
 use tidegate_model::raft::{LogIndex, NodeId, RaftEvent, Term};
 
-/// What an append entry holds and what precedes it follow from its index and term.
+/// An entry's index and term determine its contents and its predecessors.
 ///
-/// Of a replica that is down for long, what it stores when it is back is compared only as far as it is
-/// among the newest; [`ReplicasApplyTheSame`] sees the rest when it is applied.
+/// After a long outage, only the most recent entries that a replica stores are compared;
+/// [`ReplicasApplyTheSame`] checks the rest when they are applied.
 #[derive(Clone, Debug)]
 pub struct LogsMatch {
-    /// At each index that not all replicas have handed over yet: the first that was stored there.
+    /// The first entry stored at each index that not all replicas have delivered yet.
     entries: Stretch<(Term, Held)>,
-    /// Those of other terms.
+    /// Entries of other terms at those indexes.
     others: BTreeMap<(LogIndex, Term), Held>,
 }
 
-/// What an append entry holds, and the term of what precedes it.
+/// An entry's contents and the term of its predecessor.
 type Held = (u32, Option<Term>);
 
 impl LogsMatch {
@@ -30,9 +30,10 @@ impl LogsMatch {
         }
     }
 
-    /// What was stored first at this place, be it now; `None` if that is forgotten.
+    /// The first entry stored at this position, possibly this one; `None` if it is no longer
+    /// tracked.
     fn first_stored(&mut self, index: LogIndex, term: Term, held: Held) -> Option<Held> {
-        let (first, known) = self.entries.first_said(index.0, (term, held))?;
+        let (first, known) = self.entries.first_recorded(index.0, (term, held))?;
         if first == term {
             return Some(known);
         }
@@ -52,7 +53,7 @@ impl LogsMatch {
 impl RaftJudge for LogsMatch {
     const NAME: &'static str = "logs-match";
     const RULE: &'static str =
-        "RAFT, figure 3, Log Matching: equal index and term, equal logs up to there";
+        "RAFT, figure 3, Log Matching: logs that share an index and term are identical up to it";
 
     #[inline]
     fn see(
@@ -80,7 +81,8 @@ impl RaftJudge for LogsMatch {
                 check.report_at::<Self>(
                     index,
                     format!(
-                        "{node} stores another entry {index} of term {term}, or after another one, than was stored before"
+                        "{node} stores entry {index} of term {term} with different contents or a \
+                         different predecessor"
                     ),
                 );
             }
@@ -89,7 +91,7 @@ impl RaftJudge for LogsMatch {
     }
 }
 
-/// A proposal enters the log in the term in which the layer above checked it.
+/// A proposal enters the log in the term in which the stream validated it.
 #[derive(Clone, Copy, Debug)]
 pub struct ProposalsKeepTheirTerm;
 
@@ -116,7 +118,7 @@ impl RaftJudge for ProposalsKeepTheirTerm {
     }
 }
 
-/// What is committed is in the logs of a quorum, from then on.
+/// A committed entry stays in the logs of a quorum.
 #[derive(Clone, Copy, Debug)]
 pub struct WhatIsCommittedStays;
 
@@ -142,10 +144,13 @@ impl RaftJudge for WhatIsCommittedStays {
             RaftEvent::Truncated { last } | RaftEvent::Recovered { last, .. } => {
                 if let Some(lost) = view.first_lost(node, last.index) {
                     let (index, term) = (lost.index, lost.term);
-                    // A log that has what others lost may have to begin anew (`resetWAL`).
+                    // A log with entries that the others lost may have to be reset (`resetWAL`).
                     check.report_at::<Self>(
                         view.replica(node).last_index(),
-                        format!("{node} loses {index} of term {term}, committed, which no quorum has then"),
+                        format!(
+                            "{node} loses committed entry {index} of term {term}, leaving it \
+                         without a quorum"
+                        ),
                     );
                 }
             }
@@ -165,11 +170,12 @@ fn unfounded(node: NodeId, index: LogIndex, view: &View) -> Option<String> {
         let term = elected;
         view.holders(Position { index, term }) >= view.quorum()
     };
-    (!own.any(on_a_quorum))
-        .then(|| format!("nothing of its term {elected} from there on is on a quorum of disks"))
+    (!own.any(on_a_quorum)).then(|| {
+        format!("no entry of its term {elected} at or after that index is on a quorum of disks")
+    })
 }
 
-/// A replica that runs never takes back what it has committed.
+/// A running replica never lowers its commit index.
 #[derive(Clone, Copy, Debug)]
 pub struct CommitsNeverGoBack;
 
@@ -191,7 +197,7 @@ impl RaftJudge for CommitsNeverGoBack {
                 let index = last.index;
                 check.report_at::<Self>(
                     committed,
-                    format!("{node} goes back to {index} and had committed {committed}"),
+                    format!("{node} truncates to {index} after committing {committed}"),
                 );
             }
         }
@@ -201,7 +207,7 @@ impl RaftJudge for CommitsNeverGoBack {
 /// Replicas apply the same entries in the same order.
 #[derive(Clone, Debug)]
 pub struct ReplicasApplyTheSame {
-    /// Of what not all replicas have applied yet.
+    /// Digests for the indexes that not all replicas have applied yet.
     prefixes: Prefixes,
 }
 
@@ -227,11 +233,13 @@ impl RaftJudge for ReplicasApplyTheSame {
         check: &mut RaftCheckContext<'_>,
     ) {
         if let RaftEvent::Applied { index, prefix } = *event {
-            let known = self.prefixes.first_said(index, prefix);
+            let known = self.prefixes.first_recorded(index, prefix);
             if known.is_some_and(|known| known != prefix) {
                 check.report_at::<Self>(
                     index,
-                    format!("{node} has applied something else up to {index} than others"),
+                    format!(
+                        "{node} diverges from other replicas in the entries applied up to {index}"
+                    ),
                 );
             }
             self.prefixes.forget_before(view.applied_by_all());

@@ -1,8 +1,8 @@
-//! Judges of RAFT: each holds a group of replicas to one promise.
+//! Raft judges: each checks one invariant of a replica group.
 //!
-//! They read what replicas wrote to disk, promised and applied, keep their own idea of every log,
-//! and never believe a replica's commit index. What a group loses because it does not sync and lost
-//! power is a class of its own: the settings permit it.
+//! They reconstruct every log from the replicas' disk writes, votes and applies, and never trust a
+//! replica's commit index. Loss of unsynced entries in a power failure is reported separately,
+//! because the settings permit it.
 
 mod elections;
 mod limits;
@@ -25,14 +25,15 @@ pub use logs::{
 pub use tidegate_model::raft::RaftEvent;
 pub use view::View;
 
-/// One promise, kept or broken by one group.
+/// Checks one invariant for one group.
 pub trait RaftJudge {
     /// Its name.
     const NAME: &'static str;
-    /// What it guards: a property of RAFT, or a function of nats-server's `server/raft.go`.
+    /// The source of the invariant: a Raft property, or a function in nats-server's
+    /// `server/raft.go`.
     const RULE: &'static str;
 
-    /// Takes one event of `node`; `view` is what was there before.
+    /// Processes one event of `node`; `view` is the state before it.
     fn see(
         &mut self,
         node: NodeId,
@@ -45,12 +46,11 @@ pub trait RaftJudge {
 /// What the judges found in one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RaftFindings {
-    /// Broken promises.
+    /// Violated invariants.
     pub violations: Vec<Violation>,
-    /// What would be broken promises, had the group not lost unsynced entries with the power of its
-    /// machines.
+    /// Findings explained by the loss of unsynced entries in a power failure.
     pub lost_to_power: Vec<Violation>,
-    /// How many more there were of either: the first hundred are kept.
+    /// The number of findings of either kind omitted after the first 100.
     pub left_out: u64,
 }
 
@@ -69,7 +69,7 @@ impl RaftFindings {
     }
 }
 
-/// Where judges put what they find.
+/// Collects the findings for one event.
 pub struct RaftCheckContext<'a> {
     at: Time,
     excused_from: LogIndex,
@@ -77,7 +77,7 @@ pub struct RaftCheckContext<'a> {
 }
 
 impl RaftCheckContext<'_> {
-    /// `J` objects to something that no loss excuses.
+    /// Reports a violation that no power loss can explain.
     pub fn report<J: RaftJudge>(&mut self, message: String) {
         self.findings.keep(violation::<J>(self.at, message), false);
     }
@@ -88,7 +88,7 @@ impl RaftCheckContext<'_> {
         self.report::<J>(message);
     }
 
-    /// `J` objects to what happened at `index`.
+    /// Reports a violation at `index`.
     pub fn report_at<J: RaftJudge>(&mut self, index: LogIndex, message: String) {
         let is_excused = index >= self.excused_from;
         self.findings
@@ -113,7 +113,7 @@ fn violation<J: RaftJudge>(at: Time, message: String) -> Violation {
     }
 }
 
-/// All judges over one group.
+/// All judges of one group.
 #[derive(Clone, Debug)]
 pub struct RaftJudges {
     view: View,
@@ -147,7 +147,7 @@ impl RaftJudges {
         PausedFollowersAskForNothing::NAME,
     ];
 
-    /// Judges of a group with these settings, which has an empty log.
+    /// Creates the judges for a group with an empty log.
     pub fn new(settings: &Settings) -> Self {
         Self {
             view: View::new(settings),
@@ -166,7 +166,7 @@ impl RaftJudges {
         }
     }
 
-    /// Takes one event.
+    /// Processes one event.
     pub fn see(&mut self, at: Time, node: NodeId, event: &RaftEvent) {
         let view = &mut self.view;
         view.note_exposure(node, event);
@@ -189,17 +189,18 @@ impl RaftJudges {
         view.update(node, event);
     }
 
-    /// What was found so far.
+    /// The findings so far.
     pub const fn findings(&self) -> &RaftFindings {
         &self.findings
     }
 
-    /// What was found.
+    /// Returns the findings.
     pub fn into_findings(self) -> RaftFindings {
         self.findings
     }
 
-    /// Whether the group has lost committed entries from so many disks that it may forget them.
+    /// Whether power failures removed committed entries from enough disks that the group may lose
+    /// them.
     pub fn has_lost_to_power(&self) -> bool {
         self.view.excused_from() < View::NOWHERE
     }

@@ -1,16 +1,16 @@
-//! What judges of logs keep for each index: of one stretch of the log, and only so much.
+//! Bounded per-index state for the log judges.
 //!
-//! What all replicas have reached is forgotten. A replica that stays down holds that up for good, so
-//! there is a most.
+//! State is dropped once all replicas have passed its index. A replica that stays down would
+//! prevent that forever, so there is also a size limit.
 
 use std::collections::VecDeque;
 
 use tidegate_model::raft::LogIndex;
 
-/// Append entries of which something is kept: more than replicas that are up are ever apart.
+/// The maximum number of tracked entries; more than running replicas ever differ by.
 pub(super) const MOST: usize = 1 << 17;
 
-/// The newest values by number, at most so many.
+/// A bounded sliding window of values, by number.
 #[derive(Clone, Debug)]
 pub(super) struct Stretch<T> {
     first: u64,
@@ -27,8 +27,8 @@ impl<T: Copy> Stretch<T> {
         }
     }
 
-    /// What was said of this number first, be it now; `None` for a number before the stretch.
-    pub(super) fn first_said(&mut self, number: u64, value: T) -> Option<T> {
+    /// The first value recorded for this number, possibly this one; `None` before the window.
+    pub(super) fn first_recorded(&mut self, number: u64, value: T) -> Option<T> {
         if self.slots.is_empty() {
             self.first = number;
         }
@@ -48,7 +48,7 @@ impl<T: Copy> Stretch<T> {
         Some(*self.slots[place].get_or_insert(value))
     }
 
-    /// Forgets what is before this number.
+    /// Drops the values before this number.
     pub(super) fn forget_before(&mut self, number: u64) {
         let gone = number.saturating_sub(self.first);
         self.forget(
@@ -67,7 +67,7 @@ impl<T: Copy> Stretch<T> {
         self.first.saturating_add(self.most as u64)
     }
 
-    /// Keeps every second number, which is half of it from then on.
+    /// Keeps every second value and halves the numbers.
     fn halve(&mut self) {
         let odd = (self.first % 2) as usize;
         let kept = self.slots.iter().skip(odd).step_by(2);
@@ -76,9 +76,8 @@ impl<T: Copy> Stretch<T> {
     }
 }
 
-/// Digests of all that comes before an index: kept for each index, and for every second, fourth, …
-/// where that would be too many. None of them is needed to notice a difference, since it is in all that
-/// come after it.
+/// Digests of log prefixes: one per index, thinned to every second, fourth, … index when there are
+/// too many. Thinning hides no divergence, because every later digest reflects it.
 #[derive(Clone, Debug)]
 pub(super) struct Prefixes {
     every: u64,
@@ -93,8 +92,9 @@ impl Prefixes {
         }
     }
 
-    /// What was said of this index first, be it now; `None` if nothing is kept for it.
-    pub(super) fn first_said(&mut self, index: LogIndex, prefix: u32) -> Option<u32> {
+    /// The first digest recorded for this index, possibly this one; `None` if the index is not
+    /// tracked.
+    pub(super) fn first_recorded(&mut self, index: LogIndex, prefix: u32) -> Option<u32> {
         if self.kept.slots.is_empty() {
             self.every = 1;
         }
@@ -105,10 +105,10 @@ impl Prefixes {
         if !index.0.is_multiple_of(self.every) {
             return None;
         }
-        self.kept.first_said(index.0 / self.every, prefix)
+        self.kept.first_recorded(index.0 / self.every, prefix)
     }
 
-    /// Forgets what is before this index.
+    /// Drops the digests before this index.
     pub(super) fn forget_before(&mut self, index: LogIndex) {
         self.kept.forget_before(index.0.div_ceil(self.every));
     }
@@ -122,35 +122,35 @@ mod tests {
     fn the_newest_are_kept() {
         let mut stretch = Stretch::new(4);
         for number in 10..16 {
-            assert_eq!(stretch.first_said(number, number), Some(number));
+            assert_eq!(stretch.first_recorded(number, number), Some(number));
         }
-        assert_eq!(stretch.first_said(12, 0), Some(12));
-        assert_eq!(stretch.first_said(11, 0), None);
+        assert_eq!(stretch.first_recorded(12, 0), Some(12));
+        assert_eq!(stretch.first_recorded(11, 0), None);
         stretch.forget_before(15);
-        assert_eq!(stretch.first_said(15, 0), Some(15));
-        assert_eq!(stretch.first_said(13, 1), Some(1));
-        assert_eq!(stretch.first_said(1_000, 2), Some(2));
-        assert_eq!(stretch.first_said(15, 0), None);
+        assert_eq!(stretch.first_recorded(15, 0), Some(15));
+        assert_eq!(stretch.first_recorded(13, 1), Some(1));
+        assert_eq!(stretch.first_recorded(1_000, 2), Some(2));
+        assert_eq!(stretch.first_recorded(15, 0), None);
         assert_eq!(stretch.slots.len(), 4);
         stretch.forget_before(2_000);
-        assert_eq!(stretch.first_said(3, 4), Some(4));
+        assert_eq!(stretch.first_recorded(3, 4), Some(4));
     }
 
     #[test]
     fn prefixes_become_rare_and_still_tell() {
         let mut prefixes = Prefixes::new(16);
         for index in 1..=1_000 {
-            prefixes.first_said(LogIndex(index), index as u32);
+            prefixes.first_recorded(LogIndex(index), index as u32);
         }
         assert!(prefixes.kept.slots.len() <= 16);
-        let said = (1..=1_000).map(|index| prefixes.first_said(LogIndex(index), 0));
+        let said = (1..=1_000).map(|index| prefixes.first_recorded(LogIndex(index), 0));
         let said: Vec<u32> = said.flatten().collect();
         assert!(said.len() >= 8, "{said:?}");
         assert!(said.iter().all(|one| *one > 0 && *one <= 1_000), "{said:?}");
         prefixes.forget_before(LogIndex(1_001));
         for index in 1_001..1_010 {
-            assert_eq!(prefixes.first_said(LogIndex(index), 1), Some(1));
-            assert_eq!(prefixes.first_said(LogIndex(index), 2), Some(1));
+            assert_eq!(prefixes.first_recorded(LogIndex(index), 1), Some(1));
+            assert_eq!(prefixes.first_recorded(LogIndex(index), 2), Some(1));
         }
     }
 }

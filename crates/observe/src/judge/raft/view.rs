@@ -1,13 +1,12 @@
-//! The judges' own idea of every log on disk, and of what is committed.
+//! The judges' reconstruction of every log on disk and of the committed entries.
 
 use tidegate_model::raft::message::Position;
 use tidegate_model::raft::{LogIndex, NodeId, RaftEvent, Settings, Term};
 
-/// The terms of append entries, one behind the other. Terms never go down along a log, and change
-/// rarely: what is kept is where each begins.
+/// The terms of consecutive entries, run-length encoded: terms never decrease and rarely change.
 #[derive(Clone, Debug, Default)]
 struct Terms {
-    /// What comes before the first.
+    /// The position before the first entry.
     base: Position,
     /// The first index of each term, and the term.
     runs: Vec<(LogIndex, Term)>,
@@ -22,8 +21,7 @@ impl Terms {
         }
     }
 
-    /// The term of what stands at `index`; `None` if nothing does, or if something before the first
-    /// does.
+    /// The term at `index`; `None` outside the tracked range.
     fn get(&self, index: LogIndex) -> Option<Term> {
         if index == self.base.index {
             return Some(self.base.term);
@@ -53,14 +51,14 @@ impl Terms {
     }
 }
 
-/// A replica as its disk shows it.
+/// A replica's state according to its disk.
 #[derive(Clone, Debug, Default)]
 pub struct Replica {
-    /// After what a snapshot stands for.
+    /// The entries after the snapshot.
     terms: Terms,
-    /// How far it has handed append entries to the layer above, since it started.
+    /// The highest index delivered to the stream since the replica started.
     pub committed: LogIndex,
-    /// How far the layer above has applied them.
+    /// The highest index that the stream has applied.
     pub applied: LogIndex,
     /// The term of its last election.
     pub elected: Option<Term>,
@@ -72,13 +70,12 @@ impl Replica {
         self.terms.last
     }
 
-    /// The term of what stands at `index` in its log; `None` if nothing does, or if a snapshot
-    /// stands for it.
+    /// The term at `index`; `None` if there is no such entry or it is in a snapshot.
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {
         self.terms.get(index)
     }
 
-    /// Whether its disk has the append entry of `term` at `index`, be it in a snapshot.
+    /// Whether its log or snapshot contains the entry of `term` at `index`.
     pub fn holds(&self, index: LogIndex, term: Term) -> bool {
         index < self.terms.base.index || self.term_at(index) == Some(term)
     }
@@ -89,10 +86,10 @@ impl Replica {
 pub struct View {
     replicas: Vec<Replica>,
     quorum: usize,
-    /// What is committed, from index 1 on: as the first replica said that handed it over.
+    /// The committed entries from index 1, according to the first replica to deliver each.
     committed: Terms,
-    /// For each of these: the newest term with a leader at that time. It was committed in this term at
-    /// the latest.
+    /// For each committed entry, the latest term with a leader at the time: an upper bound on the
+    /// term that committed it.
     committed_by: Terms,
     /// The newest term that had a leader.
     newest: Term,
@@ -100,7 +97,7 @@ pub struct View {
 }
 
 impl View {
-    /// Beyond every log.
+    /// An index beyond every log.
     pub(super) const NOWHERE: LogIndex = LogIndex(u64::MAX);
 
     pub(super) fn new(settings: &Settings) -> Self {
@@ -119,17 +116,17 @@ impl View {
         &self.replicas[usize::from(node.0)]
     }
 
-    /// Disks that decide.
+    /// The quorum size.
     pub const fn quorum(&self) -> usize {
         self.quorum
     }
 
-    /// How far the group has committed.
+    /// The group's commit index.
     pub fn committed_index(&self) -> LogIndex {
         self.committed.last
     }
 
-    /// What is committed, from `from` on.
+    /// The committed entries starting at `from`.
     pub fn committed_from(&self, from: LogIndex) -> impl Iterator<Item = Position> {
         let indices = (from.0.max(1)..=self.committed.last.0).map(LogIndex);
         indices.filter_map(|index| {
@@ -138,20 +135,20 @@ impl View {
         })
     }
 
-    /// Whether what stands at `index` was committed before `term` had a leader. A leader of an older
-    /// term may be elected late, and know nothing of it.
+    /// Whether the entry at `index` was committed before `term` had a leader. The leader of an
+    /// older term may be elected late and lack the entry.
     pub fn was_committed_before(&self, index: LogIndex, term: Term) -> bool {
         self.committed_by.get(index).is_some_and(|by| by < term)
     }
 
-    /// Up to here every replica has handed append entries to the layer above.
+    /// The highest index that every replica has delivered to the stream.
     pub fn handed_over_by_all(&self) -> LogIndex {
         let replicas = self.replicas.iter();
         let least = replicas.map(|replica| replica.committed).min();
         least.unwrap_or_default()
     }
 
-    /// Up to here every replica has applied them.
+    /// The highest index that every replica has applied.
     pub fn applied_by_all(&self) -> LogIndex {
         let replicas = self.replicas.iter();
         let least = replicas.map(|replica| replica.applied).min();
@@ -164,7 +161,7 @@ impl View {
         self.replicas.iter().filter(holds).count()
     }
 
-    /// The first committed entry that a quorum has no more if the log of `node` ends at `last`.
+    /// The first committed entry that loses its quorum if the log of `node` ends at `last`.
     pub fn first_lost(&self, node: NodeId, last: LogIndex) -> Option<Position> {
         let own = self.replica(node);
         self.committed_from(last.next())
@@ -172,12 +169,13 @@ impl View {
             .find(|at| own.holds(at.index, at.term) && self.holders(*at) <= self.quorum)
     }
 
-    /// From here on, losses and what follows from them are excused.
+    /// The index from which a power failure explains losses and their consequences.
     pub const fn excused_from(&self) -> LogIndex {
         self.excused_from
     }
 
-    /// A replica comes back without what it had not synced: what a quorum has no more may be lost.
+    /// Handles a replica restarting without its unsynced entries: those left without a quorum may
+    /// be lost.
     pub(super) fn note_exposure(&mut self, node: NodeId, event: &RaftEvent) {
         if let RaftEvent::Recovered {
             last,
