@@ -1,4 +1,4 @@
-//! The charts of API latency: percentiles of each operation, and each operation over time, with the bound of ADR-50.
+//! API latency charts: each operation by percentile and over time, against the ADR-50 limit.
 
 use super::axis::{Axis, Kind};
 use super::canvas::Paint;
@@ -16,13 +16,13 @@ const PAINTS: [Paint; 7] = [
     Paint::Green,
     Paint::Purple,
     Paint::Sky,
-    Paint::Red,
+    Paint::Brown,
     Paint::Grey,
 ];
-/// The name of the bound in legends.
-const BOUND: &str = "2 s of ADR-50";
+/// The legend entry of the limit.
+const BOUND: &str = "ADR-50 limit (2 s)";
 
-/// API latency by percentile, for each operation that was answered.
+/// API latency by percentile, for each operation with a successful response.
 pub fn api_latency(result: &RunResult) -> Chart {
     let curves: Vec<(String, u64, Points)> = result
         .api_latency_ns
@@ -33,9 +33,9 @@ pub fn api_latency(result: &RunResult) -> Chart {
             Some((name_of(operation), latency.count, nines_curve(&histogram)))
         })
         .collect();
-    let most = curves.iter().map(|(_, count, _)| *count).max();
-    let last = (most.unwrap_or(1).max(1) as f64).log10().max(1.0);
-    let bound = bound_until(last);
+    let samples = curves.iter().map(|(_, count, _)| *count).max();
+    let x = Axis::percentiles(samples.unwrap_or(0));
+    let bound = bound_until(x.high);
     let points: Vec<&Points> = curves
         .iter()
         .map(|(.., curve)| curve)
@@ -48,14 +48,14 @@ pub fn api_latency(result: &RunResult) -> Chart {
         lines.map(|((name, _, curve), paint)| layer(Some(&name), paint, Shape::Line(curve)));
     let bound = layer(Some(BOUND), Paint::Red, Shape::Dashed(bound));
     let panel = Panel {
-        label: "latency".to_owned(),
+        label: "Latency".to_owned(),
         y,
         layers: lines.chain([bound]).collect(),
-        empty: is_empty.then_some("No request was answered in the measured window."),
+        empty: is_empty.then_some("No requests succeeded in the measurement window."),
     };
     Chart {
         x_label: "Percentile".to_owned(),
-        x: Axis::percentiles(most.unwrap_or(0)),
+        x,
         marks: Vec::new(),
         ..over_time(
             result,
@@ -67,7 +67,7 @@ pub fn api_latency(result: &RunResult) -> Chart {
     }
 }
 
-/// The slowest answers of each operation over time, and requests that failed.
+/// The maximum latency of each operation, and failed requests, over time.
 pub fn api_latency_over_time(result: &RunResult) -> Chart {
     let series = &result.series;
     let shown = series.api.iter().take(PAINTS.len());
@@ -83,10 +83,10 @@ pub fn api_latency_over_time(result: &RunResult) -> Chart {
     let layers = layers.map(|((name, line), paint)| layer(Some(&name), paint, Shape::Line(line)));
     let bound = layer(Some(BOUND), Paint::Red, Shape::Dashed(bound));
     let mut panels = vec![Panel {
-        label: "slowest answers".to_owned(),
+        label: "Maximum latency".to_owned(),
         y,
         layers: layers.chain([bound]).collect(),
-        empty: is_empty.then_some("No request was answered, or its moment was not kept."),
+        empty: is_empty.then_some("No successful requests were recorded over time."),
     }];
     let failed: Vec<f64> = (0..series.len())
         .map(|index| {
@@ -97,7 +97,7 @@ pub fn api_latency_over_time(result: &RunResult) -> Chart {
     if failed.iter().any(|failed| *failed > 0.0) {
         panels.push(Panel {
             label: format!(
-                "requests refused or given up, in each {}",
+                "Rejected or timed-out requests per {}",
                 duration(series.bucket_ns)
             ),
             y: Axis::from_zero(Kind::Number, failed.iter().copied()),
@@ -118,19 +118,21 @@ pub fn api_latency_over_time(result: &RunResult) -> Chart {
     )
 }
 
-/// A line from answer to answer, for most buckets have no request; broken where requests failed and none was answered.
+/// The maximum latency per bucket. Most buckets contain no request, so the line skips those and breaks only
+/// where every request failed.
 fn slowest(series: &Series, api: &ApiSeries) -> Points {
     let buckets = api.latency_ns.max.iter().zip(&api.failed).enumerate();
-    let told = buckets.filter(|(_, (slowest, failed))| slowest.is_some() || **failed > 0);
-    told.map(|(index, (slowest, _))| {
-        let (from, to) = series.span_of(index);
-        let middle = (from as f64 + to as f64) / 2.0;
-        (middle, slowest.map(|ns| ns as f64))
-    })
-    .collect()
+    let active = buckets.filter(|(_, (slowest, failed))| slowest.is_some() || **failed > 0);
+    active
+        .map(|(index, (slowest, _))| {
+            let (from, to) = series.span_of(index);
+            let middle = (from as f64 + to as f64) / 2.0;
+            (middle, slowest.map(|ns| ns as f64))
+        })
+        .collect()
 }
 
-/// The bound of ADR-50 as a line.
+/// The ADR-50 limit as a horizontal line.
 fn bound_until(end: f64) -> Points {
     [0.0, end].map(|at| (at, Some(BOUND_NS as f64))).into()
 }
@@ -139,18 +141,22 @@ fn name_of(operation: &str) -> String {
     shortened(&printable(operation), 20).into_owned()
 }
 
-/// The slowest answer, or what became of requests that got none.
+/// Summarises failed requests if there are any, and otherwise the slowest response.
 fn subtitle(result: &RunResult) -> String {
     let slowest = result.api_latency_ns.iter();
     let slowest = slowest.max_by_key(|(_, latency)| latency.max);
     let mut calls = result.api_calls.iter();
-    let trouble = calls.find(|(_, calls)| calls.unanswered > 0 || !calls.refused.is_empty());
-    match (slowest, trouble) {
+    let failing = calls.find(|(_, calls)| calls.unanswered > 0 || !calls.refused.is_empty());
+    match (slowest, failing) {
         (_, Some((operation, calls))) => format!("{}: {}", name_of(operation), fates(calls)),
         (Some((operation, latency)), None) => {
-            format!("slowest: {}, {}", name_of(operation), duration(latency.max))
+            format!(
+                "Slowest request: {}, {}",
+                name_of(operation),
+                duration(latency.max)
+            )
         }
-        (None, None) => "nothing was measured".to_owned(),
+        (None, None) => "No requests were measured".to_owned(),
     }
 }
 

@@ -64,7 +64,7 @@ impl Chart {
                         (from, top),
                         (frame.x(until).max(from), bottom),
                         mark.paint,
-                        0.11,
+                        0.08,
                     )?;
                     canvas.rectangle((from, top), (from + 1.0, bottom), mark.paint, 0.5)?;
                 }
@@ -139,7 +139,7 @@ fn draw_legend_entry<DB: DrawingBackend>(
     canvas.text(&entry.text, (from + SWATCH, y), LEGEND_FONT, Align::Left)?;
     match shape {
         Shape::Line(_) | Shape::Intervals(_) => canvas.line(&[(from, y), (to, y)], *paint, 2.5),
-        Shape::Wide(_) => canvas.line(&[(from, y), (to, y)], *paint, 4.5),
+        Shape::Wide(_) => canvas.line(&[(from, y), (to, y)], *paint, 3.25),
         Shape::Dashed(_) => canvas.dashes(&[(from - 3.0, y), (to, y)], *paint, 2.0),
         Shape::Area(_) | Shape::Band(_) | Shape::Bars(_) | Shape::Cells(_) => {
             canvas.rectangle((from, y - 5.0), (to, y + 5.0), *paint, opacity(shape))
@@ -167,7 +167,7 @@ fn draw_layer<DB: DrawingBackend>(
     match &layer.shape {
         Shape::Line(points) | Shape::Wide(points) => {
             let wide = matches!(layer.shape, Shape::Wide(_));
-            let width = if wide { 4.5 } else { 1.75 };
+            let width = if wide { 3.25 } else { 1.75 };
             for run in segments(frame, points) {
                 match run[..] {
                     [only] => canvas.dot(only, width * 1.5, layer.paint)?,
@@ -177,7 +177,7 @@ fn draw_layer<DB: DrawingBackend>(
         }
         Shape::Dashed(points) => {
             for run in segments(frame, points) {
-                canvas.dashes(&run, layer.paint, 1.5)?;
+                canvas.dashes(&run, layer.paint, 1.75)?;
             }
         }
         Shape::Area(points) => {

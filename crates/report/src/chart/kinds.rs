@@ -1,157 +1,233 @@
-//! The charts, one function each.
+//! The standard charts of a run.
 
 use super::axis::{Axis, Kind, nines_of};
 use super::canvas::Paint;
 use super::lines::{Points, bars, levels, nines_curve, rates};
-use super::{Chart, Layer, Panel, Shape, marks};
+use super::{Chart, Layer, Panel, Shape, marks, offered};
 use crate::text::{
     byte_rate, count, duration, percent, printable, short, shortened, shortened_front,
 };
 use crate::{RunResult, World};
+use tidegate_observe::measure::LatencySeries;
 
-/// Messages per second over time: sent, and acknowledged.
+/// Offered, sent and acknowledged messages per second over time.
 pub fn throughput(result: &RunResult) -> Chart {
     let acknowledged = rates(&result.series, &result.series.acknowledged);
     let published = rates(&result.series, &result.series.published);
-    let y = Axis::from_zero(Kind::Number, values(&[&acknowledged, &published]));
+    let offered = offered::line(result);
+    let (y, peak) = rate_axis(
+        &[&acknowledged, &published],
+        offered.as_ref().map(|(_, line)| line),
+    );
     let throughput = &result.throughput;
     let subtitle = format!(
-        "{} messages/s acknowledged, {}, on the mean from {} to {}",
+        "Mean {} msg/s acknowledged ({}) over a measurement window of {}",
         short(throughput.messages_per_second),
         byte_rate(throughput.bytes_per_second),
-        duration(result.window.from_ns),
-        duration(result.window.until_ns),
+        duration(result.window.until_ns.saturating_sub(result.window.from_ns)),
     );
-    let nothing = result.totals.published == 0;
+    let mut layers = vec![
+        layer(Some("sent"), Paint::Sky, Shape::Line(published)),
+        layer(Some("acknowledged"), Paint::Blue, Shape::Line(acknowledged)),
+    ];
+    layers.extend(
+        offered.map(|(label, line)| layer(Some(label), Paint::Orange, Shape::Dashed(line))),
+    );
+    layers.extend(peak);
     let panel = Panel {
-        label: "messages per second".to_owned(),
+        label: "Messages per second".to_owned(),
         y,
-        layers: vec![
-            layer(None, Paint::Blue, Shape::Area(acknowledged.clone())),
-            layer(Some("sent"), Paint::Grey, Shape::Dashed(published)),
-            layer(Some("acknowledged"), Paint::Blue, Shape::Line(acknowledged)),
-        ],
-        empty: nothing.then_some("No message was sent."),
+        layers,
+        empty: (result.totals.published == 0).then_some("No messages were sent."),
     };
     over_time(result, "throughput", "Throughput", subtitle, vec![panel])
 }
 
-/// Ack latency by percentile, from send and from the intended start.
-pub fn latency_curve(result: &RunResult) -> Chart {
-    let service = &result.ack_latency_ns;
-    let measured = service.count;
-    let curve = |distribution: &tidegate_observe::measure::Distribution| {
-        let histogram = distribution.histogram().ok();
-        histogram.map_or_else(Vec::new, |histogram| nines_curve(&histogram))
-    };
-    let service_curve = curve(service);
-    let response_curve = curve(&result.response_time_ns);
-    let y = Axis::durations(values(&[&service_curve, &response_curve]));
-    let last = (measured.max(1) as f64).log10();
-    let known = [
-        (0.5, service.p50, "p50"),
-        (0.9, service.p90, "p90"),
-        (0.99, service.p99, "p99"),
-        (0.999, service.p999, "p99.9"),
-    ];
-    let points = known
+/// The axis of a throughput chart. The catch-up burst after an outage can dwarf the offered rate and flatten
+/// the rest of the chart, so such a spike is clipped and labelled with its value instead.
+pub(super) fn rate_axis(lines: &[&Points], offered: Option<&Points>) -> (Axis, Option<Layer>) {
+    let offered = values(offered.as_slice()).fold(0.0, f64::max);
+    let points = lines
         .iter()
-        .filter(|(quantile, ..)| nines_of(*quantile) <= last)
+        .copied()
+        .flatten()
+        .filter_map(|(x, rate)| Some((*x, (*rate)?)));
+    let (at, peak) = points
+        .max_by(|one, other| one.1.total_cmp(&other.1))
+        .unwrap_or_default();
+    let limit = offered * 2.5;
+    let is_brief = values(lines).filter(|rate| *rate > limit).count() * 10 < values(lines).count();
+    if offered > 0.0 && peak > limit * 2.0 && is_brief {
+        let label = vec![(at, peak, format!("peak {} (off scale)", short(peak)))];
+        let axis = Axis::from_zero(Kind::Number, [limit].into_iter());
+        return (axis, Some(layer(None, Paint::Ink, Shape::Points(label))));
+    }
+    (
+        Axis::from_zero(Kind::Number, [peak, offered].into_iter()),
+        None,
+    )
+}
+
+/// One of the two ways to measure a message's latency.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Latency {
+    Ack,
+    Response,
+}
+
+impl Latency {
+    /// The primary and secondary measure. For open loops response time leads, because it includes the time
+    /// that a message was queued before it was sent.
+    pub(super) const fn ranked(open_loop: bool) -> [Self; 2] {
+        if open_loop {
+            [Self::Response, Self::Ack]
+        } else {
+            [Self::Ack, Self::Response]
+        }
+    }
+
+    pub(super) const fn title(self) -> &'static str {
+        match self {
+            Self::Ack => "Ack latency",
+            Self::Response => "Response time",
+        }
+    }
+
+    const fn legend(self) -> &'static str {
+        match self {
+            Self::Ack => "ack latency (from actual send)",
+            Self::Response => "response time (from scheduled send)",
+        }
+    }
+
+    pub(super) const fn series(self, result: &RunResult) -> &LatencySeries {
+        match self {
+            Self::Ack => &result.series.ack_latency_ns,
+            Self::Response => &result.series.response_time_ns,
+        }
+    }
+
+    fn curve(self, result: &RunResult) -> Points {
+        let histogram = match self {
+            Self::Ack => result.ack_latency_ns.histogram(),
+            Self::Response => result.response_time_ns.histogram(),
+        };
+        histogram
+            .map(|histogram| nines_curve(&histogram))
+            .unwrap_or_default()
+    }
+}
+
+/// Ack latency and response time by percentile. The annotations refer to [`RunResult::latency`].
+pub fn latency_curve(result: &RunResult) -> Chart {
+    let [primary, secondary] = Latency::ranked(result.is_open_loop());
+    let (primary_curve, secondary_curve) = (primary.curve(result), secondary.curve(result));
+    let latency = result.latency();
+    let percentiles = [
+        (0.5, latency.p50, "p50"),
+        (0.9, latency.p90, "p90"),
+        (0.99, latency.p99, "p99"),
+        (0.999, latency.p999, "p99.9"),
+    ];
+    let points = percentiles
+        .iter()
+        .filter(|(quantile, ..)| nines_of(*quantile) <= (latency.count as f64).log10())
         .map(|(quantile, value, name)| {
-            let text = format!("{name} {}", duration(*value));
+            let text = format!("{name}: {}", duration(*value));
             (nines_of(*quantile), *value as f64, text)
         });
-    let layers = vec![
-        layer(
-            Some("from the intended start"),
-            Paint::Orange,
-            Shape::Wide(response_curve),
-        ),
-        layer(Some("from send"), Paint::Blue, Shape::Line(service_curve)),
-        layer(None, Paint::Blue, Shape::Points(points.collect())),
-    ];
     let panel = Panel {
-        label: "ack latency".to_owned(),
-        y,
-        layers,
-        empty: (measured == 0).then_some("No message was acknowledged in the measured window."),
+        label: "Latency".to_owned(),
+        y: Axis::durations(values(&[&primary_curve, &secondary_curve])),
+        layers: vec![
+            layer(
+                Some(primary.legend()),
+                Paint::Blue,
+                Shape::Wide(primary_curve),
+            ),
+            layer(
+                Some(secondary.legend()),
+                Paint::Orange,
+                Shape::Dashed(secondary_curve),
+            ),
+            layer(None, Paint::Blue, Shape::Points(points.collect())),
+        ],
+        empty: (latency.count == 0)
+            .then_some("No messages were acknowledged in the measurement window."),
     };
-    let subtitle = if measured == 0 {
-        "nothing was measured".to_owned()
+    let subtitle = if latency.count == 0 {
+        String::new()
     } else {
         format!(
-            "{} from send: half within {}, 99 % within {}, slowest {}",
-            plural(measured, "message"),
-            duration(service.p50),
-            duration(service.p99),
-            duration(service.max)
+            "p50 {}, p99 {}, max {} over {}",
+            duration(latency.p50),
+            duration(latency.p99),
+            duration(latency.max),
+            plural(latency.count, "message")
         )
     };
     Chart {
         x_label: "Percentile".to_owned(),
-        x: Axis::percentiles(measured),
+        x: Axis::percentiles(latency.count),
         marks: Vec::new(),
-        ..over_time(result, "latency", "Ack latency", subtitle, vec![panel])
+        ..over_time(result, "latency", primary.title(), subtitle, vec![panel])
     }
 }
 
-/// Percentiles of the ack latency over time.
+/// Latency percentiles over time: response time for open loops, otherwise ack latency.
 pub fn latency_over_time(result: &RunResult) -> Chart {
-    let latency = &result.series.ack_latency_ns;
-    let columns = [
-        ("p50", Paint::Sky, &latency.p50),
-        ("p90", Paint::Blue, &latency.p90),
-        ("p99", Paint::Orange, &latency.p99),
-        ("slowest", Paint::Red, &latency.max),
+    let [primary, secondary] = Latency::ranked(has_response_series(result));
+    let line =
+        |column: &[Option<u64>]| levels(&result.series, column, |value| value.map(|ns| ns as f64));
+    let latency = primary.series(result);
+    // Higher percentiles are drawn first, so that the lower ones stay visible where they coincide.
+    let lines = [
+        ("max", Paint::Red, line(&latency.max)),
+        ("p99", Paint::Orange, line(&latency.p99)),
+        ("p90", Paint::Blue, line(&latency.p90)),
+        ("p50", Paint::Sky, line(&latency.p50)),
     ];
-    let lines = columns.map(|(name, paint, column)| {
-        let line = levels(&result.series, column, |value| value.map(|ns| ns as f64));
-        (name, paint, line)
-    });
-    let response = response_beside(result);
-    let drawn = lines.iter().map(|(_, _, line)| line).chain(&response);
-    let y = Axis::durations(values(&drawn.collect::<Vec<_>>()));
-    let empty = lines
-        .iter()
-        .all(|(_, _, line)| values(&[line]).next().is_none());
-    // The slowest lie lowest, so that the others stay visible where they meet.
-    let layers = lines.into_iter().rev();
-    let layers = layers.map(|(name, paint, line)| layer(Some(name), paint, Shape::Line(line)));
-    let response = response.map(|line| {
-        let name = Some("p99 from the intended start");
-        layer(name, Paint::Green, Shape::Dashed(line))
+    let other = latencies_diverge(result).then(|| line(&secondary.series(result).p99));
+    let drawn: Vec<_> = lines.iter().map(|(.., line)| line).chain(&other).collect();
+    let y = Axis::durations(values(&drawn));
+    let empty = values(&drawn).next().is_none();
+    let layers = lines.map(|(name, paint, line)| layer(Some(name), paint, Shape::Line(line)));
+    let other = other.map(|line| {
+        let name = format!("{} p99", secondary.title().to_lowercase());
+        layer(Some(&name), Paint::Green, Shape::Dashed(line))
     });
     let panel = Panel {
-        label: "ack latency from send, by the moment of the ack".to_owned(),
+        label: primary.title().to_owned(),
         y,
-        layers: response.into_iter().chain(layers).collect(),
-        empty: empty.then_some("No message was acknowledged."),
+        layers: layers.into_iter().chain(other).collect(),
+        empty: empty.then_some("No messages were acknowledged."),
     };
     let subtitle = format!(
-        "{} of {} sent were acknowledged; over the whole run, warm-up included",
+        "{} of {} acknowledged, including warm-up; plotted at the time of the ack",
         count(result.totals.acknowledged),
-        plural(result.totals.published, "message"),
+        plural(
+            result.totals.offered.max(result.totals.published),
+            "offered message"
+        ),
     );
-    over_time(
-        result,
-        "latency-over-time",
-        "Ack latency over time",
-        subtitle,
-        vec![panel],
-    )
+    let title = format!("{} over time", primary.title());
+    over_time(result, "latency-over-time", &title, subtitle, vec![panel])
 }
 
-/// The slow end of response times, where waits before the send make them longer than ack latencies.
-fn response_beside(result: &RunResult) -> Option<Points> {
+/// Whether the run is open-loop and its result has response times per bucket.
+pub(super) fn has_response_series(result: &RunResult) -> bool {
+    result.is_open_loop() && !result.series.response_time_ns.p99.is_empty()
+}
+
+/// Whether queueing ever put the response time p99 more than 10 % above the ack latency p99.
+fn latencies_diverge(result: &RunResult) -> bool {
     let series = &result.series;
     let (response, latency) = (&series.response_time_ns.p99, &series.ack_latency_ns.p99);
-    let pairs = response.iter().flatten().zip(latency.iter().flatten());
-    let mut longer = pairs.filter(|(response, latency)| **response / 11 > **latency / 10);
-    longer.next()?;
-    Some(levels(series, response, |value| value.map(|ns| ns as f64)))
+    let mut pairs = response.iter().flatten().zip(latency.iter().flatten());
+    pairs.any(|(response, latency)| response / 11 > latency / 10)
 }
 
-/// The part of messages that gaps reported missing, over time, and errors.
+/// Gap rate and errors over time.
 pub fn gaps(result: &RunResult) -> Chart {
     let series = &result.series;
     let rates: Vec<f64> = (0..series.len())
@@ -167,17 +243,16 @@ pub fn gaps(result: &RunResult) -> Chart {
         .collect();
     let totals = &result.totals;
     let panel = Panel {
-        label: "missing, of the messages whose fate became known".to_owned(),
+        label: "Missing messages, as a share of those acknowledged or reported missing".to_owned(),
         y: Axis::from_zero(Kind::Percent, rates.iter().copied()),
         layers: vec![layer(None, Paint::Red, Shape::Bars(bars(series, &rates)))],
-        empty: (totals.missing == 0)
-            .then_some("No gap: no publisher was told of a missing message."),
+        empty: (totals.missing == 0).then_some("No gaps were reported to any publisher."),
     };
     let errors: Vec<f64> = series.errors.iter().map(|errors| *errors as f64).collect();
     let mut panels = vec![panel];
     if errors.iter().any(|errors| *errors > 0.0) {
         panels.push(Panel {
-            label: format!("errors seen, in each {}", duration(series.bucket_ns)),
+            label: format!("Errors per {}", duration(series.bucket_ns)),
             y: Axis::from_zero(Kind::Number, errors.iter().copied()),
             layers: vec![layer(
                 None,
@@ -201,7 +276,7 @@ pub fn gaps(result: &RunResult) -> Chart {
     over_time(result, "gaps", "Gap rate", subtitle, panels)
 }
 
-/// Flow, messages in flight, and publishers at a shut gate, over time.
+/// Requested and granted flow, messages in flight and blocked publishers over time.
 pub fn flow(result: &RunResult) -> Chart {
     let series = &result.series;
     let flow = &result.flow;
@@ -216,31 +291,51 @@ pub fn flow(result: &RunResult) -> Chart {
     let in_flight = levels(series, &series.in_flight_mean, |mean| Some(*mean));
     let in_flight_max = levels(series, &series.in_flight_max, |max| Some(*max as f64));
     let blocked = levels(series, &series.blocked_mean, |mean| Some(*mean));
-    let nothing = result.totals.batches.started == 0;
+    let requested = requested_flows(result);
+    let y = Axis::from_zero(
+        Kind::Number,
+        values(&[&mean])
+            .chain(highest)
+            .chain(requested.iter().copied()),
+    );
+    let no_flow = values(&[&mean]).next().is_none();
+    let mut layers = vec![
+        layer(Some("granted, min to max"), Paint::Green, Shape::Band(band)),
+        layer(Some("granted, mean"), Paint::Green, Shape::Line(mean)),
+    ];
+    layers.extend(requested.iter().map(|flow| {
+        let line = vec![(0.0, Some(*flow)), (series.end_ns as f64, Some(*flow))];
+        layer(
+            Some(&format!("requested {flow}")),
+            Paint::Orange,
+            Shape::Dashed(line),
+        )
+    }));
     let mut panels = vec![
         Panel {
-            label: "flow: an ack every so many messages".to_owned(),
-            y: Axis::from_zero(Kind::Number, values(&[&mean]).chain(highest)),
-            layers: vec![
-                layer(Some("lowest to highest"), Paint::Green, Shape::Band(band)),
-                layer(Some("mean over batches"), Paint::Green, Shape::Line(mean)),
-            ],
-            empty: nothing.then_some("No batch was begun."),
+            label: "Flow (messages per ack)".to_owned(),
+            y,
+            layers,
+            empty: no_flow.then_some("No flow was granted: no fast-ingest batch was accepted."),
         },
         Panel {
-            label: "messages in flight".to_owned(),
+            label: "Messages in flight".to_owned(),
             y: Axis::from_zero(Kind::Number, values(&[&in_flight, &in_flight_max])),
             layers: vec![
-                layer(Some("most"), Paint::Sky, Shape::Line(in_flight_max)),
+                layer(Some("max"), Paint::Sky, Shape::Line(in_flight_max)),
                 layer(Some("mean"), Paint::Blue, Shape::Line(in_flight)),
             ],
-            empty: None,
+            empty: series
+                .in_flight_max
+                .iter()
+                .all(|max| *max == 0)
+                .then_some("No messages were in flight."),
         },
     ];
     if values(&[&blocked]).any(|blocked| blocked > 0.0) {
         panels.push(Panel {
-            label: "publishers at a shut gate, on the mean".to_owned(),
-            y: Axis::from_zero(Kind::Number, values(&[&blocked])),
+            label: "Publishers blocked on a full window (mean)".to_owned(),
+            y: Axis::from_zero(Kind::Decimal, values(&[&blocked])),
             layers: vec![
                 layer(None, Paint::Orange, Shape::Area(blocked.clone())),
                 layer(None, Paint::Orange, Shape::Line(blocked)),
@@ -249,10 +344,10 @@ pub fn flow(result: &RunResult) -> Chart {
         });
     }
     let subtitle = if result.stall_time_ns.total == 0 {
-        "no gate was ever shut".to_owned()
+        "No publisher was blocked on a full window".to_owned()
     } else {
         format!(
-            "gates were shut {} of the time that batches were open; longest wait {}",
+            "Publishers were blocked on a full window for {} of their time in batches; longest wait {}",
             percent(result.stall_time_ns.share),
             duration(result.stall_time_ns.waits.max),
         )
@@ -266,11 +361,28 @@ pub fn flow(result: &RunResult) -> Chart {
     )
 }
 
-/// The frame that all charts over time share.
+/// The lowest and highest flow that fast-ingest groups request, without duplicates.
+fn requested_flows(result: &RunResult) -> Vec<f64> {
+    let groups = result.config.publishers.iter();
+    let flows = groups
+        .filter(|group| group.client.is_fast_ingest())
+        .map(|group| group.flow);
+    let mut flows: Vec<f64> = flows
+        .clone()
+        .min()
+        .into_iter()
+        .chain(flows.max())
+        .map(f64::from)
+        .collect();
+    flows.dedup();
+    flows
+}
+
+/// A chart with the run's title, footer, time axis and event marks.
 pub(super) fn over_time(
     result: &RunResult,
     name: &'static str,
-    what: &str,
+    title: &str,
     subtitle: String,
     panels: Vec<Panel>,
 ) -> Chart {
@@ -284,7 +396,7 @@ pub(super) fn over_time(
     Chart {
         name,
         title: format!(
-            "{what}: {}, seed {}, {world}{partial}",
+            "{title}: {}, seed {}, {world}{partial}",
             shortened_front(&file, 56),
             result.seed
         ),
@@ -311,14 +423,65 @@ pub(super) fn layer(label: Option<&str>, paint: Paint, shape: Shape) -> Layer {
     }
 }
 
-fn plural(number: u64, what: &str) -> String {
+fn plural(number: u64, noun: &str) -> String {
     let end = if number == 1 { "" } else { "s" };
-    format!("{} {what}{end}", count(number))
+    format!("{} {noun}{end}", count(number))
 }
 
-/// Every value of these lines.
+/// All y values of `lines`.
 pub(super) fn values<'a>(lines: &'a [&'a Points]) -> impl Iterator<Item = f64> + Clone + 'a {
     lines
         .iter()
         .flat_map(|line| line.iter().filter_map(|(_, value)| *value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_scenario::Arrival;
+
+    #[test]
+    fn response_time_leads_only_for_open_loops() {
+        let mut result = crate::synthetic::trouble();
+        result.ack_latency_ns.p99 = 8_000_000;
+        result.response_time_ns.p99 = 9_000_000_000;
+        for (arrival, title, p99) in [
+            (Arrival::Closed, "Ack latency", "p99 8 ms"),
+            (Arrival::Constant, "Response time", "p99 9 s"),
+        ] {
+            for group in &mut result.config.publishers {
+                group.arrival = arrival;
+            }
+            let curve = latency_curve(&result);
+            assert!(curve.title.starts_with(title) && curve.subtitle.contains(p99));
+            assert!(latency_over_time(&result).title.starts_with(title));
+        }
+    }
+
+    #[test]
+    fn only_a_brief_spike_far_above_the_offered_rate_is_clipped() {
+        let line = |spike: u32| -> Points {
+            (0..100)
+                .map(|x| (f64::from(x), Some(if x < spike { 5_000.0 } else { 100.0 })))
+                .collect()
+        };
+        let steady = line(0);
+        for (spike, offered, clipped) in [
+            (2, Some(&steady), true),
+            (30, Some(&steady), false),
+            (2, None, false),
+        ] {
+            let (axis, label) = rate_axis(&[&line(spike)], offered);
+            assert_eq!((axis.high < 5_000.0, label.is_some()), (clipped, clipped));
+        }
+    }
+
+    #[test]
+    fn the_flow_axis_includes_the_requested_flow() {
+        let mut result = crate::synthetic::trouble();
+        result.config.publishers[0].flow = 5_000;
+        let chart = flow(&result);
+        assert!(chart.panels[0].y.high >= 5_000.0);
+        assert!(chart.svg().unwrap().contains("requested 5000"));
+    }
 }

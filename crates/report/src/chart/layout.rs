@@ -305,7 +305,8 @@ fn legend(panel: &Panel, title_right: f64, title_y: f64) -> Vec<LegendEntry<'_>>
 
 /// Wraps a subtitle into at most three lines.
 fn wrapped(text: &str) -> Vec<String> {
-    let width = RIGHT - MARGIN;
+    // SVG viewers without Roboto may substitute a wider font.
+    let width = (RIGHT - MARGIN) * 0.92;
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         let is_last = lines.len() == 3;
@@ -313,7 +314,7 @@ fn wrapped(text: &str) -> Vec<String> {
             Some(line)
                 if is_last || width_of(&format!("{line} {word}"), SUBTITLE_FONT) <= width =>
             {
-                line.extend([" ", word])
+                line.extend([" ", word]);
             }
             _ => lines.push(word.to_owned()),
         }

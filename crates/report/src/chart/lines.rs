@@ -1,11 +1,13 @@
-//! From series and histograms to lines and bars.
+//! Converts time series and histograms to lines and bars.
+
+use std::ops::Range;
 
 use tidegate_observe::measure::{LatencyHistogram, Series};
 
 /// Points of a line, broken where a value is missing.
 pub(super) type Points = Vec<(f64, Option<f64>)>;
 
-/// Latency over nines, up to the one slowest message.
+/// Latency by percentile (in nines), up to the maximum.
 pub(super) fn nines_curve(histogram: &LatencyHistogram) -> Points {
     let total = histogram.len();
     if total == 0 {
@@ -20,14 +22,14 @@ pub(super) fn nines_curve(histogram: &LatencyHistogram) -> Points {
         let value = histogram.value_at_quantile(quantile).min(histogram.max());
         points.push((nines, Some(value as f64)));
     }
-    // The slowest message reaches to the end of the axis, and a single one all along it.
+    // Extend the maximum to the end of the axis, so that even a single sample gives a line.
     points.push((last.max(1.0), Some(histogram.max() as f64)));
     points
 }
 
-/// Buckets for rates: from, to, and which. A short last bucket is taken together with the one
-/// before it, since a rate over a moment says nothing.
-fn rate_spans(series: &Series) -> Vec<(u64, u64, std::ops::Range<usize>)> {
+/// The start time, end time and buckets of each rate sample. A short last bucket is merged into the previous
+/// one, because a rate over a very short interval is mostly noise.
+fn rate_spans(series: &Series) -> Vec<(u64, u64, Range<usize>)> {
     let mut spans: Vec<_> = (0..series.len())
         .map(|index| {
             let (from, to) = series.span_of(index);
@@ -43,11 +45,18 @@ fn rate_spans(series: &Series) -> Vec<(u64, u64, std::ops::Range<usize>)> {
     spans
 }
 
-/// A column of counts, per second.
+/// Converts per-bucket counts to a rate per second.
 pub(super) fn rates(series: &Series, column: &[u64]) -> Points {
-    let spans = rate_spans(series).into_iter().map(|(from, to, which)| {
-        // As floats: a file may hold any number, and their sum must not overflow.
-        let sum: f64 = column[which].iter().map(|count| *count as f64).sum();
+    // Sum as floats, because counts from a file could overflow an integer.
+    rates_of(series, |_, _, buckets| {
+        column[buckets].iter().map(|count| *count as f64).sum()
+    })
+}
+
+/// A rate per second, given the count for each start time, end time and range of buckets.
+pub(super) fn rates_of(series: &Series, count: impl Fn(u64, u64, Range<usize>) -> f64) -> Points {
+    let spans = rate_spans(series).into_iter().map(|(from, to, buckets)| {
+        let sum = count(from, to, buckets);
         let seconds = (to - from) as f64 / 1e9;
         let rate = (seconds > 0.0).then(|| sum / seconds);
         (from, to, rate)
@@ -55,7 +64,43 @@ pub(super) fn rates(series: &Series, column: &[u64]) -> Points {
     line(&spans.collect::<Vec<_>>())
 }
 
-/// A column of levels.
+/// A moving average with triangular weights. It removes the zigzag that appears when acks arrive in bursts at
+/// about the bucket interval.
+pub(super) fn moving_average(line: &Points, window: f64) -> Points {
+    let averages = line.iter().map(|(at, _)| {
+        let (mut sum, mut weights) = (0.0, 0.0);
+        for (x, value) in neighbours(line, *at, window) {
+            let weight = window / 2.0 - (x - at).abs();
+            sum += weight * value;
+            weights += weight;
+        }
+        (*at, (weights > 0.0).then(|| sum / weights))
+    });
+    averages.collect()
+}
+
+/// A moving maximum, which smooths a latency line without lowering its spikes or filling its gaps.
+pub(super) fn moving_maximum(line: &Points, window: f64) -> Points {
+    let maximum = |at| {
+        neighbours(line, at, window)
+            .map(|(_, value)| value)
+            .reduce(f64::max)
+    };
+    line.iter()
+        .map(|(at, value)| (*at, value.and_then(|_| maximum(*at))))
+        .collect()
+}
+
+/// The points within a window centred on `at`.
+fn neighbours(line: &Points, at: f64, window: f64) -> impl Iterator<Item = (f64, f64)> {
+    let first = line.partition_point(|(x, _)| *x < at - window / 2.0);
+    line[first..]
+        .iter()
+        .take_while(move |(x, _)| *x <= at + window / 2.0)
+        .filter_map(|(x, value)| Some((*x, (*value)?)))
+}
+
+/// A line through per-bucket gauge values.
 pub(super) fn levels<T, V: Copy>(
     series: &Series,
     column: &[T],
@@ -83,7 +128,7 @@ fn line<V: Copy>(spans: &[(u64, u64, Option<V>)]) -> Vec<(f64, Option<V>)> {
     points
 }
 
-/// A bar for each bucket that has something.
+/// One bar for each non-zero bucket.
 pub(super) fn bars(series: &Series, column: &[f64]) -> Vec<(f64, f64, f64)> {
     let bars = column
         .iter()
@@ -114,6 +159,23 @@ mod tests {
             .map(|(_, rate)| rate.unwrap().round())
             .collect();
         assert_eq!(rates, [10.0, 10.0, 15.0, 15.0]);
+    }
+
+    #[test]
+    fn smoothing_removes_a_zigzag_and_keeps_the_mean_or_the_peak() {
+        let zigzag: Points = (0..20)
+            .map(|x| (f64::from(x), Some(f64::from(x % 2) * 200.0)))
+            .collect();
+        assert!(
+            moving_average(&zigzag, 8.0)[4..16]
+                .iter()
+                .all(|point| point.1 == Some(100.0))
+        );
+        assert!(
+            moving_maximum(&zigzag, 2.0)
+                .iter()
+                .all(|point| point.1 == Some(200.0))
+        );
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What happened when: warm-up, faults, leader changes and stalls, as marks on the time axis.
+//! Event marks on the time axis: warm-up, faults, leader changes and stalls.
 
 use super::Mark;
 use super::canvas::Paint;
@@ -7,15 +7,15 @@ use crate::at_work::{AtWork, faults_at_work};
 use crate::text::{printable, shortened};
 use tidegate_scenario::{Fault, FaultAction, FrameKind};
 
-/// More moments of one kind than this are drawn as spans.
-const MOMENTS: usize = 24;
+/// Above this many events of one kind, neighbouring events are merged into bands.
+const MAX_INSTANTS: usize = 24;
 
 /// The marks of a run.
 pub(super) fn of(result: &RunResult) -> Vec<Mark> {
     let mut marks = Vec::new();
     let (warm_up, label) = match (result.config.warm_up.known(), &result.window.warm_up) {
         (Some(known), _) => (known.as_nanos(), "warm-up"),
-        (None, Some(found)) => (found.until_ns, "warm-up, found"),
+        (None, Some(found)) => (found.until_ns, "warm-up (detected)"),
         (None, None) => (0, ""),
     };
     if warm_up > 0 {
@@ -26,34 +26,39 @@ pub(super) fn of(result: &RunResult) -> Vec<Mark> {
             paint: Paint::Grey,
         });
     }
-    marks.extend(happenings(result));
+    marks.extend(events(result));
     marks
 }
 
-/// What happened to a run: faults, leader changes and stalls.
-fn happenings(result: &RunResult) -> Vec<Mark> {
+/// The faults, leader changes and stalls of a run.
+fn events(result: &RunResult) -> Vec<Mark> {
     let faults = faults_at_work(result).into_iter();
     let mut marks: Vec<Mark> = faults
         .flat_map(|fault| fault_marks(&fault, result.duration_ns))
         .collect();
     for change in &result.leader_changes {
         let label = match &change.leader {
-            Some(leader) => format!("leader {}", shortened(&printable(leader), 16)),
+            Some(leader) => format!("leader: {}", shortened(&printable(leader), 16)),
             None => "no leader".to_owned(),
         };
-        marks.push(moment(change.at_ns, &label, Paint::Purple));
+        marks.push(instant(change.at_ns, &label, Paint::Purple));
     }
     let stalls: Vec<u64> = result.stalls.iter().map(|stall| stall.at_ns).collect();
-    marks.extend(moments(&stalls, "stall", Paint::Orange, result.duration_ns));
+    marks.extend(instants(
+        &stalls,
+        "stall",
+        Paint::Orange,
+        result.duration_ns,
+    ));
     marks
 }
 
-/// The marks of several runs on one axis that ends at `end`: once where the same happened to all of them, else in the
-/// colour of the run that it happened to.
+/// The marks of several runs on a shared axis that ends at `end`. An event common to all runs is marked once;
+/// any other event takes the colour of its run.
 pub(super) fn of_several(runs: &[(&RunResult, Paint)], end: u64) -> Vec<Mark> {
-    // So close together nobody can tell them apart.
+    // Events within 1 % of the axis look simultaneous.
     let near = end as f64 / 100.0;
-    let mut each: Vec<Vec<Mark>> = runs.iter().map(|(run, _)| happenings(run)).collect();
+    let mut each: Vec<Vec<Mark>> = runs.iter().map(|(run, _)| events(run)).collect();
     let mut marks = Vec::new();
     if let Some((first, others)) = each.split_first_mut() {
         first.retain(|mark| {
@@ -79,7 +84,7 @@ pub(super) fn of_several(runs: &[(&RunResult, Paint)], end: u64) -> Vec<Mark> {
     marks
 }
 
-/// Whether two marks say the same of the same time.
+/// Whether two marks have the same label and nearly the same times.
 fn is_alike(one: &Mark, other: &Mark, near: f64) -> bool {
     let is_near = |one: f64, other: f64| (one - other).abs() <= near;
     let ends = match (one.until, other.until) {
@@ -98,35 +103,35 @@ fn fault_marks(fault: &AtWork<'_>, end: u64) -> Vec<Mark> {
         label: name.clone(),
         paint: Paint::Red,
     });
-    // A rolling restart has its name from its band.
+    // A rolling restart is labelled once, on its band.
     let name = if fault.fault.action == FaultAction::RollingRestart {
         ""
     } else {
         &name
     };
-    let moments = moments(fault.moments, name, Paint::Red, end);
-    band.into_iter().chain(moments).collect()
+    let instants = instants(fault.moments, name, Paint::Red, end);
+    band.into_iter().chain(instants).collect()
 }
 
-/// A mark for each moment, or for each stretch of moments close together if there are many.
-fn moments(at: &[u64], label: &str, paint: Paint, end: u64) -> Vec<Mark> {
-    if at.len() <= MOMENTS {
-        return at.iter().map(|at| moment(*at, label, paint)).collect();
+/// One mark per timestamp, or one per cluster of timestamps if there are many.
+fn instants(at: &[u64], label: &str, paint: Paint, end: u64) -> Vec<Mark> {
+    if at.len() <= MAX_INSTANTS {
+        return at.iter().map(|at| instant(*at, label, paint)).collect();
     }
     let near = end / 50;
     let mut sorted = at.to_vec();
     sorted.sort_unstable();
-    let stretches = sorted.chunk_by(|one, next| next - one <= near);
-    let spans = stretches.map(|stretch| Mark {
-        from: stretch[0] as f64,
-        until: Some(stretch[stretch.len() - 1] as f64),
+    let clusters = sorted.chunk_by(|one, next| next - one <= near);
+    let spans = clusters.map(|cluster| Mark {
+        from: cluster[0] as f64,
+        until: Some(cluster[cluster.len() - 1] as f64),
         label: label.to_owned(),
         paint,
     });
     spans.collect()
 }
 
-fn moment(at: u64, label: &str, paint: Paint) -> Mark {
+fn instant(at: u64, label: &str, paint: Paint) -> Mark {
     Mark {
         from: at as f64,
         until: None,
@@ -135,7 +140,7 @@ fn moment(at: u64, label: &str, paint: Paint) -> Mark {
     }
 }
 
-/// A fault in two or three words.
+/// A short label for a fault.
 pub(crate) fn name_of(fault: &Fault) -> String {
     let action = match fault.action {
         FaultAction::Drop => "drop",
@@ -179,16 +184,16 @@ mod tests {
 
     #[test]
     fn many_moments_become_few_spans() {
-        let few = moments(&[5, 1], "drop", Paint::Red, 100);
+        let few = instants(&[5, 1], "drop", Paint::Red, 100);
         assert_eq!(few.len(), 2);
         let early: Vec<u64> = (0..40).collect();
         let late: Vec<u64> = (500..540).collect();
-        let many = moments(&[early, late].concat(), "drop", Paint::Red, 1_000);
+        let many = instants(&[early, late].concat(), "drop", Paint::Red, 1_000);
         let spans: Vec<_> = many.iter().map(|mark| (mark.from, mark.until)).collect();
         assert_eq!(spans, [(0.0, Some(39.0)), (500.0, Some(539.0))]);
     }
 
-    /// A run of 10 s whose leader changed at these moments.
+    /// A 10 s run with leader changes at the given times.
     fn with_leaders(at_ms: &[u64]) -> RunResult {
         let mut record = empty_record();
         record.summary.duration_ns = 10_000_000_000;
@@ -205,13 +210,13 @@ mod tests {
         let (one, other) = (with_leaders(&[1_000, 5_000]), with_leaders(&[1_050, 7_000]));
         let sides = [(&one, Paint::Blue), (&other, Paint::Orange)];
         let marks = of_several(&sides, 10_000_000_000);
-        let told: Vec<_> = marks.iter().map(|mark| (mark.from, mark.paint)).collect();
+        let drawn: Vec<_> = marks.iter().map(|mark| (mark.from, mark.paint)).collect();
         let expected = [
             (1e9, Paint::Purple),
             (5e9, Paint::Blue),
             (7e9, Paint::Orange),
         ];
-        assert_eq!(told, expected);
+        assert_eq!(drawn, expected);
         assert!(of_several(&[], 1).is_empty());
     }
 }

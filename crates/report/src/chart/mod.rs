@@ -13,6 +13,7 @@ mod kinds;
 mod layout;
 mod lines;
 mod marks;
+mod offered;
 mod output;
 mod overlay;
 mod plot;

@@ -1,10 +1,10 @@
-//! Charts that lay several sides of runs over one another, each in a colour of its own.
+//! Comparison charts, which overlay the runs of several sides in one colour per side.
 
-use super::axis::{Axis, Kind};
+use super::axis::Axis;
 use super::canvas::Paint;
-use super::kinds::{layer, values};
-use super::lines::{Points, levels, nines_curve, rates};
-use super::{Chart, Panel, Shape, marks};
+use super::kinds::{Latency, has_response_series, layer, rate_axis};
+use super::lines::{Points, levels, moving_average, moving_maximum, nines_curve, rates};
+use super::{Chart, Panel, Shape, marks, offered};
 use crate::text::{duration, printable, shortened_front};
 use crate::{RunResult, Side};
 
@@ -17,80 +17,115 @@ const PAINTS: [Paint; 6] = [
     Paint::Red,
     Paint::Sky,
 ];
-/// Most sides that a chart tells apart.
+/// The maximum number of sides in one chart.
 pub const MOST_SIDES: usize = PAINTS.len();
-/// Runs of a side that are drawn over time.
-const RUNS: usize = 8;
+/// The maximum number of runs per side in a time chart.
+const MAX_RUNS: usize = 8;
+/// Width of the smoothing window, in buckets.
+const SMOOTHED_BUCKETS: u64 = 10;
 
-/// Every chart of these sides, at most [`MOST_SIDES`].
+/// All comparison charts, for up to [`MOST_SIDES`] sides.
 pub fn overlays(sides: &[&Side]) -> Vec<Chart> {
     vec![throughput(sides), latency(sides), latency_over_time(sides)]
 }
 
 fn throughput(sides: &[&Side]) -> Chart {
-    let lines = lines(sides, |run| rates(&run.series, &run.series.acknowledged));
-    let y = Axis::from_zero(Kind::Number, of_lines(&lines));
-    let panel = panel("messages acknowledged per second", y, lines);
+    let window = smoothing_window(sides);
+    let lines = lines(sides, |run| {
+        moving_average(&rates(&run.series, &run.series.acknowledged), window as f64)
+    });
+    // The offered rate is drawn only if it is the same for every side.
+    let mut firsts = sides.iter().filter_map(|side| side.runs.first());
+    let offered = firsts
+        .next()
+        .filter(|baseline| firsts.all(|run| offered::is_same(baseline, run)))
+        .and_then(offered::line);
+    let drawn: Vec<_> = lines.iter().map(|(.., line)| line).collect();
+    let (y, peak) = rate_axis(&drawn, offered.as_ref().map(|(_, line)| line));
+    let label = format!("Acknowledged msg/s, {} moving average", duration(window));
+    let mut panel = panel(&label, y, lines);
+    panel.layers.extend(offered.map(|(label, line)| {
+        layer(
+            Some(label),
+            Paint::Grey,
+            Shape::Dashed(moving_average(&line, window as f64)),
+        )
+    }));
+    panel.layers.extend(peak);
     over_time(sides, "compare-throughput", "Throughput", panel)
 }
 
 fn latency_over_time(sides: &[&Side]) -> Chart {
+    let [latency, _] = Latency::ranked(runs(sides).any(has_response_series));
+    let window = smoothing_window(sides) / 2;
     let lines = lines(sides, |run| {
-        let p99 = &run.series.ack_latency_ns.p99;
-        levels(&run.series, p99, |value| value.map(|ns| ns as f64))
+        let p99 = levels(&run.series, &latency.series(run).p99, |value| {
+            value.map(|ns| ns as f64)
+        });
+        moving_maximum(&p99, window as f64)
     });
-    let y = Axis::durations(of_lines(&lines).collect::<Vec<_>>().into_iter());
-    let panel = panel("99 % of the acks of a moment within, from send", y, lines);
-    over_time(
-        sides,
-        "compare-latency-over-time",
-        "Ack latency over time",
-        panel,
-    )
+    let y = Axis::durations(y_values(&lines));
+    let panel = panel(
+        &format!("p99, {} moving maximum", duration(window)),
+        y,
+        lines,
+    );
+    let title = format!("{} over time", latency.title());
+    over_time(sides, "compare-latency-over-time", &title, panel)
 }
 
 fn latency(sides: &[&Side]) -> Chart {
-    let mut most = 1;
-    let mut drawn = Vec::new();
+    let [latency, _] = Latency::ranked(runs(sides).any(RunResult::is_open_loop));
+    let mut samples = 0;
+    let mut lines = Vec::new();
     for (side, paint) in sides.iter().zip(PAINTS) {
-        let histogram = side.latencies(false);
-        most = most.max(histogram.len());
-        let name = name(side, sides.len());
-        drawn.push((Some(name), paint, nines_curve(&histogram)));
+        let histogram = side.latencies(latency == Latency::Response);
+        samples = samples.max(histogram.len());
+        lines.push((Some(name(side)), paint, nines_curve(&histogram)));
     }
-    let y = Axis::durations(of_lines(&drawn).collect::<Vec<_>>().into_iter());
-    let panel = panel("ack latency from send", y, drawn);
+    let panel = panel(latency.title(), Axis::durations(y_values(&lines)), lines);
     Chart {
         x_label: "Percentile".to_owned(),
-        x: Axis::percentiles(most),
-        ..frame(sides, "compare-latency", "Ack latency", panel)
+        x: Axis::percentiles(samples),
+        ..frame(sides, "compare-latency", latency.title(), panel)
     }
 }
 
-/// A line with its colour, and its name in the legend where it is the first of its side.
+fn runs<'a>(sides: &[&'a Side]) -> impl Iterator<Item = &'a RunResult> {
+    sides.iter().flat_map(|side| &side.runs)
+}
+
+/// One window for all sides, so that runs with different bucket sizes look equally smooth.
+fn smoothing_window(sides: &[&Side]) -> u64 {
+    let bucket = runs(sides).map(|run| run.series.bucket_ns).max();
+    bucket.unwrap_or(0).saturating_mul(SMOOTHED_BUCKETS)
+}
+
+/// A legend entry (for the first run of a side only), a colour and a line.
 type Line = (Option<String>, Paint, Points);
 
-/// A line for each run, named once for each side.
+/// One line per run, with one legend entry per side.
 fn lines(sides: &[&Side], line: impl Fn(&RunResult) -> Points) -> Vec<Line> {
     let mut lines = Vec::new();
     for (side, paint) in sides.iter().zip(PAINTS) {
-        for (index, run) in side.runs.iter().take(RUNS).enumerate() {
-            let name = (index == 0).then(|| name(side, sides.len()));
+        for (index, run) in side.runs.iter().take(MAX_RUNS).enumerate() {
+            let name = (index == 0).then(|| name(side));
             lines.push((name, paint, line(run)));
         }
     }
     lines
 }
 
-fn of_lines(lines: &[Line]) -> impl Iterator<Item = f64> + '_ {
+fn y_values(lines: &[Line]) -> impl Iterator<Item = f64> + Clone {
     lines
         .iter()
-        .flat_map(|(_, _, points)| values(std::slice::from_ref(&points)).collect::<Vec<_>>())
+        .flat_map(|(.., points)| points)
+        .filter_map(|(_, value)| *value)
 }
 
-fn panel(unit: &str, y: Axis, lines: Vec<Line>) -> Panel {
-    let nothing = lines.iter().all(|(_, _, points)| points.is_empty());
-    // The baseline is wide, so that it shows where another lies on it.
+fn panel(label: &str, y: Axis, lines: Vec<Line>) -> Panel {
+    let is_empty = y_values(&lines).next().is_none();
+    // The baseline is thicker, so that it stays visible under another line.
     let shape = |paint, points| {
         if paint == PAINTS[0] {
             Shape::Wide(points)
@@ -102,48 +137,45 @@ fn panel(unit: &str, y: Axis, lines: Vec<Line>) -> Panel {
         .into_iter()
         .map(|(label, paint, points)| layer(label.as_deref(), paint, shape(paint, points)));
     Panel {
-        label: unit.to_owned(),
+        label: label.to_owned(),
         y,
         layers: layers.collect(),
-        empty: nothing.then_some("Nothing was measured, or not kept."),
+        empty: is_empty.then_some("These results contain no data for this chart."),
     }
 }
 
-/// What a legend calls one of so many sides: as long as all of them have room beside the unit, which is that of some
-/// 94 letters, of which each side takes seven for its line and the space around.
-fn name(side: &Side, sides: usize) -> String {
-    let most = (94 / sides.max(1)).saturating_sub(7).min(28);
-    shortened_front(&printable(&side.name), most).into_owned()
+/// The legend entry of a side. Names are usually paths, so the end is kept.
+fn name(side: &Side) -> String {
+    shortened_front(&printable(&side.name), 40).into_owned()
 }
 
-/// A chart over time, with what happened to the sides.
-fn over_time(sides: &[&Side], name: &'static str, what: &str, panel: Panel) -> Chart {
-    let mut chart = frame(sides, name, what, panel);
+/// A time chart with the event marks of all sides.
+fn over_time(sides: &[&Side], name: &'static str, title: &str, panel: Panel) -> Chart {
+    let mut chart = frame(sides, name, title, panel);
     let firsts = sides.iter().zip(PAINTS);
     let firsts = firsts.filter_map(|(side, paint)| Some((side.runs.first()?, paint)));
     chart.marks = marks::of_several(&firsts.collect::<Vec<_>>(), end(sides));
     if !chart.marks.is_empty() && sides.iter().any(|side| side.runs.len() > 1) {
-        let whose = "; faults and leaders are those of the first run of each";
-        chart.subtitle.push_str(whose);
+        let note = "; faults and leader changes are from the first run of each side";
+        chart.subtitle.push_str(note);
     }
     chart
 }
 
-/// When the longest run was over.
+/// The duration of the longest run.
 fn end(sides: &[&Side]) -> u64 {
-    let runs = sides.iter().flat_map(|side| &side.runs);
-    let ends = runs.map(|run| run.series.end_ns.max(run.duration_ns));
+    let ends = runs(sides).map(|run| run.series.end_ns.max(run.duration_ns));
     ends.max().unwrap_or(0)
 }
 
-fn frame(sides: &[&Side], name: &'static str, what: &str, panel: Panel) -> Chart {
+fn frame(sides: &[&Side], name: &'static str, title: &str, panel: Panel) -> Chart {
     let end = end(sides);
     let counts = sides.iter().map(|side| side.runs.len().to_string());
     Chart {
         name,
-        title: format!("{what}, {} sides", sides.len()),
+        title: format!("{title}: comparison"),
         subtitle: format!(
-            "runs of each: {}; the longest took {}",
+            "Runs per side: {}; longest run {}",
             counts.collect::<Vec<_>>().join(", "),
             duration(end)
         ),
@@ -158,7 +190,9 @@ fn frame(sides: &[&Side], name: &'static str, what: &str, panel: Panel) -> Chart
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chart::canvas::{bold, plain, width_of};
+    use crate::chart::axis::Kind;
+    use crate::chart::canvas::width_of;
+    use crate::chart::layout::{AXIS_FONT, LEGEND_FONT, MARGIN, RIGHT, SWATCH};
     use crate::synthetic::trouble;
 
     fn side(name: &str, runs: usize) -> Side {
@@ -175,11 +209,11 @@ mod tests {
         for chart in overlays(&sides) {
             let is_over_time = chart.x.kind == Kind::Time;
             let mut cuts = chart.marks.iter().filter(|mark| mark.label == "link cut");
-            // The same for both: one band, in the colour of faults.
+            // A fault that both sides share is drawn once, in the fault colour.
             assert_eq!(cuts.next().is_some(), is_over_time, "{}", chart.name);
             assert!(cuts.next().is_none());
-            let told = chart.subtitle.contains("first run of each");
-            assert_eq!(told, is_over_time, "{}", chart.subtitle);
+            let noted = chart.subtitle.contains("first run of each");
+            assert_eq!(noted, is_over_time, "{}", chart.subtitle);
         }
     }
 
@@ -187,14 +221,17 @@ mod tests {
     fn the_names_of_any_number_of_sides_have_room_beside_the_unit() {
         let long = side("results/after/steady-rate-of-many-publishers-sim", 1);
         for count in 2..=MOST_SIDES {
-            let legend = width_of(&name(&long, count), plain(12.0, Paint::Ink)) + 44.0;
-            for unit in [
-                "99 % of the acks of a moment within, from send, ms",
-                "messages acknowledged per second",
-            ] {
-                let unit = width_of(unit, bold(12.0, Paint::Muted));
-                // From the left edge of titles to the right one of the plot.
-                assert!(unit + legend * count as f64 <= 908.0, "{count}");
+            for chart in overlays(&vec![&long; count]) {
+                let layout = chart.layout();
+                let frame = &layout.frames[0];
+                assert!(frame.legend.len() >= count);
+                let mut previous = (MARGIN + width_of(&frame.title, AXIS_FONT), frame.title_y);
+                for entry in &frame.legend {
+                    let (x, y) = entry.at;
+                    assert!(x > previous.0 || y > previous.1, "{count}");
+                    previous = (x + SWATCH + width_of(&entry.text, LEGEND_FONT), y);
+                    assert!(previous.0 <= RIGHT && y < frame.area.top, "{count}");
+                }
             }
         }
     }

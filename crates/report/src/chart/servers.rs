@@ -1,4 +1,4 @@
-//! The chart of the servers of a live run: what they said of themselves over time, a line for each.
+//! The server monitoring chart of a live run, with one line per server.
 
 use super::axis::{Axis, Kind};
 use super::canvas::Paint;
@@ -18,42 +18,34 @@ const PAINTS: [Paint; 6] = [
     Paint::Grey,
 ];
 
-/// CPU, memory, slow consumers and how far replicas are behind, of six servers over time: first those that answered.
-/// A line is broken while its server did not answer; what nobody told of has no panel.
+/// CPU, memory, slow consumers and replica lag over time, for up to six servers. A line has a gap while its
+/// server did not respond. Metrics that no server reported get no plot.
 pub fn servers(result: &RunResult) -> Chart {
     let shown = shown(result);
-    let cpu = panel(
-        &shown,
-        "CPU of the server, in hundredths of a core",
-        |series| points(series, &series.cpu_percent, |cpu| cpu),
-    );
-    let memory = panel(&shown, "resident memory of the server, in MiB", |series| {
+    let cpu = panel(&shown, "CPU (% of one core)", |series| {
+        points(series, &series.cpu_percent, |cpu| cpu)
+    });
+    let memory = panel(&shown, "Resident memory (MiB)", |series| {
         points(series, &series.memory_bytes, |bytes| {
             bytes as f64 / f64::from(1 << 20)
         })
     });
-    let dropped = panel(
-        &shown,
-        "slow consumers that the server has dropped so far",
-        |series| points(series, &series.slow_consumers, |count| count as f64),
-    );
-    let behind = panel(
-        &shown,
-        "append entries that its replica of the stream is behind",
-        |series| points(series, &series.raft_lag, |entries| entries as f64),
-    );
-    let further = [dropped, behind].into_iter();
-    let told = further.filter(|panel| panel.empty.is_none());
-    over_time(
-        result,
-        "servers",
-        "Servers",
-        subtitle(result),
-        [cpu, memory].into_iter().chain(told).collect(),
-    )
+    let dropped = panel(&shown, "Slow consumers (cumulative)", |series| {
+        points(series, &series.slow_consumers, |count| count as f64)
+    });
+    let behind = panel(&shown, "Replica lag (append entries behind)", |series| {
+        points(series, &series.raft_lag, |entries| entries as f64)
+    });
+    let mut panels = vec![cpu, memory, dropped, behind];
+    if panels.iter().all(|panel| panel.empty.is_some()) {
+        panels.truncate(1);
+    } else {
+        panels.retain(|panel| panel.empty.is_none());
+    }
+    over_time(result, "servers", "Servers", subtitle(result), panels)
 }
 
-/// The servers that have lines, in their order.
+/// The servers to draw, with those that responded first.
 fn shown(result: &RunResult) -> Vec<&ServerSeries> {
     let mut shown: Vec<&ServerSeries> = result.servers.iter().collect();
     shown.sort_by_key(|series| !series.answered());
@@ -61,7 +53,7 @@ fn shown(result: &RunResult) -> Vec<&ServerSeries> {
     shown
 }
 
-fn panel(shown: &[&ServerSeries], unit: &str, line: impl Fn(&ServerSeries) -> Points) -> Panel {
+fn panel(shown: &[&ServerSeries], label: &str, line: impl Fn(&ServerSeries) -> Points) -> Panel {
     let lines: Vec<Points> = shown.iter().map(|series| line(series)).collect();
     let y = Axis::from_zero(Kind::Number, values(&lines.iter().collect::<Vec<_>>()));
     let is_empty = lines.iter().flatten().all(|(_, value)| value.is_none());
@@ -71,10 +63,10 @@ fn panel(shown: &[&ServerSeries], unit: &str, line: impl Fn(&ServerSeries) -> Po
         layer(Some(&shortened(&name, 20)), paint, Shape::Line(line))
     });
     Panel {
-        label: unit.to_owned(),
+        label: label.to_owned(),
         y,
         layers: layers.collect(),
-        empty: is_empty.then_some("No server told it."),
+        empty: is_empty.then_some("No server reported monitoring data."),
     }
 }
 
@@ -83,26 +75,26 @@ fn points<T: Copy>(
     column: &[Option<T>],
     value: impl Fn(T) -> f64,
 ) -> Points {
-    let looks = series.at_ns.iter().zip(column);
-    looks
-        .map(|(at, said)| (*at as f64, said.map(&value)))
+    let polls = series.at_ns.iter().zip(column);
+    polls
+        .map(|(at, sample)| (*at as f64, sample.map(&value)))
         .collect()
 }
 
 fn subtitle(result: &RunResult) -> String {
-    let looks = result.servers.iter().map(|series| series.at_ns.len());
+    let polls = result.servers.iter().map(|series| series.at_ns.len());
     let answered = result
         .servers
         .iter()
         .map(|series| series.memory_bytes.iter().flatten().count());
     let text = format!(
-        "as the servers say at their monitoring ports: {} of {} looks were answered",
+        "From the monitoring endpoints; {} of {} polls succeeded",
         answered.sum::<usize>(),
-        looks.sum::<usize>()
+        polls.sum::<usize>()
     );
     match result.servers.len().saturating_sub(PAINTS.len()) {
         0 => text,
-        more => format!("{text}; {more} more servers are in the result"),
+        more => format!("{text}; {more} more servers are in the result file"),
     }
 }
 
@@ -112,45 +104,45 @@ mod tests {
     use crate::empty_record;
     use tidegate_observe::measure::ServerFigures;
 
-    fn server(name: &str, said: ServerFigures) -> ServerSeries {
+    fn server(name: &str, sample: ServerFigures) -> ServerSeries {
         let mut series = ServerSeries::new(name.to_owned(), String::new());
-        series.push(0, said);
+        series.push(0, sample);
         series
     }
 
     #[test]
     fn who_answered_comes_first_and_each_figure_that_was_told_has_a_panel() {
         let silent = ServerFigures::default();
-        let told = ServerFigures {
+        let healthy = ServerFigures {
             memory_bytes: Some(1),
             ..silent
         };
         let behind = ServerFigures {
             slow_consumers: Some(0),
             raft_lag: Some(3),
-            ..told
+            ..healthy
         };
         let mut result = RunResult::new(empty_record());
         let silent = (0..6).map(|number| server(&format!("silent {number}"), silent));
-        result.servers = silent.chain([server("told", told)]).collect();
+        result.servers = silent.chain([server("healthy", healthy)]).collect();
         let names = |chart: &Chart| -> Vec<String> {
             let layers = chart.panels[0].layers.iter();
             layers.filter_map(|layer| layer.label.clone()).collect()
         };
         let chart = servers(&result);
-        assert_eq!(names(&chart)[..2], ["told", "silent 0"]);
+        assert_eq!(names(&chart)[..2], ["healthy", "silent 0"]);
         assert_eq!(names(&chart).len(), 6);
-        assert_eq!(chart.panels.len(), 2);
+        assert_eq!(chart.panels.len(), 1);
         result.servers.push(server("behind", behind));
         let chart = servers(&result);
-        assert_eq!(names(&chart)[..3], ["told", "behind", "silent 0"]);
-        let units: Vec<&str> = chart.panels[2..]
+        assert_eq!(names(&chart)[..3], ["healthy", "behind", "silent 0"]);
+        let labels: Vec<&str> = chart.panels[1..]
             .iter()
             .map(|panel| panel.label.as_str())
             .collect();
         assert!(
-            units[0].starts_with("slow consumers") && units[1].contains("behind"),
-            "{units:?}"
+            labels[0].starts_with("Slow consumers") && labels[1].contains("behind"),
+            "{labels:?}"
         );
     }
 }
