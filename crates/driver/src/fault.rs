@@ -3,7 +3,12 @@
 //! Whoever brings frames from publishers to a server and back asks here: the simulator and the
 //! served model.
 
+mod schedule;
+
+pub use schedule::{ClusterView, Effect, FaultSchedule, Transition};
+
 use tidegate_core::machine::Time;
+use tidegate_core::net::fault::LinkFault;
 use tidegate_core::net::limit::Limit;
 use tidegate_model::event::PublisherId;
 use tidegate_model::server::Server;
@@ -11,7 +16,7 @@ use tidegate_model::server::disturb::{NodeFault, Routes};
 use tidegate_scenario::{Fault, FaultAction, FaultPlace, FrameKind, RouteWay, ServerRole};
 
 /// What happens to one frame.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum FrameAction {
     /// It passes.
     Pass,
@@ -39,7 +44,7 @@ impl FrameAction {
 }
 
 /// A fault that has its time, from `from` until `until`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Timed {
     /// Number of the fault.
     pub fault: u32,
@@ -56,12 +61,17 @@ pub struct Timed {
 impl Timed {
     /// Whether it is about the link of `publisher`, if it is about links.
     pub fn hits(&self, publisher: PublisherId) -> bool {
-        self.publisher.is_none_or(|whose| whose == publisher)
+        self.publisher.is_none_or(|selected| selected == publisher)
+    }
+
+    #[inline]
+    fn cuts(&self, publisher: PublisherId, now: Time) -> bool {
+        self.kind == TimedKind::Cut && self.hits(publisher) && self.from <= now && now < self.until
     }
 }
 
 /// What a fault that has its time does.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum TimedKind {
     /// Frames of the publisher are lost, both ways.
     Cut,
@@ -82,23 +92,34 @@ pub enum TimedKind {
 impl TimedKind {
     /// Whether it is about the links of publishers.
     pub const fn is_of_links(self) -> bool {
-        matches!(
-            self,
-            Self::Cut | Self::Hold | Self::Slow(_) | Self::Limit(_)
-        )
+        self.link_fault().is_some()
+    }
+
+    const fn link_fault(self) -> Option<LinkFault> {
+        match self {
+            Self::Cut => Some(LinkFault::Cut),
+            Self::Hold => Some(LinkFault::Hold),
+            Self::Slow(by) => Some(LinkFault::Slow(by)),
+            Self::Limit(rate) => Some(LinkFault::Limit(rate)),
+            Self::StepDown | Self::Rolling(_) | Self::Server(..) => None,
+        }
     }
 
     /// The server that it befalls at this moment, if it is about one and there is one.
     pub fn pick(self, server: &Server) -> Option<u8> {
+        self.target()?.pick(server)
+    }
+
+    const fn target(self) -> Option<FaultTarget> {
         match self {
-            Self::StepDown => server.leader(),
-            Self::Server(whom, ..) => whom.pick(server),
+            Self::StepDown => Some(FaultTarget::Leader),
+            Self::Server(target, ..) => Some(target),
             Self::Cut | Self::Hold | Self::Slow(_) | Self::Limit(_) | Self::Rolling(_) => None,
         }
     }
 
     fn of(fault: &Fault, until: Time) -> Self {
-        let slower = fault.delay.map_or(Time::ZERO, |span| span.0);
+        let delay = fault.delay.map_or(Time::ZERO, |span| span.0);
         let bits_per_second = fault.bandwidth.map_or(u64::MAX, |rate| rate.0);
         let routes = Routes {
             peer: fault.peer,
@@ -107,7 +128,7 @@ impl TimedKind {
         };
         let (begin, end) = match fault.action {
             FaultAction::Hold => return Self::Hold,
-            FaultAction::Slow => return Self::Slow(slower),
+            FaultAction::Slow => return Self::Slow(delay),
             FaultAction::Limit => return Self::Limit(bits_per_second),
             FaultAction::StepDown => return Self::StepDown,
             FaultAction::RollingRestart => {
@@ -120,8 +141,8 @@ impl TimedKind {
             FaultAction::Freeze => (NodeFault::Freeze(until), None),
             FaultAction::HoldDisk => (NodeFault::HoldDisk(until), None),
             FaultAction::SlowDisk => (
-                NodeFault::SlowDisk(slower),
-                Some(NodeFault::QuickenDisk(slower)),
+                NodeFault::SlowDisk(delay),
+                Some(NodeFault::QuickenDisk(delay)),
             ),
             FaultAction::CutRoutes => (
                 NodeFault::CutRoutes(routes),
@@ -129,8 +150,8 @@ impl TimedKind {
             ),
             FaultAction::HoldRoutes => (NodeFault::HoldRoutes(routes, until), None),
             FaultAction::SlowRoutes => (
-                NodeFault::SlowRoutes(routes, slower),
-                Some(NodeFault::QuickenRoutes(routes, slower)),
+                NodeFault::SlowRoutes(routes, delay),
+                Some(NodeFault::QuickenRoutes(routes, delay)),
             ),
             FaultAction::LimitRoutes => {
                 let limit = NodeFault::LimitRoutes(routes, bits_per_second, until);
@@ -140,17 +161,17 @@ impl TimedKind {
                 return Self::Cut;
             }
         };
-        let whom = match (fault.server, fault.role) {
+        let target = match (fault.server, fault.role) {
             (Some(number), _) => FaultTarget::Number(number),
             (None, Some(ServerRole::Follower)) => FaultTarget::Follower,
             (None, Some(ServerRole::Leader) | None) => FaultTarget::Leader,
         };
-        Self::Server(whom, begin, end)
+        Self::Server(target, begin, end)
     }
 }
 
 /// Which server a fault befalls, as it begins.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum FaultTarget {
     /// The leader of the stream.
     Leader,
@@ -172,7 +193,7 @@ impl FaultTarget {
 }
 
 /// A rolling restart on its way: one server after the other.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Rolling {
     /// The server whose turn it is.
     turn: u8,
@@ -180,7 +201,7 @@ pub struct Rolling {
 }
 
 /// How far one server of a rolling restart has come.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 enum Stage {
     /// It is to be asked to end, or is the server after the last.
     #[default]
@@ -192,7 +213,7 @@ enum Stage {
 }
 
 /// What a rolling restart wants now.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Turn {
     /// This befalls this server; look again after so long.
     Befall(u8, NodeFault, Time),
@@ -204,7 +225,7 @@ pub enum Turn {
 
 impl Rolling {
     /// Between two looks at whether servers have caught up.
-    const LOOK: Time = Time::from_millis(100);
+    const POLL_INTERVAL: Time = Time::from_millis(100);
 
     /// The next step, of a restart of all of `servers` that are down for `down_for` each; `healthy`:
     /// all are up, and have caught up.
@@ -217,13 +238,13 @@ impl Rolling {
             }
             Stage::Down => {
                 self.stage = Stage::Starting;
-                Turn::Befall(self.turn, NodeFault::Start, Self::LOOK)
+                Turn::Befall(self.turn, NodeFault::Start, Self::POLL_INTERVAL)
             }
             Stage::Starting if healthy => {
                 (self.turn, self.stage) = (self.turn + 1, Stage::Next);
                 self.next(servers, down_for, healthy)
             }
-            Stage::Starting => Turn::Wait(Self::LOOK),
+            Stage::Starting => Turn::Wait(Self::POLL_INTERVAL),
         }
     }
 }
@@ -304,9 +325,9 @@ impl Faults {
     pub fn fate(&mut self, publisher: PublisherId, kind: FrameKind) -> FrameAction {
         let mut fate = FrameAction::Pass;
         for fault in &mut self.frames {
-            let meant =
+            let matches =
                 fault.frame == kind && fault.publisher.is_none_or(|number| number == publisher.0);
-            if !meant {
+            if !matches {
                 continue;
             }
             let place = publisher.0 as usize;
@@ -335,10 +356,7 @@ impl Faults {
 
     /// Whether the link of `publisher` is cut at `now`; a hold cuts nothing.
     pub fn is_cut(&self, publisher: PublisherId, now: Time) -> bool {
-        let hits = |cut: &Timed| cut.hits(publisher) && cut.from <= now && now < cut.until;
-        self.timed
-            .iter()
-            .any(|cut| cut.kind == TimedKind::Cut && hits(cut))
+        self.timed.iter().any(|fault| fault.cuts(publisher, now))
     }
 
     /// The limits of the link of `publisher`.

@@ -12,44 +12,46 @@ use futures_util::stream::FuturesUnordered;
 use rustix::process::Signal;
 
 use crate::error::LiveError;
-use crate::faults::cluster::{Cluster, LOOK};
-use crate::faults::links::{Links, Whose};
-use crate::faults::proxy::LinkFault;
+use crate::faults::cluster::{Cluster, POLL_INTERVAL};
+use crate::faults::links::{LinkSelector, Links};
 use crate::generator::clock::Clock;
 use crate::generator::fleet::LiveWorld;
 use crate::servers::local::LocalServers;
 use crate::servers::node::Node;
 use tidegate_core::machine::Time;
+use tidegate_core::net::fault::LinkFault;
 use tidegate_driver::client::ClientContext as _;
-use tidegate_driver::fault::{FaultTarget, Faults, Rolling, Timed, TimedKind, Turn};
+use tidegate_driver::fault::{
+    ClusterView, Effect, FaultSchedule, FaultTarget, Faults, Timed, TimedKind,
+};
 use tidegate_model::event::Event;
 use tidegate_model::server::disturb::{NodeFault, Routes};
 use tidegate_scenario::Fault;
 
 /// Longest wait for servers to be well again after the publishing.
-const RECOVERY: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// From then on a quorum that is well will do, since the leader has the last word on what the stream has: one that
 /// was cut off was seen to need two minutes, with refused catch-ups in its log.
-const ENOUGH: Duration = Duration::from_secs(10);
+const QUORUM_SUFFICES_AFTER: Duration = Duration::from_secs(10);
 /// Shortest election timer of a follower.
 const ELECTION: Time = Time::from_secs(4);
 /// A wait that is shorter needs no word.
-const PATIENCE: Duration = Duration::from_secs(1);
+const ANNOUNCE_AFTER: Duration = Duration::from_secs(1);
 /// Looks in a row that find nothing under way, until nothing is: what waits in a socket is not seen.
-const EMPTY_LOOKS: u32 = 3;
+const EMPTY_POLLS: u32 = 3;
 /// Longest wait for a process to end.
-const END: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The faults of a run at work.
 pub(crate) struct Chaos<'a, 'o> {
-    faults: Vec<Timed>,
+    schedule: RefCell<FaultSchedule>,
     cluster: &'a Cluster<'a>,
     world: &'a LiveWorld<'o>,
     /// By number of the server: whether it stands still.
     frozen: RefCell<Vec<bool>>,
     notes: RefCell<Vec<String>>,
     /// Something was done to servers, or between them.
-    meddled: Cell<bool>,
+    needs_recovery: Cell<bool>,
 }
 
 impl<'a, 'o> Chaos<'a, 'o> {
@@ -61,12 +63,12 @@ impl<'a, 'o> Chaos<'a, 'o> {
     ) -> Self {
         let servers = cluster.own().map_or(0, LocalServers::count);
         Self {
-            faults: Faults::new(faults, 0).timed().to_vec(),
+            schedule: RefCell::new(FaultSchedule::new(Faults::new(faults, 0).timed())),
             cluster,
             world,
             frozen: RefCell::new(vec![false; servers]),
             notes: RefCell::new(cluster.key().into_iter().collect()),
-            meddled: Cell::new(false),
+            needs_recovery: Cell::new(false),
         }
     }
 
@@ -89,14 +91,18 @@ impl<'a, 'o> Chaos<'a, 'o> {
     /// Leaders cannot be heard of, or a server does not start again.
     pub(crate) async fn run(&self) -> Result<Infallible, LiveError> {
         let mut leaders = self.cluster.leaders().await?;
-        let faults = self.faults.iter().map(|fault| self.make(*fault));
+        let faults = self
+            .schedule
+            .borrow()
+            .indices()
+            .map(|index| self.drive(index));
         let mut faults: FuturesUnordered<_> = faults.collect();
         loop {
             tokio::select! {
                 biased;
                 // Who stepped down is told before who follows, if both are heard of at once.
-                Some(made) = faults.next() => made?,
-                Some(leader) = leaders.next() => self.tell(Event::LeaderChanged { leader }),
+                Some(result) = faults.next() => result?,
+                Some(leader) = leaders.next() => self.emit(Event::LeaderChanged { leader }),
                 else => std::future::pending::<()>().await,
             }
         }
@@ -111,29 +117,29 @@ impl<'a, 'o> Chaos<'a, 'o> {
         if let Some(links) = self.links() {
             links.free();
         }
-        if self.meddled.get() {
+        if self.needs_recovery.get() {
             self.recover().await?;
         }
         if let Some(links) = self.links() {
-            self.empty(links).await;
+            self.drain(links).await;
         }
         Ok(())
     }
 
     /// Waits for what publishers sent and faults kept back: it may be stored yet.
-    async fn empty(&self, links: &Links) {
+    async fn drain(&self, links: &Links) {
         let clock = Clock::start();
-        let mut looks = 0;
-        while looks < EMPTY_LOOKS {
-            looks = if links.are_empty() { looks + 1 } else { 0 };
-            if clock.is_past(RECOVERY) {
-                let seconds = RECOVERY.as_secs();
+        let mut polls = 0;
+        while polls < EMPTY_POLLS {
+            polls = if links.are_empty() { polls + 1 } else { 0 };
+            if clock.is_past(RECOVERY_TIMEOUT) {
+                let seconds = RECOVERY_TIMEOUT.as_secs();
                 self.note(format!(
-                    "what was under way to the servers has not arrived within {seconds} s after the run"
+                    "in-flight data did not reach the servers within {seconds} s after the run"
                 ));
                 return;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -144,95 +150,147 @@ impl<'a, 'o> Chaos<'a, 'o> {
             self.thaw(server, node);
             self.start(node).await?;
         }
-        let mut said = false;
+        let mut announced = false;
         while !self.cluster.is_healthy().await {
-            if clock.is_past(ENOUGH) && self.cluster.has_quorum().await {
-                let seconds = ENOUGH.as_secs();
+            if clock.is_past(QUORUM_SUFFICES_AFTER) && self.cluster.has_quorum().await {
+                let seconds = QUORUM_SUFFICES_AFTER.as_secs();
                 self.note(format!(
-                    "a replica has not caught up within {seconds} s after the run, as the others have"
+                    "a replica did not catch up within {seconds} s after the run, but a quorum did"
                 ));
                 return Ok(());
             }
-            if !said && clock.is_past(PATIENCE) {
-                said = true;
+            if !announced && clock.is_past(ANNOUNCE_AFTER) {
+                announced = true;
                 self.world.say(&format!(
-                    "waiting up to {} s for servers to catch up after the faults; a signal ends the wait",
-                    RECOVERY.as_secs()
+                    "waiting up to {} s for servers to catch up after the faults; press Ctrl-C to skip",
+                    RECOVERY_TIMEOUT.as_secs()
                 ));
             }
-            if clock.is_past(RECOVERY) {
-                let seconds = RECOVERY.as_secs();
+            if clock.is_past(RECOVERY_TIMEOUT) {
+                let seconds = RECOVERY_TIMEOUT.as_secs();
                 self.note(format!(
-                    "the servers have not caught up within {seconds} s after the run"
+                    "the servers did not catch up within {seconds} s after the run"
                 ));
                 return Ok(());
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    async fn make(&self, fault: Timed) -> Result<(), LiveError> {
-        self.world.sleep_until(fault.from).await;
-        match fault.kind {
-            TimedKind::StepDown => self.step_down(fault).await,
-            TimedKind::Server(whom, what, _) => match between(what) {
-                Some((routes, trouble)) => {
-                    self.inject_into_routes(fault, whom, (routes, trouble))
-                        .await
+    /// Applies each transition of one fault when it is due.
+    async fn drive(&self, index: usize) -> Result<(), LiveError> {
+        let fault = self.schedule.borrow().fault(index);
+        let is_rolling = matches!(fault.kind, TimedKind::Rolling(_));
+        let mut lag = Time::ZERO;
+        loop {
+            let due = self.schedule.borrow().due_at(index);
+            if due == Time::NEVER {
+                return Ok(());
+            }
+            self.world.sleep_until(due + lag).await;
+
+            let elections = self.cluster.elections();
+            let target = self.schedule.borrow().target(index);
+            let mut view = ClusterView::default();
+            view.servers = self.frozen.borrow().len() as u8;
+            view.healthy = is_rolling && self.cluster.is_healthy().await;
+            if let Some(target) = target {
+                view.target = self.pick(target).await;
+            }
+            let now = self.world.now();
+            let transition = self.schedule.borrow_mut().advance(index, now, view);
+
+            // Real effects take time, so the two events bracket them.
+            if let Some(event @ Event::Fault { .. }) = transition.event {
+                self.emit(event);
+                self.note_route_fault(fault, view.target);
+            }
+            if let Some(effect) = transition.effect {
+                self.apply(index, effect, elections).await?;
+            }
+            if let Some(event @ Event::Healed { .. }) = transition.event {
+                self.emit(event);
+            }
+            if is_rolling {
+                // Each pause counts from the completion of the previous step.
+                lag = self.world.now().since(now);
+            }
+        }
+    }
+
+    /// Applies an effect. `elections` is the election count from before the target was resolved.
+    async fn apply(&self, index: usize, effect: Effect, elections: u32) -> Result<(), LiveError> {
+        let timed = self.schedule.borrow().fault(index);
+        let publishers = LinkSelector::Publisher(timed.publisher);
+        match effect {
+            Effect::StartLink(fault) => self.start_link(publishers, fault),
+            Effect::EndLink(fault) => self.end_link(publishers, fault),
+            Effect::StepDown => self.step_down(timed, elections).await,
+            Effect::Inject(server, fault) => match (route_fault(fault), self.node(server)) {
+                (Some((routes, fault)), _) => {
+                    self.start_link(LinkSelector::Routes(server, routes), fault)
                 }
-                None => return self.inject(fault, whom, what).await,
+                (None, Some(node)) if fault == NodeFault::Start => self.start(node).await?,
+                (None, Some(node)) => self.inject(index, server, node, fault),
+                (None, None) => self.schedule.borrow_mut().missed(index),
             },
-            TimedKind::Rolling(down_for) => return self.roll(fault, down_for).await,
-            TimedKind::Cut => self.inject_into_links(fault, LinkFault::Cut).await,
-            TimedKind::Hold => self.inject_into_links(fault, LinkFault::Hold).await,
-            TimedKind::Slow(by) => self.inject_into_links(fault, LinkFault::Slow(by)).await,
-            TimedKind::Limit(rate) => self.inject_into_links(fault, LinkFault::Limit(rate)).await,
+            Effect::Recover {
+                server, injected, ..
+            } => match (route_fault(injected), self.node(server)) {
+                (Some((routes, fault)), _) => {
+                    self.end_link(LinkSelector::Routes(server, routes), fault)
+                }
+                (None, Some(node)) if matches!(injected, NodeFault::Freeze(_)) => {
+                    self.thaw(server, node);
+                }
+                (None, Some(node)) => self.start(node).await?,
+                (None, None) => {}
+            },
         }
         Ok(())
     }
 
-    async fn inject_into_links(&self, fault: Timed, trouble: LinkFault) {
-        self.hit(fault, None);
-        let whose = Whose::Publisher(fault.publisher);
-        self.disturb(fault, Some(whose), trouble).await;
+    fn start_link(&self, selector: LinkSelector, fault: LinkFault) {
+        if let Some(links) = self.links() {
+            links.begin(selector, fault);
+        }
     }
 
-    async fn inject_into_routes(
-        &self,
-        fault: Timed,
-        whom: FaultTarget,
-        (routes, trouble): (Routes, LinkFault),
-    ) {
-        let server = self.pick(whom).await;
-        self.hit(fault, server);
-        self.meddled.set(true);
-        let peer_leads = || routes.peer.is_some_and(|peer| self.cluster.may_lead(peer));
-        let leads = server.is_some_and(|server| self.may_lead(whom, server)) || peer_leads();
-        if leads && may_depose(trouble) {
-            self.world.leader_may_be_deposed();
+    fn end_link(&self, selector: LinkSelector, fault: LinkFault) {
+        if let Some(links) = self.links() {
+            links.end(selector, fault);
         }
-        let whose = server.map(|server| Whose::Routes(server, routes));
-        self.disturb(fault, whose, trouble).await;
     }
 
-    /// A trouble of what lies between, until its end.
-    async fn disturb(&self, fault: Timed, whose: Option<Whose>, trouble: LinkFault) {
-        let disturbed = self.links().zip(whose);
-        if let Some((links, whose)) = disturbed {
-            links.begin(whose, trouble);
+    fn inject(&self, index: usize, server: u8, node: &Node, fault: NodeFault) {
+        let kind = self.schedule.borrow().fault(index).kind;
+        if let TimedKind::Server(target, ..) = kind {
+            if node.ended().is_some() {
+                return self.schedule.borrow_mut().missed(index);
+            }
+            if matches!(fault, NodeFault::Freeze(_)) && self.may_lead(target, server) {
+                self.world.leader_may_be_deposed();
+            }
         }
-        self.world.sleep_until(fault.until).await;
-        if let Some((links, whose)) = disturbed {
-            links.end(whose, trouble);
-        }
-        self.tell(Event::Healed { fault: fault.fault });
+        self.signal(server, node, fault);
     }
 
-    async fn step_down(&self, fault: Timed) {
-        let elections = self.cluster.elections();
-        let server = self.cluster.ask_leader().await;
-        self.hit(fault, server);
+    /// For a route fault, records that the cluster must recover and may have a stale leader.
+    fn note_route_fault(&self, timed: Timed, server: Option<u8>) {
+        if let TimedKind::Server(target, fault, _) = timed.kind
+            && let Some((routes, fault)) = route_fault(fault)
+        {
+            self.needs_recovery.set(true);
+            let leads = server.is_some_and(|server| self.may_lead(target, server))
+                || routes.peer.is_some_and(|peer| self.cluster.may_lead(peer));
+            if leads && may_depose(fault) {
+                self.world.leader_may_be_deposed();
+            }
+        }
+    }
+
+    async fn step_down(&self, fault: Timed, elections: u32) {
         match self.cluster.step_down().await {
             // The new leader may have been heard of already.
             Ok(()) if self.cluster.elections() == elections => self.lost_leader(),
@@ -241,63 +299,10 @@ impl<'a, 'o> Chaos<'a, 'o> {
         }
     }
 
-    async fn inject(
-        &self,
-        fault: Timed,
-        whom: FaultTarget,
-        what: NodeFault,
-    ) -> Result<(), LiveError> {
-        let server = self.pick(whom).await;
-        let node = server.and_then(|server| Some((server, self.node(server)?)));
-        let node = node.filter(|(_, node)| node.ended().is_none());
-        self.hit(fault, server);
-        if let Some((server, node)) = node {
-            if matches!(what, NodeFault::Freeze(_)) && self.may_lead(whom, server) {
-                self.world.leader_may_be_deposed();
-            }
-            self.act(server, node, what);
-        }
-        self.world.sleep_until(fault.until).await;
-        if let Some((server, node)) = node {
-            match what {
-                NodeFault::Freeze(_) => self.thaw(server, node),
-                _ => self.start(node).await?,
-            }
-        }
-        self.tell(Event::Healed { fault: fault.fault });
-        Ok(())
-    }
-
-    async fn roll(&self, fault: Timed, down_for: Time) -> Result<(), LiveError> {
-        let servers = self.frozen.borrow().len() as u8;
-        let mut rolling = Rolling::default();
-        loop {
-            let healthy = self.cluster.is_healthy().await;
-            let wait = match rolling.next(servers, down_for, healthy) {
-                Turn::Befall(server, what, wait) => {
-                    if let Some(node) = self.node(server) {
-                        if what == NodeFault::Start {
-                            self.start(node).await?;
-                        } else {
-                            self.hit(fault, Some(server));
-                            self.act(server, node, what);
-                        }
-                    }
-                    wait
-                }
-                Turn::Wait(wait) => wait,
-                Turn::Over => break,
-            };
-            self.world.sleep_until(self.world.now() + wait).await;
-        }
-        self.tell(Event::Healed { fault: fault.fault });
-        Ok(())
-    }
-
     /// Does to the process of a server what can be done to it.
-    fn act(&self, server: u8, node: &Node, what: NodeFault) {
-        self.meddled.set(true);
-        match what {
+    fn signal(&self, server: u8, node: &Node, fault: NodeFault) {
+        self.needs_recovery.set(true);
+        match fault {
             NodeFault::Freeze(_) => {
                 self.frozen.borrow_mut()[usize::from(server)] = true;
                 // a process that stands still leads on, as far as it knows
@@ -320,7 +325,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
     async fn start(&self, node: &Node) -> Result<(), LiveError> {
         let clock = Clock::start();
         while node.is_ended_by_fault() && node.ended().is_none() {
-            if clock.is_past(END) {
+            if clock.is_past(EXIT_TIMEOUT) {
                 // asked to end, and it does not
                 node.signal(Signal::KILL, true);
             }
@@ -333,12 +338,12 @@ impl<'a, 'o> Chaos<'a, 'o> {
     }
 
     /// The server that a fault befalls now, as the cluster tells.
-    async fn pick(&self, whom: FaultTarget) -> Option<u8> {
-        match whom {
+    async fn pick(&self, target: FaultTarget) -> Option<u8> {
+        match target {
             FaultTarget::Number(number) => Some(number),
-            FaultTarget::Leader => self.cluster.ask_leader().await,
+            FaultTarget::Leader => self.cluster.query_leader().await,
             FaultTarget::Follower => {
-                let leader = self.cluster.ask_leader().await;
+                let leader = self.cluster.query_leader().await;
                 let servers = 0..self.frozen.borrow().len() as u8;
                 let mut others = servers.filter(|server| Some(*server) != leader);
                 others.find(|server| {
@@ -350,8 +355,8 @@ impl<'a, 'o> Chaos<'a, 'o> {
     }
 
     /// Whether this server, picked as `whom`, may lead one of the streams.
-    fn may_lead(&self, whom: FaultTarget, server: u8) -> bool {
-        whom == FaultTarget::Leader || self.cluster.may_lead(server)
+    fn may_lead(&self, target: FaultTarget, server: u8) -> bool {
+        target == FaultTarget::Leader || self.cluster.may_lead(server)
     }
 
     fn node(&self, server: u8) -> Option<&'a Node> {
@@ -362,18 +367,13 @@ impl<'a, 'o> Chaos<'a, 'o> {
         self.cluster.own()?.links()
     }
 
-    fn hit(&self, fault: Timed, server: Option<u8>) {
-        let fault = fault.fault;
-        self.tell(Event::Fault { fault, server });
-    }
-
     fn lost_leader(&self) {
         if self.cluster.lost_leader() {
-            self.tell(Event::LeaderChanged { leader: None });
+            self.emit(Event::LeaderChanged { leader: None });
         }
     }
 
-    fn tell(&self, event: Event) {
+    fn emit(&self, event: Event) {
         self.world.tell(self.world.now(), event);
     }
 
@@ -383,16 +383,16 @@ impl<'a, 'o> Chaos<'a, 'o> {
 }
 
 /// Whether followers may hear nothing from their leader for so long that they elect another.
-fn may_depose(trouble: LinkFault) -> bool {
-    match trouble {
+fn may_depose(fault: LinkFault) -> bool {
+    match fault {
         LinkFault::Cut | LinkFault::Hold | LinkFault::Limit(_) => true,
         LinkFault::Slow(by) => by >= ELECTION,
     }
 }
 
 /// What befalls routes, if it is that.
-const fn between(what: NodeFault) -> Option<(Routes, LinkFault)> {
-    match what {
+const fn route_fault(fault: NodeFault) -> Option<(Routes, LinkFault)> {
+    match fault {
         NodeFault::CutRoutes(routes) => Some((routes, LinkFault::Cut)),
         NodeFault::HoldRoutes(routes, _) => Some((routes, LinkFault::Hold)),
         NodeFault::SlowRoutes(routes, by) => Some((routes, LinkFault::Slow(by))),

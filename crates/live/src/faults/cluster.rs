@@ -21,11 +21,11 @@ use crate::servers::local::LocalServers;
 use crate::streams::target::Target;
 
 /// Longest wait for an answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two looks at something that is to become true.
-pub(crate) const LOOK: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Every server of ours may tell the same advisory; so many are remembered.
-const REMEMBERED: usize = 64;
+const RECENT_ADVISORIES: usize = 64;
 
 /// The servers of a run.
 pub(crate) struct Cluster<'a> {
@@ -36,7 +36,7 @@ pub(crate) struct Cluster<'a> {
     /// What subjects of the API begin with.
     api_prefix: String,
     own: Option<&'a LocalServers>,
-    lines: Vec<Client>,
+    clients: Vec<Client>,
     /// Names of servers, by number.
     names: RefCell<Vec<String>>,
     /// Who leads, as far as is known.
@@ -54,15 +54,15 @@ impl<'a> Cluster<'a> {
         target: &Target,
         own: Option<&'a LocalServers>,
     ) -> Result<Self, LiveError> {
-        let mut lines = Vec::new();
+        let mut clients = Vec::new();
         match own {
             Some(servers) => {
                 for url in servers.urls() {
                     let connector = Connector::new(std::slice::from_ref(url))?;
-                    lines.push(connector.connect().await?.client);
+                    clients.push(connector.connect().await?.client);
                 }
             }
-            None => lines.push(target.connector().alike().connect().await?.client),
+            None => clients.push(target.connector().alike().connect().await?.client),
         }
         let names = own.map_or_else(Vec::new, |own| own.names().to_vec());
         let others = target.streams().iter().skip(1);
@@ -71,7 +71,7 @@ impl<'a> Cluster<'a> {
             others: others.map(|stream| stream.name.clone()).collect(),
             api_prefix: target.connection().api_prefix.clone(),
             own,
-            lines,
+            clients,
             names: RefCell::new(names),
             leader: Cell::new(None),
             elections: Cell::new(0),
@@ -79,7 +79,7 @@ impl<'a> Cluster<'a> {
         if let Some(info) = cluster.info().await {
             cluster.name_servers(&info);
         }
-        cluster.leader.set(cluster.ask_leader().await);
+        cluster.leader.set(cluster.query_leader().await);
         Ok(cluster)
     }
 
@@ -112,14 +112,14 @@ impl<'a> Cluster<'a> {
     pub(crate) fn key(&self) -> Option<String> {
         let names = self.names.borrow();
         let numbered = names.iter().enumerate();
-        let said: Vec<_> = numbered
+        let entries: Vec<_> = numbered
             .map(|(number, name)| format!("server {number} is {}", clean(name)))
             .collect();
-        (self.own.is_none() && !said.is_empty()).then(|| said.join(", "))
+        (self.own.is_none() && !entries.is_empty()).then(|| entries.join(", "))
     }
 
     /// Asks who leads the stream now.
-    pub(crate) async fn ask_leader(&self) -> Option<u8> {
+    pub(crate) async fn query_leader(&self) -> Option<u8> {
         let info = self.info().await?;
         self.number(info["cluster"]["leader"].as_str()?)
     }
@@ -132,18 +132,18 @@ impl<'a> Cluster<'a> {
 
     /// The same where of the replicas a quorum has caught up, the leader among it.
     pub(crate) async fn has_quorum(&self) -> bool {
-        self.is_led(Followers::Most).await
+        self.is_led(Followers::Quorum).await
     }
 
     async fn is_led(&self, who: Followers) -> bool {
-        let connected = |line: &Client| line.connection_state() == State::Connected;
-        if !self.lines.iter().all(connected) {
+        let connected = |client: &Client| client.connection_state() == State::Connected;
+        if !self.clients.iter().all(connected) {
             return false;
         }
         for stream in std::iter::once(&self.stream).chain(&self.others) {
             let subject = format!("{}.STREAM.INFO.{stream}", self.api_prefix);
-            let asked = self.lines.iter().map(|line| ask(line, &subject));
-            let answers = futures_util::future::join_all(asked).await;
+            let requests = self.clients.iter().map(|client| request(client, &subject));
+            let answers = futures_util::future::join_all(requests).await;
             let mut leaders = answers
                 .iter()
                 .map(|answer| answer.as_ref()?["cluster"]["leader"].as_str());
@@ -169,7 +169,7 @@ impl<'a> Cluster<'a> {
     pub(crate) async fn step_down(&self) -> Result<(), String> {
         let subject = format!("{}.STREAM.LEADER.STEPDOWN.{}", self.api_prefix, self.stream);
         let answer = self.one_answer(&subject).await;
-        let answer = answer.ok_or_else(|| "nobody answers".to_owned())?;
+        let answer = answer.ok_or_else(|| "no server responded".to_owned())?;
         match answer["error"]["description"].as_str() {
             Some(reason) => Err(clean(reason)),
             None => Ok(()),
@@ -185,18 +185,19 @@ impl<'a> Cluster<'a> {
         &self,
     ) -> Result<impl Stream<Item = Option<u8>> + Unpin + '_, LiveError> {
         let subject = format!("$JS.EVENT.ADVISORY.STREAM.*.{}", self.stream);
-        let mut heard = Vec::new();
-        for line in &self.lines {
-            let subscriber = line.subscribe(subject.clone()).await;
-            heard.push(subscriber.map_err(|error| LiveError::system(subject.clone(), error))?);
+        let mut subscribers = Vec::new();
+        for client in &self.clients {
+            let subscriber = client.subscribe(subject.clone()).await;
+            subscribers
+                .push(subscriber.map_err(|error| LiveError::system(subject.clone(), error))?);
         }
-        let mut seen = VecDeque::with_capacity(REMEMBERED);
-        let news = select_all(heard).filter_map(move |message| {
+        let mut seen = VecDeque::with_capacity(RECENT_ADVISORIES);
+        let news = select_all(subscribers).filter_map(move |message| {
             let advisory: Value = serde_json::from_slice(&message.payload).unwrap_or_default();
             let is_new = is_new(&advisory, &mut seen);
             async move {
                 if is_new {
-                    self.take_in(&advisory).await
+                    self.handle_advisory(&advisory).await
                 } else {
                     None
                 }
@@ -205,7 +206,7 @@ impl<'a> Cluster<'a> {
         Ok(Box::pin(news))
     }
 
-    async fn take_in(&self, advisory: &Value) -> Option<Option<u8>> {
+    async fn handle_advisory(&self, advisory: &Value) -> Option<Option<u8>> {
         const ELECTED: &str = "io.nats.jetstream.advisory.v1.stream_leader_elected";
         const LOST: &str = "io.nats.jetstream.advisory.v1.stream_quorum_lost";
         let leader = match advisory["type"].as_str()? {
@@ -214,7 +215,7 @@ impl<'a> Cluster<'a> {
                 Some(self.number(advisory["leader"].as_str()?)?)
             }
             // One that stood still says so of the past, and has a successor.
-            LOST => self.ask_leader().await,
+            LOST => self.query_leader().await,
             _ => return None,
         };
         (self.leader.replace(leader) != leader).then_some(leader)
@@ -254,32 +255,28 @@ impl<'a> Cluster<'a> {
     /// The answer over the one connection that has just answered a question, so that what is asked is asked
     /// once: a request to a server that is down or stands still would be heard when it is back.
     async fn one_answer(&self, subject: &str) -> Option<Value> {
-        let awake = self.lines.iter().map(|line| async move {
+        let awake = self.clients.iter().map(|client| async move {
             let info = format!("{}.STREAM.INFO.{}", self.api_prefix, self.stream);
-            let asking = line.request(info, "".into());
-            let answer = tokio::time::timeout(PATIENCE, asking).await.ok()?;
-            answer.ok().map(|_| line)
+            let pending = client.request(info, "".into());
+            let answer = tokio::time::timeout(REQUEST_TIMEOUT, pending).await.ok()?;
+            answer.ok().map(|_| client)
         });
         let mut awake: FuturesUnordered<_> = awake.collect();
-        let line = loop {
-            if let Some(line) = awake.next().await? {
-                break line;
+        let client = loop {
+            if let Some(client) = awake.next().await? {
+                break client;
             }
         };
-        ask(line, subject).await
+        request(client, subject).await
     }
 
     /// The first answer over any of the connections that is of use: a server may be down or stand
     /// still.
-    async fn first_answer(
-        &self,
-        subject: &str,
-        is_of_use: impl Fn(&Value) -> bool,
-    ) -> Option<Value> {
-        let asked = self.lines.iter().map(|line| ask(line, subject));
-        let mut answers: FuturesUnordered<_> = asked.collect();
+    async fn first_answer(&self, subject: &str, accept: impl Fn(&Value) -> bool) -> Option<Value> {
+        let requests = self.clients.iter().map(|client| request(client, subject));
+        let mut answers: FuturesUnordered<_> = requests.collect();
         while let Some(answer) = answers.next().await {
-            if let Some(answer) = answer.filter(&is_of_use) {
+            if let Some(answer) = answer.filter(&accept) {
                 return Some(answer);
             }
         }
@@ -292,7 +289,7 @@ impl<'a> Cluster<'a> {
 enum Followers {
     All,
     /// So many that they are a quorum with their leader.
-    Most,
+    Quorum,
 }
 
 impl Followers {
@@ -305,15 +302,18 @@ impl Followers {
         let behind = followers.iter().filter(is_behind).count();
         match self {
             Self::All => behind == 0,
-            Self::Most => 2 * behind <= followers.len(),
+            Self::Quorum => 2 * behind <= followers.len(),
         }
     }
 }
 
 /// The answer over this connection, if one comes soon.
-async fn ask(line: &Client, subject: &str) -> Option<Value> {
-    let asking = line.request(subject.to_owned(), "".into());
-    let message = tokio::time::timeout(PATIENCE, asking).await.ok()?.ok()?;
+async fn request(client: &Client, subject: &str) -> Option<Value> {
+    let pending = client.request(subject.to_owned(), "".into());
+    let message = tokio::time::timeout(REQUEST_TIMEOUT, pending)
+        .await
+        .ok()?
+        .ok()?;
     serde_json::from_slice(&message.payload).ok()
 }
 
@@ -323,7 +323,7 @@ fn is_new(advisory: &Value, seen: &mut VecDeque<String>) -> bool {
     if id.is_empty() || seen.iter().any(|known| known == id) {
         return false;
     }
-    if seen.len() == REMEMBERED {
+    if seen.len() == RECENT_ADVISORIES {
         seen.pop_front();
     }
     seen.push_back(id.to_owned());
@@ -340,7 +340,7 @@ mod tests {
         let have = |current: &[bool]| {
             let followers = current.iter().map(|current| json!({ "current": current }));
             let info = json!({ "cluster": { "replicas": followers.collect::<Vec<_>>() } });
-            [Followers::All, Followers::Most].map(|who| who.have_caught_up(&info))
+            [Followers::All, Followers::Quorum].map(|who| who.have_caught_up(&info))
         };
         assert_eq!(have(&[]), [true, true]);
         assert_eq!(have(&[true, true]), [true, true]);

@@ -13,15 +13,16 @@ use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
 
 use crate::error::LiveError;
-use crate::faults::proxy::{Acceptor, Direction, FaultProxy, LinkFault};
+use crate::faults::proxy::{Acceptor, Direction, FaultProxy};
 use crate::faults::throttle::{Wire, Wires};
 use crate::generator::clock::Clock;
+use tidegate_core::net::fault::LinkFault;
 use tidegate_model::event::PublisherId;
 use tidegate_model::server::disturb::Routes;
 
 /// What a trouble is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Whose {
+pub(crate) enum LinkSelector {
     /// The link of this publisher, or of each.
     Publisher(Option<PublisherId>),
     /// Routes of a server, by number.
@@ -31,11 +32,11 @@ pub(crate) enum Whose {
 /// Doors before servers.
 #[derive(Debug)]
 pub(crate) struct Links {
-    clients: Vec<ClientDoors>,
+    clients: Vec<ClientProxies>,
     /// Whose door to whom, by number.
     routes: BTreeMap<(usize, usize), FaultProxy>,
     /// An address of each server that is told and where nobody listens.
-    nowhere: Vec<(TcpSocket, SocketAddr)>,
+    unreachable: Vec<(TcpSocket, SocketAddr)>,
     /// Ends the thread by going away.
     end: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -43,7 +44,7 @@ pub(crate) struct Links {
 
 /// The doors of one server for its clients.
 #[derive(Debug)]
-struct ClientDoors {
+struct ClientProxies {
     /// For whoever is no publisher: no fault of links is about it.
     aside: FaultProxy,
     publishers: FaultProxy,
@@ -63,10 +64,10 @@ impl Links {
         named: &BTreeSet<u32>,
     ) -> Result<Self, LiveError> {
         let refused = |error| LiveError::system("cannot open a port on 127.0.0.1", error);
-        let mut keepers = Vec::new();
+        let mut acceptors = Vec::new();
         let mut open = |port: u16, wires: Wires| {
-            let (proxy, keeper) = FaultProxy::before(port, wires).map_err(refused)?;
-            keepers.push(keeper);
+            let (proxy, acceptor) = FaultProxy::bind(port, wires).map_err(refused)?;
+            acceptors.push(acceptor);
             Ok::<_, LiveError>(proxy)
         };
         let mut clients = Vec::with_capacity(client_ports.len());
@@ -74,7 +75,7 @@ impl Links {
             let named = named
                 .iter()
                 .map(|number| Ok((*number, open(*port, Wires::Own)?)));
-            clients.push(ClientDoors {
+            clients.push(ClientProxies {
                 named: named.collect::<Result<_, LiveError>>()?,
                 aside: open(*port, Wires::Own)?,
                 publishers: open(*port, Wires::Own)?,
@@ -91,15 +92,15 @@ impl Links {
             };
             routes.insert((*from, *to), open(route_ports[*to], wires)?);
         }
-        let nowhere = route_ports.iter().map(|_| nowhere().map_err(refused));
-        let nowhere = nowhere.collect::<Result<_, _>>()?;
+        let unreachable = route_ports.iter().map(|_| unreachable().map_err(refused));
+        let unreachable = unreachable.collect::<Result<_, _>>()?;
         let (end, ended) = oneshot::channel();
         Ok(Self {
             clients,
             routes,
-            nowhere,
+            unreachable,
             end: Some(end),
-            thread: Some(keep(keepers, ended)?),
+            thread: Some(spawn_acceptors(acceptors, ended)?),
         })
     }
 
@@ -128,26 +129,26 @@ impl Links {
 
     /// What a server is to tell the others of its address.
     pub(crate) fn told_of(&self, server: usize) -> Option<SocketAddr> {
-        Some(self.nowhere.get(server)?.1)
+        Some(self.unreachable.get(server)?.1)
     }
 
     /// A trouble begins.
-    pub(crate) fn begin(&self, whose: Whose, trouble: LinkFault) {
-        for (proxy, course) in self.meant(whose) {
-            proxy.begin(course, trouble);
+    pub(crate) fn begin(&self, selector: LinkSelector, fault: LinkFault) {
+        for (proxy, direction) in self.select(selector) {
+            proxy.begin(direction, fault);
         }
     }
 
     /// A trouble is over.
-    pub(crate) fn end(&self, whose: Whose, trouble: LinkFault) {
-        for (proxy, course) in self.meant(whose) {
-            proxy.end(course, trouble);
+    pub(crate) fn end(&self, selector: LinkSelector, fault: LinkFault) {
+        for (proxy, direction) in self.select(selector) {
+            proxy.end(direction, fault);
         }
     }
 
     /// Every trouble is over.
     pub(crate) fn free(&self) {
-        let clients = self.clients.iter().flat_map(ClientDoors::of_publishers);
+        let clients = self.clients.iter().flat_map(ClientProxies::of_publishers);
         clients
             .chain(self.routes.values())
             .for_each(FaultProxy::free);
@@ -155,13 +156,13 @@ impl Links {
 
     /// Whether nothing is under way between publishers and servers.
     pub(crate) fn are_empty(&self) -> bool {
-        let mut clients = self.clients.iter().flat_map(ClientDoors::of_publishers);
+        let mut clients = self.clients.iter().flat_map(ClientProxies::of_publishers);
         clients.all(FaultProxy::is_empty)
     }
 
-    fn meant(&self, whose: Whose) -> Vec<(&FaultProxy, Direction)> {
-        match whose {
-            Whose::Publisher(publisher) => {
+    fn select(&self, selector: LinkSelector) -> Vec<(&FaultProxy, Direction)> {
+        match selector {
+            LinkSelector::Publisher(publisher) => {
                 let proxies = self.clients.iter().flat_map(|proxies| match publisher {
                     Some(publisher) => vec![proxies.of(Some(publisher.0))],
                     None => proxies.of_publishers().collect(),
@@ -171,7 +172,7 @@ impl Links {
                     .collect()
             }
             // Either end may have dialled: there is a door for each.
-            Whose::Routes(server, routes) => routes
+            LinkSelector::Routes(server, routes) => routes
                 .ends(server.into(), self.clients.len())
                 .flat_map(|(from, to)| {
                     let there = self
@@ -189,7 +190,7 @@ impl Links {
     }
 }
 
-impl ClientDoors {
+impl ClientProxies {
     fn of(&self, publisher: Option<u32>) -> &FaultProxy {
         let own = publisher.and_then(|number| self.named.get(&number));
         own.unwrap_or(&self.publishers)
@@ -211,7 +212,7 @@ impl Drop for Links {
 }
 
 /// A port that is taken, and at which nobody listens: whoever dials it is refused.
-fn nowhere() -> std::io::Result<(TcpSocket, SocketAddr)> {
+fn unreachable() -> std::io::Result<(TcpSocket, SocketAddr)> {
     let socket = TcpSocket::new_v4()?;
     socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
     let address = socket.local_addr()?;
@@ -219,8 +220,12 @@ fn nowhere() -> std::io::Result<(TcpSocket, SocketAddr)> {
 }
 
 /// Keeps doors on a thread until `ended`.
-fn keep(keepers: Vec<Acceptor>, ended: oneshot::Receiver<()>) -> Result<JoinHandle<()>, LiveError> {
-    let no_thread = |error: std::io::Error| LiveError::system("no thread for links", error);
+fn spawn_acceptors(
+    acceptors: Vec<Acceptor>,
+    ended: oneshot::Receiver<()>,
+) -> Result<JoinHandle<()>, LiveError> {
+    let no_thread =
+        |error: std::io::Error| LiveError::system("cannot start the fault proxy thread", error);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -228,8 +233,8 @@ fn keep(keepers: Vec<Acceptor>, ended: oneshot::Receiver<()>) -> Result<JoinHand
     let work = move || {
         runtime.block_on(async move {
             let clock = Clock::start();
-            for keeper in keepers {
-                tokio::spawn(keeper.keep(clock));
+            for acceptor in acceptors {
+                tokio::spawn(acceptor.run(clock));
             }
             // Nothing is ever sent: what counts is that its sender goes.
             let _ = ended.await;

@@ -16,9 +16,10 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::faults::throttle::{Piece, Wire, Wires};
+use crate::faults::throttle::{Chunk, Wire, Wires};
 use crate::generator::clock::Clock;
 use tidegate_core::machine::Time;
+use tidegate_core::net::fault::{LinkFault, LinkFaults};
 use tidegate_core::net::pace::Pace;
 
 /// Most bytes of one way that a door holds in its hands; the rest waits with the sender, as behind the window
@@ -28,21 +29,7 @@ const WINDOW_BYTES: usize = 4 << 20;
 const READ_BYTES: usize = 64 << 10;
 const LEAST_ROOM: usize = 4 << 10;
 /// Before the next try to let somebody in, after the system refused.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(10);
-
-/// What a fault does to one way through a door, for as long as it lasts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum LinkFault {
-    /// What is under way or is sent is lost. With both ways cut, connections are reset and new ones too; with
-    /// one, the others live on, and those that lost something are reset at the end.
-    Cut,
-    /// What is under way or is sent waits.
-    Hold,
-    /// Each byte is so much later.
-    Slow(Time),
-    /// No more than so many bits in a second pass.
-    Limit(u64),
-}
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
 
 /// One of the two ways through a door.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,20 +40,10 @@ pub(crate) enum Direction {
     Out,
 }
 
-/// What is wrong with one way.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-struct Way {
-    cuts: u32,
-    holds: u32,
-    slower: Time,
-    /// Bits per second.
-    limits: Vec<u64>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-struct Ways {
-    inward: Way,
-    outward: Way,
+struct ProxyState {
+    inward: LinkFaults,
+    outward: LinkFaults,
     /// How often all connections were reset.
     resets: u64,
     /// How often every trouble was ended at once: what was taken up before waits no longer.
@@ -80,7 +57,7 @@ type Held = Arc<AtomicUsize>;
 #[derive(Debug)]
 pub(crate) struct FaultProxy {
     address: SocketAddr,
-    ways: watch::Sender<Ways>,
+    state: watch::Sender<ProxyState>,
     held: Held,
 }
 
@@ -88,7 +65,7 @@ pub(crate) struct FaultProxy {
 pub(crate) struct Acceptor {
     listener: PlainListener,
     target: SocketAddr,
-    ways: watch::Receiver<Ways>,
+    state: watch::Receiver<ProxyState>,
     wires: Wires,
     held: Held,
 }
@@ -98,24 +75,24 @@ impl FaultProxy {
     ///
     /// # Errors
     /// There is no free port.
-    pub(crate) fn before(target: u16, wires: Wires) -> io::Result<(Self, Acceptor)> {
+    pub(crate) fn bind(target: u16, wires: Wires) -> io::Result<(Self, Acceptor)> {
         let listener = PlainListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
-        let (ways, seen) = watch::channel(Ways::default());
+        let (state, seen) = watch::channel(ProxyState::default());
         let held = Held::default();
         let proxy = Self {
             address: listener.local_addr()?,
-            ways,
+            state,
             held: Arc::clone(&held),
         };
-        let keeper = Acceptor {
+        let acceptor = Acceptor {
             listener,
             target: SocketAddr::from((Ipv4Addr::LOCALHOST, target)),
-            ways: seen,
+            state: seen,
             wires,
             held,
         };
-        Ok((proxy, keeper))
+        Ok((proxy, acceptor))
     }
 
     /// Where it is.
@@ -124,26 +101,26 @@ impl FaultProxy {
     }
 
     /// A trouble of one way begins.
-    pub(crate) fn begin(&self, course: Direction, trouble: LinkFault) {
-        self.ways.send_modify(|ways| {
-            ways.of_mut(course).begin(trouble);
-            if trouble == LinkFault::Cut && ways.are_cut() {
-                ways.resets += 1;
+    pub(crate) fn begin(&self, direction: Direction, fault: LinkFault) {
+        self.state.send_modify(|state| {
+            state.of_mut(direction).start(fault);
+            if fault == LinkFault::Cut && state.is_fully_cut() {
+                state.resets += 1;
             }
         });
     }
 
     /// A trouble of one way is over.
-    pub(crate) fn end(&self, course: Direction, trouble: LinkFault) {
-        self.ways
-            .send_modify(|ways| ways.of_mut(course).end(trouble));
+    pub(crate) fn end(&self, direction: Direction, fault: LinkFault) {
+        self.state
+            .send_modify(|state| state.of_mut(direction).end(fault));
     }
 
     /// Every trouble is over, and what is late goes on at once.
     pub(crate) fn free(&self) {
-        self.ways.send_modify(|ways| {
-            (ways.inward, ways.outward) = (Way::default(), Way::default());
-            ways.freed += 1;
+        self.state.send_modify(|state| {
+            (state.inward, state.outward) = (LinkFaults::default(), LinkFaults::default());
+            state.freed += 1;
         });
     }
 
@@ -153,67 +130,38 @@ impl FaultProxy {
     }
 }
 
-impl Ways {
-    const fn of(&self, course: Direction) -> &Way {
-        match course {
+impl ProxyState {
+    const fn of(&self, direction: Direction) -> &LinkFaults {
+        match direction {
             Direction::In => &self.inward,
             Direction::Out => &self.outward,
         }
     }
 
-    const fn of_mut(&mut self, course: Direction) -> &mut Way {
-        match course {
+    const fn of_mut(&mut self, direction: Direction) -> &mut LinkFaults {
+        match direction {
             Direction::In => &mut self.inward,
             Direction::Out => &mut self.outward,
         }
     }
 
-    const fn are_cut(&self) -> bool {
-        self.inward.cuts > 0 && self.outward.cuts > 0
+    const fn is_fully_cut(&self) -> bool {
+        self.inward.state().cut && self.outward.state().cut
     }
 
     /// Whether a connection cannot be made: that takes both ways.
     const fn refuse(&self) -> bool {
-        self.inward.cuts > 0 || self.outward.cuts > 0
+        self.inward.state().cut || self.outward.state().cut
     }
 
-    const fn are_held(&self) -> bool {
-        self.inward.holds > 0 || self.outward.holds > 0
-    }
-}
-
-impl Way {
-    fn begin(&mut self, trouble: LinkFault) {
-        match trouble {
-            LinkFault::Cut => self.cuts += 1,
-            LinkFault::Hold => self.holds += 1,
-            LinkFault::Slow(by) => self.slower += by,
-            LinkFault::Limit(bits_per_second) => self.limits.push(bits_per_second),
-        }
-    }
-
-    fn end(&mut self, trouble: LinkFault) {
-        match trouble {
-            LinkFault::Cut => self.cuts = self.cuts.saturating_sub(1),
-            LinkFault::Hold => self.holds = self.holds.saturating_sub(1),
-            LinkFault::Slow(by) => self.slower = self.slower - by,
-            LinkFault::Limit(rate) => {
-                if let Some(place) = self.limits.iter().position(|it| *it == rate) {
-                    self.limits.swap_remove(place);
-                }
-            }
-        }
-    }
-
-    /// The smallest rate of those that are on.
-    fn limit(&self) -> Option<u64> {
-        self.limits.iter().copied().min()
+    const fn is_held(&self) -> bool {
+        self.inward.state().held || self.outward.state().held
     }
 }
 
 impl Acceptor {
     /// Lets in who comes, as long as the door is there.
-    pub(crate) async fn keep(self, clock: Clock) {
+    pub(crate) async fn run(self, clock: Clock) {
         // Its port was bound for it: within a runtime that has sockets this does not fail.
         let Ok(listener) = TcpListener::from_std(self.listener) else {
             return;
@@ -221,25 +169,25 @@ impl Acceptor {
         loop {
             match listener.accept().await {
                 Ok((client, _)) => {
-                    let passage = Passage {
+                    let connection = Connection {
                         target: self.target,
-                        ways: self.ways.clone(),
+                        state: self.state.clone(),
                         wires: self.wires.clone(),
                         held: Arc::clone(&self.held),
                         clock,
                     };
-                    tokio::spawn(passage.pass(client));
+                    tokio::spawn(connection.pass(client));
                 }
-                Err(_) => tokio::time::sleep(ACCEPT_AGAIN).await,
+                Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
             }
         }
     }
 }
 
 /// One connection through a door.
-struct Passage {
+struct Connection {
     target: SocketAddr,
-    ways: watch::Receiver<Ways>,
+    state: watch::Receiver<ProxyState>,
     wires: Wires,
     held: Held,
     clock: Clock,
@@ -248,11 +196,11 @@ struct Passage {
 /// A connection is not to live on.
 struct Broken;
 
-impl Passage {
+impl Connection {
     /// Passes on what goes either way until both ends are done, or it breaks.
     async fn pass(self, mut client: TcpStream) {
         // A cut that begins while it is made is about it, too.
-        let resets = self.ways.borrow().resets;
+        let resets = self.state.borrow().resets;
         let Some(mut server) = self.open().await else {
             return reset(&client);
         };
@@ -261,8 +209,8 @@ impl Passage {
             let (_, _) = (client.set_nodelay(true), server.set_nodelay(true));
             let (from_client, to_client) = client.split();
             let (from_server, to_server) = server.split();
-            let inward = self.carry(Direction::In, from_client, to_server);
-            let outward = self.carry(Direction::Out, from_server, to_client);
+            let inward = self.forward(Direction::In, from_client, to_server);
+            let outward = self.forward(Direction::Out, from_server, to_client);
             tokio::select! {
                 biased;
                 () = self.broken(resets) => Err(Broken),
@@ -277,9 +225,9 @@ impl Passage {
 
     /// Connects to the server behind, once nothing holds the way there.
     async fn open(&self) -> Option<TcpStream> {
-        let mut ways = self.ways.clone();
-        let free = |ways: &Ways| ways.refuse() || !ways.are_held();
-        if ways.wait_for(free).await.ok()?.refuse() {
+        let mut state = self.state.clone();
+        let free = |state: &ProxyState| state.refuse() || !state.is_held();
+        if state.wait_for(free).await.ok()?.refuse() {
             return None;
         }
         TcpStream::connect(self.target).await.ok()
@@ -287,51 +235,51 @@ impl Passage {
 
     /// Ends when all connections of the door were reset more often than `resets`, or the door is gone.
     async fn broken(&self, resets: u64) {
-        let mut ways = self.ways.clone();
+        let mut state = self.state.clone();
         // The error is that the door is gone.
-        let _ = ways.wait_for(|ways| ways.resets != resets).await;
+        let _ = state.wait_for(|state| state.resets != resets).await;
     }
 
     /// Carries what goes one way until its sender is done.
-    async fn carry(
+    async fn forward(
         &self,
-        course: Direction,
+        direction: Direction,
         mut from: impl AsyncRead + Unpin,
         mut to: impl AsyncWrite + Unpin,
     ) -> Result<(), Broken> {
-        let mut ways = self.ways.clone();
-        let (held, wire) = (Arc::clone(&self.held), self.wires.of(course));
-        let mut load = Load::new(held, wire, ways.borrow().freed);
+        let mut state = self.state.clone();
+        let (held, wire) = (Arc::clone(&self.held), self.wires.of(direction));
+        let mut backlog = Backlog::new(held, wire, state.borrow().freed);
         let mut buffer = BytesMut::new();
         loop {
-            let (way, freed) = {
-                let ways = ways.borrow_and_update();
-                (ways.of(course).clone(), ways.freed)
+            let (link, freed) = {
+                let state = state.borrow_and_update();
+                (state.of(direction).state(), state.freed)
             };
-            if freed != load.freed {
-                load.hurry(freed);
+            if freed != backlog.freed {
+                backlog.clear_delays(freed);
             }
-            if way.cuts > 0 {
-                load.lose();
-            } else if load.has_lost {
+            if link.cut {
+                backlog.lose();
+            } else if backlog.has_lost {
                 return Err(Broken);
             }
-            let is_open = way.holds == 0;
-            let may_read = is_open && !load.has_ended && load.bytes < WINDOW_BYTES;
+            let is_open = !link.held;
+            let may_read = is_open && !backlog.has_ended && backlog.bytes < WINDOW_BYTES;
             if buffer.capacity() < LEAST_ROOM {
                 buffer.reserve(READ_BYTES);
             }
             tokio::select! {
                 biased;
-                changed = ways.changed() => changed.map_err(|_| Broken)?,
-                put = load.put_down(&self.clock, way.limit(), &mut to), if is_open && !load.parcels.is_empty() => {
-                    if put.map_err(|_| Broken)? == Put::Last {
+                changed = state.changed() => changed.map_err(|_| Broken)?,
+                put = backlog.write_next(&self.clock, link.rate, &mut to), if is_open && !backlog.segments.is_empty() => {
+                    if put.map_err(|_| Broken)? == Written::Last {
                         return to.shutdown().await.map_err(|_| Broken);
                     }
                 }
                 read = from.read_buf(&mut buffer), if may_read => {
                     read.map_err(|_| Broken)?;
-                    load.take_up(self.clock.now() + way.slower, buffer.split().freeze());
+                    backlog.push(self.clock.now() + link.delay, buffer.split().freeze());
                 }
             }
         }
@@ -339,15 +287,15 @@ impl Passage {
 }
 
 /// What is on its way.
-struct Load {
+struct Backlog {
     /// Each with the time at which it arrives; the end of the stream has no bytes.
-    parcels: VecDeque<(Time, Bytes)>,
+    segments: VecDeque<(Time, Bytes)>,
     bytes: usize,
     /// Those of all loads of the door.
     held: Held,
     wire: Wire,
     /// What is on the wire, if there is a limit.
-    piece: Option<Piece>,
+    chunk: Option<Chunk>,
     /// How often the door had been freed when this was last looked at.
     freed: u64,
     has_ended: bool,
@@ -355,105 +303,105 @@ struct Load {
 }
 
 #[derive(PartialEq, Eq)]
-enum Put {
+enum Written {
     Some,
     /// The sender is done, and everything has arrived.
     Last,
 }
 
-impl Load {
+impl Backlog {
     const fn new(held: Held, wire: Wire, freed: u64) -> Self {
         Self {
-            parcels: VecDeque::new(),
+            segments: VecDeque::new(),
             bytes: 0,
             held,
             wire,
-            piece: None,
+            chunk: None,
             freed,
             has_ended: false,
             has_lost: false,
         }
     }
 
-    fn take_up(&mut self, arrival: Time, bytes: Bytes) {
+    fn push(&mut self, arrival: Time, bytes: Bytes) {
         self.has_ended = bytes.is_empty();
         self.bytes += bytes.len();
         self.held.fetch_add(bytes.len(), Ordering::Relaxed);
-        self.parcels.push_back((arrival, bytes));
+        self.segments.push_back((arrival, bytes));
     }
 
-    fn put_off(&mut self, bytes: usize) {
+    fn release(&mut self, bytes: usize) {
         self.bytes -= bytes;
         self.held.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     /// The door was freed once more: nothing waits for its time any longer.
-    fn hurry(&mut self, freed: u64) {
+    fn clear_delays(&mut self, freed: u64) {
         self.freed = freed;
-        for (arrival, _) in &mut self.parcels {
+        for (arrival, _) in &mut self.segments {
             *arrival = Time::ZERO;
         }
     }
 
     /// Everything is lost. That the sender is done comes out when the connection is reset.
     fn lose(&mut self) {
-        self.has_lost |= !self.parcels.is_empty();
-        self.parcels.clear();
-        self.piece = None;
-        self.put_off(self.bytes);
+        self.has_lost |= !self.segments.is_empty();
+        self.segments.clear();
+        self.chunk = None;
+        self.release(self.bytes);
     }
 
     /// Passes on a piece of what comes first, when its time has come. Nothing has happened if it is dropped
     /// before its end, but that the piece stays on the wire.
-    async fn put_down(
+    async fn write_next(
         &mut self,
         clock: &Clock,
         limit: Option<u64>,
         to: &mut (impl AsyncWrite + Unpin),
-    ) -> io::Result<Put> {
-        let Some((arrival, parcel)) = self.parcels.front_mut() else {
-            return Ok(Put::Some);
+    ) -> io::Result<Written> {
+        let Some((arrival, segment)) = self.segments.front_mut() else {
+            return Ok(Written::Some);
         };
         wait_until(clock, *arrival).await;
-        if parcel.is_empty() {
-            return Ok(Put::Last);
+        if segment.is_empty() {
+            return Ok(Written::Last);
         }
-        if limit.is_none() && self.piece.is_some() {
+        if limit.is_none() && self.chunk.is_some() {
             self.wire.open();
         }
-        self.piece
-            .take_if(|piece| Some(piece.bits_per_second) != limit);
+        self.chunk
+            .take_if(|chunk| Some(chunk.bits_per_second) != limit);
         if let Some(rate) = limit
-            && self.piece.is_none()
+            && self.chunk.is_none()
         {
-            let bytes = parcel.len().min(Pace::piece_bytes(rate));
-            self.piece = Some(self.wire.take(clock.now(), rate, (*arrival, bytes)));
+            let bytes = segment.len().min(Pace::piece_bytes(rate));
+            self.chunk = Some(self.wire.take(clock.now(), rate, (*arrival, bytes)));
         }
-        let mut most = parcel.len();
-        if let Some(piece) = self.piece {
-            wait_until(clock, piece.at).await;
-            most = piece.bytes;
+        let mut most = segment.len();
+        if let Some(chunk) = self.chunk {
+            wait_until(clock, chunk.at).await;
+            most = chunk.bytes;
         }
-        let written = to.write(&parcel[..most]).await?;
+        let written = to.write(&segment[..most]).await?;
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
-        if let Some(piece) = &mut self.piece {
-            piece.bytes -= written;
+        if let Some(chunk) = &mut self.chunk {
+            chunk.bytes -= written;
         }
-        self.piece.take_if(|piece| piece.bytes == 0);
-        let _ = parcel.split_to(written);
-        if parcel.is_empty() {
-            self.parcels.pop_front();
+        self.chunk.take_if(|chunk| chunk.bytes == 0);
+        let _ = segment.split_to(written);
+        if segment.is_empty() {
+            self.segments.pop_front();
         }
-        self.put_off(written);
-        Ok(Put::Some)
+        self.release(written);
+        Ok(Written::Some)
     }
 }
 
-impl Drop for Load {
+impl Drop for Backlog {
     fn drop(&mut self) {
-        self.put_off(self.bytes);
+        self.release(self.bytes);
     }
 }
 
@@ -476,23 +424,23 @@ mod tests {
     use super::*;
 
     /// A door, a client that has come in by it, and the server's end of that.
-    struct Lab {
+    struct Fixture {
         proxy: FaultProxy,
         client: TcpStream,
         server: TcpStream,
         listener: TcpListener,
     }
 
-    impl Lab {
+    impl Fixture {
         async fn new() -> Self {
             Self::with(Wires::Own).await
         }
 
         async fn with(wires: Wires) -> Self {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let (proxy, keeper) =
-                FaultProxy::before(listener.local_addr().unwrap().port(), wires).unwrap();
-            tokio::spawn(keeper.keep(Clock::start()));
+            let (proxy, acceptor) =
+                FaultProxy::bind(listener.local_addr().unwrap().port(), wires).unwrap();
+            tokio::spawn(acceptor.run(Clock::start()));
             let client = TcpStream::connect(proxy.address()).await.unwrap();
             let (server, _) = listener.accept().await.unwrap();
             Self {
@@ -528,8 +476,8 @@ mod tests {
                     tokio::time::sleep(Duration::from_millis(1)).await;
                 }
             };
-            let patience = Duration::from_secs(10);
-            tokio::time::timeout(patience, looking).await.unwrap();
+            let timeout = Duration::from_secs(10);
+            tokio::time::timeout(timeout, looking).await.unwrap();
         }
 
         /// Whether a new client is turned away with a reset.
@@ -543,93 +491,93 @@ mod tests {
 
     #[tokio::test]
     async fn bytes_pass_both_ways_and_so_does_the_end() {
-        let mut lab = Lab::new().await;
+        let mut fixture = Fixture::new().await;
         let text = vec![7; 3 * READ_BYTES];
-        lab.sent_in(&text).await;
-        lab.arrives(&text).await;
-        lab.server.write_all(b"back").await.unwrap();
-        lab.client.shutdown().await.unwrap();
-        assert_eq!(lab.server.read(&mut [0]).await.unwrap(), 0);
-        drop(lab.server);
+        fixture.sent_in(&text).await;
+        fixture.arrives(&text).await;
+        fixture.server.write_all(b"back").await.unwrap();
+        fixture.client.shutdown().await.unwrap();
+        assert_eq!(fixture.server.read(&mut [0]).await.unwrap(), 0);
+        drop(fixture.server);
         let mut back = String::new();
-        lab.client.read_to_string(&mut back).await.unwrap();
+        fixture.client.read_to_string(&mut back).await.unwrap();
         assert_eq!(back, "back");
     }
 
     #[tokio::test]
     async fn a_hold_of_one_way_keeps_back_that_way_and_loses_nothing() {
-        let mut lab = Lab::new().await;
-        lab.proxy.begin(Direction::In, LinkFault::Hold);
-        lab.sent_in(b"held").await;
-        assert!(Lab::is_silent(&mut lab.server).await);
-        lab.server.write_all(b"x").await.unwrap();
-        assert_eq!(lab.client.read(&mut [0]).await.unwrap(), 1);
-        lab.proxy.end(Direction::In, LinkFault::Hold);
-        lab.arrives(b"held").await;
+        let mut fixture = Fixture::new().await;
+        fixture.proxy.begin(Direction::In, LinkFault::Hold);
+        fixture.sent_in(b"held").await;
+        assert!(Fixture::is_silent(&mut fixture.server).await);
+        fixture.server.write_all(b"x").await.unwrap();
+        assert_eq!(fixture.client.read(&mut [0]).await.unwrap(), 1);
+        fixture.proxy.end(Direction::In, LinkFault::Hold);
+        fixture.arrives(b"held").await;
     }
 
     #[tokio::test]
     async fn whoever_comes_during_a_hold_gets_in_at_its_end() {
-        let lab = Lab::new().await;
-        lab.proxy.begin(Direction::Out, LinkFault::Hold);
-        let _late = TcpStream::connect(lab.proxy.address()).await.unwrap();
-        let waiting = tokio::time::timeout(Duration::from_millis(100), lab.listener.accept());
+        let fixture = Fixture::new().await;
+        fixture.proxy.begin(Direction::Out, LinkFault::Hold);
+        let _late = TcpStream::connect(fixture.proxy.address()).await.unwrap();
+        let waiting = tokio::time::timeout(Duration::from_millis(100), fixture.listener.accept());
         assert!(waiting.await.is_err());
-        lab.proxy.end(Direction::Out, LinkFault::Hold);
-        assert!(lab.listener.accept().await.is_ok());
+        fixture.proxy.end(Direction::Out, LinkFault::Hold);
+        assert!(fixture.listener.accept().await.is_ok());
     }
 
     #[tokio::test]
     async fn a_cut_of_both_ways_resets_who_is_there_and_turns_others_away() {
-        let mut lab = Lab::new().await;
-        lab.proxy.begin(Direction::In, LinkFault::Cut);
-        lab.proxy.begin(Direction::Out, LinkFault::Cut);
-        assert!(lab.client.read(&mut [0]).await.is_err());
-        assert!(lab.server.read(&mut [0]).await.is_err());
-        assert!(lab.turns_away().await);
-        lab.proxy.end(Direction::In, LinkFault::Cut);
-        lab.proxy.end(Direction::Out, LinkFault::Cut);
-        assert!(TcpStream::connect(lab.proxy.address()).await.is_ok());
-        assert!(lab.listener.accept().await.is_ok());
+        let mut fixture = Fixture::new().await;
+        fixture.proxy.begin(Direction::In, LinkFault::Cut);
+        fixture.proxy.begin(Direction::Out, LinkFault::Cut);
+        assert!(fixture.client.read(&mut [0]).await.is_err());
+        assert!(fixture.server.read(&mut [0]).await.is_err());
+        assert!(fixture.turns_away().await);
+        fixture.proxy.end(Direction::In, LinkFault::Cut);
+        fixture.proxy.end(Direction::Out, LinkFault::Cut);
+        assert!(TcpStream::connect(fixture.proxy.address()).await.is_ok());
+        assert!(fixture.listener.accept().await.is_ok());
     }
 
     #[tokio::test]
     async fn a_cut_of_one_way_loses_what_goes_there_and_is_noticed_at_its_end() {
-        let mut lab = Lab::new().await;
-        lab.proxy.begin(Direction::In, LinkFault::Cut);
-        lab.sent_in(b"lost").await;
-        assert!(Lab::is_silent(&mut lab.server).await);
-        assert!(lab.turns_away().await);
-        lab.server.write_all(b"x").await.unwrap();
-        assert_eq!(lab.client.read(&mut [0]).await.unwrap(), 1);
-        lab.proxy.end(Direction::In, LinkFault::Cut);
-        assert!(lab.server.read(&mut [0]).await.is_err());
+        let mut fixture = Fixture::new().await;
+        fixture.proxy.begin(Direction::In, LinkFault::Cut);
+        fixture.sent_in(b"lost").await;
+        assert!(Fixture::is_silent(&mut fixture.server).await);
+        assert!(fixture.turns_away().await);
+        fixture.server.write_all(b"x").await.unwrap();
+        assert_eq!(fixture.client.read(&mut [0]).await.unwrap(), 1);
+        fixture.proxy.end(Direction::In, LinkFault::Cut);
+        assert!(fixture.server.read(&mut [0]).await.is_err());
     }
 
     #[tokio::test]
     async fn a_cut_of_one_way_that_lost_nothing_is_never_noticed() {
-        let mut lab = Lab::new().await;
-        lab.proxy.begin(Direction::In, LinkFault::Cut);
-        assert!(Lab::is_silent(&mut lab.server).await);
-        lab.proxy.end(Direction::In, LinkFault::Cut);
-        lab.sent_in(b"on").await;
-        lab.arrives(b"on").await;
+        let mut fixture = Fixture::new().await;
+        fixture.proxy.begin(Direction::In, LinkFault::Cut);
+        assert!(Fixture::is_silent(&mut fixture.server).await);
+        fixture.proxy.end(Direction::In, LinkFault::Cut);
+        fixture.sent_in(b"on").await;
+        fixture.arrives(b"on").await;
     }
 
     #[tokio::test]
     async fn slow_bytes_come_late_in_order_and_not_one_after_the_other() {
-        let mut lab = Lab::new().await;
+        let mut fixture = Fixture::new().await;
         let late = LinkFault::Slow(Time::from_millis(60));
         let clock = Clock::start();
-        lab.proxy.begin(Direction::In, late);
+        fixture.proxy.begin(Direction::In, late);
         let parts: Vec<u8> = (0..50).collect();
         for part in parts.chunks(1) {
-            lab.sent_in(part).await;
+            fixture.sent_in(part).await;
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        lab.proxy.end(Direction::In, late);
-        lab.sent_in(b"d").await;
-        lab.arrives(&[&parts[..], b"d"].concat()).await;
+        fixture.proxy.end(Direction::In, late);
+        fixture.sent_in(b"d").await;
+        fixture.arrives(&[&parts[..], b"d"].concat()).await;
         let took = clock.now();
         assert!(took >= Time::from_millis(60), "{took:?}");
         // One after the other they would take three seconds.
@@ -637,9 +585,9 @@ mod tests {
     }
 
     /// What a second client sends, and what comes of it.
-    async fn through(lab: &Lab, bytes: usize) -> Vec<u8> {
-        let mut client = TcpStream::connect(lab.proxy.address()).await.unwrap();
-        let (mut server, _) = lab.listener.accept().await.unwrap();
+    async fn through(fixture: &Fixture, bytes: usize) -> Vec<u8> {
+        let mut client = TcpStream::connect(fixture.proxy.address()).await.unwrap();
+        let (mut server, _) = fixture.listener.accept().await.unwrap();
         client.write_all(&vec![9; bytes]).await.unwrap();
         drop(client);
         let mut found = Vec::new();
@@ -652,20 +600,23 @@ mod tests {
 
     #[tokio::test]
     async fn bytes_take_at_least_as_long_as_the_limit_of_their_way_has_them() {
-        let mut lab = Lab::new().await;
-        lab.proxy
+        let mut fixture = Fixture::new().await;
+        fixture
+            .proxy
             .begin(Direction::In, LinkFault::Limit(1_000_000_000));
-        lab.proxy.begin(Direction::In, LinkFault::Limit(800_000));
+        fixture
+            .proxy
+            .begin(Direction::In, LinkFault::Limit(800_000));
         let text: Vec<u8> = (0..20_000).map(|at| at as u8).collect();
         let clock = Clock::start();
-        lab.sent_in(&text).await;
+        fixture.sent_in(&text).await;
         // The way back is as wide as ever.
-        lab.server.write_all(&[1; 100_000]).await.unwrap();
+        fixture.server.write_all(&[1; 100_000]).await.unwrap();
         let mut back = vec![0; 100_000];
-        lab.client.read_exact(&mut back).await.unwrap();
-        lab.arrives(&text).await;
+        fixture.client.read_exact(&mut back).await.unwrap();
+        fixture.arrives(&text).await;
         assert!(clock.now() >= FIFTH, "{:?}", clock.now());
-        lab.is_empty_soon().await;
+        fixture.is_empty_soon().await;
     }
 
     #[tokio::test]
@@ -674,34 +625,36 @@ mod tests {
             inward: Wire::default(),
             outward: Wire::default(),
         };
-        let lab = Lab::with(wires).await;
-        lab.proxy.begin(Direction::In, LinkFault::Limit(800_000));
+        let fixture = Fixture::with(wires).await;
+        fixture
+            .proxy
+            .begin(Direction::In, LinkFault::Limit(800_000));
         let clock = Clock::start();
-        let both = tokio::join!(through(&lab, 10_000), through(&lab, 10_000));
+        let both = tokio::join!(through(&fixture, 10_000), through(&fixture, 10_000));
         assert_eq!(both.0.len() + both.1.len(), 20_000);
         assert!(clock.now() >= FIFTH, "{:?}", clock.now());
     }
 
     #[tokio::test]
     async fn what_waits_at_the_end_of_a_limit_goes_on_at_once() {
-        let mut lab = Lab::new().await;
+        let mut fixture = Fixture::new().await;
         let least = LinkFault::Limit(1_000);
-        lab.proxy.begin(Direction::In, least);
+        fixture.proxy.begin(Direction::In, least);
         let text = vec![5; 100_000];
-        lab.sent_in(&text).await;
-        lab.proxy.end(Direction::In, least);
-        let patience = Duration::from_secs(60);
-        let arriving = tokio::time::timeout(patience, lab.arrives(&text));
+        fixture.sent_in(&text).await;
+        fixture.proxy.end(Direction::In, least);
+        let timeout = Duration::from_secs(60);
+        let arriving = tokio::time::timeout(timeout, fixture.arrives(&text));
         arriving.await.unwrap();
     }
 
     /// The sender finds its socket full long before everything is sent.
     #[tokio::test]
     async fn a_limited_way_pushes_back() {
-        let mut lab = Lab::new().await;
-        lab.proxy.begin(Direction::In, LinkFault::Limit(1_000));
+        let mut fixture = Fixture::new().await;
+        fixture.proxy.begin(Direction::In, LinkFault::Limit(1_000));
         let much = vec![0; 8 * WINDOW_BYTES];
-        let held = || lab.proxy.held.load(Ordering::Relaxed);
+        let held = || fixture.proxy.held.load(Ordering::Relaxed);
         let is_full = async {
             while held() < WINDOW_BYTES {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -709,7 +662,7 @@ mod tests {
         };
         tokio::select! {
             biased;
-            _ = lab.client.write_all(&much) => panic!("all of it was taken"),
+            _ = fixture.client.write_all(&much) => panic!("all of it was taken"),
             () = is_full => {}
         }
         assert!(held() < WINDOW_BYTES + READ_BYTES);
@@ -717,48 +670,48 @@ mod tests {
 
     #[tokio::test]
     async fn troubles_add_up_and_freedom_ends_them_all() {
-        let mut lab = Lab::new().await;
-        lab.proxy.begin(Direction::In, LinkFault::Hold);
-        lab.proxy.begin(Direction::In, LinkFault::Hold);
-        lab.proxy.end(Direction::In, LinkFault::Hold);
-        lab.sent_in(b"x").await;
-        assert!(Lab::is_silent(&mut lab.server).await);
-        lab.proxy.free();
-        lab.arrives(b"x").await;
+        let mut fixture = Fixture::new().await;
+        fixture.proxy.begin(Direction::In, LinkFault::Hold);
+        fixture.proxy.begin(Direction::In, LinkFault::Hold);
+        fixture.proxy.end(Direction::In, LinkFault::Hold);
+        fixture.sent_in(b"x").await;
+        assert!(Fixture::is_silent(&mut fixture.server).await);
+        fixture.proxy.free();
+        fixture.arrives(b"x").await;
     }
 
     #[tokio::test]
     async fn freedom_lets_what_was_slowed_down_arrive_at_once() {
-        let mut lab = Lab::new().await;
+        let mut fixture = Fixture::new().await;
         let hour = LinkFault::Slow(Time::from_secs(3_600));
-        lab.proxy.begin(Direction::In, hour);
-        lab.sent_in(b"late").await;
-        assert!(Lab::is_silent(&mut lab.server).await);
-        lab.proxy.free();
-        lab.sent_in(b"r").await;
-        let patience = Duration::from_secs(10);
-        let arriving = tokio::time::timeout(patience, lab.arrives(b"later"));
+        fixture.proxy.begin(Direction::In, hour);
+        fixture.sent_in(b"late").await;
+        assert!(Fixture::is_silent(&mut fixture.server).await);
+        fixture.proxy.free();
+        fixture.sent_in(b"r").await;
+        let timeout = Duration::from_secs(10);
+        let arriving = tokio::time::timeout(timeout, fixture.arrives(b"later"));
         arriving.await.unwrap();
     }
 
     #[tokio::test]
     async fn a_door_is_empty_once_what_was_late_has_arrived_or_is_lost() {
-        let mut lab = Lab::new().await;
+        let mut fixture = Fixture::new().await;
         let hour = LinkFault::Slow(Time::from_secs(3_600));
-        assert!(lab.proxy.is_empty());
-        lab.proxy.begin(Direction::In, hour);
-        lab.sent_in(b"late").await;
-        assert!(Lab::is_silent(&mut lab.server).await);
-        assert!(!lab.proxy.is_empty());
-        lab.proxy.free();
-        lab.arrives(b"late").await;
-        lab.is_empty_soon().await;
-        lab.proxy.begin(Direction::In, hour);
-        lab.sent_in(b"lost").await;
-        assert!(Lab::is_silent(&mut lab.server).await);
-        assert!(!lab.proxy.is_empty());
-        lab.proxy.begin(Direction::In, LinkFault::Cut);
-        lab.proxy.begin(Direction::Out, LinkFault::Cut);
-        lab.is_empty_soon().await;
+        assert!(fixture.proxy.is_empty());
+        fixture.proxy.begin(Direction::In, hour);
+        fixture.sent_in(b"late").await;
+        assert!(Fixture::is_silent(&mut fixture.server).await);
+        assert!(!fixture.proxy.is_empty());
+        fixture.proxy.free();
+        fixture.arrives(b"late").await;
+        fixture.is_empty_soon().await;
+        fixture.proxy.begin(Direction::In, hour);
+        fixture.sent_in(b"lost").await;
+        assert!(Fixture::is_silent(&mut fixture.server).await);
+        assert!(!fixture.proxy.is_empty());
+        fixture.proxy.begin(Direction::In, LinkFault::Cut);
+        fixture.proxy.begin(Direction::Out, LinkFault::Cut);
+        fixture.is_empty_soon().await;
     }
 }

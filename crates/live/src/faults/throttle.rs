@@ -28,8 +28,8 @@ pub(crate) enum Wires {
 
 impl Wires {
     /// That of a new connection, this way.
-    pub(crate) fn of(&self, course: Direction) -> Wire {
-        match (self, course) {
+    pub(crate) fn of(&self, direction: Direction) -> Wire {
+        match (self, direction) {
             (Self::Own, _) => Wire::default(),
             (Self::Shared { inward, .. }, Direction::In) => inward.clone(),
             (Self::Shared { outward, .. }, Direction::Out) => outward.clone(),
@@ -39,7 +39,7 @@ impl Wires {
 
 /// So many bytes of what comes first, at a limit, and when the last of them has passed.
 #[derive(Clone, Copy)]
-pub(crate) struct Piece {
+pub(crate) struct Chunk {
     pub(crate) bytes: usize,
     pub(crate) bits_per_second: u64,
     pub(crate) at: Time,
@@ -52,9 +52,9 @@ impl Wire {
         now: Time,
         bits_per_second: u64,
         (ready, bytes): (Time, usize),
-    ) -> Piece {
+    ) -> Chunk {
         let at = self.pace().pass(now, bits_per_second, ready, bytes);
-        Piece {
+        Chunk {
             bytes,
             bits_per_second,
             at,

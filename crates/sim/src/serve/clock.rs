@@ -39,7 +39,7 @@ impl RealClock {
     /// A clock whose zero is now; `speed_permille` thousandths of the machine's pace, at least 1.
     #[expect(
         clippy::disallowed_methods,
-        reason = "a served model runs by the clock of the machine"
+        reason = "a served model runs in wall-clock time"
     )]
     pub fn start(speed_permille: u64) -> Self {
         Self {

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
 use super::clock::Clock;
-use super::hub::ServerEndpoint;
+use super::endpoint::ServerEndpoint;
 use tidegate_core::machine::Time;
 use tidegate_core::net::pace::Pace;
 use tidegate_model::server::front;
@@ -38,11 +38,11 @@ const CONNECTIONS_MAX: usize = 10_000;
 const SOCKET_BYTES: usize = front::SOCKET_BYTES as usize;
 /// How long the driver rests after a connection that could not be accepted, such as for want of
 /// file descriptors: by the machine's time, however fast the model's is.
-const REST: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// What the tasks share.
 struct Shared {
-    hub: Rc<RefCell<ServerEndpoint>>,
+    endpoint: Rc<RefCell<ServerEndpoint>>,
     clock: Rc<dyn Clock>,
     /// The timers' task is to look again.
     earlier: Notify,
@@ -59,20 +59,20 @@ struct Shared {
 /// The listener does not tell its address.
 pub async fn serve(
     listener: TcpListener,
-    hub: Rc<RefCell<ServerEndpoint>>,
+    endpoint: Rc<RefCell<ServerEndpoint>>,
     clock: Rc<dyn Clock>,
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {
     listener.local_addr()?;
     let shared = Rc::new(Shared {
-        hub,
+        endpoint,
         clock,
         earlier: Notify::new(),
         armed: Cell::new(Time::NEVER),
         stopped: Cell::new(false),
         stop: Notify::new(),
     });
-    spawn_local(keep_time(Rc::clone(&shared)));
+    spawn_local(run_timers(Rc::clone(&shared)));
     let accepting = accept(&listener, &shared);
     tokio::select! {
         biased;
@@ -93,22 +93,22 @@ async fn accept(listener: &TcpListener, shared: &Rc<Shared>) {
             Ok((stream, address)) => {
                 let id = ConnectionId(next);
                 next = next.wrapping_add(1);
-                if shared.hub.borrow().front().connections() >= CONNECTIONS_MAX {
-                    shared.hub.borrow_mut().turn_away();
+                if shared.endpoint.borrow().front().connections() >= CONNECTIONS_MAX {
+                    shared.endpoint.borrow_mut().turn_away();
                     continue;
                 }
                 let ip = address.ip().to_string();
-                spawn_local(attend(stream, id, ip, Rc::clone(shared)));
+                spawn_local(handle_connection(stream, id, ip, Rc::clone(shared)));
             }
-            Err(_) => tokio::time::sleep(REST).await,
+            Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
         }
     }
 }
 
 /// Lets the hub's timers happen.
-async fn keep_time(shared: Rc<Shared>) {
+async fn run_timers(shared: Rc<Shared>) {
     while !shared.stopped.get() {
-        let due = shared.hub.borrow().due();
+        let due = shared.endpoint.borrow().due();
         shared.armed.set(due);
         if due <= shared.horizon() {
             shared.pass();
@@ -123,10 +123,14 @@ async fn keep_time(shared: Rc<Shared>) {
 }
 
 /// One client, from its greeting to its end.
-async fn attend(stream: TcpStream, id: ConnectionId, ip: String, shared: Rc<Shared>) {
+async fn handle_connection(stream: TcpStream, id: ConnectionId, ip: String, shared: Rc<Shared>) {
     // Small frames must not wait for one another; where that cannot be said it does not matter.
     let _ = stream.set_nodelay(true);
-    if !shared.hub.borrow_mut().connect(shared.clock.now(), id, &ip) {
+    if !shared
+        .endpoint
+        .borrow_mut()
+        .connect(shared.clock.now(), id, &ip)
+    {
         return;
     }
     let mut client = Client {
@@ -135,8 +139,8 @@ async fn attend(stream: TcpStream, id: ConnectionId, ip: String, shared: Rc<Shar
         output: Bytes::new(),
         behind: VecDeque::new(),
         ahead: 0,
-        up: Narrow::default(),
-        down: Narrow::default(),
+        up: Throttle::default(),
+        down: Throttle::default(),
         shared: Rc::clone(&shared),
     };
     tokio::select! {
@@ -145,8 +149,8 @@ async fn attend(stream: TcpStream, id: ConnectionId, ip: String, shared: Rc<Shar
         () = poll_fn(|context| client.poll(context)) => {}
     }
     let now = shared.clock.now();
-    shared.hub.borrow_mut().disconnect(now, id);
-    shared.look_again();
+    shared.endpoint.borrow_mut().disconnect(now, id);
+    shared.rearm();
 }
 
 /// A connection at work.
@@ -159,22 +163,22 @@ struct Client {
     /// So many bytes of both count as written already.
     ahead: usize,
     /// What it sends and what it is sent, while a fault limits that.
-    up: Narrow,
-    down: Narrow,
+    up: Throttle,
+    down: Throttle,
     shared: Rc<Shared>,
 }
 
 /// One way of a connection that carries no more than a rate: a piece is passed on when the last of it has passed.
 #[derive(Default)]
-struct Narrow {
+struct Throttle {
     pace: Pace,
     /// There was more as soon as the last piece had passed.
     is_busy: bool,
-    piece: Option<Piece>,
+    chunk: Option<Chunk>,
 }
 
 /// So many bytes, and when they have passed.
-struct Piece {
+struct Chunk {
     bytes: usize,
     at: Time,
     timer: Pin<Box<dyn Future<Output = ()>>>,
@@ -184,30 +188,36 @@ impl Client {
     /// Writes and reads as far as that goes; ready when the connection is over.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         for _ in 0..TURNS {
-            if self.shared.hub.borrow().is_broken(self.id) {
+            if self.shared.endpoint.borrow().is_broken(self.id) {
                 return Poll::Ready(());
             }
-            let is_held = self.shared.hub.borrow().is_held(self.id);
-            if is_held || self.shared.hub.borrow().limit(self.id).is_some() {
+            let is_held = self.shared.endpoint.borrow().is_held(self.id);
+            if is_held || self.shared.endpoint.borrow().limit(self.id).is_some() {
                 self.take_ahead();
             }
             if is_held {
-                self.shared.hub.borrow_mut().wait(self.id, context.waker());
+                self.shared
+                    .endpoint
+                    .borrow_mut()
+                    .wait(self.id, context.waker());
                 return Poll::Pending;
             }
-            let is_closing = self.shared.hub.borrow().is_closing(self.id);
+            let is_closing = self.shared.endpoint.borrow().is_closing(self.id);
             let wrote = match self.write(context) {
                 Poll::Ready(Ok(wrote)) => wrote,
                 Poll::Ready(Err(_)) => return Poll::Ready(()),
-                Poll::Pending if is_closing && self.down.is_on_its_way(self.shared.clock.now()) => {
-                    self.shared.hub.borrow_mut().wait(self.id, context.waker());
+                Poll::Pending if is_closing && self.down.is_in_flight(self.shared.clock.now()) => {
+                    self.shared
+                        .endpoint
+                        .borrow_mut()
+                        .wait(self.id, context.waker());
                     return Poll::Pending;
                 }
                 // Who does not read its last words does without.
                 Poll::Pending if is_closing => return Poll::Ready(()),
                 Poll::Pending => {
                     self.wait_for_room();
-                    if self.shared.hub.borrow().is_closing(self.id) {
+                    if self.shared.endpoint.borrow().is_closing(self.id) {
                         continue;
                     }
                     false
@@ -224,7 +234,10 @@ impl Client {
                 Poll::Ready(false) => return Poll::Ready(()),
                 Poll::Pending if wrote => {}
                 Poll::Pending => {
-                    self.shared.hub.borrow_mut().wait(self.id, context.waker());
+                    self.shared
+                        .endpoint
+                        .borrow_mut()
+                        .wait(self.id, context.waker());
                     return Poll::Pending;
                 }
             }
@@ -236,9 +249,9 @@ impl Client {
     /// Takes what there is to write as a socket does whose other end takes nothing.
     fn take_ahead(&mut self) {
         let mut kept = self.output.len() + self.behind.iter().map(Bytes::len).sum::<usize>();
-        let mut hub = self.shared.hub.borrow_mut();
+        let mut endpoint = self.shared.endpoint.borrow_mut();
         if kept < SOCKET_BYTES {
-            let more = hub.take_output(self.id);
+            let more = endpoint.take_output(self.id);
             kept += more.len();
             self.behind.extend((!more.is_empty()).then_some(more));
         }
@@ -246,9 +259,9 @@ impl Client {
         let more = ahead.saturating_sub(self.ahead);
         if more > 0 {
             self.ahead = ahead;
-            hub.written(self.shared.clock.now(), self.id, more);
+            endpoint.written(self.shared.clock.now(), self.id, more);
         }
-        drop(hub);
+        drop(endpoint);
         if kept >= SOCKET_BYTES {
             self.wait_for_room();
         }
@@ -257,8 +270,8 @@ impl Client {
     /// The socket is full: the server's patience with what is left begins.
     fn wait_for_room(&self) {
         let now = self.shared.clock.now();
-        self.shared.hub.borrow_mut().full(now, self.id);
-        self.shared.look_again();
+        self.shared.endpoint.borrow_mut().full(now, self.id);
+        self.shared.rearm();
     }
 
     /// Writes once; ready with false if there is nothing to write.
@@ -266,30 +279,30 @@ impl Client {
         if self.output.is_empty() {
             self.output = match self.behind.pop_front() {
                 Some(behind) => behind,
-                None => self.shared.hub.borrow_mut().take_output(self.id),
+                None => self.shared.endpoint.borrow_mut().take_output(self.id),
             };
             if self.output.is_empty() {
                 self.down.is_busy = false;
                 return Poll::Ready(Ok(false));
             }
         }
-        let limit = self.shared.hub.borrow().limit(self.id);
+        let limit = self.shared.endpoint.borrow().limit(self.id);
         let mut most = self.output.len();
         if let Some(rate) = limit {
             most = most.min(Pace::piece_bytes(rate));
-            self.down.take_up(&*self.shared.clock, rate, most);
+            self.down.start_chunk(&*self.shared.clock, rate, most);
         }
         ready!(self.down.poll_passed(&*self.shared.clock, limit, context));
-        let most = most.min(self.down.piece.as_ref().map_or(most, |piece| piece.bytes));
+        let most = most.min(self.down.chunk.as_ref().map_or(most, |chunk| chunk.bytes));
         let wrote = Pin::new(&mut self.stream).poll_write(context, &self.output[..most]);
         wrote.map_ok(|count| {
-            self.down.put_down(count);
+            self.down.consume(count);
             self.output.advance(count);
             let known = self.ahead.min(count);
             self.ahead -= known;
             let now = self.shared.clock.now();
             self.shared
-                .hub
+                .endpoint
                 .borrow_mut()
                 .written(now, self.id, count - known);
             true
@@ -298,13 +311,13 @@ impl Client {
 
     /// Reads once; ready with false at the end of the connection.
     fn read(&mut self, context: &mut Context<'_>) -> Poll<bool> {
-        let mut hub = self.shared.hub.borrow_mut();
-        let limit = hub.limit(self.id);
-        let Some(buffer) = hub.buffer(self.id) else {
+        let mut endpoint = self.shared.endpoint.borrow_mut();
+        let limit = endpoint.limit(self.id);
+        let Some(buffer) = endpoint.buffer(self.id) else {
             // To be closed: what is left is written first, and nothing more is read.
             return Poll::Pending;
         };
-        if self.up.piece.is_none() {
+        if self.up.chunk.is_none() {
             if buffer.capacity() - buffer.len() < ROOM_BYTES {
                 buffer.reserve(READ_BYTES);
             }
@@ -320,30 +333,30 @@ impl Client {
                 Poll::Ready(Ok(bytes)) => bytes,
             };
             if let Some(rate) = limit {
-                self.up.take_up(&*self.shared.clock, rate, bytes);
+                self.up.start_chunk(&*self.shared.clock, rate, bytes);
             }
         }
         // What has not passed stays in the buffer, of which the hub does not know yet.
         ready!(self.up.poll_passed(&*self.shared.clock, limit, context));
-        self.up.piece = None;
-        hub.received(self.shared.clock.now(), self.id);
-        drop(hub);
+        self.up.chunk = None;
+        endpoint.received(self.shared.clock.now(), self.id);
+        drop(endpoint);
         self.shared.pass_what_is_due();
         Poll::Ready(true)
     }
 }
 
-impl Narrow {
+impl Throttle {
     /// So many bytes begin to pass, unless a piece does already.
-    fn take_up(&mut self, clock: &dyn Clock, rate: u64, bytes: usize) {
-        if self.piece.is_some() {
+    fn start_chunk(&mut self, clock: &dyn Clock, rate: u64, bytes: usize) {
+        if self.chunk.is_some() {
             return;
         }
         let now = clock.now();
         let ready = if self.is_busy { Time::ZERO } else { now };
         let at = self.pace.pass(now, rate, ready, bytes);
         self.is_busy = true;
-        self.piece = Some(Piece {
+        self.chunk = Some(Chunk {
             bytes,
             at,
             timer: clock.sleep_until(at),
@@ -357,26 +370,26 @@ impl Narrow {
         limit: Option<u64>,
         context: &mut Context<'_>,
     ) -> Poll<()> {
-        if limit.is_none() && self.piece.take().is_some() {
+        if limit.is_none() && self.chunk.take().is_some() {
             self.pace.open();
         }
         let now = clock.now();
-        match self.piece.as_mut().filter(|piece| piece.at > now) {
-            Some(piece) => piece.timer.as_mut().poll(context),
+        match self.chunk.as_mut().filter(|chunk| chunk.at > now) {
+            Some(chunk) => chunk.timer.as_mut().poll(context),
             None => Poll::Ready(()),
         }
     }
 
-    fn is_on_its_way(&self, now: Time) -> bool {
-        self.piece.as_ref().is_some_and(|piece| piece.at > now)
+    fn is_in_flight(&self, now: Time) -> bool {
+        self.chunk.as_ref().is_some_and(|chunk| chunk.at > now)
     }
 
     /// So many bytes of the piece have been passed on.
-    fn put_down(&mut self, bytes: usize) {
-        if let Some(piece) = &mut self.piece {
-            piece.bytes = piece.bytes.saturating_sub(bytes);
+    fn consume(&mut self, bytes: usize) {
+        if let Some(chunk) = &mut self.chunk {
+            chunk.bytes = chunk.bytes.saturating_sub(bytes);
         }
-        self.piece = self.piece.take().filter(|piece| piece.bytes > 0);
+        self.chunk = self.chunk.take().filter(|chunk| chunk.bytes > 0);
     }
 }
 
@@ -388,20 +401,20 @@ impl Shared {
 
     /// Lets everything happen that is due.
     fn pass(&self) {
-        self.hub.borrow_mut().pass(self.horizon());
+        self.endpoint.borrow_mut().pass(self.horizon());
     }
 
     /// After something came in: what follows from it at once, and the timers' task for the rest.
     fn pass_what_is_due(&self) {
-        if self.hub.borrow().due() <= self.horizon() {
+        if self.endpoint.borrow().due() <= self.horizon() {
             self.pass();
         }
-        self.look_again();
+        self.rearm();
     }
 
     /// The timers' task looks again if something is due before what it waits for.
-    fn look_again(&self) {
-        if self.hub.borrow().due() < self.armed.get() {
+    fn rearm(&self) {
+        if self.endpoint.borrow().due() < self.armed.get() {
             self.earlier.notify_one();
         }
     }

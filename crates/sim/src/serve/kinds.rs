@@ -17,7 +17,7 @@ pub type Messages = Box<dyn FnMut(Payload) -> Option<(BatchNumber, BatchSequence
 pub type Hosts = Box<dyn FnMut(&str) -> PublisherId>;
 
 /// What faults call a frame of a publisher.
-pub(super) const fn kind_of(operation: Operation) -> FrameKind {
+pub(crate) const fn kind_of(operation: Operation) -> FrameKind {
     match operation {
         Operation::Start | Operation::Append | Operation::Commit => FrameKind::Message,
         Operation::CommitEob => FrameKind::Eob,
@@ -26,7 +26,7 @@ pub(super) const fn kind_of(operation: Operation) -> FrameKind {
 }
 
 /// What faults call a reply; a bare status is none of theirs.
-pub(super) const fn reply_kind(frame: ControlFrame) -> Option<FrameKind> {
+pub(crate) const fn reply_kind(frame: ControlFrame) -> Option<FrameKind> {
     match frame {
         ControlFrame::Ack(_) => Some(FrameKind::FlowAck),
         ControlFrame::Gap(_) => Some(FrameKind::Gap),
@@ -37,7 +37,7 @@ pub(super) const fn reply_kind(frame: ControlFrame) -> Option<FrameKind> {
 }
 
 /// The batch sequence that a reply is about.
-pub(super) fn about(frame: ControlFrame) -> BatchSequence {
+pub(crate) fn reply_sequence(frame: ControlFrame) -> BatchSequence {
     match frame {
         ControlFrame::Ack(ack) => ack.sequence,
         ControlFrame::Gap(gap) => gap.received,
@@ -48,7 +48,7 @@ pub(super) fn about(frame: ControlFrame) -> BatchSequence {
 }
 
 /// What tells that a message of no fast batch was stored, if `messages` knows it.
-pub(super) fn stored_otherwise(fact: &Fact, messages: &mut Messages) -> Option<Event> {
+pub(super) fn stored_event(fact: &Fact, messages: &mut Messages) -> Option<Event> {
     let (Fact::Stored {
         payload,
         stream_sequence,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::kinds::about;
+use super::kinds::reply_sequence;
 use tidegate_core::machine::Time;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::nats::{BatchSequence, Operation};
@@ -12,7 +12,7 @@ use tidegate_model::server::message::{BatchHandle, ConnectionId, Reply, ReplyTo}
 
 /// Something on its way.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Late {
+pub(super) enum InFlight {
     /// From a client to the server.
     Up(ConnectionId, Input),
     /// From the server to a client.
@@ -23,7 +23,7 @@ pub(super) enum Late {
 
 /// A direction.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Way {
+pub(super) enum Direction {
     /// To the server.
     Up,
     /// To the client.
@@ -33,10 +33,10 @@ pub(super) enum Way {
 /// What is late, in the order in which it arrives.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Links {
-    late: BTreeMap<(Time, u64), (bool, Late)>,
+    late: BTreeMap<(Time, u64), (bool, InFlight)>,
     next: u64,
     /// When the last frame of a lane arrives, and how many are under way on it.
-    lanes: BTreeMap<(ConnectionId, Way), (Time, u64)>,
+    lanes: BTreeMap<(ConnectionId, Direction), (Time, u64)>,
 }
 
 impl Links {
@@ -46,12 +46,12 @@ impl Links {
     }
 
     /// Whether a frame on this lane would have to wait behind others.
-    pub(super) fn is_busy(&self, id: ConnectionId, way: Way) -> bool {
-        self.lanes.contains_key(&(id, way))
+    pub(super) fn is_busy(&self, id: ConnectionId, direction: Direction) -> bool {
+        self.lanes.contains_key(&(id, direction))
     }
 
     /// Sends something that arrives at `at`, or behind what is under way on its lane.
-    pub(super) fn push(&mut self, at: Time, late: Late) {
+    pub(super) fn push(&mut self, at: Time, late: InFlight) {
         let lane = self.lanes.entry(late.lane()).or_insert((at, 0));
         lane.0 = lane.0.max(at);
         lane.1 += 1;
@@ -60,7 +60,7 @@ impl Links {
     }
 
     /// Sends a copy, which holds up nothing and is held up by nothing.
-    pub(super) fn push_aside(&mut self, at: Time, late: Late) {
+    pub(super) fn push_duplicate(&mut self, at: Time, late: InFlight) {
         self.late.insert((at, self.next), (false, late));
         self.next += 1;
     }
@@ -77,7 +77,7 @@ impl Links {
     }
 
     /// What arrives by `now`, one after the other.
-    pub(super) fn pop(&mut self, now: Time) -> Option<Late> {
+    pub(super) fn pop(&mut self, now: Time) -> Option<InFlight> {
         let first = self
             .late
             .first_entry()
@@ -90,23 +90,23 @@ impl Links {
     }
 
     /// Takes out everything of a connection.
-    pub(super) fn clear(&mut self, id: ConnectionId) -> Vec<Late> {
-        let own = |(_, (_, late)): &(&(Time, u64), &(bool, Late))| late.lane().0 == id;
+    pub(super) fn clear(&mut self, id: ConnectionId) -> Vec<InFlight> {
+        let own = |(_, (_, late)): &(&(Time, u64), &(bool, InFlight))| late.lane().0 == id;
         let keys: Vec<(Time, u64)> = self.late.iter().filter(own).map(|(key, _)| *key).collect();
-        self.lanes.remove(&(id, Way::Up));
-        self.lanes.remove(&(id, Way::Down));
+        self.lanes.remove(&(id, Direction::Up));
+        self.lanes.remove(&(id, Direction::Down));
         let gone = keys.iter().filter_map(|key| self.late.remove(key));
         gone.map(|(_, late)| late).collect()
     }
 
     /// Forgets what is on its way to a client that is gone.
     pub(super) fn forget_replies(&mut self, id: ConnectionId) {
-        let lane = (id, Way::Down);
+        let lane = (id, Direction::Down);
         self.late.retain(|_, (_, late)| late.lane() != lane);
         self.lanes.remove(&lane);
     }
 
-    fn leave(&mut self, lane: (ConnectionId, Way)) {
+    fn leave(&mut self, lane: (ConnectionId, Direction)) {
         if let Some((_, count)) = self.lanes.get_mut(&lane) {
             *count -= 1;
             if *count == 0 {
@@ -116,7 +116,7 @@ impl Links {
     }
 }
 
-impl Late {
+impl InFlight {
     /// The batch, the operation (of a publisher's frame) and the batch sequence that it is about, if
     /// it is a frame of a batch; `batch_of` knows the batch of a reply.
     pub(super) fn frame(
@@ -128,15 +128,19 @@ impl Late {
                 let (batch, operation, sequence) = publish.frame()?;
                 Some((batch, Some(operation), sequence))
             }
-            Self::Down(to, reply) => Some((batch_of(*to)?, None, about(ControlFrame::of(reply)?))),
+            Self::Down(to, reply) => Some((
+                batch_of(*to)?,
+                None,
+                reply_sequence(ControlFrame::of(reply)?),
+            )),
             Self::Up(..) | Self::Answer(..) => None,
         }
     }
 
-    const fn lane(&self) -> (ConnectionId, Way) {
+    const fn lane(&self) -> (ConnectionId, Direction) {
         match self {
-            Self::Up(id, _) => (*id, Way::Up),
-            Self::Down(to, _) | Self::Answer(to, ..) => (to.connection, Way::Down),
+            Self::Up(id, _) => (*id, Direction::Up),
+            Self::Down(to, _) | Self::Answer(to, ..) => (to.connection, Direction::Down),
         }
     }
 }
@@ -146,12 +150,12 @@ mod tests {
     use super::*;
     use tidegate_model::server::message::SubjectId;
 
-    fn down(id: u32, tag: u64) -> Late {
+    fn down(id: u32, tag: u64) -> InFlight {
         let to = ReplyTo {
             connection: ConnectionId(id),
             tag,
         };
-        Late::Down(to, Reply::NoResponders(SubjectId(0)))
+        InFlight::Down(to, Reply::NoResponders(SubjectId(0)))
     }
 
     #[test]
@@ -159,13 +163,13 @@ mod tests {
         let mut links = Links::default();
         let at = Time::from_millis;
         links.push(at(10), down(0, 1));
-        assert!(links.is_busy(ConnectionId(0), Way::Down));
-        assert!(!links.is_busy(ConnectionId(0), Way::Up));
+        assert!(links.is_busy(ConnectionId(0), Direction::Down));
+        assert!(!links.is_busy(ConnectionId(0), Direction::Up));
         links.push(at(5), down(0, 2));
         links.push(at(6), down(1, 3));
-        links.push_aside(at(7), down(0, 4));
+        links.push_duplicate(at(7), down(0, 4));
         let mut order = Vec::new();
-        while let Some(Late::Down(to, _)) = links.pop(at(20)) {
+        while let Some(InFlight::Down(to, _)) = links.pop(at(20)) {
             order.push(to.tag);
         }
         assert_eq!(order, [3, 4, 1, 2]);

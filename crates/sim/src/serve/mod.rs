@@ -8,14 +8,14 @@
 
 mod clock;
 mod driver;
-mod hub;
-mod kinds;
+mod endpoint;
+pub(crate) mod kinds;
 mod links;
 mod ports;
 mod tally;
 
 pub use clock::{Clock, RealClock};
 pub use driver::serve;
-pub use hub::ServerEndpoint;
+pub use endpoint::ServerEndpoint;
 pub use kinds::{Hosts, Messages, Numbering};
 pub use tally::{Frames, Tally};

@@ -44,7 +44,7 @@ impl Ports {
         }
     }
 
-    pub(super) fn break_off(&mut self, id: ConnectionId) {
+    pub(super) fn abort(&mut self, id: ConnectionId) {
         self.broken.insert(id);
         self.close(id);
     }

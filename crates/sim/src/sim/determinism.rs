@@ -92,13 +92,13 @@ pub fn trace_in_a_thread(
             lines: Vec::with_capacity(CHUNK),
             stop: &stop,
         };
-        let outside = RunControl {
+        let control = RunControl {
             stop: &stop,
             progress: &mut |_| {},
             observer: Some(&mut lines),
         };
-        let refused: Result<_, SimError> = run(&settings, seed, lane, outside);
-        if let Err(error) = refused {
+        let result: Result<_, SimError> = run(&settings, seed, lane, control);
+        if let Err(error) = result {
             lines.lines.push(error.to_string());
         }
         lines.flush();
@@ -135,7 +135,7 @@ impl Observer for LineSender<'_> {
 /// The trace that another process writes.
 pub fn trace_from_a_process(out: impl BufRead) -> impl Iterator<Item = String> {
     out.lines()
-        .map(|line| line.unwrap_or_else(|error| format!("the trace cannot be read: {error}")))
+        .map(|line| line.unwrap_or_else(|error| format!("cannot read the trace: {error}")))
 }
 
 /// Compares two traces to the first difference; the number of events if there is none.

@@ -12,10 +12,11 @@ use rand::RngExt;
 use self::outbound::Outbounds;
 use super::probes::ProbeReply;
 use super::queue::Queue;
+use crate::serve::kinds::{kind_of, reply_kind, reply_sequence};
 use tidegate_core::machine::Time;
 use tidegate_core::net::link::Link;
 use tidegate_core::seed::{Generator, Seed};
-use tidegate_driver::fault::{Faults, FrameAction};
+use tidegate_driver::fault::{FaultSchedule, Faults, FrameAction};
 use tidegate_driver::load::ProbeRequest;
 use tidegate_driver::modelled::draw;
 use tidegate_model::batch::fast::publisher::ControlFrame;
@@ -36,7 +37,7 @@ const REPLY_FRAME_BYTES: u64 = 150;
 const CONTROL_LINE_BYTES: u64 = 16;
 
 /// Bytes of what a probe asks, and of the answer: most of it is a stream's configuration and state.
-const ASK_BYTES: u64 = 200;
+const REQUEST_BYTES: u64 = 200;
 const ANSWER_BYTES: u64 = 1_000;
 
 /// A frame on a link.
@@ -47,7 +48,7 @@ pub(super) enum Frame {
     /// From the server to a publisher.
     Down(BatchNumber, ControlFrame),
     /// From a probe to the server.
-    Ask(u32, ProbeRequest),
+    ProbeRequest(u32, ProbeRequest),
     /// From the server to a probe.
     ProbeReply(u32, ProbeReply),
 }
@@ -74,35 +75,15 @@ impl UpFrame {
             sequence: self.sequence,
         }
     }
-
-    const fn kind(&self) -> FrameKind {
-        match self.operation {
-            Operation::Start | Operation::Append | Operation::Commit => FrameKind::Message,
-            Operation::CommitEob => FrameKind::Eob,
-            Operation::Ping => FrameKind::Ping,
-        }
-    }
 }
 
 fn dropped_reply(batch: BatchNumber, frame: ControlFrame, cause: DropCause) -> Event {
-    let (_, sequence) = about(frame);
+    let sequence = reply_sequence(frame);
     Event::Dropped {
         batch,
         cause,
         operation: None,
         sequence,
-    }
-}
-
-/// What faults call a reply, and the batch sequence that it is about.
-fn about(frame: ControlFrame) -> (Option<FrameKind>, BatchSequence) {
-    match frame {
-        ControlFrame::Ack(ack) => (Some(FrameKind::FlowAck), ack.sequence),
-        ControlFrame::Gap(gap) => (Some(FrameKind::Gap), gap.received),
-        ControlFrame::Error { sequence, .. } => (Some(FrameKind::FlowError), sequence),
-        ControlFrame::PubAck(ack) => (Some(FrameKind::PubAck), ack.count.unwrap_or_default()),
-        ControlFrame::Refused(_) => (Some(FrameKind::PubAck), BatchSequence(0)),
-        ControlFrame::Status(_) => (None, BatchSequence(0)),
     }
 }
 
@@ -113,10 +94,13 @@ pub(super) struct Fabric<'a> {
     lanes: usize,
     /// Frames on their way to the server.
     inbound: u64,
-    pub(super) faults: Faults,
+    faults: Faults,
+    pub(super) schedule: FaultSchedule,
     pub(super) observer: &'a mut dyn Observer,
     up: Vec<Link>,
     down: Vec<Link>,
+    /// One-way latency without faults.
+    latency: Time,
     jitter: Time,
     /// A generator for each direction of each link; empty without jitter.
     up_jitters: Vec<Generator>,
@@ -124,21 +108,21 @@ pub(super) struct Fabric<'a> {
     coin: Generator,
     elections: Generator,
     /// Clients: publishers, and behind them probes.
-    publishers: usize,
+    clients: usize,
     /// By publisher: until when it has no server to hear from, since its own went down; empty as
     /// long as none did.
-    away_until: Vec<Time>,
+    disconnected_until: Vec<Time>,
     outbounds: Outbounds,
     /// So many replies, or answers to probes, the socket of a client takes beyond what it has delivered.
-    replies_taken: usize,
-    answers_taken: usize,
+    reply_capacity: usize,
+    answer_capacity: usize,
 }
 
 impl<'a> Fabric<'a> {
     pub(super) fn new(
-        publishers: usize,
+        clients: usize,
         network: &NetworkSettings,
-        patience: SlowConsumerLimits,
+        limits: SlowConsumerLimits,
         faults: Faults,
         seed: Seed,
         observer: &'a mut dyn Observer,
@@ -149,54 +133,55 @@ impl<'a> Fabric<'a> {
             let count = if jitter == Time::ZERO {
                 0
             } else {
-                publishers as u64
+                clients as u64
             };
             (0..count)
                 .map(|index| seed.generator(label, index))
                 .collect()
         };
         let lanes = if faults.make_copies() {
-            4 * publishers
+            4 * clients
         } else {
-            2 * publishers
+            2 * clients
         };
-        let wakes = 2 * publishers + 1 + 2 * faults.timed().len();
+        let wakes = 2 * clients + 1 + 2 * faults.timed().len();
         let mut rank = permutation(lanes + wakes, &mut seed.generator("ranks", 0));
         // Whoever takes a write at the last moment has taken it.
         let last = rank.len() as u32;
-        rank.insert(lanes + Wake::Outbound.index(publishers), last);
-        let outbounds = Outbounds::new(patience, network);
+        rank.insert(lanes + Wake::Outbound.index(clients), last);
+        let outbounds = Outbounds::new(limits, network);
         Self {
             now: Time::ZERO,
-            queue: Queue::new(lanes, wakes + 1, &rank)
-                .with_restless(Wake::Server.index(publishers)),
+            queue: Queue::new(lanes, wakes + 1, &rank).with_restless(Wake::Server.index(clients)),
             lanes,
             inbound: 0,
+            schedule: FaultSchedule::new(faults.timed()),
+            latency: network.latency.0,
             faults,
             observer,
-            up: vec![link.clone(); publishers],
-            down: vec![link; publishers],
+            up: vec![link.clone(); clients],
+            down: vec![link; clients],
             jitter,
             up_jitters: jitters("jitter-up"),
             down_jitters: jitters("jitter-down"),
             coin: seed.generator("coin", 0),
             elections: seed.generator("elections", 0),
-            publishers,
-            away_until: Vec::new(),
-            replies_taken: outbounds.frames(REPLY_FRAME_BYTES),
-            answers_taken: outbounds.frames(ANSWER_BYTES),
+            clients,
+            disconnected_until: Vec::new(),
+            reply_capacity: outbounds.frames(REPLY_FRAME_BYTES),
+            answer_capacity: outbounds.frames(ANSWER_BYTES),
             outbounds,
         }
     }
 
     /// The lanes of a publisher: to the server, from the server, and those of copies.
     pub(super) fn lanes_of(&self, publisher: usize) -> impl Iterator<Item = usize> + use<> {
-        (publisher..self.lanes).step_by(self.publishers.max(1))
+        (publisher..self.lanes).step_by(self.clients.max(1))
     }
 
     /// Whose lane it is.
     pub(super) const fn owner(&self, lane: usize) -> usize {
-        lane % self.publishers
+        lane % self.clients
     }
 
     /// Whether a frame is on its way to the server.
@@ -229,14 +214,33 @@ impl<'a> Fabric<'a> {
                 }
                 Frame::Down(batch, frame) => dropped_reply(batch, frame, cause),
                 // Its probe gives it up.
-                Frame::Ask(..) | Frame::ProbeReply(..) => continue,
+                Frame::ProbeRequest(..) | Frame::ProbeReply(..) => continue,
             };
             self.tell(&event);
         }
     }
 
+    /// Arms the timer for the next transition of a fault, if there is one.
+    pub(super) fn arm_fault(&mut self, index: usize) {
+        let due = self.schedule.due_at(index);
+        if due != Time::NEVER {
+            let wake = Wake::Fault(index, !self.schedule.awaits_end(index));
+            self.queue.arm(wake.index(self.clients), due);
+        }
+    }
+
+    /// Applies the schedule's current delay to a publisher's link.
+    pub(super) fn update_latency(&mut self, publisher: usize) {
+        let state = self.schedule.link(Some(PublisherId(publisher as u32)));
+        let latency = self.latency + state.delay;
+        self.each_direction(publisher, |link| {
+            link.quicken(link.latency());
+            link.slow(latency);
+        });
+    }
+
     /// Does something to the link of a publisher, each way.
-    pub(super) fn each_way(&mut self, publisher: usize, act: impl Fn(&mut Link)) {
+    fn each_direction(&mut self, publisher: usize, act: impl Fn(&mut Link)) {
         act(&mut self.up[publisher]);
         act(&mut self.down[publisher]);
     }
@@ -246,7 +250,7 @@ impl<'a> Fabric<'a> {
         for publisher in (0..publishers).map(PublisherId) {
             for limit in self.faults.limits(publisher).collect::<Vec<_>>() {
                 let act = |link: &mut Link| link.limit(Time::ZERO, limit, []);
-                self.each_way(publisher.0 as usize, act);
+                self.each_direction(publisher.0 as usize, act);
             }
         }
     }
@@ -255,16 +259,16 @@ impl<'a> Fabric<'a> {
     /// waits in its client until it is connected to another one, at `until`.
     pub(super) fn lose_server(&mut self, publisher: usize, until: Time) {
         self.lose(publisher);
-        self.leave(publisher, until);
+        self.disconnect(publisher, until);
     }
 
     /// A client has no connection, and what it sends waits until then.
-    fn leave(&mut self, client: usize, until: Time) {
-        if self.away_until.is_empty() {
-            self.away_until = vec![Time::ZERO; self.publishers];
+    fn disconnect(&mut self, client: usize, until: Time) {
+        if self.disconnected_until.is_empty() {
+            self.disconnected_until = vec![Time::ZERO; self.clients];
         }
-        let away = &mut self.away_until[client];
-        *away = until.max(*away);
+        let disconnected = &mut self.disconnected_until[client];
+        *disconnected = until.max(*disconnected);
         // To the server, and copies of that.
         for lane in self.lanes_of(client).step_by(2) {
             self.queue.hold(lane, until);
@@ -294,7 +298,7 @@ impl<'a> Fabric<'a> {
             return self.tell(&lost(DropCause::SlowConsumer));
         }
         let losses = [lost(DropCause::Fault), lost(DropCause::Cut)];
-        let fate = self.fate(publisher, frame.kind());
+        let fate = self.fate(publisher, kind_of(frame.operation));
         let lane = publisher.0 as usize;
         self.send(publisher, lane, Frame::Up(frame), bytes, fate, losses);
     }
@@ -306,38 +310,38 @@ impl<'a> Fabric<'a> {
         batch: BatchNumber,
         frame: ControlFrame,
     ) {
-        let (kind, _) = about(frame);
+        let kind = reply_kind(frame);
         let lost = |cause| dropped_reply(batch, frame, cause);
         let losses = [lost(DropCause::Fault), lost(DropCause::Cut)];
-        let away = self.away_until.get(publisher.0 as usize);
-        if away.is_some_and(|until| self.now < *until) {
+        let disconnected = self.disconnected_until.get(publisher.0 as usize);
+        if disconnected.is_some_and(|until| self.now < *until) {
             let cause = self.outbounds.cause(publisher.0 as usize, self.now);
             return self.tell(&lost(cause));
         }
         let fate = kind.map_or(FrameAction::Pass, |kind| self.fate(publisher, kind));
-        let lane = self.publishers + publisher.0 as usize;
+        let lane = self.clients + publisher.0 as usize;
         let frame = Frame::Down(batch, frame);
         self.send(publisher, lane, frame, REPLY_FRAME_BYTES, fate, losses);
-        if self.queue.count(lane) > self.replies_taken {
+        if self.queue.count(lane) > self.reply_capacity {
             self.fall_behind(publisher.0 as usize, REPLY_FRAME_BYTES);
         }
     }
 
     /// Passes what a probe asks to the server. Faults of frames and links are about publishers.
-    pub(super) fn ask(&mut self, client: PublisherId, number: u32, ask: ProbeRequest) {
+    pub(super) fn send_request(&mut self, client: PublisherId, number: u32, request: ProbeRequest) {
         let lane = client.0 as usize;
         if !self.outbounds.is_unaware(lane, self.now) {
-            self.pass(lane, Frame::Ask(number, ask), ASK_BYTES);
+            self.pass(lane, Frame::ProbeRequest(number, request), REQUEST_BYTES);
         }
     }
 
     /// Passes an answer to a probe.
-    pub(super) fn answer(&mut self, client: PublisherId, number: u32, told: ProbeReply) {
-        let away = self.away_until.get(client.0 as usize);
-        if away.is_none_or(|until| self.now >= *until) {
-            let lane = self.publishers + client.0 as usize;
-            self.pass(lane, Frame::ProbeReply(number, told), ANSWER_BYTES);
-            if self.queue.count(lane) > self.answers_taken {
+    pub(super) fn answer(&mut self, client: PublisherId, number: u32, reply: ProbeReply) {
+        let disconnected = self.disconnected_until.get(client.0 as usize);
+        if disconnected.is_none_or(|until| self.now >= *until) {
+            let lane = self.clients + client.0 as usize;
+            self.pass(lane, Frame::ProbeReply(number, reply), ANSWER_BYTES);
+            if self.queue.count(lane) > self.answer_capacity {
                 self.fall_behind(client.0 as usize, ANSWER_BYTES);
             }
         }
@@ -351,7 +355,7 @@ impl<'a> Fabric<'a> {
     }
 
     fn link_of(&mut self, lane: usize) -> &mut Link {
-        match lane.checked_sub(self.publishers) {
+        match lane.checked_sub(self.clients) {
             None => &mut self.up[lane],
             Some(down) => &mut self.down[down],
         }
@@ -393,7 +397,7 @@ impl<'a> Fabric<'a> {
             self.tell(&lost);
             return;
         }
-        if !self.faults.timed().is_empty() && self.faults.is_cut(publisher, self.now) {
+        if self.schedule.is_cut(publisher, self.now) {
             self.tell(&cut);
             return;
         }
@@ -411,7 +415,7 @@ impl<'a> Fabric<'a> {
         }
         if let FrameAction::Twice(_, span) = fate {
             // A lane of its own, so that a late copy holds nothing up.
-            let lane = lane + 2 * self.publishers;
+            let lane = lane + 2 * self.clients;
             let arrival = (arrival + span).max(self.queue.last_at(lane));
             self.push(lane, arrival, frame.clone());
         }
@@ -427,7 +431,7 @@ impl<'a> Fabric<'a> {
         if self.jitter == Time::ZERO {
             return Time::ZERO;
         }
-        let generator = match lane.checked_sub(self.publishers) {
+        let generator = match lane.checked_sub(self.clients) {
             None => &mut self.up_jitters[lane],
             Some(down) => &mut self.down_jitters[down],
         };
@@ -447,32 +451,32 @@ pub(super) enum Wake {
     /// A client has taken too long to take what was written to it, or so it seemed.
     Outbound,
     /// A cut begins (`true`) or ends.
-    Cut(usize, bool),
+    Fault(usize, bool),
 }
 
 impl Wake {
-    pub(super) const fn index(self, publishers: usize) -> usize {
+    pub(super) const fn index(self, clients: usize) -> usize {
         match self {
             Self::Ready(publisher) => publisher,
-            Self::Timer(publisher) => publishers + publisher,
-            Self::Server => 2 * publishers,
-            Self::Outbound => 2 * publishers + 1,
-            Self::Cut(cut, begins) => 2 * publishers + 2 + 2 * cut + begins as usize,
+            Self::Timer(publisher) => clients + publisher,
+            Self::Server => 2 * clients,
+            Self::Outbound => 2 * clients + 1,
+            Self::Fault(fault, begins) => 2 * clients + 2 + 2 * fault + begins as usize,
         }
     }
 
-    pub(super) const fn from_index(index: usize, publishers: usize) -> Self {
-        if index < publishers {
+    pub(super) const fn from_index(index: usize, clients: usize) -> Self {
+        if index < clients {
             Self::Ready(index)
-        } else if index < 2 * publishers {
-            Self::Timer(index - publishers)
-        } else if index == 2 * publishers {
+        } else if index < 2 * clients {
+            Self::Timer(index - clients)
+        } else if index == 2 * clients {
             Self::Server
-        } else if index == 2 * publishers + 1 {
+        } else if index == 2 * clients + 1 {
             Self::Outbound
         } else {
-            let rest = index - 2 * publishers - 2;
-            Self::Cut(rest / 2, rest % 2 == 1)
+            let offset = index - 2 * clients - 2;
+            Self::Fault(offset / 2, offset % 2 == 1)
         }
     }
 }

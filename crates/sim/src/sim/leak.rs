@@ -5,7 +5,7 @@
 
 #![expect(
     clippy::disallowed_types,
-    reason = "random order is what is planted here"
+    reason = "the random order is the injected defect"
 )]
 
 use std::borrow::Cow;

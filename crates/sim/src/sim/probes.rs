@@ -14,7 +14,7 @@ use tidegate_model::stream::config::StreamConfig;
 use tidegate_scenario::Settings;
 
 /// In the lower half of the tag of a reply to a probe: no batch has this number.
-const OF_PROBE: u64 = u32::MAX as u64;
+const PROBE_TAG: u64 = u32::MAX as u64;
 /// Bytes of the reply subject of a probe.
 const INBOX_BYTES: u32 = 30;
 
@@ -96,13 +96,13 @@ impl ProbeHost {
     }
 
     /// What it asks, as it reaches the server.
-    pub(super) fn input(&self, number: u32, ask: ProbeRequest) -> Input {
+    pub(super) fn input(&self, number: u32, request: ProbeRequest) -> Input {
         let to = ReplyTo {
             connection: ConnectionId(self.client.0),
-            tag: u64::from(number) << 32 | OF_PROBE,
+            tag: u64::from(number) << 32 | PROBE_TAG,
         };
         let stream = self.stream.clone();
-        let request = match ask {
+        let request = match request {
             ProbeRequest::Publish => {
                 let (subject, name) = &self.subject;
                 let publish = Publish {
@@ -176,7 +176,9 @@ struct ProbeSink<'s, 'o> {
 impl Sink<ProbeAction> for ProbeSink<'_, '_> {
     fn emit(&mut self, action: ProbeAction) {
         match action {
-            ProbeAction::Send(number, ask) => self.fabric.ask(self.client, number, ask),
+            ProbeAction::Send(number, request) => {
+                self.fabric.send_request(self.client, number, request);
+            }
             ProbeAction::Tell(event) => self.fabric.tell(&event),
         }
     }
@@ -184,7 +186,7 @@ impl Sink<ProbeAction> for ProbeSink<'_, '_> {
 
 /// The number of the request that an answer is to; `None`: it is not to a probe.
 pub(super) const fn number_of(to: ReplyTo) -> Option<u32> {
-    if to.tag as u32 as u64 == OF_PROBE {
+    if to.tag as u32 as u64 == PROBE_TAG {
         Some((to.tag >> 32) as u32)
     } else {
         None
@@ -192,7 +194,7 @@ pub(super) const fn number_of(to: ReplyTo) -> Option<u32> {
 }
 
 /// What a reply to a publish says.
-pub(super) fn told(reply: &Reply) -> ProbeReply {
+pub(super) fn publish_reply(reply: &Reply) -> ProbeReply {
     match reply {
         Reply::PubAck(ack, _) => (0, Some(ack.sequence)),
         Reply::Refused(error) => (error.code.number(), None),

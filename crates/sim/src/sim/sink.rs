@@ -39,16 +39,16 @@ impl Sink<Action> for ServerSink<'_, '_> {
 
 impl ServerSink<'_, '_> {
     /// An answer to a probe.
-    fn answer(&mut self, to: ReplyTo, told: probes::ProbeReply) {
+    fn answer(&mut self, to: ReplyTo, reply: probes::ProbeReply) {
         if let Some(number) = probes::number_of(to) {
             let client = PublisherId(to.connection.0);
-            self.fabric.answer(client, number, told);
+            self.fabric.answer(client, number, reply);
         }
     }
 
     fn send(&mut self, to: ReplyTo, reply: &Reply) {
         if probes::number_of(to).is_some() {
-            return self.answer(to, probes::told(reply));
+            return self.answer(to, probes::publish_reply(reply));
         }
         let batch = BatchNumber(to.tag as u32);
         let Some(frame) = ControlFrame::of(reply) else {

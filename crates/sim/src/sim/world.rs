@@ -13,7 +13,7 @@ use super::queue::Next;
 use super::sink::ServerSink;
 use tidegate_core::machine::{Machine, Sink, Time};
 use tidegate_core::seed::Seed;
-use tidegate_driver::fault::{Faults, Rolling};
+use tidegate_driver::fault::Faults;
 use tidegate_driver::load::{PayloadContent, Plan};
 use tidegate_driver::modelled::Modelled;
 use tidegate_model::batch::fast::publisher::ControlFrame;
@@ -36,11 +36,6 @@ pub struct World<'a> {
     done: usize,
     /// Name of the stream.
     stream: String,
-    /// By number of the timed fault: which server it befell.
-    victims: Vec<Option<u8>>,
-    /// By the same number: when that server starts again, and how far a rolling restart is.
-    back: Vec<Time>,
-    rolling: Vec<Rolling>,
     /// How long a client needs to be connected to another server.
     reconnect: Time,
     time_limit: Time,
@@ -81,7 +76,7 @@ impl<'a> World<'a> {
         fabric.limit_links(publishers);
         let horizon = fabric.queue.horizon();
         if settings.time_limit.0 >= horizon {
-            let message = format!("allowed is less than {horizon} with {publishers} publishers");
+            let message = format!("must be less than {horizon} with {publishers} publishers");
             return Err(SimError::new("time_limit", &message));
         }
         let groups: Vec<_> = settings
@@ -108,11 +103,8 @@ impl<'a> World<'a> {
                 .queue
                 .arm(Wake::Ready(host).index(clients), Time::ZERO);
         }
-        let timed = fabric.faults.timed().to_vec();
-        for (index, cut) in timed.iter().enumerate() {
-            fabric
-                .queue
-                .arm(Wake::Cut(index, true).index(clients), cut.from);
+        for index in fabric.schedule.indices() {
+            fabric.arm_fault(index);
         }
         for action in beginning {
             if let Action::Raft { replica, event } = action {
@@ -137,9 +129,6 @@ impl<'a> World<'a> {
             next_batch: 0,
             done: 0,
             stream: settings.stream.name.clone(),
-            victims: vec![None; timed.len()],
-            back: vec![Time::NEVER; timed.len()],
-            rolling: vec![Rolling::default(); timed.len()],
             reconnect: network.reconnect.0,
             time_limit,
             events: 0,
@@ -188,15 +177,15 @@ impl<'a> World<'a> {
                     let host = self.fabric.owner(lane);
                     self.with_host(host, false, |host, shared| host.reply(batch, frame, shared));
                 }
-                Next::Item(lane, Frame::Ask(number, ask)) => {
+                Next::Item(lane, Frame::ProbeRequest(number, request)) => {
                     let probe = self.fabric.owner(lane) - self.hosts.len();
-                    let input = self.probes[probe].input(number, ask);
+                    let input = self.probes[probe].input(number, request);
                     self.serve(|server, now, sink| server.step(now, input, sink));
                 }
-                Next::Item(lane, Frame::ProbeReply(number, told)) => {
+                Next::Item(lane, Frame::ProbeReply(number, reply)) => {
                     self.fabric.delivered(lane);
                     let probe = self.fabric.owner(lane) - self.hosts.len();
-                    self.probes[probe].answered(number, told, self.clients, &mut self.fabric);
+                    self.probes[probe].answered(number, reply, self.clients, &mut self.fabric);
                 }
                 Next::Wake(wake) => self.wake(Wake::from_index(wake, self.clients)),
             }
@@ -206,12 +195,12 @@ impl<'a> World<'a> {
 
     /// Ends the run: who is not done is interrupted. `patient`: nothing more would happen before
     /// the time limit, so waits last until then. Says whether a publisher had more to do.
-    pub fn finish(&mut self, patient: bool) -> bool {
-        if patient {
+    pub fn finish(&mut self, run_to_limit: bool) -> bool {
+        if run_to_limit {
             self.fabric.now = self.fabric.now.max(self.time_limit);
         }
         for host in 0..self.hosts.len() {
-            let at_rest = self.at_rest(host);
+            let at_rest = self.is_quiescent(host);
             self.with_host(host, at_rest, |host, shared| host.interrupt(shared));
         }
         self.done < self.hosts.len()
@@ -233,12 +222,12 @@ impl<'a> World<'a> {
                 self.probes[probe].wake(self.clients, &mut self.fabric);
             }
             Wake::Timer(host) => {
-                let at_rest = self.at_rest(host);
+                let at_rest = self.is_quiescent(host);
                 self.with_host(host, at_rest, |host, shared| host.timer(shared));
             }
             Wake::Server => self.serve(|server, now, sink| server.wake(now, sink)),
             Wake::Outbound => self.fabric.close_late(),
-            Wake::Cut(index, begins) => self.cut(index, begins),
+            Wake::Fault(index, _) => self.advance_fault(index),
         }
     }
 
@@ -300,14 +289,14 @@ impl<'a> World<'a> {
 
     /// Nothing under way could end the wait of this publisher: no message of its batch on its way
     /// into the stream, no reply on its way out that says more than it knows.
-    fn at_rest(&self, host: usize) -> bool {
+    fn is_quiescent(&self, host: usize) -> bool {
         let Some(waiting) = self.hosts[host].waiting() else {
             return true;
         };
         let releases = |frame: &Frame| match frame {
             Frame::Up(frame) => frame.batch == waiting.batch && frame.operation != Operation::Ping,
             Frame::Down(batch, frame) => *batch == waiting.batch && waiting.is_released_by(frame),
-            Frame::Ask(..) | Frame::ProbeReply(..) => false,
+            Frame::ProbeRequest(..) | Frame::ProbeReply(..) => false,
         };
         let on_links = self
             .fabric

@@ -17,6 +17,7 @@ use crate::server::model::ServerDefect;
 use crate::stream::Stream;
 use crate::stream::proposal::Proposal;
 use tidegate_core::machine::{Sink, Time};
+use tidegate_core::net::fault::LinkFault;
 
 impl Group {
     /// The replica that leads and is there to be asked.
@@ -38,7 +39,7 @@ impl Group {
         &mut self,
         now: Time,
         index: usize,
-        what: NodeFault,
+        fault: NodeFault,
         context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
@@ -46,12 +47,12 @@ impl Group {
             return;
         }
         self.sync(now, index, context, out);
-        match what {
+        match fault {
             NodeFault::Kill | NodeFault::PowerLoss => {
                 self.end(now, index, out);
                 // It leads no more: what its batches come to is not its to tell.
                 self.on_host(now, index, context.servers, out, |host, out| {
-                    host.inject(what, out);
+                    host.inject(fault, out);
                 });
             }
             NodeFault::Shutdown => self.shut_down(now, index, context, out),
@@ -61,7 +62,7 @@ impl Group {
             | NodeFault::QuickenDisk(_)
             | NodeFault::HoldDisk(_) => {
                 let member = &mut self.members[index];
-                member.host.inject(what, out);
+                member.host.inject(fault, out);
                 if !context
                     .model
                     .defects
@@ -80,17 +81,19 @@ impl Group {
             }
             NodeFault::MendRoutes(routes) => {
                 for (from, to) in routes.ends(index, self.servers()) {
-                    self.mend(now, from, to);
+                    self.heal(now, from, to);
                 }
             }
             NodeFault::HoldRoutes(routes, until) => {
                 self.each_route(index, routes, |route| route.hold(until));
             }
             NodeFault::SlowRoutes(routes, by) => {
-                self.each_route(index, routes, |route| route.slower += by);
+                self.each_route(index, routes, |route| {
+                    route.faults.start(LinkFault::Slow(by));
+                });
             }
             NodeFault::QuickenRoutes(routes, by) => {
-                self.each_route(index, routes, |route| route.slower = route.slower - by);
+                self.each_route(index, routes, |route| route.faults.end(LinkFault::Slow(by)));
             }
             NodeFault::LimitRoutes(routes, bits_per_second, until) => {
                 let limit = Limit {
@@ -185,7 +188,7 @@ impl Group {
         self.members[index].host.inject(NodeFault::Start, out);
         self.begin_syncs(now, index, context);
         for from in (0..self.servers()).filter(|from| *from != index) {
-            self.mend(now, from, index);
+            self.heal(now, from, index);
         }
         if how == Restart::AfterPowerLoss {
             self.set_stream(index, None, context);
@@ -240,12 +243,12 @@ impl Group {
         let snapshot = snapshot.filter(|snapshot| snapshot.last.index <= last.index);
         let snapshot = snapshot.map(|snapshot| (snapshot.last.index, snapshot.state.clone()));
         let at = snapshot.as_ref().map_or(LogIndex(0), |(at, _)| *at);
-        let mut again = Vec::new();
+        let mut replay = Vec::new();
         let mut next = at.next();
         // What is committed since is handed over after this.
         while next <= last.index.min(self.members[index].handed_over) {
             if let Some(record) = node.log().get(next) {
-                again.push((next, record.clone()));
+                replay.push((next, record.clone()));
             }
             next = next.next();
         }
@@ -255,7 +258,7 @@ impl Group {
         (member.processed, member.applied) = (at, at);
         member.handed_over = member.handed_over.min(last.index);
         member.prefix = snapshot.map_or(0, |(_, state)| state.prefix());
-        member.committed = again.into();
+        member.committed = replay.into();
         member.apply_end = Time::NEVER;
         member.applying = 0;
         self.begin_apply(now, index);
@@ -267,7 +270,7 @@ impl Group {
     fn cut(&mut self, from: usize, to: usize, loss: Loss, out: &mut dyn Sink<Action>) {
         let count = self.servers();
         let route = &mut self.routes[from * count + to];
-        route.cuts += 1;
+        route.faults.start(LinkFault::Cut);
         for (_, between) in route.under_way.drain(..) {
             between.lose(loss, out);
         }
@@ -275,11 +278,11 @@ impl Group {
     }
 
     /// One direction of a route is up again: a leader says once more what it wants.
-    fn mend(&mut self, now: Time, from: usize, to: usize) {
+    fn heal(&mut self, now: Time, from: usize, to: usize) {
         let count = self.servers();
         let route = &mut self.routes[from * count + to];
-        route.cuts = route.cuts.saturating_sub(1);
-        if route.cuts == 0 {
+        route.faults.end(LinkFault::Cut);
+        if !route.faults.state().cut {
             route.link.reset(now);
             if let Some(term) = self.members[from].term {
                 let _ = self.send(now, from, to, Between::Interest(Some(term)));

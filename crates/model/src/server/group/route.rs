@@ -16,6 +16,7 @@ use crate::server::message::{AtomicFact, ConnectionId, Fact, Loss, Publish, Repl
 use crate::server::{Action, lost};
 use crate::stream::proposal::Proposal;
 use tidegate_core::machine::{Sink, Time};
+use tidegate_core::net::fault::LinkFaults;
 
 /// Bytes of interest, and of a routed message beside its texts and payload.
 const ROUTE_BYTES: u64 = 40;
@@ -47,8 +48,8 @@ pub(super) struct RoutedReply {
 }
 
 impl From<Box<RoutedReply>> for Action {
-    fn from(told: Box<RoutedReply>) -> Self {
-        let RoutedReply { to, call, answer } = *told;
+    fn from(reply: Box<RoutedReply>) -> Self {
+        let RoutedReply { to, call, answer } = *reply;
         Self::ApiReply { to, call, answer }
     }
 }
@@ -80,12 +81,10 @@ impl Between {
 pub(super) struct Route {
     pub(super) link: Link,
     pub(super) under_way: VecDeque<(Passage, Between)>,
-    /// So many faults have it down.
-    pub(super) cuts: u32,
+    /// Active cuts and delays. Holds and limits are applied to arrival times in advance.
+    pub(super) faults: LinkFaults,
     /// Nothing arrives before then.
     held_until: Time,
-    /// Everything is so much later.
-    pub(super) slower: Time,
 }
 
 /// Takes what a host wants done: on to the servers of its clients, or out.
@@ -120,11 +119,11 @@ impl Sink<Action> for Routed<'_> {
                     return self.out.emit(Action::ApiReply { to, call, answer });
                 }
                 let route = &mut self.routes[self.index * self.replicas + home];
-                let told = Box::new(RoutedReply { to, call, answer });
+                let reply = Box::new(RoutedReply { to, call, answer });
                 // One that the route loses reaches nobody.
-                let _ = route.send(self.now, Between::RoutedReply(told));
+                let _ = route.send(self.now, Between::RoutedReply(reply));
             }
-            Action::Fact(fact) if !self.tells(&fact) => {}
+            Action::Fact(fact) if !self.should_emit(&fact) => {}
             Action::Fact(_)
             | Action::Lost { .. }
             | Action::Choose
@@ -139,7 +138,7 @@ impl Sink<Action> for Routed<'_> {
 impl Routed<'_> {
     /// What is stored is true once the first replica has applied it, and what is lost is; the rest is the
     /// leader's.
-    fn tells(&mut self, fact: &Fact) -> bool {
+    fn should_emit(&mut self, fact: &Fact) -> bool {
         if matches!(fact, Fact::LostInside { .. }) {
             return true;
         }
@@ -152,11 +151,11 @@ impl Routed<'_> {
         else {
             return self.leads;
         };
-        let is_news = stream_sequence > self.told;
-        if is_news {
+        let is_new = stream_sequence > self.told;
+        if is_new {
             *self.told = *stream_sequence;
         }
-        is_news
+        is_new
     }
 }
 
@@ -166,13 +165,12 @@ pub(super) fn home(servers: &Servers, client: ConnectionId, replicas: usize) -> 
 }
 
 impl Route {
-    pub(super) const fn new(link: Link) -> Self {
+    pub(super) fn new(link: Link) -> Self {
         Self {
             link,
             under_way: VecDeque::new(),
-            cuts: 0,
+            faults: LinkFaults::default(),
             held_until: Time::ZERO,
-            slower: Time::ZERO,
         }
     }
 
@@ -187,10 +185,11 @@ impl Route {
     /// # Errors
     /// The route is down: it comes back.
     pub(super) fn send(&mut self, now: Time, between: Between) -> Result<(), Between> {
-        if self.cuts > 0 {
+        let state = self.faults.state();
+        if state.cut {
             return Err(between);
         }
-        let mut passage = self.link.passage(now, between.bytes(), self.slower);
+        let mut passage = self.link.passage(now, between.bytes(), state.delay);
         passage.arrival = passage.arrival.max(self.held_until);
         self.under_way.push_back((passage, between));
         Ok(())

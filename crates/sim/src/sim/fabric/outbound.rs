@@ -15,12 +15,12 @@ use tidegate_scenario::NetworkSettings;
 /// The clients of one world that are behind.
 #[derive(Debug)]
 pub(super) struct Outbounds {
-    patience: SlowConsumerLimits,
+    limits: SlowConsumerLimits,
     /// Bytes that a socket takes beyond what was delivered.
     window: u64,
     /// How long a client needs to be connected again.
     reconnect: Time,
-    behind: BTreeMap<usize, Behind>,
+    behind: BTreeMap<usize, Backlog>,
     /// By client; empty as long as none was closed.
     closed: Vec<Closed>,
 }
@@ -36,7 +36,7 @@ struct Closed {
 
 /// A client that is behind, from when it got there.
 #[derive(Debug)]
-struct Behind {
+struct Backlog {
     /// Bytes of each frame to it.
     frame_bytes: u64,
     outbound: Outbound,
@@ -45,9 +45,9 @@ struct Behind {
 }
 
 impl Outbounds {
-    pub(super) const fn new(patience: SlowConsumerLimits, network: &NetworkSettings) -> Self {
+    pub(super) const fn new(limits: SlowConsumerLimits, network: &NetworkSettings) -> Self {
         Self {
-            patience,
+            limits,
             window: network.window.0,
             reconnect: network.reconnect.0,
             behind: BTreeMap::new(),
@@ -91,20 +91,20 @@ impl Fabric<'_> {
     /// More is on the lane to a client than its socket takes.
     #[cold]
     pub(super) fn fall_behind(&mut self, client: usize, bytes: u64) {
-        let (now, patience, window) = (self.now, self.outbounds.patience, self.outbounds.window);
-        let lane = self.publishers + client;
-        let under_way = self.queue.count(lane) as u64 * bytes;
+        let (now, limits, window) = (self.now, self.outbounds.limits, self.outbounds.window);
+        let lane = self.clients + client;
+        let in_flight = self.queue.count(lane) as u64 * bytes;
         let behind = self.outbounds.behind.entry(client);
-        let behind = behind.or_insert_with(|| Behind {
+        let behind = behind.or_insert_with(|| Backlog {
             frame_bytes: bytes,
             outbound: Outbound::new(window),
             given: 0,
             delivered: 0,
         });
         // What it had before was taken when it came, and what a fault lost behind the socket is not there.
-        let mut more = behind.delivered + under_way - behind.given;
+        let mut more = behind.delivered + in_flight - behind.given;
         while more > 0 {
-            let given = behind.outbound.give(now, bytes, patience);
+            let given = behind.outbound.give(now, bytes, limits);
             behind.given += bytes;
             more -= bytes;
             if let Err(limit) = given {
@@ -112,8 +112,7 @@ impl Fabric<'_> {
             }
         }
         let due = behind.outbound.due();
-        self.queue
-            .arm_by(Wake::Outbound.index(self.publishers), due);
+        self.queue.arm_by(Wake::Outbound.index(self.clients), due);
     }
 
     /// A frame has reached a client.
@@ -126,16 +125,16 @@ impl Fabric<'_> {
     /// The socket of the client has room for as much again.
     #[cold]
     fn catch_up(&mut self, lane: usize) {
-        let (now, patience) = (self.now, self.outbounds.patience);
+        let (now, limits) = (self.now, self.outbounds.limits);
         // Copies have lanes of their own, and take no room.
-        let Some(client) = lane.checked_sub(self.publishers) else {
+        let Some(client) = lane.checked_sub(self.clients) else {
             return;
         };
         let Some(behind) = self.outbounds.behind.get_mut(&client) else {
             return;
         };
         behind.delivered += behind.frame_bytes;
-        behind.outbound.take(now, behind.frame_bytes, patience);
+        behind.outbound.take(now, behind.frame_bytes, limits);
         if behind.outbound.pending() == 0 {
             self.outbounds.forget(client);
         }
@@ -143,7 +142,7 @@ impl Fabric<'_> {
 
     /// Closes the clients whose sockets have not taken a write in time.
     pub(in crate::sim) fn close_late(&mut self) {
-        let is_late = |(client, behind): (&usize, &Behind)| {
+        let is_late = |(client, behind): (&usize, &Backlog)| {
             (behind.outbound.due() <= self.now).then_some(*client)
         };
         let late: Vec<usize> = self.outbounds.behind.iter().filter_map(is_late).collect();
@@ -152,7 +151,7 @@ impl Fabric<'_> {
         }
         let dues = self.outbounds.behind.values();
         let next = dues.map(|behind| behind.outbound.due()).min();
-        let wake = Wake::Outbound.index(self.publishers);
+        let wake = Wake::Outbound.index(self.clients);
         self.queue.arm(wake, next.unwrap_or(Time::NEVER));
     }
 
@@ -165,7 +164,7 @@ impl Fabric<'_> {
         });
         let behind = self.outbounds.behind.remove(&client);
         let taken = behind.map_or(0, |behind| self.outbounds.frames(behind.frame_bytes));
-        let down = self.publishers + client;
+        let down = self.clients + client;
         for lane in self.lanes_of(client) {
             let keep = if lane == down { taken } else { 0 };
             self.lose_frames(lane, keep, DropCause::SlowConsumer);
@@ -182,8 +181,8 @@ impl Fabric<'_> {
         };
         self.outbounds
             .closed
-            .resize(self.publishers, Closed::default());
+            .resize(self.clients, Closed::default());
         self.outbounds.closed[client] = closed;
-        self.leave(client, closed.until);
+        self.disconnect(client, closed.until);
     }
 }

@@ -202,7 +202,7 @@ fn require_armed() -> Result<(), SimError> {
         return Ok(());
     }
     let refused = match sim_entropy::is_supported() {
-        true => "the wire lane runs on a thread that `isolated` has made".to_owned(),
+        true => "the wire lane must run on a thread created by `isolated`".to_owned(),
         false => sim_entropy::Refused::Unsupported.to_string(),
     };
     Err(SimError::new("lane", &refused))

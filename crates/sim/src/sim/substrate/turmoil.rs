@@ -208,17 +208,17 @@ impl Substrate for TurmoilSubstrate {
     }
 
     fn set_latency(&mut self, _: IpAddr, _: IpAddr, _: Time) -> Result<(), SimError> {
-        let message = "links of turmoil keep their latency: use the event substrate";
+        let message = "turmoil cannot change link latency: use the event substrate";
         Err(SimError::new("substrate", message))
     }
 
     fn limit(&mut self, _: IpAddr, _: IpAddr, _: Limit) -> Result<(), SimError> {
-        let message = "links of turmoil have no bandwidth: use the event substrate";
+        let message = "turmoil does not model bandwidth: use the event substrate";
         Err(SimError::new("substrate", message))
     }
 
     fn reset(&mut self, _: IpAddr, _: IpAddr) -> Result<(), SimError> {
-        let message = "turmoil has no resets: use the event substrate";
+        let message = "turmoil cannot reset connections: use the event substrate";
         Err(SimError::new("substrate", message))
     }
 }

@@ -18,7 +18,7 @@ const HANDSHAKE_LATENCIES: u64 = 3;
 /// What is on the way between each publisher and the server.
 #[derive(Debug, Default)]
 pub(super) struct Ways {
-    publishers: Vec<OnTheWay>,
+    publishers: Vec<InFlight>,
     /// Whose the batches are that have not ended.
     open: BatchTable<PublisherId>,
 }
@@ -27,7 +27,7 @@ impl Ways {
     /// Nothing, for so many publishers with such a link each.
     pub(super) fn new(publishers: u32, link: LinkSettings) -> Self {
         Self {
-            publishers: vec![OnTheWay::new(link); publishers as usize],
+            publishers: vec![InFlight::new(link); publishers as usize],
             open: BatchTable::default(),
         }
     }
@@ -57,7 +57,7 @@ impl Ways {
     /// The link of this publisher carries bytes again.
     pub(super) fn released(&mut self, at: Time, publisher: PublisherId) {
         if let Some(way) = self.way(publisher) {
-            way.goes_on(at);
+            way.resume(at);
         }
     }
 
@@ -87,14 +87,14 @@ impl Ways {
         way.map_or(Time::ZERO, |way| way.there_at)
     }
 
-    fn way(&mut self, publisher: PublisherId) -> Option<&mut OnTheWay> {
+    fn way(&mut self, publisher: PublisherId) -> Option<&mut InFlight> {
         self.publishers.get_mut(publisher.0 as usize)
     }
 }
 
 /// What is on the way between one publisher and the server.
 #[derive(Clone, Copy, Debug)]
-struct OnTheWay {
+struct InFlight {
     link: LinkSettings,
     gap: GapMode,
     acknowledged: BatchSequence,
@@ -111,7 +111,7 @@ struct OnTheWay {
     longest: Time,
 }
 
-impl OnTheWay {
+impl InFlight {
     const fn new(link: LinkSettings) -> Self {
         Self {
             link,
@@ -132,7 +132,7 @@ impl OnTheWay {
             .latency_max()
             .as_nanos()
             .saturating_mul(HANDSHAKE_LATENCIES);
-        self.goes_on(at + Time::from_nanos(handshake));
+        self.resume(at + Time::from_nanos(handshake));
     }
 
     /// What has not left takes as much longer, or less long, as the link is slower now.
@@ -140,7 +140,7 @@ impl OnTheWay {
         let before = self.bits_per_second();
         self.link.bits_per_second = bits_per_second;
         let after = self.bits_per_second();
-        let again = |busy_until: Time| {
+        let rescale = |busy_until: Time| {
             if busy_until <= at {
                 return busy_until;
             }
@@ -148,16 +148,16 @@ impl OnTheWay {
             let left = left.div_ceil(u128::from(after));
             at + Time::from_nanos(u64::try_from(left).unwrap_or(u64::MAX))
         };
-        self.up_busy_until = again(self.up_busy_until);
-        self.down_busy_until = again(self.down_busy_until);
+        self.up_busy_until = rescale(self.up_busy_until);
+        self.down_busy_until = rescale(self.down_busy_until);
         if self.leaves_at > at {
-            self.leaves_at = again(self.leaves_at);
+            self.leaves_at = rescale(self.leaves_at);
             self.there_at = self.leaves_at + self.longest;
         }
     }
 
     /// What has waited leaves now.
-    fn goes_on(&mut self, at: Time) {
+    fn resume(&mut self, at: Time) {
         self.up_busy_until = self.sent(self.up_busy_until, at, self.open_bytes);
         self.leaves(self.up_busy_until);
     }
@@ -212,9 +212,9 @@ impl OnTheWay {
         now > self.there_at
     }
 
-    fn reply(&mut self, at: Time, says_more: bool) {
+    fn reply(&mut self, at: Time, makes_progress: bool) {
         self.down_busy_until = self.sent(self.down_busy_until, at, 0);
-        if says_more {
+        if makes_progress {
             self.leaves(self.down_busy_until);
         }
     }
@@ -289,8 +289,8 @@ mod tests {
     }
 
     /// Whether nothing is on the way at these moments.
-    fn nothing_at(ways: &Ways, moments: [Time; 3]) -> [bool; 3] {
-        moments.map(|at| ways.is_nothing(at, PUBLISHER))
+    fn nothing_at(ways: &Ways, times: [Time; 3]) -> [bool; 3] {
+        times.map(|at| ways.is_nothing(at, PUBLISHER))
     }
 
     /// A frame of 640 bytes takes 5,120 ms at 1 kbit/s, and 2,560 at twice that.

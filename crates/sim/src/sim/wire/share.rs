@@ -21,7 +21,7 @@ use tidegate_scenario::{Lane, Settings, Substrate as SubstrateName};
 const TICK: Time = Time::from_millis(1);
 
 /// The first moment at which the clock of a run goes.
-const BEGUN: Time = Time::from_nanos(1);
+const FIRST_INSTANT: Time = Time::from_nanos(1);
 
 /// The link of each publisher.
 pub(super) fn link(settings: &Settings) -> LinkSettings {
@@ -48,7 +48,7 @@ pub(super) fn share(
     };
     // the links are the substrate's; the hub has what happens to single frames and to servers, once
     // the clock of the run goes: it stands until everybody is connected
-    let faults = Faults::new(&settings.faults, publishers).without_links(BEGUN);
+    let faults = Faults::new(&settings.faults, publishers).without_links(FIRST_INSTANT);
     let mut link = link(settings);
     link.latency += slack;
     let log = Log::new(publishers, link);
@@ -63,7 +63,7 @@ pub(super) fn share(
         digest: PayloadContent::carried_digest,
         ..Options::default()
     };
-    let mut hub = ServerEndpoint::new(
+    let mut endpoint = ServerEndpoint::new(
         model::server(settings, lane)?,
         options,
         faults,
@@ -72,15 +72,15 @@ pub(super) fn share(
     );
     let batches = Rc::new(RefCell::new(Batches::default()));
     let numbers = Rc::clone(&batches);
-    hub.number_batches(Box::new(move |_, id| numbers.borrow_mut().number_of(id)));
+    endpoint.number_batches(Box::new(move |_, id| numbers.borrow_mut().number_of(id)));
     let made = Rc::new(RefCell::new(Made::default()));
     let named = Rc::clone(&made);
-    hub.name_messages(Box::new(move |payload| {
+    endpoint.name_messages(Box::new(move |payload| {
         named.borrow_mut().take(payload.digest)
     }));
     let clock = Rc::new(RunClock::new(clock, slack));
     let (connected, at) = (log.clone(), Rc::clone(&clock));
-    hub.name_publishers(Box::new(move |ip| {
+    endpoint.name_publishers(Box::new(move |ip| {
         // only hosts of publishers connect
         let publisher = publisher_on(ip).unwrap_or(PublisherId(u32::MAX));
         connected.ways().connected(at.now(), publisher);
@@ -91,7 +91,7 @@ pub(super) fn share(
         log,
         batches,
         made,
-        hub: Rc::new(RefCell::new(hub)),
+        hub: Rc::new(RefCell::new(endpoint)),
         publishing: Cell::new(publishers as usize),
         published: Default::default(),
         connected: Cell::new(0),

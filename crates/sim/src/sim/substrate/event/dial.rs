@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::task::{Poll, Waker};
 
 use super::connection::{CLIENT, Connection, End, SERVER};
-use super::network::{Event, State, keep};
+use super::network::{Event, State, store_waker};
 use super::pipe::{Mark, Pipe};
 use tidegate_core::machine::Time;
 
@@ -79,7 +79,7 @@ impl State {
         match listening.ready.pop_front() {
             Some(connection) => Poll::Ready(Ok(connection)),
             None => {
-                keep(&mut listening.waker, waker);
+                store_waker(&mut listening.waker, waker);
                 Poll::Pending
             }
         }
@@ -151,7 +151,7 @@ impl State {
             return Poll::Ready(Err(ErrorKind::ConnectionAborted.into()));
         };
         let Some(outcome) = entry.outcome else {
-            keep(&mut entry.waker, waker);
+            store_waker(&mut entry.waker, waker);
             return Poll::Pending;
         };
         self.attempts.remove(&attempt);
@@ -267,12 +267,12 @@ impl State {
         if let Some(listening) = self.listeners.get_mut(&listener) {
             listening.pending.insert(index);
         }
-        self.follow_open(index);
+        self.schedule_open(index);
         index
     }
 
     /// Puts into the agenda when the listener learns that the connection is made.
-    pub(super) fn follow_open(&mut self, index: usize) {
+    pub(super) fn schedule_open(&mut self, index: usize) {
         let Some(connection) = self.connection(index) else {
             return;
         };

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::net::IpAddr;
 
 use super::connection::{CLIENT, SERVER};
-use super::network::{Event, State, living};
+use super::network::{Event, State, open_connection};
 use tidegate_core::machine::Time;
 use tidegate_core::net::limit::Limit;
 
@@ -36,7 +36,7 @@ impl State {
                 let _ = self.shut(index, end);
             }
         }
-        self.let_go(index, end);
+        self.release_end(index, end);
     }
 
     /// Closes one end with a reset.
@@ -49,7 +49,7 @@ impl State {
 
     /// Nobody reads or writes at `end` any more. What is still under way to it is answered with a
     /// reset; a connection without ends is forgotten.
-    fn let_go(&mut self, index: usize, end: usize) {
+    fn release_end(&mut self, index: usize, end: usize) {
         let Some(connection) = self.connection(index) else {
             return;
         };
@@ -129,8 +129,8 @@ impl State {
     }
 
     /// Puts into the agenda when `end` gives up to send again what a cut has lost.
-    pub(super) fn follow_give_up(&mut self, index: usize, end: usize) {
-        let Some(connection) = living(&mut self.connections, index) else {
+    pub(super) fn schedule_give_up(&mut self, index: usize, end: usize) {
+        let Some(connection) = open_connection(&mut self.connections, index) else {
             return;
         };
         let at = &mut connection.ends[end];
@@ -158,12 +158,12 @@ impl State {
     pub(super) fn cut(&mut self, from: IpAddr, to: IpAddr) {
         if self.cuts.insert((from, to)) {
             let now = self.now;
-            self.disturb(from, to, |state, index, end| {
+            self.each_pipe(from, to, |state, index, end| {
                 if let Some(connection) = state.connection(index) {
                     connection.pipes[end].cut(now);
                     connection.pipes[1 - end].stop_credits(now, true, Time::ZERO);
                 }
-                state.follow_give_up(index, end);
+                state.schedule_give_up(index, end);
             });
         }
     }
@@ -172,13 +172,13 @@ impl State {
         if self.cuts.remove(&(from, to)) {
             let now = self.now;
             let held = self.holds.contains(&(from, to));
-            self.disturb(from, to, |state, index, end| {
+            self.each_pipe(from, to, |state, index, end| {
                 if let Some(connection) = state.connection(index) {
                     connection.pipes[end].heal(now);
-                    let heard = now + connection.latency[end];
-                    connection.pipes[1 - end].stop_credits(now, held, heard);
+                    let credited_at = now + connection.latency[end];
+                    connection.pipes[1 - end].stop_credits(now, held, credited_at);
                 }
-                state.go_on(index, end);
+                state.resume(index, end);
             });
         }
     }
@@ -186,7 +186,7 @@ impl State {
     pub(super) fn hold(&mut self, from: IpAddr, to: IpAddr) {
         if self.holds.insert((from, to)) {
             let now = self.now;
-            self.disturb(from, to, |state, index, end| {
+            self.each_pipe(from, to, |state, index, end| {
                 if let Some(connection) = state.connection(index) {
                     connection.pipes[end].hold(now);
                     connection.pipes[1 - end].stop_credits(now, true, Time::ZERO);
@@ -201,7 +201,7 @@ impl State {
         }
         let now = self.now;
         let cut = self.cuts.contains(&(from, to));
-        self.disturb(from, to, |state, index, end| {
+        self.each_pipe(from, to, |state, index, end| {
             if let Some(connection) = state.connection(index) {
                 connection.pipes[end].release(now);
                 connection.pipes[1 - end].stop_credits(now, cut, now);
@@ -209,7 +209,7 @@ impl State {
                     state.reset_arrived(index, 1 - end);
                 }
             }
-            state.go_on(index, end);
+            state.resume(index, end);
         });
         let waiting = |attempt: &super::dial::Attempt| {
             let hosts = (attempt.from.ip(), attempt.to.ip());
@@ -230,7 +230,7 @@ impl State {
         let mut settings = self.links.from_to(from, to);
         let before = std::mem::replace(&mut settings.latency, latency);
         self.links.between.insert((from, to), settings);
-        self.disturb(from, to, |state, index, end| {
+        self.each_pipe(from, to, |state, index, end| {
             if let Some(connection) = state.connection(index) {
                 connection.latency[end] = latency;
                 connection.pipes[end].change_latency(before, latency);
@@ -244,22 +244,22 @@ impl State {
         let limits = self.limits.entry((from, to)).or_default();
         limits.retain(|other| other.until > now);
         limits.push(limit);
-        self.disturb(from, to, |state, index, end| {
+        self.each_pipe(from, to, |state, index, end| {
             if let Some(connection) = state.connection(index) {
                 connection.pipes[end].limit(now, limit);
             }
-            state.go_on(index, end);
+            state.resume(index, end);
         });
     }
 
     /// Resets every connection between two hosts, at both ends.
     pub(super) fn reset(&mut self, one: IpAddr, other: IpAddr) {
-        self.disturb(one, other, |state, index, _| {
+        self.each_pipe(one, other, |state, index, _| {
             for end in [CLIENT, SERVER] {
                 state.fail(index, end, ErrorKind::ConnectionReset);
             }
         });
-        self.disturb(other, one, |state, index, _| {
+        self.each_pipe(other, one, |state, index, _| {
             for end in [CLIENT, SERVER] {
                 state.fail(index, end, ErrorKind::ConnectionReset);
             }
@@ -289,7 +289,7 @@ impl State {
     }
 
     /// Does something to the pipe of every connection that leads from one host to another.
-    fn disturb(
+    fn each_pipe(
         &mut self,
         from: IpAddr,
         to: IpAddr,
@@ -306,10 +306,10 @@ impl State {
     }
 
     /// A path is free again: what waits for it is put into the agenda.
-    fn go_on(&mut self, index: usize, end: usize) {
-        self.follow_open(index);
-        self.follow_read(index, 1 - end);
-        self.follow_write(index, 1 - end);
+    fn resume(&mut self, index: usize, end: usize) {
+        self.schedule_open(index);
+        self.schedule_read(index, 1 - end);
+        self.schedule_write(index, 1 - end);
         if let Some(connection) = self.connection(index)
             && !connection.ends[1 - end].open
         {

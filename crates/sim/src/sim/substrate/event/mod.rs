@@ -100,7 +100,9 @@ impl EventSubstrate {
             .on_thread_park(|| with_current(Network::park))
             .on_thread_unpark(|| with_current(Network::unpark))
             .build_local(LocalOptions::default())
-            .map_err(|error| SimError::new("lane", &format!("no runtime: {error}")))?;
+            .map_err(|error| {
+                SimError::new("lane", &format!("cannot create the runtime: {error}"))
+            })?;
         let network = Rc::new(Network {
             number,
             state: RefCell::new(State::new(links, seed)),
@@ -282,7 +284,7 @@ impl Network {
         if next > now {
             let until = self.step.borrow().until;
             if until > FAR {
-                self.go_back(now);
+                self.rewind(now);
                 self.end_step(Progress::Idle);
             } else {
                 self.end_step(Progress::Reached(until));
@@ -308,7 +310,7 @@ impl Network {
     }
 
     /// Nothing would ever happen: the run stands where software last did something.
-    fn go_back(&self, now: Time) {
+    fn rewind(&self, now: Time) {
         let (since, _) = self.last_done.get();
         let skipped = Duration::from_nanos(now.since(since).as_nanos());
         self.started.set(self.started.get().map(|at| at + skipped));

@@ -111,7 +111,7 @@ impl State {
     }
 
     pub(super) fn connection(&mut self, index: usize) -> Option<&mut Connection> {
-        living(&mut self.connections, index)
+        open_connection(&mut self.connections, index)
     }
 
     pub(super) fn number(&mut self) -> u64 {
@@ -138,7 +138,7 @@ impl State {
     pub(super) fn poll_timer(&mut self, timer: u64, waker: &Waker) -> Poll<()> {
         match self.timers.get_mut(&timer) {
             Some(kept) => {
-                keep(kept, waker);
+                store_waker(kept, waker);
                 Poll::Pending
             }
             None => Poll::Ready(()),
@@ -176,9 +176,9 @@ impl State {
         }
         let pipe = &mut connection.pipes[1 - end];
         if pipe.arrived_bytes() > 0 {
-            let heard = now + connection.latency[end];
-            pipe.read(buffer, heard);
-            self.follow_write(index, 1 - end);
+            let credited_at = now + connection.latency[end];
+            pipe.read(buffer, credited_at);
+            self.schedule_write(index, 1 - end);
             return Poll::Ready(Ok(()));
         }
         Poll::Ready(connection.ends[end].error().map_or(Ok(()), Err))
@@ -219,8 +219,8 @@ impl State {
 
     fn wait_to_read(&mut self, index: usize, end: usize, waker: &Waker) -> Poll<io::Result<()>> {
         if let Some(connection) = self.connection(index) {
-            keep(&mut connection.ends[end].reader, waker);
-            self.follow_read(index, end);
+            store_waker(&mut connection.ends[end].reader, waker);
+            self.schedule_read(index, end);
         }
         Poll::Pending
     }
@@ -271,8 +271,8 @@ impl State {
 
     fn wait_to_write(&mut self, index: usize, end: usize, waker: &Waker) -> Poll<io::Result<()>> {
         if let Some(connection) = self.connection(index) {
-            keep(&mut connection.ends[end].writer, waker);
-            self.follow_write(index, end);
+            store_waker(&mut connection.ends[end].writer, waker);
+            self.schedule_write(index, end);
         }
         Poll::Pending
     }
@@ -300,18 +300,18 @@ impl State {
             return;
         };
         if connection.ends[1 - end].open {
-            self.follow_read(index, 1 - end);
+            self.schedule_read(index, 1 - end);
         } else {
             self.answer_with_reset(index, end);
         }
-        self.follow_give_up(index, end);
+        self.schedule_give_up(index, end);
     }
 
     // -- what the agenda holds for an end --
 
     /// Puts into the agenda when a reader that waits at `end` has something to read.
-    pub(super) fn follow_read(&mut self, index: usize, end: usize) {
-        let Some(connection) = living(&mut self.connections, index) else {
+    pub(super) fn schedule_read(&mut self, index: usize, end: usize) {
+        let Some(connection) = open_connection(&mut self.connections, index) else {
             return;
         };
         let at = &mut connection.ends[end];
@@ -340,13 +340,13 @@ impl State {
             let reader = connection.ends[end].reader.take();
             self.woken.extend(reader);
         } else {
-            self.follow_read(index, end);
+            self.schedule_read(index, end);
         }
     }
 
     /// Puts into the agenda when a writer that waits at `end` has room.
-    pub(super) fn follow_write(&mut self, index: usize, end: usize) {
-        let Some(connection) = living(&mut self.connections, index) else {
+    pub(super) fn schedule_write(&mut self, index: usize, end: usize) {
+        let Some(connection) = open_connection(&mut self.connections, index) else {
             return;
         };
         let at = &mut connection.ends[end];
@@ -375,13 +375,13 @@ impl State {
             let writer = connection.ends[end].writer.take();
             self.woken.extend(writer);
         } else {
-            self.follow_write(index, end);
+            self.schedule_write(index, end);
         }
     }
 }
 
 /// A connection that is not over, where the agenda is wanted beside it.
-pub(super) fn living(
+pub(super) fn open_connection(
     connections: &mut [Option<Box<Connection>>],
     index: usize,
 ) -> Option<&mut Connection> {
@@ -389,7 +389,7 @@ pub(super) fn living(
 }
 
 /// Keeps a waker, but none that does nothing: that is of somebody who does not wait.
-pub(super) fn keep(kept: &mut Option<Waker>, waker: &Waker) {
+pub(super) fn store_waker(kept: &mut Option<Waker>, waker: &Waker) {
     if waker.will_wake(Waker::noop()) {
         return;
     }

@@ -36,7 +36,7 @@ pub(super) struct Pipe {
     /// Written and not yet read.
     bytes: VecDeque<u8>,
     /// What has not arrived, in order.
-    under_way: VecDeque<Segment>,
+    in_flight: VecDeque<Segment>,
     /// How many of `bytes` have arrived.
     arrived_bytes: u64,
     opened: bool,
@@ -84,7 +84,7 @@ impl Pipe {
             segment_bytes: segment_bytes(settings.bits_per_second),
             resend_wait: settings.latency + back_latency + RESEND_MARGIN,
             bytes: VecDeque::new(),
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             arrived_bytes: 0,
             opened: false,
             ended: false,
@@ -110,14 +110,14 @@ impl Pipe {
         if self.cut || self.held {
             return;
         }
-        while let Some(segment) = self.under_way.front() {
+        while let Some(segment) = self.in_flight.front() {
             if segment.passage.arrival > now {
                 return;
             }
             self.arrived_bytes += segment.bytes;
             self.opened |= segment.mark == Mark::Open;
             self.ended |= segment.mark == Mark::End;
-            self.under_way.pop_front();
+            self.in_flight.pop_front();
         }
     }
 
@@ -138,13 +138,13 @@ impl Pipe {
 
     /// When something arrives next; none while the path is cut or on hold.
     pub(super) fn next_arrival(&self) -> Option<Time> {
-        let next = self.under_way.front()?.passage.arrival;
+        let next = self.in_flight.front()?.passage.arrival;
         (!self.cut && !self.held).then_some(next)
     }
 
     /// When the next bytes arrive that are under way.
     pub(super) fn next_bytes(&self) -> Option<Time> {
-        let mut with_bytes = self.under_way.iter().filter(|segment| segment.bytes > 0);
+        let mut with_bytes = self.in_flight.iter().filter(|segment| segment.bytes > 0);
         let next = with_bytes.next()?.passage.arrival;
         (!self.cut && !self.held).then_some(next)
     }
@@ -203,13 +203,13 @@ impl Pipe {
 
     /// Reads what has arrived into `buffer`, and gives it back to the window: the writer hears of it
     /// at `heard`.
-    pub(super) fn read(&mut self, buffer: &mut ReadBuf<'_>, heard: Time) -> usize {
+    pub(super) fn read(&mut self, buffer: &mut ReadBuf<'_>, credited_at: Time) -> usize {
         let count = self.copy(buffer);
         self.bytes.drain(..count);
         self.arrived_bytes -= count as u64;
         match self.credits.back_mut() {
-            Some((at, bytes)) if *at >= heard => *bytes += count as u64,
-            _ => self.credits.push_back((heard, count as u64)),
+            Some((at, bytes)) if *at >= credited_at => *bytes += count as u64,
+            _ => self.credits.push_back((credited_at, count as u64)),
         }
         count
     }
@@ -231,7 +231,7 @@ impl Pipe {
     pub(super) fn cut(&mut self, now: Time) {
         self.settle(now);
         self.cut = true;
-        if !self.under_way.is_empty() {
+        if !self.in_flight.is_empty() {
             self.lost_at.get_or_insert(now);
         }
     }
@@ -245,9 +245,9 @@ impl Pipe {
         let again = self.resends(lost_at).find(|resend| *resend >= now);
         let again = again.unwrap_or(now);
         self.link.reset(again);
-        for index in 0..self.under_way.len() {
+        for index in 0..self.in_flight.len() {
             let extra = self.draw_jitter();
-            let segment = &mut self.under_way[index];
+            let segment = &mut self.in_flight[index];
             segment.passage = self.link.passage(again, segment.bytes, extra);
         }
     }
@@ -271,26 +271,26 @@ impl Pipe {
     /// Ends a hold: what was kept back arrives at once.
     pub(super) fn release(&mut self, now: Time) {
         self.held = false;
-        for segment in &mut self.under_way {
+        for segment in &mut self.in_flight {
             segment.passage.arrival = segment.passage.arrival.max(now);
         }
     }
 
     /// A limit of its bandwidth, which begins now or later.
     pub(super) fn limit(&mut self, now: Time, limit: Limit) {
-        let under_way = self.under_way.iter_mut();
-        let under_way = under_way.map(|segment| &mut segment.passage);
-        self.link.limit(now, limit, under_way);
+        let in_flight = self.in_flight.iter_mut();
+        let in_flight = in_flight.map(|segment| &mut segment.passage);
+        self.link.limit(now, limit, in_flight);
     }
 
     /// Stops or frees the way on which the writer hears what was read; it hears the rest at
     /// `heard`.
-    pub(super) fn stop_credits(&mut self, now: Time, stopped: bool, heard: Time) {
+    pub(super) fn stop_credits(&mut self, now: Time, stopped: bool, credited_at: Time) {
         // What has come already stays.
         self.room_bytes(now);
         self.credits_stopped = stopped;
         for (at, _) in &mut self.credits {
-            *at = (*at).max(heard);
+            *at = (*at).max(credited_at);
         }
     }
 
@@ -308,7 +308,7 @@ impl Pipe {
         if self.cut {
             self.lost_at.get_or_insert(now);
         }
-        self.under_way.push_back(Segment {
+        self.in_flight.push_back(Segment {
             passage,
             bytes,
             mark,
@@ -486,7 +486,7 @@ mod tests {
             let mut arrivals = Vec::new();
             for at in 0..20 {
                 write(&mut pipe, US(at), &[at as u8]);
-                arrivals.push(pipe.under_way.back().unwrap().passage.arrival);
+                arrivals.push(pipe.in_flight.back().unwrap().passage.arrival);
             }
             arrivals
         };
@@ -538,6 +538,6 @@ mod tests {
         );
         fast.limit(Time::ZERO, limit);
         write(&mut fast, Time::ZERO, &[0; 3_000]);
-        assert_eq!(fast.under_way.len(), 3);
+        assert_eq!(fast.in_flight.len(), 3);
     }
 }

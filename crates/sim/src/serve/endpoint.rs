@@ -2,7 +2,7 @@
 //! comes out, and time is an argument.
 
 mod events;
-mod timed;
+mod faults;
 
 use std::collections::BTreeMap;
 use std::task::Waker;
@@ -10,13 +10,13 @@ use std::task::Waker;
 use bytes::{Bytes, BytesMut};
 use rand::RngExt;
 
-use super::kinds::{Hosts, Messages, Numbering, kind_of, reply_kind, stored_otherwise};
-use super::links::{Late, Links, Way};
+use super::kinds::{Hosts, Messages, Numbering, kind_of, reply_kind, stored_event};
+use super::links::{Direction, InFlight, Links};
 use super::ports::Ports;
 use super::tally::Tally;
 use tidegate_core::machine::{Machine as _, Sink, Time};
 use tidegate_core::seed::{Generator, Seed};
-use tidegate_driver::fault::{Faults, FrameAction, Rolling, TimedKind};
+use tidegate_driver::fault::{FaultSchedule, Faults, FrameAction};
 use tidegate_driver::modelled::{Modelled, draw};
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, DropCause, Event, Observer, PublisherId};
@@ -33,12 +33,7 @@ pub struct ServerEndpoint {
     server: Server,
     front: Front,
     faults: Faults,
-    /// Which cuts and holds have begun, and which are over.
-    cuts: Vec<CutState>,
-    /// By the same numbers: the server that a fault befell.
-    victims: Vec<Option<u8>>,
-    /// By the same numbers: how far a rolling restart is, and when its next step is due.
-    rolling: Vec<(Rolling, Time)>,
+    schedule: FaultSchedule,
     links: Links,
     coin: Generator,
     /// Draws the spans that replicas wait for.
@@ -54,15 +49,8 @@ pub struct ServerEndpoint {
     tally: Tally,
     now: Time,
     ports: Ports,
-    asked: Vec<FrontAction>,
-    answered: Vec<Action>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum CutState {
-    Ahead,
-    On,
-    Over,
+    front_actions: Vec<FrontAction>,
+    actions: Vec<Action>,
 }
 
 impl ServerEndpoint {
@@ -78,9 +66,7 @@ impl ServerEndpoint {
         let Modelled { server, beginning } = modelled;
         let of_raft = |action: &Action| matches!(action, Action::Raft { .. });
         Self {
-            cuts: vec![CutState::Ahead; faults.timed().len()],
-            victims: vec![None; faults.timed().len()],
-            rolling: vec![(Rolling::default(), Time::NEVER); faults.timed().len()],
+            schedule: FaultSchedule::new(faults.timed()),
             front: Front::new(&server, options),
             server,
             faults,
@@ -97,8 +83,8 @@ impl ServerEndpoint {
             tally: Tally::default(),
             now: Time::ZERO,
             ports: Ports::default(),
-            asked: Vec::new(),
-            answered: beginning.into_iter().filter(of_raft).collect(),
+            front_actions: Vec::new(),
+            actions: beginning.into_iter().filter(of_raft).collect(),
         }
     }
 
@@ -122,9 +108,9 @@ impl ServerEndpoint {
     /// Whether a message of a publisher, or an answer to one, is between its socket and the stream.
     pub fn has_work_of(&self, publisher: PublisherId) -> bool {
         let messages = self.server.messages_inside();
-        let asked = messages.filter_map(|publish| Some(publish.reply?.connection));
-        let answered = self.server.answers_inside().map(|(to, _)| to.connection);
-        let mut all = asked.chain(answered).chain(self.links.connections());
+        let requests = messages.filter_map(|publish| Some(publish.reply?.connection));
+        let replies = self.server.answers_inside().map(|(to, _)| to.connection);
+        let mut all = requests.chain(replies).chain(self.links.connections());
         all.any(|id| self.publishers.get(&id) == Some(&publisher))
     }
 
@@ -154,14 +140,8 @@ impl ServerEndpoint {
     /// A client connects. False: a cut keeps everybody out.
     pub fn connect(&mut self, now: Time, id: ConnectionId, client_ip: &str) -> bool {
         self.pass(now);
-        let is_out = (0..self.cuts.len()).any(|index| {
-            let cut = &self.faults.timed()[index];
-            self.cuts[index] == CutState::On
-                && cut.kind == TimedKind::Cut
-                && cut.publisher.is_none()
-        });
-        let is_out = is_out || !self.server.is_up(self.server.home(id));
-        if is_out {
+        let refused = self.schedule.link(None).cut || !self.server.is_up(self.server.home(id));
+        if refused {
             self.turn_away();
             return false;
         }
@@ -197,13 +177,13 @@ impl ServerEndpoint {
     /// Takes what was read into [`ServerEndpoint::buffer`].
     pub fn received(&mut self, now: Time, id: ConnectionId) {
         self.pass(now);
-        let mut asked = std::mem::take(&mut self.asked);
+        let mut front_actions = std::mem::take(&mut self.front_actions);
         let mut more = true;
         while more {
             more = self
                 .front
-                .received(self.now, &mut self.server, id, &mut asked);
-            for action in asked.drain(..) {
+                .received(self.now, &mut self.server, id, &mut front_actions);
+            for action in front_actions.drain(..) {
                 match action {
                     FrontAction::Publish(publish) => self.up(id, Input::Publish(id, publish)),
                     FrontAction::Api { to, request } => self.up(id, Input::Api { to, request }),
@@ -211,8 +191,8 @@ impl ServerEndpoint {
                 }
             }
         }
-        self.asked = asked;
-        self.tell_slow();
+        self.front_actions = front_actions;
+        self.emit_slow_consumers();
     }
 
     /// The bytes for a client that have gathered.
@@ -228,7 +208,7 @@ impl ServerEndpoint {
     /// Its socket takes no more for now: what is left waits, and may be too much.
     pub fn full(&mut self, now: Time, id: ConnectionId) {
         self.front.full(self.now.max(now), id, &mut self.ports);
-        self.tell_slow();
+        self.emit_slow_consumers();
     }
 
     /// Whether a connection is to be closed once its output is written.
@@ -243,13 +223,7 @@ impl ServerEndpoint {
 
     /// Whether a hold keeps all bytes of a connection where they are.
     pub fn is_held(&self, id: ConnectionId) -> bool {
-        self.cuts.contains(&CutState::On)
-            && (0..self.cuts.len()).any(|index| {
-                let cut = &self.faults.timed()[index];
-                self.cuts[index] == CutState::On
-                    && cut.kind == TimedKind::Hold
-                    && self.is_meant(cut.publisher, id)
-            })
+        self.link(id).held
     }
 
     /// `waker` hears when a connection has output, is to be closed, or is held or limited no longer.
@@ -259,17 +233,8 @@ impl ServerEndpoint {
 
     /// When [`ServerEndpoint::pass`] is wanted.
     pub fn due(&self) -> Time {
-        let states = self.cuts.iter().zip(&self.rolling);
-        let cuts = self.faults.timed().iter().zip(states);
-        let cuts = cuts.map(|(cut, (state, (_, next)))| match state {
-            CutState::Ahead => cut.from,
-            CutState::On => cut.until.min(*next),
-            CutState::Over => Time::NEVER,
-        });
         let machines = self.server.due().min(self.front.due());
-        machines
-            .min(self.links.due())
-            .min(cuts.min().unwrap_or(Time::NEVER))
+        machines.min(self.links.due()).min(self.schedule.due())
     }
 
     /// Lets everything happen that is due until `until`, each at its own time.
@@ -280,14 +245,14 @@ impl ServerEndpoint {
                 break;
             }
             self.now = self.now.max(due);
-            self.cut();
+            self.advance_faults();
             while let Some(late) = self.links.pop(self.now) {
                 self.arrive(late);
             }
-            self.server.wake(self.now, &mut self.answered);
+            self.server.wake(self.now, &mut self.actions);
             self.answer();
             self.front.wake(self.now, &mut self.ports);
-            self.tell_slow();
+            self.emit_slow_consumers();
         }
         self.now = self.now.max(until);
         // What a dead leader had proposed may be in the logs of others, and be stored by the next one.
@@ -305,8 +270,8 @@ impl ServerEndpoint {
             let publisher = self.publisher(id);
             fate = self.fate(publisher, kind_of(operation));
         }
-        let late = Late::Up(id, input);
-        self.meet(late, fate, (id, Way::Up));
+        let late = InFlight::Up(id, input);
+        self.apply_action(late, fate, (id, Direction::Up));
     }
 
     /// A reply leaves the server for a client.
@@ -314,7 +279,7 @@ impl ServerEndpoint {
         let batch = self.front.batch_of(to).map(|batch| self.number(batch));
         let mut fate = FrameAction::Pass;
         if let (Some(batch), Some(frame)) = (batch, ControlFrame::of(&reply)) {
-            self.tell(&Event::sent(batch, frame));
+            self.emit(&Event::sent(batch, frame));
             // nobody's fault hits a reply to a connection that is gone
             if let Some(kind) = reply_kind(frame)
                 && let Some(publisher) = self.publishers.get(&to.connection)
@@ -322,56 +287,61 @@ impl ServerEndpoint {
                 fate = self.fate(*publisher, kind);
             }
         }
-        let lane = (to.connection, Way::Down);
-        self.meet(Late::Down(to, reply), fate, lane);
+        let lane = (to.connection, Direction::Down);
+        self.apply_action(InFlight::Down(to, reply), fate, lane);
     }
 
     /// Sends something to its fate.
-    fn meet(&mut self, late: Late, fate: FrameAction, (id, way): (ConnectionId, Way)) {
+    fn apply_action(
+        &mut self,
+        late: InFlight,
+        fate: FrameAction,
+        (id, direction): (ConnectionId, Direction),
+    ) {
         match fate {
             FrameAction::LostAtOutput(_) | FrameAction::LostOnRoute(_) => {
-                self.tell_lost(&late, DropCause::Fault);
+                self.emit_lost(&late, DropCause::Fault);
             }
             FrameAction::Late(_, span) => self.links.push(self.now + span, late),
             // A copy right behind the frame: before anything that follows it.
-            FrameAction::Twice(_, Time::ZERO) if !self.links.is_busy(id, way) => {
+            FrameAction::Twice(_, Time::ZERO) if !self.links.is_busy(id, direction) => {
                 self.arrive(late.clone());
                 self.arrive(late);
             }
             FrameAction::Twice(_, span) => {
-                self.links.push_aside(self.now + span, late.clone());
-                self.go(late, id, way);
+                self.links.push_duplicate(self.now + span, late.clone());
+                self.forward(late, id, direction);
             }
-            FrameAction::Pass => self.go(late, id, way),
+            FrameAction::Pass => self.forward(late, id, direction),
         }
     }
 
     /// Behind what is under way on the lane, as late as its link is slow, or at once.
-    fn go(&mut self, late: Late, id: ConnectionId, way: Way) {
-        let slower = self.slower(id);
-        if slower > Time::ZERO || self.links.is_busy(id, way) {
-            self.links.push(self.now + slower, late);
+    fn forward(&mut self, late: InFlight, id: ConnectionId, direction: Direction) {
+        let delay = self.link(id).delay;
+        if delay > Time::ZERO || self.links.is_busy(id, direction) {
+            self.links.push(self.now + delay, late);
         } else {
             self.arrive(late);
         }
     }
 
-    fn arrive(&mut self, late: Late) {
+    fn arrive(&mut self, late: InFlight) {
         match late {
-            Late::Up(_, input) => {
+            InFlight::Up(_, input) => {
                 if let Input::Publish(_, publish) = &input
                     && let Some(event) = Event::received(publish, |batch| self.number(batch))
                 {
-                    self.tell(&event);
+                    self.emit(&event);
                 }
-                self.server.step(self.now, input, &mut self.answered);
+                self.server.step(self.now, input, &mut self.actions);
                 self.answer();
             }
-            Late::Down(to, reply) => {
+            InFlight::Down(to, reply) => {
                 self.front
                     .send(self.now, &self.server, to, &reply, &mut self.ports);
             }
-            Late::Answer(to, call, answer) => {
+            InFlight::Answer(to, call, answer) => {
                 self.front
                     .api_reply(self.now, &self.server, to, call, &answer, &mut self.ports);
             }
@@ -380,19 +350,19 @@ impl ServerEndpoint {
 
     /// Takes what the server decided, and answers its draws.
     fn answer(&mut self) {
-        while !self.answered.is_empty() {
-            let mut answered = std::mem::take(&mut self.answered);
-            for action in answered.drain(..) {
+        while !self.actions.is_empty() {
+            let mut actions = std::mem::take(&mut self.actions);
+            for action in actions.drain(..) {
                 match action {
                     Action::Send { to, reply } => self.down(to, reply),
                     Action::Lost { to, reply, loss } => self.lost_inside(to, reply, loss.into()),
                     Action::ApiReply { to, call, answer } => {
                         self.tally.api_calls += 1;
-                        let late = Late::Answer(to, call, Box::new(answer));
-                        self.go(late, to.connection, Way::Down);
+                        let late = InFlight::Answer(to, call, Box::new(answer));
+                        self.forward(late, to.connection, Direction::Down);
                     }
                     Action::Fact(fact) => self.fact(&fact),
-                    Action::Raft { replica, event } => self.tell(&Event::Raft {
+                    Action::Raft { replica, event } => self.emit(&Event::Raft {
                         replica: replica.0,
                         event,
                     }),
@@ -403,18 +373,18 @@ impl ServerEndpoint {
                             Source::Ingest
                         };
                         let input = Input::Chosen(source);
-                        self.server.step(self.now, input, &mut self.answered);
+                        self.server.step(self.now, input, &mut self.actions);
                     }
                     Action::Draw(range) => {
                         let span = draw(range, &mut self.elections);
                         self.server
-                            .step(self.now, Input::Drawn(span), &mut self.answered);
+                            .step(self.now, Input::Drawn(span), &mut self.actions);
                     }
                 }
             }
-            if self.answered.is_empty() {
+            if self.actions.is_empty() {
                 // The buffer is used again.
-                self.answered = answered;
+                self.actions = actions;
                 return;
             }
         }
@@ -423,8 +393,8 @@ impl ServerEndpoint {
     fn fact(&mut self, fact: &Fact) {
         self.tally.note(fact);
         let event = Event::of_fact(fact, |batch| self.number(batch));
-        if let Some(event) = event.or_else(|| stored_otherwise(fact, &mut self.messages)) {
-            self.tell(&event);
+        if let Some(event) = event.or_else(|| stored_event(fact, &mut self.messages)) {
+            self.emit(&event);
         }
         self.front
             .fact(self.now, &self.server, fact, &mut self.ports);
@@ -437,7 +407,7 @@ impl ServerEndpoint {
         let fate = self.faults.fate(publisher, kind);
         if let Some(fault) = fate.fault() {
             let server = None;
-            self.tell(&Event::Fault { fault, server });
+            self.emit(&Event::Fault { fault, server });
         }
         fate
     }
@@ -468,5 +438,4 @@ impl ServerEndpoint {
 }
 
 #[cfg(test)]
-#[path = "hub_tests.rs"]
 mod tests;

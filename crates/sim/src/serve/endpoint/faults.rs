@@ -1,0 +1,120 @@
+//! The faults of a file that have their time: cuts, holds and limits of connections, leaders that step down,
+//! and what befalls servers.
+
+use super::ServerEndpoint;
+use tidegate_core::machine::Time;
+use tidegate_core::net::fault::{LinkFault, LinkState};
+use tidegate_driver::fault::Effect;
+use tidegate_model::event::{DropCause, PublisherId};
+use tidegate_model::server::api::ApiRequest;
+use tidegate_model::server::disturb::NodeFault;
+use tidegate_model::server::message::ConnectionId;
+
+impl ServerEndpoint {
+    /// The link of a publisher is cut from outside: what is late on it is lost.
+    pub fn lose(&mut self, now: Time, publisher: PublisherId) {
+        self.pass(now);
+        let owned = self.publishers.iter().filter(|(_, own)| **own == publisher);
+        for id in owned.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.drop_in_flight(id);
+        }
+    }
+
+    fn drop_in_flight(&mut self, id: ConnectionId) {
+        for late in self.links.clear(id) {
+            self.emit_lost(&late, DropCause::Cut);
+        }
+    }
+
+    /// Applies the fault transitions that are due, in scenario order.
+    pub(super) fn advance_faults(&mut self) {
+        for index in self.schedule.indices() {
+            if self.schedule.due_at(index) <= self.now && !self.schedule.awaits_end(index) {
+                self.advance_fault(index);
+            }
+            if self.schedule.due_at(index) <= self.now && self.schedule.awaits_end(index) {
+                self.advance_fault(index);
+                let waiting: Vec<ConnectionId> = self.ports.wakers.keys().copied().collect();
+                waiting.into_iter().for_each(|id| self.ports.wake(id));
+            }
+        }
+    }
+
+    fn advance_fault(&mut self, index: usize) {
+        let transition = self.schedule.advance_on(index, self.now, &self.server);
+        if let Some(event) = &transition.event {
+            self.emit(event);
+        }
+        match transition.effect {
+            Some(Effect::StartLink(LinkFault::Cut)) => {
+                let selected = transition.fault.publisher;
+                for id in self.front.connection_ids() {
+                    if selected.is_none() || selected == self.publishers.get(&id).copied() {
+                        self.reset(id);
+                    }
+                }
+            }
+            // Connections read their link state whenever they transfer data.
+            Some(Effect::StartLink(_) | Effect::EndLink(_)) | None => {}
+            Some(Effect::StepDown) => self.step_down(),
+            Some(Effect::Inject(server, fault)) => self.inject(index, server, fault),
+            Some(Effect::Recover { server, undo, .. }) => {
+                if let Some(undo) = undo {
+                    self.inject(index, server, undo);
+                }
+            }
+        }
+    }
+
+    /// The connection of a client breaks.
+    fn reset(&mut self, id: ConnectionId) {
+        self.drop_in_flight(id);
+        self.front.take_output(id);
+        self.ports.abort(id);
+    }
+
+    /// Something befalls the server that a fault chose; if it goes down, so do its connections.
+    fn inject(&mut self, index: usize, victim: u8, fault: NodeFault) {
+        let was_up = self.server.is_up(victim);
+        let mut clients = self.front.connection_ids();
+        clients.retain(|id| self.server.home(*id) == victim);
+        let applied = self
+            .server
+            .inject(self.now, victim, fault, &mut self.actions);
+        if !applied {
+            self.schedule.missed(index);
+        }
+        self.answer();
+        if was_up && !self.server.is_up(victim) {
+            clients.into_iter().for_each(|id| self.reset(id));
+        }
+    }
+
+    /// The leaders of all streams step down.
+    fn step_down(&mut self) {
+        let names: Vec<String> = self
+            .server
+            .streams()
+            .map(|stream| stream.name().to_string())
+            .collect();
+        for stream in names {
+            let request = ApiRequest::StepDown { stream };
+            // Without a leader there is nothing to do.
+            let _ = self.server.call(self.now, &request, &mut self.actions);
+            self.answer();
+        }
+    }
+
+    /// The combined effect of the active faults on a connection.
+    pub(super) fn link(&self, id: ConnectionId) -> LinkState {
+        if !self.schedule.affects_links() {
+            return LinkState::default();
+        }
+        self.schedule.link(self.publishers.get(&id).copied())
+    }
+
+    /// Most bits in a second that faults let the link of a connection carry now, each way; `None`: any number.
+    pub fn limit(&self, id: ConnectionId) -> Option<u64> {
+        self.link(id).rate
+    }
+}
