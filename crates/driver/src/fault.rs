@@ -1,7 +1,7 @@
-//! The faults of a scenario at work: which frame meets which fate.
+//! Fault injection, shared by the simulator, the served model and live runs.
 //!
-//! Whoever brings frames from publishers to a server and back asks here: the simulator and the
-//! served model.
+//! [`Faults`] decides what happens to individual frames. [`FaultSchedule`] starts and ends timed
+//! faults.
 
 mod schedule;
 
@@ -18,20 +18,20 @@ use tidegate_scenario::{Fault, FaultAction, FaultPlace, FrameKind, RouteWay, Ser
 /// What happens to one frame.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum FrameAction {
-    /// It passes.
+    /// Delivered normally.
     Pass,
-    /// It never leaves its sender's process: by which fault.
+    /// Dropped by this fault before it leaves the sender's process.
     LostAtOutput(u32),
-    /// It leaves and never arrives: by which fault.
+    /// Dropped by this fault in transit.
     LostOnRoute(u32),
-    /// It arrives so much later, and everything behind it with it.
+    /// Delayed by this duration, along with every frame behind it.
     Late(u32, Time),
-    /// It arrives, and a copy of it so much later.
+    /// Delivered, and followed by a duplicate after this duration.
     Twice(u32, Time),
 }
 
 impl FrameAction {
-    /// The number of the fault that has decided it, if one has.
+    /// The index of the fault that caused this action, if any.
     pub const fn fault(self) -> Option<u32> {
         match self {
             Self::Pass => None,
@@ -43,23 +43,23 @@ impl FrameAction {
     }
 }
 
-/// A fault that has its time, from `from` until `until`.
+/// A fault that is active during `from..until`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Timed {
-    /// Number of the fault.
+    /// The fault's index in the scenario.
     pub fault: u32,
-    /// Whose link, where it is about links; `None`: every link.
+    /// For link faults, the affected publisher; `None` selects every link.
     pub publisher: Option<PublisherId>,
-    /// When it begins.
+    /// The start time.
     pub from: Time,
-    /// When it ends; [`Time::NEVER`]: not.
+    /// The end time, or [`Time::NEVER`].
     pub until: Time,
-    /// What happens.
+    /// The effect.
     pub kind: TimedKind,
 }
 
 impl Timed {
-    /// Whether it is about the link of `publisher`, if it is about links.
+    /// For link faults, whether `publisher` is affected.
     pub fn hits(&self, publisher: PublisherId) -> bool {
         self.publisher.is_none_or(|selected| selected == publisher)
     }
@@ -70,27 +70,27 @@ impl Timed {
     }
 }
 
-/// What a fault that has its time does.
+/// The effect of a timed fault.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum TimedKind {
-    /// Frames of the publisher are lost, both ways.
+    /// Drops the publisher's frames in both directions.
     Cut,
-    /// They wait for the end.
+    /// Holds them until the fault ends.
     Hold,
-    /// They are so much later.
+    /// Delays them by this duration.
     Slow(Time),
-    /// No more than so many bits in a second pass, each way.
+    /// Limits each direction to this rate, in bits per second.
     Limit(u64),
-    /// The leader of the stream steps down, at `from`; nothing ends.
+    /// The stream leader steps down at `from`. Has no end.
     StepDown,
-    /// One server after the other is restarted, each down for so long; `until` says nothing.
+    /// Restarts the servers in turn, each with this downtime. Ignores `until`.
     Rolling(Time),
-    /// Something befalls this server at `from`, and the rest of it at `until`.
+    /// Injects the first fault into the target at `from`, and the second, if any, at `until`.
     Server(FaultTarget, NodeFault, Option<NodeFault>),
 }
 
 impl TimedKind {
-    /// Whether it is about the links of publishers.
+    /// Whether the fault affects publisher links.
     pub const fn is_of_links(self) -> bool {
         self.link_fault().is_some()
     }
@@ -105,7 +105,7 @@ impl TimedKind {
         }
     }
 
-    /// The server that it befalls at this moment, if it is about one and there is one.
+    /// The server that the fault would hit now, if any.
     pub fn pick(self, server: &Server) -> Option<u8> {
         self.target()?.pick(server)
     }
@@ -170,19 +170,19 @@ impl TimedKind {
     }
 }
 
-/// Which server a fault befalls, as it begins.
+/// Selects a server when a fault starts.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum FaultTarget {
-    /// The leader of the stream.
+    /// The stream leader.
     Leader,
-    /// The first that does not lead it.
+    /// The first running server that is not the stream leader.
     Follower,
-    /// This one.
+    /// The server with this index.
     Number(u8),
 }
 
 impl FaultTarget {
-    /// The number of that server at this moment, if there is one.
+    /// The index of the server that currently matches, if any.
     pub fn pick(self, server: &Server) -> Option<u8> {
         match self {
             Self::Leader => server.leader(),
@@ -192,43 +192,43 @@ impl FaultTarget {
     }
 }
 
-/// A rolling restart on its way: one server after the other.
+/// The progress of a rolling restart.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Rolling {
-    /// The server whose turn it is.
+    /// The server being restarted.
     turn: u8,
     stage: Stage,
 }
 
-/// How far one server of a rolling restart has come.
+/// The progress of one server in a rolling restart.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 enum Stage {
-    /// It is to be asked to end, or is the server after the last.
+    /// About to shut down, or past the last server.
     #[default]
     Next,
-    /// It is down.
+    /// Shut down.
     Down,
-    /// It has started, and is waited for.
+    /// Started, and catching up.
     Starting,
 }
 
-/// What a rolling restart wants now.
+/// The next step of a rolling restart.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Turn {
-    /// This befalls this server; look again after so long.
+    /// Inject this fault into this server, then wait for this duration.
     Befall(u8, NodeFault, Time),
-    /// Look again after so long.
+    /// Wait for this duration.
     Wait(Time),
     /// All servers have been restarted.
     Over,
 }
 
 impl Rolling {
-    /// Between two looks at whether servers have caught up.
+    /// The interval between health checks.
     const POLL_INTERVAL: Time = Time::from_millis(100);
 
-    /// The next step, of a restart of all of `servers` that are down for `down_for` each; `healthy`:
-    /// all are up, and have caught up.
+    /// Returns the next step in restarting `servers` servers, each down for `down_for`. `healthy`
+    /// means that all are up and have caught up.
     pub fn next(&mut self, servers: u8, down_for: Time, healthy: bool) -> Turn {
         match self.stage {
             Stage::Next if self.turn >= servers => Turn::Over,
@@ -256,7 +256,7 @@ pub struct Faults {
     timed: Vec<Timed>,
 }
 
-/// A fault on counted frames.
+/// A fault that selects frames by count.
 #[derive(Clone, Debug)]
 struct FrameFault {
     fault: u32,
@@ -272,7 +272,7 @@ struct FrameFault {
 }
 
 impl Faults {
-    /// The faults of a file, for so many publishers; more may come.
+    /// Builds a scenario's faults. `publishers` is the initial count; more may connect later.
     pub fn new(faults: &[Fault], publishers: u32) -> Self {
         let mut built = Self::default();
         for (number, fault) in (0..).zip(faults) {
@@ -306,7 +306,8 @@ impl Faults {
         built
     }
 
-    /// Those that do not befall the links of publishers, with their numbers; none comes before `start`.
+    /// Removes publisher link faults and postpones the other timed faults to `start` at the
+    /// earliest. Scenario indices are preserved.
     #[must_use]
     pub fn without_links(mut self, start: Time) -> Self {
         self.timed.retain(|fault| !fault.kind.is_of_links());
@@ -316,12 +317,12 @@ impl Faults {
         self
     }
 
-    /// The faults that have their time, in the order of the file.
+    /// The timed faults, in scenario order.
     pub fn timed(&self) -> &[Timed] {
         &self.timed
     }
 
-    /// Counts a frame and decides its fate; the first fault that wants it gets it.
+    /// Counts a frame and returns its action. The first matching fault wins.
     pub fn fate(&mut self, publisher: PublisherId, kind: FrameKind) -> FrameAction {
         let mut fate = FrameAction::Pass;
         for fault in &mut self.frames {
@@ -349,17 +350,17 @@ impl Faults {
         fate
     }
 
-    /// Whether any frame can meet a fault: lets the hot path skip the counting.
+    /// Whether there are any frame faults. If not, the hot path can skip counting.
     pub fn touch_frames(&self) -> bool {
         !self.frames.is_empty()
     }
 
-    /// Whether the link of `publisher` is cut at `now`; a hold cuts nothing.
+    /// Whether the link of `publisher` is cut at `now`. Holds do not count.
     pub fn is_cut(&self, publisher: PublisherId, now: Time) -> bool {
         self.timed.iter().any(|fault| fault.cuts(publisher, now))
     }
 
-    /// The limits of the link of `publisher`.
+    /// The bandwidth limits on the link of `publisher`.
     pub fn limits(&self, publisher: PublisherId) -> impl Iterator<Item = Limit> {
         let timed = self.timed.iter();
         timed.filter_map(move |fault| match fault.kind {
@@ -372,7 +373,7 @@ impl Faults {
         })
     }
 
-    /// Whether a frame may arrive twice: copies need lanes of their own.
+    /// Whether frames may be duplicated. Duplicates need separate lanes.
     pub fn make_copies(&self) -> bool {
         self.frames
             .iter()

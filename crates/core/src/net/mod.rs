@@ -1,4 +1,4 @@
-//! Links, streams of bytes and disks: pure machines that answer "when".
+//! Pure timing models of links, byte streams and disks.
 
 pub mod disk;
 pub mod fault;

@@ -1,7 +1,7 @@
-//! The faults of a file made for real: leaders asked to step down, processes of our own servers
-//! killed, stopped, ended and started again, and their links and routes cut, held, slowed down and limited.
+//! Applies the fault schedule to real servers: leader step-downs through the API, signals and
+//! restarts for local processes, and link and route faults through proxies.
 //!
-//! What it does and what it hears of leaders is told in the events of the simulator.
+//! Faults and leader changes are reported with the same events as in the simulator.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -28,34 +28,35 @@ use tidegate_model::event::Event;
 use tidegate_model::server::disturb::{NodeFault, Routes};
 use tidegate_scenario::Fault;
 
-/// Longest wait for servers to be well again after the publishing.
+/// The maximum wait for the servers to recover after publishing.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// From then on a quorum that is well will do, since the leader has the last word on what the stream has: one that
-/// was cut off was seen to need two minutes, with refused catch-ups in its log.
+/// After this time a healthy quorum suffices, because the leader is authoritative for the stream's
+/// contents. A partitioned replica can take two minutes to recover, logging refused catch-ups.
 const QUORUM_SUFFICES_AFTER: Duration = Duration::from_secs(10);
-/// Shortest election timer of a follower.
+/// A follower's minimum election timeout.
 const ELECTION: Time = Time::from_secs(4);
-/// A wait that is shorter needs no word.
+/// Shorter waits are not announced.
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(1);
-/// Looks in a row that find nothing under way, until nothing is: what waits in a socket is not seen.
+/// Consecutive empty polls before the links count as drained. Data in socket buffers is invisible
+/// to a single poll.
 const EMPTY_POLLS: u32 = 3;
-/// Longest wait for a process to end.
+/// The maximum wait for a process to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The faults of a run at work.
+/// The fault injector of a live run.
 pub(crate) struct Chaos<'a, 'o> {
     schedule: RefCell<FaultSchedule>,
     cluster: &'a Cluster<'a>,
     world: &'a LiveWorld<'o>,
-    /// By number of the server: whether it stands still.
+    /// Whether each server is suspended.
     frozen: RefCell<Vec<bool>>,
     notes: RefCell<Vec<String>>,
-    /// Something was done to servers, or between them.
+    /// Whether a process or route fault was injected.
     needs_recovery: Cell<bool>,
 }
 
 impl<'a, 'o> Chaos<'a, 'o> {
-    /// The faults of a file, at work on `cluster` and told to `world`.
+    /// Prepares to inject `faults` into `cluster`, emitting events to `world`.
     pub(crate) fn new(
         faults: &[Fault],
         cluster: &'a Cluster<'a>,
@@ -72,7 +73,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
         }
     }
 
-    /// Whether a fault keeps a server from its clients now.
+    /// Whether a fault has currently stopped or suspended a server.
     pub(crate) fn keeps_a_server(&self) -> bool {
         let frozen = self.frozen.borrow();
         (0..).zip(&*frozen).any(|(server, frozen)| {
@@ -80,15 +81,15 @@ impl<'a, 'o> Chaos<'a, 'o> {
         })
     }
 
-    /// What a reader of the result should know.
+    /// Warnings and context for the result.
     pub(crate) fn into_notes(self) -> Vec<String> {
         self.notes.into_inner()
     }
 
-    /// Makes every fault at its time and tells of new leaders, for as long as it is polled.
+    /// Injects faults on schedule and reports leader changes, until dropped.
     ///
     /// # Errors
-    /// Leaders cannot be heard of, or a server does not start again.
+    /// Fails if it cannot subscribe to leader advisories or restart a server.
     pub(crate) async fn run(&self) -> Result<Infallible, LiveError> {
         let mut leaders = self.cluster.leaders().await?;
         let faults = self
@@ -100,7 +101,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
         loop {
             tokio::select! {
                 biased;
-                // Who stepped down is told before who follows, if both are heard of at once.
+                // If both are ready, report a step-down before the new leader.
                 Some(result) = faults.next() => result?,
                 Some(leader) = leaders.next() => self.emit(Event::LeaderChanged { leader }),
                 else => std::future::pending::<()>().await,
@@ -108,11 +109,11 @@ impl<'a, 'o> Chaos<'a, 'o> {
         }
     }
 
-    /// After the publishing: nothing lies in the way, no server stands still or is down any more, all have caught
-    /// up, and what was kept back has arrived.
+    /// Clears all faults after publishing, then waits for the servers to catch up and for delayed
+    /// data to arrive.
     ///
     /// # Errors
-    /// A server does not start again.
+    /// Fails if a server cannot be restarted.
     pub(crate) async fn heal(&self) -> Result<(), LiveError> {
         if let Some(links) = self.links() {
             links.free();
@@ -126,7 +127,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
         Ok(())
     }
 
-    /// Waits for what publishers sent and faults kept back: it may be stored yet.
+    /// Waits for publisher data that faults delayed, because it may still be stored.
     async fn drain(&self, links: &Links) {
         let clock = Clock::start();
         let mut polls = 0;
@@ -292,20 +293,20 @@ impl<'a, 'o> Chaos<'a, 'o> {
 
     async fn step_down(&self, fault: Timed, elections: u32) {
         match self.cluster.step_down().await {
-            // The new leader may have been heard of already.
+            // The new leader may already have been announced.
             Ok(()) if self.cluster.elections() == elections => self.lost_leader(),
             Ok(()) => {}
             Err(reason) => self.note(format!("fault {}, step-down: {reason}", fault.fault)),
         }
     }
 
-    /// Does to the process of a server what can be done to it.
+    /// Sends the signal that implements a process fault.
     fn signal(&self, server: u8, node: &Node, fault: NodeFault) {
         self.needs_recovery.set(true);
         match fault {
             NodeFault::Freeze(_) => {
                 self.frozen.borrow_mut()[usize::from(server)] = true;
-                // a process that stands still leads on, as far as it knows
+                // A suspended leader still considers itself the leader.
                 return node.signal(Signal::STOP, false);
             }
             NodeFault::Shutdown => node.signal(Signal::TERM, true),
@@ -321,12 +322,12 @@ impl<'a, 'o> Chaos<'a, 'o> {
         node.signal(Signal::CONT, false);
     }
 
-    /// Starts a server again that a fault has ended.
+    /// Restarts a server that a fault terminated.
     async fn start(&self, node: &Node) -> Result<(), LiveError> {
         let clock = Clock::start();
         while node.is_ended_by_fault() && node.ended().is_none() {
             if clock.is_past(EXIT_TIMEOUT) {
-                // asked to end, and it does not
+                // The graceful shutdown timed out.
                 node.signal(Signal::KILL, true);
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -337,7 +338,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
         Ok(())
     }
 
-    /// The server that a fault befalls now, as the cluster tells.
+    /// Resolves a target to a server by querying the cluster.
     async fn pick(&self, target: FaultTarget) -> Option<u8> {
         match target {
             FaultTarget::Number(number) => Some(number),
@@ -354,7 +355,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
         }
     }
 
-    /// Whether this server, picked as `whom`, may lead one of the streams.
+    /// Whether this server, selected by `target`, may lead any of the streams.
     fn may_lead(&self, target: FaultTarget, server: u8) -> bool {
         target == FaultTarget::Leader || self.cluster.may_lead(server)
     }
@@ -382,7 +383,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
     }
 }
 
-/// Whether followers may hear nothing from their leader for so long that they elect another.
+/// Whether the fault can silence a leader for long enough to trigger an election.
 fn may_depose(fault: LinkFault) -> bool {
     match fault {
         LinkFault::Cut | LinkFault::Hold | LinkFault::Limit(_) => true,
@@ -390,7 +391,7 @@ fn may_depose(fault: LinkFault) -> bool {
     }
 }
 
-/// What befalls routes, if it is that.
+/// Splits a route fault into its routes and its effect on each.
 const fn route_fault(fault: NodeFault) -> Option<(Routes, LinkFault)> {
     match fault {
         NodeFault::CutRoutes(routes) => Some((routes, LinkFault::Cut)),

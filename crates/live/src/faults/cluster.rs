@@ -1,9 +1,7 @@
-//! The servers of a run as faults see them: which has which number, who leads the stream, and whether
-//! all have caught up.
+//! The fault injector's view of the cluster: server indices, the stream leader and replica health.
 //!
-//! Asks over connections of its own: one to each server that we started, one in all to servers that
-//! are not ours. Nothing is asked while nobody wants to know; a new leader is heard of by the advisory
-//! that it sends.
+//! Uses dedicated connections: one per local server, or a single one for an external cluster.
+//! Requests are made only on demand; leader changes are learned from advisories.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -20,36 +18,37 @@ use crate::error::{LiveError, clean};
 use crate::servers::local::LocalServers;
 use crate::streams::target::Target;
 
-/// Longest wait for an answer.
+/// The maximum wait for a response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between two looks at something that is to become true.
+/// The interval at which conditions are polled.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Every server of ours may tell the same advisory; so many are remembered.
+/// How many advisory IDs are kept for deduplication. Each local server may deliver the same
+/// advisory.
 const RECENT_ADVISORIES: usize = 64;
 
 /// The servers of a run.
 pub(crate) struct Cluster<'a> {
-    /// The stream whose leader counts, the first of the run.
+    /// The run's first stream, whose leader is tracked.
     stream: String,
     /// The other streams of the run.
     others: Vec<String>,
-    /// What subjects of the API begin with.
+    /// The JetStream API subject prefix.
     api_prefix: String,
     own: Option<&'a LocalServers>,
     clients: Vec<Client>,
-    /// Names of servers, by number.
+    /// Server names, by index.
     names: RefCell<Vec<String>>,
-    /// Who leads, as far as is known.
+    /// The last known leader.
     leader: Cell<Option<u8>>,
-    /// How many elections were heard of.
+    /// The number of elections observed.
     elections: Cell<u32>,
 }
 
 impl<'a> Cluster<'a> {
-    /// Connects to the servers of `target`, `own` if they are ours.
+    /// Connects to the servers of `target`. Pass `own` if tidegate started them.
     ///
     /// # Errors
-    /// A connection cannot be opened.
+    /// Fails if a connection cannot be opened.
     pub(crate) async fn connect(
         target: &Target,
         own: Option<&'a LocalServers>,
@@ -83,32 +82,32 @@ impl<'a> Cluster<'a> {
         Ok(cluster)
     }
 
-    /// The servers, if they are ours.
+    /// The local servers, if tidegate started them.
     pub(crate) const fn own(&self) -> Option<&'a LocalServers> {
         self.own
     }
 
-    /// Who leads, as far as is known.
+    /// The last known leader.
     pub(crate) const fn leader(&self) -> Option<u8> {
         self.leader.get()
     }
 
-    /// Whether this server may lead one of the streams: of the first is known who leads it.
+    /// Whether this server may lead any stream. Only the first stream's leader is tracked.
     pub(crate) fn may_lead(&self, server: u8) -> bool {
         !self.others.is_empty() || self.leader().is_none_or(|leader| leader == server)
     }
 
-    /// Elections heard of so far.
+    /// The number of elections observed so far.
     pub(crate) const fn elections(&self) -> u32 {
         self.elections.get()
     }
 
-    /// Notes that nobody leads; says whether that is news.
+    /// Clears the known leader and returns whether there was one.
     pub(crate) fn lost_leader(&self) -> bool {
         self.leader.take().is_some()
     }
 
-    /// Which number stands for which server, in one sentence, where that is not known anyway.
+    /// A legend that maps indices to server names, for external clusters.
     pub(crate) fn key(&self) -> Option<String> {
         let names = self.names.borrow();
         let numbered = names.iter().enumerate();
@@ -118,19 +117,19 @@ impl<'a> Cluster<'a> {
         (self.own.is_none() && !entries.is_empty()).then(|| entries.join(", "))
     }
 
-    /// Asks who leads the stream now.
+    /// Queries the current stream leader.
     pub(crate) async fn query_leader(&self) -> Option<u8> {
         let info = self.info().await?;
         self.number(info["cluster"]["leader"].as_str()?)
     }
 
-    /// Whether all servers are there and know the same leader of each stream, and every replica has caught
-    /// up. One that was cut off may still believe for a while that it leads.
+    /// Whether all servers are reachable and agree on each stream's leader, and every replica has
+    /// caught up. A partitioned server may claim leadership for some time.
     pub(crate) async fn is_healthy(&self) -> bool {
         self.is_led(Followers::All).await
     }
 
-    /// The same where of the replicas a quorum has caught up, the leader among it.
+    /// Like [`Self::is_healthy`], but only a quorum, including the leader, must have caught up.
     pub(crate) async fn has_quorum(&self) -> bool {
         self.is_led(Followers::Quorum).await
     }
@@ -162,10 +161,10 @@ impl<'a> Cluster<'a> {
         true
     }
 
-    /// Asks the leader of the stream to step down.
+    /// Requests a step-down from the stream leader.
     ///
     /// # Errors
-    /// The reason, in words.
+    /// Returns a description of the failure.
     pub(crate) async fn step_down(&self) -> Result<(), String> {
         let subject = format!("{}.STREAM.LEADER.STEPDOWN.{}", self.api_prefix, self.stream);
         let answer = self.one_answer(&subject).await;
@@ -176,11 +175,11 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// The leaders of the stream, as they are elected; `None` when one says that it has lost its
-    /// quorum, and there is no other.
+    /// Yields each newly elected leader, or `None` when a leader loses its quorum and has no
+    /// successor.
     ///
     /// # Errors
-    /// A connection does not take the subscription.
+    /// Fails if a subscription cannot be created.
     pub(crate) async fn leaders(
         &self,
     ) -> Result<impl Stream<Item = Option<u8>> + Unpin + '_, LiveError> {
@@ -214,7 +213,7 @@ impl<'a> Cluster<'a> {
                 self.elections.set(self.elections.get() + 1);
                 Some(self.number(advisory["leader"].as_str()?)?)
             }
-            // One that stood still says so of the past, and has a successor.
+            // A resumed server may report this late, when it already has a successor.
             LOST => self.query_leader().await,
             _ => return None,
         };
@@ -227,7 +226,7 @@ impl<'a> Cluster<'a> {
         u8::try_from(number).ok()
     }
 
-    /// Servers that are not ours are numbered by their names.
+    /// Indexes external servers in name order.
     fn name_servers(&self, info: &Value) {
         if self.own.is_some() {
             return;
@@ -241,7 +240,7 @@ impl<'a> Cluster<'a> {
         *self.names.borrow_mut() = names;
     }
 
-    /// What the leader says of the stream, if there is one and it answers.
+    /// The stream info, if there is a leader and it responds.
     async fn info(&self) -> Option<Value> {
         self.info_of(&self.stream).await
     }
@@ -252,8 +251,8 @@ impl<'a> Cluster<'a> {
         self.first_answer(&subject, is_led).await
     }
 
-    /// The answer over the one connection that has just answered a question, so that what is asked is asked
-    /// once: a request to a server that is down or stands still would be heard when it is back.
+    /// Sends a request exactly once, on a connection that has just responded. A request to a
+    /// stopped or suspended server would be executed when that server returns.
     async fn one_answer(&self, subject: &str) -> Option<Value> {
         let awake = self.clients.iter().map(|client| async move {
             let info = format!("{}.STREAM.INFO.{}", self.api_prefix, self.stream);
@@ -270,8 +269,8 @@ impl<'a> Cluster<'a> {
         request(client, subject).await
     }
 
-    /// The first answer over any of the connections that is of use: a server may be down or stand
-    /// still.
+    /// Sends a request on every connection, since some servers may be unavailable, and returns the
+    /// first acceptable response.
     async fn first_answer(&self, subject: &str, accept: impl Fn(&Value) -> bool) -> Option<Value> {
         let requests = self.clients.iter().map(|client| request(client, subject));
         let mut answers: FuturesUnordered<_> = requests.collect();
@@ -284,16 +283,16 @@ impl<'a> Cluster<'a> {
     }
 }
 
-/// Whose replicas have to be as far as that of their leader.
+/// Which followers must have caught up with the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Followers {
     All,
-    /// So many that they are a quorum with their leader.
+    /// Enough to form a quorum with the leader.
     Quorum,
 }
 
 impl Followers {
-    /// Whether they are, as the leader tells in `info`.
+    /// Checks the requirement against the leader's stream info.
     fn have_caught_up(self, info: &Value) -> bool {
         let followers = info["cluster"]["replicas"].as_array();
         let followers = followers.map_or(&[][..], Vec::as_slice);
@@ -307,7 +306,7 @@ impl Followers {
     }
 }
 
-/// The answer over this connection, if one comes soon.
+/// Sends a request. Returns `None` on failure or timeout.
 async fn request(client: &Client, subject: &str) -> Option<Value> {
     let pending = client.request(subject.to_owned(), "".into());
     let message = tokio::time::timeout(REQUEST_TIMEOUT, pending)
@@ -317,7 +316,7 @@ async fn request(client: &Client, subject: &str) -> Option<Value> {
     serde_json::from_slice(&message.payload).ok()
 }
 
-/// Whether an advisory was not seen before; it is then.
+/// Records an advisory and returns whether it is new.
 fn is_new(advisory: &Value, seen: &mut VecDeque<String>) -> bool {
     let id = advisory["id"].as_str().unwrap_or_default();
     if id.is_empty() || seen.iter().any(|known| known == id) {

@@ -1,9 +1,8 @@
-//! The links and routes of servers of our own, where a run disturbs them: doors before every server, kept by a
-//! thread of their own.
+//! Fault proxies for the client links and routes of local servers, run on a dedicated thread.
 //!
-//! Clients know the doors alone, and so do the other servers: each has a door of its own to each other one, so
-//! that a single route can be disturbed, and one way. What servers tell each other of further addresses leads
-//! nowhere, so that no connection passes a door by.
+//! Clients and peers know only proxy addresses. Each ordered pair of servers has its own proxy, so
+//! a fault can affect one direction of a single route. Servers advertise unreachable addresses, so
+//! that no connection bypasses a proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,44 +19,44 @@ use tidegate_core::net::fault::LinkFault;
 use tidegate_model::event::PublisherId;
 use tidegate_model::server::disturb::Routes;
 
-/// What a trouble is about.
+/// The links that a fault affects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LinkSelector {
-    /// The link of this publisher, or of each.
+    /// One publisher's link, or (`None`) every publisher's.
     Publisher(Option<PublisherId>),
-    /// Routes of a server, by number.
+    /// Routes of the server with this index.
     Routes(u8, Routes),
 }
 
-/// Doors before servers.
+/// The proxies of a local cluster.
 #[derive(Debug)]
 pub(crate) struct Links {
     clients: Vec<ClientProxies>,
-    /// Whose door to whom, by number.
+    /// Keyed by the indices of the dialling and the accepting server.
     routes: BTreeMap<(usize, usize), FaultProxy>,
-    /// An address of each server that is told and where nobody listens.
+    /// The address that each server advertises. Nothing listens on it.
     unreachable: Vec<(TcpSocket, SocketAddr)>,
-    /// Ends the thread by going away.
+    /// Dropping this stops the thread.
     end: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// The doors of one server for its clients.
+/// The client-facing proxies of one server.
 #[derive(Debug)]
 struct ClientProxies {
-    /// For whoever is no publisher: no fault of links is about it.
+    /// For clients other than publishers. Link faults never affect it.
     aside: FaultProxy,
     publishers: FaultProxy,
-    /// Of publishers that a fault names.
+    /// For publishers that a fault selects individually.
     named: BTreeMap<u32, FaultProxy>,
 }
 
 impl Links {
-    /// Opens doors before servers with these ports for clients and routes, with doors of their own for the
-    /// publishers of these numbers.
+    /// Opens proxies for these client and route ports, with dedicated ones for the `named`
+    /// publishers.
     ///
     /// # Errors
-    /// There are no free ports, or no thread.
+    /// Fails if a port cannot be bound or the thread cannot be started.
     pub(crate) fn open(
         client_ports: &[u16],
         route_ports: &[u16],
@@ -82,7 +81,7 @@ impl Links {
             });
         }
         let mut routes = BTreeMap::new();
-        // Both doors between two servers lead to the same wires, however many connections the route has.
+        // Both proxies between two servers share bandwidth, however many connections the route has.
         let ends = Routes::between(route_ports.len());
         let between: BTreeMap<_, _> = ends.map(|ends| (ends, Wire::default())).collect();
         for ((from, to), wire) in &between {
@@ -104,49 +103,50 @@ impl Links {
         })
     }
 
-    /// Where a server is for whoever is no publisher.
+    /// A server's address for clients other than publishers.
     pub(crate) fn aside(&self, server: usize) -> Option<SocketAddr> {
         Some(self.clients.get(server)?.aside.address())
     }
 
-    /// Where the servers are for the publisher of this number, or for those that no fault names, in their order.
+    /// The server addresses, in order, for this publisher or (`None`) for publishers without
+    /// dedicated proxies.
     pub(crate) fn for_publisher(&self, number: Option<u32>) -> Vec<SocketAddr> {
         let proxies = self.clients.iter().map(|proxies| proxies.of(number));
         proxies.map(FaultProxy::address).collect()
     }
 
-    /// The publishers with doors of their own, by number.
+    /// The publishers with dedicated proxies.
     pub(crate) fn named(&self) -> impl Iterator<Item = u32> + '_ {
         let first = self.clients.first().into_iter();
         first.flat_map(|proxies| proxies.named.keys().copied())
     }
 
-    /// Where the others are for a server.
+    /// The addresses through which a server reaches its peers.
     pub(crate) fn routes_of(&self, server: usize) -> Vec<SocketAddr> {
         let own = self.routes.iter().filter(|((from, _), _)| *from == server);
         own.map(|(_, proxy)| proxy.address()).collect()
     }
 
-    /// What a server is to tell the others of its address.
+    /// The address that a server should advertise to its peers.
     pub(crate) fn told_of(&self, server: usize) -> Option<SocketAddr> {
         Some(self.unreachable.get(server)?.1)
     }
 
-    /// A trouble begins.
+    /// Starts a fault.
     pub(crate) fn begin(&self, selector: LinkSelector, fault: LinkFault) {
         for (proxy, direction) in self.select(selector) {
             proxy.begin(direction, fault);
         }
     }
 
-    /// A trouble is over.
+    /// Ends a fault.
     pub(crate) fn end(&self, selector: LinkSelector, fault: LinkFault) {
         for (proxy, direction) in self.select(selector) {
             proxy.end(direction, fault);
         }
     }
 
-    /// Every trouble is over.
+    /// Clears all faults.
     pub(crate) fn free(&self) {
         let clients = self.clients.iter().flat_map(ClientProxies::of_publishers);
         clients
@@ -154,7 +154,7 @@ impl Links {
             .for_each(FaultProxy::free);
     }
 
-    /// Whether nothing is under way between publishers and servers.
+    /// Whether the proxies hold no data between publishers and servers.
     pub(crate) fn are_empty(&self) -> bool {
         let mut clients = self.clients.iter().flat_map(ClientProxies::of_publishers);
         clients.all(FaultProxy::is_empty)
@@ -171,7 +171,7 @@ impl Links {
                     .flat_map(|proxy| [(proxy, Direction::In), (proxy, Direction::Out)])
                     .collect()
             }
-            // Either end may have dialled: there is a door for each.
+            // Either end may have dialled, and each has its own proxy.
             LinkSelector::Routes(server, routes) => routes
                 .ends(server.into(), self.clients.len())
                 .flat_map(|(from, to)| {
@@ -205,13 +205,13 @@ impl Drop for Links {
     fn drop(&mut self) {
         self.end = None;
         if let Some(thread) = self.thread.take() {
-            // It has nothing to say.
+            // The thread returns no result.
             let _ = thread.join();
         }
     }
 }
 
-/// A port that is taken, and at which nobody listens: whoever dials it is refused.
+/// Reserves a port without listening on it, so that connections are refused.
 fn unreachable() -> std::io::Result<(TcpSocket, SocketAddr)> {
     let socket = TcpSocket::new_v4()?;
     socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
@@ -219,7 +219,7 @@ fn unreachable() -> std::io::Result<(TcpSocket, SocketAddr)> {
     Ok((socket, address))
 }
 
-/// Keeps doors on a thread until `ended`.
+/// Runs the acceptors on a new thread until `ended` resolves.
 fn spawn_acceptors(
     acceptors: Vec<Acceptor>,
     ended: oneshot::Receiver<()>,
@@ -236,7 +236,7 @@ fn spawn_acceptors(
             for acceptor in acceptors {
                 tokio::spawn(acceptor.run(clock));
             }
-            // Nothing is ever sent: what counts is that its sender goes.
+            // Resolves when the sender is dropped.
             let _ = ended.await;
         });
     };

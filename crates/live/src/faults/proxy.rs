@@ -1,8 +1,10 @@
-//! A door before a server: a TCP port that passes every byte on, or does to it what a fault wants.
+//! A TCP proxy that injects link faults.
 //!
-//! Who comes in is connected to the server behind, and what goes either way is passed on in order: at once, or
-//! as late and as slowly as faults have it. Whoever keeps doors drives them on a runtime of their own, since
-//! they are part of the network and not of the load.
+//! Bytes are forwarded in order in both directions, subject to the active faults. Proxies run on a
+//! separate runtime because they are part of the network rather than the load generator.
+//!
+//! A cut refuses new connections. Cutting both directions also resets existing ones. Cutting one
+//! direction discards its data, and resets the connections that lost data when the cut ends.
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,21 +24,21 @@ use tidegate_core::machine::Time;
 use tidegate_core::net::fault::{LinkFault, LinkFaults};
 use tidegate_core::net::pace::Pace;
 
-/// Most bytes of one way that a door holds in its hands; the rest waits with the sender, as behind the window
-/// of a TCP connection.
+/// The maximum bytes buffered per direction. Beyond this the sender gets backpressure, as from a
+/// TCP window.
 const WINDOW_BYTES: usize = 4 << 20;
-/// Most bytes that are read at a time, and so few that there is to be new room for them.
+/// The read buffer size, and the free space below which it is replenished.
 const READ_BYTES: usize = 64 << 10;
 const LEAST_ROOM: usize = 4 << 10;
-/// Before the next try to let somebody in, after the system refused.
+/// The delay before retrying a failed accept.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
 
-/// One of the two ways through a door.
+/// A direction through a proxy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Direction {
-    /// To the server behind it.
+    /// To the server.
     In,
-    /// From that server.
+    /// From the server.
     Out,
 }
 
@@ -44,16 +46,16 @@ pub(crate) enum Direction {
 struct ProxyState {
     inward: LinkFaults,
     outward: LinkFaults,
-    /// How often all connections were reset.
+    /// Incremented to reset all connections.
     resets: u64,
-    /// How often every trouble was ended at once: what was taken up before waits no longer.
+    /// Incremented when all faults are cleared, which releases delayed data.
     freed: u64,
 }
 
-/// Bytes that the connections of a door hold in their hands.
+/// The bytes buffered across a proxy's connections.
 type Held = Arc<AtomicUsize>;
 
-/// A door, to be disturbed by whoever has it. Its connections end with it.
+/// The control handle of a proxy. Dropping it closes the proxy's connections.
 #[derive(Debug)]
 pub(crate) struct FaultProxy {
     address: SocketAddr,
@@ -61,7 +63,7 @@ pub(crate) struct FaultProxy {
     held: Held,
 }
 
-/// Whoever sits at a door and lets in who comes.
+/// The accept loop of a proxy.
 pub(crate) struct Acceptor {
     listener: PlainListener,
     target: SocketAddr,
@@ -71,10 +73,10 @@ pub(crate) struct Acceptor {
 }
 
 impl FaultProxy {
-    /// A door on a free port of 127.0.0.1 before the port `target`, and its keeper.
+    /// Binds a proxy for port `target` to a free port on 127.0.0.1.
     ///
     /// # Errors
-    /// There is no free port.
+    /// Fails if no port is available.
     pub(crate) fn bind(target: u16, wires: Wires) -> io::Result<(Self, Acceptor)> {
         let listener = PlainListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
@@ -95,12 +97,12 @@ impl FaultProxy {
         Ok((proxy, acceptor))
     }
 
-    /// Where it is.
+    /// The listening address.
     pub(crate) const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// A trouble of one way begins.
+    /// Starts a fault in one direction.
     pub(crate) fn begin(&self, direction: Direction, fault: LinkFault) {
         self.state.send_modify(|state| {
             state.of_mut(direction).start(fault);
@@ -110,13 +112,13 @@ impl FaultProxy {
         });
     }
 
-    /// A trouble of one way is over.
+    /// Ends a fault in one direction.
     pub(crate) fn end(&self, direction: Direction, fault: LinkFault) {
         self.state
             .send_modify(|state| state.of_mut(direction).end(fault));
     }
 
-    /// Every trouble is over, and what is late goes on at once.
+    /// Clears all faults and releases delayed data immediately.
     pub(crate) fn free(&self) {
         self.state.send_modify(|state| {
             (state.inward, state.outward) = (LinkFaults::default(), LinkFaults::default());
@@ -124,7 +126,7 @@ impl FaultProxy {
         });
     }
 
-    /// Whether nothing is in its hands. Bytes that wait in sockets for it to read them are not.
+    /// Whether the proxy has no buffered data. Unread bytes in socket buffers do not count.
     pub(crate) fn is_empty(&self) -> bool {
         self.held.load(Ordering::Relaxed) == 0
     }
@@ -149,7 +151,7 @@ impl ProxyState {
         self.inward.state().cut && self.outward.state().cut
     }
 
-    /// Whether a connection cannot be made: that takes both ways.
+    /// Whether to refuse new connections. A handshake needs both directions.
     const fn refuse(&self) -> bool {
         self.inward.state().cut || self.outward.state().cut
     }
@@ -160,9 +162,9 @@ impl ProxyState {
 }
 
 impl Acceptor {
-    /// Lets in who comes, as long as the door is there.
+    /// Accepts connections until dropped.
     pub(crate) async fn run(self, clock: Clock) {
-        // Its port was bound for it: within a runtime that has sockets this does not fail.
+        // The port is already bound, so this cannot fail on a runtime with I/O enabled.
         let Ok(listener) = TcpListener::from_std(self.listener) else {
             return;
         };
@@ -184,7 +186,7 @@ impl Acceptor {
     }
 }
 
-/// One connection through a door.
+/// One proxied connection.
 struct Connection {
     target: SocketAddr,
     state: watch::Receiver<ProxyState>,
@@ -193,19 +195,19 @@ struct Connection {
     clock: Clock,
 }
 
-/// A connection is not to live on.
+/// The connection must be reset.
 struct Broken;
 
 impl Connection {
-    /// Passes on what goes either way until both ends are done, or it breaks.
+    /// Forwards both directions until both ends close or the connection breaks.
     async fn pass(self, mut client: TcpStream) {
-        // A cut that begins while it is made is about it, too.
+        // Read this first, so that a cut during connection setup also applies.
         let resets = self.state.borrow().resets;
         let Some(mut server) = self.open().await else {
             return reset(&client);
         };
         let passed = {
-            // Small frames are not to wait for each other here.
+            // Disable Nagle's algorithm, which would delay small frames.
             let (_, _) = (client.set_nodelay(true), server.set_nodelay(true));
             let (from_client, to_client) = client.split();
             let (from_server, to_server) = server.split();
@@ -223,7 +225,7 @@ impl Connection {
         }
     }
 
-    /// Connects to the server behind, once nothing holds the way there.
+    /// Connects to the server once no hold is active.
     async fn open(&self) -> Option<TcpStream> {
         let mut state = self.state.clone();
         let free = |state: &ProxyState| state.refuse() || !state.is_held();
@@ -233,14 +235,14 @@ impl Connection {
         TcpStream::connect(self.target).await.ok()
     }
 
-    /// Ends when all connections of the door were reset more often than `resets`, or the door is gone.
+    /// Resolves when the reset counter moves past `resets` or the proxy is dropped.
     async fn broken(&self, resets: u64) {
         let mut state = self.state.clone();
-        // The error is that the door is gone.
+        // An error means that the proxy was dropped.
         let _ = state.wait_for(|state| state.resets != resets).await;
     }
 
-    /// Carries what goes one way until its sender is done.
+    /// Forwards one direction until end-of-stream.
     async fn forward(
         &self,
         direction: Direction,
@@ -286,17 +288,17 @@ impl Connection {
     }
 }
 
-/// What is on its way.
+/// The data buffered in one direction.
 struct Backlog {
-    /// Each with the time at which it arrives; the end of the stream has no bytes.
+    /// Data with its delivery time. An empty segment marks end-of-stream.
     segments: VecDeque<(Time, Bytes)>,
     bytes: usize,
-    /// Those of all loads of the door.
+    /// The total across the proxy.
     held: Held,
     wire: Wire,
-    /// What is on the wire, if there is a limit.
+    /// The chunk being transmitted under a bandwidth limit.
     chunk: Option<Chunk>,
-    /// How often the door had been freed when this was last looked at.
+    /// The last observed value of [`ProxyState::freed`].
     freed: u64,
     has_ended: bool,
     has_lost: bool,
@@ -305,7 +307,7 @@ struct Backlog {
 #[derive(PartialEq, Eq)]
 enum Written {
     Some,
-    /// The sender is done, and everything has arrived.
+    /// The sender has closed and all data was delivered.
     Last,
 }
 
@@ -335,7 +337,7 @@ impl Backlog {
         self.held.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// The door was freed once more: nothing waits for its time any longer.
+    /// Makes all buffered data deliverable immediately.
     fn clear_delays(&mut self, freed: u64) {
         self.freed = freed;
         for (arrival, _) in &mut self.segments {
@@ -343,7 +345,7 @@ impl Backlog {
         }
     }
 
-    /// Everything is lost. That the sender is done comes out when the connection is reset.
+    /// Discards all data. A discarded end-of-stream surfaces later as a reset.
     fn lose(&mut self) {
         self.has_lost |= !self.segments.is_empty();
         self.segments.clear();
@@ -351,8 +353,8 @@ impl Backlog {
         self.release(self.bytes);
     }
 
-    /// Passes on a piece of what comes first, when its time has come. Nothing has happened if it is dropped
-    /// before its end, but that the piece stays on the wire.
+    /// Writes a chunk of the first segment when it is due. Cancel-safe: the chunk keeps its
+    /// bandwidth reservation and nothing else changes.
     async fn write_next(
         &mut self,
         clock: &Clock,
@@ -413,9 +415,9 @@ async fn wait_until(clock: &Clock, at: Time) {
     }
 }
 
-/// Lets a connection end with a reset as it is dropped.
+/// Makes the stream send a reset when dropped.
 fn reset(stream: &TcpStream) {
-    // One that has failed already needs none.
+    // A connection that has already failed needs no reset.
     let _ = stream.set_zero_linger();
 }
 
@@ -423,7 +425,7 @@ fn reset(stream: &TcpStream) {
 mod tests {
     use super::*;
 
-    /// A door, a client that has come in by it, and the server's end of that.
+    /// A proxy and both ends of one connection through it.
     struct Fixture {
         proxy: FaultProxy,
         client: TcpStream,
@@ -461,7 +463,7 @@ mod tests {
             assert_eq!(found, text);
         }
 
-        /// Whether nothing comes for 100 ms.
+        /// Whether nothing arrives for 100 ms.
         async fn is_silent(stream: &mut TcpStream) -> bool {
             let mut byte = [0];
             let reading = stream.read(&mut byte);
@@ -480,7 +482,7 @@ mod tests {
             tokio::time::timeout(timeout, looking).await.unwrap();
         }
 
-        /// Whether a new client is turned away with a reset.
+        /// Whether a new connection is refused or reset.
         async fn turns_away(&self) -> bool {
             let Ok(mut late) = TcpStream::connect(self.proxy.address()).await else {
                 return true;
@@ -580,11 +582,11 @@ mod tests {
         fixture.arrives(&[&parts[..], b"d"].concat()).await;
         let took = clock.now();
         assert!(took >= Time::from_millis(60), "{took:?}");
-        // One after the other they would take three seconds.
+        // If the delays accumulated, this would take three seconds.
         assert!(took < Time::from_secs(2), "{took:?}");
     }
 
-    /// What a second client sends, and what comes of it.
+    /// Sends `bytes` bytes on a new connection and returns what arrives.
     async fn through(fixture: &Fixture, bytes: usize) -> Vec<u8> {
         let mut client = TcpStream::connect(fixture.proxy.address()).await.unwrap();
         let (mut server, _) = fixture.listener.accept().await.unwrap();
@@ -610,7 +612,7 @@ mod tests {
         let text: Vec<u8> = (0..20_000).map(|at| at as u8).collect();
         let clock = Clock::start();
         fixture.sent_in(&text).await;
-        // The way back is as wide as ever.
+        // The reverse direction is not limited.
         fixture.server.write_all(&[1; 100_000]).await.unwrap();
         let mut back = vec![0; 100_000];
         fixture.client.read_exact(&mut back).await.unwrap();
@@ -648,7 +650,7 @@ mod tests {
         arriving.await.unwrap();
     }
 
-    /// The sender finds its socket full long before everything is sent.
+    /// The sender's socket fills long before everything is sent.
     #[tokio::test]
     async fn a_limited_way_pushes_back() {
         let mut fixture = Fixture::new().await;

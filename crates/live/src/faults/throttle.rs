@@ -1,6 +1,4 @@
-//! The wires behind doors: what bytes pass one after the other while a limit is on.
-//!
-//! A connection has its own, or shares one with others.
+//! Bandwidth limiting for fault proxies, per connection or shared between connections.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -8,26 +6,26 @@ use crate::faults::proxy::Direction;
 use tidegate_core::machine::Time;
 use tidegate_core::net::pace::Pace;
 
-/// What all bytes of one way pass where a limit is on.
+/// Paces the bytes in one direction while a limit is active.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wire(Arc<Mutex<Pace>>);
 
-/// The wires behind a door.
+/// How a proxy's connections share bandwidth.
 #[derive(Clone, Debug)]
 pub(crate) enum Wires {
-    /// Each connection has its own.
+    /// Each connection is limited separately.
     Own,
-    /// These are of all connections of the door, and perhaps of others.
+    /// All connections share the limit, possibly with other proxies.
     Shared {
-        /// To the server behind it.
+        /// To the server.
         inward: Wire,
-        /// From that server.
+        /// From the server.
         outward: Wire,
     },
 }
 
 impl Wires {
-    /// That of a new connection, this way.
+    /// The wire for one direction of a new connection.
     pub(crate) fn of(&self, direction: Direction) -> Wire {
         match (self, direction) {
             (Self::Own, _) => Wire::default(),
@@ -37,7 +35,7 @@ impl Wires {
     }
 }
 
-/// So many bytes of what comes first, at a limit, and when the last of them has passed.
+/// A bandwidth reservation: its size, rate and completion time.
 #[derive(Clone, Copy)]
 pub(crate) struct Chunk {
     pub(crate) bytes: usize,
@@ -46,7 +44,7 @@ pub(crate) struct Chunk {
 }
 
 impl Wire {
-    /// So many bytes that are there since `ready` are next on it.
+    /// Reserves bandwidth for `bytes` bytes that have been waiting since `ready`.
     pub(crate) fn take(
         &self,
         now: Time,
@@ -61,7 +59,7 @@ impl Wire {
         }
     }
 
-    /// The limit is over.
+    /// Lifts the limit.
     pub(crate) fn open(&self) {
         self.pace().open();
     }

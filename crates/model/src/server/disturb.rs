@@ -1,4 +1,4 @@
-//! What can befall a server from outside: its process, its disk, its routes.
+//! Faults on a server's process, disk and routes.
 
 use std::collections::VecDeque;
 
@@ -6,67 +6,67 @@ use super::message::Publish;
 use crate::raft::Restart;
 use tidegate_core::machine::Time;
 
-/// Something that befalls a server.
+/// A fault, or a recovery, to inject into a server.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum NodeFault {
-    /// Its process ends at once: the disk keeps what was written, memory nothing.
+    /// Kills the process. Written data survives; memory is lost.
     Kill,
-    /// Its process is asked to end: what it leads it hands over first, without a wait for anybody
-    /// (`server/server.go`, `Shutdown`: `stepdownRaftNodes` before all else).
+    /// Shuts down gracefully: transfers leadership first, without waiting for peers
+    /// (`server/server.go`, `Shutdown` calls `stepdownRaftNodes` first).
     Shutdown,
-    /// Its machine loses power: the disk keeps what was synced.
+    /// Cuts the power. Only synced data survives.
     PowerLoss,
-    /// It starts again.
+    /// Restarts the process.
     Start,
-    /// It stands still until then; its connections stay open.
+    /// Suspends the process until this time. Connections stay open.
     Freeze(Time),
-    /// From now on each write of its disk takes so much longer.
+    /// Adds this latency to every disk write.
     SlowDisk(Time),
-    /// That is over.
+    /// Reverses [`Self::SlowDisk`].
     QuickenDisk(Time),
-    /// No write of its disk ends before then.
+    /// Blocks disk writes until this time.
     HoldDisk(Time),
-    /// These routes are down: what is under way is lost, and so is what is sent.
+    /// Cuts these routes, dropping messages in flight and new ones.
     CutRoutes(Routes),
-    /// They are up again.
+    /// Reverses [`Self::CutRoutes`].
     MendRoutes(Routes),
-    /// What is on these routes, or is sent, waits until then.
+    /// Holds all messages on these routes until this time.
     HoldRoutes(Routes, Time),
-    /// What is sent on these routes is so much later.
+    /// Adds this latency to these routes.
     SlowRoutes(Routes, Time),
-    /// That is over.
+    /// Reverses [`Self::SlowRoutes`].
     QuickenRoutes(Routes, Time),
-    /// Each of these routes carries no more than so many bits in a second until then.
+    /// Limits each of these routes to this rate, in bits per second, until this time.
     LimitRoutes(Routes, u64, Time),
 }
 
 impl NodeFault {
-    /// Whether it ends the process of a server.
+    /// Whether the fault terminates the server process.
     pub const fn ends_process(self) -> bool {
         matches!(self, Self::Kill | Self::Shutdown | Self::PowerLoss)
     }
 }
 
-/// Some routes of a server.
+/// A selection of one server's routes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Routes {
-    /// The server at the other end; `None`: every other.
+    /// The server at the other end; `None` selects every peer.
     pub peer: Option<u8>,
-    /// Those that lead to the server.
+    /// Includes inbound routes.
     pub inward: bool,
-    /// Those that lead from it.
+    /// Includes outbound routes.
     pub outward: bool,
 }
 
 impl Routes {
-    /// All of them, both ways.
+    /// All routes, in both directions.
     pub const ALL: Self = Self {
         peer: None,
         inward: true,
         outward: true,
     };
 
-    /// The ends of all routes of a cluster of so many, from and to.
+    /// The `(from, to)` pairs of all routes in a cluster of size `servers`.
     pub fn between(servers: usize) -> impl Iterator<Item = (usize, usize)> {
         let outward = Self {
             inward: false,
@@ -75,7 +75,7 @@ impl Routes {
         (0..servers).flat_map(move |server| outward.ends(server, servers))
     }
 
-    /// The ends of each, from and to, of the routes of `server` in a cluster of so many.
+    /// The `(from, to)` pairs of the selected routes of `server`, in a cluster of size `servers`.
     pub fn ends(
         self,
         server: usize,
@@ -93,32 +93,34 @@ impl Routes {
     }
 }
 
-/// From one thing to another that a server gets to when it goes on.
+/// The time step that orders a server's pending work when it resumes.
 pub(super) const NEXT: Time = Time::from_nanos(1);
-/// Enough for its replica, and for what others sent to that.
+/// Long enough for the replica, and the messages sent to it, to be handled first.
 const OTHERS_FIRST: Time = Time::from_nanos(3);
 
-/// What is wrong with a server.
+/// The active process and disk faults of a server.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct ActiveFaults {
-    /// It is down, and how it went.
+    /// How the server went down, if it is down.
     pub(super) down: Option<Restart>,
-    /// It stands still until then.
+    /// When the process resumes.
     pub(super) frozen_until: Time,
-    /// Each write of its disk takes so much longer.
+    /// The latency added to each disk write.
     pub(super) slower: Time,
-    /// No write of its disk ends before then.
+    /// No disk write completes before this time.
     pub(super) held_until: Time,
-    /// What its clients sent while it stood still: in its sockets, not read.
+    /// Client messages that accumulated in the sockets while the process was frozen.
     pub(super) unread: VecDeque<Publish>,
-    /// It gets to them after everything else: without the bug `deposed-leader-speaks`.
+    /// Whether those messages are read after all other work. Set unless the `deposed-leader-speaks`
+    /// defect is enabled.
     pub(super) reads_clients_last: bool,
-    /// Its replica comes to nothing before then: it stands still, or works on what was unread.
+    /// The replica makes no progress before this time, because the process is frozen or is working
+    /// through unread messages.
     pub(super) behind_until: Time,
 }
 
 impl ActiveFaults {
-    /// When it gets to something that is due at `at`.
+    /// When the server can handle work that is due at `at`.
     pub(super) fn awake(&self, at: Time) -> Time {
         if self.down.is_some() {
             Time::NEVER
@@ -127,13 +129,13 @@ impl ActiveFaults {
         }
     }
 
-    /// When a write of so many parts that would be done at `end` is done.
+    /// The completion time of `writes` writes that would finish at `end` without faults.
     pub(super) fn write_end(&self, end: Time, writes: u64) -> Time {
         let slower = self.slower.as_nanos().saturating_mul(writes);
         (end + Time::from_nanos(slower)).max(self.held_until)
     }
 
-    /// When it reads what its clients sent meanwhile; `NEVER` if that is nothing.
+    /// When the server reads its unread client messages, or `NEVER` if there are none.
     pub(super) fn thaw(&self) -> Time {
         if self.unread.is_empty() {
             return Time::NEVER;
@@ -146,14 +148,14 @@ impl ActiveFaults {
         self.awake(self.frozen_until + others_first)
     }
 
-    /// Its process ends: a new one does not stand still. The disk is what it was.
+    /// Terminates the process. This clears a freeze, but not disk faults.
     fn end(&mut self, how: Restart) {
         self.down = Some(how);
         self.frozen_until = Time::ZERO;
         self.behind_until = Time::ZERO;
     }
 
-    /// Takes note of what befalls its process or disk.
+    /// Records a process or disk fault.
     pub(super) fn note(&mut self, what: NodeFault) {
         match what {
             NodeFault::Kill | NodeFault::Shutdown => self.end(Restart::AfterKill),

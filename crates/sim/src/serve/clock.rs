@@ -1,4 +1,4 @@
-//! Where the driver takes its time from.
+//! The driver's time source.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,37 +6,37 @@ use std::time::{Duration, Instant};
 
 use tidegate_core::machine::Time;
 
-/// A clock: real or simulated.
+/// A real or simulated clock.
 pub trait Clock {
-    /// The time since the start of the run; it never goes back.
+    /// The monotonic time since the start of the run.
     fn now(&self) -> Time;
 
-    /// What is due within so much of now is done at once instead of being waited for.
+    /// Work that is due within this duration runs immediately.
     ///
-    /// Zero for a clock whose sleep is exact.
+    /// Zero for a clock with exact timers.
     fn slack(&self) -> Time;
 
-    /// Ends at `at` or a little later; never for [`Time::NEVER`].
+    /// Resolves at `at` or slightly later, and never for [`Time::NEVER`].
     fn sleep_until(&self, at: Time) -> Pin<Box<dyn Future<Output = ()>>>;
 }
 
-/// The clock of the machine, perhaps faster or slower: time of the model is `speed` times its own.
+/// The system clock, scaled by a speed factor.
 ///
-/// Timers of the machine go in steps of one millisecond, the model's steps are far shorter. So what
-/// is due within the next millisecond counts as due now: nothing leaves the model more than that too
-/// early, and nothing waits for the step.
+/// System timers have a resolution of one millisecond, far coarser than the model's. Work that is
+/// due within the next millisecond therefore runs immediately: output is at most that early and
+/// never waits for a tick.
 #[derive(Clone, Copy, Debug)]
 pub struct RealClock {
     start: Instant,
-    /// Thousandths.
+    /// The speed factor, in thousandths.
     speed_permille: u64,
 }
 
-/// The step of the machine's timers.
+/// The resolution of system timers.
 const STEP: Time = Time::from_millis(1);
 
 impl RealClock {
-    /// A clock whose zero is now; `speed_permille` thousandths of the machine's pace, at least 1.
+    /// Starts a clock at zero that runs at `speed_permille` thousandths of real time (at least 1).
     #[expect(
         clippy::disallowed_methods,
         reason = "a served model runs in wall-clock time"
@@ -48,7 +48,7 @@ impl RealClock {
         }
     }
 
-    /// A span of the machine as one of the model.
+    /// Converts a real duration to model time.
     fn scaled(&self, nanos: u128) -> Time {
         let scaled = nanos * u128::from(self.speed_permille) / 1_000;
         Time::from_nanos(u64::try_from(scaled).unwrap_or(u64::MAX))
@@ -70,7 +70,7 @@ impl Clock for RealClock {
         }
         let span = at.since(self.now()).as_nanos();
         let nanos = u128::from(span) * 1_000 / u128::from(self.speed_permille);
-        // Longer than anybody waits, and short enough for every timer.
+        // Effectively forever, but within the range of every timer.
         let nanos = u64::try_from(nanos).unwrap_or(u64::MAX).min(1 << 55);
         Box::pin(tokio::time::sleep(Duration::from_nanos(nanos)))
     }

@@ -1,7 +1,8 @@
-//! A hub over sockets: one task for each connection, one for the timers, all on one thread.
+//! Runs a [`ServerEndpoint`] on sockets, on one thread, with a task per connection and one for
+//! timers.
 //!
-//! A task reads straight into the front's buffer and writes what the front
-//! has gathered, so a message is not copied on its way.
+//! Tasks read directly into the front end's buffer and write its output directly, so messages are
+//! not copied.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -25,38 +26,37 @@ use tidegate_core::net::pace::Pace;
 use tidegate_model::server::front;
 use tidegate_model::server::message::ConnectionId;
 
-/// A buffer with less room than this is given [`READ_BYTES`] more.
+/// A buffer with less free space than this grows by [`READ_BYTES`].
 const ROOM_BYTES: usize = 4_096;
-/// Room for one read.
+/// The size of one read.
 const READ_BYTES: usize = 64 << 10;
-/// A connection lets the others have a turn after so many reads and writes.
+/// A connection yields after this many reads and writes.
 const TURNS: u32 = 16;
-/// Most clients at a time.
+/// The maximum number of concurrent clients.
 const CONNECTIONS_MAX: usize = 10_000;
-/// So many bytes the socket takes of a connection whose other end a fault keeps from taking them. The driver
-/// keeps them.
+/// The size of the socket buffer that the driver emulates while a fault blocks a connection.
 const SOCKET_BYTES: usize = front::SOCKET_BYTES as usize;
-/// How long the driver rests after a connection that could not be accepted, such as for want of
-/// file descriptors: by the machine's time, however fast the model's is.
+/// The pause after a failed accept, for example when file descriptors run out. Measured in real
+/// time, regardless of the model's speed.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// What the tasks share.
+/// State shared between tasks.
 struct Shared {
     endpoint: Rc<RefCell<ServerEndpoint>>,
     clock: Rc<dyn Clock>,
-    /// The timers' task is to look again.
+    /// Notifies the timer task of an earlier deadline.
     earlier: Notify,
-    /// What the timers' task waits for.
+    /// The timer task's current deadline.
     armed: Cell<Time>,
     stopped: Cell<bool>,
     stop: Notify,
 }
 
-/// Serves `hub` to all who connect to `listener`, until `stop` ends. Must run on a `LocalSet` or in
-/// other surroundings where `spawn_local` works.
+/// Serves `endpoint` on `listener` until `stop` resolves. Must run where `spawn_local` works, such
+/// as on a `LocalSet`.
 ///
 /// # Errors
-/// The listener does not tell its address.
+/// Fails if the listener's address is unavailable.
 pub async fn serve(
     listener: TcpListener,
     endpoint: Rc<RefCell<ServerEndpoint>>,
@@ -85,7 +85,7 @@ pub async fn serve(
     Ok(())
 }
 
-/// Accepts clients for ever.
+/// Accepts clients forever.
 async fn accept(listener: &TcpListener, shared: &Rc<Shared>) {
     let mut next = 0_u32;
     loop {
@@ -105,7 +105,7 @@ async fn accept(listener: &TcpListener, shared: &Rc<Shared>) {
     }
 }
 
-/// Lets the hub's timers happen.
+/// Fires the endpoint's timers.
 async fn run_timers(shared: Rc<Shared>) {
     while !shared.stopped.get() {
         let due = shared.endpoint.borrow().due();
@@ -122,9 +122,9 @@ async fn run_timers(shared: Rc<Shared>) {
     }
 }
 
-/// One client, from its greeting to its end.
+/// Serves one client, from greeting to disconnect.
 async fn handle_connection(stream: TcpStream, id: ConnectionId, ip: String, shared: Rc<Shared>) {
-    // Small frames must not wait for one another; where that cannot be said it does not matter.
+    // Disable Nagle's algorithm where supported; it would delay small frames.
     let _ = stream.set_nodelay(true);
     if !shared
         .endpoint
@@ -153,31 +153,31 @@ async fn handle_connection(stream: TcpStream, id: ConnectionId, ip: String, shar
     shared.rearm();
 }
 
-/// A connection at work.
+/// An open connection.
 struct Client {
     stream: TcpStream,
     id: ConnectionId,
-    /// What is being written, and what was taken behind it while a fault kept that from going on.
+    /// The output being written, and the output queued behind it during a fault.
     output: Bytes,
     behind: VecDeque<Bytes>,
-    /// So many bytes of both count as written already.
+    /// How many of those bytes were already reported as written.
     ahead: usize,
-    /// What it sends and what it is sent, while a fault limits that.
+    /// Inbound and outbound pacing under a bandwidth limit.
     up: Throttle,
     down: Throttle,
     shared: Rc<Shared>,
 }
 
-/// One way of a connection that carries no more than a rate: a piece is passed on when the last of it has passed.
+/// Rate-limits one direction. Each chunk is forwarded once its transmission time has elapsed.
 #[derive(Default)]
 struct Throttle {
     pace: Pace,
-    /// There was more as soon as the last piece had passed.
+    /// More data was already waiting when the last chunk completed.
     is_busy: bool,
     chunk: Option<Chunk>,
 }
 
-/// So many bytes, and when they have passed.
+/// A chunk's size and completion time.
 struct Chunk {
     bytes: usize,
     at: Time,
@@ -185,7 +185,7 @@ struct Chunk {
 }
 
 impl Client {
-    /// Writes and reads as far as that goes; ready when the connection is over.
+    /// Writes and reads until blocked. Ready when the connection has ended.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         for _ in 0..TURNS {
             if self.shared.endpoint.borrow().is_broken(self.id) {
@@ -213,7 +213,7 @@ impl Client {
                         .wait(self.id, context.waker());
                     return Poll::Pending;
                 }
-                // Who does not read its last words does without.
+                // Do not wait for a client that is not reading its final output.
                 Poll::Pending if is_closing => return Poll::Ready(()),
                 Poll::Pending => {
                     self.wait_for_room();
@@ -246,7 +246,7 @@ impl Client {
         Poll::Pending
     }
 
-    /// Takes what there is to write as a socket does whose other end takes nothing.
+    /// Buffers output, like a socket whose peer is not reading.
     fn take_ahead(&mut self) {
         let mut kept = self.output.len() + self.behind.iter().map(Bytes::len).sum::<usize>();
         let mut endpoint = self.shared.endpoint.borrow_mut();
@@ -267,14 +267,14 @@ impl Client {
         }
     }
 
-    /// The socket is full: the server's patience with what is left begins.
+    /// Reports a full socket, which starts the slow consumer checks.
     fn wait_for_room(&self) {
         let now = self.shared.clock.now();
         self.shared.endpoint.borrow_mut().full(now, self.id);
         self.shared.rearm();
     }
 
-    /// Writes once; ready with false if there is nothing to write.
+    /// Writes once. Returns `false` if there is nothing to write.
     fn write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         if self.output.is_empty() {
             self.output = match self.behind.pop_front() {
@@ -309,12 +309,12 @@ impl Client {
         })
     }
 
-    /// Reads once; ready with false at the end of the connection.
+    /// Reads once. Returns `false` when the connection has ended.
     fn read(&mut self, context: &mut Context<'_>) -> Poll<bool> {
         let mut endpoint = self.shared.endpoint.borrow_mut();
         let limit = endpoint.limit(self.id);
         let Some(buffer) = endpoint.buffer(self.id) else {
-            // To be closed: what is left is written first, and nothing more is read.
+            // Closing: flush the remaining output and stop reading.
             return Poll::Pending;
         };
         if self.up.chunk.is_none() {
@@ -322,7 +322,7 @@ impl Client {
                 buffer.reserve(READ_BYTES);
             }
             let most = limit.map_or(READ_BYTES, Pace::piece_bytes) as u64;
-            // Dropped at once if it is not ready: nothing is lost then.
+            // The read is cancel-safe, so it can be dropped while pending.
             let read = pin!((&mut self.stream).take(most).read_buf(buffer)).poll(context);
             let bytes = match read {
                 Poll::Pending => {
@@ -336,7 +336,7 @@ impl Client {
                 self.up.start_chunk(&*self.shared.clock, rate, bytes);
             }
         }
-        // What has not passed stays in the buffer, of which the hub does not know yet.
+        // Throttled bytes wait in the buffer until the endpoint is notified.
         ready!(self.up.poll_passed(&*self.shared.clock, limit, context));
         self.up.chunk = None;
         endpoint.received(self.shared.clock.now(), self.id);
@@ -347,7 +347,7 @@ impl Client {
 }
 
 impl Throttle {
-    /// So many bytes begin to pass, unless a piece does already.
+    /// Starts transmitting `bytes` bytes, unless a chunk is already in flight.
     fn start_chunk(&mut self, clock: &dyn Clock, rate: u64, bytes: usize) {
         if self.chunk.is_some() {
             return;
@@ -363,7 +363,7 @@ impl Throttle {
         });
     }
 
-    /// Whether nothing is on its way, at a limit that may have gone meanwhile.
+    /// Ready once the current chunk is complete or the limit has been lifted.
     fn poll_passed(
         &mut self,
         clock: &dyn Clock,
@@ -384,7 +384,7 @@ impl Throttle {
         self.chunk.as_ref().is_some_and(|chunk| chunk.at > now)
     }
 
-    /// So many bytes of the piece have been passed on.
+    /// Records that `bytes` bytes of the chunk were forwarded.
     fn consume(&mut self, bytes: usize) {
         if let Some(chunk) = &mut self.chunk {
             chunk.bytes = chunk.bytes.saturating_sub(bytes);
@@ -394,17 +394,17 @@ impl Throttle {
 }
 
 impl Shared {
-    /// What is due until then is done now.
+    /// Work that is due by this time runs now.
     fn horizon(&self) -> Time {
         self.clock.now() + self.clock.slack()
     }
 
-    /// Lets everything happen that is due.
+    /// Runs all work that is due.
     fn pass(&self) {
         self.endpoint.borrow_mut().pass(self.horizon());
     }
 
-    /// After something came in: what follows from it at once, and the timers' task for the rest.
+    /// Runs the work that new input made due, and leaves the rest to the timer task.
     fn pass_what_is_due(&self) {
         if self.endpoint.borrow().due() <= self.horizon() {
             self.pass();
@@ -412,7 +412,7 @@ impl Shared {
         self.rearm();
     }
 
-    /// The timers' task looks again if something is due before what it waits for.
+    /// Wakes the timer task if the next deadline has moved earlier.
     fn rearm(&self) {
         if self.endpoint.borrow().due() < self.armed.get() {
             self.earlier.notify_one();

@@ -1,5 +1,4 @@
-//! Front, server and faults as one machine: what comes from sockets goes in, what goes to sockets
-//! comes out, and time is an argument.
+//! The protocol front end, server model and faults as one sans-IO state machine.
 
 mod events;
 mod faults;
@@ -25,10 +24,11 @@ use tidegate_model::server::message::{BatchHandle, ConnectionId, Fact, Reply, Re
 use tidegate_model::server::{Action, Input, Server, Source};
 use tidegate_scenario::FrameKind;
 
-/// Most numbers of batches that are remembered; of more, the oldest batch is asked for again.
+/// The maximum number of cached batch numbers. The oldest is evicted, and looked up again if
+/// needed.
 const NUMBERS_MAX: usize = 1 << 20;
 
-/// A served model without its socket.
+/// The served model, without sockets.
 pub struct ServerEndpoint {
     server: Server,
     front: Front,
@@ -36,14 +36,14 @@ pub struct ServerEndpoint {
     schedule: FaultSchedule,
     links: Links,
     coin: Generator,
-    /// Draws the spans that replicas wait for.
+    /// Samples election timeouts.
     elections: Generator,
     numbering: Numbering,
     numbers: BTreeMap<BatchHandle, BatchNumber>,
     hosts: Option<Hosts>,
     messages: Messages,
-    /// By connection: whose it is, as far as is known: its number among those that published to a
-    /// batch, unless its address told.
+    /// The publisher on each connection, if known: identified by address, or else numbered in order
+    /// of first batch publish.
     publishers: BTreeMap<ConnectionId, PublisherId>,
     observer: Box<dyn Observer>,
     tally: Tally,
@@ -54,8 +54,8 @@ pub struct ServerEndpoint {
 }
 
 impl ServerEndpoint {
-    /// A hub around a server, with these faults; draws follow from `seed`, and `observer` sees what
-    /// the server does. Batches are numbered by their handle until [`ServerEndpoint::number_batches`].
+    /// Creates an endpoint whose randomness derives from `seed` and whose events go to `observer`.
+    /// Batches are numbered by handle unless [`ServerEndpoint::number_batches`] is called.
     pub fn new(
         modelled: Modelled,
         options: Options,
@@ -71,7 +71,7 @@ impl ServerEndpoint {
             server,
             faults,
             links: Links::default(),
-            // The same draw as in the simulator's event lane.
+            // The same random sequence as in the event lane.
             coin: seed.generator("coin", 0),
             elections: seed.generator("elections", 0),
             numbering: Box::new(|handle, _| BatchNumber(handle.0)),
@@ -88,24 +88,23 @@ impl ServerEndpoint {
         }
     }
 
-    /// From now on `numbering` gives batches their numbers.
+    /// Sets the function that numbers batches.
     pub fn number_batches(&mut self, numbering: Numbering) {
         self.numbering = numbering;
     }
 
-    /// From now on `hosts` says which publisher a connection is, by the address that it comes from;
-    /// without, publishers are counted as they first publish to a batch.
+    /// Sets the function that identifies publishers by source address. By default they are numbered
+    /// in order of first batch publish.
     pub fn name_publishers(&mut self, hosts: Hosts) {
         self.hosts = Some(hosts);
     }
 
-    /// From now on it is told, too, when messages are stored that are of no fast batch, if `messages`
-    /// knows them.
+    /// Also emits events for stored messages outside fast batches, if `messages` identifies them.
     pub fn name_messages(&mut self, messages: Messages) {
         self.messages = messages;
     }
 
-    /// Whether a message of a publisher, or an answer to one, is between its socket and the stream.
+    /// Whether a publisher has a message or reply in flight between its socket and the stream.
     pub fn has_work_of(&self, publisher: PublisherId) -> bool {
         let messages = self.server.messages_inside();
         let requests = messages.filter_map(|publish| Some(publish.reply?.connection));
@@ -119,12 +118,12 @@ impl ServerEndpoint {
         &self.server
     }
 
-    /// Its front.
+    /// The protocol front end.
     pub const fn front(&self) -> &Front {
         &self.front
     }
 
-    /// What was seen so far.
+    /// The counters so far.
     pub const fn tally(&self) -> Tally {
         Tally {
             cut_off: self.ports.cut_off,
@@ -132,12 +131,12 @@ impl ServerEndpoint {
         }
     }
 
-    /// Whether nothing but idle timers is left to do.
+    /// Whether only idle timers remain.
     pub fn is_at_rest(&self) -> bool {
         self.links.is_empty() && !self.server.is_busy()
     }
 
-    /// A client connects. False: a cut keeps everybody out.
+    /// Accepts a client. Returns `false` if all links are cut or its server is down.
     pub fn connect(&mut self, now: Time, id: ConnectionId, client_ip: &str) -> bool {
         self.pass(now);
         let refused = self.schedule.link(None).cut || !self.server.is_up(self.server.home(id));
@@ -153,12 +152,12 @@ impl ServerEndpoint {
         true
     }
 
-    /// A client was not let in.
+    /// Counts a refused connection.
     pub const fn turn_away(&mut self) {
         self.tally.turned_away += 1;
     }
 
-    /// A client is gone. What it sent goes on; what was on its way to it reaches nobody any more.
+    /// Removes a client. Its messages are still delivered; replies to it are discarded.
     pub fn disconnect(&mut self, now: Time, id: ConnectionId) {
         self.pass(now);
         self.front.disconnect(id);
@@ -169,12 +168,12 @@ impl ServerEndpoint {
         self.links.forget_replies(id);
     }
 
-    /// The buffer to read a client's bytes into; `None`: the connection is to be closed.
+    /// The read buffer of a connection, or `None` if it is closing.
     pub fn buffer(&mut self, id: ConnectionId) -> Option<&mut BytesMut> {
         self.front.buffer(id)
     }
 
-    /// Takes what was read into [`ServerEndpoint::buffer`].
+    /// Processes the bytes read into [`ServerEndpoint::buffer`].
     pub fn received(&mut self, now: Time, id: ConnectionId) {
         self.pass(now);
         let mut front_actions = std::mem::take(&mut self.front_actions);
@@ -195,49 +194,51 @@ impl ServerEndpoint {
         self.emit_slow_consumers();
     }
 
-    /// The bytes for a client that have gathered.
+    /// Takes a connection's pending output.
     pub fn take_output(&mut self, id: ConnectionId) -> Bytes {
         self.front.take_output(id)
     }
 
-    /// So many of them were written: its socket has taken them.
+    /// Records that the socket accepted `bytes` of output.
     pub fn written(&mut self, now: Time, id: ConnectionId, bytes: usize) {
         self.front.written(self.now.max(now), id, bytes);
     }
 
-    /// Its socket takes no more for now: what is left waits, and may be too much.
+    /// Records that the socket is full. The remaining output counts towards the slow consumer
+    /// limits.
     pub fn full(&mut self, now: Time, id: ConnectionId) {
         self.front.full(self.now.max(now), id, &mut self.ports);
         self.emit_slow_consumers();
     }
 
-    /// Whether a connection is to be closed once its output is written.
+    /// Whether a connection should close once its output is written.
     pub fn is_closing(&self, id: ConnectionId) -> bool {
         self.ports.closing.contains(&id)
     }
 
-    /// Whether a connection has broken: nothing more is written.
+    /// Whether a connection was reset, so that nothing more may be written.
     pub fn is_broken(&self, id: ConnectionId) -> bool {
         self.ports.broken.contains(&id)
     }
 
-    /// Whether a hold keeps all bytes of a connection where they are.
+    /// Whether a hold is blocking a connection.
     pub fn is_held(&self, id: ConnectionId) -> bool {
         self.link(id).held
     }
 
-    /// `waker` hears when a connection has output, is to be closed, or is held or limited no longer.
+    /// Registers a waker for when a connection has output, should close, or is no longer held or
+    /// limited.
     pub fn wait(&mut self, id: ConnectionId, waker: &Waker) {
         self.ports.wakers.insert(id, waker.clone());
     }
 
-    /// When [`ServerEndpoint::pass`] is wanted.
+    /// When [`ServerEndpoint::pass`] should next be called.
     pub fn due(&self) -> Time {
         let machines = self.server.due().min(self.front.due());
         machines.min(self.links.due()).min(self.schedule.due())
     }
 
-    /// Lets everything happen that is due until `until`, each at its own time.
+    /// Advances to `until`, processing each due event at its own timestamp.
     pub fn pass(&mut self, until: Time) {
         loop {
             let due = self.due();
@@ -255,13 +256,13 @@ impl ServerEndpoint {
             self.emit_slow_consumers();
         }
         self.now = self.now.max(until);
-        // What a dead leader had proposed may be in the logs of others, and be stored by the next one.
+        // A dead leader's proposals may survive in other logs and be stored by the next leader.
         if self.front.holds_contents() && self.is_at_rest() && self.server.is_healthy() {
             self.front.settled();
         }
     }
 
-    /// A frame leaves a client for the server.
+    /// Sends a client's frame to the server.
     fn up(&mut self, id: ConnectionId, input: Input) {
         let mut fate = FrameAction::Pass;
         if let Input::Publish(_, publish) = &input
@@ -274,13 +275,13 @@ impl ServerEndpoint {
         self.apply_action(late, fate, (id, Direction::Up));
     }
 
-    /// A reply leaves the server for a client.
+    /// Sends a reply to a client.
     fn down(&mut self, to: ReplyTo, reply: Reply) {
         let batch = self.front.batch_of(to).map(|batch| self.number(batch));
         let mut fate = FrameAction::Pass;
         if let (Some(batch), Some(frame)) = (batch, ControlFrame::of(&reply)) {
             self.emit(&Event::sent(batch, frame));
-            // nobody's fault hits a reply to a connection that is gone
+            // Faults do not apply to replies for closed connections.
             if let Some(kind) = reply_kind(frame)
                 && let Some(publisher) = self.publishers.get(&to.connection)
             {
@@ -291,7 +292,7 @@ impl ServerEndpoint {
         self.apply_action(InFlight::Down(to, reply), fate, lane);
     }
 
-    /// Sends something to its fate.
+    /// Drops, delays, duplicates or forwards a frame.
     fn apply_action(
         &mut self,
         late: InFlight,
@@ -303,7 +304,7 @@ impl ServerEndpoint {
                 self.emit_lost(&late, DropCause::Fault);
             }
             FrameAction::Late(_, span) => self.links.push(self.now + span, late),
-            // A copy right behind the frame: before anything that follows it.
+            // Deliver the duplicate directly after the original, before any later frame.
             FrameAction::Twice(_, Time::ZERO) if !self.links.is_busy(id, direction) => {
                 self.arrive(late.clone());
                 self.arrive(late);
@@ -316,7 +317,7 @@ impl ServerEndpoint {
         }
     }
 
-    /// Behind what is under way on the lane, as late as its link is slow, or at once.
+    /// Delivers a frame immediately, unless the link is slowed or earlier frames are queued.
     fn forward(&mut self, late: InFlight, id: ConnectionId, direction: Direction) {
         let delay = self.link(id).delay;
         if delay > Time::ZERO || self.links.is_busy(id, direction) {
@@ -348,7 +349,7 @@ impl ServerEndpoint {
         }
     }
 
-    /// Takes what the server decided, and answers its draws.
+    /// Handles the server's actions and supplies the random values that it requests.
     fn answer(&mut self) {
         while !self.actions.is_empty() {
             let mut actions = std::mem::take(&mut self.actions);
@@ -383,7 +384,7 @@ impl ServerEndpoint {
                 }
             }
             if self.actions.is_empty() {
-                // The buffer is used again.
+                // Reuse the allocation.
                 self.actions = actions;
                 return;
             }
@@ -412,7 +413,7 @@ impl ServerEndpoint {
         fate
     }
 
-    /// The number of a connection among those that published to a batch; a new one is the next.
+    /// Returns a connection's publisher ID, assigning the next one on first use.
     fn publisher(&mut self, id: ConnectionId) -> PublisherId {
         if let Some(publisher) = self.publishers.get(&id) {
             return *publisher;

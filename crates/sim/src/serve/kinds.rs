@@ -1,4 +1,4 @@
-//! Who is who: what faults call the frames of a batch, and whose batches and connections they are.
+//! Classifies frames for fault matching, and identifies batches, messages and publishers.
 
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, Event, PublisherId};
@@ -6,17 +6,17 @@ use tidegate_model::nats::{BatchSequence, Operation};
 use tidegate_model::server::message::{AtomicFact, BatchHandle, Fact, Payload};
 use tidegate_scenario::FrameKind;
 
-/// Gives a batch its number in the run when it is first seen, by handle and id; the same again
-/// should it be asked once more.
+/// Maps a batch's handle and ID to its number in the run. Repeated calls must return the same
+/// number.
 pub type Numbering = Box<dyn FnMut(BatchHandle, &str) -> BatchNumber>;
 
-/// Says which message of the run a stored one is that names no fast batch, by its payload.
+/// Identifies a stored message outside a fast batch by its payload.
 pub type Messages = Box<dyn FnMut(Payload) -> Option<(BatchNumber, BatchSequence)>>;
 
-/// Says which publisher of the run connects from this address.
+/// Identifies a publisher by its source address.
 pub type Hosts = Box<dyn FnMut(&str) -> PublisherId>;
 
-/// What faults call a frame of a publisher.
+/// The kind of a publisher's frame.
 pub(crate) const fn kind_of(operation: Operation) -> FrameKind {
     match operation {
         Operation::Start | Operation::Append | Operation::Commit => FrameKind::Message,
@@ -25,7 +25,7 @@ pub(crate) const fn kind_of(operation: Operation) -> FrameKind {
     }
 }
 
-/// What faults call a reply; a bare status is none of theirs.
+/// The kind of a reply. Faults cannot select a bare status.
 pub(crate) const fn reply_kind(frame: ControlFrame) -> Option<FrameKind> {
     match frame {
         ControlFrame::Ack(_) => Some(FrameKind::FlowAck),
@@ -36,7 +36,7 @@ pub(crate) const fn reply_kind(frame: ControlFrame) -> Option<FrameKind> {
     }
 }
 
-/// The batch sequence that a reply is about.
+/// The batch sequence that a reply refers to.
 pub(crate) fn reply_sequence(frame: ControlFrame) -> BatchSequence {
     match frame {
         ControlFrame::Ack(ack) => ack.sequence,
@@ -47,7 +47,7 @@ pub(crate) fn reply_sequence(frame: ControlFrame) -> BatchSequence {
     }
 }
 
-/// What tells that a message of no fast batch was stored, if `messages` knows it.
+/// The event for a stored message outside a fast batch, if `messages` identifies it.
 pub(super) fn stored_event(fact: &Fact, messages: &mut Messages) -> Option<Event> {
     let (Fact::Stored {
         payload,

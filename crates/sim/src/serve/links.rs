@@ -1,4 +1,4 @@
-//! What is late between clients and the server: frames that a fault delays, and those behind them.
+//! Frames that a fault has delayed between clients and the server, and those queued behind them.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use tidegate_model::server::Input;
 use tidegate_model::server::api::{ApiAnswer, ApiCall, ApiFailure};
 use tidegate_model::server::message::{BatchHandle, ConnectionId, Reply, ReplyTo};
 
-/// Something on its way.
+/// A frame in flight.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum InFlight {
     /// From a client to the server.
     Up(ConnectionId, Input),
     /// From the server to a client.
     Down(ReplyTo, Reply),
-    /// An API answer on its way to a client.
+    /// An API response to a client.
     Answer(ReplyTo, ApiCall, Box<Result<ApiAnswer, ApiFailure>>),
 }
 
@@ -30,17 +30,17 @@ pub(super) enum Direction {
     Down,
 }
 
-/// What is late, in the order in which it arrives.
+/// Delayed frames, in arrival order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Links {
     late: BTreeMap<(Time, u64), (bool, InFlight)>,
     next: u64,
-    /// When the last frame of a lane arrives, and how many are under way on it.
+    /// Each lane's last arrival time and number of frames in flight.
     lanes: BTreeMap<(ConnectionId, Direction), (Time, u64)>,
 }
 
 impl Links {
-    /// Whether nothing is late.
+    /// Whether no frames are delayed.
     pub(super) fn is_empty(&self) -> bool {
         self.late.is_empty()
     }
@@ -50,7 +50,7 @@ impl Links {
         self.lanes.contains_key(&(id, direction))
     }
 
-    /// Sends something that arrives at `at`, or behind what is under way on its lane.
+    /// Queues a frame to arrive at `at`, but not before earlier frames on its lane.
     pub(super) fn push(&mut self, at: Time, late: InFlight) {
         let lane = self.lanes.entry(late.lane()).or_insert((at, 0));
         lane.0 = lane.0.max(at);
@@ -59,24 +59,24 @@ impl Links {
         self.next += 1;
     }
 
-    /// Sends a copy, which holds up nothing and is held up by nothing.
+    /// Queues a duplicate, which neither blocks nor waits for other frames.
     pub(super) fn push_duplicate(&mut self, at: Time, late: InFlight) {
         self.late.insert((at, self.next), (false, late));
         self.next += 1;
     }
 
-    /// The connections of everything under way, one by one.
+    /// The connection of each frame in flight.
     pub(super) fn connections(&self) -> impl Iterator<Item = ConnectionId> {
         self.late.values().map(|(_, late)| late.lane().0)
     }
 
-    /// When the next thing arrives.
+    /// The next arrival time.
     pub(super) fn due(&self) -> Time {
         let first = self.late.first_key_value();
         first.map_or(Time::NEVER, |((at, _), _)| *at)
     }
 
-    /// What arrives by `now`, one after the other.
+    /// Removes the next frame that is due by `now`.
     pub(super) fn pop(&mut self, now: Time) -> Option<InFlight> {
         let first = self
             .late
@@ -89,7 +89,7 @@ impl Links {
         Some(late)
     }
 
-    /// Takes out everything of a connection.
+    /// Removes and returns all frames of a connection.
     pub(super) fn clear(&mut self, id: ConnectionId) -> Vec<InFlight> {
         let own = |(_, (_, late)): &(&(Time, u64), &(bool, InFlight))| late.lane().0 == id;
         let keys: Vec<(Time, u64)> = self.late.iter().filter(own).map(|(key, _)| *key).collect();
@@ -99,7 +99,7 @@ impl Links {
         gone.map(|(_, late)| late).collect()
     }
 
-    /// Forgets what is on its way to a client that is gone.
+    /// Discards the replies to a disconnected client.
     pub(super) fn forget_replies(&mut self, id: ConnectionId) {
         let lane = (id, Direction::Down);
         self.late.retain(|_, (_, late)| late.lane() != lane);
@@ -117,8 +117,8 @@ impl Links {
 }
 
 impl InFlight {
-    /// The batch, the operation (of a publisher's frame) and the batch sequence that it is about, if
-    /// it is a frame of a batch; `batch_of` knows the batch of a reply.
+    /// For a batch frame, returns its batch, operation (publisher frames only) and batch sequence.
+    /// `batch_of` resolves the batch of a reply.
     pub(super) fn frame(
         &self,
         batch_of: impl FnOnce(ReplyTo) -> Option<BatchHandle>,

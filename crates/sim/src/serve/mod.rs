@@ -1,10 +1,9 @@
-//! The served model: the modelled server and its front behind a socket, with the faults of a file in
-//! between.
+//! Serves the server model on a socket, with a scenario's faults applied.
 //!
-//! `hub` is all of it but the socket, a machine with time as an argument; `driver` runs it over
-//! `tokio::net` and a [`Clock`]; `tally` counts what it saw. The same driver serves on a real socket
-//! and in simulated surroundings, so there is no other source of time or chance, no thread and no
-//! random order in here.
+//! [`ServerEndpoint`] is the sans-IO state machine, [`serve`] runs it on `tokio::net` with a
+//! [`Clock`], and [`Tally`] counts its activity. The same driver runs on real and simulated
+//! sockets, so this module must not use threads, hash order, or any other source of time or
+//! randomness.
 
 mod clock;
 mod driver;

@@ -1,4 +1,4 @@
-//! What the tasks of connections are told: there is output, or it is over.
+//! Notifies connection tasks of pending output and closure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
@@ -8,16 +8,16 @@ use tidegate_model::net::outbound::Exceeded;
 use tidegate_model::server::front::{CloseReason, FrontAction};
 use tidegate_model::server::message::ConnectionId;
 
-/// What the tasks of connections are to be told.
+/// Pending notifications for connection tasks.
 #[derive(Debug, Default)]
 pub(super) struct Ports {
     pub(super) wakers: BTreeMap<ConnectionId, Waker>,
-    /// Connections that are to be closed once their output is written.
+    /// Connections to close once their output is written.
     pub(super) closing: BTreeSet<ConnectionId>,
-    /// Those of them that are to be closed at once: what is on its way is lost.
+    /// The subset to close immediately, discarding data in flight.
     pub(super) broken: BTreeSet<ConnectionId>,
     pub(super) cut_off: u64,
-    /// Slow consumers that nobody has told of yet, and the limit that closed them.
+    /// Slow consumers not yet reported, with the limit that each exceeded.
     pub(super) slow: Vec<(ConnectionId, Exceeded)>,
 }
 
@@ -31,7 +31,7 @@ impl Sink<FrontAction> for Ports {
                 }
                 self.close(id);
             }
-            // Only what a client sends becomes these, and that is taken elsewhere.
+            // These arise only from client input, which is handled elsewhere.
             FrontAction::Publish(_) | FrontAction::Api { .. } => {}
         }
     }

@@ -1,4 +1,4 @@
-//! What a served model saw, in numbers.
+//! Counters of the served model.
 
 use serde::Serialize;
 
@@ -6,18 +6,18 @@ use tidegate_core::machine::Time;
 use tidegate_model::event::{DropCause, Event, Observer};
 use tidegate_model::server::message::{AtomicFact, Fact};
 
-/// Counts of one run. Messages are those of fast batches unless said otherwise.
+/// The counters of one run. Messages are fast batch messages unless stated otherwise.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Tally {
     /// Clients that connected.
     pub connections: u64,
-    /// Clients that were not let in: by a cut, or since there are too many.
+    /// Clients refused because of a fault or the connection limit.
     pub turned_away: u64,
-    /// Connections that published to a batch: the publishers that faults count.
+    /// Connections that published to a batch. Faults treat these as publishers.
     pub publishers: u64,
-    /// Connections that the server ended, for whatever reason.
+    /// Connections that the server closed, for any reason.
     pub cut_off: u64,
-    /// Those among them whose clients did not take what they were sent.
+    /// Connections closed as slow consumers.
     pub slow_consumers: u64,
     /// API calls answered.
     pub api_calls: u64,
@@ -31,27 +31,27 @@ pub struct Tally {
     pub atomic_failed: u64,
     /// Batches opened.
     pub batches: u64,
-    /// Batches forgotten because nothing came.
+    /// Batches abandoned after the idle timeout.
     pub batches_idle: u64,
     /// Messages stored.
     pub stored: u64,
-    /// Messages known by their id already.
+    /// Messages deduplicated by ID.
     pub duplicates: u64,
-    /// Messages refused.
+    /// Messages rejected.
     pub rejected: u64,
-    /// Messages, ends of batches and pings that met a full ingest queue.
+    /// Messages, end-of-batch markers and pings dropped at a full ingest queue.
     pub overflowed: u64,
-    /// Messages, ends of batches and pings on subjects that no stream takes.
+    /// Messages, end-of-batch markers and pings whose subject matched no stream.
     pub unheard: u64,
-    /// Frames that a fault took, or that a cut took with it.
+    /// Frames lost to faults, including cuts.
     pub lost: u64,
-    /// Ends of batches received.
+    /// End-of-batch markers received.
     pub ends: u64,
     /// Pings received.
     pub pings: u64,
-    /// What was sent.
+    /// Control frames sent.
     pub sent: Frames,
-    /// Times that a fault of the file fired.
+    /// Fault activations.
     pub faults: u64,
 }
 
@@ -71,7 +71,7 @@ pub struct Frames {
 }
 
 impl Tally {
-    /// Counts what no event tells.
+    /// Counts facts that have no corresponding event.
     pub(super) const fn note(&mut self, fact: &Fact) {
         let count = match fact {
             Fact::Stored { batch: None, .. } => &mut self.plain_stored,
@@ -121,7 +121,7 @@ impl Observer for Tally {
             Event::RefusalSent { .. } => &mut self.sent.refusals,
             Event::Fault { .. } => &mut self.faults,
             Event::SlowConsumer { .. } => &mut self.slow_consumers,
-            // A client's side, which a server does not see, and what is counted elsewhere.
+            // Client-side events, and those counted elsewhere.
             _ => return,
         };
         *count += 1;

@@ -1,7 +1,7 @@
-//! Is a run the same every time? Traces of one file and seed compared line by line.
+//! Checks determinism by comparing two traces of the same scenario and seed, line by line.
 //!
-//! A trace comes from this thread's world, from another thread's, or from another process; nothing
-//! is kept, so a run may be as long as it likes.
+//! A trace can come from this thread, another thread or another process. Traces are streamed, so
+//! runs can be of any length.
 
 use std::fmt::Write as _;
 use std::io::{self, BufRead, Write};
@@ -14,11 +14,11 @@ use tidegate_core::seed::Seed;
 use tidegate_model::event::{Event, Observer};
 use tidegate_scenario::{Lane, Settings};
 
-/// Lines handed over at once, and how many such chunks may wait.
+/// Lines per chunk, and the channel capacity in chunks.
 const CHUNK: usize = 2_048;
 const CHUNKS: usize = 8;
 
-/// Writes one line for each event: its moment, then what happened.
+/// Writes one line per event: the timestamp, then the event.
 pub struct TraceWriter<W: Write> {
     out: W,
     line: String,
@@ -26,7 +26,7 @@ pub struct TraceWriter<W: Write> {
 }
 
 impl<W: Write> TraceWriter<W> {
-    /// A writer onto `out`; buffer it.
+    /// Creates a writer. `out` should be buffered.
     pub const fn new(out: W) -> Self {
         Self {
             out,
@@ -35,10 +35,10 @@ impl<W: Write> TraceWriter<W> {
         }
     }
 
-    /// Flushes, and gives `out` back.
+    /// Flushes and returns `out`.
     ///
     /// # Errors
-    /// The first error of writing: the trace is not whole on `out`.
+    /// Returns the first write error, in which case the trace is incomplete.
     pub fn finish(mut self) -> io::Result<W> {
         if let Some(error) = self.error {
             return Err(error);
@@ -65,18 +65,18 @@ fn trace_line(line: &mut String, at: Time, event: &Event) {
     let _ = write!(line, "{at} {event:?}");
 }
 
-/// Where two traces part.
+/// The first difference between two traces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// Number of the first event that differs, from 1.
+    /// The position of the differing event, starting at 1.
     pub event: u64,
-    /// What this side saw there; `None`: its trace is over.
+    /// The event in the first trace, or `None` if that trace has ended.
     pub here: Option<String>,
-    /// What the other side saw there.
+    /// The event in the second trace.
     pub there: Option<String>,
 }
 
-/// The trace of a run in a thread of its own.
+/// Runs a scenario on a new thread and streams its trace.
 ///
 /// The thread ends when the iterator is dropped.
 pub fn trace_in_a_thread(
@@ -115,7 +115,7 @@ struct LineSender<'a> {
 impl LineSender<'_> {
     fn flush(&mut self) {
         if self.sender.send(std::mem::take(&mut self.lines)).is_err() {
-            // Nobody listens any more: the comparison is over.
+            // The receiver was dropped, so the comparison is over.
             self.stop.store(true, std::sync::atomic::Ordering::Relaxed);
         }
     }
@@ -132,16 +132,16 @@ impl Observer for LineSender<'_> {
     }
 }
 
-/// The trace that another process writes.
+/// Streams a trace written by another process.
 pub fn trace_from_a_process(out: impl BufRead) -> impl Iterator<Item = String> {
     out.lines()
         .map(|line| line.unwrap_or_else(|error| format!("cannot read the trace: {error}")))
 }
 
-/// Compares two traces to the first difference; the number of events if there is none.
+/// Compares two traces and returns the number of events if they match.
 ///
 /// # Errors
-/// With the first event that differs.
+/// Returns the first difference.
 pub fn compare(
     mut here: impl Iterator<Item = String>,
     mut there: impl Iterator<Item = String>,

@@ -1,7 +1,7 @@
-//! What lies between the machines: queue, links, faults, draws and observers.
+//! The environment of the state machines: event queue, links, faults, randomness and observers.
 //!
-//! The fabric is the only owner of time and chance in a simulated world. Machines sit beside it, so
-//! that the sink of a machine can borrow the fabric while the machine is borrowed.
+//! The fabric is the only source of time and randomness in a simulation. It does not own the
+//! machines, so a machine's sink can borrow the fabric while the machine itself is borrowed.
 
 mod outbound;
 
@@ -28,15 +28,15 @@ use tidegate_model::raft::Range;
 use tidegate_model::server::message::{Payload, SubjectId};
 use tidegate_scenario::{FrameKind, NetworkSettings};
 
-/// Bytes of a reply frame on the wire: `MSG` line, subject and a short JSON body. Replies differ by
-/// a few digits; the model gives them one size.
+/// The wire size of a reply: `MSG` line, subject and a short JSON body. Real replies vary by a few
+/// digits; the model uses a fixed size.
 const REPLY_FRAME_BYTES: u64 = 150;
 
-/// Bytes of the control line around subjects and payload of a publish: verb, spaces, size, line
-/// ends.
+/// The framing overhead of a publish: verb, spaces, size and line endings.
 const CONTROL_LINE_BYTES: u64 = 16;
 
-/// Bytes of what a probe asks, and of the answer: most of it is a stream's configuration and state.
+/// The wire sizes of a probe request and of its response, which is mostly stream configuration and
+/// state.
 const REQUEST_BYTES: u64 = 200;
 const ANSWER_BYTES: u64 = 1_000;
 
@@ -53,7 +53,7 @@ pub(super) enum Frame {
     ProbeReply(u32, ProbeReply),
 }
 
-/// A message, an end of batch or a ping on its way to the server.
+/// A message, end-of-batch marker or ping in flight to the server.
 #[derive(Clone, Debug)]
 pub(super) struct UpFrame {
     pub(super) batch: BatchNumber,
@@ -87,12 +87,12 @@ fn dropped_reply(batch: BatchNumber, frame: ControlFrame, cause: DropCause) -> E
     }
 }
 
-/// Queue, links, faults, draws and observers of one world.
+/// The queue, links, faults, random generators and observers of one simulation.
 pub(super) struct Fabric<'a> {
     pub(super) now: Time,
     pub(super) queue: Queue<Frame>,
     lanes: usize,
-    /// Frames on their way to the server.
+    /// The number of frames in flight to the server.
     inbound: u64,
     faults: Faults,
     pub(super) schedule: FaultSchedule,
@@ -107,13 +107,12 @@ pub(super) struct Fabric<'a> {
     down_jitters: Vec<Generator>,
     coin: Generator,
     elections: Generator,
-    /// Clients: publishers, and behind them probes.
+    /// The number of clients. Publishers are indexed first, then probes.
     clients: usize,
-    /// By publisher: until when it has no server to hear from, since its own went down; empty as
-    /// long as none did.
+    /// The time at which each client reconnects. Empty until the first disconnect.
     disconnected_until: Vec<Time>,
     outbounds: Outbounds,
-    /// So many replies, or answers to probes, the socket of a client takes beyond what it has delivered.
+    /// How many undelivered replies, or probe responses, fit into a client's socket.
     reply_capacity: usize,
     answer_capacity: usize,
 }
@@ -146,7 +145,7 @@ impl<'a> Fabric<'a> {
         };
         let wakes = 2 * clients + 1 + 2 * faults.timed().len();
         let mut rank = permutation(lanes + wakes, &mut seed.generator("ranks", 0));
-        // Whoever takes a write at the last moment has taken it.
+        // The write deadline loses all ties, so a write that completes exactly on time succeeds.
         let last = rank.len() as u32;
         rank.insert(lanes + Wake::Outbound.index(clients), last);
         let outbounds = Outbounds::new(limits, network);
@@ -174,27 +173,27 @@ impl<'a> Fabric<'a> {
         }
     }
 
-    /// The lanes of a publisher: to the server, from the server, and those of copies.
+    /// A publisher's lanes: to the server, from the server, and any lanes for duplicates.
     pub(super) fn lanes_of(&self, publisher: usize) -> impl Iterator<Item = usize> + use<> {
         (publisher..self.lanes).step_by(self.clients.max(1))
     }
 
-    /// Whose lane it is.
+    /// The client that owns a lane.
     pub(super) const fn owner(&self, lane: usize) -> usize {
         lane % self.clients
     }
 
-    /// Whether a frame is on its way to the server.
+    /// Whether any frame is in flight to the server.
     pub(super) const fn has_inbound(&self) -> bool {
         self.inbound > 0
     }
 
-    /// A frame has reached the server.
+    /// Records that a frame has reached the server.
     pub(super) const fn arrived(&mut self) {
         self.inbound -= 1;
     }
 
-    /// What is under way on the link of a publisher is lost, and the link is as new.
+    /// Drops everything in flight on a publisher's link and resets the link.
     pub(super) fn lose(&mut self, publisher: usize) {
         for lane in self.lanes_of(publisher) {
             self.lose_frames(lane, 0, DropCause::Cut);
@@ -204,7 +203,7 @@ impl<'a> Fabric<'a> {
         self.outbounds.forget(publisher);
     }
 
-    /// What is on a lane is lost, but for the first frames.
+    /// Drops all but the first `keep` frames of a lane.
     fn lose_frames(&mut self, lane: usize, keep: usize, cause: DropCause) {
         for frame in self.queue.cut_off(lane, keep) {
             let event = match frame {
@@ -213,7 +212,7 @@ impl<'a> Fabric<'a> {
                     frame.dropped(cause)
                 }
                 Frame::Down(batch, frame) => dropped_reply(batch, frame, cause),
-                // Its probe gives it up.
+                // The probe will time out.
                 Frame::ProbeRequest(..) | Frame::ProbeReply(..) => continue,
             };
             self.tell(&event);
@@ -239,13 +238,13 @@ impl<'a> Fabric<'a> {
         });
     }
 
-    /// Does something to the link of a publisher, each way.
+    /// Runs `act` on both directions of a publisher's link.
     fn each_direction(&mut self, publisher: usize, act: impl Fn(&mut Link)) {
         act(&mut self.up[publisher]);
         act(&mut self.down[publisher]);
     }
 
-    /// Tells the links of so many publishers of their limits, before anything is under way.
+    /// Installs the bandwidth limits on publisher links. Call this before sending any frame.
     pub(super) fn limit_links(&mut self, publishers: u32) {
         for publisher in (0..publishers).map(PublisherId) {
             for limit in self.faults.limits(publisher).collect::<Vec<_>>() {
@@ -255,42 +254,42 @@ impl<'a> Fabric<'a> {
         }
     }
 
-    /// The server of a publisher is gone: what is under way is lost, and what the publisher sends
-    /// waits in its client until it is connected to another one, at `until`.
+    /// Handles the loss of a publisher's server: frames in flight are dropped, and the client
+    /// buffers new ones until it reconnects at `until`.
     pub(super) fn lose_server(&mut self, publisher: usize, until: Time) {
         self.lose(publisher);
         self.disconnect(publisher, until);
     }
 
-    /// A client has no connection, and what it sends waits until then.
+    /// Disconnects a client, which buffers its output until `until`.
     fn disconnect(&mut self, client: usize, until: Time) {
         if self.disconnected_until.is_empty() {
             self.disconnected_until = vec![Time::ZERO; self.clients];
         }
         let disconnected = &mut self.disconnected_until[client];
         *disconnected = until.max(*disconnected);
-        // To the server, and copies of that.
+        // The lanes to the server, for originals and duplicates.
         for lane in self.lanes_of(client).step_by(2) {
             self.queue.hold(lane, until);
         }
     }
 
-    /// Shows an event of this moment to the observers.
+    /// Emits an event at the current time.
     pub(super) fn tell(&mut self, event: &Event) {
         self.observer.see(self.now, event);
     }
 
-    /// A fair draw.
+    /// Flips a fair coin.
     pub(super) fn flip(&mut self) -> bool {
         self.coin.random()
     }
 
-    /// A span of this range, drawn evenly.
+    /// Samples a duration uniformly from `range`.
     pub(super) fn draw(&mut self, range: Range) -> Time {
         draw(range, &mut self.elections)
     }
 
-    /// Passes a frame to the server.
+    /// Sends a frame to the server.
     pub(super) fn send_up(&mut self, publisher: PublisherId, frame: UpFrame) {
         let bytes = u64::from(frame.wire_bytes) + CONTROL_LINE_BYTES;
         let lost = |cause| frame.dropped(cause);
@@ -303,7 +302,7 @@ impl<'a> Fabric<'a> {
         self.send(publisher, lane, Frame::Up(frame), bytes, fate, losses);
     }
 
-    /// Passes a reply to a publisher.
+    /// Sends a reply to a publisher.
     pub(super) fn send_down(
         &mut self,
         publisher: PublisherId,
@@ -327,7 +326,7 @@ impl<'a> Fabric<'a> {
         }
     }
 
-    /// Passes what a probe asks to the server. Faults of frames and links are about publishers.
+    /// Sends a probe request to the server. Frame and link faults do not affect probes.
     pub(super) fn send_request(&mut self, client: PublisherId, number: u32, request: ProbeRequest) {
         let lane = client.0 as usize;
         if !self.outbounds.is_unaware(lane, self.now) {
@@ -335,7 +334,7 @@ impl<'a> Fabric<'a> {
         }
     }
 
-    /// Passes an answer to a probe.
+    /// Sends a response to a probe.
     pub(super) fn answer(&mut self, client: PublisherId, number: u32, reply: ProbeReply) {
         let disconnected = self.disconnected_until.get(client.0 as usize);
         if disconnected.is_none_or(|until| self.now >= *until) {
@@ -361,7 +360,7 @@ impl<'a> Fabric<'a> {
         }
     }
 
-    /// A reply was lost before it left the servers.
+    /// Reports a reply that was lost inside the cluster.
     pub(super) fn lost_inside(
         &mut self,
         batch: BatchNumber,
@@ -383,7 +382,8 @@ impl<'a> Fabric<'a> {
         fate
     }
 
-    /// Sends a frame to its fate; `losses` tell of it, lost by a fault or in a cut.
+    /// Sends a frame, subject to faults. Emits `lost` if a frame fault drops it, or `cut` if the
+    /// link is cut.
     fn send(
         &mut self,
         publisher: PublisherId,
@@ -414,7 +414,7 @@ impl<'a> Fabric<'a> {
             return;
         }
         if let FrameAction::Twice(_, span) = fate {
-            // A lane of its own, so that a late copy holds nothing up.
+            // Use a separate lane so that a delayed duplicate blocks nothing.
             let lane = lane + 2 * self.clients;
             let arrival = (arrival + span).max(self.queue.last_at(lane));
             self.push(lane, arrival, frame.clone());
@@ -439,18 +439,18 @@ impl<'a> Fabric<'a> {
     }
 }
 
-/// Which wake-up is which.
+/// Identifies a timer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Wake {
     /// A publisher may offer its next message.
     Ready(usize),
-    /// A publisher's own timer.
+    /// A client's timer.
     Timer(usize),
-    /// The server's own timer.
+    /// The server's timer.
     Server,
-    /// A client has taken too long to take what was written to it, or so it seemed.
+    /// A client's write deadline may have expired.
     Outbound,
-    /// A cut begins (`true`) or ends.
+    /// A timed fault starts or takes its next step (`true`), or ends (`false`).
     Fault(usize, bool),
 }
 
@@ -481,7 +481,7 @@ impl Wake {
     }
 }
 
-/// A random order of ties, so that publisher 0 does not win each of them.
+/// A random tie-breaking order, so that publisher 0 does not always go first.
 fn permutation(count: usize, draw: &mut Generator) -> Vec<u32> {
     let mut order: Vec<u32> = (0..count as u32).collect();
     for index in (1..count).rev() {

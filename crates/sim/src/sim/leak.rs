@@ -1,7 +1,8 @@
-//! Two planted leaks: what the check of determinism must find, switched on as defects of a file.
+//! Two deliberate sources of nondeterminism, enabled as scenario defects, that the determinism
+//! check must detect.
 //!
-//! Each moves the start of every group by up to a second, by a number that no seed gives: a draw from
-//! the system, or the order of a map whose keys were drawn there.
+//! Each delays the start of every group by up to a second, independently of the seed: one uses
+//! system randomness and the other hash map order.
 
 #![expect(
     clippy::disallowed_types,
@@ -16,10 +17,10 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_scenario::{Defect, Settings};
 
-/// Milliseconds that a start may move by.
+/// The maximum start delay, in milliseconds.
 const SPREAD: u64 = 1_000;
 
-/// The settings that a run goes by: those of the file, but for planted leaks.
+/// The scenario's settings with any enabled leaks applied.
 pub(super) fn planted(settings: &Settings) -> Cow<'_, Settings> {
     let defects = settings.server.iter().flat_map(|server| &server.defects);
     let leaks: Vec<fn() -> Vec<u64>> = defects
@@ -39,7 +40,7 @@ pub(super) fn planted(settings: &Settings) -> Cow<'_, Settings> {
     settings
 }
 
-/// On a thread that no seed belongs to: on that of a world, even these would follow from it.
+/// Runs `leak` on an unseeded thread. On a simulation thread, even these sources are deterministic.
 fn elsewhere(leak: fn() -> Vec<u64>) -> Vec<u64> {
     std::thread::spawn(leak).join().unwrap_or_default()
 }

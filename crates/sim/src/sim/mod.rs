@@ -1,4 +1,4 @@
-//! The simulator: the pure machines in one world, on one event queue, from one seed.
+//! The simulator: runs the pure state machines on one event queue, from one seed.
 
 pub mod determinism;
 mod fabric;
@@ -16,13 +16,13 @@ pub use run::{RunControl, SimOutcome, run};
 pub use tidegate_core::queue;
 pub use world::{Progress, World};
 
-/// A file that the simulator cannot run: which key, and what is allowed.
+/// A scenario that the simulator cannot run.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key}: {message}")]
 pub struct SimError {
     /// The key, as a dotted path.
     pub key: String,
-    /// What is wrong and what is allowed.
+    /// The problem and the valid alternatives.
     pub message: String,
 }
 

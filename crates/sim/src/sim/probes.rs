@@ -1,4 +1,4 @@
-//! A probe's host in the event lane: its machine, and what it asks in the server's own words.
+//! Runs probes in the event lane and translates their requests into server inputs.
 
 use super::fabric::{Fabric, Wake};
 use tidegate_core::machine::{Machine, Sink, Time};
@@ -13,17 +13,17 @@ use tidegate_model::server::{Input, Server};
 use tidegate_model::stream::config::StreamConfig;
 use tidegate_scenario::Settings;
 
-/// In the lower half of the tag of a reply to a probe: no batch has this number.
+/// The low half of a probe's reply tag. No batch has this number.
 const PROBE_TAG: u64 = u32::MAX as u64;
-/// Bytes of the reply subject of a probe.
+/// The length of a probe's reply subject.
 const INBOX_BYTES: u32 = 30;
 
-/// What an answer says: 0 or the error, and of a PubAck where the message is.
+/// The error code (0 for success) and, for a PubAck, the stream sequence.
 pub(super) type ProbeReply = (u16, Option<StreamSequence>);
 
-/// One probe of the run, on a host of its own.
+/// A probe on a dedicated host.
 pub(super) struct ProbeHost {
-    /// Its connection is numbered behind those of publishers.
+    /// Probe connections are numbered after publisher connections.
     client: PublisherId,
     probe: Probe,
     stream: String,
@@ -33,7 +33,7 @@ pub(super) struct ProbeHost {
 }
 
 impl ProbeHost {
-    /// The probes of a file.
+    /// Creates a scenario's probes.
     pub(super) fn all(settings: &Settings, publishers: usize, server: &mut Server) -> Vec<Self> {
         let stream = &settings.stream.name;
         let config = server.stream(stream).map(|stream| stream.config().clone());
@@ -54,30 +54,30 @@ impl ProbeHost {
             .collect()
     }
 
-    /// Whether it sends nothing more and waits for nothing.
+    /// Whether the probe has stopped and has no outstanding requests.
     pub(super) fn is_done(&self) -> bool {
         self.probe.is_done()
     }
 
-    /// Sets its timer.
+    /// Arms the probe's timer.
     pub(super) fn begin(&self, clients: usize, fabric: &mut Fabric<'_>) {
         let timer = Wake::Timer(self.client.0 as usize).index(clients);
         fabric.queue.arm(timer, self.probe.due());
     }
 
-    /// Its timer.
+    /// Handles the probe's timer.
     pub(super) fn wake(&mut self, clients: usize, fabric: &mut Fabric<'_>) {
         self.act(clients, fabric, |probe, now, sink| probe.wake(now, sink));
     }
 
-    /// The publishers are done.
+    /// Stops the probe once the publishers are done.
     pub(super) fn stop(&mut self, clients: usize, fabric: &mut Fabric<'_>) {
         self.act(clients, fabric, |probe, now, sink| {
             probe.step(now, ProbeInput::Stop, sink);
         });
     }
 
-    /// An answer arrives.
+    /// Handles a response.
     pub(super) fn answered(
         &mut self,
         number: u32,
@@ -95,7 +95,7 @@ impl ProbeHost {
         });
     }
 
-    /// What it asks, as it reaches the server.
+    /// Converts a request into a server input.
     pub(super) fn input(&self, number: u32, request: ProbeRequest) -> Input {
         let to = ReplyTo {
             connection: ConnectionId(self.client.0),
@@ -167,7 +167,7 @@ impl ProbeHost {
     }
 }
 
-/// Turns what a probe decides into frames and events.
+/// Converts probe actions into frames and events.
 struct ProbeSink<'s, 'o> {
     client: PublisherId,
     fabric: &'s mut Fabric<'o>,
@@ -184,7 +184,7 @@ impl Sink<ProbeAction> for ProbeSink<'_, '_> {
     }
 }
 
-/// The number of the request that an answer is to; `None`: it is not to a probe.
+/// The probe request that a reply belongs to, or `None` if it is not for a probe.
 pub(super) const fn number_of(to: ReplyTo) -> Option<u32> {
     if to.tag as u32 as u64 == PROBE_TAG {
         Some((to.tag >> 32) as u32)
@@ -193,19 +193,19 @@ pub(super) const fn number_of(to: ReplyTo) -> Option<u32> {
     }
 }
 
-/// What a reply to a publish says.
+/// Extracts the outcome of a publish.
 pub(super) fn publish_reply(reply: &Reply) -> ProbeReply {
     match reply {
         Reply::PubAck(ack, _) => (0, Some(ack.sequence)),
         Reply::Refused(error) => (error.code.number(), None),
         Reply::NoResponders(_) => (503, None),
         Reply::TooManyRequests => (429, None),
-        // These go to batches.
+        // Only batches receive these.
         Reply::Empty | Reply::Ack(_) | Reply::Gap(_) | Reply::Error(_) => (0, None),
     }
 }
 
-/// What the answer to an API request says.
+/// The error code of an API response, or 0 for success.
 pub(super) fn answer_code(answer: &Result<ApiAnswer, ApiFailure>) -> u16 {
     answer.as_ref().err().map_or(0, |failure| failure.number)
 }

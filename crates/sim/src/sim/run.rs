@@ -1,4 +1,4 @@
-//! One run from start to end, with its watchers; progress and interruption from outside.
+//! Runs a simulation with observers, progress reporting and cancellation.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,38 +9,38 @@ use tidegate_driver::watch::{Observations, Observers};
 use tidegate_model::event::Observer;
 use tidegate_scenario::{Lane, Settings};
 
-/// Queue events between two looks at the outside.
+/// Queue events between progress reports and cancellation checks.
 const STRIDE: u64 = 100_000;
 
-/// What a run may ask of its surroundings.
+/// The caller's hooks into a run.
 pub struct RunControl<'a> {
-    /// Set: end early.
+    /// Set this to end the run early.
     pub stop: &'a AtomicBool,
-    /// Called now and then with the simulated moment.
+    /// Called periodically with the simulated time.
     pub progress: &'a mut (dyn FnMut(Time) + Send),
-    /// One more watcher.
+    /// An additional observer.
     pub observer: Option<&'a mut (dyn Observer + Send)>,
 }
 
-/// What came of a run.
+/// The outcome of a run.
 #[derive(Clone, Debug)]
 pub struct SimOutcome {
-    /// What the watchers saw.
+    /// The observers' results.
     pub seen: Observations,
     /// When the run ended.
     pub end: Time,
-    /// It was ended early, from outside.
+    /// The caller stopped the run early.
     pub partial: bool,
-    /// The time limit came before the publishers were done.
+    /// The time limit was reached before the publishers finished.
     pub unfinished: bool,
-    /// Events of the queue.
+    /// The number of queue events processed.
     pub steps: u64,
 }
 
-/// Runs a file at a seed in a lane.
+/// Runs a scenario with the given seed and lane.
 ///
 /// # Errors
-/// If the file describes what the model or the lane cannot do.
+/// Fails if the model or the lane does not support the scenario.
 pub fn run(
     settings: &Settings,
     seed: Seed,

@@ -1,4 +1,4 @@
-//! What the server of the event lane wants done, as frames and events.
+//! The server's action sink in the event lane.
 
 use super::fabric::Fabric;
 use super::probes;
@@ -9,12 +9,12 @@ use tidegate_model::raft::Range;
 use tidegate_model::server::Action;
 use tidegate_model::server::message::{Fact, Reply, ReplyTo};
 
-/// Turns what the server decides into frames and events.
+/// Converts server actions into frames and events.
 pub(super) struct ServerSink<'s, 'o> {
     pub(super) fabric: &'s mut Fabric<'o>,
-    /// A loop has to choose what it turns to.
+    /// A server loop needs a random choice between its ready inputs.
     pub(super) choose: bool,
-    /// Spans that replicas wait to be drawn.
+    /// The ranges from which replicas need a random timeout.
     pub(super) draws: Vec<Range>,
 }
 
@@ -38,7 +38,7 @@ impl Sink<Action> for ServerSink<'_, '_> {
 }
 
 impl ServerSink<'_, '_> {
-    /// An answer to a probe.
+    /// Sends a response to a probe.
     fn answer(&mut self, to: ReplyTo, reply: probes::ProbeReply) {
         if let Some(number) = probes::number_of(to) {
             let client = PublisherId(to.connection.0);
@@ -70,7 +70,7 @@ impl ServerSink<'_, '_> {
         }
     }
 
-    /// Plain publishes have no batch, and tell nothing.
+    /// Plain publishes have no batch and emit no event.
     fn fact(&mut self, fact: &Fact) {
         if let Some(event) = Event::of_fact(fact, |batch| BatchNumber(batch.0)) {
             self.fabric.tell(&event);

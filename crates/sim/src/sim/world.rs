@@ -1,4 +1,4 @@
-//! One simulated world: publishers, links and a server on one event queue, from one seed.
+//! The event lane: publishers, links and servers on one event queue, driven by one seed.
 
 mod faults;
 
@@ -23,41 +23,41 @@ use tidegate_model::server::message::{ConnectionId, Control, Publish, ReplyTo};
 use tidegate_model::server::{Action, Input, Server, Source};
 use tidegate_scenario::{Lane, Settings};
 
-/// A world on its way.
+/// A running simulation.
 pub struct World<'a> {
     fabric: Fabric<'a>,
     server: Server,
     hosts: Vec<Host>,
     probes: Vec<ProbeHost>,
-    /// Publishers and probes.
+    /// The number of publishers and probes.
     clients: usize,
     content: PayloadContent,
     next_batch: u32,
     done: usize,
     /// Name of the stream.
     stream: String,
-    /// How long a client needs to be connected to another server.
+    /// The time a client takes to reconnect to another server.
     reconnect: Time,
     time_limit: Time,
     events: u64,
 }
 
-/// How far a world has come.
+/// The status of a simulation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Progress {
-    /// There is more to do.
+    /// More events remain.
     Going,
     /// Every publisher is done.
     Done,
-    /// Nothing will ever happen again, or the time limit is reached: some publishers are not done.
+    /// The queue is empty or the time limit was reached before the publishers finished.
     Over,
 }
 
 impl<'a> World<'a> {
-    /// The world of a file at this seed, shown to `observer`.
+    /// Builds the simulation of a scenario. Events go to `observer`.
     ///
     /// # Errors
-    /// If the file describes what the model cannot do.
+    /// Fails if the model does not support the scenario.
     pub fn new(
         settings: &Settings,
         seed: Seed,
@@ -135,7 +135,7 @@ impl<'a> World<'a> {
         })
     }
 
-    /// The simulated moment.
+    /// The current simulated time.
     pub fn now(&self) -> Time {
         self.fabric.now
     }
@@ -145,15 +145,15 @@ impl<'a> World<'a> {
         self.events
     }
 
-    /// The modelled server, to be compared with what was published.
+    /// The modelled server, for comparison with what was published.
     pub const fn server(&self) -> &Server {
         &self.server
     }
 
-    /// Handles up to `budget` events of the queue.
+    /// Handles up to `budget` queue events.
     pub fn run(&mut self, budget: u64) -> Progress {
         for _ in 0..budget {
-            // What is still under way to the stream when the last publisher is done is not lost.
+            // Drain the messages that are still in flight when the last publisher finishes.
             if self.done == self.hosts.len()
                 && !self.fabric.has_inbound()
                 && !self.server.is_busy()
@@ -164,7 +164,7 @@ impl<'a> World<'a> {
             let Some((at, next)) = self.fabric.queue.pop_by(self.time_limit) else {
                 return Progress::Over;
             };
-            // What should have happened earlier happens at once.
+            // Overdue events run immediately.
             self.fabric.now = at.max(self.fabric.now);
             self.events += 1;
             match next {
@@ -193,8 +193,9 @@ impl<'a> World<'a> {
         Progress::Going
     }
 
-    /// Ends the run: who is not done is interrupted. `patient`: nothing more would happen before
-    /// the time limit, so waits last until then. Says whether a publisher had more to do.
+    /// Ends the run, interrupts unfinished publishers, and returns whether there were any. Set
+    /// `run_to_limit` if no events remain before the time limit, so that waits are measured up to
+    /// it.
     pub fn finish(&mut self, run_to_limit: bool) -> bool {
         if run_to_limit {
             self.fabric.now = self.fabric.now.max(self.time_limit);
@@ -248,7 +249,7 @@ impl<'a> World<'a> {
         act(&mut self.hosts[host], &mut shared);
     }
 
-    /// A frame of a host reaches the server.
+    /// Delivers a publisher's frame to the server.
     fn arrive(&mut self, host: usize, frame: UpFrame) {
         self.fabric.arrived();
         let publish = self.hosts[host].publish(frame);
@@ -259,7 +260,7 @@ impl<'a> World<'a> {
         self.serve(|server, now, sink| server.step(now, input, sink));
     }
 
-    /// Lets the server act, and answers its draws.
+    /// Runs `act` on the server and supplies the random values that it requests.
     fn serve(&mut self, act: impl FnOnce(&mut Server, Time, &mut dyn Sink<Action>)) {
         let now = self.fabric.now;
         let mut sink = ServerSink {
@@ -287,8 +288,8 @@ impl<'a> World<'a> {
         self.fabric.queue.arm(Wake::Server.index(self.clients), due);
     }
 
-    /// Nothing under way could end the wait of this publisher: no message of its batch on its way
-    /// into the stream, no reply on its way out that says more than it knows.
+    /// Whether nothing in flight could unblock this publisher: no message of its batch is heading
+    /// for the stream, and no pending reply carries new information.
     fn is_quiescent(&self, host: usize) -> bool {
         let Some(waiting) = self.hosts[host].waiting() else {
             return true;

@@ -1,8 +1,7 @@
-//! What befalls the servers of a group: processes that end and start, that stand still, slow disks,
-//! and routes that are down, held, slow or narrow.
+//! Applies process, disk and route faults to a replica group.
 //!
-//! A process that ends takes with it what only its memory had. Its log of RAFT and its store are as
-//! the disk has them; what the store has is not applied again.
+//! A terminated process loses its memory. Its Raft log and message store are recovered from disk,
+//! and entries already in the store are not applied again.
 
 use super::replica::{APPLIED_WHOLLY, Input, Member, Snapshot};
 use super::route::Between;
@@ -20,12 +19,12 @@ use tidegate_core::machine::{Sink, Time};
 use tidegate_core::net::fault::LinkFault;
 
 impl Group {
-    /// The replica that leads and is there to be asked.
+    /// The leader, if one is available.
     pub(in crate::server) fn leading(&self) -> Option<u8> {
         self.leader().map(|(index, _)| index as u8)
     }
 
-    /// Whether somebody leads, and every replica has what the leader has applied.
+    /// Whether there is a leader and every replica has the entries that it has applied.
     pub(in crate::server) fn is_current(&self) -> bool {
         self.leader().is_some_and(|(leader, _)| {
             let applied = self.members[leader].applied;
@@ -34,7 +33,7 @@ impl Group {
         })
     }
 
-    /// Something befalls the server of a replica.
+    /// Injects a fault into a replica's server.
     pub(in crate::server) fn inject(
         &mut self,
         now: Time,
@@ -50,7 +49,7 @@ impl Group {
         match fault {
             NodeFault::Kill | NodeFault::PowerLoss => {
                 self.end(now, index, out);
-                // It leads no more: what its batches come to is not its to tell.
+                // It is no longer the leader, so it does not report the outcome of its batches.
                 self.on_host(now, index, context.servers, out, |host, out| {
                     host.inject(fault, out);
                 });
@@ -120,11 +119,11 @@ impl Group {
 
     // -- processes -------------------------------------------------------------------------------
 
-    /// The process of a replica ends: what it had told others still reaches them, and then they see
-    /// that their connection to it is closed.
+    /// Terminates a replica's process. Peers receive what it already sent, then see the connection
+    /// close.
     fn end(&mut self, now: Time, index: usize, out: &mut dyn Sink<Action>) {
         let count = self.servers();
-        // What it had not read.
+        // Discard its unread input.
         self.routes[index * count + index].under_way.clear();
         let member = &mut self.members[index];
         let led = member.term.take().is_some();
@@ -144,8 +143,8 @@ impl Group {
         }
     }
 
-    /// The process of a replica is asked to end. A leader does so as soon as it has handed over: its
-    /// last words are under way then.
+    /// Shuts a replica down gracefully. A leader exits as soon as it has sent the leadership
+    /// transfer.
     fn shut_down(
         &mut self,
         now: Time,
@@ -160,7 +159,7 @@ impl Group {
         }
     }
 
-    /// Ends a process that waited for this replica to have handed over.
+    /// Completes a shutdown that was waiting for this replica's leadership transfer.
     pub(super) fn end_if_handed_over(
         &mut self,
         now: Time,
@@ -201,8 +200,7 @@ impl Group {
         self.members[index].starts = None;
     }
 
-    /// Gives a replica the state of a snapshot, or that of a new stream, in the stream's present
-    /// configuration.
+    /// Resets a replica's stream to a snapshot, or to empty, keeping the current configuration.
     pub(super) fn set_stream(
         &mut self,
         index: usize,
@@ -216,17 +214,17 @@ impl Group {
         };
         let mut stream = Stream::clone(from);
         stream.replicate();
-        // A snapshot has messages, and no batches.
+        // Snapshots contain messages but no batch state.
         stream.crash(&mut Vec::new());
-        // It was valid as an update when it was made one, and is the same otherwise.
+        // The configuration is either unchanged or was already validated as an update.
         let _ = stream.update(config, context.model.version, &mut Vec::new());
         let member = &mut self.members[index];
         member.host.stream = stream;
         member.stable = (at, APPLIED_WHOLLY);
     }
 
-    /// The log of a replica lost what it had applied already, as only a loss of power allows: its
-    /// stream begins again at the snapshot.
+    /// Rebuilds a replica's stream from its snapshot if its log has lost applied entries. Only a
+    /// power loss can cause this.
     pub(super) fn take_back(
         &mut self,
         now: Time,
@@ -238,14 +236,15 @@ impl Group {
             return;
         }
         let node = &self.members[index].node;
-        // One that reaches beyond the log stands for what the group has lost: it begins anew.
+        // A snapshot beyond the end of the log covers entries that the group has lost, so start
+        // from empty.
         let snapshot = node.log().snapshot();
         let snapshot = snapshot.filter(|snapshot| snapshot.last.index <= last.index);
         let snapshot = snapshot.map(|snapshot| (snapshot.last.index, snapshot.state.clone()));
         let at = snapshot.as_ref().map_or(LogIndex(0), |(at, _)| *at);
         let mut replay = Vec::new();
         let mut next = at.next();
-        // What is committed since is handed over after this.
+        // Later commits are handed over afterwards.
         while next <= last.index.min(self.members[index].handed_over) {
             if let Some(record) = node.log().get(next) {
                 replay.push((next, record.clone()));
@@ -266,7 +265,7 @@ impl Group {
 
     // -- routes ----------------------------------------------------------------------------------
 
-    /// One direction of a route goes down.
+    /// Cuts one direction of a route.
     fn cut(&mut self, from: usize, to: usize, loss: Loss, out: &mut dyn Sink<Action>) {
         let count = self.servers();
         let route = &mut self.routes[from * count + to];
@@ -277,7 +276,8 @@ impl Group {
         self.members[to].interest[from] = None;
     }
 
-    /// One direction of a route is up again: a leader says once more what it wants.
+    /// Ends one cut on a route direction. Once the route is up, a leader announces its interest
+    /// again.
     fn heal(&mut self, now: Time, from: usize, to: usize) {
         let count = self.servers();
         let route = &mut self.routes[from * count + to];
@@ -292,7 +292,7 @@ impl Group {
 }
 
 impl Member {
-    /// All that is not on disk is gone; the store is.
+    /// Discards volatile state. The store is on disk and survives.
     fn end(&mut self) {
         self.interest.fill(None);
         self.write_end = Time::NEVER;

@@ -1,4 +1,4 @@
-//! What lies between the servers of a group, and what travels there.
+//! Routes between the servers of a group, and the messages they carry.
 
 use std::collections::VecDeque;
 
@@ -18,28 +18,28 @@ use crate::stream::proposal::Proposal;
 use tidegate_core::machine::{Sink, Time};
 use tidegate_core::net::fault::LinkFaults;
 
-/// Bytes of interest, and of a routed message beside its texts and payload.
+/// The size of an interest update, and the overhead of a routed message.
 const ROUTE_BYTES: u64 = 40;
-/// Bytes of an answer of the API: most is configuration and state of a stream.
+/// The size of an API response, which is mostly stream configuration and state.
 const API_ANSWER_BYTES: u64 = 1_000;
 
-/// What servers say to each other.
+/// A message between servers.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Between {
     Raft(Message<Proposal, Snapshot>),
-    /// The sender takes messages for the stream, since it leads in this term, or does not any more.
+    /// The sender accepts the stream's messages as leader of this term, or (`None`) no longer does.
     Interest(Option<Term>),
-    /// A message of a client of the sender.
+    /// A message from one of the sender's clients.
     Publish(Publish),
-    /// An answer for a client of the receiver.
+    /// A reply for one of the receiver's clients.
     Answer(ReplyTo, Reply),
-    /// A request of the API, of a client of the sender.
+    /// An API request from one of the sender's clients.
     Call(QueuedRequest),
-    /// The answer to such a request, for a client of the receiver.
+    /// An API response for one of the receiver's clients.
     RoutedReply(Box<RoutedReply>),
 }
 
-/// An answer of the API.
+/// An API response.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct RoutedReply {
     to: ReplyTo,
@@ -55,12 +55,12 @@ impl From<Box<RoutedReply>> for Action {
 }
 
 impl Between {
-    /// It is lost on its way.
+    /// Reports the message as lost in transit.
     pub(super) fn lose(self, loss: Loss, out: &mut dyn Sink<Action>) {
         match self {
             Self::Publish(publish) => lost(publish.frame(), loss, out),
             Self::Answer(to, reply) => out.emit(Action::Lost { to, reply, loss }),
-            // RAFT asks again, and interest is told again; who asks the API waits in vain.
+            // Raft retries and interest is announced again. API callers get no response.
             Self::Raft(_) | Self::Interest(_) | Self::Call(_) | Self::RoutedReply(_) => {}
         }
     }
@@ -83,18 +83,18 @@ pub(super) struct Route {
     pub(super) under_way: VecDeque<(Passage, Between)>,
     /// Active cuts and delays. Holds and limits are applied to arrival times in advance.
     pub(super) faults: LinkFaults,
-    /// Nothing arrives before then.
+    /// Nothing arrives before this time.
     held_until: Time,
 }
 
-/// Takes what a host wants done: on to the servers of its clients, or out.
+/// A sink that routes a host's replies to its clients' servers and forwards other actions.
 pub(super) struct Routed<'a> {
     pub(super) now: Time,
     pub(super) index: usize,
     pub(super) leads: bool,
     pub(super) servers: &'a Servers,
     pub(super) replicas: usize,
-    /// By sender and receiver.
+    /// Indexed by sender and receiver.
     pub(super) routes: &'a mut Watched<Route>,
     pub(super) told: &'a mut StreamSequence,
     pub(super) out: &'a mut dyn Sink<Action>,
@@ -120,7 +120,7 @@ impl Sink<Action> for Routed<'_> {
                 }
                 let route = &mut self.routes[self.index * self.replicas + home];
                 let reply = Box::new(RoutedReply { to, call, answer });
-                // One that the route loses reaches nobody.
+                // If the route is down, the response is dropped silently.
                 let _ = route.send(self.now, Between::RoutedReply(reply));
             }
             Action::Fact(fact) if !self.should_emit(&fact) => {}
@@ -136,8 +136,8 @@ impl Sink<Action> for Routed<'_> {
 }
 
 impl Routed<'_> {
-    /// What is stored is true once the first replica has applied it, and what is lost is; the rest is the
-    /// leader's.
+    /// Losses are always reported, and stored messages by the first replica to apply them. Only the
+    /// leader reports other facts.
     fn should_emit(&mut self, fact: &Fact) -> bool {
         if matches!(fact, Fact::LostInside { .. }) {
             return true;
@@ -159,7 +159,7 @@ impl Routed<'_> {
     }
 }
 
-/// The replica on whose server a client is, of so many.
+/// The replica on the server that a client is connected to.
 pub(super) fn home(servers: &Servers, client: ConnectionId, replicas: usize) -> usize {
     usize::from(servers.home(client)) % replicas.max(1)
 }
@@ -174,16 +174,16 @@ impl Route {
         }
     }
 
-    /// When the first of what is under way arrives; `NEVER` if nothing is.
+    /// The next arrival time, or `NEVER` if nothing is in flight.
     pub(super) fn first_arrival(&self) -> Time {
         let first = self.under_way.front();
         first.map_or(Time::NEVER, |(passage, _)| passage.arrival)
     }
 
-    /// Sends something on its way.
+    /// Sends a message.
     ///
     /// # Errors
-    /// The route is down: it comes back.
+    /// Returns the message if the route is cut.
     pub(super) fn send(&mut self, now: Time, between: Between) -> Result<(), Between> {
         let state = self.faults.state();
         if state.cut {
@@ -195,7 +195,7 @@ impl Route {
         Ok(())
     }
 
-    /// What is under way, or sent from now on, does not arrive before `until`.
+    /// Holds messages in flight, and new ones, until `until`.
     pub(super) fn hold(&mut self, until: Time) {
         self.held_until = self.held_until.max(until);
         for (passage, _) in &mut self.under_way {
@@ -203,7 +203,7 @@ impl Route {
         }
     }
 
-    /// It carries no more than this for a while, of what is under way, too.
+    /// Applies a temporary bandwidth limit, including to messages in flight.
     pub(super) fn limit(&mut self, now: Time, limit: Limit) {
         let under_way = self.under_way.iter_mut().map(|(passage, _)| passage);
         self.link.limit(now, limit, under_way);

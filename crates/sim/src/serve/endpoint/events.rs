@@ -1,11 +1,11 @@
-//! What a hub tells its observer besides facts of its server: what was lost on the way, and who was closed.
+//! Events that the endpoint emits itself: dropped frames and slow consumers.
 
 use super::{
     ControlFrame, DropCause, Event, InFlight, Observer as _, Reply, ReplyTo, ServerEndpoint,
 };
 
 impl ServerEndpoint {
-    /// A reply was lost before it left the servers.
+    /// Reports a reply that was lost inside the cluster.
     pub(super) fn lost_inside(&mut self, to: ReplyTo, reply: Reply, cause: DropCause) {
         let batch = self.front.batch_of(to).map(|batch| self.number(batch));
         if let (Some(batch), Some(frame)) = (batch, ControlFrame::of(&reply)) {
@@ -14,7 +14,7 @@ impl ServerEndpoint {
         self.emit_lost(&InFlight::Down(to, reply), cause);
     }
 
-    /// Tells of the clients that were closed since they are too slow.
+    /// Reports the clients that were disconnected as slow consumers.
     pub(super) fn emit_slow_consumers(&mut self) {
         for (id, limit) in std::mem::take(&mut self.ports.slow) {
             let client = self.publishers.get(&id).copied();
@@ -22,7 +22,7 @@ impl ServerEndpoint {
         }
     }
 
-    /// A frame is lost.
+    /// Reports a dropped frame.
     pub(super) fn emit_lost(&mut self, late: &InFlight, cause: DropCause) {
         if let Some((batch, operation, sequence)) = late.frame(|to| self.front.batch_of(to)) {
             let batch = self.number(batch);

@@ -1,5 +1,4 @@
-//! The faults of a file that have their time: cuts, holds and limits of connections, leaders that step down,
-//! and what befalls servers.
+//! Applies the fault schedule to the served model and its connections.
 
 use super::ServerEndpoint;
 use tidegate_core::machine::Time;
@@ -11,7 +10,7 @@ use tidegate_model::server::disturb::NodeFault;
 use tidegate_model::server::message::ConnectionId;
 
 impl ServerEndpoint {
-    /// The link of a publisher is cut from outside: what is late on it is lost.
+    /// Drops a publisher's delayed frames, after its link was cut externally.
     pub fn lose(&mut self, now: Time, publisher: PublisherId) {
         self.pass(now);
         let owned = self.publishers.iter().filter(|(_, own)| **own == publisher);
@@ -66,14 +65,14 @@ impl ServerEndpoint {
         }
     }
 
-    /// The connection of a client breaks.
+    /// Resets a client connection.
     fn reset(&mut self, id: ConnectionId) {
         self.drop_in_flight(id);
         self.front.take_output(id);
         self.ports.abort(id);
     }
 
-    /// Something befalls the server that a fault chose; if it goes down, so do its connections.
+    /// Injects a fault into a server. If the server goes down, its connections are reset.
     fn inject(&mut self, index: usize, victim: u8, fault: NodeFault) {
         let was_up = self.server.is_up(victim);
         let mut clients = self.front.connection_ids();
@@ -90,7 +89,7 @@ impl ServerEndpoint {
         }
     }
 
-    /// The leaders of all streams step down.
+    /// Requests a step-down from every stream leader.
     fn step_down(&mut self) {
         let names: Vec<String> = self
             .server
@@ -113,7 +112,7 @@ impl ServerEndpoint {
         self.schedule.link(self.publishers.get(&id).copied())
     }
 
-    /// Most bits in a second that faults let the link of a connection carry now, each way; `None`: any number.
+    /// A connection's current bandwidth limit per direction, in bits per second, if it has one.
     pub fn limit(&self, id: ConnectionId) -> Option<u64> {
         self.link(id).rate
     }

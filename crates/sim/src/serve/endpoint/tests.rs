@@ -1,4 +1,4 @@
-//! The hub in virtual time: what faults do to frames, connections and events.
+//! Tests of how faults affect the endpoint's frames, connections and events, in virtual time.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use tidegate_scenario::{Scenario, Settings};
 
 const CONNECT: &str = "CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true}\r\n";
 
-/// Keeps all events.
+/// Records all events.
 #[derive(Clone, Default)]
 struct Seen(Rc<RefCell<Vec<(Time, Event)>>>);
 
@@ -72,7 +72,7 @@ impl Fixture {
         self.send(at_ms, id, &format!("PUB t.a {reply} 1\r\nx\r\n"));
     }
 
-    /// What client `id` reads by this millisecond: acks, gaps, PubAcks and pongs in short.
+    /// Summarises the acks, gaps, PubAcks and pongs that client `id` has received by `at_ms`.
     fn receive(&mut self, at_ms: u64, id: u32) -> String {
         self.endpoint.pass(Time::from_millis(at_ms));
         let output = self.endpoint.take_output(ConnectionId(id));
@@ -208,7 +208,7 @@ fn a_cut_closes_connections_and_keeps_out_who_comes() {
     );
     let now = Time::from_millis(1_001);
     fixture.endpoint.disconnect(now, ConnectionId(0));
-    // The late ack of the start, and the one behind it.
+    // The delayed initial ack, and the one queued behind it.
     assert_eq!(fixture.times_of(is_cut), [1_000, 1_000]);
     assert!(
         !fixture
@@ -266,7 +266,7 @@ fn the_smallest_rate_of_the_limits_that_are_on_holds_for_a_link() {
     assert_eq!(limits_at(40), [None, None]);
 }
 
-/// What it has sent was on its way, and nobody misses what was on the way to it.
+/// The client's messages are still delivered, and discarded replies are not reported as lost.
 #[test]
 fn a_client_that_leaves_is_no_cut() {
     let late = "[[faults]]\naction = \"delay\"\nframe = \"message\"\nnth = 2\ndelay = \"50ms\"\n\
@@ -365,8 +365,8 @@ fn batches_and_publishers_can_be_named_from_outside() {
     assert_eq!(opened.len(), 1);
 }
 
-/// The socket of a client is full: it is closed when the first reply has waited for the deadline, or at once if
-/// they are too much, and is told of as the publisher that it is.
+/// A client with a full socket is disconnected at the write deadline, or immediately beyond
+/// `max_pending`. The event identifies the publisher.
 #[test]
 fn a_client_that_takes_nothing_is_told_of_as_it_is_closed() {
     let slow = |fixture: &Fixture, limit| {
@@ -402,8 +402,8 @@ fn a_client_that_takes_nothing_is_told_of_as_it_is_closed() {
     assert_eq!(fixture.receive(1_002, 0), "", "what waited is thrown away");
 }
 
-/// The leader dies when the others have the message in their logs, and nobody has stored it: the next
-/// leader does.
+/// The leader dies after the message is replicated but before it is stored. The next leader stores
+/// it.
 #[test]
 fn a_message_that_outlives_its_leader_can_be_read_back() {
     let mut settings = settings(
@@ -413,7 +413,7 @@ fn a_message_that_outlives_its_leader_can_be_read_back() {
     settings.stream.replicas = 3;
     let mut fixture = Fixture::of(&settings);
     fixture.send(1000, 1, "PUB t.a _INBOX.1.a 5\r\nhello\r\n");
-    // Nobody leads, and nothing is on its way.
+    // There is no leader and nothing is in flight.
     fixture.endpoint.pass(Time::from_secs(2));
     fixture.endpoint.pass(Time::from_secs(20));
     fixture.send(
@@ -427,7 +427,7 @@ fn a_message_that_outlives_its_leader_can_be_read_back() {
     assert!(text.contains("\"data\":\"aGVsbG8=\""), "{text}");
 }
 
-/// As the `nats` command line wants it before it asks a leader to step down.
+/// The `nats` CLI needs this before it requests a step-down.
 #[test]
 fn a_stream_with_replicas_tells_who_leads_and_who_follows() {
     let mut settings = settings("");

@@ -1,8 +1,8 @@
-//! Clients that do not take what their server has for them: what waits before their links, and how such a
-//! client is closed.
+//! Slow consumers: the server's outbound backlog for each client, and disconnection when it exceeds
+//! a limit.
 //!
-//! A server writes to a socket, and the socket takes what the window of the link has room for beyond what has
-//! been delivered. That is looked at for those clients alone for whom more is under way.
+//! A socket accepts undelivered bytes up to the link's window. A backlog is tracked only for
+//! clients with more than that in flight.
 
 use std::collections::BTreeMap;
 
@@ -12,32 +12,32 @@ use tidegate_model::event::{DropCause, Event, PublisherId};
 use tidegate_model::net::outbound::{Exceeded, Outbound, SlowConsumerLimits};
 use tidegate_scenario::NetworkSettings;
 
-/// The clients of one world that are behind.
+/// The outbound backlogs of a simulation.
 #[derive(Debug)]
 pub(super) struct Outbounds {
     limits: SlowConsumerLimits,
-    /// Bytes that a socket takes beyond what was delivered.
+    /// The undelivered bytes that a socket accepts.
     window: u64,
-    /// How long a client needs to be connected again.
+    /// The time a client takes to reconnect.
     reconnect: Time,
     behind: BTreeMap<usize, Backlog>,
-    /// By client; empty as long as none was closed.
+    /// Indexed by client. Empty until the first connection is closed.
     closed: Vec<Closed>,
 }
 
-/// How long the connection of a client is closed.
+/// The outage after the server closes a connection.
 #[derive(Clone, Copy, Default, Debug)]
 struct Closed {
-    /// Until when the client does not know it.
+    /// When the client notices.
     unaware_until: Time,
-    /// Until when it is not connected again.
+    /// When the client has reconnected.
     until: Time,
 }
 
-/// A client that is behind, from when it got there.
+/// A client's backlog, counted from when it fell behind.
 #[derive(Debug)]
 struct Backlog {
-    /// Bytes of each frame to it.
+    /// The size of each frame sent to this client.
     frame_bytes: u64,
     outbound: Outbound,
     given: u64,
@@ -55,23 +55,23 @@ impl Outbounds {
         }
     }
 
-    /// Frames of so many bytes each that sockets take beyond what was delivered.
+    /// How many undelivered frames of this size fit into a socket.
     pub(super) fn frames(&self, bytes: u64) -> usize {
         usize::try_from(self.window / bytes).unwrap_or(usize::MAX)
     }
 
-    /// Whether a client is behind.
+    /// Whether any client has a backlog.
     pub(super) fn is_any(&self) -> bool {
         !self.behind.is_empty()
     }
 
-    /// Whether a client was closed and does not know it.
+    /// Whether a client's connection is closed but the client has not noticed yet.
     pub(super) fn is_unaware(&self, client: usize, now: Time) -> bool {
         let closed = self.closed.get(client);
         closed.is_some_and(|closed| now < closed.unaware_until)
     }
 
-    /// What takes the replies to a client without a connection.
+    /// The drop cause for replies to a disconnected client.
     pub(super) fn cause(&self, client: usize, now: Time) -> DropCause {
         let closed = self.closed.get(client);
         if closed.is_some_and(|closed| now < closed.until) {
@@ -81,14 +81,14 @@ impl Outbounds {
         }
     }
 
-    /// What was under way to a client is gone.
+    /// Discards a client's backlog.
     pub(super) fn forget(&mut self, client: usize) {
         self.behind.remove(&client);
     }
 }
 
 impl Fabric<'_> {
-    /// More is on the lane to a client than its socket takes.
+    /// Updates the backlog of a client with more data in flight than its socket accepts.
     #[cold]
     pub(super) fn fall_behind(&mut self, client: usize, bytes: u64) {
         let (now, limits, window) = (self.now, self.outbounds.limits, self.outbounds.window);
@@ -101,7 +101,8 @@ impl Fabric<'_> {
             given: 0,
             delivered: 0,
         });
-        // What it had before was taken when it came, and what a fault lost behind the socket is not there.
+        // Earlier frames were accepted on arrival. Frames that a fault dropped beyond the socket do
+        // not count.
         let mut more = behind.delivered + in_flight - behind.given;
         while more > 0 {
             let given = behind.outbound.give(now, bytes, limits);
@@ -115,18 +116,18 @@ impl Fabric<'_> {
         self.queue.arm_by(Wake::Outbound.index(self.clients), due);
     }
 
-    /// A frame has reached a client.
+    /// Records that a frame has reached a client.
     pub(in crate::sim) fn delivered(&mut self, lane: usize) {
         if self.outbounds.is_any() {
             self.catch_up(lane);
         }
     }
 
-    /// The socket of the client has room for as much again.
+    /// Frees one frame's worth of space in the client's socket.
     #[cold]
     fn catch_up(&mut self, lane: usize) {
         let (now, limits) = (self.now, self.outbounds.limits);
-        // Copies have lanes of their own, and take no room.
+        // Duplicates use separate lanes and take no socket space.
         let Some(client) = lane.checked_sub(self.clients) else {
             return;
         };
@@ -140,7 +141,7 @@ impl Fabric<'_> {
         }
     }
 
-    /// Closes the clients whose sockets have not taken a write in time.
+    /// Closes the connections whose write deadline has expired.
     pub(in crate::sim) fn close_late(&mut self) {
         let is_late = |(client, behind): (&usize, &Backlog)| {
             (behind.outbound.due() <= self.now).then_some(*client)
@@ -155,8 +156,8 @@ impl Fabric<'_> {
         self.queue.arm(wake, next.unwrap_or(Time::NEVER));
     }
 
-    /// The server closes the connection of a client: what its socket has taken still arrives, and then the
-    /// client knows, and is connected again after a while.
+    /// Closes a client's connection. Data already in the socket still arrives; the client then
+    /// notices and reconnects after a delay.
     fn close(&mut self, client: usize, limit: Exceeded) {
         self.tell(&Event::SlowConsumer {
             client: Some(PublisherId(client as u32)),

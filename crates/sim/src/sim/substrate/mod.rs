@@ -1,17 +1,19 @@
-//! What the wire lane stands on: hosts, byte connections, a clock and faults, behind one seam.
+//! The simulated network under the wire lane: hosts, byte streams, a clock and faults behind one
+//! trait.
 //!
-//! Software on a host is ordinary async code over `tokio::net`: the server's program, or client
-//! crates that nobody changed. A substrate runs it in simulated time, on one thread:
+//! Hosts run ordinary async code on `tokio::net`, either the server or unmodified client crates. A
+//! substrate runs that code in simulated time on one thread:
 //!
-//! - [`EventSubstrate`] is our own: exact to the nanosecond, with bandwidth and windows, and it jumps
-//!   over time in which nothing happens;
-//! - [`TurmoilSubstrate`] is the crate turmoil, an independent opinion: ticks of a millisecond, no
-//!   bandwidth.
+//! - [`EventSubstrate`] has nanosecond resolution, models bandwidth and windows, and skips idle
+//!   time.
 //!
-//! Both want a thread whose randomness follows from the seed: [`isolated`] gives one. What does not
-//! follow from it, and so must not be looked at: names that a client crate counts for the whole
-//! process (inboxes and batch ids of nuid; their lengths are constant); which of several tasks that
-//! wait on one `tokio::sync::watch` is woken first; threads that software starts by itself.
+//! - [`TurmoilSubstrate`] uses the turmoil crate as an independent cross-check. It has millisecond
+//!   ticks and no bandwidth model.
+//!
+//! Both need a thread with seeded randomness, which [`isolated`] provides. Results must not depend
+//! on what the seed does not control: process-wide generated names (nuid inboxes and batch IDs,
+//! whose lengths are constant), the wake order of tasks waiting on one `tokio::sync::watch`, and
+//! threads spawned by the application.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -31,46 +33,46 @@ mod turmoil;
 pub use event::EventSubstrate;
 pub use turmoil::TurmoilSubstrate;
 
-/// A future of a thread: software of a host, or a sleep.
+/// A boxed `!Send` future, such as a host's software or a sleep.
 pub type LocalFuture<T = ()> = Pin<Box<dyn Future<Output = T>>>;
 
-/// Each direction of each connection between two hosts.
+/// The properties of one direction of each connection between two hosts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LinkSettings {
     /// One-way latency.
     pub latency: Time,
-    /// Largest extra latency, drawn evenly for each segment; order is kept.
+    /// The maximum extra latency, sampled uniformly per segment. Order is preserved.
     pub jitter: Time,
-    /// Bandwidth of each connection, 1 or more; substrates without bandwidth leave it out.
+    /// The bandwidth per connection, at least 1. Ignored by substrates without a bandwidth model.
     pub bits_per_second: u64,
-    /// Most bytes that were written and of which the writer does not know that they were read.
+    /// The flow control window: the maximum bytes written but not yet acknowledged as read.
     pub window_bytes: u64,
 }
 
-/// The links of a world: one kind for all, with exceptions.
+/// A network's default link settings and overrides.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Links {
     /// Between any two hosts.
     pub default: LinkSettings,
-    /// From one host to another, where it is different. Within a host nothing takes time.
+    /// Overrides by `(from, to)`. Traffic within a host is instantaneous.
     pub between: BTreeMap<(IpAddr, IpAddr), LinkSettings>,
 }
 
-/// How far a step has come.
+/// The outcome of a step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Progress {
-    /// There is more to do before the limit.
+    /// More work remains before the limit.
     Going,
-    /// The limit is reached: everything up to it and at it has happened.
+    /// All events up to and including the limit have been processed.
     Reached(Time),
-    /// Nothing will ever happen again; told only where the limit is [`Time::NEVER`], and never by
-    /// turmoil, which does not know.
+    /// No events remain. Reported only when the limit is [`Time::NEVER`], and never by turmoil,
+    /// which cannot detect it.
     Idle,
-    /// A task of this host panicked: a defect of the software. Its other tasks go on.
+    /// A task on this host panicked, which is an application bug. Its other tasks continue.
     Panicked(IpAddr),
 }
 
-/// Simulated time as software sees it.
+/// The application's view of simulated time.
 pub trait Clock {
     /// The time since the start of the run.
     fn now(&self) -> Time;
@@ -78,78 +80,77 @@ pub trait Clock {
     /// Waits until `at`: exactly on the event substrate, to the next whole millisecond on turmoil.
     fn sleep_until(&self, at: Time) -> LocalFuture;
 
-    /// Ends the step that is being done, at this moment: for software whose news the caller waits
-    /// for. The step's progress is then [`Progress::Going`].
+    /// Ends the current step immediately with [`Progress::Going`], so that the caller can react to
+    /// the application.
     fn interrupt(&self);
 }
 
-/// A simulated world of hosts.
+/// A simulated network of hosts.
 ///
-/// The caller's loop is `loop { substrate.step(limit); … }` until the progress is not
-/// [`Progress::Going`]; software shares what it has to say with the caller through an `Rc`. Faults
-/// are called between steps. Paths lead one way: a fault of both ways is two calls.
+/// Call [`Substrate::step`] for as long as it returns [`Progress::Going`], and inject faults
+/// between steps. Applications share state with the caller through an `Rc`. Paths are directional,
+/// so a fault in both directions takes two calls.
 ///
-/// What is lost is lost as TCP loses it: bytes of a living connection are late, never missing.
+/// Loss follows TCP semantics: bytes on a surviving connection are delayed, never skipped.
 pub trait Substrate {
     /// The time since the start of the run.
     fn now(&self) -> Time;
 
-    /// The clock for software of this world.
+    /// The clock for applications on this network.
     fn clock(&self) -> Rc<dyn Clock>;
 
-    /// Lets software find `host` by `name`.
+    /// Makes `name` resolve to `host`.
     fn name(&mut self, name: &str, host: IpAddr);
 
-    /// Starts software on a host. A host has several pieces of software if this is called several
-    /// times, and is alive again after a crash. What they spawn belongs to the host.
+    /// Starts software on a host. Can be called repeatedly, including after a crash. Spawned tasks
+    /// belong to the same host.
     fn host(&mut self, host: IpAddr, software: LocalFuture);
 
-    /// Does a bounded piece of work, at most up to `until`.
+    /// Performs a bounded amount of work, advancing no further than `until`.
     fn step(&mut self, until: Time) -> Progress;
 
-    /// Ends all software of a host at once, hidden tasks included. The system under it lives on and
-    /// resets its connections; for a host without power, cut its paths first.
+    /// Aborts all tasks on a host, including background tasks. Its operating system survives and
+    /// resets the connections. To model a power loss, cut its paths first.
     fn crash(&mut self, host: IpAddr);
 
-    /// Loses what is under way from one host to another, and what is sent until [`Substrate::heal`].
+    /// Drops data in flight from one host to another, and new data until [`Substrate::heal`].
     ///
-    /// On the event substrate connections send again afterwards, at the times at which TCP tries
-    /// to, and give up as TCP does (after fifteen tries, about a quarter of an hour). On turmoil
-    /// nothing is sent again: a connection that lost something is dead and silent.
+    /// The event substrate retransmits on TCP's schedule and times out after 15 retries (about 15
+    /// minutes). Turmoil never retransmits, so a connection that loses data hangs.
     fn cut(&mut self, from: IpAddr, to: IpAddr);
 
     /// Ends a cut.
     fn heal(&mut self, from: IpAddr, to: IpAddr);
 
-    /// Keeps back what is under way and what is sent until [`Substrate::release`]; nothing is lost.
-    /// On turmoil this is of both ways at once.
+    /// Holds data in flight, and new data until [`Substrate::release`], without loss. On turmoil
+    /// this affects both directions.
     fn hold(&mut self, from: IpAddr, to: IpAddr);
 
-    /// Ends a hold: what was kept back arrives at once, in order.
+    /// Ends a hold. Held data arrives immediately, in order.
     fn release(&mut self, from: IpAddr, to: IpAddr);
 
-    /// From now on what is sent from one host to another has this latency, and overtakes nothing.
+    /// Sets the latency of subsequent data from one host to another. Order is preserved.
     ///
     /// # Errors
-    /// On a substrate whose links stay as they are.
+    /// Fails if the substrate cannot change latency.
     fn set_latency(&mut self, from: IpAddr, to: IpAddr, latency: Time) -> Result<(), SimError>;
 
-    /// A limit of what each connection carries from one host to another, from now on or later; of several the
-    /// smallest rate holds. What is under way and has not left is later accordingly, in order.
+    /// Limits the bandwidth of each connection from one host to another, starting now or later. The
+    /// lowest active limit applies. Data not yet transmitted is delayed accordingly, in order.
     ///
     /// # Errors
-    /// On a substrate without bandwidth.
+    /// Fails if the substrate does not model bandwidth.
     fn limit(&mut self, from: IpAddr, to: IpAddr, limit: Limit) -> Result<(), SimError>;
 
-    /// Resets every connection between two hosts; both ends see it at once.
+    /// Resets every connection between two hosts. Both ends notice immediately.
     ///
     /// # Errors
-    /// On a substrate that has no resets.
+    /// Fails if the substrate does not support resets.
     fn reset(&mut self, one: IpAddr, other: IpAddr) -> Result<(), SimError>;
 }
 
 impl LinkSettings {
-    /// Within a host: no time, and room for everything.
+    /// The link within a host: no latency and unlimited bandwidth.
     pub(super) const LOOPBACK: Self = Self {
         latency: Time::ZERO,
         jitter: Time::ZERO,
@@ -177,17 +178,17 @@ impl Links {
     }
 }
 
-/// Runs a world on a thread of its own, on which the randomness of all code follows from `seed`.
+/// Runs `world` on a dedicated thread where all randomness derives from `seed`.
 ///
 /// # Errors
-/// If this platform does not support that.
+/// Fails on unsupported platforms.
 pub fn isolated<T: Send>(seed: Seed, world: impl FnOnce() -> T + Send) -> Result<T, SimError> {
     let seed = seed.child("entropy", 0).0;
     sim_entropy::isolated(seed, world)
         .map_err(|refused| SimError::new("lane", &refused.to_string()))
 }
 
-/// The address of a host by its name.
+/// Resolves a host name.
 fn resolve(names: &BTreeMap<String, IpAddr>, name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let host = names.get(name).ok_or_else(|| {
         let message = format!("there is no host `{name}` in the simulated network");
@@ -196,7 +197,7 @@ fn resolve(names: &BTreeMap<String, IpAddr>, name: &str, port: u16) -> io::Resul
     Ok(vec![SocketAddr::new(*host, port)])
 }
 
-/// Refuses to build a world on a thread that is not armed: it would not follow from its seed.
+/// Rejects threads without seeded randomness, where a run would not be reproducible.
 fn require_armed() -> Result<(), SimError> {
     if sim_entropy::is_armed() {
         return Ok(());

@@ -1,8 +1,8 @@
-//! The crate turmoil as a substrate: an independent opinion on what the event substrate says.
+//! A substrate built on the turmoil crate, as an independent cross-check of the event substrate.
 //!
-//! Time moves in ticks of a millisecond. Every write is one segment of any size; there is no
-//! bandwidth, and the window counts writes and not bytes. What a cut loses is never sent again: the
-//! connection stays silent. Few hosts are fast enough.
+//! Time advances in millisecond ticks. Each write is one segment of any size, bandwidth is not
+//! modelled, and the window counts writes instead of bytes. Data lost in a cut is never
+//! retransmitted, so the connection hangs. It is only fast enough for a small number of hosts.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,17 +28,17 @@ use tidegate_core::machine::Time;
 use tidegate_core::net::limit::Limit;
 use tidegate_core::seed::{Generator, Seed};
 
-/// One tick. Shorter ones are not kept by the timers of tokio.
+/// The tick length. Tokio timers cannot resolve anything shorter.
 const TICK: Time = Time::from_millis(1);
-/// Writes that may be under way, and connections that may wait to be accepted.
+/// The maximum number of writes in flight, and of connections waiting to be accepted.
 const CAPACITY: usize = 1_024;
-/// Turmoil ends a run by itself after this.
+/// Turmoil's own limit on the duration of a run.
 const LONGEST_RUN: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 
-/// The network of the crate turmoil.
+/// A network simulated by turmoil.
 ///
-/// Holds are of both ways at once, and a pair of hosts is either cut or on hold, not both; links
-/// have one latency for both ways, the longer one, and the jitter of all others.
+/// Holds affect both directions, and a pair of hosts cannot be both cut and held. Each link uses
+/// the higher of its two latencies in both directions, and all links share one jitter setting.
 pub struct TurmoilSubstrate {
     world: turmoil::Sim<'static>,
     links: Links,
@@ -53,7 +53,7 @@ struct Host {
     software: Rc<Software>,
 }
 
-/// Where a host finds what it is to run.
+/// The software waiting to start on a host.
 #[derive(Default)]
 struct Software {
     waiting: RefCell<Vec<LocalFuture>>,
@@ -63,16 +63,16 @@ struct Software {
 struct Network {
     names: RefCell<BTreeMap<String, IpAddr>>,
     choices: RefCell<Generator>,
-    /// The time between ticks; within one, turmoil knows it.
+    /// The current time between ticks. During a tick, turmoil provides it.
     elapsed: Cell<Time>,
 }
 
 impl TurmoilSubstrate {
-    /// A world without hosts. Everything that is drawn in it follows from `seed`.
+    /// Creates a network without hosts. All its randomness derives from `seed`.
     ///
     /// # Errors
-    /// On a thread that does not follow from a seed ([`super::isolated`]), which includes every
-    /// thread of a platform without support.
+    /// Fails outside a thread created by [`super::isolated`], and therefore always on unsupported
+    /// platforms.
     pub fn new(links: Links, seed: Seed) -> Result<Self, SimError> {
         require_armed()?;
         let default = links.default;
@@ -101,7 +101,7 @@ impl TurmoilSubstrate {
         })
     }
 
-    /// Makes the link between two hosts what it should be: its latency, cuts and holds.
+    /// Applies the current latency, cuts and holds to the link between two hosts.
     fn set_link(&self, one: IpAddr, other: IpAddr) {
         let known = |host| self.hosts.contains_key(&host);
         if one == other || !known(one) || !known(other) {
@@ -162,7 +162,7 @@ impl Substrate for TurmoilSubstrate {
         if self.now() >= until {
             return Progress::Reached(until);
         }
-        // Software runs in tasks of its own, so a host as such never fails.
+        // Software runs in separate tasks, so the host itself never fails.
         if self.world.step().is_err() {
             return Progress::Idle;
         }
@@ -179,8 +179,8 @@ impl Substrate for TurmoilSubstrate {
     }
 
     fn crash(&mut self, host: IpAddr) {
-        // Turmoil's own crash drops tasks outside of their runtime, where code of others that
-        // spawns as it is dropped panics. Aborted tasks end with the next tick.
+        // Turmoil's crash drops tasks outside their runtime, which panics in third-party code that
+        // spawns on drop. Abort them instead; they end on the next tick.
         if let Some(known) = self.hosts.get(&host) {
             known.software.waiting.take();
             hook::crash(host);
@@ -224,18 +224,18 @@ impl Substrate for TurmoilSubstrate {
 }
 
 impl Drop for TurmoilSubstrate {
-    /// Lets all software end within its runtime.
+    /// Ends all tasks inside their runtimes.
     fn drop(&mut self) {
         for host in self.hosts.keys() {
             hook::crash(*host);
         }
-        // An error says that there is no more time, and nothing else.
+        // An error only means that the simulation duration has elapsed.
         let _ = self.world.step();
     }
 }
 
-/// What turmoil runs on a host: every piece of software in a task, so that each belongs to the
-/// host and its panic is told.
+/// A host's main future. Spawns each piece of software as a task, so that it belongs to the host
+/// and its panics are reported.
 async fn run_all(host: IpAddr, software: Rc<Software>) -> turmoil::Result {
     loop {
         for one in software.waiting.take() {
@@ -255,7 +255,7 @@ impl Clock for Network {
 
     fn sleep_until(&self, at: Time) -> LocalFuture {
         Box::pin(async move {
-            // Counted from the host's own time, which only it knows.
+            // Relative to the host's time, which is only available on that host.
             let now = turmoil::sim_elapsed().map_or(Time::ZERO, time);
             match at {
                 Time::NEVER => pending().await,
@@ -265,7 +265,7 @@ impl Clock for Network {
     }
 
     fn interrupt(&self) {
-        // A step is a tick, and ends with it.
+        // Every step already ends after one tick.
     }
 }
 
@@ -279,7 +279,7 @@ impl hook::Network for Network {
     }
 
     fn listen(&self, local: SocketAddr, _: u32) -> io::Result<Arc<dyn hook::Listener>> {
-        // A host of turmoil has one address, which it does not take for a bind.
+        // Turmoil does not allow binding to a host's own, single address.
         let everywhere = match local {
             SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             SocketAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
@@ -347,7 +347,7 @@ impl hook::Stream for Stream {
     fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut byte = [0];
         let mut buffer = ReadBuf::new(&mut byte);
-        // An error is for the read to tell.
+        // Leave any error for the read to report.
         self.poll_peek(context, &mut buffer).map(|_| Ok(()))
     }
 
@@ -356,7 +356,7 @@ impl hook::Stream for Stream {
         context: &mut Context<'_>,
         buffers: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // Each write is a segment of its own here: several buffers are written as one.
+        // Each write becomes one segment, so concatenate the buffers.
         let mut stream = self.lock();
         match buffers {
             [buffer] => Pin::new(&mut *stream).poll_write(context, buffer),
@@ -390,7 +390,7 @@ impl hook::Stream for Stream {
 
 type Accepting = Pin<Box<dyn Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send>>;
 
-/// A listener, and the accept that it is at.
+/// A listener and its pending accept.
 struct Listening {
     listener: Arc<TcpListener>,
     accepting: Mutex<Option<Accepting>>,

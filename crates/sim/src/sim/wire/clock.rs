@@ -1,6 +1,4 @@
-//! The clock of a run: a substrate's, from the moment at which every publisher is connected.
-//!
-//! Before that moment it shows zero.
+//! The run clock: substrate time since all clients connected, and zero until then.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -13,7 +11,7 @@ use crate::serve;
 use crate::sim::substrate;
 use tidegate_core::machine::Time;
 
-/// A clock that starts when it is told to.
+/// A clock that is started explicitly.
 pub(super) struct RunClock {
     inner: Rc<dyn substrate::Clock>,
     /// The substrate's time at the start of the run.
@@ -23,8 +21,8 @@ pub(super) struct RunClock {
 }
 
 impl RunClock {
-    /// A clock that has not started. `slack`: the step of the substrate's timers; zero if they are
-    /// exact.
+    /// Creates a stopped clock. `slack` is the substrate's timer resolution, or zero if its timers
+    /// are exact.
     pub(super) fn new(inner: Rc<dyn substrate::Clock>, slack: Time) -> Self {
         Self {
             inner,
@@ -34,19 +32,19 @@ impl RunClock {
         }
     }
 
-    /// The step of the substrate's timers; zero if they are exact.
+    /// The substrate's timer resolution, or zero if its timers are exact.
     pub(super) const fn slack(&self) -> Time {
         self.slack
     }
 
-    /// The run starts now.
+    /// Starts the run.
     pub(super) fn start(&self) {
         self.zero.set(Some(self.inner.now()));
         self.started.notify_waiters();
         self.inner.interrupt();
     }
 
-    /// Whoever drives the run is to look at it now.
+    /// Returns control to the run's driver.
     pub(super) fn pause(&self) {
         self.inner.interrupt();
     }
@@ -56,7 +54,7 @@ impl RunClock {
         self.zero.get().is_some()
     }
 
-    /// Ends when the run starts, and says when that was in the substrate's time.
+    /// Waits for the run to start and returns the substrate time at which it did.
     pub(super) async fn started(&self) -> Time {
         loop {
             if let Some(zero) = self.zero.get() {
@@ -66,7 +64,7 @@ impl RunClock {
         }
     }
 
-    /// A moment of the run in the substrate's time; `NEVER` before the start.
+    /// Converts run time to substrate time. Returns `NEVER` before the start.
     pub(super) fn outside(&self, at: Time) -> Time {
         match self.zero.get() {
             Some(zero) if at < Time::NEVER => zero + at,
@@ -80,7 +78,7 @@ impl RunClock {
         self.inner.now().since(zero)
     }
 
-    /// Ends at a moment of the run.
+    /// Sleeps until run time `at`.
     pub(super) async fn until(&self, at: Time) {
         let zero = self.started().await;
         if at < Time::NEVER {
@@ -91,7 +89,7 @@ impl RunClock {
     }
 }
 
-/// The same clock for the server.
+/// Adapts the run clock for the server.
 pub(super) struct ServerClock(pub(super) Rc<RunClock>);
 
 impl serve::Clock for ServerClock {

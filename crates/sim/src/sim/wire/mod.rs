@@ -1,10 +1,9 @@
-//! The wire lane: real client code over the client protocol, in simulated time.
+//! The wire lane: real client code speaking the client protocol, in simulated time.
 //!
-//! The modelled server stands behind its front on one host, each publisher with its connection on a
-//! host of its own, and a substrate carries the bytes between them. `clock` starts the run once
-//! everybody is connected, `seat` is the world as a publisher sees it, `share` makes what all of them
-//! share, `rest` says what is on the way, `crew` is what publishers and server do, `run` drives it all
-//! and makes the faults of links.
+//! The modelled server and each publisher run on separate hosts, connected by a substrate. `clock`
+//! starts the run once all clients are connected, `publisher` provides a publisher's context,
+//! `share` builds the shared state, `quiescence` tracks data in flight, `hosts` contains the host
+//! tasks, and `run` drives the simulation and applies link faults.
 
 mod clock;
 mod hosts;
@@ -19,7 +18,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use tidegate_model::event::PublisherId;
 
-/// Host of the server, and its port.
+/// The server's address and port.
 const SERVER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
 const PORT: u16 = 4_222;
 

@@ -1,30 +1,31 @@
-//! Whether anything is still on the way between a publisher and the server, for a wait that ends.
+//! Estimates whether data that could unblock a publisher is still in flight.
 //!
-//! Bytes on a link are the substrate's, and no substrate says what they are. So this follows what
-//! publisher and server tell: a message or a reply that says more is taken to be on its way for as
-//! long as the link needs for it at most. A pure machine.
+//! Substrates do not expose the bytes on a link, so this pure state machine follows publisher and
+//! server events instead. A message, or a reply with new information, counts as in flight for the
+//! link's worst-case transit time.
 
 use crate::sim::substrate::LinkSettings;
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchTable, Event, PublisherId};
 use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 
-/// What a frame has around its payload at most: control line, subjects, headers of our own.
+/// An upper bound on frame overhead: control line, subjects and tidegate's headers.
 const FRAME_BYTES: u64 = 512;
 
-/// From the acceptance of a connection until its client may send: greeting, answer, and its echo.
+/// One-way trips from accepting a connection until the client may send: greeting, response and
+/// confirmation.
 const HANDSHAKE_LATENCIES: u64 = 3;
 
-/// What is on the way between each publisher and the server.
+/// The in-flight estimates for all publishers.
 #[derive(Debug, Default)]
 pub(super) struct Ways {
     publishers: Vec<InFlight>,
-    /// Whose the batches are that have not ended.
+    /// The owner of each open batch.
     open: BatchTable<PublisherId>,
 }
 
 impl Ways {
-    /// Nothing, for so many publishers with such a link each.
+    /// Starts with one idle link per publisher.
     pub(super) fn new(publishers: u32, link: LinkSettings) -> Self {
         Self {
             publishers: vec![InFlight::new(link); publishers as usize],
@@ -32,7 +33,7 @@ impl Ways {
         }
     }
 
-    /// Takes an event of any publisher or of the server.
+    /// Processes a publisher or server event.
     pub(super) fn see(&mut self, at: Time, event: &Event) {
         let Some(batch) = event.batch() else { return };
         if let Event::BatchStarted { publisher, .. } = *event {
@@ -47,41 +48,41 @@ impl Ways {
         }
     }
 
-    /// The server accepted a connection of this publisher.
+    /// Records that the server accepted this publisher's connection.
     pub(super) fn connected(&mut self, at: Time, publisher: PublisherId) {
         if let Some(way) = self.way(publisher) {
             way.connected(at);
         }
     }
 
-    /// The link of this publisher carries bytes again.
+    /// Records that this publisher's link has resumed.
     pub(super) fn released(&mut self, at: Time, publisher: PublisherId) {
         if let Some(way) = self.way(publisher) {
             way.resume(at);
         }
     }
 
-    /// From now on the link of this publisher has this latency.
+    /// Changes the latency of this publisher's link.
     pub(super) fn set_latency(&mut self, publisher: PublisherId, latency: Time) {
         if let Some(way) = self.way(publisher) {
             way.link.latency = latency;
         }
     }
 
-    /// From now on the link of this publisher has this bandwidth.
+    /// Changes the bandwidth of this publisher's link.
     pub(super) fn set_bandwidth(&mut self, at: Time, publisher: PublisherId, bits_per_second: u64) {
         if let Some(way) = self.way(publisher) {
             way.set_bandwidth(at, bits_per_second);
         }
     }
 
-    /// Whether nothing that could end a wait of this publisher is on its link.
+    /// Whether the link carries nothing that could unblock this publisher.
     pub(super) fn is_nothing(&self, now: Time, publisher: PublisherId) -> bool {
         let way = self.publishers.get(publisher.0 as usize);
         way.is_none_or(|way| way.is_nothing(now))
     }
 
-    /// When the last of it is there.
+    /// When the last relevant frame arrives.
     pub(super) fn there_at(&self, publisher: PublisherId) -> Time {
         let way = self.publishers.get(publisher.0 as usize);
         way.map_or(Time::ZERO, |way| way.there_at)
@@ -92,21 +93,20 @@ impl Ways {
     }
 }
 
-/// What is on the way between one publisher and the server.
+/// The in-flight estimate for one publisher.
 #[derive(Clone, Copy, Debug)]
 struct InFlight {
     link: LinkSettings,
     gap: GapMode,
     acknowledged: BatchSequence,
     answered: bool,
-    /// Of messages that no ack covers: what a client may have kept while it had no connection.
+    /// Unacknowledged bytes, which the client may have buffered while disconnected.
     open_bytes: u64,
-    /// Until when the link is busy with what was sent, each way; and until when the last of it that
-    /// matters is there.
+    /// When each direction finishes transmitting, and when the last relevant frame arrives.
     up_busy_until: Time,
     down_busy_until: Time,
     there_at: Time,
-    /// When the last of that leaves, and the longest that anything takes from there on.
+    /// When the last relevant frame departs, and the worst-case latency after that.
     leaves_at: Time,
     longest: Time,
 }
@@ -135,7 +135,7 @@ impl InFlight {
         self.resume(at + Time::from_nanos(handshake));
     }
 
-    /// What has not left takes as much longer, or less long, as the link is slower now.
+    /// Rescales the remaining transmission time to the new bandwidth.
     fn set_bandwidth(&mut self, at: Time, bits_per_second: u64) {
         let before = self.bits_per_second();
         self.link.bits_per_second = bits_per_second;
@@ -156,13 +156,13 @@ impl InFlight {
         }
     }
 
-    /// What has waited leaves now.
+    /// Starts transmitting buffered data.
     fn resume(&mut self, at: Time) {
         self.up_busy_until = self.sent(self.up_busy_until, at, self.open_bytes);
         self.leaves(self.up_busy_until);
     }
 
-    /// Something that matters leaves then.
+    /// Records the departure of a relevant frame.
     fn leaves(&mut self, at: Time) {
         let latency = self.latency_max();
         self.longest = self.longest.max(latency);
@@ -183,7 +183,7 @@ impl InFlight {
             } => {
                 self.open_bytes += u64::from(bytes) + FRAME_BYTES;
                 self.up_busy_until = self.sent(self.up_busy_until, at, u64::from(bytes));
-                // a ping moves nothing by itself: its answer does
+                // A ping cannot unblock the publisher; only its reply can.
                 if operation != Operation::Ping {
                     self.leaves(self.up_busy_until);
                 }
@@ -198,7 +198,7 @@ impl InFlight {
             Event::AckSent { sequence, .. } => {
                 self.reply(at, !self.answered || sequence > self.acknowledged);
             }
-            // in gap mode ok both only inform
+            // In gap mode ok, both are informational.
             Event::GapSent { .. } | Event::ErrorSent { .. } => {
                 self.reply(at, self.gap == GapMode::Fail);
             }
@@ -207,7 +207,7 @@ impl InFlight {
         }
     }
 
-    /// Whether nothing of it is on the way at `now`. What arrives at this very moment is.
+    /// Whether nothing is in flight. A frame that arrives exactly at `now` is still in flight.
     fn is_nothing(&self, now: Time) -> bool {
         now > self.there_at
     }
@@ -219,14 +219,14 @@ impl InFlight {
         }
     }
 
-    /// When a frame that is sent at `at` has left, on a link that is busy until then.
+    /// When a frame sent at `at` finishes transmitting, on a link that is busy until `busy_until`.
     fn sent(&self, busy_until: Time, at: Time, payload_bytes: u64) -> Time {
         let bits = 8 * (payload_bytes + FRAME_BYTES);
         let nanos = u128::from(bits) * 1_000_000_000 / u128::from(self.bits_per_second());
         busy_until.max(at) + Time::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// The link's own, or what its window lets through in a round trip.
+    /// The lower of the link's bandwidth and one window per round trip.
     fn bits_per_second(&self) -> u64 {
         let round_trip = 2 * u128::from(self.latency_max().as_nanos());
         let window_bits = 8 * u128::from(self.link.window_bytes);
@@ -288,7 +288,7 @@ mod tests {
         }
     }
 
-    /// Whether nothing is on the way at these moments.
+    /// Whether the link is quiescent at each of these times.
     fn nothing_at(ways: &Ways, times: [Time; 3]) -> [bool; 3] {
         times.map(|at| ways.is_nothing(at, PUBLISHER))
     }
@@ -306,7 +306,8 @@ mod tests {
         assert_eq!(up.there_at(PUBLISHER), MS(3_851), "it has left");
     }
 
-    /// Latency counts once, whatever it was before, and only what has not left is stretched.
+    /// Latency counts once, even if it has changed. Only the remaining transmission time is
+    /// rescaled.
     #[test]
     fn a_limit_stretches_no_latency() {
         let far = LinkSettings {
@@ -330,7 +331,7 @@ mod tests {
         slowed.set_bandwidth(MS(1), PUBLISHER, 10_000);
         slowed.see(MS(1), &published(Operation::Append));
         slowed.publishers[0].link.latency = MS(5_000);
-        // of 512 ms, 256 are left
+        // 256 of the 512 ms remain.
         slowed.set_bandwidth(MS(257), PUBLISHER, 1_000);
         assert_eq!(slowed.there_at(PUBLISHER), MS(257 + 2_560 + 10));
     }
@@ -401,7 +402,7 @@ mod tests {
         for _ in 0..10 {
             ways.see(Time::ZERO, &published(Operation::Append));
         }
-        // ten frames of 640 bytes at a byte in a millisecond
+        // Ten 640-byte frames at one byte per millisecond.
         assert_eq!(
             nothing_at(&ways, [MS(6_400), MS(6_410), MS(6_411)]),
             [false, false, true]

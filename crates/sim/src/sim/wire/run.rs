@@ -1,4 +1,4 @@
-//! One run in the wire lane, from start to end.
+//! Drives a wire-lane run and applies its link faults.
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -22,11 +22,11 @@ use tidegate_driver::watch::Observers;
 use tidegate_model::event::PublisherId;
 use tidegate_scenario::{Lane, Settings, Substrate as SubstrateName};
 
-/// Runs a file at a seed, on a thread of its own.
+/// Runs a scenario on a dedicated thread.
 ///
 /// # Errors
-/// If the file describes what the model cannot do, or this platform cannot run clients of others in
-/// simulated time.
+/// Fails if the model does not support the scenario, or if this platform cannot run third-party
+/// clients in simulated time.
 pub(in crate::sim) fn run(
     settings: &Settings,
     seed: Seed,
@@ -49,25 +49,25 @@ pub(in crate::sim) fn run(
     })?
 }
 
-/// A run in which somebody is not connected by then, in the substrate's time, does not start. A client tries for
-/// five seconds at a time.
+/// The run fails unless all clients connect by this substrate time. Each attempt lasts up to five
+/// seconds.
 const CONNECT_DEADLINE: Time = Time::from_secs(300);
-/// Between two looks at what is under way when everybody is done.
+/// The interval between checks for in-flight data once all clients are done.
 const POLL_INTERVAL: Time = Time::from_micros(100);
 
-/// A world on its way.
+/// A running simulation.
 struct World<'s, S> {
     settings: &'s Settings,
     substrate: S,
     shared: Rc<Shared>,
     publishers: usize,
-    /// Publishers and probes.
+    /// The number of publishers and probes.
     clients: usize,
     /// The link faults, ordered by start time.
     schedule: FaultSchedule,
 }
 
-/// Why a run came to its end.
+/// Why a run ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ended {
     Done,
@@ -112,14 +112,14 @@ impl<'s, S: Substrate> World<'s, S> {
         }
         let probing = Rc::new(settings.clone());
         for id in 0..settings.probes.len() as u32 {
-            // Their hosts come behind those of publishers.
+            // Probe hosts are numbered after publisher hosts.
             let own = PublisherId(publishers + id);
             let context = PublisherContext::new(Rc::clone(&shared), own);
             let software = Box::pin(hosts::probe(context, Rc::clone(&probing), id, clients));
             substrate.host(host_of(own), software);
         }
         let mut link_faults = Faults::new(&settings.faults, publishers).timed().to_vec();
-        // what happens inside the server is the hub's
+        // The endpoint applies the server faults.
         link_faults.retain(|fault| fault.kind.is_of_links());
         link_faults.sort_by_key(|fault| fault.from);
         Ok(Self {
@@ -187,7 +187,8 @@ impl<'s, S: Substrate> World<'s, S> {
         })
     }
 
-    /// Clients that never get through, such as over a link that carries no greeting in the time that they have.
+    /// The error for clients that never connect, for example because the link is too slow for the
+    /// handshake.
     fn unconnected(&self) -> SimError {
         let (clients, connected) = (self.clients, self.shared.connected.get());
         let message = format!(
@@ -199,7 +200,7 @@ impl<'s, S: Substrate> World<'s, S> {
         SimError::new("network", &message)
     }
 
-    /// Every publisher is done, all that they sent has arrived, and the stream has dealt with it.
+    /// Whether all clients are done and the stream has processed everything they sent.
     fn is_done(&self) -> bool {
         let endpoint = self.shared.hub.borrow();
         self.shared.done.get() == self.clients
@@ -207,7 +208,7 @@ impl<'s, S: Substrate> World<'s, S> {
             && endpoint.is_at_rest()
     }
 
-    /// Ends those who are not done; what they say last is in the log then.
+    /// Stops unfinished clients and lets them log their final events.
     fn finish(&mut self, ended: Ended) {
         if ended == Ended::Done {
             return;
@@ -215,7 +216,7 @@ impl<'s, S: Substrate> World<'s, S> {
         for publisher in (0..self.clients as u32).map(PublisherId) {
             self.substrate.crash(host_of(publisher));
         }
-        // within the step of the substrate's timers at the latest
+        // This takes at most one tick of the substrate's timers.
         let at_once = self.substrate.now() + self.shared.clock.slack();
         while self.shared.done.get() + self.shared.unfinished.get() < self.clients
             && self.substrate.step(at_once) == Progress::Going
@@ -226,9 +227,9 @@ impl<'s, S: Substrate> World<'s, S> {
         self.shared.clock.now() >= self.settings.time_limit.0
     }
 
-    /// Up to where the substrate may go by itself, in its own time. Before the start the clock of the run
-    /// stands still, and so its limit never comes. When everybody is done, what is still under way is
-    /// looked at often.
+    /// The substrate time up to which the next step may run. Before the start, the run clock is
+    /// stopped, so the time limit cannot apply. Once all clients are done, steps are short in order
+    /// to poll for in-flight data.
     fn step_limit(&self) -> Time {
         if !self.shared.clock.has_started() {
             return CONNECT_DEADLINE;
@@ -240,7 +241,7 @@ impl<'s, S: Substrate> World<'s, S> {
         boundary.min(self.substrate.now() + POLL_INTERVAL)
     }
 
-    /// When a fault begins or ends next, or the run does.
+    /// The next fault transition or the time limit, whichever is earlier.
     fn next_boundary(&self) -> Time {
         self.schedule.due().min(self.settings.time_limit.0)
     }

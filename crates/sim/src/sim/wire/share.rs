@@ -1,4 +1,4 @@
-//! What everybody in a world of the wire lane shares, as a file has it.
+//! Builds the shared state of a wire-lane run from its scenario.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -17,13 +17,13 @@ use tidegate_model::event::PublisherId;
 use tidegate_model::server::front::Options;
 use tidegate_scenario::{Lane, Settings, Substrate as SubstrateName};
 
-/// Turmoil's timers go in steps of this.
+/// Turmoil's timer resolution.
 const TICK: Time = Time::from_millis(1);
 
-/// The first moment at which the clock of a run goes.
+/// The first instant after the run clock starts.
 const FIRST_INSTANT: Time = Time::from_nanos(1);
 
-/// The link of each publisher.
+/// The link settings for every publisher.
 pub(super) fn link(settings: &Settings) -> LinkSettings {
     let network = settings.network.clone().unwrap_or_default();
     LinkSettings {
@@ -34,7 +34,7 @@ pub(super) fn link(settings: &Settings) -> LinkSettings {
     }
 }
 
-/// The server of the file behind its front, and what everybody shares.
+/// Creates the server endpoint and the state that all hosts share.
 pub(super) fn share(
     settings: &Settings,
     seed: Seed,
@@ -46,8 +46,8 @@ pub(super) fn share(
         Lane::Wire(SubstrateName::Turmoil) => TICK,
         Lane::Event | Lane::Wire(SubstrateName::Event) => Time::ZERO,
     };
-    // the links are the substrate's; the hub has what happens to single frames and to servers, once
-    // the clock of the run goes: it stands until everybody is connected
+    // The substrate applies link faults. The endpoint applies frame and server faults, which must
+    // wait until all clients have connected and the run clock has started.
     let faults = Faults::new(&settings.faults, publishers).without_links(FIRST_INSTANT);
     let mut link = link(settings);
     link.latency += slack;
@@ -56,10 +56,10 @@ pub(super) fn share(
         host: SERVER.to_string(),
         port: super::PORT,
         socket_bytes: link.window_bytes,
-        // nobody looks at what is read back
+        // Payloads that are read back are never inspected.
         contents_bytes_max: 0,
         blank_contents: true,
-        // publishers are ours: their payloads say what they are
+        // Generated payloads carry their own digest.
         digest: PayloadContent::carried_digest,
         ..Options::default()
     };
@@ -81,7 +81,7 @@ pub(super) fn share(
     let clock = Rc::new(RunClock::new(clock, slack));
     let (connected, at) = (log.clone(), Rc::clone(&clock));
     endpoint.name_publishers(Box::new(move |ip| {
-        // only hosts of publishers connect
+        // Only the run's own clients connect.
         let publisher = publisher_on(ip).unwrap_or(PublisherId(u32::MAX));
         connected.ways().connected(at.now(), publisher);
         publisher

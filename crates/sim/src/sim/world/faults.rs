@@ -1,4 +1,4 @@
-//! The faults of a file that have their time, as the world makes them.
+//! Applies the fault schedule in the event lane.
 
 use super::World;
 use tidegate_core::machine::Time;
@@ -49,12 +49,12 @@ impl World<'_> {
         }
     }
 
-    /// The publishers whose links a fault is about.
+    /// The publishers whose links a fault affects.
     fn hosts_of(&self, fault: Timed) -> impl Iterator<Item = usize> + use<> {
         (0..self.hosts.len()).filter(move |&host| fault.hits(PublisherId(host as u32)))
     }
 
-    /// The leader of the stream steps down.
+    /// Requests a step-down from the stream leader.
     fn step_down(&mut self) {
         let request = ApiRequest::StepDown {
             stream: self.stream.clone(),
@@ -65,7 +65,7 @@ impl World<'_> {
         });
     }
 
-    /// Something befalls a server; if it goes down, its clients look for another one.
+    /// Injects a fault into a server. If the server goes down, its clients reconnect.
     fn inject(&mut self, index: usize, victim: u8, fault: NodeFault) {
         let was_up = self.server.is_up(victim);
         let clients: Vec<usize> = (0..self.clients)
@@ -89,7 +89,7 @@ impl World<'_> {
         }
     }
 
-    /// When the first of the servers that are down starts again.
+    /// The earliest restart time among the servers that are down.
     fn next_restart(&self) -> Time {
         self.fabric
             .schedule

@@ -1,14 +1,14 @@
-//! What is to happen when: events in the order of time, rank, and first in first out.
+//! An event queue ordered by time, then rank, then insertion.
 //!
-//! Each connection end, listener and timer has a rank that the seed gives it, so that ties between
-//! them do not follow from the order in which code was written.
+//! Each connection end, listener and timer has a rank derived from the seed, so ties do not depend
+//! on source code order.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use tidegate_core::machine::Time;
 
-/// Events to come.
+/// Pending events.
 #[derive(Debug)]
 pub(super) struct Agenda<E> {
     entries: BinaryHeap<Reverse<Entry<E>>>,
@@ -29,14 +29,14 @@ impl<E> Agenda<E> {
         }
     }
 
-    /// Adds an event at `at`; `rank` settles ties.
+    /// Adds an event at `at`; `rank` breaks ties.
     pub(super) fn add(&mut self, at: Time, rank: u64, event: E) {
         self.added += 1;
         let key = (at, rank, self.added);
         self.entries.push(Reverse(Entry { key, event }));
     }
 
-    /// When the next event is; [`Time::NEVER`] if there is none.
+    /// The time of the next event, or [`Time::NEVER`].
     pub(super) fn next_at(&self) -> Time {
         let next = self.entries.peek();
         next.map_or(Time::NEVER, |Reverse(entry)| entry.key.0)

@@ -1,6 +1,6 @@
-//! A connection: two ends and the pipe from each to the other.
+//! A connection: two ends and a pipe in each direction.
 //!
-//! A state without a clock; `network` says when what happens.
+//! This is only state; `network` does the scheduling.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -28,23 +28,23 @@ pub(super) struct Connection {
 pub(super) struct End {
     pub(super) address: SocketAddr,
     pub(super) host: IpAddr,
-    /// Settles ties in the agenda.
+    /// Breaks ties in the agenda.
     pub(super) rank: u64,
-    /// Somebody may still read and write here.
+    /// The application still holds this end.
     pub(super) open: bool,
-    /// It has said that no bytes follow.
+    /// The write side has been shut down.
     pub(super) shut: bool,
     pub(super) reset_on_close: bool,
-    /// How the connection failed, as seen from here.
+    /// The connection failure observed at this end.
     pub(super) failure: Option<ErrorKind>,
     pub(super) reader: Option<Waker>,
     pub(super) writer: Option<Waker>,
-    /// What stands in the agenda for this end; [`Time::NEVER`] if nothing does. Entries for other
-    /// moments are out of date.
+    /// The times scheduled for this end, or [`Time::NEVER`]. Agenda entries for other times are
+    /// stale.
     pub(super) read_due: Time,
     pub(super) write_due: Time,
     pub(super) give_up_due: Time,
-    /// A reset is on its way to this end, or waits for the end of a hold.
+    /// A reset is in flight to this end, or is blocked by a hold.
     pub(super) reset_due: bool,
     pub(super) reset_held: bool,
 }
@@ -69,14 +69,14 @@ impl End {
         }
     }
 
-    /// The error that reads and writes meet.
+    /// The error that reads and writes return.
     pub(super) fn error(&self) -> Option<io::Error> {
         self.failure.map(io::Error::from)
     }
 }
 
 impl Connection {
-    /// Whether it leads between these hosts, and from which end to which.
+    /// The ends on host `from` whose peer is on host `to`.
     pub(super) fn end_on(&self, from: IpAddr, to: IpAddr) -> impl Iterator<Item = usize> + use<> {
         let hosts = [self.ends[CLIENT].host, self.ends[SERVER].host];
         [CLIENT, SERVER]
@@ -84,14 +84,14 @@ impl Connection {
             .filter(move |end| hosts[*end] == from && hosts[1 - *end] == to)
     }
 
-    /// Whether a read at `end` would not wait.
+    /// Whether a read at `end` would complete without blocking.
     pub(super) fn is_readable(&mut self, end: usize, now: Time) -> bool {
         let pipe = &mut self.pipes[1 - end];
         pipe.settle(now);
         pipe.arrived_bytes() > 0 || pipe.ended() || self.ends[end].failure.is_some()
     }
 
-    /// Whether a write at `end` would not wait.
+    /// Whether a write at `end` would complete without blocking.
     pub(super) fn is_writable(&mut self, end: usize, now: Time) -> bool {
         let at = &self.ends[end];
         at.failure.is_some() || at.shut || self.pipes[end].room_bytes(now) > 0

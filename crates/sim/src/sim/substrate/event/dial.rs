@@ -1,7 +1,4 @@
-//! How connections of the event substrate are made: listeners, and attempts that arrive, wait, get
-//! lost and are made again.
-//!
-//! More methods of the network's state.
+//! Connection setup in the event substrate: listeners, attempts and retries.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
@@ -13,34 +10,33 @@ use super::network::{Event, State, store_waker};
 use super::pipe::{Mark, Pipe};
 use tidegate_core::machine::Time;
 
-/// A connection attempt that is lost is made again after a second, then twice as long, so many
-/// times, as Linux does.
+/// As on Linux, a lost attempt is retried after one second, with the delay doubling for each retry.
 const FIRST_REDIAL: Time = Time::from_secs(1);
 const REDIALS: u32 = 6;
-/// Ports that a host gives to sockets that do not ask for one.
+/// The ephemeral port range.
 const FREE_PORTS: std::ops::RangeInclusive<u16> = 32_768..=60_999;
 
-/// An attempt to connect.
+/// A connection attempt.
 #[derive(Debug)]
 pub(super) struct Attempt {
     pub(super) from: SocketAddr,
     pub(super) to: SocketAddr,
     pub(super) sent: Time,
     redials: u32,
-    /// It waits for the end of a hold.
+    /// Blocked by a hold.
     pub(super) held: bool,
     waker: Option<Waker>,
     outcome: Option<Result<usize, ErrorKind>>,
 }
 
-/// A listener and the connections that it has not accepted.
+/// A listener and its accept queue.
 #[derive(Debug)]
 pub(super) struct Listening {
     pub(super) address: SocketAddr,
     backlog: usize,
-    /// Attempts that were answered and are not connections yet.
+    /// Attempts that were answered but are not yet established.
     answered: BTreeSet<u64>,
-    /// Made, as far as the client knows.
+    /// Established on the client side only.
     pub(super) pending: BTreeSet<usize>,
     pub(super) ready: VecDeque<usize>,
     waker: Option<Waker>,
@@ -49,7 +45,7 @@ pub(super) struct Listening {
 impl State {
     // -- listeners --
 
-    /// A listener on `address`, whose port may be 0.
+    /// Listens on `address`. Port 0 selects an ephemeral port.
     pub(super) fn listen(&mut self, address: SocketAddr, backlog: u32) -> io::Result<u64> {
         let mut address = address;
         if address.port() == 0 {
@@ -71,7 +67,7 @@ impl State {
         Ok(number)
     }
 
-    /// The next connection that is made.
+    /// Accepts the next established connection.
     pub(super) fn poll_accept(&mut self, listener: u64, waker: &Waker) -> Poll<io::Result<usize>> {
         let Some(listening) = self.listeners.get_mut(&listener) else {
             return Poll::Ready(Err(ErrorKind::NotConnected.into()));
@@ -85,7 +81,7 @@ impl State {
         }
     }
 
-    /// Closes a listener; connections that nobody accepted are reset.
+    /// Closes a listener and resets its unaccepted connections.
     pub(super) fn stop_listening(&mut self, listener: u64) {
         let Some(listening) = self.listeners.remove(&listener) else {
             return;
@@ -101,7 +97,7 @@ impl State {
         found.map(|(number, _)| *number)
     }
 
-    /// A port of `host` that no listener has, each in turn.
+    /// The next ephemeral port on `host` that has no listener.
     fn free_port(&mut self, host: IpAddr) -> io::Result<u16> {
         for _ in FREE_PORTS {
             let last = self.last_port.entry(host).or_insert(*FREE_PORTS.end());
@@ -119,7 +115,7 @@ impl State {
 
     // -- connecting --
 
-    /// Begins an attempt to connect.
+    /// Starts a connection attempt.
     pub(super) fn dial(
         &mut self,
         from: SocketAddr,
@@ -145,7 +141,7 @@ impl State {
         Ok(number)
     }
 
-    /// What has come of an attempt.
+    /// Polls the outcome of an attempt.
     pub(super) fn poll_dial(&mut self, attempt: u64, waker: &Waker) -> Poll<io::Result<usize>> {
         let Some(entry) = self.attempts.get_mut(&attempt) else {
             return Poll::Ready(Err(ErrorKind::ConnectionAborted.into()));
@@ -158,7 +154,7 @@ impl State {
         Poll::Ready(outcome.map_err(io::Error::from))
     }
 
-    /// Ends an attempt of which nobody wants to know any more.
+    /// Cancels an attempt.
     pub(super) fn hang_up(&mut self, attempt: u64) {
         let entry = self.attempts.remove(&attempt);
         if let Some(Ok(connection)) = entry.and_then(|entry| entry.outcome) {
@@ -166,7 +162,7 @@ impl State {
         }
     }
 
-    /// Sends an attempt, if its path is free.
+    /// Sends an attempt, unless its path is cut or held.
     pub(super) fn dial_again(&mut self, attempt: u64) {
         let now = self.now;
         let Some(entry) = self.attempts.get_mut(&attempt) else {
@@ -183,7 +179,7 @@ impl State {
         }
     }
 
-    /// An attempt arrives: is somebody there, and is there room?
+    /// Handles an arriving attempt: checks for a listener with space in its backlog.
     pub(super) fn called(&mut self, attempt: u64) {
         let Some(entry) = self.attempts.get(&attempt) else {
             return;
@@ -206,7 +202,7 @@ impl State {
         self.plan_for(attempt, at, Event::Answered(attempt, accepted));
     }
 
-    /// The answer arrives: the connection is made, or refused.
+    /// Handles the response, which establishes or refuses the connection.
     pub(super) fn answered(&mut self, attempt: u64, accepted: bool) {
         let mut listener = None;
         for (number, listening) in &mut self.listeners {
@@ -221,7 +217,7 @@ impl State {
         if !self.passes(attempt, to.ip(), from.ip()) {
             return;
         }
-        // A listener that was closed meanwhile refuses too.
+        // The connection is also refused if the listener has closed in the meantime.
         let outcome = match (accepted, listener) {
             (true, Some(listener)) => Ok(self.connect(listener, from, to)),
             _ => Err(ErrorKind::ConnectionRefused),
@@ -271,7 +267,7 @@ impl State {
         index
     }
 
-    /// Puts into the agenda when the listener learns that the connection is made.
+    /// Schedules the completion of the handshake at the listener.
     pub(super) fn schedule_open(&mut self, index: usize) {
         let Some(connection) = self.connection(index) else {
             return;
@@ -302,7 +298,7 @@ impl State {
         }
     }
 
-    /// Whether an attempt gets along this path now; if not, it is lost, or waits.
+    /// Whether an attempt can use this path now. If not, it is dropped or held.
     fn passes(&mut self, attempt: u64, from: IpAddr, to: IpAddr) -> bool {
         if self.cuts.contains(&(from, to)) {
             self.lost(attempt);
@@ -315,7 +311,7 @@ impl State {
         !held
     }
 
-    /// An attempt got lost: it is made again later, until there were too many.
+    /// Schedules a lost attempt's retry, or its timeout after the last retry.
     fn lost(&mut self, attempt: u64) {
         let Some(entry) = self.attempts.get_mut(&attempt) else {
             return;

@@ -1,8 +1,8 @@
-//! What software holds of the event substrate's network: ends of connections, listeners, attempts,
-//! sleeps.
+//! Application handles into the event substrate: connection ends, listeners, connection attempts
+//! and sleeps.
 //!
-//! Each is a number, so that it can go where client code needs it to go, other threads included;
-//! it works on the thread of its network only.
+//! Handles contain only IDs, so client code can send them between threads. They work only on their
+//! network's thread.
 
 use std::future::Future;
 use std::io::{self, ErrorKind, IoSlice};
@@ -17,7 +17,7 @@ use tokio::io::ReadBuf;
 use super::with_network;
 use tidegate_core::machine::Time;
 
-/// One end of a connection; the network knows the rest.
+/// A handle to one end of a connection.
 #[derive(Debug)]
 pub(super) struct Endpoint {
     network: u64,
@@ -35,7 +35,7 @@ pub(super) struct Listening {
     local: SocketAddr,
 }
 
-/// An attempt to connect.
+/// A connection attempt.
 #[derive(Debug)]
 pub(super) struct Dialling {
     pub(super) network: u64,
@@ -44,7 +44,7 @@ pub(super) struct Dialling {
     pub(super) attempt: Option<u64>,
 }
 
-/// A sleep until an exact moment.
+/// A sleep with an exact deadline.
 #[derive(Debug)]
 pub(super) struct Sleep {
     pub(super) network: u64,
@@ -57,7 +57,7 @@ fn gone() -> io::Error {
 }
 
 impl Endpoint {
-    /// The end of a connection that is there.
+    /// Creates a handle for an existing connection.
     fn of(network: u64, connection: usize, end: usize) -> io::Result<Self> {
         let addresses = with_network(network, |state| {
             let found = state.connection(connection)?;
@@ -228,7 +228,7 @@ impl Future for Sleep {
             }
             Some(timer) => state.poll_timer(timer, waker),
         });
-        // Without its network there is no time either.
+        // Time stops once the network has been dropped.
         poll.unwrap_or(Poll::Pending)
     }
 }

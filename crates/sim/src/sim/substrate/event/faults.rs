@@ -1,7 +1,5 @@
-//! How connections of the event substrate end and are disturbed: closes, resets, cuts, holds,
-//! limits, crashes.
-//!
-//! More methods of the network's state.
+//! Connection teardown and faults in the event substrate: closes, resets, cuts, holds, limits and
+//! crashes.
 
 use std::io::ErrorKind;
 use std::net::IpAddr;
@@ -14,8 +12,8 @@ use tidegate_core::net::limit::Limit;
 impl State {
     // -- closing --
 
-    /// Closes one end. With bytes left unread it sends a reset, as TCP does, else the end of the
-    /// stream.
+    /// Closes one end. Like TCP, sends a reset if there are unread bytes and end-of-stream
+    /// otherwise.
     pub(super) fn close(&mut self, index: usize, end: usize) {
         let now = self.now;
         let Some(connection) = self.connection(index) else {
@@ -32,7 +30,7 @@ impl State {
             if at.reset_on_close || unread {
                 self.send_reset(index, end);
             } else {
-                // The connection is there, so this cannot fail.
+                // The connection exists, so this cannot fail.
                 let _ = self.shut(index, end);
             }
         }
@@ -47,8 +45,8 @@ impl State {
         }
     }
 
-    /// Nobody reads or writes at `end` any more. What is still under way to it is answered with a
-    /// reset; a connection without ends is forgotten.
+    /// Releases `end`. Data still in flight to it triggers a reset. The connection is removed once
+    /// both ends are released.
     fn release_end(&mut self, index: usize, end: usize) {
         let Some(connection) = self.connection(index) else {
             return;
@@ -61,7 +59,7 @@ impl State {
         } else {
             self.connections[index] = None;
         }
-        // Dropped here, outside of what they may hold on to.
+        // Drop the wakers only after the borrow of the connection has ended.
         drop(wakers);
     }
 
@@ -74,7 +72,7 @@ impl State {
         }
     }
 
-    /// Bytes from `end` arrive where nobody is: a reset comes back.
+    /// Schedules a reset in response to bytes that `end` sent to a closed peer.
     pub(super) fn answer_with_reset(&mut self, index: usize, end: usize) {
         let Some(connection) = self.connection(index) else {
             return;
@@ -100,7 +98,7 @@ impl State {
         }
     }
 
-    /// A reset arrives at `end`, unless its path is cut or on hold.
+    /// Delivers a reset to `end`, unless the path is cut or held.
     pub(super) fn reset_arrived(&mut self, index: usize, end: usize) {
         let Some(connection) = self.connection(index) else {
             return;
@@ -117,7 +115,7 @@ impl State {
         }
     }
 
-    /// The connection has failed, as seen from `end`.
+    /// Marks the connection as failed at `end`.
     fn fail(&mut self, index: usize, end: usize, failure: ErrorKind) {
         let Some(connection) = self.connection(index) else {
             return;
@@ -128,7 +126,7 @@ impl State {
         self.woken.extend(wakers.into_iter().flatten());
     }
 
-    /// Puts into the agenda when `end` gives up to send again what a cut has lost.
+    /// Schedules the time at which `end` stops retransmitting data lost in a cut.
     pub(super) fn schedule_give_up(&mut self, index: usize, end: usize) {
         let Some(connection) = open_connection(&mut self.connections, index) else {
             return;
@@ -225,7 +223,7 @@ impl State {
         }
     }
 
-    /// What is sent on a path from now on has this latency; what is under way keeps its time.
+    /// Changes a path's latency. Data in flight keeps its arrival time.
     pub(super) fn set_latency(&mut self, from: IpAddr, to: IpAddr, latency: Time) {
         let mut settings = self.links.from_to(from, to);
         let before = std::mem::replace(&mut settings.latency, latency);
@@ -238,7 +236,7 @@ impl State {
         });
     }
 
-    /// A limit of a path: of what is under way, of what follows, and of connections to come.
+    /// Limits a path's bandwidth, for data in flight, later data and future connections.
     pub(super) fn limit(&mut self, from: IpAddr, to: IpAddr, limit: Limit) {
         let now = self.now;
         let limits = self.limits.entry((from, to)).or_default();
@@ -266,7 +264,7 @@ impl State {
         });
     }
 
-    /// The software of a host is gone: its system resets its connections.
+    /// Crashes a host's software. Its operating system resets the connections.
     pub(super) fn crash(&mut self, host: IpAddr) {
         let on_host = |address: std::net::SocketAddr| address.ip() == host;
         self.attempts.retain(|_, attempt| !on_host(attempt.from));
@@ -288,7 +286,7 @@ impl State {
         }
     }
 
-    /// Does something to the pipe of every connection that leads from one host to another.
+    /// Runs `fault` on every pipe from one host to another.
     fn each_pipe(
         &mut self,
         from: IpAddr,
@@ -305,7 +303,7 @@ impl State {
         }
     }
 
-    /// A path is free again: what waits for it is put into the agenda.
+    /// Schedules the work that was waiting for a path to recover.
     fn resume(&mut self, index: usize, end: usize) {
         self.schedule_open(index);
         self.schedule_read(index, 1 - end);

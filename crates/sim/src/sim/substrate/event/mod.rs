@@ -1,14 +1,14 @@
-//! The event substrate: a byte network on one paused tokio runtime, exact to the nanosecond.
+//! The event substrate: a byte network on one paused tokio runtime, with nanosecond resolution.
 //!
-//! All hosts share a current-thread runtime whose clock stands still. When no task can run, the
-//! runtime asks before it parks: then the next event of the network is due. If it lies within the
-//! current millisecond, the clock moves to its exact moment, and who waits for it is woken. If it
-//! lies further on, a timer of the runtime is set to the last whole millisecond before it, and the
-//! runtime itself jumps to that or to an earlier timer of the software. So time is exact for the
-//! network, tokio's timers fire at their whole milliseconds, and time without events costs nothing.
+//! All hosts share a current-thread runtime with a paused clock. When no task is runnable, the park
+//! hook looks at the next network event. If it falls within the current millisecond, the clock
+//! advances to its exact time and its waiters are woken. Otherwise a runtime timer is set to the
+//! last whole millisecond before it, and the runtime auto-advances to that timer or to an earlier
+//! application timer. Network time is therefore exact, tokio timers fire on whole milliseconds, and
+//! idle time is free.
 //!
-//! This leans on how the pinned tokio parks; `tests/wire/substrate_runtime.rs` says what to look at when
-//! the pin moves.
+//! This depends on how the pinned tokio version parks. See `tests/wire/substrate_runtime.rs` before
+//! upgrading it.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};
@@ -39,42 +39,41 @@ mod faults;
 mod network;
 mod pipe;
 
-/// Events of the network that one step does at most.
+/// The maximum number of network events per step.
 const EVENTS_PER_STEP: u32 = 256;
-/// As far as the runtime is let jump when nobody says how far: nothing comes later.
+/// The horizon of a step without a limit. No event occurs later.
 const FAR: Time = Time::from_secs(10 * 365 * 24 * 60 * 60);
 const MILLISECOND: u64 = 1_000_000;
 
 thread_local! {
-    /// The network of this thread's substrate. Its handles are numbers, and the runtime's hooks
-    /// must be able to leave the thread, so neither can hold it.
+    /// This thread's network. Handles and runtime hooks must be `Send`, so neither can own it.
     static NETWORK: RefCell<Option<Rc<Network>>> = const { RefCell::new(None) };
     static LAST_NETWORK: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Our own simulated network, exact to the nanosecond.
+/// The built-in simulated network, with nanosecond resolution.
 pub struct EventSubstrate {
-    /// Taken when it is dropped: tasks close their connections while the network is still there.
+    /// Dropped first, so that tasks close their connections while the network still exists.
     runtime: Option<LocalRuntime>,
     network: Rc<Network>,
     installed: Option<Installed>,
 }
 
-/// The network as the facade, the runtime's hooks and the handles see it.
+/// The network, shared by the facade, the runtime hooks and the handles.
 struct Network {
     number: u64,
     state: RefCell<State>,
     /// The runtime's time at the start of the run.
     started: Cell<Option<Instant>>,
-    /// When software last did something before the runtime was let jump, and its polls by then.
-    /// The runtime comes to a distant timer in several jumps.
+    /// The time and poll count of the last application activity before an auto-advance. The runtime
+    /// reaches a distant timer in several jumps.
     last_done: Cell<(Time, u64)>,
-    /// A timer of the runtime that keeps it from jumping over an event.
+    /// A runtime timer that stops auto-advance from skipping a network event.
     fence: RefCell<Option<Pin<Box<tokio::time::Sleep>>>>,
     step: RefCell<Step>,
 }
 
-/// The step that is being done.
+/// The current step.
 #[derive(Debug)]
 struct Step {
     until: Time,
@@ -85,11 +84,11 @@ struct Step {
 }
 
 impl EventSubstrate {
-    /// A world without hosts. Everything that is drawn in it follows from `seed`.
+    /// Creates a network without hosts. All its randomness derives from `seed`.
     ///
     /// # Errors
-    /// On a thread that does not follow from a seed ([`super::isolated`]), which includes every
-    /// thread of a platform without support.
+    /// Fails outside a thread created by [`super::isolated`], and therefore always on unsupported
+    /// platforms.
     pub fn new(links: Links, seed: Seed) -> Result<Self, SimError> {
         require_armed()?;
         let number = LAST_NETWORK.get() + 1;
@@ -217,7 +216,7 @@ impl Drop for EventSubstrate {
         drop(self.network.fence.take());
         drop(self.runtime.take());
         drop(self.installed.take());
-        // A newer substrate of this thread stays.
+        // Keep a newer substrate on this thread installed.
         let is_own = |network: &mut Option<Rc<Network>>| {
             let number = network.as_ref().map(|network| network.number);
             (number == Some(self.network.number)).then(|| network.take())
@@ -228,7 +227,7 @@ impl Drop for EventSubstrate {
 }
 
 impl Network {
-    /// Polled as the main future of the runtime: is the step done?
+    /// The runtime's main future. Ready when the step is complete.
     fn poll_step(&self, context: &mut Context<'_>) -> Poll<Progress> {
         let mut step = self.step.borrow_mut();
         match step.outcome.take() {
@@ -240,8 +239,8 @@ impl Network {
         }
     }
 
-    /// Called when no task can run: goes on to the next event that lets one run, or lets the runtime
-    /// jump.
+    /// Called when no task is runnable. Advances to the next event that wakes one, or lets the
+    /// runtime auto-advance.
     fn park(&self) {
         loop {
             let (now, next) = {
@@ -257,7 +256,7 @@ impl Network {
                     return;
                 }
             } else if now.as_nanos() % MILLISECOND != 0 {
-                // Timers fire at whole milliseconds, and the runtime jumps by whole ones.
+                // Timers and auto-advance both work in whole milliseconds.
                 return self.advance(now, boundary);
             } else {
                 let whole = Time::from_nanos(target.as_nanos() / MILLISECOND * MILLISECOND);
@@ -269,7 +268,7 @@ impl Network {
         }
     }
 
-    /// Called when the runtime has perhaps moved its clock itself.
+    /// Called when the runtime may have advanced its clock.
     fn unpark(&self) {
         let Some(started) = self.started.get() else {
             return;
@@ -279,7 +278,7 @@ impl Network {
         self.set_now(now);
     }
 
-    /// Does what is due at `now`, or ends the step. Whether something can run then.
+    /// Processes the events due at `now`, or ends the step. Returns whether a task is now runnable.
     fn arrive(&self, now: Time, next: Time) -> bool {
         if next > now {
             let until = self.step.borrow().until;
@@ -309,7 +308,7 @@ impl Network {
         events_left == 0 || woken == Some(true)
     }
 
-    /// Nothing would ever happen: the run stands where software last did something.
+    /// Rewinds an idle simulation to the last application activity.
     fn rewind(&self, now: Time) {
         let (since, _) = self.last_done.get();
         let skipped = Duration::from_nanos(now.since(since).as_nanos());
@@ -328,12 +327,12 @@ impl Network {
         }
     }
 
-    /// Moves the runtime's clock to an exact moment, and keeps the runtime from jumping.
+    /// Advances the runtime's clock to an exact time and suppresses auto-advance.
     fn advance(&self, from: Time, to: Time) {
         let to = to.max(from);
         let step = Duration::from_nanos(to.since(from).as_nanos());
-        // The first poll moves the clock and asks to be polled again, so that the runtime comes
-        // round once more instead of parking: whoever is woken now may be gone.
+        // The first poll moves the clock and yields, so the runtime loops again instead of parking,
+        // even if the woken task no longer exists.
         let advance = pin!(tokio::time::advance(step));
         let _ = advance.poll(&mut Context::from_waker(Waker::noop()));
         self.set_now(to);
@@ -353,7 +352,7 @@ impl Network {
         }
     }
 
-    /// The address that an unspecified one stands for: that of the host whose code is running.
+    /// Replaces an unspecified IP address with that of the current host.
     fn of_host(address: SocketAddr) -> io::Result<SocketAddr> {
         if !address.ip().is_unspecified() {
             return Ok(address);
@@ -421,8 +420,8 @@ fn with_current(action: impl FnOnce(&Network)) {
     }
 }
 
-/// Runs `action` on the state of the network of this number, and then wakes whom it woke; none if
-/// that network is gone, or another thread's.
+/// Runs `action` on a network's state, then calls the collected wakers. Returns `None` if that
+/// network was dropped or belongs to another thread.
 fn with_network<T>(number: u64, action: impl FnOnce(&mut State) -> T) -> Option<T> {
     let run = |network: &RefCell<Option<Rc<Network>>>| {
         let network = network.borrow();
@@ -439,7 +438,7 @@ fn with_network<T>(number: u64, action: impl FnOnce(&mut State) -> T) -> Option<
         for waker in woken.drain(..) {
             waker.wake();
         }
-        // Kept for its room, unless somebody was woken meanwhile.
+        // Reuse the allocation, unless more wakers were collected in the meantime.
         let mut state = network.state.borrow_mut();
         if state.woken.is_empty() {
             state.woken = woken;

@@ -1,7 +1,7 @@
-//! The network of the event substrate: connections, listeners, attempts to connect, timers.
+//! The state of the event substrate: connections, listeners, connection attempts and timers.
 //!
-//! Knows the time only from its driver, and wakes nobody itself: wakers that are to be called are
-//! collected, since whoever is woken may come back with a call.
+//! The driver supplies the time. Wakers are collected instead of called, because waking may
+//! re-enter the network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, IoSlice};
@@ -20,29 +20,29 @@ use tidegate_core::machine::Time;
 use tidegate_core::net::limit::Limit;
 use tidegate_core::seed::{Generator, Seed};
 
-/// What stands in the agenda.
+/// A scheduled network event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Event {
-    /// An attempt is sent to the far host.
+    /// A connection attempt is sent.
     Dial(u64),
-    /// It arrives there.
+    /// The attempt reaches the remote host.
     Called(u64),
-    /// The answer arrives: whether somebody listens.
+    /// The response arrives, stating whether there is a listener.
     Answered(u64, bool),
-    /// A listener learns that the connection is made.
+    /// The handshake completes at the listener.
     Open(usize),
-    /// Something to read, or room to write, at an end of a connection.
+    /// A connection end becomes readable or writable.
     Read(usize, usize),
     Write(usize, usize),
     /// A reset arrives at an end.
     Reset(usize, usize),
-    /// An end gives up sending again.
+    /// An end stops retransmitting.
     GiveUp(usize, usize),
     /// A timer fires.
     Timer(u64),
 }
 
-/// Everything in the network.
+/// The complete network state.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) now: Time,
@@ -59,7 +59,7 @@ pub(super) struct State {
     pub(super) holds: BTreeSet<(IpAddr, IpAddr)>,
     pub(super) limits: BTreeMap<(IpAddr, IpAddr), Vec<Limit>>,
     choices: Generator,
-    /// Counts listeners, attempts and timers.
+    /// The last ID assigned to a listener, attempt or timer.
     last_number: u64,
     pub(super) woken: Vec<Waker>,
 }
@@ -86,12 +86,12 @@ impl State {
         }
     }
 
-    /// A draw from `0..options`.
+    /// Samples uniformly from `0..options`.
     pub(super) fn choose(&mut self, options: u32) -> u32 {
         self.choices.random_range(0..options.max(1))
     }
 
-    /// Does the next event that is due; `false` if none is.
+    /// Processes the next due event. Returns `false` if there is none.
     pub(super) fn do_next(&mut self) -> bool {
         let Some(event) = self.agenda.pop_by(self.now) else {
             return false;
@@ -125,7 +125,7 @@ impl State {
 
     // -- timers --
 
-    /// A timer for `at`.
+    /// Adds a timer that fires at `at`.
     pub(super) fn add_timer(&mut self, at: Time, waker: &Waker) -> u64 {
         let timer = self.number();
         self.timers.insert(timer, Some(waker.clone()));
@@ -134,7 +134,7 @@ impl State {
         timer
     }
 
-    /// Whether it has fired; else the waker is kept.
+    /// Ready if the timer has fired; otherwise stores the waker.
     pub(super) fn poll_timer(&mut self, timer: u64, waker: &Waker) -> Poll<()> {
         match self.timers.get_mut(&timer) {
             Some(kept) => {
@@ -277,7 +277,7 @@ impl State {
         Poll::Pending
     }
 
-    /// Ends the direction from `end`.
+    /// Shuts down the write side of `end`.
     pub(super) fn shut(&mut self, index: usize, end: usize) -> io::Result<()> {
         let now = self.now;
         let Some(connection) = self.connection(index) else {
@@ -293,8 +293,7 @@ impl State {
         Ok(())
     }
 
-    /// Something left `end`: who waits for it is told in time, and a far end that is closed answers
-    /// with a reset.
+    /// After a send from `end`, schedules the peer's read, or a reset if the peer has closed.
     fn sent(&mut self, index: usize, end: usize) {
         let Some(connection) = self.connection(index) else {
             return;
@@ -307,9 +306,9 @@ impl State {
         self.schedule_give_up(index, end);
     }
 
-    // -- what the agenda holds for an end --
+    // -- scheduling --
 
-    /// Puts into the agenda when a reader that waits at `end` has something to read.
+    /// Schedules a wake-up for a blocked reader at `end`.
     pub(super) fn schedule_read(&mut self, index: usize, end: usize) {
         let Some(connection) = open_connection(&mut self.connections, index) else {
             return;
@@ -344,7 +343,7 @@ impl State {
         }
     }
 
-    /// Puts into the agenda when a writer that waits at `end` has room.
+    /// Schedules a wake-up for a blocked writer at `end`.
     pub(super) fn schedule_write(&mut self, index: usize, end: usize) {
         let Some(connection) = open_connection(&mut self.connections, index) else {
             return;
@@ -380,7 +379,7 @@ impl State {
     }
 }
 
-/// A connection that is not over, where the agenda is wanted beside it.
+/// Looks up an open connection without borrowing the agenda.
 pub(super) fn open_connection(
     connections: &mut [Option<Box<Connection>>],
     index: usize,
@@ -388,7 +387,7 @@ pub(super) fn open_connection(
     connections.get_mut(index)?.as_deref_mut()
 }
 
-/// Keeps a waker, but none that does nothing: that is of somebody who does not wait.
+/// Stores a waker. Ignores the no-op waker, whose caller is not waiting.
 pub(super) fn store_waker(kept: &mut Option<Waker>, waker: &Waker) {
     if waker.will_wake(Waker::noop()) {
         return;

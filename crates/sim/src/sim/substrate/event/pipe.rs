@@ -1,6 +1,6 @@
-//! One direction of a connection: bytes that were written, when they arrive, when there is room.
+//! One direction of a connection: buffered bytes, arrival times and flow control.
 //!
-//! A pure machine: time is an argument. It copies bytes in once and out once.
+//! A pure state machine. Bytes are copied once on write and once on read.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -14,14 +14,14 @@ use tidegate_core::net::limit::Limit;
 use tidegate_core::net::link::{Link, Passage};
 use tidegate_core::seed::Generator;
 
-/// What a connection sends as one piece: no more than this, and no more than takes
-/// [`SEGMENT_TIME`] of wire, but at least a packet.
+/// A segment holds what the link transmits in [`SEGMENT_TIME`], but at least one packet and at most
+/// this size.
 const LARGEST_SEGMENT_BYTES: u64 = 64 << 10;
 const PACKET_BYTES: u64 = 1_448;
 const SEGMENT_TIME: Time = Time::from_micros(100);
 
-/// How TCP sends again what was lost, by Linux: first after a round trip and this, then doubling
-/// up to a maximum, so many times.
+/// TCP retransmission as on Linux: the first timeout is one round trip plus this margin, and it
+/// doubles up to a maximum for a limited number of retries.
 const RESEND_MARGIN: Time = Time::from_millis(200);
 const LONGEST_RESEND_WAIT: Time = Time::from_secs(120);
 const RESENDS: u32 = 15;
@@ -35,23 +35,23 @@ pub(super) struct Pipe {
     resend_wait: Time,
     /// Written and not yet read.
     bytes: VecDeque<u8>,
-    /// What has not arrived, in order.
+    /// Segments that have not arrived, in order.
     in_flight: VecDeque<Segment>,
     /// How many of `bytes` have arrived.
     arrived_bytes: u64,
     opened: bool,
     ended: bool,
     window_bytes: u64,
-    /// Written bytes of which the writer does not know that they were read.
+    /// Written bytes that have not been credited back to the window.
     charged_bytes: u64,
-    /// When the writer hears that so many were read.
+    /// Window updates: arrival time at the writer, and bytes.
     credits: VecDeque<(Time, u64)>,
-    /// The path of the bytes is cut, or on hold.
+    /// Whether the data path is cut or held.
     cut: bool,
     held: bool,
-    /// The path of the credits, the other way, is cut or on hold.
+    /// Whether the reverse path, which carries window updates, is cut or held.
     credits_stopped: bool,
-    /// Since when something that was lost is owed.
+    /// The time of the first loss that still needs retransmission.
     lost_at: Option<Time>,
 }
 
@@ -62,23 +62,23 @@ struct Segment {
     mark: Mark,
 }
 
-/// What a segment says besides its bytes.
+/// A segment's control flag.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Mark {
-    /// Nothing.
+    /// No flag.
     Data,
-    /// The far end may take the connection as made.
+    /// Completes the handshake.
     Open,
-    /// No bytes follow.
+    /// End of stream.
     End,
 }
 
 impl Pipe {
-    /// `back_latency` is that of the way on which acknowledgements come.
+    /// `back_latency` is the latency of the acknowledgement path.
     pub(super) fn new(settings: LinkSettings, back_latency: Time, generator: Generator) -> Self {
         let jittered = settings.jitter > Time::ZERO;
         Self {
-            // The window is kept here, by what the reader takes, so the link has none.
+            // The pipe enforces the window based on reads, so the link needs none.
             link: Link::new(settings.latency, settings.bits_per_second, u64::MAX),
             jitter: jittered.then_some((settings.jitter, generator)),
             segment_bytes: segment_bytes(settings.bits_per_second),
@@ -98,14 +98,14 @@ impl Pipe {
         }
     }
 
-    /// What is written from now on has another latency than before.
+    /// Changes the latency of subsequent writes.
     pub(super) fn change_latency(&mut self, before: Time, latency: Time) {
         self.link.quicken(before);
         self.link.slow(latency);
         self.resend_wait = self.resend_wait - before + latency;
     }
 
-    /// Lets arrive what has its time. Every question about arrivals comes after this.
+    /// Delivers the segments that are due. Call this before querying arrivals.
     pub(super) fn settle(&mut self, now: Time) {
         if self.cut || self.held {
             return;
@@ -126,30 +126,30 @@ impl Pipe {
         self.arrived_bytes
     }
 
-    /// Whether the far end may take the connection as made.
+    /// Whether the handshake has completed at the receiver.
     pub(super) fn opened(&self) -> bool {
         self.opened
     }
 
-    /// Whether all bytes were read and none follow.
+    /// Whether the reader has reached end-of-stream.
     pub(super) fn ended(&self) -> bool {
         self.ended && self.arrived_bytes == 0
     }
 
-    /// When something arrives next; none while the path is cut or on hold.
+    /// The next segment's arrival time. `None` while the path is cut or held.
     pub(super) fn next_arrival(&self) -> Option<Time> {
         let next = self.in_flight.front()?.passage.arrival;
         (!self.cut && !self.held).then_some(next)
     }
 
-    /// When the next bytes arrive that are under way.
+    /// The arrival time of the next segment that carries data.
     pub(super) fn next_bytes(&self) -> Option<Time> {
         let mut with_bytes = self.in_flight.iter().filter(|segment| segment.bytes > 0);
         let next = with_bytes.next()?.passage.arrival;
         (!self.cut && !self.held).then_some(next)
     }
 
-    /// Bytes that the window has room for.
+    /// The free space in the window.
     pub(super) fn room_bytes(&mut self, now: Time) -> u64 {
         while let Some(&(at, bytes)) = self.credits.front() {
             if at > now || self.credits_stopped {
@@ -161,13 +161,14 @@ impl Pipe {
         self.window_bytes.saturating_sub(self.charged_bytes)
     }
 
-    /// When there is more room; none if that depends on the reader, or the path back is stopped.
+    /// The arrival time of the next window update. `None` if there is none in flight or the reverse
+    /// path is blocked.
     pub(super) fn next_credit(&self) -> Option<Time> {
         let (at, _) = *self.credits.front()?;
         (!self.credits_stopped).then_some(at)
     }
 
-    /// Takes up to `room` bytes from the front of `buffers`; how many.
+    /// Writes up to `room` bytes from `buffers` and returns the count.
     pub(super) fn write(&mut self, now: Time, buffers: &[IoSlice<'_>], room: u64) -> usize {
         let mut left = usize::try_from(room).unwrap_or(usize::MAX);
         let before = self.bytes.len();
@@ -191,18 +192,17 @@ impl Pipe {
         written
     }
 
-    /// Sends a segment without bytes.
+    /// Sends an empty control segment.
     pub(super) fn mark(&mut self, now: Time, mark: Mark) {
         self.send(now, 0, mark);
     }
 
-    /// When something sent now, outside of the stream, would arrive: a reset.
+    /// The arrival time of a reset sent now.
     pub(super) fn arrival_of_reset(&mut self, now: Time) -> Time {
         self.link.pass(now, 0, Time::ZERO)
     }
 
-    /// Reads what has arrived into `buffer`, and gives it back to the window: the writer hears of it
-    /// at `heard`.
+    /// Reads delivered bytes into `buffer`. The window update reaches the writer at `credited_at`.
     pub(super) fn read(&mut self, buffer: &mut ReadBuf<'_>, credited_at: Time) -> usize {
         let count = self.copy(buffer);
         self.bytes.drain(..count);
@@ -214,7 +214,7 @@ impl Pipe {
         count
     }
 
-    /// Copies what has arrived into `buffer`, and leaves it.
+    /// Copies delivered bytes into `buffer` without consuming them.
     pub(super) fn copy(&self, buffer: &mut ReadBuf<'_>) -> usize {
         let arrived = usize::try_from(self.arrived_bytes).unwrap_or(usize::MAX);
         let count = arrived.min(buffer.remaining());
@@ -227,7 +227,7 @@ impl Pipe {
 
     // -- faults --
 
-    /// Loses what is under way, and what is sent until [`Pipe::heal`].
+    /// Drops segments in flight, and new ones until [`Pipe::heal`].
     pub(super) fn cut(&mut self, now: Time) {
         self.settle(now);
         self.cut = true;
@@ -236,7 +236,7 @@ impl Pipe {
         }
     }
 
-    /// Ends a cut: what was lost is sent again when TCP tries next.
+    /// Ends a cut. Lost segments are resent at the next retransmission timeout.
     pub(super) fn heal(&mut self, now: Time) {
         self.cut = false;
         let Some(lost_at) = self.lost_at.take() else {
@@ -262,13 +262,13 @@ impl Pipe {
         self.held
     }
 
-    /// Keeps back what is under way, and what is sent until [`Pipe::release`].
+    /// Holds segments in flight, and new ones until [`Pipe::release`].
     pub(super) fn hold(&mut self, now: Time) {
         self.settle(now);
         self.held = true;
     }
 
-    /// Ends a hold: what was kept back arrives at once.
+    /// Ends a hold. Overdue segments arrive immediately.
     pub(super) fn release(&mut self, now: Time) {
         self.held = false;
         for segment in &mut self.in_flight {
@@ -276,17 +276,16 @@ impl Pipe {
         }
     }
 
-    /// A limit of its bandwidth, which begins now or later.
+    /// Adds a bandwidth limit that starts now or later.
     pub(super) fn limit(&mut self, now: Time, limit: Limit) {
         let in_flight = self.in_flight.iter_mut();
         let in_flight = in_flight.map(|segment| &mut segment.passage);
         self.link.limit(now, limit, in_flight);
     }
 
-    /// Stops or frees the way on which the writer hears what was read; it hears the rest at
-    /// `heard`.
+    /// Blocks or unblocks window updates. Pending ones arrive no earlier than `credited_at`.
     pub(super) fn stop_credits(&mut self, now: Time, stopped: bool, credited_at: Time) {
-        // What has come already stays.
+        // Apply the updates that have already arrived.
         self.room_bytes(now);
         self.credits_stopped = stopped;
         for (at, _) in &mut self.credits {
@@ -294,7 +293,7 @@ impl Pipe {
         }
     }
 
-    /// When TCP gives the connection up, if the cut lasts.
+    /// When the connection times out if the cut persists.
     pub(super) fn gives_up_at(&self) -> Option<Time> {
         let lost_at = self.lost_at?;
         self.resends(lost_at).last()
@@ -322,7 +321,8 @@ impl Pipe {
         Time::from_nanos(generator.random_range(0..=largest.as_nanos()))
     }
 
-    /// When TCP sends again what was lost at `lost_at`; the last is the moment at which it gives up.
+    /// The retransmission times for data lost at `lost_at`. The last item is the connection
+    /// timeout.
     fn resends(&self, lost_at: Time) -> impl Iterator<Item = Time> + use<> {
         let mut wait = self.resend_wait;
         let mut at = lost_at;
@@ -334,7 +334,7 @@ impl Pipe {
     }
 }
 
-/// The most that is sent as one piece at this rate.
+/// The maximum segment size at this rate.
 fn segment_bytes(bits_per_second: u64) -> u64 {
     let bytes = u128::from(bits_per_second / 8) * u128::from(SEGMENT_TIME.as_nanos());
     let bytes = u64::try_from(bytes / 1_000_000_000).unwrap_or(u64::MAX);
@@ -416,7 +416,7 @@ mod tests {
             b"first",
             "had arrived before the cut"
         );
-        // Sent again after 200.2 ms, and 400.4 ms after that.
+        // Retransmitted after 200.2 ms, and again 400.4 ms later.
         pipe.heal(Time::from_millis(300));
         let again = Time::from_nanos(100_005 + 3 * 200_200_000 + 100_000);
         assert_eq!(pipe.next_arrival(), Some(again + Time::from_nanos(6)));
@@ -519,7 +519,8 @@ mod tests {
         };
         let mut pipe = Pipe::new(settings, Time::ZERO, Seed(1).generator("pipe", 0));
         write(&mut pipe, Time::ZERO, &[0; 2 * 1_448]);
-        // From the middle of the second segment on at an eighth of the rate, for as long as the first took.
+        // One eighth of the rate, for one segment time, starting halfway through the second
+        // segment.
         let from = US(1_448 + 724);
         let limit = Limit {
             from,
@@ -529,7 +530,7 @@ mod tests {
         pipe.limit(from, limit);
         pipe.settle(from);
         assert_eq!(pipe.arrived_bytes(), 1_448);
-        // An eighth of it has passed by the end of the limit; the rest is 543 bytes.
+        // One eighth of a segment is sent during the limit, which leaves 543 bytes.
         assert_eq!(pipe.next_arrival(), Some(from + US(1_448 + 543)));
         let mut fast = Pipe::new(
             LinkSettings::LOOPBACK,
