@@ -472,14 +472,14 @@ mod tests {
                 .is_err()
         }
 
-        async fn is_empty_soon(&self) {
-            let looking = async {
-                while !self.proxy.is_empty() {
+        async fn wait_for_buffered(&self, bytes: usize) {
+            let polling = async {
+                while self.proxy.held.load(Ordering::Relaxed) != bytes {
                     tokio::time::sleep(Duration::from_millis(1)).await;
                 }
             };
             let timeout = Duration::from_secs(10);
-            tokio::time::timeout(timeout, looking).await.unwrap();
+            tokio::time::timeout(timeout, polling).await.unwrap();
         }
 
         /// Whether a new connection is refused or reset.
@@ -582,8 +582,16 @@ mod tests {
         fixture.arrives(&[&parts[..], b"d"].concat()).await;
         let took = clock.now();
         assert!(took >= Time::from_millis(60), "{took:?}");
-        // If the delays accumulated, this would take three seconds.
-        assert!(took < Time::from_secs(2), "{took:?}");
+        // Delays run concurrently: later bytes are timestamped while the first is still waiting.
+        fixture.wait_for_buffered(0).await;
+        assert!(fixture.proxy.is_empty());
+        fixture
+            .proxy
+            .begin(Direction::In, LinkFault::Slow(Time::from_secs(3_600)));
+        for bytes in 1..=3 {
+            fixture.sent_in(b"x").await;
+            fixture.wait_for_buffered(bytes).await;
+        }
     }
 
     /// Sends `bytes` bytes on a new connection and returns what arrives.
@@ -618,7 +626,8 @@ mod tests {
         fixture.client.read_exact(&mut back).await.unwrap();
         fixture.arrives(&text).await;
         assert!(clock.now() >= FIFTH, "{:?}", clock.now());
-        fixture.is_empty_soon().await;
+        fixture.wait_for_buffered(0).await;
+        assert!(fixture.proxy.is_empty());
     }
 
     #[tokio::test]
@@ -704,16 +713,20 @@ mod tests {
         fixture.proxy.begin(Direction::In, hour);
         fixture.sent_in(b"late").await;
         assert!(Fixture::is_silent(&mut fixture.server).await);
+        fixture.wait_for_buffered(4).await;
         assert!(!fixture.proxy.is_empty());
         fixture.proxy.free();
         fixture.arrives(b"late").await;
-        fixture.is_empty_soon().await;
+        fixture.wait_for_buffered(0).await;
+        assert!(fixture.proxy.is_empty());
         fixture.proxy.begin(Direction::In, hour);
         fixture.sent_in(b"lost").await;
         assert!(Fixture::is_silent(&mut fixture.server).await);
+        fixture.wait_for_buffered(4).await;
         assert!(!fixture.proxy.is_empty());
         fixture.proxy.begin(Direction::In, LinkFault::Cut);
         fixture.proxy.begin(Direction::Out, LinkFault::Cut);
-        fixture.is_empty_soon().await;
+        fixture.wait_for_buffered(0).await;
+        assert!(fixture.proxy.is_empty());
     }
 }
