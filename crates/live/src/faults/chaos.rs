@@ -230,7 +230,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
             Effect::StepDown => self.step_down(timed, elections).await,
             Effect::Inject(server, fault) => match (route_fault(fault), self.node(server)) {
                 (Some((routes, fault)), _) => {
-                    self.start_link(LinkSelector::Routes(server, routes), fault)
+                    self.start_link(LinkSelector::Routes(server, routes), fault);
                 }
                 (None, Some(node)) if fault == NodeFault::Start => self.start(node).await?,
                 (None, Some(node)) => self.inject(index, server, node, fault),
@@ -240,7 +240,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
                 server, injected, ..
             } => match (route_fault(injected), self.node(server)) {
                 (Some((routes, fault)), _) => {
-                    self.end_link(LinkSelector::Routes(server, routes), fault)
+                    self.end_link(LinkSelector::Routes(server, routes), fault);
                 }
                 (None, Some(node)) if matches!(injected, NodeFault::Freeze(_)) => {
                     self.thaw(server, node);
