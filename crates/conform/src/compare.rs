@@ -1,4 +1,4 @@
-//! Whether what came is what was recorded: exact, but for what the recording marks as volatile.
+//! Compares actual and recorded replies. Values must match exactly unless marked volatile.
 
 use serde_json::{Map, Value};
 

@@ -1,7 +1,7 @@
-//! One TCP connection to a real server, at the level of frames.
+//! A frame-level TCP connection to a real server.
 //!
-//! Reading and writing go on at the same time, so that neither
-//! side can wait for the other for ever, and what came before the server closed is not lost.
+//! Reads and writes run concurrently, which avoids deadlock and preserves data received before the
+//! server closed the connection.
 
 use std::io;
 use std::time::Duration;
@@ -39,7 +39,9 @@ impl Address {
     pub fn parse(url: &str) -> Result<Self, String> {
         let rest = match url.split_once("://") {
             None if !url.contains(['.', ':']) => {
-                return Err(format!("`{url}` is no server URL; nats://HOST:PORT is one"));
+                return Err(format!(
+                    "invalid server URL `{url}`; expected nats://HOST:PORT"
+                ));
             }
             None => url,
             Some(("nats", rest)) => rest,
@@ -51,7 +53,9 @@ impl Address {
         };
         let host = host.trim_end_matches('/');
         if host.is_empty() || host.contains(['/', ' ', ',']) {
-            return Err(format!("`{url}` is no server URL; nats://HOST:PORT is one"));
+            return Err(format!(
+                "invalid server URL `{url}`; expected nats://HOST:PORT"
+            ));
         }
         let has_port = host
             .rsplit_once(':')
@@ -156,7 +160,7 @@ impl Connection {
 
     /// Subscribes.
     pub(super) fn subscribe(&mut self, subject: &str, id: &str) -> Result<(), Stop> {
-        let invalid = || Stop::Surroundings(format!("`{subject}` cannot be subscribed to"));
+        let invalid = || Stop::Surroundings(format!("cannot subscribe to `{subject}`"));
         self.send(&ClientFrame::Subscribe {
             subject: Token::new(subject).ok_or_else(invalid)?,
             queue: None,
@@ -180,7 +184,7 @@ impl Connection {
         self.lag = self.lag.max(asked.elapsed());
         in_time.unwrap_or_else(|_| {
             Err(Stop::Surroundings(
-                "the server does not answer a ping".to_owned(),
+                "the server did not respond to PING".to_owned(),
             ))
         })
     }
@@ -234,7 +238,8 @@ impl Connection {
 }
 
 pub(super) fn line(text: &str) -> Result<Line, Stop> {
-    Line::new(text).ok_or_else(|| Stop::Surroundings("options with a line end".to_owned()))
+    Line::new(text)
+        .ok_or_else(|| Stop::Surroundings("the CONNECT options contain a line break".to_owned()))
 }
 
 #[cfg(test)]

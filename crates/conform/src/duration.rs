@@ -1,4 +1,4 @@
-//! How long a run against real servers takes, roughly: nearly all of it is quiet time.
+//! Estimates the duration of a run against real servers, which is dominated by quiet periods.
 
 use std::time::Duration;
 

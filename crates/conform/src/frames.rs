@@ -1,4 +1,4 @@
-//! From cases to frames, and from frames to the words of vector files.
+//! Conversions from cases to frames, and from frames to the vector format.
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -66,7 +66,7 @@ pub(super) fn publish(message: &Outgoing) -> Publish {
 
 /// A direct get, to be answered on the inbox.
 pub(super) fn direct_get(subject: &str, body: &[u8]) -> Result<Publish, Stop> {
-    let invalid = || Stop::Surroundings(format!("`{subject}` is no subject"));
+    let invalid = || Stop::Surroundings(format!("invalid subject `{subject}`"));
     Ok(Publish {
         subject: Token::new(subject).ok_or_else(invalid)?,
         reply: Token::new(&format!("{INBOX}dg")),

@@ -1,5 +1,5 @@
-//! Which cases go to which server: servers of our own for each set of batch limits, or the one
-//! given. Most of a case is quiet time, so several servers of our own run side by side.
+//! Assigns cases to servers: either the user's server, or local servers for each set of batch
+//! limits. Cases are mostly idle, so several local servers run in parallel.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -89,7 +89,7 @@ fn on_given_server<T>(
         let why = if case.server_batch_limits.is_some() {
             let own = if real.is_model() { "serve" } else { "local" };
             Some(format!(
-                "needs a server with batch limits of its own: use --against {own}"
+                "needs a server with custom batch limits: use --against {own}"
             ))
         } else if real.is_model()
             && let Err(why) = model::version_for(case)
@@ -162,7 +162,10 @@ fn groups(
             Ok(server) => server,
             Err(why) => {
                 let recorded = &case.server_version;
-                skip(index, format!("no nats-server {recorded}: {why}"));
+                skip(
+                    index,
+                    format!("nats-server {recorded} is unavailable: {why}"),
+                );
                 continue;
             }
         };
@@ -344,7 +347,7 @@ fn check_modelled(options: &Options) -> Result<(), Stop> {
     }
     let known = ServerVersion::ALL.map(ServerVersion::text).join(", ");
     Err(Stop::Surroundings(format!(
-        "{wanted} is not modelled; modelled are {known}"
+        "{wanted} is not modelled; supported versions: {known}"
     )))
 }
 

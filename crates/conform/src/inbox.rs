@@ -1,4 +1,4 @@
-//! The client's end of a connection: bytes of the server in, frames kept in order.
+//! The receive side of a client connection: decodes and queues server frames.
 
 use bytes::BytesMut;
 use serde_json::Value;
@@ -52,7 +52,7 @@ impl Inbox {
     /// Takes the frames of what was read; what the client has to answer goes to `outgoing`.
     pub(super) fn take_frames(&mut self, outgoing: &mut BytesMut) -> Result<(), Stop> {
         let broken = |what: &dyn std::fmt::Display| {
-            Stop::Surroundings(format!("the server breaks the NATS protocol: {what}"))
+            Stop::Surroundings(format!("NATS protocol violation by the server: {what}"))
         };
         while let Some(frame) = self.decoder.next_frame().map_err(|error| broken(&error))? {
             match frame {

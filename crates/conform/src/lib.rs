@@ -1,7 +1,7 @@
-//! Holds the server model to the real server: recorded exchanges, replayed against either.
+//! Conformance tests that replay recorded exchanges against the model or a real nats-server.
 //!
-//! `vector` and `parse` read the recordings, `run` does the steps of a case against a `Peer`, and
-//! `real` and `model` are the two peers.
+//! `vector` and `parse` load recordings. `run` executes a case against a `Peer`, which `real` and
+//! `model` implement.
 
 mod compare;
 mod connection;

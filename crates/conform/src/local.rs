@@ -1,4 +1,4 @@
-//! Servers of our own on 127.0.0.1, for the time of a run.
+//! Local nats-server processes on 127.0.0.1 that live for one run.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -47,9 +47,9 @@ pub(super) struct Started {
 /// What runs for a [`Started`], and ends with it.
 pub(super) enum Servers {
     /// Processes.
-    Processes(#[expect(dead_code, reason = "ended when dropped")] LocalServers),
+    Processes(#[expect(dead_code, reason = "stopped on drop")] LocalServers),
     /// The model, on a thread.
-    Model(#[expect(dead_code, reason = "ended when dropped")] ServedModel),
+    Model(#[expect(dead_code, reason = "stopped on drop")] ServedModel),
 }
 
 impl Started {

@@ -1,5 +1,4 @@
-//! The server model as the peer of a case, in virtual time and in bytes: it goes through the
-//! server's front, as any client does.
+//! The server model as a peer, driven through its wire protocol in virtual time.
 
 use bytes::{Bytes, BytesMut};
 use serde_json::{Map, Value};
@@ -90,7 +89,7 @@ impl Model {
         self.take(actions)?;
         let mut frames = vec![ClientFrame::Connect(line(&connect_options().to_string())?)];
         for (subject, name) in subscriptions {
-            let invalid = || Stop::Surroundings(format!("`{subject}` cannot be subscribed to"));
+            let invalid = || Stop::Surroundings(format!("cannot subscribe to `{subject}`"));
             frames.push(ClientFrame::Subscribe {
                 subject: Token::new(subject).ok_or_else(invalid)?,
                 queue: None,
@@ -156,7 +155,7 @@ impl Model {
         let inbox = format!("{CALLER_INBOX}.{}", self.calls);
         let subject = Token::new(&format!("$JS.API.{subject}"));
         let request = Publish {
-            subject: subject.ok_or_else(|| broken("not a subject"))?,
+            subject: subject.ok_or_else(|| broken("invalid subject"))?,
             reply: Token::new(&inbox),
             header: None,
             payload: Bytes::copy_from_slice(body),

@@ -1,7 +1,6 @@
-//! What arrives, in the words of vector files: replies, advisories, and lines of the protocol.
+//! Converts replies, advisories and protocol lines to the vector format.
 //!
-//! What differs from run to run is taken out or marked here, once for comparing
-//! and for recording.
+//! Values that vary between runs are removed or marked here, for both comparison and recording.
 
 use serde_json::{Map, Value, json};
 

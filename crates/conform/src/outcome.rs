@@ -1,4 +1,4 @@
-//! The result of a conform run, as JSON and as text for people.
+//! The summary of a conformance run, as JSON and as text.
 
 use std::fmt;
 
@@ -103,7 +103,7 @@ impl Summary {
             let name = escaped(&failed.name);
             match failed.step {
                 Some(step) => writeln!(f, "FAILED  {name}  step {step}")?,
-                None => writeln!(f, "FAILED  {name}  creation of the stream")?,
+                None => writeln!(f, "FAILED  {name}  stream creation")?,
             }
             list(f, "expected", &failed.expected)?;
             list(f, "got", &failed.got)?;
@@ -140,7 +140,7 @@ impl Summary {
             self.skipped.len()
         )?;
         if self.partial {
-            f.write_str("; ended early, the rest was not run")?;
+            f.write_str("; ended early, the remaining cases were not run")?;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Reads vector files: every key is checked, and an error names file, case, step and key.
+//! Vector file parser. Validates every key; errors name the file, case, step and key.
 
 mod messages;
 mod object;
@@ -39,7 +39,8 @@ fn whole(file: &str, value: &Value) -> Result<VectorFile, Bad> {
     let mut object = Object::of(value)?;
     let format = object.optional_number("format")?.unwrap_or(FORMAT);
     if format > FORMAT {
-        let message = format!("{format} is newer than this tidegate, which reads {FORMAT}");
+        let message =
+            format!("{format} is newer than the supported format {FORMAT}; upgrade tidegate");
         return Err(Bad::new(message).within("format"));
     }
     let server_version = object.text("server_version")?.to_owned();
@@ -57,7 +58,7 @@ fn whole(file: &str, value: &Value) -> Result<VectorFile, Bad> {
         let case = case(value, &server_version, replicas, &mut budget)
             .map_err(|bad| bad.within(&place))?;
         if !names.insert(case.name.clone()) {
-            return Err(Bad::new("there is a case of this name already").within(&place));
+            return Err(Bad::new("duplicate case name").within(&place));
         }
         cases.push(case);
     }
@@ -82,14 +83,14 @@ fn case(
     let server_version = server_version.unwrap_or(file_version).to_owned();
     let replicas = object.optional_number("replicas")?.unwrap_or(file_replicas);
     if !matches!(replicas, 1 | 3 | 5) {
-        return Err(Bad::new("1, 3 or 5").within("replicas"));
+        return Err(Bad::new("must be 1, 3 or 5").within("replicas"));
     }
     if let Some(tags) = object.optional("tags") {
         let is_texts = tags
             .as_array()
             .is_some_and(|tags| tags.iter().all(Value::is_string));
         if !is_texts {
-            return Err(Bad::new("a list of texts").within("tags"));
+            return Err(Bad::new("expected a list of strings").within("tags"));
         }
     }
     let server_batch_limits = match object.optional("server_batch_limits") {
@@ -101,14 +102,14 @@ fn case(
     let create_error = match object.optional("create_error") {
         None => None,
         Some(Value::Object(error)) => Some(Value::Object(error.clone())),
-        Some(_) => return Err(Bad::new("an error object").within("create_error")),
+        Some(_) => return Err(Bad::new("expected an error object").within("create_error")),
     };
     object.skip("note");
     let values = match object.optional("steps") {
         None if create_error.is_some() => &[],
         None => return Err(Bad::new("missing").within("steps")),
         Some(Value::Array(values)) => values.as_slice(),
-        Some(_) => return Err(Bad::new("a list of steps").within("steps")),
+        Some(_) => return Err(Bad::new("expected a list of steps").within("steps")),
     };
     let steps = steps(&name, values, budget)?;
     object.finish()?;
@@ -139,7 +140,7 @@ fn limits(value: &Value) -> Result<Map<String, Value>, Bad> {
         let is_duration =
             !inner.is_empty() && inner.chars().all(|c| c.is_ascii_alphanumeric() || c == '.');
         if !is_duration {
-            return Err(Bad::new("a duration such as \"\\\"700ms\\\"\"").within("timeout"));
+            return Err(Bad::new("expected a duration such as \"\\\"700ms\\\"\"").within("timeout"));
         }
     }
     object.finish()?;
@@ -200,14 +201,12 @@ fn step(value: &Value, payloads: &mut Payloads<'_>) -> Result<Step, Bad> {
         (Some(kind), None) => *kind,
         (Some(first), Some(second)) => {
             return Err(Bad::new(format!(
-                "a step is either `{first}` or `{second}`"
+                "use either `{first}` or `{second}` in a step, not both"
             )));
         }
         (None, _) => {
             let allowed = STEP_KEYS.join(", ");
-            return Err(Bad::new(format!(
-                "no known step; one of {allowed} is needed"
-            )));
+            return Err(Bad::new(format!("unknown step; expected one of {allowed}")));
         }
     };
     object.skip("note");
@@ -227,7 +226,7 @@ fn step(value: &Value, payloads: &mut Payloads<'_>) -> Result<Step, Bad> {
         "wait_ms" => {
             let milliseconds = object.number("wait_ms")?;
             if milliseconds > WAIT_MS_MAX {
-                return Err(Bad::new(format!("at most {WAIT_MS_MAX}")).within("wait_ms"));
+                return Err(Bad::new(format!("must be at most {WAIT_MS_MAX}")).within("wait_ms"));
             }
             StepKind::Wait(milliseconds)
         }
@@ -269,7 +268,7 @@ fn expect(object: &mut Object<'_>) -> Result<StepKind, Bad> {
     let advisories = match object.optional("advisories") {
         None => Vec::new(),
         Some(Value::Array(advisories)) => advisories.clone(),
-        Some(_) => return Err(Bad::new("a list of objects").within("advisories")),
+        Some(_) => return Err(Bad::new("expected a list of objects").within("advisories")),
     };
     Ok(StepKind::Expect {
         replies: replies.clone(),
@@ -287,7 +286,7 @@ fn check_reply(reply: &Value) -> Result<(), Bad> {
     object.text("to")?;
     let forms = ["body", "body_raw", "empty", "payload_len"];
     if !forms.iter().any(|key| object.has(key)) {
-        let message = format!("one of {} is needed", forms.join(", "));
+        let message = format!("expected one of {}", forms.join(", "));
         return Err(Bad::new(message));
     }
     Ok(())
@@ -299,14 +298,14 @@ fn answer(value: &Value) -> Result<Answer, Bad> {
         Value::Object(map) if map.len() == 1 && map.contains_key("error") => {
             Ok(Answer::Error(map["error"].clone()))
         }
-        _ => Err(Bad::new("\"ok\" or { \"error\": … }").within("reply")),
+        _ => Err(Bad::new("expected \"ok\" or { \"error\": … }").within("reply")),
     }
 }
 
 fn api(object: &mut Object<'_>) -> Result<StepKind, Bad> {
     let subject = object.text("api")?;
     if Token::new(subject).is_none() {
-        return Err(Bad::new("not a subject").within("api"));
+        return Err(Bad::new("invalid subject").within("api"));
     }
     Ok(StepKind::Api {
         subject: substitute(subject),
@@ -320,7 +319,7 @@ fn api(object: &mut Object<'_>) -> Result<StepKind, Bad> {
 
 fn direct_get(object: &mut Object<'_>) -> Result<StepKind, Bad> {
     let subject = Token::new(&substitute(object.text("direct_get")?))
-        .ok_or_else(|| Bad::new("not a subject").within("direct_get"))?;
+        .ok_or_else(|| Bad::new("invalid subject").within("direct_get"))?;
     let body = match object.optional("body") {
         None | Some(Value::Null) => Vec::new(),
         Some(Value::String(text)) => substitute(text).into_bytes(),

@@ -1,4 +1,4 @@
-//! What a stream holds, read back by API calls, as a `stored` step lists it.
+//! Reads a stream's contents through the API, in the format of a `stored` step.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -23,8 +23,8 @@ pub(super) fn stored(call: &mut Call<'_>) -> Result<Value, Stop> {
     };
     let number = |key: &str| state.get(key).and_then(Value::as_u64);
     let (first, last) = (number("first_seq"), number("last_seq"));
-    let first = first.ok_or_else(|| broken("no first_seq"))?;
-    let last = last.ok_or_else(|| broken("no last_seq"))?;
+    let first = first.ok_or_else(|| broken("missing first_seq"))?;
+    let last = last.ok_or_else(|| broken("missing last_seq"))?;
     if last.saturating_sub(first) >= STORED_MAX {
         return Err(broken(&format!("more than {STORED_MAX} messages")));
     }

@@ -1,6 +1,6 @@
-//! A real server as the peer of a case: one connection for the case, one for the API.
+//! A real server as a peer, with one connection for the case and one for the API.
 //!
-//! Calls are blocking; the runtime behind them has one thread.
+//! Calls block on a single-threaded runtime.
 
 mod api;
 mod fence;
@@ -147,14 +147,14 @@ impl Real {
                 Some(true) => return Ok(()),
                 Some(false) => {
                     return Err(Stop::Surroundings(format!(
-                        "the server has a stream `{STREAM}` or subjects `t.>` already; conform leaves \
-                         alone what it did not create"
+                        "stream `{STREAM}` or subjects `t.>` are already in use, and conform \
+                         never modifies existing streams; use another server or account"
                     )));
                 }
                 None => self.wait(100)?,
             }
         }
-        let why = "the server cannot say which streams it has: it has no leader, or too much to do";
+        let why = "cannot list streams: the server has no JetStream leader or is overloaded";
         Err(Stop::Surroundings(why.to_owned()))
     }
 
@@ -185,7 +185,7 @@ impl Real {
             self.wait(100)?;
         }
         Err(Stop::Surroundings(format!(
-            "the server does not remove stream `{STREAM}` of a case"
+            "the server failed to delete the test stream `{STREAM}`"
         )))
     }
 
@@ -230,7 +230,7 @@ fn runtime() -> Result<Runtime, Stop> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Stop::Surroundings(format!("no runtime: {error}")))
+        .map_err(|error| Stop::Surroundings(format!("cannot start the async runtime: {error}")))
 }
 
 impl Peer for Real {

@@ -1,4 +1,4 @@
-//! Runs the steps of one case against a peer, and compares or records what comes.
+//! Runs one case against a peer and compares or records the replies.
 
 use serde_json::{Map, Value, json};
 

@@ -1,5 +1,4 @@
-//! The model behind a socket of our own, for the time of a run: a real peer with real bytes, real
-//! time and the limits that a case wants.
+//! Serves the model on a local socket, in real time and with the limits that a case requires.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Recorded exchanges as values: files, cases and steps, checked as they are read.
+//! Validated representation of recorded exchanges: files, cases and steps.
 //!
 //! `tests/vectors/README.md` describes the format.
 

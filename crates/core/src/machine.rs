@@ -1,7 +1,7 @@
-//! Time, machines and sinks: the one shape that every pure core of tidegate has.
+//! Time and the sans-IO state machine interface.
 //!
-//! A core takes an input and the time, changes its own state, and hands actions to a sink. It owns
-//! no clock, socket, generator or thread.
+//! A machine takes an input and the current time, updates its state and emits actions to a sink. It
+//! owns no clock, socket, random number generator or thread.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};

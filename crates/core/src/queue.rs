@@ -1,9 +1,8 @@
-//! The event queue of the event lane: first-in-first-out lanes, bare wake-ups, and a tournament
-//! over their heads.
+//! The discrete-event queue: FIFO channels and timers, merged by a tournament tree.
 //!
-//! Order is (time, rank, first in first out). A tie is settled by rank, never by the order of
-//! insertion, so that no refactoring can change it; the seed permutes the ranks. Faults are
-//! operations on lanes: cut off, hold.
+//! Events are ordered by time, then rank, then FIFO position. Ties between channels never depend on
+//! insertion order, so refactoring cannot change them; the seed permutes the ranks. Faults are
+//! injected by cutting or holding a channel.
 
 mod channels;
 
@@ -55,11 +54,11 @@ impl<E> Queue<E> {
     /// If `rank` is no such permutation.
     pub fn new(lanes: usize, wakes: usize, rank: &[u32]) -> Self {
         let count = lanes + wakes;
-        assert_eq!(rank.len(), count, "a rank for each lane and wake-up");
+        assert_eq!(rank.len(), count, "every channel and timer needs a rank");
         let mut owner = vec![u32::MAX; count];
         for (index, &leaf) in rank.iter().enumerate() {
             let slot = &mut owner[leaf as usize];
-            assert_eq!(*slot, u32::MAX, "ranks are a permutation");
+            assert_eq!(*slot, u32::MAX, "ranks must be a permutation");
             *slot = index as u32;
         }
         Self {
@@ -86,7 +85,10 @@ impl<E> Queue<E> {
 
     /// Puts an item at the end of a lane. Lanes are monotone: `at` is not before the last item.
     pub fn push(&mut self, lane: usize, at: Time, item: E) {
-        debug_assert!(self.last_at(lane) <= at, "a lane went back");
+        debug_assert!(
+            self.last_at(lane) <= at,
+            "channel timestamps must not decrease"
+        );
         if self.lanes.push(lane, (at, item)) {
             let head = self.leaves_at(lane, at);
             self.tree.set(self.leaf[lane] as usize, head);

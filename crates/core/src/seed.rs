@@ -1,7 +1,6 @@
-//! One seed per run, split by label into independent generators.
+//! Derives independent, labelled random number generators from one seed.
 //!
-//! A component draws only from the generator of its own label, so adding a publisher or a fault
-//! does not reshuffle what the others draw.
+//! Each component uses its own label, so adding one does not change the others' samples.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;

@@ -1,6 +1,6 @@
-//! The earliest of many moments, found at once: eight in a match, the winners in the next row.
+//! An 8-ary tournament tree that finds the earliest of many timestamps in constant time.
 //!
-//! Moving a moment costs a walk of one row for each factor of eight.
+//! An update visits one group of eight per level.
 
 use crate::machine::Time;
 

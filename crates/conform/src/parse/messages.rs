@@ -1,4 +1,4 @@
-//! The messages of a case: single ones, bursts, round robins and fills, with their payloads.
+//! Expands publish, burst, round-robin and fill steps into messages.
 
 use serde_json::Value;
 
@@ -60,9 +60,9 @@ impl<'a> Payloads<'a> {
         self.bytes = self.bytes.saturating_add(payload_bytes);
         let left = self.budget.messages.checked_sub(1);
         self.budget.messages =
-            left.ok_or_else(|| Bad::new(format!("a file has at most {MESSAGES_MAX} messages")))?;
+            left.ok_or_else(|| Bad::new(format!("the file exceeds {MESSAGES_MAX} messages")))?;
         if self.bytes > PAYLOAD_BYTES_MAX {
-            let message = format!("a case has at most {PAYLOAD_BYTES_MAX} bytes of payload");
+            let message = format!("the case exceeds {PAYLOAD_BYTES_MAX} bytes of payload");
             return Err(Bad::new(message));
         }
         Ok(if self.digits {
@@ -78,7 +78,7 @@ impl<'a> Payloads<'a> {
         let reply = match object.optional("reply") {
             None | Some(Value::Null) => None,
             Some(Value::String(reply)) => Some(token(reply, "reply")?),
-            Some(_) => return Err(Bad::new("a subject or null").within("reply")),
+            Some(_) => return Err(Bad::new("expected a subject or null").within("reply")),
         };
         // These repeat what the reply subject says; the reply subject counts.
         ["id", "flow", "gap", "seq", "op"]
@@ -123,7 +123,7 @@ impl<'a> Payloads<'a> {
             for id in ids {
                 let id = id
                     .as_str()
-                    .ok_or_else(|| Bad::new("a list of texts").within("ids"))?;
+                    .ok_or_else(|| Bad::new("expected a list of strings").within("ids"))?;
                 let reply = pattern.reply(id, sequence)?;
                 messages.push(self.outgoing(&mut object, subject.clone(), Some(reply))?);
             }
@@ -136,7 +136,7 @@ impl<'a> Payloads<'a> {
 
     /// A `fill` step, as in `1025 messages, one on each of t.s0 .. t.s1024`.
     pub(super) fn fill(&mut self, text: &str) -> Result<Vec<Outgoing>, Bad> {
-        let bad = || Bad::new("as in `1025 messages, one on each of t.s0 .. t.s1024`");
+        let bad = || Bad::new("expected the form `1025 messages, one on each of t.s0 .. t.s1024`");
         let (count, rest) = text.split_once(' ').ok_or_else(bad)?;
         let count: u64 = count.replace(',', "").parse().map_err(|_| bad())?;
         let first = rest
@@ -146,7 +146,9 @@ impl<'a> Payloads<'a> {
         let stem = first.trim_end_matches(|c: char| c.is_ascii_digit());
         let start: u64 = first[stem.len()..].parse().map_err(|_| bad())?;
         if count > MESSAGES_MAX {
-            return Err(Bad::new(format!("at most {MESSAGES_MAX} messages")));
+            return Err(Bad::new(format!(
+                "expected at most {MESSAGES_MAX} messages"
+            )));
         }
         (start..start.saturating_add(count))
             .map(|index| {
@@ -193,7 +195,7 @@ impl Pattern {
         let mut word = |key: &str| match object.required(key)? {
             Value::String(text) => Ok(text.clone()),
             Value::Number(number) => Ok(number.to_string()),
-            _ => Err(Bad::new("a number or a word").within(key)),
+            _ => Err(Bad::new("expected a number or a string").within(key)),
         };
         Ok(Self {
             flow: word("flow")?,
@@ -217,19 +219,20 @@ fn range(object: &mut Object<'_>) -> Result<std::ops::RangeInclusive<u64>, Bad> 
     let from = object.number("from_seq")?;
     let to = object.number("to_seq")?;
     if to < from {
-        return Err(Bad::new("below `from_seq`").within("to_seq"));
+        return Err(Bad::new("must not be below `from_seq`").within("to_seq"));
     }
     Ok(from..=to)
 }
 
 fn token(text: &str, key: &str) -> Result<Token, Bad> {
     Token::new(&substitute(text)).ok_or_else(|| {
-        Bad::new("a subject: at least one character, no blanks and no line ends").within(key)
+        Bad::new("expected a subject: a non-empty string without whitespace").within(key)
     })
 }
 
 fn headers(value: &Value) -> Result<Vec<(String, String)>, Bad> {
-    let bad = || Bad::new("a list of [name, value], on one line each").within("headers");
+    let bad =
+        || Bad::new("expected a list of [name, value] pairs without line breaks").within("headers");
     let text = |value: &Value| {
         let text = value.as_str().ok_or_else(bad)?;
         if text.contains(['\r', '\n']) {

@@ -1,4 +1,4 @@
-//! A JSON object read key by key, with the place of every offence.
+//! A JSON object reader that tracks error paths and rejects unknown keys.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +47,7 @@ impl<'a> Object<'a> {
                 map,
                 asked: BTreeSet::new(),
             }),
-            _ => Err(Bad::new("an object is needed")),
+            _ => Err(Bad::new("expected an object")),
         }
     }
 
@@ -79,7 +79,7 @@ impl<'a> Object<'a> {
         match self.optional(key) {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(text)),
-            Some(_) => Err(Bad::new("a text is needed").within(key)),
+            Some(_) => Err(Bad::new("expected a string").within(key)),
         }
     }
 
@@ -94,7 +94,7 @@ impl<'a> Object<'a> {
             Some(value) => value
                 .as_u64()
                 .map(Some)
-                .ok_or_else(|| Bad::new("a whole number, 0 or more, is needed").within(key)),
+                .ok_or_else(|| Bad::new("expected a non-negative integer").within(key)),
         }
     }
 
@@ -106,14 +106,14 @@ impl<'a> Object<'a> {
     pub(super) fn list(&mut self, key: &str) -> Result<&'a Vec<Value>, Bad> {
         match self.required(key)? {
             Value::Array(list) => Ok(list),
-            _ => Err(Bad::new("a list is needed").within(key)),
+            _ => Err(Bad::new("expected a list").within(key)),
         }
     }
 
     pub(super) fn map(&mut self, key: &str) -> Result<&'a Map<String, Value>, Bad> {
         match self.required(key)? {
             Value::Object(map) => Ok(map),
-            _ => Err(Bad::new("an object is needed").within(key)),
+            _ => Err(Bad::new("expected an object").within(key)),
         }
     }
 

@@ -1,4 +1,4 @@
-//! The reader of vector files: what it makes of steps, and how it names what is wrong.
+//! Tests of vector file parsing and its error messages.
 
 use serde_json::{Value, json};
 
@@ -144,7 +144,7 @@ fn bad_steps_are_named() {
     };
     let cases: &[(Value, &str, &str)] = &[
         (json!(1), "step 0", "an object"),
-        (json!({}), "step 0", "no known step"),
+        (json!({}), "step 0", "unknown step"),
         (
             json!({ "publish": "t.a", "wait_ms": 1 }),
             "step 0",
@@ -164,7 +164,7 @@ fn bad_steps_are_named() {
         (
             json!({ "publish": "t.a", "payload_len": -1 }),
             "step 0: payload_len",
-            "whole number",
+            "non-negative integer",
         ),
         (
             json!({ "publish": "t.a", "payload_len": 1_u64 << 40 }),
@@ -179,7 +179,7 @@ fn bad_steps_are_named() {
         (
             json!({ "publish": "t.a", "headers": [["a", "b\r\nc"]] }),
             "step 0: headers",
-            "one line",
+            "without line breaks",
         ),
         (
             burst("to_seq", json!(1)),
@@ -196,7 +196,11 @@ fn bad_steps_are_named() {
             "step 0: publish_burst[0]: id",
             "a subject",
         ),
-        (json!({ "fill": "many" }), "step 0: fill", "as in"),
+        (
+            json!({ "fill": "many" }),
+            "step 0: fill",
+            "expected the form",
+        ),
         (json!({ "wait_ms": 600_001 }), "step 0: wait_ms", "at most"),
         (
             json!({ "expect": [{ "to": "A" }] }),
@@ -218,7 +222,7 @@ fn bad_steps_are_named() {
             "step 0: reply",
             "\"ok\"",
         ),
-        (json!({ "api": "" }), "step 0: api", "not a subject"),
+        (json!({ "api": "" }), "step 0: api", "invalid subject"),
         (json!({ "stored": [] }), "step 0: stored", "an object"),
     ];
     for (step, place, message) in cases {
@@ -251,16 +255,19 @@ fn bad_cases_and_files_are_named() {
             parse("f.json", "{\n]").unwrap_err().to_string(),
             "f.json:2: not JSON",
         ),
-        (whole(json!([])), "f.json: an object"),
+        (whole(json!([])), "f.json: expected an object"),
         (whole(json!({})), "f.json: server_version: missing"),
         (file("format", json!(2)), "f.json: format: 2 is newer"),
         (
             file("cases", json!([case, case])),
-            "case fi-x: there is a case of this name",
+            "case fi-x: duplicate case name",
         ),
         (file("cases", json!([{}])), "cases[0]: name: missing"),
         (file("more", json!(1)), "unknown key `more`"),
-        (with("replicas", json!(2)), "case fi-x: replicas: 1, 3 or 5"),
+        (
+            with("replicas", json!(2)),
+            "case fi-x: replicas: must be 1, 3 or 5",
+        ),
         (with("tags", json!([1])), "case fi-x: tags"),
         (
             with("server_batch_limits", json!({ "x": 1 })),
@@ -271,7 +278,10 @@ fn bad_cases_and_files_are_named() {
             "timeout",
         ),
         (with("create_error", json!(1)), "case fi-x: create_error"),
-        (with("steps", json!({})), "case fi-x: steps: a list"),
+        (
+            with("steps", json!({})),
+            "case fi-x: steps: expected a list",
+        ),
     ] {
         assert!(error.contains(part), "`{part}` in `{error}`");
     }

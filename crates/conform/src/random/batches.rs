@@ -1,7 +1,7 @@
-//! Draws messages: of fast batches, of atomic batches, and plain ones, several batches at once.
+//! Generates interleaved fast-batch, atomic-batch and plain messages.
 //!
-//! What a batch would expect next is guessed, not asked: most messages are right,
-//! and the others are wrong in every way there is.
+//! The generator predicts each batch's state without querying the server. Most messages are valid;
+//! the rest cover the ways in which a message can be invalid.
 
 use std::collections::BTreeMap;
 

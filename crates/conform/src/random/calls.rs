@@ -1,4 +1,4 @@
-//! Draws API calls and direct gets, sound and unsound.
+//! Generates valid and invalid API calls and direct gets.
 
 use serde_json::{Map, Value, json};
 

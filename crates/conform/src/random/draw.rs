@@ -1,7 +1,6 @@
-//! Draws a random case: which stream, which kinds of acts, and how many.
+//! Generates a random case: its stream configuration and its mix of actions.
 //!
-//! Each case has weights of its own, so
-//! that some are all about one thing and others mix everything.
+//! Weights vary per case, so some cases focus on one feature while others mix them all.
 
 use rand::RngExt;
 use serde_json::{Map, Value, json};

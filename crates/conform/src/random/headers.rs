@@ -1,4 +1,4 @@
-//! Draws headers that a stream reads, with values that hold, do not hold, or are no values at all.
+//! Generates JetStream headers with matching, mismatching and malformed values.
 
 use super::draw::Dice;
 use tidegate_model::nats::header;

@@ -1,14 +1,15 @@
-//! Random cases: drawn from a seed, played on the model and on a server, and compared as recordings
-//! are. A case that differs is shrunk, and given as the file of recordings that the server's answers
-//! make of it.
+//! Differential testing with seeded random cases.
 //!
-//! Not drawn: what waits for time, such as idle batches; what the model leaves out, or a server leaves to
-//! chance (`draw::steady_limits`, `calls::Removals`); other subjects of the stream than `t.>`. With replicas also direct gets, which another server may answer from behind;
-//! an expected last message id; and, within one write, messages whose answers depend on which of those
-//! before them have been applied.
+//! Each case runs on the model and on a server, and is compared like a recording. A failing case is
+//! shrunk and returned as a vector file containing the server's replies.
 //!
-//! A server is used with
-//! [`Pace::Fenced`](super::Pace).
+//! The generator excludes time-dependent behaviour such as idle batches, unmodelled or
+//! nondeterministic behaviour (`draw::steady_limits`, `calls::Removals`), and stream subjects other
+//! than `t.>`. For replicated streams it also excludes direct gets, which a lagging replica may
+//! serve; expected last message ids; and messages whose replies depend on which earlier messages of
+//! the same write have been applied.
+//!
+//! Real servers are driven with [`Pace::Fenced`](super::Pace).
 
 mod batches;
 mod calls;
@@ -144,7 +145,8 @@ fn compare(play: &Play, model: &ServerModel, peer: &mut dyn Peer) -> Result<Opti
         Compared::Differs(difference) => difference,
         Compared::Disturbed => {
             return Err(Stop::Unsupported(format!(
-                "in each of {ATTEMPTS} attempts the stream changed its leader unasked, or did not answer in time"
+                "all {ATTEMPTS} attempts were disrupted by an unexpected leader change or a \
+                 timeout"
             )));
         }
     };

@@ -1,5 +1,4 @@
-//! A random case before anybody has answered it: a configuration and acts, which become a case of the
-//! vector format.
+//! The inputs of a random case (configuration and actions) and their conversion to a vector.
 
 use serde_json::{Map, Value, json};
 
@@ -113,8 +112,7 @@ pub(super) fn file_of(cases: &[Value]) -> Value {
 
 /// The only case of a file.
 pub(super) fn read(case: &Value) -> Result<Case, Stop> {
-    let wrong =
-        |what: String| Stop::Surroundings(format!("a random case is not well formed: {what}"));
+    let wrong = |what: String| Stop::Surroundings(format!("malformed random case: {what}"));
     let text = file_of(std::slice::from_ref(case)).to_string();
     let file = parse("random", &text).map_err(|error| wrong(error.to_string()))?;
     let case = file.cases.into_iter().next();

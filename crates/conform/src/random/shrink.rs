@@ -1,6 +1,6 @@
-//! Makes a case that fails as small as it stays failing: fewer acts and messages, a plainer stream.
+//! Shrinks a failing case to fewer actions, fewer messages and a simpler stream.
 //!
-//! Chunks are left out by halves, as in delta debugging.
+//! Removes chunks of successively halved size, as in delta debugging.
 
 use serde_json::{Map, Value};
 

@@ -1,4 +1,4 @@
-//! JetStream API calls to a real server, over a connection of their own.
+//! JetStream API calls to a real server over a dedicated connection.
 
 use std::time::Duration;
 
@@ -24,7 +24,9 @@ impl ApiClient {
         let mut connection = Connection::open(address).await?;
         if connection.inbox.info.get("jetstream") != Some(&Value::Bool(true)) {
             let host = &address.host;
-            return Err(Stop::Surroundings(format!("{host} has no JetStream")));
+            return Err(Stop::Surroundings(format!(
+                "JetStream is not enabled on {host}"
+            )));
         }
         connection.subscribe(&format!("{INBOX}.>"), "1")?;
         connection.fence().await?;
@@ -53,7 +55,7 @@ impl ApiClient {
         let connection = &mut self.connection;
         connection.inbox.messages.clear();
         connection.send(&ClientFrame::Publish(Publish {
-            subject: api_subject.ok_or_else(|| broken("not a subject"))?,
+            subject: api_subject.ok_or_else(|| broken("invalid subject"))?,
             reply: Token::new(&inbox),
             header: None,
             payload: Bytes::copy_from_slice(body),

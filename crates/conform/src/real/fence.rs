@@ -1,21 +1,19 @@
-//! Sentinels: exchanges whose answers prove that a step has been dealt with, in place of silence.
+//! Sentinel requests whose replies prove that a step is complete, avoiding a quiet period.
 //!
-//! What orders behind what, in nats-server 2.15.1:
+//! They rely on these ordering properties of nats-server 2.15.1:
 //!
-//! - A stream takes messages from one queue and sends replies from another, both in order
-//!   (`stream.go`, `internalLoop`): the answer to a message behind the step comes behind all that
-//!   the step is told on receipt. On one server that is everything but advisories. Direct gets of a
-//!   client of the same server are answered by its connection into the same queue, so a message
-//!   behind one does for them too (`processDirectGetRequest`).
-//! - With replicas, a purge goes through the proposals like messages, and is answered when it is
-//!   applied (`jetstream_cluster.go`, `jsClusteredStreamPurgeRequest`): once it is, all acks are in the
-//!   queue of replies, and one more message passes behind them.
-//! - Advisories and answers of the API leave the server through one queue of its own (`events.go`,
-//!   `internalSendLoop`), so an API call made after the sentinel's answer comes behind advisories of the
-//!   same server.
+//! - A stream has one FIFO queue for messages and one for replies (`stream.go`, `internalLoop`), so
+//!   a sentinel's reply follows every reply sent on receipt of the step. On a single server that
+//!   covers everything except advisories. Direct gets from a client of the same server use the same
+//!   reply queue, so they are covered too (`processDirectGetRequest`).
+//! - On a replicated stream, a purge is proposed like a message and answered on apply
+//!   (`jetstream_cluster.go`, `jsClusteredStreamPurgeRequest`). By then all acks are in the reply
+//!   queue, and one more sentinel follows them.
+//! - Advisories and API responses share a server-wide queue (`events.go`, `internalSendLoop`), so
+//!   an API call made after the sentinel's reply is answered after that server's advisories.
 //!
-//! The message is a ping of a batch that nobody has: it is refused on whatever stream, and changes
-//! nothing. The purge is of a subject that has no messages.
+//! The sentinel message pings a nonexistent batch, which every stream rejects without side effects.
+//! The purge targets a subject that has no messages.
 
 use std::time::Duration;
 
@@ -206,7 +204,7 @@ impl OpenCase {
         body: &str,
         patience: Duration,
     ) -> Result<Answered, Stop> {
-        let invalid = || Stop::Surroundings(format!("`{subject}` is no subject"));
+        let invalid = || Stop::Surroundings(format!("invalid subject `{subject}`"));
         let connection = &mut self.connection;
         connection.send(&ClientFrame::Publish(Publish {
             subject: Token::new(subject).ok_or_else(invalid)?,

@@ -1,9 +1,8 @@
-//! Streams of one random case after the other go by different names of one letter, and are told of as
-//! the stream of the vector format.
+//! Rotates one-letter stream names across random cases and maps them to the name used in vectors.
 //!
-//! A stream in files that is created anew right after it was deleted may begin with what the former
-//! one left behind: while its folder is still being removed, another of the name cannot be moved out
-//! of the way (`filestore.go`, `Delete`). A name of the same length leaves all sizes as they are.
+//! A file-backed stream recreated right after deletion may inherit old data: while one directory is
+//! being removed, another of the same name cannot be moved aside (`filestore.go`, `Delete`). Names
+//! of equal length keep all sizes unchanged.
 
 use serde_json::{Map, Value};
 

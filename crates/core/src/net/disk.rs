@@ -1,4 +1,4 @@
-//! A disk: one write at a time, each with a fixed cost, a cost per byte and perhaps a sync.
+//! A disk that serializes writes, each with a fixed cost, a per-byte cost and an optional sync.
 
 use crate::machine::Time;
 

@@ -1,4 +1,4 @@
-//! Limits of a wire: rates that it does not exceed for a while.
+//! Temporary bandwidth limits on a link.
 
 use crate::machine::Time;
 

@@ -1,4 +1,4 @@
-//! One direction of a connection: latency, jitter, bandwidth and a byte window, in order.
+//! One direction of an ordered connection, with latency, jitter, bandwidth and a byte window.
 
 use std::collections::VecDeque;
 

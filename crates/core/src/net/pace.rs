@@ -1,7 +1,7 @@
-//! One direction of a stream of bytes that carries no more than a rate, where real bytes pass it.
+//! Rate limiter for one direction of a real byte stream.
 //!
-//! Whoever passes them on takes a piece at a time, asks here when the last of it has passed, and lets it go then.
-//! So bytes never come before a wire of that rate would bring them.
+//! The caller holds each chunk until the time at which its last byte would have been transmitted,
+//! so data never arrives earlier than it would over a link of that rate.
 
 use super::limit::picoseconds_per_byte;
 use crate::machine::Time;

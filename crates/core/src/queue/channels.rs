@@ -1,7 +1,7 @@
-//! First-in-first-out lanes whose items lie together in one place.
+//! FIFO channels backed by one shared slab.
 //!
-//! Thousands of lanes carry a few items each. A place that an item left is the next to be filled, so
-//! that memory, and what of it the processor has at hand, follows the items under way and not the lanes.
+//! Thousands of channels hold a few items each. The most recently freed slot is reused first, so
+//! memory and cache footprint scale with the items in flight rather than the channel count.
 
 /// Nothing: the end of a lane, or of the places that are free.
 const NONE: u32 = u32::MAX;

@@ -1,4 +1,4 @@
-//! Limits on batches in flight, the same for both kinds of batches.
+//! In-flight limits shared by fast and atomic batches.
 
 /// Most batches of one kind in flight, and how many there are elsewhere.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -1,6 +1,6 @@
-//! What goes into and comes out of the server model, with all text interned at the edge.
+//! Inputs and outputs of the server model. Strings are interned at the protocol boundary.
 //!
-//! It lies this low because batches and streams speak it too.
+//! Defined here because batches and streams use these types too.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Batches as pure machines, of both kinds: fast ingest and atomic batches.
+//! State machines for fast ingest and atomic batches.
 
 pub mod atomic;
 pub mod fast;

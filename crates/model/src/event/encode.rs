@@ -1,7 +1,7 @@
-//! The one canonical encoding of events, and the trace hash over it.
+//! Canonical event encoding and the trace hash.
 //!
-//! Five little-endian words per event: tag and small fields, moment, then up to three fields.
-//! Changing anything here changes every trace hash.
+//! An event is five little-endian words: tag and small fields, timestamp, and up to three more
+//! fields. Any change to the encoding changes every trace hash.
 
 use super::{Event, Observer};
 use crate::raft::message::Position;

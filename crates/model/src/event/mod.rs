@@ -1,7 +1,7 @@
-//! The event catalogue: everything a run does that anybody may want to count, judge or draw.
+//! The events emitted by simulated and live runs.
 //!
-//! Both worlds tell their story in these events and in nothing else; measures, judges, results and
-//! charts read only them. Events are small and `Copy`, so that a run streams them and keeps none.
+//! Events are the only input to metrics, judges, results and charts. They are small and `Copy`, so
+//! a run can stream them without retaining any.
 
 mod encode;
 mod server;
@@ -94,10 +94,7 @@ impl ApiOperation {
 /// One thing that happened. `…Seen` is what a client took in, `…Sent` what the server sent out, and
 /// `…Arrived` what has reached a client that may take it in later.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-#[allow(
-    missing_docs,
-    reason = "what a variant's doc does not say of a field, its name and type do"
-)]
+#[allow(missing_docs, reason = "fields are documented on their variant")]
 pub enum Event {
     // -- client ------------------------------------------------------------------------------
     /// A publisher begins a batch with these settings. A client that is no fast publisher has batches,

@@ -1,4 +1,4 @@
-//! What a modelled server's answers and facts are as events: one translation for all that drive one.
+//! Converts the server model's replies and facts to events, for use by all drivers.
 
 use super::{BatchNumber, DropCause, Event};
 use crate::batch::fast::publisher::ControlFrame;

@@ -1,4 +1,4 @@
-//! State kept per batch by whoever reads events: found by number, freed when the batch is over.
+//! Per-batch state for observers, indexed by batch number and freed when the batch ends.
 
 use std::collections::VecDeque;
 

@@ -1,8 +1,8 @@
-//! What a server answers on the control channel of a batch: flow ack, gap, flow error, PubAck.
+//! Server replies on a batch's control channel: flow ack, gap, flow error and PubAck.
 //!
-//! Each prints as JSON byte for byte as nats-server 2.15.1 does (the space in `"duplicate": true`
-//! included), and [`parse_reply`] tells them apart again. Shapes: ADR-50,
-//! "Message Gaps", "Flow Control", "Server Errors" and "Publish Acknowledgements".
+//! The JSON matches nats-server 2.15.1 byte for byte, including the space in `"duplicate": true`,
+//! and [`parse_reply`] parses it. See ADR-50, "Message Gaps", "Flow Control", "Server Errors" and
+//! "Publish Acknowledgements".
 
 mod parse;
 

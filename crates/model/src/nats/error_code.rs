@@ -1,7 +1,6 @@
-//! The JetStream errors that publishing meets, with status, number and text, both ways.
+//! JetStream publish errors: status, error code and description.
 //!
-//! Texts are those that nats-server 2.15.1 sends; a text with a running
-//! part is matched back into it.
+//! Descriptions match nats-server 2.15.1. Their variable parts can be formatted and parsed.
 
 use std::fmt;
 use std::sync::Arc;

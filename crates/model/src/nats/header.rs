@@ -1,11 +1,12 @@
-//! Header blocks: read from the wire, printed to it, and the headers that a stream reads.
+//! Header block parsing and encoding, and JetStream header names.
 //!
-//! A block is `NATS/1.0`, perhaps with a status, CRLF; `name: value` CRLF for each line; CRLF.
-//! Names keep their case and are compared as they stand. Spaces before a value do not belong to it,
-//! all else does: tabs, trailing spaces, single CR and LF (all seen on nats-server 2.15.1).
+//! A block consists of `NATS/1.0` with an optional status, `name: value` lines and an empty line,
+//! each ending in CRLF (ADR-4, "NATS Message Headers"). Names are case-sensitive. Leading spaces
+//! are stripped from values; tabs, trailing spaces and lone CR or LF are preserved, as observed on
+//! nats-server 2.15.1.
 //!
-//! This is stricter than nats-server, which searches for headers in any bytes: blocks that break
-//! the form are errors here. Form: ADR-4, "NATS Message Headers".
+//! Unlike nats-server, which searches arbitrary bytes for headers, this parser rejects malformed
+//! blocks.
 
 use std::borrow::Cow;
 
@@ -64,7 +65,7 @@ pub enum HeaderError {
     #[error("the header block does not start with `NATS/1.0`")]
     Version,
     /// What follows the version is no status of three digits.
-    #[error("the header block has the bad status {0:?}")]
+    #[error("invalid status {0:?} in the header block")]
     Status(String),
     /// A line, or the block, is not ended by CRLF.
     #[error("line {line} of the header block does not end in CRLF")]
@@ -73,7 +74,7 @@ pub enum HeaderError {
         line: usize,
     },
     /// Bytes follow the empty line that ends the block.
-    #[error("the header block has {bytes} bytes after its end")]
+    #[error("the header block has {bytes} trailing bytes")]
     AfterEnd {
         /// How many.
         bytes: usize,
@@ -93,16 +94,16 @@ pub enum HeaderError {
         line: usize,
     },
     /// The block is not UTF-8 from this byte on.
-    #[error("the header block is not UTF-8 from byte {byte} on")]
+    #[error("invalid UTF-8 at byte {byte} of the header block")]
     NotText {
         /// Which byte, counted from 0.
         byte: usize,
     },
     /// A name that would not be read back: empty, with a colon, or not printable ASCII.
-    #[error("{0:?} is no header name")]
+    #[error("invalid header name {0:?}")]
     Name(String),
     /// A value that would not be read back: with CRLF inside or a space at the start.
-    #[error("header `{name}` has a value that cannot be sent: {value:?}")]
+    #[error("invalid value for header `{name}`: {value:?}")]
     Value {
         /// Whose value.
         name: String,

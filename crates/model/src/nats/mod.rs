@@ -1,4 +1,4 @@
-//! The words of the protocol: what is written on the wire, parsed and printed, without state.
+//! NATS protocol types, with their parsers and encoders.
 
 pub mod ack;
 pub mod error_code;

@@ -1,10 +1,9 @@
-//! The fast-ingest reply subject `<prefix>.<id>.<flow>.<gap>.<seq>.<op>.$FI`, both ways.
+//! The fast-ingest reply subject: `<prefix>.<id>.<flow>.<gap>.<seq>.<op>.$FI`.
 //!
-//! Here a client puts what it asks for, and here the server's answers go. Parsing borrows and
-//! allocates nothing; [`ReplyPrefix`] writes the subject of each message of a batch into a buffer
-//! that is used again. Source: ADR-50, "Fast-ingest
-//! Batch Publishing" ("Client Design" for the form, "Message Gaps" and "Server Behavior Design" for
-//! what is refused); edge cases as nats-server 2.15.1 decides them.
+//! It carries the client's batch parameters and receives the server's replies. Parsing does not
+//! allocate, and [`ReplyPrefix`] formats into a reusable buffer. See ADR-50, "Fast-ingest Batch
+//! Publishing": "Client Design" for the format, "Message Gaps" and "Server Behavior Design" for
+//! rejections. Edge cases follow nats-server 2.15.1.
 
 use std::fmt;
 
@@ -42,17 +41,17 @@ pub enum BadPattern {
     TooFewTokens,
     /// The operation is not a number of 0 to 4 ("Client Design": the server rejects any operation
     /// that it does not know).
-    #[error("the operation is not 0 to 4")]
+    #[error("the operation must be between 0 and 4")]
     Operation,
     /// The batch sequence is not a number of 1 to 2^64-2.
-    #[error("the batch sequence is not 1 to 18446744073709551614")]
+    #[error("the batch sequence must be between 1 and 18446744073709551614")]
     Sequence,
     /// A start has sequence 1; an append and an end of batch have 2 or more; a commit or ping any
     /// ("Client Design": a batch starts at 1, and may commit or ping there).
-    #[error("the operation does not go with the batch sequence")]
+    #[error("the operation is invalid for this batch sequence")]
     OperationSequence,
     /// The gap mode is neither `ok` nor `fail` ("Message Gaps").
-    #[error("the gap mode is neither `ok` nor `fail`")]
+    #[error("the gap mode must be `ok` or `fail`")]
     GapMode,
 }
 
@@ -132,13 +131,13 @@ pub enum ReplyPrefixError {
     #[error("the reply prefix {0}")]
     Prefix(subject::SubjectError),
     /// The batch id is no single token without wildcards.
-    #[error("the batch id is not one subject token")]
+    #[error("the batch id must be a single subject token")]
     BatchId,
     /// The batch id is too long.
-    #[error("the batch id has {0} bytes; {BATCH_ID_BYTES_MAX} are allowed")]
+    #[error("the batch id is {0} bytes long; the maximum is {BATCH_ID_BYTES_MAX}")]
     BatchIdBytes(usize),
     /// No flow.
-    #[error("the flow is 0; it is 1 to 65535")]
+    #[error("the flow must be between 1 and 65535, got 0")]
     Flow,
 }
 

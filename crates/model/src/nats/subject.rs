@@ -1,9 +1,8 @@
-//! Subjects and filters: what is valid, and which filter takes which subject.
+//! Subject and filter validation and matching.
 //!
-//! A subject is tokens joined by dots. In a filter the token `*` stands for exactly one token and
-//! a last token `>` for one or more; `a*` and `>b` are ordinary tokens, there and in subjects.
-//! Everything compares bytes: case counts. Rules: NATS documentation,
-//! "Subject-Based Messaging"; edge cases as nats-server 2.15.1 decides them.
+//! A subject consists of dot-separated tokens. In a filter, `*` matches exactly one token and a
+//! final `>` matches one or more; `a*` and `>b` are always literals. Matching is case-sensitive.
+//! See "Subject-Based Messaging" in the NATS documentation. Edge cases follow nats-server 2.15.1.
 
 /// The filter token that stands for exactly one token.
 pub const WILDCARD_ONE: &str = "*";
@@ -23,7 +22,7 @@ pub enum SubjectError {
         position: usize,
     },
     /// Space, tab, line feed, form feed or carriage return: none can stand in a protocol line.
-    #[error("has white space in the token at position {position}")]
+    #[error("has whitespace in the token at position {position}")]
     WhiteSpace {
         /// Which token.
         position: usize,
@@ -35,7 +34,7 @@ pub enum SubjectError {
         position: usize,
     },
     /// `>` covers all that follows and so must be last.
-    #[error("goes on after the `>` at position {position}")]
+    #[error("has tokens after the `>` at position {position}")]
     AfterRest {
         /// Which token is the `>`.
         position: usize,

@@ -1,4 +1,4 @@
-//! Releases of nats-server with fast ingest, whose behaviour is known from recorded exchanges or random ones.
+//! The nats-server releases with fast ingest that recordings or differential tests cover.
 
 use std::fmt;
 

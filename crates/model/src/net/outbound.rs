@@ -1,7 +1,6 @@
-//! What a server has for a client that the client's socket has not taken: when that is too much, and when
-//! it takes too long.
+//! A server's outbound buffer for one client, with slow consumer detection by size and deadline.
 //!
-//! A pure machine. nats-server writes all that waits in one go, one write after the other
+//! nats-server flushes all pending data in one write, with one write in progress at a time
 //! (`server/client.go`, `queueOutbound` and `flushOutbound`).
 
 use tidegate_core::machine::Time;

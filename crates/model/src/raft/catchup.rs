@@ -1,8 +1,8 @@
-//! Catch-ups: a follower that misses append entries asks its leader for them.
+//! Catch-up: a follower requests missing append entries from its leader.
 //!
-//! The follower passes over new append entries meanwhile. Nothing that comes by a catch-up is acked,
-//! so the leader hears of progress only when the follower takes new append entries again: a gap
-//! above [`Settings::catchup_bytes`] takes several rounds.
+//! The follower ignores new entries meanwhile. Catch-up entries are not acked, so the leader sees
+//! progress only once the follower accepts new entries again. A gap larger than
+//! [`Settings::catchup_bytes`] therefore takes several rounds.
 //!
 //! [`Settings::catchup_bytes`]: super::Settings::catchup_bytes
 

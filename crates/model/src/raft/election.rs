@@ -1,4 +1,4 @@
-//! Elections: the timer, votes, and the changes of role.
+//! Election timeouts, voting and role transitions.
 
 use super::io::{Action, Fact};
 use super::leader::Leading;

@@ -1,4 +1,4 @@
-//! What became true in a replica, as judges hear of it: without the contents of append entries.
+//! Replica state changes reported to judges, without entry contents.
 
 use super::message::Position;
 use super::{LogIndex, NodeId, Term};

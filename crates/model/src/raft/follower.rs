@@ -1,4 +1,4 @@
-//! The follower: append entries in, acks out.
+//! The follower role: accepts and acknowledges append entries.
 
 use std::sync::Arc;
 

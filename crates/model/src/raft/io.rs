@@ -1,6 +1,4 @@
-//! What the driver and the layer above exchange with a replica.
-//!
-//! ARCHITECTURE.md, "A replica of a group", says what a stream has to do with each.
+//! The inputs and actions that a replica exchanges with its driver and application.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The leader: proposals into append entries, acks into commits, and ways to give it up.
+//! The leader role: batches proposals, commits on quorum and steps down.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! The log of a replica: a snapshot, append entries after it, and how much of that is safe.
+//! A replica's log: a snapshot, subsequent append entries and their durability.
 //!
-//! nats-server keeps it in a file store of its own, the WAL.
+//! Corresponds to nats-server's WAL, which is a separate file store.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

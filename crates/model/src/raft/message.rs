@@ -1,4 +1,4 @@
-//! What replicas of a group say to each other, and the append entry that they talk about.
+//! Raft messages and append entries.
 
 use std::sync::Arc;
 

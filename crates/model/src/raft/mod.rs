@@ -1,10 +1,11 @@
-//! RAFT as nats-server speaks it: one replica of one group, as a pure machine.
+//! nats-server's Raft dialect, as a pure state machine for one replica.
 //!
-//! `node` is the replica and its loop; `election`, `leader`, `follower` and `catchup` are what it
-//! does in its roles; `log` is what it keeps on disk; `message` is what replicas say to each other,
-//! `io` what the driver and the layer above exchange with it, `event` what judges hear of it. It knows nothing of streams: entries
-//! and the state in a snapshot are parameters. Rules name the function of nats-server's
-//! `server/raft.go` that they follow.
+//! `node` holds the state and main loop; `election`, `leader`, `follower` and `catchup` implement
+//! the roles; `log` is the persistent state. `message` defines peer messages, `io` the driver
+//! interface and `event` the events for judges.
+//!
+//! The module is generic over entries and snapshot state, and independent of streams. Comments cite
+//! the corresponding functions in nats-server's `server/raft.go`.
 
 mod catchup;
 mod election;

@@ -1,8 +1,8 @@
-//! One replica: its state, the loop that takes one thing after the other, and its restart.
+//! A replica's state, main loop and restart.
 //!
-//! nats-server runs a replica in one goroutine, which writes to disk itself: while it writes, only
-//! proposals get in. Here a turn ends with at most one [`Action::Write`], everything decided after
-//! it is held back until [`Input::Written`], and inputs wait meanwhile.
+//! nats-server runs a replica in one goroutine that blocks on disk writes, during which only
+//! proposals are accepted. Accordingly, an iteration ends with at most one [`Action::Write`]; later
+//! actions and inputs are deferred until [`Input::Written`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! A timer whose span is drawn by the driver, and only when it matters.
+//! A randomized timer whose duration the driver samples lazily.
 //!
-//! nats-server draws a new election timeout with each append entry that it hears. Here a restart
-//! only notes the time: the span is drawn once the shortest one is over, from the same range.
+//! nats-server samples a new election timeout on every append entry. Here a reset only records the
+//! time, and the duration is sampled from the same range once its minimum has elapsed.
 
 use super::Range;
 use tidegate_core::machine::Time;

@@ -1,6 +1,6 @@
-//! The JetStream API of the modelled server, typed: calls and their answers.
+//! Typed JetStream API requests and responses.
 //!
-//! `api_json` and `api_print` translate from and to what clients send.
+//! `api_json` parses requests and `api_print` serializes responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The JetStream API as clients ask it: subjects and JSON bodies of calls.
+//! Parses the subjects and JSON bodies of JetStream API requests.
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -199,7 +199,7 @@ pub(super) fn lenient<T: DeserializeOwned + Default>(body: &[u8]) -> serde_json:
         Value::Null => return Ok(T::default()),
         Value::Object(fields) => fields.retain(|_, field| !field.is_null()),
         // A list would do for serde, in the order of the fields.
-        _ => return Err(serde::de::Error::custom("it is no object")),
+        _ => return Err(serde::de::Error::custom("expected an object")),
     }
     serde_json::from_value(value)
 }

@@ -1,9 +1,8 @@
-//! The API of one server: workers, and the two queues in front of them.
+//! A server's API worker pool and its two request queues.
 //!
-//! Every request goes through a queue, whoever asks; one for information waits in a queue of its own,
-//! which is looked at when the other is empty. A queue that reaches its limit is emptied as a whole,
-//! without an answer (nats-server, `jetstream_api.go`, `apiDispatch` and
-//! `processJSAPIRoutedRequests`). A pure machine.
+//! Every request is queued. Info requests have a separate queue, served only when the other is
+//! empty. A queue that reaches its limit drops all its requests without replying (nats-server,
+//! `jetstream_api.go`, `apiDispatch` and `processJSAPIRoutedRequests`).
 
 use std::collections::VecDeque;
 

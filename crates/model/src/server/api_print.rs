@@ -1,4 +1,4 @@
-//! The JetStream API as the server answers it: JSON.
+//! Serializes JetStream API responses as JSON.
 
 use std::collections::BTreeMap;
 
@@ -101,11 +101,7 @@ fn text(response: &Response<'_>) -> String {
 
 /// What a read meets whose content the model has let go.
 fn gone() -> ApiFailure {
-    ApiFailure::new(
-        500,
-        10051,
-        "the content of the message is not kept any more",
-    )
+    ApiFailure::new(500, 10051, "the message content is no longer retained")
 }
 
 const fn kind(call: ApiCall) -> &'static str {

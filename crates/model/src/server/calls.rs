@@ -1,4 +1,4 @@
-//! What API calls do to the server.
+//! JetStream API handlers.
 
 use std::sync::Arc;
 

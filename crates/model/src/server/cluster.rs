@@ -1,4 +1,4 @@
-//! The servers of a cluster as clients and faults see them: which are up, and who is connected where.
+//! Tracks which servers of a cluster are up and where each client is connected.
 
 use super::disturb::NodeFault;
 use super::hosted::HostedStream;

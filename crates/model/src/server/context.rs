@@ -1,4 +1,4 @@
-//! What a stream's place knows of the server around it.
+//! The server state that a hosted stream can access.
 
 use super::cluster::Servers;
 use super::model::{ServerModel, Switches};

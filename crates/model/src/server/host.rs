@@ -1,7 +1,7 @@
-//! A stream on its server: ingest queue, internal loop and out-queue around it.
+//! A stream on one server: ingest queue, internal loop, outbound queue and node faults.
 //!
-//! The loop takes the whole queue at once, is busy with that slice for what it costs, and only then
-//! looks at its answers: acks of a burst leave after the burst.
+//! The loop drains the whole queue as one slice and sends replies only after processing it, so the
+//! acks for a burst are sent after the burst.
 
 mod faults;
 

@@ -1,4 +1,4 @@
-//! Where a stream lives: on one server, or on several as a group of replicas.
+//! A hosted stream, either standalone or replicated.
 
 use super::api::ClusterInfo;
 use super::group::Group;

@@ -1,5 +1,4 @@
-//! What goes into and comes out of the server model: the words of `batch::message`, once more here
-//! for those who only know the server.
+//! Inputs and outputs of the server model, re-exported from `batch::message`.
 
 pub use crate::batch::message::{
     AbandonReason, AtomicCommit, AtomicFact, AtomicSequence, BatchHandle, ConnectionId, Control,

@@ -1,7 +1,6 @@
-//! One modelled nats-server, or a cluster of them: ingest queue, internal loop, out-queue and API
-//! around its streams.
+//! A model of one nats-server or a cluster: streams, their queues and loops, and the API.
 //!
-//! `host` is a stream on one server, `group` its replicas on several, `place` either.
+//! `host` runs a stream on one server, `group` replicates it, and `hosted` wraps either.
 
 pub mod api;
 pub mod api_json;

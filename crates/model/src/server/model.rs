@@ -1,4 +1,4 @@
-//! What a modelled server is like: its version, limits, costs and defects.
+//! Server model parameters: version, limits, costs and defects.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
-//! The way of an API request: to the server that answers it, over its desk, to the stream, and back.
+//! Routes API requests to the responsible server, through its worker pool, and back.
 //!
-//! A request about a stream with replicas goes over the routes to its leader.
+//! Requests for a replicated stream are forwarded to its leader.
 
 use super::api::{ApiAnswer, ApiCall, ApiFailure, ApiRequest};
 use super::api_pool::{DeskModel, QueuedRequest};

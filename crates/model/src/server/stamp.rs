@@ -1,6 +1,6 @@
-//! Moments of a run as RFC 3339 writes them, both ways.
+//! Converts between run time and RFC 3339 timestamps.
 //!
-//! A run knows only time since its start; the edge says when that was.
+//! Run time is relative; the caller supplies the wall-clock start time.
 
 use tidegate_core::machine::Time;
 

@@ -1,4 +1,4 @@
-//! Messages that reach no stream: nobody listens, or they are lost between servers.
+//! Messages that reach no stream, because there are no responders or a route lost them.
 
 use super::Action;
 use super::message::{BatchHandle, Fact, Loss, Publish, Reply};

@@ -1,7 +1,7 @@
-//! Messages that are checked and not in the log yet: what they will have changed.
+//! The pending effects of messages that are validated but not yet stored.
 //!
-//! An atomic batch is checked whole before any of it is stored, and the leader of a stream with
-//! replicas checks what it proposes before any replica applies it.
+//! An atomic batch is validated in full before any of it is stored, and a leader validates
+//! proposals before any replica applies them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

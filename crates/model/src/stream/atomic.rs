@@ -1,8 +1,8 @@
-//! Atomic batches through a stream: staged as they come, checked and stored whole at the commit.
+//! Stages atomic batches, then validates and stores them on commit.
 //!
-//! Checking (`check_atomic`) leaves the log as it is, and storing (`store_atomic`) asks nothing, so
-//! that a stream with replicas can put its proposal in between. ADR-50 [atomic.checks,
-//! atomic.pub-ack, atomic.commit.eob-header, atomic.answer.commit].
+//! `check_atomic` does not modify the log and `store_atomic` does not validate, so a replicated
+//! stream can propose between the two. ADR-50 [atomic.checks, atomic.pub-ack,
+//! atomic.commit.eob-header, atomic.answer.commit].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

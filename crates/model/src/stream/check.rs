@@ -1,6 +1,9 @@
-//! The checks of a message's headers and of room in the stream, before it goes in.
+//! Validates a message against its headers and the stream's limits.
 //!
-//! The order differs between a message of a batch and a plain publish, as on a single nats-server.
+//! As on a standalone nats-server, batch messages and plain publishes are checked in different
+//! orders. Headers of unmodelled features (counters, schedules, sources) are rejected as if the
+//! feature were disabled. See nats-server's `checkMsgHeadersPreClusteredProposal` and
+//! `processJetStreamMsg`.
 
 use super::ahead::{Ahead, InBatch};
 use super::config::{Discard, Retention, StreamConfig};

@@ -1,7 +1,6 @@
-//! The configuration of a stream, as the JetStream API writes it in JSON.
+//! Stream configuration in the JetStream API's JSON format.
 //!
-//! What the model acts on is typed; what it does not know is kept as it came, so that a client
-//! reads back what it sent.
+//! Modelled fields are typed. Unknown fields are preserved so that they round-trip.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The message ids that a stream remembers for its dedup window.
+//! Message ids within a stream's duplicate window.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,6 +1,6 @@
-//! What the headers of a message ask of the stream, read once, and the words in their values.
+//! Extracts and parses a message's JetStream headers in one pass.
 //!
-//! An empty value counts as no header, as in nats-server.
+//! As in nats-server, an empty value is treated as an absent header.
 
 use crate::nats::header::{self, Headers};
 

@@ -1,6 +1,4 @@
-//! Why the JetStream API refuses a call.
-//!
-//! Wider than the errors that publishing meets, whose numbers and texts it takes from `nats`.
+//! JetStream API errors, a superset of the publish errors defined in `nats`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! One message through a stream: the order of checks, and the batch that it belongs to.
+//! The ingest path of a message: validation order and dispatch to its batch.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Storing a message, and what goes for it: limits, rollups, removals.
+//! Stores messages and applies the resulting limits, rollups and removals.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! The messages of a stream, kept as what a judge or a reader may ask for: 16 bytes each.
+//! A compact stream log that uses 16 bytes per message.
 //!
-//! Payloads are a length and a digest; headers lie aside, for those messages that have some.
-//! Entries stand in chunks that forks of a world share, and replicas too.
+//! Payloads are reduced to length and digest, and headers are stored separately. Entries are held
+//! in chunks shared between clones and between replicas.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};

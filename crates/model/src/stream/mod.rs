@@ -1,9 +1,9 @@
-//! A stream: its log, its limits, and the checks before a message goes in.
+//! The stream model: log, limits and message validation.
 //!
-//! `intake` takes one message through all of it, `plain` one without a batch, `atomic` a whole atomic
-//! batch; `replicated` puts several replicas between checking and storing, and `proposal` is what these
-//! exchange, with `note` for what no message tells; `check`, `ask` and `ahead` are the header checks; `keep` stores and removes; `purge` and
-//! `read` answer the API.
+//! `intake` is the entry point for messages; `plain` and `atomic` handle plain publishes and atomic
+//! batches. `check`, `directives` and `ahead` validate them, and `keep` stores and evicts them.
+//! `replicated` adds replication between validation and storage, using `proposal` and `note`.
+//! `purge` and `read` serve the API.
 
 mod ahead;
 pub mod atomic;

@@ -1,7 +1,7 @@
-//! What replicas know of fast batches beyond the messages that are stored, if they are told.
+//! Replicates fast-batch state that cannot be derived from stored messages.
 //!
-//! nats-server tells them nothing of it: each rule here ends one of its bugs, and is asleep while that is
-//! switched on. ADR-50 [fast.leader.survive].
+//! nats-server replicates none of this. Each rule here fixes one of its bugs and is inactive while
+//! that defect is enabled. ADR-50 [fast.leader.survive].
 
 use super::intake::Fast;
 use super::proposal::{Note, Proposal};

@@ -1,4 +1,4 @@
-//! Plain publishes through a stream: checked, then stored or proposed, and acknowledged.
+//! Validates, stores or proposes, and acknowledges plain publishes.
 
 use super::check::RejectReason;
 use super::directives::HeaderDirectives;

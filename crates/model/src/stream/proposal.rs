@@ -1,4 +1,4 @@
-//! What the leader of a stream with replicas proposes to them, and what comes of it.
+//! The proposals of a replicated stream and their results.
 
 use super::failure::ApiFailure;
 use super::purge::Purge;

@@ -1,4 +1,4 @@
-//! What the API takes out of a stream: purges and single messages.
+//! Stream purge and message deletion.
 
 use super::config::Storage;
 use super::failure::ApiFailure;

@@ -1,6 +1,6 @@
-//! What readers ask of a stream: messages by subject, by order and by time.
+//! Message lookup by subject, sequence and time.
 //!
-//! A filter that no subject can match finds nothing.
+//! A filter that cannot match any subject yields no messages.
 
 use std::collections::BTreeMap;
 

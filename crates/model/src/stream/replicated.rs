@@ -1,8 +1,7 @@
-//! A stream with replicas: its leader checks and proposes, every replica applies.
+//! Stream replication: the leader validates and proposes, and every replica applies.
 //!
-//! What is proposed and not applied counts in the leader's checks. A follower knows of a fast batch
-//! what it applied and nothing else; a new leader goes on from there. How proposals reach the
-//! replicas is the business of others. ADR-50
+//! The leader's checks account for unapplied proposals. A follower knows only the applied part of a
+//! fast batch, and a new leader resumes from there. The caller transports the proposals. ADR-50
 //! [fast.leader.survive]; nats-server's `applyStreamMsgOp`, `processStreamLeaderChange`.
 
 use std::collections::VecDeque;

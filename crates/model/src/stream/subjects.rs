@@ -1,4 +1,4 @@
-//! Subjects: interned text, and matching against filters.
+//! Subject interning and filter matching.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
-//! Atomic batches (ADR-50): the headers that make them (`headers`), the client half (`publisher`), and
-//! the server half (`staging`, the batches of a stream that wait for their commits).
+//! Atomic batches (ADR-50): `headers`, the client (`publisher`) and the server (`staging`).
 //!
-//! Whether a complete batch may go into its stream, and storing it, is the stream's business.
+//! The stream is responsible for validating and storing a complete batch.
 
 pub mod headers;
 pub mod publisher;

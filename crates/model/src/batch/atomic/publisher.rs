@@ -1,9 +1,8 @@
-//! The client half of one atomic batch: sequences, the acks that it asks for, deadlines, and how it
-//! ends.
+//! Client state machine for one atomic batch: sequences, requested acks, deadlines and outcome.
 //!
-//! The driver offers messages and publishes what an action names, with the headers of the batch; it
-//! knows by the reply subject which message a reply answers. There are no pings: a batch that waits
-//! longer than the server's idle timeout is gone. ADR-50 [atomic.start, atomic.append].
+//! The driver offers messages, publishes them with the batch headers as instructed, and correlates
+//! replies by reply subject. Atomic batches have no pings, so a batch that exceeds the server's
+//! idle timeout is abandoned. ADR-50 [atomic.start, atomic.append].
 
 use crate::batch::fast::publisher::{End, Outcome};
 use crate::batch::message::AtomicCommit;

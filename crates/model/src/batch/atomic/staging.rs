@@ -1,10 +1,9 @@
-//! The atomic batches of one stream that wait for their commits: sequences, limits, idle timers.
+//! A stream's uncommitted atomic batches, with their sequences, limits and idle timers.
 //!
-//! Nothing of a batch is in the stream before its commit. Then [`Staging::take`] hands over its
-//! messages, and the batch stays registered until [`Staging::close`]: what lies between, checking
-//! and storing on one server or proposing and applying on several, belongs to the stream.
-//! ADR-50 [atomic.gap, atomic.unknown, atomic.error.ends,
-//! atomic.idle, atomic.limit.size].
+//! Nothing is stored before the commit. [`Staging::take`] then returns the messages, and the batch
+//! stays registered until [`Staging::close`]. In between, the stream validates and stores them, or
+//! proposes and applies them if it is replicated. ADR-50 [atomic.gap, atomic.unknown,
+//! atomic.error.ends, atomic.idle, atomic.limit.size].
 
 use std::collections::{BTreeMap, BTreeSet};
 

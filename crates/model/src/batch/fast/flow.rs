@@ -1,4 +1,4 @@
-//! How often a batch is acknowledged: the flow it opens with, and the next flow at each ack.
+//! Flow policies: a batch's initial ack interval and its adjustment at each ack.
 
 /// What a policy may look at.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]

@@ -1,11 +1,11 @@
-//! One fast batch at the server: what has arrived, what is stored, and what to answer.
+//! Server state machine for one fast batch.
 //!
-//! Every rule of the batch itself lives here; whether a message may go into the stream is the
-//! stream's business. The order within one message: [`Ingest::arrive`], then the stream's checks,
-//! then exactly one of [`Ingest::stored`], [`Ingest::duplicate`], [`Ingest::refused`] or, where the
-//! store itself refuses, none: the message then stays pending, as it does in nats-server.
-//! ADR-50 [fast.gap.fail, fast.gap.ok, fast.gap.backward,
-//! fast.check.fail, fast.check.ok, fast.pub-ack.count, fast.ping.repeats, fast.ping.gap].
+//! This module implements the batch rules; the stream decides whether to accept a message. For each
+//! message, call [`Ingest::arrive`], run the stream's checks, then call exactly one of
+//! [`Ingest::stored`], [`Ingest::duplicate`] or [`Ingest::refused`]. If the store itself rejects
+//! the message, call none: it stays pending, as in nats-server. ADR-50 [fast.gap.fail, fast.gap.ok,
+//! fast.gap.backward, fast.check.fail, fast.check.ok, fast.pub-ack.count, fast.ping.repeats,
+//! fast.ping.gap].
 
 use super::flow::{FlowPolicy, Policy, Pressure};
 use crate::batch::message::ReplyTo;

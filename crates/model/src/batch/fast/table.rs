@@ -1,6 +1,6 @@
-//! All fast batches of one stream: lookup by handle, limits in flight, idle timers.
+//! A stream's fast batches: lookup by handle, in-flight limits and idle timers.
 //!
-//! Every operation on the way of a message costs the same, however many batches are open.
+//! Per-message operations take constant time regardless of the number of open batches.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,6 @@
-//! The gate of a fast publisher: how far it may run ahead of the server's acks.
+//! The send window, which limits how far a fast publisher may run ahead of the server's acks.
 //!
-//! ADR-50 [fast.flow.gate]: wait while
-//! `acked + flow x outstanding acks <= sent`.
+//! ADR-50 [fast.flow.gate]: wait while `acked + flow x outstanding acks <= sent`.
 
 use crate::nats::BatchSequence;
 use crate::nats::ack::FlowAck;

@@ -1,8 +1,7 @@
-//! Reading what a server answered: which of the answers it is, by its content.
+//! Parses server replies, identifying their type by content.
 //!
-//! Unknown fields, any order of fields and any white space are fine. What is missing or of the
-//! wrong kind is an error that names the field; nothing that a peer sends panics or recurses without
-//! bound, and only texts with escapes are copied.
+//! Accepts unknown fields, any field order and any whitespace. Errors name the missing or mistyped
+//! field. No input causes a panic or unbounded recursion, and only strings with escapes are copied.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -101,7 +100,7 @@ pub enum ReplyError {
     #[error("the reply is empty")]
     Empty,
     /// JSON of another kind, or no JSON from its first byte on.
-    #[error("the reply is no JSON object")]
+    #[error("the reply is not a JSON object")]
     NotAnObject,
     /// Malformed JSON, text that is not UTF-8, or a field that comes twice.
     #[error("the reply is malformed: {0}")]
@@ -110,10 +109,10 @@ pub enum ReplyError {
     #[error("the reply has the unknown type {0:?}")]
     UnknownType(String),
     /// A field that this answer must have.
-    #[error("the reply lacks `{0}`")]
+    #[error("the reply is missing `{0}`")]
     Missing(&'static str),
     /// A field whose value is of the wrong kind or out of range.
-    #[error("the reply has `{field}` that is not {expected}")]
+    #[error("reply field `{field}` must be {expected}")]
     Field {
         /// Which field.
         field: &'static str,
@@ -230,9 +229,9 @@ enum Value<'a> {
     Other,
 }
 
-const WHOLE: &str = "a whole number of 0 to 18446744073709551615";
-const FLOW: &str = "a whole number of 1 to 65535";
-const NUMBER: &str = "a whole number of 0 to 65535";
+const WHOLE: &str = "an integer from 0 to 18446744073709551615";
+const FLOW: &str = "an integer from 1 to 65535";
+const NUMBER: &str = "an integer from 0 to 65535";
 
 impl<'a> Value<'a> {
     fn optional_whole(&self, field: &'static str) -> Result<Option<u64>, ReplyError> {
@@ -277,7 +276,7 @@ impl<'a> Value<'a> {
             Self::Absent => Ok(None),
             Self::Text(text) => Ok(Some(text)),
             Self::Flag(_) | Self::Whole(_) | Self::Object(_) | Self::Other => {
-                Err(wrong(field, "a text"))
+                Err(wrong(field, "a string"))
             }
         }
     }

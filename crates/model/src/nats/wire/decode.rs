@@ -1,7 +1,7 @@
-//! Bytes in, frames out: an incremental decoder for either direction.
+//! An incremental frame decoder for either direction.
 //!
-//! Verbs may be in any case, arguments stand
-//! between runs of blanks, and a line may end in a bare LF, as nats-server takes it.
+//! Like nats-server, it accepts verbs in any case, repeated whitespace between arguments and bare
+//! LF line endings.
 
 use std::marker::PhantomData;
 use std::num::NonZeroU32;

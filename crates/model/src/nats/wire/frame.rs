@@ -1,7 +1,6 @@
-//! The frames of the client protocol, and how they are written.
+//! Client protocol frames and their encoding.
 //!
-//! Every value of these types can be written and read back
-//! as the same value, as long as the reader's limits allow its size.
+//! Every value round-trips, provided that it is within the decoder's size limits.
 
 use std::num::NonZeroU32;
 

@@ -1,8 +1,6 @@
-//! The NATS client protocol as bytes: frames of both directions, decoded from any split of the
-//! stream and encoded back.
+//! Streaming codec for both directions of the NATS client protocol.
 //!
-//! JSON and header blocks are handed out as they stand; what they say is
-//! the business of others.
+//! JSON and header blocks are passed through unparsed.
 
 mod decode;
 mod frame;
@@ -79,12 +77,12 @@ impl fmt::Display for WireError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::UnknownVerb => f.write_str("unknown protocol operation"),
-            Self::LineTooLong { limit } => write!(f, "control line above {limit} bytes"),
+            Self::LineTooLong { limit } => write!(f, "control line exceeds {limit} bytes"),
             Self::ArgumentCount { verb } => write!(f, "{verb}: wrong number of arguments"),
             Self::BadSize { verb } => write!(f, "{verb}: bad or missing size"),
-            Self::HeaderAboveTotal => f.write_str("header size above the total size"),
+            Self::HeaderAboveTotal => f.write_str("header size exceeds the total size"),
             Self::PayloadTooLarge { bytes, limit } => {
-                write!(f, "payload of {bytes} bytes, above {limit}")
+                write!(f, "payload of {bytes} bytes exceeds the limit of {limit}")
             }
             Self::PayloadEnd => f.write_str("payload not followed by CRLF"),
             Self::NotText => f.write_str("control line is not UTF-8"),

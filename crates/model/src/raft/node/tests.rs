@@ -1,5 +1,4 @@
-//! Unit tests of replicas that are turned by hand: the disk is done at once, messages are passed on
-//! by the test.
+//! Replica tests with instant disk writes and manual message delivery.
 
 use std::sync::Arc;
 

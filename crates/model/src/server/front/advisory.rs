@@ -1,5 +1,4 @@
-//! What the server tells whoever listens: batches that it has abandoned, and API requests that it has
-//! dropped.
+//! Advisories for abandoned batches and dropped API requests.
 //!
 //! ADR-50 [atomic.advisory].
 

@@ -1,4 +1,4 @@
-//! The server's answers as bytes, on their way to whoever has subscribed to the reply subject.
+//! Encodes server replies and delivers them to subscribers of the reply subject.
 
 use std::fmt::Display;
 use std::io::Write as _;

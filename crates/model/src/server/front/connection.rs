@@ -1,4 +1,4 @@
-//! One client: what it sent so far, what it asked for, and what waits to be written to it.
+//! Per-client state: received input, options and pending output.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! The bytes of stored messages, beside the model, which knows only their length and digest.
+//! Storage for message bodies, of which the model knows only length and digest.
 //!
-//! A content waits from its arrival until a fact says where it was stored, and is kept there as long
-//! as the stream keeps the message. All of it together is bounded: the oldest content goes first,
-//! and its message can then no longer be read back.
+//! A body is pending until a fact reports its stream sequence, then retained as long as the stream
+//! retains the message. Total size is bounded: the oldest bodies are evicted first, after which
+//! their messages cannot be read back.
 
 use std::collections::{BTreeMap, VecDeque};
 

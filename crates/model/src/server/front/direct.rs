@@ -1,6 +1,7 @@
-//! Direct gets: messages read past the API, one or many to a request.
+//! Single and batched direct gets, which bypass the API queues.
 //!
-//! Answered at once on the reading connection's thread of time, as nats-server does it. Words and order of headers are those of nats-server 2.15.1.
+//! As in nats-server, they are answered inline by the requesting connection. Header text and order
+//! match nats-server 2.15.1.
 
 use std::sync::Arc;
 

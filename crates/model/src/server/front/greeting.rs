@@ -1,4 +1,4 @@
-//! What server and client say of themselves: `INFO` and `CONNECT`.
+//! The `INFO` and `CONNECT` handshake.
 
 use serde::Deserialize;
 use serde_json::json;

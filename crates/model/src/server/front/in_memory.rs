@@ -1,6 +1,6 @@
-//! A front and its server with nothing in between: bytes in, bytes out, in any notion of time.
+//! A protocol front end wired directly to its server, usable in real or virtual time.
 //!
-//! For recorded exchanges, fuzzing and tests; drivers with faults put them between the two
+//! Intended for recorded exchanges, fuzzing and tests. Drivers that inject faults connect the two
 //! themselves.
 
 use bytes::Bytes;

@@ -1,8 +1,7 @@
-//! Who has subscribed to what.
+//! The subscription index.
 //!
-//! Filters without wildcards are found by one look-up; those with wildcards lie under the tokens
-//! before their first wildcard, so that an inbox filter such as `_INBOX.x.>` is found by one look-up
-//! as well.
+//! Literal filters take one lookup. Wildcard filters are keyed by the tokens before their first
+//! wildcard, so an inbox filter such as `_INBOX.x.>` also takes one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

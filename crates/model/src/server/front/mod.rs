@@ -1,16 +1,14 @@
-//! The server's front: the NATS client protocol in bytes around the modelled server.
+//! The sans-IO front end that speaks the NATS client protocol for the server model.
 //!
-//! A pure machine. A driver reports connections, bytes and time; the front hands it what is meant
-//! for the [`Server`] as typed actions, so that faults can be put between the two, and takes the
-//! server's answers back. Bytes for a client gather in one buffer for each connection: the driver is
-//! told once by [`FrontAction::Ready`] and fetches them with [`Front::take_output`].
+//! The driver supplies connections, bytes and time. Input for the [`Server`] is emitted as typed
+//! actions and its replies are passed back, so faults can be injected in between. Output is
+//! buffered per connection: the driver is notified once by [`FrontAction::Ready`] and drains it
+//! with [`Front::take_output`].
 //!
-//! `connection` is one client, `interest` who has subscribed to what, `switch` brings messages to
-//! them; `publish` and `answer` are the two ways between client and server, `advisory` what is told
-//! to whoever listens; `names` numbers batches
-//! and reply subjects, `contents` keeps the bytes of stored messages, `direct` reads them past the
-//! API. Texts and edge cases are those of
-//! nats-server 2.15.1, seen on its socket.
+//! `connection` holds client state, `interest` indexes subscriptions and `switch` delivers to them.
+//! `publish` handles inbound messages; `answer` and `advisory` handle outbound ones. `names`
+//! interns batch ids and reply subjects, `contents` stores message bodies and `direct` serves
+//! direct gets. Strings and edge cases match those observed on nats-server 2.15.1.
 
 mod advisory;
 mod answer;

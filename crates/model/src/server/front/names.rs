@@ -1,9 +1,8 @@
-//! Numbers for names: batch ids, and the reply subjects that answers go to.
+//! Interns batch ids and reply subjects.
 //!
-//! The replies of a fast batch differ in sequence and operation only, so what they have in common is
-//! numbered once, and the tag of a message holds that number, sequence and operation: nothing is
-//! kept for each message. Every other reply subject is kept until its answer, or until many newer
-//! ones have come.
+//! The reply subjects of a fast batch differ only in sequence and operation. Their prefix is
+//! interned once, and each message's tag packs prefix number, sequence and operation, so there is
+//! no per-message state. Other reply subjects are retained until answered or evicted by newer ones.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What a client publishes: to subscribers, to a stream, to the API, or to nobody.
+//! Routes a published message to subscribers, a stream or the API.
 
 use std::sync::Arc;
 

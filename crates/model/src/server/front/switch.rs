@@ -1,4 +1,4 @@
-//! Brings messages to those who have subscribed, and keeps what waits to be written.
+//! Delivers messages to subscribers and buffers their output.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The front in bytes. What is expected here is what nats-server 2.15.1 wrote on its socket.
+//! Byte-level front end tests. Expected output was captured from nats-server 2.15.1.
 
 use super::*;
 use crate::net::outbound::SlowConsumerLimits;

@@ -1,7 +1,7 @@
-//! What comes up in a group of replicas, and when.
+//! Schedules the next event of a replica group.
 //!
-//! It is asked for at every turn, so each server has what comes up first there at hand, and looks again
-//! only after something of it was changed.
+//! The schedule is queried on every step, so each server caches its earliest event until its state
+//! changes.
 
 use std::ops::{Index, IndexMut};
 

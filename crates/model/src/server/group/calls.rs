@@ -1,5 +1,4 @@
-//! What clients and the driver ask of a group: calls that go through its proposals, a step-down, and
-//! the draws that it waits for.
+//! Client and driver requests to a group: replicated API calls, step-downs and random samples.
 
 use std::collections::VecDeque;
 

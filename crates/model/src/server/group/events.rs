@@ -1,4 +1,4 @@
-//! What a group tells of its replicas, for judges of RAFT: contents as digests.
+//! Emits replica events for the Raft judges, with contents reduced to digests.
 
 use super::Group;
 use super::replica::Proposal;

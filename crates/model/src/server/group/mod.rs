@@ -1,8 +1,8 @@
-//! A stream with replicas: each on a server of its own, with RAFT and routes between them.
+//! A replicated stream: one replica per server, connected by Raft over routes.
 //!
-//! A message enters at the server that its client is connected to and goes on to the leader, which
-//! checks and proposes it; every replica applies what is committed, and the leader's answers go back
-//! the same way. `replica` is what each does with RAFT, `route` what lies between two.
+//! A message enters at the client's server and is forwarded to the leader, which validates and
+//! proposes it. Every replica applies committed entries, and the leader's replies take the reverse
+//! path. `replica` drives Raft and `route` models the links between servers.
 
 mod agenda;
 mod apply;

@@ -1,4 +1,4 @@
-//! What each replica of a group does with RAFT: it proposes, writes, leads and steps down.
+//! Drives a replica's Raft node: proposals, writes, leadership, apply and snapshots.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The order of checks, and what each looks at.
+//! The order and conditions of message checks.
 
 use super::*;
 use crate::nats::StreamSequence;

@@ -1,5 +1,5 @@
-//! Bugs of real servers, each shown with the switch off and on; what is expected with it on is what
-//! nats-server 2.14.0 or 2.14.6 was seen to do, where one of them has the bug.
+//! Known server bugs, each tested disabled and enabled. Expectations for an enabled bug were
+//! observed on nats-server 2.14.0 or 2.14.6, where either is affected.
 
 use super::*;
 use crate::batch::message::AbandonReason;

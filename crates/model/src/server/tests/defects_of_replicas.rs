@@ -1,5 +1,5 @@
-//! Bugs of a stream on several servers, each with the switch off and on: what is expected with it on is
-//! what three nats-servers were seen to do or, where a test says so, what their source says.
+//! Known replication bugs, each tested disabled and enabled. Expectations for an enabled bug come
+//! from a three-node cluster or, where noted, from the nats-server source.
 
 use super::defects::switch;
 use super::group::{ends, step_down};

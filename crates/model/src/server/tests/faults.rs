@@ -1,4 +1,4 @@
-//! What befalls servers: one on its own, and those of a stream with three replicas.
+//! Faults on a standalone server and on a stream with three replicas.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A stream with three replicas: what its leader, its followers and a change between them do.
+//! Leaders, followers and leader changes of a stream with three replicas.
 
 use super::*;
 use crate::server::model::ClusterModel;

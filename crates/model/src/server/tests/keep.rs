@@ -1,4 +1,4 @@
-//! What a stream keeps and lets go of.
+//! Stream retention and limits.
 
 use super::*;
 use crate::nats::StreamSequence;

@@ -1,4 +1,4 @@
-//! Limits in flight, idle timers, and what configuration does to open batches.
+//! In-flight limits, idle timers and the effect of configuration updates on open batches.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The server as a client sees it: messages in, frames out, time passing in between.
+//! Tests of the server's client-visible behaviour.
 
 mod atomic;
 mod checks;

@@ -1,4 +1,4 @@
-//! What was seen of real servers and no recorded exchange holds the model to.
+//! Behaviour observed on real servers that no recorded exchange covers.
 
 use super::group::{lab as replicated, step_down};
 use super::*;

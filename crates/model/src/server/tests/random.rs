@@ -1,4 +1,4 @@
-//! Whatever comes in: counts agree and nothing panics.
+//! Property tests: counts stay consistent and nothing panics on arbitrary input.
 
 use super::*;
 use crate::nats::StreamSequence;

@@ -1,4 +1,4 @@
-//! Turns of the loop, the ingest queue, API calls, defects.
+//! Loop iterations, the ingest queue, API calls and defects.
 
 use super::*;
 use crate::stream::config::Storage;

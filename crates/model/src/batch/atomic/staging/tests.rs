@@ -1,4 +1,4 @@
-//! Staging by itself, with numbers for messages.
+//! Staging tests that use integers as messages.
 
 use super::*;
 

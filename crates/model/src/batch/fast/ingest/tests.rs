@@ -1,4 +1,4 @@
-//! Every row of the batch's transitions, on the batch alone: a stream is played by hand.
+//! Tests of every batch transition, with the test acting as the stream.
 
 use super::*;
 use crate::batch::fast::flow::EvenShare;

@@ -1,4 +1,4 @@
-//! Tests of reading answers, table by table.
+//! Table-driven tests of reply parsing.
 
 use super::*;
 use crate::nats::ack::{FlowError, PubAckNames};
