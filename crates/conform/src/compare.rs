@@ -21,17 +21,17 @@ pub(super) fn matches(expected: &Value, got: &Value) -> bool {
     }
 }
 
-/// Whether these replies came: all of them, no other, in this order.
+/// Whether exactly these replies arrived, in order.
 pub(super) fn replies_match(expected: &[Value], got: &[Value]) -> bool {
     expected.len() == got.len() && expected.iter().zip(got).all(|(e, g)| reply_matches(e, g))
 }
 
-/// Whether the same advisories came, in any order.
+/// Whether the same advisories arrived, in any order.
 pub(super) fn advisories_match(expected: &[Value], got: &[Value]) -> bool {
     match_in_any_order(expected, got, matches)
 }
 
-/// After a change of leaders: the new one acks its batches in the order of a Go map, which is chance.
+/// Used after a leader change, since the new leader acks its batches in random Go map order.
 pub(super) fn replies_match_in_any_order(expected: &[Value], got: &[Value]) -> bool {
     match_in_any_order(expected, got, reply_matches)
 }
@@ -49,9 +49,11 @@ fn match_in_any_order(
     all_found && left.is_empty()
 }
 
-/// For one write to a replicated stream: gaps, errors and PubAcks to what ends no batch leave on receipt, acks and
-/// PubAcks on apply, so how they interleave is a matter of timing. Each type in its own order, and the flow ack of the last
-/// messages may be missing where an end of batch overtook it.
+/// Compares the replies to one write to a replicated stream, ordered only within each type.
+///
+/// Gaps, errors and PubAcks for non-commit frames are sent on receipt, while acks and other PubAcks
+/// are sent on apply, so their interleaving depends on timing. The last flow ack may be missing if
+/// an EOB overtook it.
 pub(super) fn replies_match_by_type(expected: &[Value], got: &[Value]) -> bool {
     let of_type = |replies: &[Value], wanted: ReplyType| -> Vec<Value> {
         let of_type = replies.iter().filter(|reply| reply_type(reply) == wanted);
@@ -73,7 +75,7 @@ pub(super) fn replies_match_by_type(expected: &[Value], got: &[Value]) -> bool {
         )
 }
 
-/// The acks agree, or one of both lists has one more at its end and an end of batch allows that.
+/// Whether the acks match, allowing one extra trailing ack on either side if `may_miss_last`.
 fn acks_match(expected: &[Value], got: &[Value], may_miss_last: bool) -> bool {
     if replies_match(expected, got) {
         return true;
@@ -97,7 +99,7 @@ enum ReplyType {
     Ack,
     Gap,
     PubAck,
-    /// Of a fast batch, to a frame that does not end it: nothing is stored for that.
+    /// A PubAck for a non-commit frame of a fast batch, which stores nothing.
     EarlyPubAck,
     Other,
 }
@@ -112,7 +114,7 @@ fn reply_type(reply: &Value) -> ReplyType {
     }
 }
 
-/// Whether it answers a frame of a fast batch that neither commits it (operation 2) nor ends it (3).
+/// Whether this replies to a fast-batch frame other than a commit (operation 2) or EOB (3).
 fn answers_what_ends_nothing(reply: &Value) -> bool {
     let to = reply.get("to").and_then(Value::as_str).unwrap_or_default();
     [".0.$FI", ".1.$FI", ".4.$FI"]
@@ -124,7 +126,7 @@ fn is_pub_ack(reply: &Value) -> bool {
     reply.pointer("/body/seq").is_some() && reply.pointer("/body/error").is_none()
 }
 
-/// A reply; text in `body_raw` counts as the JSON that it holds.
+/// Compares one reply, treating `body_raw` as JSON if it parses.
 fn reply_matches(expected: &Value, got: &Value) -> bool {
     match (expected, got) {
         (Value::Object(expected), Value::Object(got)) => {
@@ -147,7 +149,7 @@ fn parsed(reply: &Map<String, Value>) -> Value {
     Value::Object(reply)
 }
 
-/// A closed connection is a closed connection, whichever way the recording words it.
+/// Matches closed connections regardless of the recording's wording.
 fn connection_matches(expected: &Map<String, Value>, got: &Map<String, Value>) -> bool {
     let is_closed = |reply: &Map<String, Value>| {
         let connection = reply.get("connection").and_then(Value::as_str);

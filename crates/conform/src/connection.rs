@@ -16,10 +16,10 @@ use super::inbox::Inbox;
 use super::run::Stop;
 use tidegate_model::nats::wire::{ClientFrame, Line, Token};
 
-/// A server that does not answer the handshake or a ping by then counts as broken.
+/// Timeout for the handshake and for pings.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Where a server listens, and who we are.
+/// A server address and credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     /// Host and port.
@@ -31,11 +31,11 @@ pub struct Address {
 }
 
 impl Address {
-    /// From `nats://[user[:password]@]host[:port]`; the scheme may be left out where a dot or colon
-    /// shows that a server is meant.
+    /// Parses `nats://[user[:password]@]host[:port]`. The scheme is optional if the address
+    /// contains a dot or colon.
     ///
     /// # Errors
-    /// It is no such URL: a sentence that says what one looks like.
+    /// If the URL is invalid. The message shows the expected form.
     pub fn parse(url: &str) -> Result<Self, String> {
         let rest = match url.split_once("://") {
             None if !url.contains(['.', ':']) => {
@@ -90,7 +90,7 @@ impl Address {
     }
 }
 
-/// What every client of ours says of itself.
+/// The `CONNECT` options common to all clients.
 pub(super) fn connect_options() -> Value {
     json!({
         "verbose": false,
@@ -104,19 +104,19 @@ pub(super) fn connect_options() -> Value {
     })
 }
 
-/// A connection whose handshake is done.
+/// An established connection.
 pub(super) struct Connection {
     stream: TcpStream,
     outgoing: BytesMut,
-    /// What the server said.
+    /// Frames received from the server.
     pub(super) inbox: Inbox,
     pings: u64,
-    /// How late anything was at most, ourselves or the server: we at the end of a wait, it with a pong.
+    /// The longest delay observed, in either a local wake-up or the server's `PONG`.
     pub(super) lag: Duration,
 }
 
 impl Connection {
-    /// Connects and waits until the server has taken the options.
+    /// Connects and completes the handshake.
     pub(super) async fn open(address: &Address) -> Result<Self, Stop> {
         let host = &address.host;
         let unreachable = |why: &dyn std::fmt::Display| {
@@ -153,7 +153,7 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Queues a frame; it leaves with the next call that waits.
+    /// Queues a frame, to be flushed by the next async call.
     pub(super) fn send(&mut self, frame: &ClientFrame) {
         frame.encode(&mut self.outgoing);
     }
@@ -189,7 +189,7 @@ impl Connection {
         })
     }
 
-    /// Reads until nothing has come for `quiet`.
+    /// Reads until the connection has been idle for `quiet`.
     pub(super) async fn read_until_quiet(&mut self, quiet: Duration) -> Result<(), Stop> {
         while !self.inbox.closed {
             let began = Instant::now();
@@ -217,7 +217,7 @@ impl Connection {
             },
             written = writer.write(&self.outgoing), if writes => match written {
                 Ok(count) => self.outgoing.advance(count),
-                // The server went away; what it said before is still to be read.
+                // The server disconnected, but unread data may remain.
                 Err(_) => self.outgoing.clear(),
             },
         }

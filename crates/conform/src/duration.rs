@@ -5,18 +5,17 @@ use std::time::Duration;
 use super::vector::{Case, StepKind, VectorFile};
 use super::{Against, groups};
 
-/// Quiet time behind an expectation, on average: most are cut short on one server, and none on
-/// several. With what the server needs, as measured with the recordings of `tests/vectors/`.
+/// Mean time per expectation, including server time, measured with `tests/vectors/`. Most quiet
+/// periods are shortened on a single server; none are on a cluster.
 const QUIET_R1: Duration = Duration::from_millis(55);
 const QUIET_R3: Duration = Duration::from_millis(280);
-/// Until a replicated stream is ready.
+/// Time to create a replicated stream.
 const OPENING_R3: Duration = Duration::from_millis(500);
-/// Until servers of our own are ready.
+/// Startup time of local servers.
 const START_R1: Duration = Duration::from_secs(1);
 const START_R3: Duration = Duration::from_secs(6);
 
-/// About so long takes a run of all cases, on an idle machine; nothing against the model. Less where
-/// cases are skipped.
+/// Estimates the run time on an idle machine, assuming no case is skipped. Zero for the model.
 pub fn expected_duration(files: &[VectorFile], against: &Against) -> Duration {
     let cases = files.iter().flat_map(|file| &file.cases);
     match against {
@@ -44,9 +43,9 @@ fn of_case(case: &Case) -> Duration {
     opening + steps.sum::<Duration>()
 }
 
-/// Cases of one kind of server share as many as run side by side.
+/// Cases with the same server requirements share a pool of parallel servers.
 fn on_servers_of_our_own<'a>(cases: impl Iterator<Item = &'a Case>) -> Duration {
-    // One case of the kind, how many there are, all of them, and the longest.
+    // Per group: a representative case, the count, the total time and the longest time.
     let mut kinds: Vec<(&Case, u32, Duration, Duration)> = Vec::new();
     for case in cases {
         let span = of_case(case);

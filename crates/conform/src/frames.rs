@@ -10,12 +10,12 @@ use super::vector::{Case, INBOX, Outgoing, StepKind};
 use tidegate_model::nats::header::Headers;
 use tidegate_model::nats::wire::{Message, Publish, Token};
 
-/// Where the server tells of abandoned atomic batches.
+/// Advisory subjects for abandoned atomic batches.
 const ADVISORY_SUBJECTS: &str = "$JS.EVENT.ADVISORY.STREAM.BATCH_ABANDONED.>";
 /// Id of the subscription to them.
 const ADVISORY_SUBSCRIPTION: &str = "2";
 
-/// What the client of a case subscribes to: filter and subscription id.
+/// The filters and subscription ids that a case needs.
 pub(super) fn subscriptions(case: &Case) -> Vec<(String, String)> {
     let mut all = vec![
         (format!("{INBOX}>"), "1".to_owned()),
@@ -95,7 +95,7 @@ pub(super) fn count_advisories(messages: &[Message]) -> usize {
         .count()
 }
 
-/// Takes what came, in the words of vector files.
+/// Drains the inbox and converts its contents to the vector format.
 pub(super) fn seen(inbox: &mut Inbox) -> Seen {
     let (advisories, replies): (Vec<Message>, Vec<Message>) =
         inbox.messages.drain(..).partition(is_advisory);

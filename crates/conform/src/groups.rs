@@ -19,26 +19,26 @@ use super::{Against, NamedCase, Options};
 use tidegate_live::Server;
 use tidegate_model::nats::version::ServerVersion;
 
-/// Servers of our own that run at the same time: single ones, and members of clusters.
+/// Maximum concurrent local servers, including cluster members.
 const SIDE_BY_SIDE: u64 = 6;
 
-/// Servers of our own, or clusters of so many replicas, that run at the same time: 1 or more.
+/// How many local servers or clusters to run in parallel, at least 1.
 pub(super) fn side_by_side(replicas: u64) -> usize {
     let room = usize::try_from(SIDE_BY_SIDE / replicas.max(1)).unwrap_or(1);
     room.max(1)
 }
 
-/// What to do with a case and its peer, whose version is the last argument.
+/// Runs a case against a peer. The last argument is the peer's version.
 pub(super) type Work<'a, T> = dyn Fn(&Case, &mut dyn Peer, &str) -> Result<T, Stop> + Sync + 'a;
 
-/// Hears what became of a case: its index, and what the work gave or why it was not done.
+/// Receives a case's index and its result or skip reason.
 pub(super) type Done<'a, T> = dyn FnMut(usize, Result<T, String>) + 'a;
 
-/// Brings each case together with its server. Cases of one server keep their order; `done` hears
-/// of cases as they end.
+/// Runs each case on a suitable server and calls `done` as it finishes. Cases on the same server
+/// run in order.
 ///
 /// # Errors
-/// What the work gives, or a server that cannot be reached.
+/// If the work fails or a server is unreachable.
 pub(super) fn for_each_case<T: Send>(
     cases: &[NamedCase<'_>],
     options: &Options,
@@ -113,7 +113,7 @@ fn on_given_server<T>(
     Ok(())
 }
 
-/// What is started for a group of cases.
+/// The server to start for a group of cases.
 enum Start {
     /// A nats-server.
     Binary(Server),
@@ -129,10 +129,10 @@ struct Group {
     members: Vec<usize>,
 }
 
-/// Finds a server for each version that the cases need, and tells `skip` of cases that have none.
+/// Finds a server for each required version, calling `skip` for cases that have none.
 ///
 /// # Errors
-/// There is no server at all, or not the one asked for.
+/// If no server is available, or the requested version is not.
 fn groups(
     cases: &[NamedCase<'_>],
     options: &Options,
@@ -189,13 +189,13 @@ fn groups(
         }
     }
     if groups.is_empty() {
-        // Skipping everything is fine if there is a server, though of another version.
+        // Skipping every case is acceptable if some other server version is available.
         find(None).map_err(Stop::Surroundings)?;
     }
     Ok(groups)
 }
 
-/// What threads tell the caller's thread.
+/// A result sent from a worker thread.
 type Report<T> = Result<(usize, Result<T, String>), Stop>;
 
 fn on_local_servers<T: Send>(
@@ -244,7 +244,7 @@ fn on_served_models<T: Send>(
     run_groups(groups, cases, options, work, done)
 }
 
-/// Runs each group on servers of its own, several side by side.
+/// Runs each group on dedicated servers, in parallel.
 fn run_groups<T: Send>(
     groups: Vec<Group>,
     cases: &[NamedCase<'_>],
@@ -270,7 +270,7 @@ fn run_groups<T: Send>(
                 scope.spawn(move || {
                     if let Err(stop) = shard.run(work, &sender) {
                         shard.stopped.store(true, Ordering::Relaxed);
-                        // The caller's thread is gone only if it panics.
+                        // Sending fails only if the caller panicked.
                         let _ = sender.send(Err(stop));
                     }
                 });
@@ -289,7 +289,7 @@ fn run_groups<T: Send>(
     Ok(())
 }
 
-/// One server, or cluster, that takes cases of a group as it becomes free.
+/// A server or cluster that pulls cases from a group.
 #[derive(Clone, Copy)]
 struct Shard<'a> {
     group: &'a Group,
@@ -327,7 +327,7 @@ impl Shard<'_> {
     }
 }
 
-/// The version of the model that a case is run on, or why it is not.
+/// The model version for a case, or the reason to skip it.
 fn modelled_version(case: &Case, options: &Options) -> Result<ServerVersion, String> {
     let version = model::version_for(case)?;
     let wanted = options.server_version.as_deref();
@@ -337,7 +337,7 @@ fn modelled_version(case: &Case, options: &Options) -> Result<ServerVersion, Str
     }
 }
 
-/// A version that is asked for must be modelled.
+/// Checks that the requested version is modelled.
 fn check_modelled(options: &Options) -> Result<(), Stop> {
     let Some(wanted) = &options.server_version else {
         return Ok(());
@@ -351,7 +351,7 @@ fn check_modelled(options: &Options) -> Result<(), Stop> {
     )))
 }
 
-/// A server other than the one asked for is no server to measure with.
+/// Checks that the server is the requested version.
 fn check_version(version: &str, options: &Options) -> Result<(), Stop> {
     match &options.server_version {
         Some(wanted) if wanted != version => Err(Stop::Surroundings(format!(
@@ -361,7 +361,7 @@ fn check_version(version: &str, options: &Options) -> Result<(), Stop> {
     }
 }
 
-/// Replies of one version are no measure for another.
+/// The reason to skip a case that was recorded on another version.
 fn other_version(case: &Case, version: &str, options: &Options) -> Option<String> {
     (!options.recording && case.server_version != version).then(|| {
         let recorded = &case.server_version;

@@ -6,12 +6,12 @@ use serde_json::Value;
 use super::run::Stop;
 use tidegate_model::nats::wire::{ClientFrame, Decoder, Limits, Message, ServerFrame};
 
-/// Id of the subscription to advisories of elections.
+/// Subscription id for leader election advisories.
 pub(super) const ELECTIONS: &str = "elections";
-/// Most messages that a peer may send ahead of being read.
+/// Maximum number of unread messages.
 const MESSAGES_MAX: usize = 1_000_000;
 
-/// What a server said on a connection.
+/// The frames received on a connection.
 pub(super) struct Inbox {
     decoder: Decoder<ServerFrame>,
     /// The server's `INFO`.
@@ -20,11 +20,11 @@ pub(super) struct Inbox {
     pub(super) messages: Vec<Message>,
     /// `-ERR` lines.
     pub(super) errors: Vec<String>,
-    /// The other end is gone.
+    /// Whether the server closed the connection.
     pub(super) closed: bool,
-    /// Answers to pings.
+    /// Number of `PONG`s received.
     pub(super) pongs: u64,
-    /// Advisories of elections: no frame of a case.
+    /// Number of election advisories, which are excluded from comparison.
     pub(super) elections: usize,
 }
 
@@ -49,7 +49,7 @@ impl Inbox {
         self.decoder.buffer()
     }
 
-    /// Takes the frames of what was read; what the client has to answer goes to `outgoing`.
+    /// Decodes buffered frames and appends any required responses to `outgoing`.
     pub(super) fn take_frames(&mut self, outgoing: &mut BytesMut) -> Result<(), Stop> {
         let broken = |what: &dyn std::fmt::Display| {
             Stop::Surroundings(format!("NATS protocol violation by the server: {what}"))

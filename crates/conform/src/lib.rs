@@ -38,7 +38,7 @@ use serde_json::{Value, json};
 
 use vector::{Case, VectorFile};
 
-/// What cases are run against.
+/// The target of a conformance run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Against {
     /// The server model.
@@ -51,42 +51,42 @@ pub enum Against {
     Server(Address),
 }
 
-/// How to run.
+/// Options for a conformance run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What cases are run against.
+    /// The target.
     pub against: Against,
-    /// Only this server version counts; `None`: with servers of our own the one that each case was
-    /// recorded on, else the one that is there.
+    /// The required server version. By default, local servers use each case's recorded version and
+    /// an existing server may be any version.
     pub server_version: Option<String>,
-    /// Servers that are not here may be fetched.
+    /// Whether to download missing server binaries.
     pub may_fetch: bool,
-    /// Hears what takes time beside the cases, such as fetching a server.
+    /// Receives progress messages for slow setup steps, such as downloads.
     pub notice: fn(&str),
-    /// Replies are recorded, not compared: cases of other versions count as well.
+    /// Record replies instead of comparing them. Includes cases from other versions.
     pub recording: bool,
-    /// How a real server's replies are known to be all.
+    /// How to detect that a real server has sent all replies.
     pub pace: Pace,
     /// Set to a signal's number to end the run early.
     pub interrupt: Interrupt,
 }
 
-/// How it is known that everything has come that a step leads to.
+/// How to detect that all replies to a step have arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
-    /// Nothing has come for a while, as when exchanges are recorded.
+    /// Wait for a quiet period, as when recording.
     Quiet,
-    /// A sentinel behind the step has been answered. Faster by far, and deaf to timers: no case may
-    /// wait for one.
+    /// Wait for the reply to a sentinel. Much faster, but unsuitable for cases that depend on
+    /// timers.
     Fenced,
 }
 
-/// Ends a run from outside: it looks here between any two waits.
+/// A cancellation flag, checked between waits.
 #[derive(Clone, Debug, Default)]
 pub struct Interrupt(Arc<AtomicUsize>);
 
 impl Interrupt {
-    /// The number of the signal that came; 0 for none. Signal handlers write it.
+    /// The signal number, or 0 if none was received. Set by signal handlers.
     pub fn flag(&self) -> Arc<AtomicUsize> {
         Arc::clone(&self.0)
     }
@@ -99,11 +99,11 @@ impl Interrupt {
     }
 }
 
-/// Runs the cases of all files and gives each its outcome, in the order of the files. `progress`
-/// hears each name as its case ends.
+/// Runs all cases and returns their outcomes in file order. `progress` receives each case's name as
+/// it finishes.
 ///
-/// The second part says why the run ended early: the surroundings fail, or a signal came. The
-/// summary then holds the cases that were run until then.
+/// The second value is set if an environment failure or signal stopped the run. The summary then
+/// covers only completed cases.
 pub fn run(
     files: &[VectorFile],
     options: &Options,
@@ -133,11 +133,11 @@ pub fn run(
     (summary, result)
 }
 
-/// Runs the steps of all cases and gives a vector file with what this server answers, as JSON.
-/// Cases that it cannot run are left out and returned as skipped.
+/// Runs all cases and records the server's replies as a JSON vector file. Unsupported cases are
+/// omitted and returned as skipped.
 ///
 /// # Errors
-/// The surroundings fail, or a signal came.
+/// On an environment failure or signal.
 pub fn record_all(
     files: &[VectorFile],
     options: &Options,
@@ -177,7 +177,7 @@ pub fn record_all(
     Ok((file, skipped))
 }
 
-/// A case and the name that it goes by in results.
+/// A case and its display name.
 struct NamedCase<'a> {
     name: String,
     case: &'a Case,

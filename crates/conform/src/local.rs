@@ -14,11 +14,11 @@ use tidegate_live::{
     DEFAULT_VERSION, LocalServers, Options as StartOptions, SearchPaths, Server, find_server,
 };
 
-/// The nats-server of this version; without one, any that the user has, else the default version.
-/// With `may_fetch` one that is not here is fetched; `progress` is told what takes time.
+/// Finds the given nats-server version. If none is given, prefers an installed server over the
+/// default version. `may_fetch` allows downloads, which are reported to `progress`.
 ///
 /// # Errors
-/// There is none, with the reason.
+/// If no suitable binary is available.
 pub fn find(
     version: Option<&str>,
     may_fetch: bool,
@@ -36,15 +36,15 @@ pub fn find(
     find_server(version, &surroundings, progress).map_err(|error| error.to_string())
 }
 
-/// One server, or a cluster of several, and a connection to the first; ended when dropped.
+/// A server or cluster and a connection to its first node. Stopped on drop.
 pub(super) struct Started {
     /// The connection.
     pub(super) real: Real,
-    // Behind the connection, so that they go after it.
+    // Declared last so that the servers outlive the connection.
     _servers: Servers,
 }
 
-/// What runs for a [`Started`], and ends with it.
+/// The servers owned by a [`Started`].
 pub(super) enum Servers {
     /// Processes.
     Processes(#[expect(dead_code, reason = "stopped on drop")] LocalServers),
@@ -66,7 +66,7 @@ impl Started {
 /// Starts servers with these options under `jetstream { limits { batch { … } } }`.
 ///
 /// # Errors
-/// They do not come up.
+/// If a server fails to start.
 pub(super) fn start(
     binary: &Path,
     count: u64,
@@ -83,11 +83,11 @@ pub(super) fn start(
     Started::connect(&url, Servers::Processes(servers), options)
 }
 
-/// Batch limits as a configuration file writes them.
+/// Formats batch limits as server configuration.
 fn configuration(limits: &Map<String, Value>) -> String {
     let mut text = "jetstream { limits { batch {\n".to_owned();
     for (option, value) in limits {
-        // A text holds its quotation marks already.
+        // String values are already quoted.
         let value = match value {
             Value::String(text) if text.starts_with('"') => text.clone(),
             value => value.to_string(),

@@ -21,20 +21,19 @@ use tidegate_model::server::{Home, Server, ServerModel, Source};
 
 /// Quiet time of the recordings.
 const QUIET: Time = Time::from_millis(120);
-/// Enough for everything but timers, on one server and on several.
+/// Time for all work except timers to finish, standalone and clustered.
 const REST: Time = Time::from_millis(2);
 const REST_REPLICATED: Time = Time::from_millis(20);
-/// Until another leader is at work.
+/// Time for a new leader to take over.
 const CHANGE_OF_LEADER: Time = Time::from_millis(500);
-/// Work on one message and on one byte, rounded up far: time that a write may need before the quiet
-/// time starts.
+/// Generous per-message and per-byte processing times, allowed before the quiet period starts.
 const WORK_PER_MESSAGE: Time = Time::from_micros(10);
 const WORK_NS_PER_BYTE: u64 = 10;
 /// The client of the case.
 const CLIENT: ConnectionId = ConnectionId(0);
 /// The client that makes API calls.
 const CALLER: ConnectionId = ConnectionId(1);
-/// Answers to API calls come there.
+/// Inbox for API responses.
 const CALLER_INBOX: &str = "_TIDEGATE_CONFORM";
 
 /// The version of the model that a case is for, or why the model cannot run it.
@@ -46,7 +45,7 @@ pub(super) fn version_for(case: &Case) -> Result<ServerVersion, String> {
 
 /// A modelled server with two clients: that of the case, and one for the API.
 pub struct Model {
-    /// What each case gets, but for servers and limits.
+    /// Parameters common to all cases. Server count and limits are set per case.
     base: ServerModel,
     pace: Pace,
     /// Replicas of the case.
@@ -59,12 +58,13 @@ pub struct Model {
 }
 
 impl Model {
-    /// A server of this version that nothing has happened to yet.
+    /// Creates a fresh server of this version.
     pub fn new(version: ServerVersion) -> Self {
         Self::with(ServerModel::of(version), Pace::Quiet)
     }
 
-    /// A server like `base`; [`Pace::Fenced`]: no time passes beyond what a step needs.
+    /// Creates a server from `base`. With [`Pace::Fenced`], time advances only as far as each step
+    /// needs.
     pub fn with(base: ServerModel, pace: Pace) -> Self {
         let server = Server::new(base.clone());
         Self {
@@ -78,7 +78,7 @@ impl Model {
         }
     }
 
-    /// Connects a client that subscribes to this.
+    /// Connects a client with the given subscriptions.
     fn connect(
         &mut self,
         id: ConnectionId,
@@ -108,7 +108,7 @@ impl Model {
         self.take(actions)
     }
 
-    /// Lets everything happen that is due until `until`, and takes what the clients read.
+    /// Advances to `until` and collects client output.
     fn advance(&mut self, until: Time) -> Result<(), Stop> {
         while self.coupled.due() <= until {
             self.now = self.now.max(self.coupled.due());
@@ -120,7 +120,7 @@ impl Model {
         Ok(())
     }
 
-    /// What the server has written reaches its clients.
+    /// Delivers the server's output to its clients.
     fn take(&mut self, actions: Vec<FrontAction>) -> Result<(), Stop> {
         for action in actions {
             let (id, closed) = match action {
@@ -249,8 +249,7 @@ impl Peer for Model {
     }
 }
 
-/// The model with as many servers as there are replicas, whose clients are all on the first, and with
-/// these batch limits.
+/// A model with these batch limits and one server per replica. All clients use the first server.
 pub(super) fn server_model(
     mut model: ServerModel,
     replicas: u64,
@@ -263,7 +262,7 @@ pub(super) fn server_model(
     };
     let number = |key: &str| {
         let number = limits.get(key).and_then(Value::as_u64);
-        // None is the default.
+        // Zero selects the default.
         let number = number.filter(|number| *number > 0);
         number.map(|number| u32::try_from(number).unwrap_or(u32::MAX))
     };

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use super::vector::{INBOX, VOLATILE};
 use tidegate_model::nats::header::HeaderBlock;
 
-/// Fields of a body that say where the server runs.
+/// Body fields that depend on the server's environment.
 const SURROUNDINGS: &[&str] = &["client", "cluster", "domain", "server"];
 /// Fields of an advisory that differ from run to run.
 const ADVISORY_VOLATILE: &[&str] = &["id", "timestamp"];
@@ -63,7 +63,7 @@ pub(super) fn advisory(payload: &[u8]) -> Value {
     }
 }
 
-/// The entry of a connection on which the server complained, or which it closed.
+/// The entry for a protocol error or closed connection.
 pub(super) fn protocol_error(lines: &[String], closed: bool) -> Value {
     let connection = if closed {
         "closed by the server"
@@ -98,7 +98,7 @@ pub(super) fn stored_message(
     Value::Object(entry)
 }
 
-/// A block that breaks the form is told as such: no recording has that key.
+/// A malformed block is reported under a key that no recording contains, so it never matches.
 fn put_header(entry: &mut Map<String, Value>, header: &[u8]) {
     let block = match HeaderBlock::parse(header) {
         Ok(block) => block,

@@ -7,14 +7,14 @@ use serde_json::Value;
 
 use super::run::Outcome;
 
-/// What a run gave.
+/// The results of a conformance run.
 #[derive(Clone, Debug, PartialEq, Default, Serialize)]
 pub struct Summary {
     /// Cases in the files.
     pub cases: usize,
-    /// Cases that came out as recorded.
+    /// Cases that matched their recording.
     pub passed: usize,
-    /// Cases that did not, in the order of the files.
+    /// Cases that differed, in file order.
     pub failed: Vec<Failed>,
     /// Cases that were not run.
     pub skipped: Vec<Skipped>,
@@ -29,25 +29,25 @@ const fn is_whole(partial: &bool) -> bool {
     !*partial
 }
 
-/// A case that did not come out as recorded.
+/// A case that differed from its recording.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Failed {
-    /// Its name; with several files, the file stands before it.
+    /// The case name, prefixed with its file if there are several.
     pub name: String,
     /// Index of the step, from 0; `null`: the creation of the stream.
     pub step: Option<usize>,
-    /// What was recorded.
+    /// The recorded value.
     pub expected: Value,
-    /// What came.
+    /// The actual value.
     pub got: Value,
 }
 
 /// A case that was not run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Skipped {
-    /// Its name; with several files, the file stands before it.
+    /// The case name, prefixed with its file if there are several.
     pub name: String,
-    /// Why.
+    /// The reason.
     pub why: String,
 }
 
@@ -67,16 +67,16 @@ impl Summary {
         }
     }
 
-    /// Whether no case came out otherwise than recorded.
+    /// Whether no case failed.
     pub const fn is_conform(&self) -> bool {
         self.failed.is_empty()
     }
 }
 
-/// Skipped cases named for each reason where not all are.
+/// Maximum skipped cases listed per reason in a brief summary.
 const NAMED: usize = 3;
 
-/// The differences, the skipped cases by reason, and one line of numbers.
+/// Prints the differences, skipped cases grouped by reason, and totals.
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write(f, usize::MAX)
@@ -93,7 +93,7 @@ impl fmt::Display for Brief<'_> {
 }
 
 impl Summary {
-    /// The same text with only the first skipped cases of each reason by name.
+    /// Displays the summary, listing only the first few skipped cases per reason.
     pub fn brief(&self) -> impl fmt::Display + '_ {
         Brief(self)
     }
@@ -146,7 +146,7 @@ impl Summary {
     }
 }
 
-/// One line for each reply, so that the eye finds the difference.
+/// Prints one reply per line for easy comparison.
 fn list(f: &mut fmt::Formatter<'_>, title: &str, value: &Value) -> fmt::Result {
     writeln!(f, "  {title}")?;
     let replies = value.get("expect").and_then(Value::as_array);
@@ -164,7 +164,7 @@ fn list(f: &mut fmt::Formatter<'_>, title: &str, value: &Value) -> fmt::Result {
     }
 }
 
-/// Text of a server or a file, without characters that steer a terminal.
+/// Escapes terminal control characters in untrusted text.
 fn escaped(text: &str) -> String {
     text.chars()
         .flat_map(|c| {

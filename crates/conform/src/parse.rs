@@ -11,15 +11,15 @@ use object::{Bad, Object};
 use tidegate_model::nats::wire::Token;
 use tidegate_scenario::InputError;
 
-/// The format written and the newest read.
+/// The current vector format version.
 pub const FORMAT: u64 = 1;
 /// Longest `wait_ms`.
 const WAIT_MS_MAX: u64 = 600_000;
 
-/// Reads a vector file from its text; `file` names it in errors.
+/// Parses a vector file. `file` is the name used in errors.
 ///
 /// # Errors
-/// The text is no JSON, or is not of the format: the first offence.
+/// Returns the first JSON syntax error or format violation.
 pub fn parse(file: &str, text: &str) -> Result<VectorFile, InputError> {
     let value: Value = serde_json::from_str(text).map_err(|error| InputError {
         file: file.to_owned(),
@@ -147,8 +147,8 @@ fn limits(value: &Value) -> Result<Map<String, Value>, Bad> {
     Ok(object.map_itself().clone())
 }
 
-/// The recorded configuration is the one after the last update. A key that an update switches off
-/// first was on before; any other key that updates name was absent.
+/// Reconstructs the initial configuration from the recorded final one. A key whose first update
+/// disables it was enabled; any other updated key was absent.
 fn initial_config(mut config: Map<String, Value>, steps: &[Step]) -> Map<String, Value> {
     let mut seen = std::collections::BTreeSet::new();
     for step in steps {
@@ -180,7 +180,7 @@ fn steps(case: &str, values: &[Value], budget: &mut Budget) -> Result<Vec<Step>,
     Ok(steps)
 }
 
-/// The keys that say what a step is; each step has exactly one of them.
+/// The keys that identify a step's type. Each step has exactly one.
 const STEP_KEYS: &[&str] = &[
     "publish",
     "publish_burst",

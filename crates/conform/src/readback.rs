@@ -8,10 +8,10 @@ use super::observe;
 use super::run::Stop;
 use super::vector::STREAM;
 
-/// Most messages that are read back.
+/// Maximum messages to read back.
 const STORED_MAX: u64 = 100_000;
 
-/// Makes one API call: subject behind `$JS.API.`, body.
+/// Makes an API call, given the subject after `$JS.API.` and a body.
 pub(super) type Call<'a> = dyn FnMut(&str, &[u8]) -> Result<Value, Stop> + 'a;
 
 /// Reads the stream back with `call`.

@@ -29,24 +29,24 @@ use tidegate_model::nats::wire::ClientFrame;
 const QUIET_R1: Duration = Duration::from_millis(120);
 /// Quiet time of the recordings on three servers.
 const QUIET_R3: Duration = Duration::from_millis(250);
-/// Enough once everything expected is there, the server has answered a ping, and more publishes
-/// follow: a reply that comes later still shows at the next step.
+/// Quiet period once all expected replies and a `PONG` have arrived and more publishes follow. The
+/// next step still detects a late reply.
 const QUIET_SHORT: Duration = Duration::from_millis(25);
 /// How long an expected reply may take on a slow machine.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// How long an API answer may take.
 const API_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Whoever is later than this, a server or we ourselves, did not play what was recorded.
+/// A longer server or client delay invalidates the recording's timing.
 const LATE: Duration = Duration::from_millis(20);
 
-/// Where servers tell that a stream has a new leader.
+/// Advisory subject for stream leader elections.
 const LEADER_ELECTED: &str = "$JS.EVENT.ADVISORY.STREAM.LEADER_ELECTED";
 
-/// So often a call is made again, every 100 ms, that fails for a reason which passes.
+/// Maximum attempts, 100 ms apart, for a call that fails transiently.
 const ATTEMPTS: u32 = 100;
 
-/// So often the stream of a case is deleted at most; each may take as long as an answer may.
+/// Maximum attempts to delete a case's stream, each with the full timeout.
 const DELETIONS: u32 = 20;
 
 /// A running server.
@@ -57,23 +57,23 @@ pub struct Real {
     pace: Pace,
     /// Cases opened so far.
     opened: usize,
-    /// What the stream of the case is called.
+    /// The current stream name.
     name: Name,
     interrupt: Interrupt,
     case: Option<OpenCase>,
-    /// The last case had elections that it did not ask for, or somebody in it was out of breath.
+    /// Whether the last case had unexpected elections or excessive delays.
     was_disturbed: bool,
 }
 
-/// The case under way.
+/// The running case.
 struct OpenCase {
     connection: Connection,
     quiet: Duration,
     /// Sentinels, where a step is fenced.
     fence: Option<Fence>,
-    /// The stream was created by us, so it is ours to delete.
+    /// Whether this run created the stream and may therefore delete it.
     created: bool,
-    /// Elections that the steps of the case lead to, that of a new stream included.
+    /// Expected elections, including the stream's first.
     elections: usize,
 }
 
@@ -81,7 +81,7 @@ impl Real {
     /// Connects to the server.
     ///
     /// # Errors
-    /// Nobody listens there, or it is no NATS server with JetStream.
+    /// If it is unreachable or is not a NATS server with JetStream.
     pub fn connect(address: &Address, pace: Pace, interrupt: Interrupt) -> Result<Self, Stop> {
         let runtime = runtime()?;
         let api = runtime.block_on(ApiClient::connect(address))?;
@@ -98,13 +98,13 @@ impl Real {
         })
     }
 
-    /// The version that the server names.
+    /// The version reported by the server.
     pub fn version(&self) -> String {
         let version = self.api.info().get("version").and_then(Value::as_str);
         version.unwrap_or("unknown").to_owned()
     }
 
-    /// Whether the server is our model, served.
+    /// Whether the server is the tidegate model.
     pub fn is_model(&self) -> bool {
         let built = self.api.info().get("go").and_then(Value::as_str);
         built.is_some_and(|built| built.starts_with("tidegate"))
@@ -115,7 +115,7 @@ impl Real {
         self.api.info().get("cluster").is_some()
     }
 
-    /// Lets time pass without a server.
+    /// Sleeps without doing any I/O.
     pub(super) fn pause(span: Duration) -> Result<(), Stop> {
         let runtime = runtime()?;
         runtime.block_on(async { tokio::time::sleep(span).await });
@@ -129,7 +129,7 @@ impl Real {
         self.runtime.block_on(call)
     }
 
-    /// Runs a future with the open case, on our thread.
+    /// Blocks on a future that uses the open case.
     fn with_case<T>(
         &mut self,
         work: impl AsyncFnOnce(&mut OpenCase) -> Result<T, Stop>,
@@ -139,8 +139,7 @@ impl Real {
         self.runtime.block_on(work(case))
     }
 
-    /// A stream that is there already is somebody's: it must not be deleted after the case, nor
-    /// meet its messages.
+    /// Refuses to proceed if the case could publish to or delete an existing stream.
     fn check_untouched(&mut self) -> Result<(), Stop> {
         for _ in 0..ATTEMPTS {
             match self.is_untouched()? {
@@ -158,8 +157,7 @@ impl Real {
         Err(Stop::Surroundings(why.to_owned()))
     }
 
-    /// Neither the name nor the subjects of the stream of a case are taken; `None`: the server cannot
-    /// say for now.
+    /// Whether the stream name and subjects are unused; `None` if temporarily unknown.
     fn is_untouched(&mut self) -> Result<Option<bool>, Stop> {
         let info = self.call(&format!("STREAM.INFO.{STREAM}"), b"")?;
         let names = self.call("STREAM.NAMES", br#"{"subject":"t.>"}"#)?;
@@ -173,11 +171,10 @@ impl Real {
         ))
     }
 
-    /// Deletes the stream. A cluster that is busy may give no answer in time, and has done it or not: it
-    /// is asked again, until the stream is gone.
+    /// Deletes the stream, retrying until it is gone, since a busy cluster may time out.
     fn delete(&mut self) -> Result<(), Stop> {
         for _ in 0..DELETIONS {
-            // No answer is no end: the deletion may be done all the same.
+            // The deletion may succeed even if the call times out.
             let _ = self.call(&format!("STREAM.DELETE.{STREAM}"), b"");
             if matches!(self.is_untouched(), Ok(Some(true))) {
                 return Ok(());
@@ -217,8 +214,8 @@ fn no_case() -> Stop {
     Stop::Surroundings("no case is open".to_owned())
 }
 
-/// Errors that pass: no answer, no peers or no leader yet, or the folder of a stream of the same
-/// name that was deleted a moment ago.
+/// Transient errors: no response, no peers or leader yet, or the leftover directory of a recently
+/// deleted stream.
 fn is_passing(error: &Value) -> bool {
     matches!(
         error.get("err_code").and_then(Value::as_u64),
@@ -267,7 +264,7 @@ impl Peer for Real {
         let opened = self.create(case)?;
         if matches!(opened, Opened::Created { .. }) {
             self.case.as_mut().ok_or_else(no_case)?.created = true;
-            // On several servers the leader's interest in the subjects travels to the others.
+            // On a cluster, wait for the leader's subject interest to propagate.
             match self.pace {
                 Pace::Fenced => self.with_case(OpenCase::reach_stream)?,
                 Pace::Quiet if case.replicas > 1 => Self::pause(QUIET_R3)?,
@@ -324,7 +321,7 @@ impl Peer for Real {
                 let is_missing = replies + usize::from(inbox.closed) < wanted.replies
                     || advisories < wanted.advisories;
                 if inbox.closed || !is_missing || waited >= PATIENCE {
-                    // Silence says nothing of a server that stands still.
+                    // A paused server is silent too, so check that it responds.
                     connection.fence().await?;
                     return Ok(seen(&mut connection.inbox));
                 }
@@ -366,7 +363,7 @@ impl Peer for Real {
         }
         if error.is_none() && self.pace == Pace::Fenced && subject.starts_with(STEP_DOWN) {
             self.with_case(OpenCase::reach_stream)?;
-            // The new leader tells batches of itself while it already takes messages.
+            // The new leader accepts messages while it is still acking existing batches.
             Self::pause(QUIET_R3)?;
         }
         if error.is_none() && subject == format!("STREAM.CREATE.{STREAM}") {

@@ -5,42 +5,42 @@ use serde_json::{Map, Value, json};
 use super::compare;
 use super::vector::{Answer, Case, Outgoing, STEP_DOWN, Step, StepKind};
 
-/// So often a case is played in all whose peer is disturbed.
+/// Maximum attempts for a disrupted case.
 pub(super) const ATTEMPTS: u32 = 3;
 
-/// A server, modelled or real, that a case is run against. Calls come in the order of this trait.
+/// A modelled or real server that runs cases. Methods are listed in call order.
 pub trait Peer {
     /// Creates the stream of the case and connects its client.
     fn open(&mut self, case: &Case) -> Result<Opened, Stop>;
-    /// Publishes these messages in one go.
+    /// Publishes these messages in one write.
     fn write(&mut self, messages: &[Outgoing]) -> Result<(), Stop>;
     /// Sends a direct get, to be answered on the inbox.
     fn direct_get(&mut self, subject: &str, body: &[u8]) -> Result<(), Stop>;
-    /// Lets the quiet time pass and gives what came since the last call.
+    /// Waits for the quiet period and returns everything received since the last call.
     fn settle(&mut self, wanted: Wanted) -> Result<Seen, Stop>;
-    /// Lets time pass.
+    /// Waits for the given duration.
     fn wait(&mut self, milliseconds: u64) -> Result<(), Stop>;
-    /// Sends a whole configuration; gives the error object, if any.
+    /// Replaces the stream configuration and returns the error object, if any.
     fn update(&mut self, config: &Map<String, Value>) -> Result<Option<Value>, Stop>;
-    /// Makes an API call; gives the error object, if any.
+    /// Makes an API call and returns the error object, if any.
     fn api(&mut self, subject: &str, body: &Value) -> Result<Option<Value>, Stop>;
-    /// Reads back what the stream holds, as a `stored` step lists it.
+    /// Reads the stream's contents in the format of a `stored` step.
     fn stored(&mut self) -> Result<Value, Stop>;
-    /// Deletes the stream and leaves.
+    /// Deletes the stream and disconnects.
     fn close(&mut self) -> Result<(), Stop>;
-    /// Whether, in the last case, the stream changed its leader without a step that asks for it, or the
-    /// server or its client was late: what is lost or late then is no difference.
+    /// Whether the last case had an unexpected leader change or delay, which makes lost or late
+    /// replies inconclusive.
     fn was_disturbed(&self) -> bool {
         false
     }
 }
 
-/// How the creation of a stream went.
+/// The outcome of creating a stream.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Opened {
-    /// It exists; `_nats.req.level` of its metadata.
+    /// The stream was created.
     Created {
-        /// Absent if the server names none.
+        /// `_nats.req.level` from the stream's metadata, if present.
         required_api_level: Option<Value>,
     },
     /// The server refused it with this error object.
@@ -50,16 +50,16 @@ pub enum Opened {
 /// What a step expects, so that a peer need not wait longer than needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// Replies that must come.
+    /// Expected number of replies.
     pub replies: usize,
-    /// Advisories that must come.
+    /// Expected number of advisories.
     pub advisories: usize,
-    /// The whole quiet time must pass, since something else than publishes follows.
+    /// Wait for the full quiet period, because the next step is not a publish.
     pub whole_quiet_time: bool,
 }
 
 impl Wanted {
-    /// Whatever comes in the whole quiet time.
+    /// Collects everything that arrives in a full quiet period.
     pub const ANYTHING: Self = Self {
         replies: 0,
         advisories: 0,
@@ -67,7 +67,7 @@ impl Wanted {
     };
 }
 
-/// What came.
+/// The messages received during a step.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Seen {
     /// In order.
@@ -76,13 +76,13 @@ pub struct Seen {
     pub advisories: Vec<Value>,
 }
 
-/// Why a case could not be run to its end.
+/// Why a case did not complete.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Stop {
     /// The peer cannot do this; the case is skipped.
     #[error("{0}")]
     Unsupported(String),
-    /// The surroundings fail: no server, or a broken one.
+    /// An environment failure, such as a missing or broken server.
     #[error("{0}")]
     Surroundings(String),
     /// A signal ended the run.
@@ -90,7 +90,7 @@ pub enum Stop {
     Signal(u8),
 }
 
-/// How a case went.
+/// The outcome of a case.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
     /// As recorded.
@@ -101,31 +101,31 @@ pub enum Outcome {
     Skipped(String),
 }
 
-/// The first difference of a case; what follows it would only be its consequence.
+/// A case's first difference. Later ones are likely to be its consequences.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Difference {
     /// Index of the step, from 0; `None`: the creation of the stream.
     pub step: Option<usize>,
-    /// What was recorded.
+    /// The recorded value.
     pub expected: Value,
-    /// What came.
+    /// The actual value.
     pub got: Value,
 }
 
-/// Runs a case and compares. The stream is deleted whatever happens.
+/// Runs a case and compares it with its recording. Always deletes the stream.
 ///
 /// # Errors
-/// [`Stop::SearchPaths`] and [`Stop::Signal`]; what a peer does not support makes the case skipped.
+/// [`Stop::Surroundings`] or [`Stop::Signal`]. An unsupported case is skipped instead.
 pub fn replay(case: &Case, peer: &mut dyn Peer) -> Result<Outcome, Stop> {
     let result = Run::new(case, peer).and_then(|mut run| run.replay());
     finish(peer, result)
 }
 
-/// The same, played again where it differs and [its peer was disturbed](Peer::was_disturbed): that was
-/// another exchange than the recorded one. What it comes to in the last attempt counts.
+/// Like [`replay`], but retries a failure if [the peer was disrupted](Peer::was_disturbed). Returns
+/// the outcome of the last attempt.
 ///
 /// # Errors
-/// As [`replay`].
+/// See [`replay`].
 pub fn replay_undisturbed(case: &Case, peer: &mut dyn Peer) -> Result<Outcome, Stop> {
     let mut outcome = replay(case, peer)?;
     for _ in 1..ATTEMPTS {
@@ -137,10 +137,10 @@ pub fn replay_undisturbed(case: &Case, peer: &mut dyn Peer) -> Result<Outcome, S
     Ok(outcome)
 }
 
-/// Runs a case and gives it back as this peer answers it, as JSON of a vector file.
+/// Runs a case and returns it as vector JSON with this peer's replies.
 ///
 /// # Errors
-/// Whatever stops the run, [`Stop::Unsupported`] included.
+/// Any [`Stop`], including [`Stop::Unsupported`].
 pub fn record(case: &Case, peer: &mut dyn Peer, server_version: &str) -> Result<Value, Stop> {
     let result = Run::new(case, peer).and_then(|mut run| run.record(server_version));
     match result {
@@ -161,18 +161,18 @@ fn finish(peer: &mut dyn Peer, result: Result<Outcome, Stop>) -> Result<Outcome,
     }
 }
 
-/// A case under way.
+/// A running case.
 struct Run<'a> {
     case: &'a Case,
     peer: &'a mut dyn Peer,
     opened: Opened,
-    /// The configuration in force.
+    /// The current stream configuration.
     config: Map<String, Value>,
-    /// What the file expects is not looked at.
+    /// Whether to ignore the file's expectations.
     recording: bool,
 }
 
-/// What a step gives: what was recorded for it, what came, and whether both agree.
+/// A step's expected and actual values, and whether they match.
 struct Comparison {
     expected: Value,
     got: Value,
@@ -247,7 +247,7 @@ impl<'a> Run<'a> {
         comparison(expected, got)
     }
 
-    /// Does a step; `None` if there is nothing to compare.
+    /// Runs a step. Returns `None` if there is nothing to compare.
     fn step(&mut self, index: usize, step: &Step) -> Result<Option<Comparison>, Stop> {
         match &step.kind {
             StepKind::Publish(_) => self.publish(index).map(|()| None),
@@ -289,8 +289,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The first step of a write sends all of it. Where no `expect` follows, the replies are let
-    /// come and dropped.
+    /// Sends a whole write at its first step. Replies are discarded unless an `expect` follows.
     fn publish(&mut self, index: usize) -> Result<(), Stop> {
         if index > 0 && self.messages(index - 1).is_some() {
             return Ok(());
@@ -321,7 +320,7 @@ impl<'a> Run<'a> {
             advisories: advisories.len(),
             whole_quiet_time: !is_publish || self.case.depends_on_time(),
         };
-        // What the file expects is a hint there: what comes may be more, or less.
+        // The expected counts are only a hint here.
         let seen = self.peer.settle(Wanted {
             whole_quiet_time: wanted.whole_quiet_time || self.recording,
             ..wanted
@@ -382,7 +381,7 @@ fn compare_answer(expected: &Answer, error: Option<Value>) -> Comparison {
     comparison(expected, got)
 }
 
-/// The step as a file writes it: without advisories where none came.
+/// Formats an `expect` step, omitting `advisories` if empty.
 fn as_expect(replies: Vec<Value>, advisories: Vec<Value>) -> Value {
     let mut step = Map::new();
     step.insert("expect".into(), Value::Array(replies));

@@ -21,7 +21,7 @@ use tidegate_model::nats::version::ServerVersion;
 use tidegate_model::server::{Server, ServerModel, front};
 use tidegate_sim::serve::{RealClock, ServerEndpoint, serve};
 
-/// A served model on a thread of its own; ended when dropped.
+/// A model served on a dedicated thread. Stopped on drop.
 pub(super) struct ServedModel {
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -29,17 +29,16 @@ pub(super) struct ServedModel {
 
 impl Drop for ServedModel {
     fn drop(&mut self) {
-        // Gone already only if the thread is.
+        // Sending fails only if the thread has already exited.
         let _ = self.stop.take().map(|stop| stop.send(()));
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
 
-/// Starts a model of this version, with as many servers as there are replicas and with these batch
-/// limits.
+/// Serves a model with this version and these batch limits, with one server per replica.
 ///
 /// # Errors
-/// It does not come up.
+/// If it fails to start.
 pub(super) fn start(
     version: ServerVersion,
     replicas: u64,
@@ -65,14 +64,14 @@ pub(super) fn start(
     Started::connect(&url.map_err(broken)?, Servers::Model(served), options)
 }
 
-/// Nobody watches.
+/// Discards all events.
 struct Nobody;
 
 impl Observer for Nobody {
     fn see(&mut self, _at: Time, _event: &Event) {}
 }
 
-/// Tells its URL and serves until it is stopped.
+/// Reports its URL and serves until stopped.
 fn run(
     model: ServerModel,
     stopped: oneshot::Receiver<()>,

@@ -6,19 +6,19 @@ use serde_json::{Map, Value};
 
 use tidegate_model::nats::wire::Token;
 
-/// Subjects of replies start with it.
+/// Prefix of reply subjects.
 pub const INBOX: &str = "_INBOX.";
-/// Stands for a value that differs from run to run.
+/// Placeholder for a value that varies between runs.
 pub const VOLATILE: &str = "<volatile>";
 /// The name of every stream.
 pub const STREAM: &str = "S";
-/// How the API call begins that makes a leader step down.
+/// Subject prefix of the leader step-down API.
 pub const STEP_DOWN: &str = "STREAM.LEADER.STEPDOWN.";
 
-/// One file.
+/// A parsed vector file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VectorFile {
-    /// Where it came from, as given by the user.
+    /// The path given by the user.
     pub file: String,
     /// The server that it was recorded on.
     pub server_version: String,
@@ -43,16 +43,16 @@ pub struct Case {
     pub initial_config: Map<String, Value>,
     /// `_nats.req.level` in the metadata of the created stream.
     pub required_api_level: Option<Value>,
-    /// The error that the creation meets.
+    /// The expected stream creation error.
     pub create_error: Option<Value>,
     /// The steps.
     pub steps: Vec<Step>,
-    /// The case as it stands in the file, without its steps.
+    /// The original JSON, without the steps.
     pub raw: Map<String, Value>,
 }
 
 impl Case {
-    /// What the case is about, by its name.
+    /// The feature under test, derived from the name.
     pub fn kind(&self) -> Kind {
         match self.name.split_once('-') {
             Some(("fi", _)) => Kind::FastIngest,
@@ -76,7 +76,7 @@ impl Case {
     }
 }
 
-/// What a case is about.
+/// The feature that a case tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// ADR-50 fast ingest.
@@ -92,31 +92,31 @@ pub enum Kind {
 /// One step.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
-    /// The step as it stands in the file.
+    /// The original JSON.
     pub raw: Map<String, Value>,
-    /// What it means.
+    /// The parsed step.
     pub kind: StepKind,
 }
 
-/// What a step means.
+/// A step's action or expectation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StepKind {
-    /// Messages; those of steps that follow each other form one write.
+    /// Publishes messages. Consecutive publish steps form one write.
     Publish(Vec<Outgoing>),
-    /// What must have come by now, all of it.
+    /// Expects exactly these messages to have arrived.
     Expect {
         /// Replies in order.
         replies: Vec<Value>,
         /// Advisories in any order.
         advisories: Vec<Value>,
     },
-    /// So many milliseconds pass.
+    /// Waits for this many milliseconds.
     Wait(u64),
     /// These keys are merged into the configuration of the stream.
     Update {
         /// The keys.
         keys: Map<String, Value>,
-        /// What the server says.
+        /// The expected response.
         reply: Answer,
     },
     /// An API call.
@@ -125,7 +125,7 @@ pub enum StepKind {
         subject: String,
         /// Body; `Null` for none.
         body: Value,
-        /// What the server says; `None`: anything.
+        /// The expected response; `None` accepts any.
         reply: Option<Answer>,
     },
     /// A direct get, answered on the inbox.
@@ -135,11 +135,11 @@ pub enum StepKind {
         /// The bytes of the request.
         body: Vec<u8>,
     },
-    /// What the stream must hold.
+    /// The expected stream contents.
     Stored(Value),
 }
 
-/// What the server must say to an API call.
+/// The expected response to an API call.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
     /// Anything without an error.

@@ -6,17 +6,16 @@
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
 
-/// A moment or a span in nanoseconds; a moment counts from the start of the run.
+/// A duration, or a timestamp relative to the start of the run, in nanoseconds.
 ///
-/// Simulated time and the live clock share this type, so that everything above the worlds is
-/// written once.
+/// Simulated and live runs share this type so that the layers above them can share code.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Time(u64);
 
 impl Time {
     /// The start of the run.
     pub const ZERO: Self = Self(0);
-    /// Later than every moment: "no wake-up wanted".
+    /// Later than any timestamp. Used for a disarmed timer.
     pub const NEVER: Self = Self(u64::MAX);
 
     /// `nanoseconds` after the start of the run.
@@ -49,13 +48,13 @@ impl Time {
         self.0 as f64 / 1e9
     }
 
-    /// The span from `earlier` to `self`; zero when `earlier` is later.
+    /// The duration from `earlier` to `self`, saturating at zero.
     pub const fn since(self, earlier: Self) -> Self {
         Self(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// Saturates, so that adding to [`Time::NEVER`] stays never.
+/// Saturates at [`Time::NEVER`].
 impl Add for Time {
     type Output = Self;
     fn add(self, span: Self) -> Self {
@@ -98,12 +97,11 @@ impl fmt::Display for Time {
     }
 }
 
-/// Where a machine puts its actions.
+/// Receives a machine's actions.
 ///
-/// The caller passes it in, so nobody can forget to drain one. A `Vec` is a sink: that is the test
-/// harness.
+/// The caller supplies the sink, so there is no internal queue to drain. Tests can use a `Vec`.
 pub trait Sink<A> {
-    /// Takes one action, in the order in which the machine decided them.
+    /// Receives the next action.
     fn emit(&mut self, action: A);
 }
 
@@ -120,23 +118,23 @@ impl<A, S: Sink<A> + ?Sized> Sink<A> for &mut S {
     }
 }
 
-/// A pure state machine: equal state, input and time give equal actions.
+/// A deterministic state machine: the same state, input and time produce the same actions.
 ///
-/// `Clone + Eq + Hash` lets a whole world be forked, compared and searched. Random choices are
-/// drawn by the driver and come in as inputs.
+/// `Clone + Eq + Hash` allows states to be forked, compared and searched. The driver supplies
+/// randomness as input.
 pub trait Machine: Clone + Eq + std::hash::Hash {
-    /// What can happen to it.
+    /// The inputs that the machine handles.
     type Input;
-    /// What it wants done, and the facts it establishes.
+    /// The effects that it requests and the facts that it reports.
     type Action;
 
-    /// Takes one input at `now`.
+    /// Handles one input at `now`.
     fn step(&mut self, now: Time, input: Self::Input, out: &mut dyn Sink<Self::Action>);
 
-    /// When [`Machine::wake`] is wanted: a function of the state alone; [`Time::NEVER`] if never.
+    /// When to call [`Machine::wake`] next, or [`Time::NEVER`]. Depends only on the state.
     fn due(&self) -> Time;
 
-    /// Lets time-driven changes happen. Called at [`Machine::due`]; harmless when early.
+    /// Handles expired timers. Calling this before [`Machine::due`] is harmless.
     fn wake(&mut self, now: Time, out: &mut dyn Sink<Self::Action>);
 }
 

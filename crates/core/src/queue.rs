@@ -10,35 +10,35 @@ use self::channels::Channels;
 use crate::machine::Time;
 use crate::tournament::Tournament;
 
-/// What is next.
+/// An event popped from the queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Next<E> {
-    /// The head of a lane.
+    /// A channel index and its first item.
     Item(usize, E),
-    /// A wake-up that was armed.
+    /// The index of an expired timer.
     Wake(usize),
 }
 
-/// Lanes that carry items, and wake-ups that carry nothing.
+/// A priority queue over FIFO channels and timers.
 ///
-/// Lanes are numbered from 0, wake-ups apart from 0.
+/// Channels and timers are numbered independently from 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Queue<E> {
     lanes: Channels<(Time, E)>,
-    /// By lane: nothing leaves it before this. Empty until a lane is held.
+    /// Earliest delivery time per channel. Empty until a channel is held.
     held_until: Vec<Time>,
-    /// Leaf of each lane, then of each wake-up.
+    /// Tree leaf of each channel, then of each timer.
     leaf: Vec<u32>,
-    /// Owner of each leaf: a lane, or the number of lanes plus a wake-up.
+    /// Inverse of `leaf`.
     owner: Vec<u32>,
     tree: Tournament,
-    /// The leaf of a wake-up that has fired and is not yet taken out of the tree: most are armed
-    /// again at once, which then costs one walk instead of two.
+    /// The leaf of a fired timer, removed lazily. Most timers are rearmed immediately, which then
+    /// costs one tree update instead of two.
     fired: Option<u32>,
     hot: Option<HotTimer>,
 }
 
-/// A wake-up that almost every event moves: beside the tree that costs nothing.
+/// A timer that almost every event reschedules, kept outside the tree for speed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct HotTimer {
     wake: usize,
@@ -47,11 +47,11 @@ struct HotTimer {
 }
 
 impl<E> Queue<E> {
-    /// A queue of `lanes` lanes and `wakes` wake-ups. `rank` gives the order of ties: a permutation
-    /// of `0..lanes + wakes`, lanes first.
+    /// Creates a queue with `channels` channels and `wakes` timers. `rank` breaks ties and lists
+    /// the channels first.
     ///
     /// # Panics
-    /// If `rank` is no such permutation.
+    /// If `rank` is not a permutation of `0..channels + wakes`.
     pub fn new(lanes: usize, wakes: usize, rank: &[u32]) -> Self {
         let count = lanes + wakes;
         assert_eq!(rank.len(), count, "every channel and timer needs a rank");
@@ -72,7 +72,7 @@ impl<E> Queue<E> {
         }
     }
 
-    /// The queue, with this wake-up moved far more often than others. It must not be armed yet.
+    /// Optimizes one timer for frequent rescheduling. It must not be armed yet.
     #[must_use]
     pub fn with_restless(mut self, wake: usize) -> Self {
         self.hot = Some(HotTimer {
@@ -83,7 +83,7 @@ impl<E> Queue<E> {
         self
     }
 
-    /// Puts an item at the end of a lane. Lanes are monotone: `at` is not before the last item.
+    /// Appends an item to a channel. `at` must not precede the channel's last item.
     pub fn push(&mut self, lane: usize, at: Time, item: E) {
         debug_assert!(
             self.last_at(lane) <= at,
@@ -95,7 +95,7 @@ impl<E> Queue<E> {
         }
     }
 
-    /// Moves a wake-up to `at`; [`Time::NEVER`] disarms it.
+    /// Sets a timer to `at`; [`Time::NEVER`] disarms it.
     pub fn arm(&mut self, wake: usize, at: Time) {
         if let Some(hot) = &mut self.hot
             && hot.wake == wake
@@ -116,8 +116,9 @@ impl<E> Queue<E> {
         }
     }
 
-    /// Moves a wake-up that may fire early, and is not the restless one: only an earlier moment counts, a later one is looked at
-    /// when the wake-up fires. Saves two walks where a timer is set and taken back again and again.
+    /// Ensures that a timer fires no later than `at`. It may fire early, in which case the caller
+    /// rearms it. This saves two tree updates per set and cancel. Not valid for the timer given to
+    /// [`Queue::with_restless`].
     pub fn arm_by(&mut self, wake: usize, at: Time) {
         let leaf = self.leaf[self.lanes.count() + wake];
         if self.fired == Some(leaf) || at < self.tree.time(leaf as usize) {
@@ -125,45 +126,45 @@ impl<E> Queue<E> {
         }
     }
 
-    /// Takes a wake-up that has fired, and was not armed again, out of the tree.
+    /// Removes a fired timer from the tree unless it was rearmed.
     fn settle(&mut self) {
         if let Some(leaf) = self.fired.take() {
             self.tree.set(leaf as usize, Time::NEVER);
         }
     }
 
-    /// The first moment that this queue takes as never: a queue of many lanes sees less far.
+    /// The first timestamp treated as never. It decreases as the channel count grows.
     pub fn horizon(&self) -> Time {
         self.tree.horizon()
     }
 
-    /// What is on a lane, in order.
+    /// A channel's items, in order.
     pub fn items(&self, lane: usize) -> impl Iterator<Item = &E> {
         self.lanes.items(lane).map(|(_, item)| item)
     }
 
-    /// How many items are on a lane.
+    /// The number of items in a channel.
     pub fn count(&self, lane: usize) -> usize {
         self.lanes.len(lane)
     }
 
-    /// Nothing leaves a lane before this; the start of the run, if it was never held.
+    /// When a channel's hold ends; zero if it was never held.
     pub fn held_until(&self, lane: usize) -> Time {
         let held_until = self.held_until.get(lane).copied();
         held_until.unwrap_or(Time::ZERO)
     }
 
-    /// The moment of the last item on a lane; the start of the run if there is none.
+    /// The timestamp of a channel's last item; zero if it is empty.
     pub fn last_at(&self, lane: usize) -> Time {
         self.lanes.last(lane).map_or(Time::ZERO, |(at, _)| *at)
     }
 
-    /// Takes what is next. A wake-up that fires is disarmed.
+    /// Pops the earliest event. A timer is disarmed when it fires.
     pub fn pop(&mut self) -> Option<(Time, Next<E>)> {
         self.pop_by(Time::NEVER)
     }
 
-    /// Takes what is next, if it comes by `limit`.
+    /// Pops the earliest event if it is due by `limit`.
     pub fn pop_by(&mut self, limit: Time) -> Option<(Time, Next<E>)> {
         self.settle();
         let (at, leaf) = self.tree.winner();
@@ -190,12 +191,12 @@ impl<E> Queue<E> {
         Some((at, Next::Item(owner, item)))
     }
 
-    /// When an item leaves a lane that arrives at `at`.
+    /// Delivery time of an item due at `at`, allowing for holds.
     fn leaves_at(&self, lane: usize, at: Time) -> Time {
         at.max(self.held_until(lane))
     }
 
-    /// Leaves the first `keep` items on a lane and returns the rest, in order: a cut.
+    /// Truncates a channel to `keep` items and returns the rest in order.
     pub fn cut_off(&mut self, lane: usize, keep: usize) -> Vec<E> {
         let mut kept: Vec<(Time, E)> = std::iter::from_fn(|| self.lanes.pop(lane)).collect();
         let lost = kept.split_off(keep.min(kept.len()));
@@ -208,7 +209,7 @@ impl<E> Queue<E> {
         lost.into_iter().map(|(_, item)| item).collect()
     }
 
-    /// Lets nothing leave a lane before `until`: a hold. Nothing is lost; what waits leaves then.
+    /// Delays all deliveries on a channel until `until`, without loss.
     pub fn hold(&mut self, lane: usize, until: Time) {
         self.held_until.resize(self.lanes.count(), Time::ZERO);
         self.held_until[lane] = self.leaves_at(lane, until);

@@ -6,12 +6,11 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The seed of a run. Everything random in a run follows from it and from labels.
+/// The seed from which all randomness in a run is derived.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Seed(pub u64);
 
-/// The generator behind every draw: an algorithm fixed by name, so that a seed means the same in
-/// every version.
+/// The random number generator. The algorithm is fixed so that seeds are stable across versions.
 pub type Generator = ChaCha8Rng;
 
 impl Seed {

@@ -4,29 +4,28 @@
 
 use crate::machine::Time;
 
-/// A tournament over the times of leaves: the earliest wins, the lowest leaf among equals. Leaves are
-/// numbered from 0, and at the start none of them ever comes.
+/// A tournament tree over timestamps. The earliest leaf wins and ties go to the lowest index.
+/// Leaves are numbered from 0 and start at [`Time::NEVER`].
 ///
-/// Time and leaf share a word, the leaf in the low bits, so that one comparison settles both and a
-/// match is one cache line. What the leaves leave of 64 bits counts nanoseconds: 52 days with a
-/// thousand publishers, nine hours with a hundred thousand. A moment beyond that is taken as
-/// never; [`Tournament::horizon`] tells where it lies.
+/// Timestamp and leaf index share a word, with the index in the low bits, so one comparison orders
+/// both and a match fits in a cache line. The remaining bits count nanoseconds: 52 days with a few
+/// thousand leaves, nine hours with a few hundred thousand. Timestamps from [`Tournament::horizon`]
+/// on are treated as never.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Tournament {
-    /// Rows of matches one behind the other, the final first. The winners of eight neighbouring
-    /// matches of a row meet in one match of the row before it; the leaves are the sides of the
-    /// last row.
+    /// Matches in level order, root first. The winners of eight adjacent matches meet in their
+    /// parent; the last row holds the leaves.
     matches: Vec<[u64; SIDES]>,
     /// Where the last row begins.
     last_row: usize,
-    /// Bits that name a leaf.
+    /// Width of the leaf index.
     leaf_bits: u32,
 }
 
 const SIDES: usize = 8;
 
 impl Tournament {
-    /// A tournament of so many leaves.
+    /// Creates a tree with `leaves` leaves.
     pub fn new(leaves: usize) -> Self {
         let rows = leaves
             .max(1)
@@ -36,7 +35,7 @@ impl Tournament {
             .max(1);
         let last_row = (0..rows - 1).map(|row| SIDES.pow(row)).sum();
         let games = last_row + SIDES.pow(rows - 1);
-        // Whoever never comes loses to everyone who does; among such it is all the same who wins.
+        // Unset leaves lose to all others, and their relative order is irrelevant.
         Self {
             matches: vec![[u64::MAX; SIDES]; games],
             last_row,
@@ -44,7 +43,7 @@ impl Tournament {
         }
     }
 
-    /// The first moment that is taken as never.
+    /// The first timestamp treated as never.
     pub const fn horizon(&self) -> Time {
         Time::from_nanos(u64::MAX >> self.leaf_bits)
     }
@@ -64,15 +63,15 @@ impl Tournament {
         }
     }
 
-    /// When a leaf comes; [`Time::NEVER`] if it does not.
+    /// A leaf's timestamp, or [`Time::NEVER`] if unset.
     ///
     /// # Panics
-    /// If there is no such leaf, here as in [`Tournament::set`].
+    /// If the leaf is out of range. The same applies to [`Tournament::set`].
     pub fn time(&self, leaf: usize) -> Time {
         self.time_of(self.matches[self.last_row + leaf / SIDES][leaf % SIDES])
     }
 
-    /// The leaf that comes first, and when; [`Time::NEVER`] if none comes, whichever leaf it names.
+    /// The earliest leaf and its timestamp. If that is [`Time::NEVER`], the leaf is arbitrary.
     pub fn winner(&self) -> (Time, usize) {
         let winner = decide(&self.matches[0]);
         (
@@ -81,11 +80,10 @@ impl Tournament {
         )
     }
 
-    /// Moves a leaf to another time.
+    /// Updates a leaf's timestamp.
     ///
-    /// Walks up from it and stops where the winner stays the same. A match is played again only if its
-    /// winner got later: who beats the winner wins, and who lost and still does not beat it changes
-    /// nothing.
+    /// Propagates towards the root until a winner is unchanged. A match is rescanned only if its
+    /// winner moved later; otherwise one comparison with the winner suffices.
     pub fn set(&mut self, leaf: usize, at: Time) {
         let mut entry = self.entry(leaf, at);
         let (mut game, mut side) = (self.last_row + leaf / SIDES, leaf % SIDES);
@@ -95,7 +93,7 @@ impl Tournament {
             if before == entry || game == 0 {
                 return;
             }
-            // The winner of match 0 meets nobody; those of 1..=8 meet in 0, of 9..=16 in 1.
+            // Match 0 is the root and the parent of 1..=8; match 1 is the parent of 9..=16.
             let next = ((game - 1) / SIDES, (game - 1) % SIDES);
             let winner = self.matches[next.0][next.1];
             if entry > winner {

@@ -6,14 +6,14 @@ use super::super::vector::{INBOX, Outgoing, STREAM};
 use super::object::{Bad, Object};
 use tidegate_model::nats::wire::Token;
 
-/// Most messages of one file; they are held in memory.
+/// Maximum messages per file, since all are held in memory.
 const MESSAGES_MAX: u64 = 500_000;
-/// Most payload bytes of one case; a write is put together in memory.
+/// Maximum payload bytes per case, since writes are assembled in memory.
 const PAYLOAD_BYTES_MAX: u64 = 256 << 20;
 /// The first token of the stream's subjects.
 const SUBJECT_ROOT: &str = "t";
 
-/// Messages that the cases of a file may still have.
+/// A file's remaining message allowance.
 pub(super) struct Budget {
     messages: u64,
 }
@@ -27,7 +27,7 @@ impl Budget {
     }
 }
 
-/// Hands out messages, and keeps what their payloads depend on.
+/// Builds a case's messages and their payloads.
 pub(super) struct Payloads<'a> {
     /// Each message repeats the last digit of its index, so that reads can tell them apart.
     digits: bool,
@@ -37,7 +37,7 @@ pub(super) struct Payloads<'a> {
 }
 
 impl<'a> Payloads<'a> {
-    /// For the steps of a case: the payloads of a case that reads back what it seeded are digits.
+    /// Uses digit payloads if the case reads back messages that it seeded.
     pub(super) fn new(case: &str, steps: &[Value], budget: &'a mut Budget) -> Self {
         let is_publish = |step: &&Value| step.get("publish").is_some();
         let after_seeding = steps
@@ -53,7 +53,7 @@ impl<'a> Payloads<'a> {
         }
     }
 
-    /// Counts a message against the limits and gives its filler.
+    /// Counts a message against the limits and returns its fill byte.
     fn next_filler(&mut self, payload_bytes: u64) -> Result<u8, Bad> {
         let index = self.index;
         self.index += 1;
@@ -80,7 +80,7 @@ impl<'a> Payloads<'a> {
             Some(Value::String(reply)) => Some(token(reply, "reply")?),
             Some(_) => return Err(Bad::new("expected a subject or null").within("reply")),
         };
-        // These repeat what the reply subject says; the reply subject counts.
+        // These keys duplicate the reply subject, which is authoritative.
         ["id", "flow", "gap", "seq", "op"]
             .iter()
             .for_each(|key| object.skip(key));
@@ -183,7 +183,7 @@ impl<'a> Payloads<'a> {
     }
 }
 
-/// What the reply subjects of a burst have in common.
+/// The reply subject fields shared by a burst.
 struct Pattern {
     flow: String,
     gap: String,
@@ -257,8 +257,8 @@ fn headers(value: &Value) -> Result<Vec<(String, String)>, Bad> {
         .collect()
 }
 
-/// Puts the names of the run in: `$S` is the stream, `$T` the first token of its subjects. Longer
-/// words that start alike, such as `$SYS`, stay.
+/// Expands `$S` to the stream name and `$T` to the first token of its subjects. Longer words such
+/// as `$SYS` are unchanged.
 pub(super) fn substitute(text: &str) -> String {
     let mut result = String::with_capacity(text.len());
     let mut rest = text;
@@ -289,7 +289,7 @@ pub(super) fn substitute(text: &str) -> String {
     result
 }
 
-/// The same in every text of a JSON value.
+/// Applies [`substitute`] to every string in a JSON value.
 pub(super) fn substitute_in_json(value: &Value) -> Value {
     match value {
         Value::String(text) => Value::String(substitute(text)),

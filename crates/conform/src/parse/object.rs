@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-/// Something that is not of the format.
+/// A violation of the vector format.
 #[derive(Debug)]
 pub(super) struct Bad {
-    /// From the inside out.
+    /// Path to the error, innermost first.
     place: Vec<String>,
     /// What is wrong and what is allowed.
     pub(super) message: String,
@@ -21,20 +21,20 @@ impl Bad {
         }
     }
 
-    /// The same, seen from outside of `place`.
+    /// Prefixes the error path with `place`.
     pub(super) fn within(mut self, place: &str) -> Self {
         self.place.push(place.to_owned());
         self
     }
 
-    /// The whole place, from the outside in.
+    /// The full error path, outermost first.
     pub(super) fn place(&self) -> Option<String> {
         let parts: Vec<&str> = self.place.iter().rev().map(String::as_str).collect();
         (!parts.is_empty()).then(|| parts.join(": "))
     }
 }
 
-/// An object of which every key must be asked for.
+/// A JSON object that tracks which keys have been read.
 pub(super) struct Object<'a> {
     map: &'a Map<String, Value>,
     asked: BTreeSet<&'a str>,
@@ -65,7 +65,7 @@ impl<'a> Object<'a> {
         Some(value)
     }
 
-    /// The key may stand there, and whatever it says is not looked at.
+    /// Allows a key and ignores its value.
     pub(super) fn skip(&mut self, key: &str) {
         let _ = self.optional(key);
     }
@@ -117,7 +117,7 @@ impl<'a> Object<'a> {
         }
     }
 
-    /// Every key was asked for.
+    /// Fails if any key was not read.
     pub(super) fn finish(&self) -> Result<(), Bad> {
         match self
             .map

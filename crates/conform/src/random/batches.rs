@@ -16,7 +16,7 @@ const ATOMIC_IDS: &[&str] = &["X", "Y", "Z", "A"];
 /// One byte longer than is allowed.
 const LONG_ID: &str = "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx";
 const SUBJECTS: &[&str] = &["t.a", "t.a", "t.a", "t.b", "t.b", "t.c.d"];
-/// Sequences at the ends of what a sequence may be, and beyond.
+/// Boundary and out-of-range sequences.
 const ODD_SEQUENCES: &[&str] = &[
     "0",
     "007",
@@ -28,7 +28,7 @@ const ODD_SEQUENCES: &[&str] = &[
     "18446744073709551616",
 ];
 
-/// What is known of a batch.
+/// The predicted state of a batch.
 #[derive(Clone)]
 struct Batch {
     /// The sequence that is probably expected.
@@ -43,9 +43,9 @@ pub(super) struct Traffic {
     atomic: BTreeMap<&'static str, u64>,
     /// Weights of fast, atomic and plain messages.
     weights: [u32; 3],
-    /// One in so many messages has headers.
+    /// One in N messages has headers.
     headers: u32,
-    /// One in so many is wrong.
+    /// One in N messages is invalid.
     wrong: u32,
     ids: usize,
     /// Messages that may have been stored.
@@ -74,13 +74,13 @@ impl Traffic {
         }
     }
 
-    /// About the last sequence of the stream.
+    /// An estimate of the stream's last sequence.
     pub(super) const fn stored(&self) -> u64 {
         self.stored
     }
 
-    /// A message by itself: some are for a subject that nobody listens on. That is told by the
-    /// connection, so among others of a write its answer may come at any place.
+    /// A message sent alone, possibly to a subject without subscribers. The connection sends the
+    /// no-responders reply, so its position within a larger write would be nondeterministic.
     pub(super) fn single_message(&mut self, dice: &mut Dice) -> Map<String, Value> {
         let mut message = self.message(dice);
         if dice.one_in(60) {
@@ -98,8 +98,8 @@ impl Traffic {
         }
     }
 
-    /// A message whose answers do not depend on which of those before it, in the same write, have been
-    /// applied already: the next of a fast batch, or a plain one.
+    /// A plain or in-sequence fast message, whose replies do not depend on how much of the same
+    /// write has been applied.
     pub(super) fn steady_message(&mut self, dice: &mut Dice) -> Map<String, Value> {
         let id = FAST_IDS[dice.range(0, self.ids as u64 - 1) as usize];
         match self.fast.get_mut(id) {
@@ -155,7 +155,7 @@ impl Traffic {
         let reply = fast_reply(id, &named, &sequence, operation);
         follow(&mut batch, operation, &sequence);
         if dice.one_in(12) {
-            // It may have ended for reasons that are not followed here.
+            // The batch may have ended for a reason that is not tracked here.
             batch = new_batch(dice);
         }
         self.fast.insert(id, batch);
@@ -243,7 +243,7 @@ fn wrong_sequence(dice: &mut Dice, right: u64) -> String {
     }
 }
 
-/// What the batch expects behind this message, if all went well.
+/// Advances the predicted state, assuming that the message succeeds.
 fn follow(batch: &mut Batch, operation: &str, sequence: &str) {
     let Ok(sequence) = sequence.parse::<u64>() else {
         return;
@@ -262,7 +262,7 @@ fn fast_reply(id: &str, batch: &Batch, sequence: &str, operation: &str) -> Strin
     format!("_INBOX.{id}.{flow}.{gap}.{sequence}.{operation}.$FI")
 }
 
-/// Reply subjects that are nearly those of fast ingest.
+/// A slightly malformed fast-ingest reply subject.
 fn malformed_reply(dice: &mut Dice) -> String {
     dice.pick(&[
         "_INBOX.A.10.ok.1.5.$FI",

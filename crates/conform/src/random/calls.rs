@@ -7,27 +7,27 @@ use super::play::Act;
 
 /// The calls of a case.
 pub(super) struct Calls {
-    /// The configuration that is probably in force.
+    /// The predicted current configuration.
     config: Map<String, Value>,
     replicated: bool,
-    /// One in so many calls of its kind makes a leader step down, where there are several.
+    /// On a cluster, one in N eligible calls is a leader step-down.
     step_downs: u32,
     removals: Removals,
 }
 
-/// How calls take messages out of the stream.
+/// The kinds of removal that a case may use.
 ///
-/// A purge below a sequence that leaves a block of a file store without messages, where the end of that
-/// block was removed before, forgets to move the first sequence of the block on. The stream's is taken
-/// from it now, or some writes later (`filestore.go`, `compactLocked`, `trackingStatesEqual`). That
-/// is damage and no rule, so a stream in files meets the one kind of removal or the other.
+/// If a purge by sequence empties a file store block whose tail was already removed, nats-server
+/// fails to advance the block's first sequence. The stream inherits the stale value immediately or
+/// a few writes later (`filestore.go`, `compactLocked`, `trackingStatesEqual`). This bug is not
+/// modelled, so a file-backed case uses only one kind of removal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Removals {
-    /// Of whatever kind.
+    /// All kinds.
     Any,
     /// No purge below a sequence.
     Picked,
-    /// No message by its number or subject.
+    /// No removal of individual sequences or subjects.
     Below,
 }
 
@@ -66,7 +66,7 @@ impl Calls {
         }
     }
 
-    /// A call; `stored` is about the last sequence.
+    /// Generates a call. `stored` estimates the last sequence.
     pub(super) fn call(&mut self, dice: &mut Dice, stored: u64) -> Act {
         let act = self.any_call(dice, stored);
         if self.removals.take(&act) {
@@ -92,7 +92,7 @@ impl Calls {
         }
     }
 
-    /// Another configuration, as a whole.
+    /// Generates a full configuration update.
     fn update(&mut self, dice: &mut Dice) -> Act {
         let mut config = self.config.clone();
         for _ in 0..dice.range(1, 2) {
@@ -109,7 +109,7 @@ impl Calls {
             }
         }
         steady_limits(&mut config);
-        // It may be refused.
+        // The update may be rejected.
         if dice.one_in(2) {
             self.config.clone_from(&config);
         }

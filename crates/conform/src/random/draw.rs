@@ -11,33 +11,33 @@ use super::calls::Calls;
 use super::play::{Act, Play};
 use tidegate_core::seed::{Generator, Seed};
 
-/// Most acts of a case.
+/// Maximum actions per case.
 const ACTS_MAX: u32 = 40;
-/// Most messages of one write.
+/// Maximum messages per write.
 const WRITE_MAX: u32 = 8;
-/// One hour: nothing expires while a case is played.
+/// Long enough that nothing expires during a case.
 const HOUR_NS: u64 = 3_600_000_000_000;
 
-/// Chance, in the words of this generator.
+/// Sampling helpers for case generation.
 pub(super) struct Dice(pub(super) Generator);
 
 impl Dice {
-    /// Once in so many times.
+    /// True with a probability of one in N.
     pub(super) fn one_in(&mut self, times: u32) -> bool {
         self.0.random_ratio(1, times)
     }
 
-    /// Both ends included.
+    /// Samples an inclusive range.
     pub(super) fn range(&mut self, from: u64, to: u64) -> u64 {
         self.0.random_range(from..=to)
     }
 
-    /// One of these; `choices` has at least one.
+    /// Picks from `choices`, which must not be empty.
     pub(super) fn pick<'a, T: ?Sized>(&mut self, choices: &[&'a T]) -> &'a T {
         choices[self.0.random_range(0..choices.len())]
     }
 
-    /// The index of a weight, as often as the weight says; one of them is not 0.
+    /// Samples an index in proportion to its weight. At least one weight must be nonzero.
     pub(super) fn weighted(&mut self, weights: &[u32]) -> usize {
         let mut left = self.0.random_range(0..weights.iter().sum());
         let position = weights.iter().position(|weight| {
@@ -49,7 +49,7 @@ impl Dice {
     }
 }
 
-/// The case of this number.
+/// Generates case `number` for this seed.
 pub(super) fn draw(seed: Seed, number: u64, random: &Random) -> Play {
     let mut dice = Dice(seed.generator("case", number));
     let replicated = random.replicas > 1;
@@ -84,7 +84,7 @@ pub(super) fn object(value: Value) -> Map<String, Value> {
     }
 }
 
-/// What draws the acts of a case.
+/// Generates a case's actions.
 struct Hand {
     traffic: Traffic,
     calls: Calls,
@@ -155,9 +155,9 @@ fn config(dice: &mut Dice, replicated: bool) -> Map<String, Value> {
     config
 }
 
-/// Leaves the limits of the whole stream out where each subject has one that refuses: whose messages are
-/// then counted, for a message of an atomic batch with several subjects, is the chance of a map
-/// (`jetstream_batching.go`, `checkMsgHeadersPreClusteredProposal`: the loop over `diff.inflight`).
+/// Removes stream-wide limits if a per-subject limit rejects new messages. For a multi-subject
+/// atomic batch, the counts would then depend on Go map order (`jetstream_batching.go`,
+/// `checkMsgHeadersPreClusteredProposal`: the loop over `diff.inflight`).
 pub(super) fn steady_limits(config: &mut Map<String, Value>) {
     if config.contains_key("discard_new_per_subject") && config.contains_key("allow_atomic") {
         config.remove("max_msgs");
@@ -165,7 +165,7 @@ pub(super) fn steady_limits(config: &mut Map<String, Value>) {
     }
 }
 
-/// A setting of a stream, lawful or not.
+/// Generates a valid or invalid stream setting.
 pub(super) fn setting(dice: &mut Dice) -> (&'static str, Value) {
     const RARE: u32 = 12;
     match dice.range(0, 15) {

@@ -3,7 +3,7 @@
 use super::draw::Dice;
 use tidegate_model::nats::header;
 
-/// One or two header lines, some of them twice; `stored` is about the last sequence.
+/// Generates one or two headers, sometimes repeated. `stored` estimates the last sequence.
 pub(super) fn lines(dice: &mut Dice, stored: u64, replicated: bool) -> Vec<(String, String)> {
     let mut lines = Vec::new();
     for _ in 0..dice.range(1, 2) {

@@ -32,32 +32,32 @@ use shrink::shrink;
 use tidegate_core::seed::Seed;
 use tidegate_model::server::ServerModel;
 
-/// Operations of one round: then servers are started anew, and memory is given back.
+/// Operations per round. Servers restart between rounds to release memory.
 const ROUND: u64 = 20_000;
 
-/// What is played.
+/// Parameters of a differential test.
 #[derive(Clone, Debug)]
 pub struct Random {
-    /// The same seed draws the same cases, however many operations are asked for.
+    /// Determines the cases, independently of the operation count.
     pub seed: u64,
-    /// Messages and requests, at least; a case begun is played to its end.
+    /// Minimum number of messages and requests. The last case always runs to completion.
     pub operations: u64,
     /// Replicas of the streams: 1 or 3.
     pub replicas: u64,
-    /// What the server is held against, and which version it must be.
+    /// The model to compare with, which also sets the required server version.
     pub model: ServerModel,
 }
 
-/// What came of it.
+/// The results of a differential test.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Tally {
-    /// Cases played.
+    /// Cases run.
     pub cases: u64,
     /// Messages and requests in them.
     pub operations: u64,
-    /// Cases that could not be played, with the reason.
+    /// Skipped cases and their reasons.
     pub skipped: Vec<(String, String)>,
-    /// Cases that came out otherwise on the server than on the model.
+    /// Cases in which server and model differed.
     pub found: Vec<Found>,
 }
 
@@ -68,17 +68,17 @@ pub struct Found {
     pub name: String,
     /// The first difference of the shrunk case: `expected` is the model's.
     pub difference: Difference,
-    /// Messages and requests that are left.
+    /// Messages and requests remaining after shrinking.
     pub operations: usize,
-    /// It came out otherwise in a second attempt: a matter of timing.
+    /// Whether a second attempt gave a different result, indicating a timing dependency.
     pub unsteady: bool,
-    /// The shrunk case with the answers of the server, as a file of recordings.
+    /// The shrunk case and the server's replies, as a vector file.
     pub recording: Value,
 }
 
-/// Plays random cases until there are enough operations. `progress` hears of operations done.
+/// Runs random cases until the operation count is reached, reporting to `progress`.
 ///
-/// The second part says why it ended early: the surroundings fail, or a signal came.
+/// The second value is set if an environment failure or signal stopped the run.
 pub fn explore(
     random: &Random,
     options: &Options,
@@ -135,10 +135,10 @@ fn play_round(
     })
 }
 
-/// Plays a case on the model and on the server. What differs is shrunk.
+/// Runs a case on model and server, and shrinks it if they differ.
 ///
 /// # Errors
-/// The server or the model fails to answer at all.
+/// If either fails to respond.
 fn compare(play: &Play, model: &ServerModel, peer: &mut dyn Peer) -> Result<Option<Found>, Stop> {
     let difference = match differs(play, model, peer)? {
         Compared::Alike => return Ok(None),
@@ -150,7 +150,7 @@ fn compare(play: &Play, model: &ServerModel, peer: &mut dyn Peer) -> Result<Opti
             )));
         }
     };
-    // From here on there is a difference to tell: what is disturbed only says nothing more of it.
+    // A difference is established. Later disrupted attempts are merely inconclusive.
     let again = differs(play, model, peer)?.difference();
     let unsteady = again.as_ref() != Some(&difference);
     let (play, difference) = match again {
@@ -175,11 +175,11 @@ fn compare(play: &Play, model: &ServerModel, peer: &mut dyn Peer) -> Result<Opti
     }))
 }
 
-/// What the answers of model and server are to each other.
+/// The result of comparing model and server.
 enum Compared {
     Alike,
     Differs(Difference),
-    /// The case came to something else each time, and its server was never left alone with it.
+    /// Every attempt was disrupted and gave a different result.
     Disturbed,
 }
 
@@ -192,9 +192,8 @@ impl Compared {
     }
 }
 
-/// What the model answers, held against what the server answers. A case is played again if the stream
-/// changed its leader amid it unasked, or the server was out of breath: what is lost or late then says
-/// nothing of the model, unless it is the same each time.
+/// Compares model and server replies. Retries after an unexpected leader change or overload, since
+/// lost or late replies then indicate a model error only if they are reproducible.
 fn differs(play: &Play, model: &ServerModel, peer: &mut dyn Peer) -> Result<Compared, Stop> {
     let mut model = Model::with(model.clone(), Pace::Fenced);
     let recorded = record(&play.case()?, &mut model, &play.version)?;

@@ -6,10 +6,10 @@ use super::super::parse::{FORMAT, parse};
 use super::super::run::Stop;
 use super::super::vector::Case;
 
-/// A case that nobody has answered yet.
+/// A case's inputs, without expected replies.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Play {
-    /// Its name, with which it is found again.
+    /// A name from which the case can be reproduced.
     pub(super) name: String,
     /// The server version that it is for.
     pub(super) version: String,
@@ -17,22 +17,22 @@ pub(super) struct Play {
     pub(super) replicas: u64,
     /// Batch limits of the server.
     pub(super) limits: Option<Map<String, Value>>,
-    /// What the stream is created with.
+    /// Initial stream configuration.
     pub(super) config: Map<String, Value>,
-    /// What is done, in order.
+    /// The actions, in order.
     pub(super) acts: Vec<Act>,
 }
 
-/// What is done between two looks at what came.
+/// An action, after which replies are collected.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Act {
-    /// Messages in one go, each as a `publish` step.
+    /// Messages sent in one write, each as a `publish` step.
     Write(Vec<Map<String, Value>>),
     /// A direct get: subject and body.
     Get(String, Value),
-    /// An API call: subject behind `$JS.API.`, and body.
+    /// An API call: subject after `$JS.API.`, and body.
     Call(String, Value),
-    /// A look at what the stream holds.
+    /// A read-back of the stream.
     Stored,
 }
 
@@ -57,7 +57,7 @@ impl Act {
             Self::Get(subject, body) => {
                 vec![json!({ "direct_get": subject, "body": body }), expect]
             }
-            // Three servers may have something to say after a call, such as acks of a new leader.
+            // On a cluster, a call may trigger further replies, such as a new leader's acks.
             Self::Call(subject, body) => {
                 vec![
                     json!({ "api": subject, "body": body, "reply": "ok" }),
@@ -99,7 +99,7 @@ impl Play {
     }
 }
 
-/// A file of recordings with these cases.
+/// A vector file containing these cases.
 pub(super) fn file_of(cases: &[Value]) -> Value {
     let first = cases.first().unwrap_or(&Value::Null);
     json!({

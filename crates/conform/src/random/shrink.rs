@@ -7,18 +7,18 @@ use serde_json::{Map, Value};
 use super::super::run::{Difference, Stop};
 use super::play::{Act, Play};
 
-/// Says how a case fails, if it does.
+/// Runs a case and returns its failure, if any.
 pub(super) type Fails<'a> = dyn FnMut(&Play) -> Result<Option<Difference>, Stop> + 'a;
 
-/// Most attempts: each is a whole case.
+/// Maximum shrink attempts, each of which runs a whole case.
 const ATTEMPTS_MAX: usize = 400;
-/// Keys of a configuration that a stream of the vector format has.
+/// Configuration keys required by the vector format.
 const KEPT_KEYS: &[&str] = &["name", "subjects", "num_replicas"];
 
-/// The smallest case found that fails, however it does, and how.
+/// Returns the smallest failing case found and its failure, which may differ from the original.
 ///
 /// # Errors
-/// What `fails` gives.
+/// Propagates errors from `fails`.
 pub(super) fn shrink(
     play: Play,
     difference: Difference,
@@ -65,7 +65,7 @@ impl Shrinker<'_, '_> {
         Ok(true)
     }
 
-    /// What comes behind the step that fails has no part in it.
+    /// Removes everything after the failing step.
     fn cut_tail(&mut self) {
         let step = self.difference.step;
         let acts = step.map_or(0, |step| self.play.act_of(step) + 1);
@@ -130,11 +130,11 @@ impl Shrinker<'_, '_> {
     }
 }
 
-/// One operation, or one look.
+/// One operation or read-back.
 struct Piece {
     /// Messages of one write have the same number.
     write: usize,
-    /// A write of one message, or whatever else it is.
+    /// A single-message write or any other action.
     act: Act,
 }
 
@@ -178,7 +178,7 @@ fn header_lines(act: &Act) -> usize {
     }
 }
 
-/// Without lines left there is no header block.
+/// Removing the last header also removes the header block.
 fn remove_header(act: &mut Act, line: usize) {
     let Act::Write(messages) = act else { return };
     for message in messages {

@@ -9,10 +9,10 @@ use super::super::connection::{Address, Connection};
 use super::super::run::Stop;
 use tidegate_model::nats::wire::{ClientFrame, Publish, Token};
 
-/// Answers come there, apart from the inbox of any case.
+/// Inbox for API responses, separate from those of the cases.
 const INBOX: &str = "_TIDEGATE_CONFORM";
 
-/// Makes API calls, one after the other.
+/// A sequential JetStream API client.
 pub(super) struct ApiClient {
     connection: Connection,
     calls: u64,
@@ -36,7 +36,7 @@ impl ApiClient {
         })
     }
 
-    /// What the server said of itself.
+    /// The server's `INFO`.
     pub(super) const fn info(&self) -> &Value {
         &self.connection.inbox.info
     }
@@ -82,7 +82,7 @@ impl ApiClient {
 /// The JSON of an answer.
 pub(in super::super) fn read_answer(payload: &[u8]) -> Result<Value, String> {
     if payload.is_empty() {
-        // Status 503 without a body: nobody serves the API yet.
+        // Status 503 without a body: the API has no responders yet.
         return Ok(json!({ "error": { "code": 503, "description": "no responders" } }));
     }
     serde_json::from_slice(payload).map_err(|error| error.to_string())

@@ -29,25 +29,25 @@ use super::OpenCase;
 use super::name::Name;
 use tidegate_model::nats::wire::{ClientFrame, Message, Publish, Token};
 
-/// Answers to sentinels come there.
+/// Inbox for sentinel replies.
 const ANSWERS: &str = "_TIDEGATE_FENCE";
 /// Id of the subscription to them.
 const SUBSCRIPTION: &str = "fence";
-/// Subject of sentinels: of the stream, and without messages.
+/// The sentinel subject, which the stream captures but never stores.
 const SUBJECT: &str = "t.~fence";
 /// How long an answer may take on a slow machine.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// A stream with `no_ack` answers no sentinel: then silence has to do, for so long at the most, ...
+/// Maximum quiet period for a `no_ack` stream, which does not answer sentinels.
 const SILENCE: Duration = Duration::from_millis(200);
-/// ... and for so long in all: a batch that waits is forgotten after ten seconds.
+/// Maximum total quiet time per case, since idle batches expire after ten seconds.
 const SILENCE_OF_CASE: Duration = Duration::from_secs(5);
-/// How long expected advisories of another server, which pass no sentinel, may be on their way.
+/// Timeout for advisories from other servers, which sentinels do not order.
 const STRAGGLERS: Duration = Duration::from_millis(300);
-/// How long the leader of a replicated stream may be out of reach.
+/// How long a stream leader may be unreachable.
 const OUT_OF_REACH: Duration = Duration::from_secs(10);
-/// Between two looks for it.
+/// Interval between leader probes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
-/// A leader that has stepped down says nothing.
+/// Timeout per probe, since a former leader does not reply.
 const LOOK_PATIENCE: Duration = Duration::from_millis(50);
 
 /// The sentinels of a case.
@@ -55,20 +55,20 @@ pub(super) struct Fence {
     sent: u64,
     name: Name,
     is_replicated: bool,
-    /// The stream has `no_ack`, or may come to have it: the silence that stands for an answer.
+    /// The quiet period that replaces a reply if the stream has or may get `no_ack`.
     silence: Option<Duration>,
-    /// A sentinel was not answered in time: what should have come before may come at a later step.
+    /// Whether a sentinel timed out, so earlier replies may arrive in a later step.
     pub(super) has_holes: bool,
 }
 
-/// What became of a sentinel.
+/// The outcome of a sentinel.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Answered {
-    /// It was answered, without an error where it is a call.
+    /// Answered, and successful if it was an API call.
     Yes,
-    /// With an error, or nobody listens.
+    /// An error or no responders.
     Refused,
-    /// Not in time, or the connection is gone.
+    /// Timed out or disconnected.
     No,
 }
 
@@ -91,7 +91,7 @@ impl Fence {
 }
 
 impl OpenCase {
-    /// What was sent is on its way; where steps are fenced, the sentinel flushes it.
+    /// Flushes queued frames, unless a sentinel will.
     pub(super) async fn sent(&mut self) -> Result<(), Stop> {
         match self.fence {
             Some(_) => Ok(()),
@@ -99,7 +99,7 @@ impl OpenCase {
         }
     }
 
-    /// Waits until everything has come that was led to so far, and gives it.
+    /// Waits for all outstanding replies and returns them.
     pub(super) async fn settle_fenced(&mut self, wanted: Wanted) -> Result<Seen, Stop> {
         self.message().await?;
         if self.is_replicated() {
@@ -108,7 +108,8 @@ impl OpenCase {
                 .await?
                 == Answered::Refused
             {
-                // Not permitted: then a deletion of what is not there, answered as late.
+                // If purge is denied, delete a nonexistent message, which is also answered on
+                // apply.
                 self.call("STREAM.MSG.DELETE", r#"{"seq":9223372036854775807}"#)
                     .await?;
             }
@@ -119,7 +120,7 @@ impl OpenCase {
             self.call("STREAM.INFO", "").await?;
         }
         if self.silence().is_some() {
-            // It proves nothing of what is still missing: a server that is busy answers later.
+            // Missing replies may still arrive from a busy server.
             let all = |messages: &[Message]| {
                 count_replies(messages) >= wanted.replies
                     && count_advisories(messages) >= wanted.advisories
@@ -152,7 +153,7 @@ impl OpenCase {
         self.fence.as_ref().is_some_and(|fence| fence.is_replicated)
     }
 
-    /// A message that is refused, behind all messages before it.
+    /// Sends a sentinel, which is rejected after all earlier messages.
     async fn message(&mut self) -> Result<Answered, Stop> {
         let answered = match self.silence() {
             Some(silence) => return self.message_within(silence).await,
@@ -225,7 +226,7 @@ impl OpenCase {
         Ok(Answered::No)
     }
 
-    /// Waits, for so long at the most, until what came is enough.
+    /// Waits until the received messages satisfy the condition, or the timeout expires.
     async fn await_messages(
         &mut self,
         patience: Duration,
@@ -243,7 +244,7 @@ impl OpenCase {
     }
 }
 
-/// Messages that are replies: no advisories, and no answers to sentinels.
+/// Counts replies, excluding advisories and sentinel replies.
 fn count_replies(messages: &[Message]) -> usize {
     let sentinels = messages.iter().filter(|message| is_answer(message)).count();
     messages.len() - sentinels - count_advisories(messages)
@@ -268,7 +269,7 @@ fn may_be_silent(case: &Case) -> bool {
     updated || is_silent(&case.initial_config)
 }
 
-/// The silence after each message to a stream of this case that does not answer.
+/// The per-message quiet period for a `no_ack` stream.
 fn silence(case: &Case) -> Duration {
     let expected = |kind: &StepKind| matches!(kind, StepKind::Expect { .. });
     let settled = case
@@ -276,12 +277,12 @@ fn silence(case: &Case) -> Duration {
         .iter()
         .filter(|step| expected(&step.kind))
         .count();
-    // With replicas two sentinels stand behind each step.
+    // A replicated stream needs two sentinels per step.
     let messages = settled.max(1) * if case.replicas > 1 { 2 } else { 1 };
     SILENCE.min(SILENCE_OF_CASE / u32::try_from(messages).unwrap_or(u32::MAX))
 }
 
-/// Takes the answer to a sentinel out of what came, and those that came too late.
+/// Removes a sentinel's reply, along with late replies to earlier sentinels.
 fn take_answer(messages: &mut Vec<Message>, reply: &str) -> Option<Message> {
     let mut found = None;
     messages.retain(|message| {

@@ -9,33 +9,33 @@ use serde_json::{Map, Value};
 use super::super::vector::{Outgoing, STREAM};
 use tidegate_model::nats::header::{EXPECTED_STREAM, SUBJECT};
 
-/// Names in turn: one comes again after so many cases.
+/// Stream names, used in rotation.
 const NAMES: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 /// The header of a direct get's answer that names the stream.
 const ANSWERED_STREAM: &str = "Nats-Stream";
 
 /// The subjects of direct gets.
 const DIRECT_GET: &str = "$JS.API.DIRECT.GET.";
-/// Where JSON stands as text.
+/// The key whose value is JSON encoded as a string.
 const RAW: &str = "body_raw";
 
-/// What the stream of a case is called on the server.
+/// The name of a case's stream on the server.
 #[derive(Clone, Debug)]
 pub(super) struct Name(String);
 
 impl Name {
-    /// That of the vector format.
+    /// The name used in vector files.
     pub(super) fn of_format() -> Self {
         Self(STREAM.to_owned())
     }
 
-    /// That of the case of this number.
+    /// The name for case `number`.
     pub(super) fn in_turn(number: usize) -> Self {
         let letter = NAMES.chars().nth(number % NAMES.len());
         Self(letter.map_or_else(|| STREAM.to_owned(), String::from))
     }
 
-    /// A subject, with tokens that name the stream.
+    /// Substitutes the stream name in a subject.
     pub(super) fn subject(&self, subject: &str) -> String {
         let tokens = subject.split('.');
         let named = tokens.map(|token| {
@@ -48,7 +48,7 @@ impl Name {
         named.collect::<Vec<_>>().join(".")
     }
 
-    /// The body of a call, which may be a configuration.
+    /// Substitutes the stream name in a request body.
     pub(super) fn body(&self, body: &[u8]) -> Vec<u8> {
         let config = serde_json::from_slice::<Map<String, Value>>(body);
         match config {
@@ -60,7 +60,7 @@ impl Name {
         }
     }
 
-    /// A message, whose headers may name the stream.
+    /// Substitutes the stream name in a message's headers.
     pub(super) fn message(&self, message: &Outgoing) -> Outgoing {
         let mut message = message.clone();
         for (name, value) in message.headers.iter_mut().flatten() {
@@ -71,7 +71,7 @@ impl Name {
         message
     }
 
-    /// A reply, an advisory or what is stored, as the format tells it.
+    /// Restores the vector format's stream name in a reply, advisory or stored message.
     pub(super) fn told(&self, mut told: Value) -> Value {
         self.tell(&mut told);
         told
@@ -107,7 +107,7 @@ impl Name {
         if names_stream && *value == self.0 {
             STREAM.clone_into(value);
         }
-        // That nobody listens is told with the subject.
+        // A no-responders reply includes the subject.
         if let (SUBJECT, Some(rest)) = (name, value.strip_prefix(DIRECT_GET))
             && let Some(more) = rest.strip_prefix(&self.0)
             && (more.is_empty() || more.starts_with('.'))

@@ -2,16 +2,16 @@
 
 use crate::machine::Time;
 
-/// A disk that serves one write after the other.
+/// A disk that performs one write at a time.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Disk {
     write_latency: Time,
     picoseconds_per_byte: u64,
-    /// Of each write; `None`: none is synced.
+    /// Sync latency per write; `None` if writes are not synced.
     sync_latency: Option<Time>,
-    /// Of each small file that is written anew and synced.
+    /// Time to rewrite and sync a small file.
     file_latency: Time,
-    /// Between syncs in the background; `NEVER` without them.
+    /// Background sync interval; `NEVER` if disabled.
     sync_interval: Time,
 }
 
@@ -29,7 +29,7 @@ impl Disk {
         }
     }
 
-    /// Takes so long for a small file that is written anew and synced, whether other writes are or not.
+    /// Sets the time to rewrite and sync a small file, even if other writes are not synced.
     #[must_use]
     pub const fn with_file_latency(self, file_latency: Time) -> Self {
         Self {
@@ -38,7 +38,7 @@ impl Disk {
         }
     }
 
-    /// Syncs what was written this often in the background, at no cost to writes.
+    /// Sets the interval of background syncs, which do not delay writes.
     #[must_use]
     pub const fn with_sync_interval(self, sync_interval: Time) -> Self {
         Self {
@@ -47,10 +47,9 @@ impl Disk {
         }
     }
 
-    /// The first sync in the background of a store that is opened at `now`, store `number` of `of` from 0.
+    /// The first background sync of store `number` (zero-based, out of `of`), opened at `now`.
     ///
-    /// nats-server draws it between half an interval and a whole one (`server/filestore.go`,
-    /// `setSyncTimer`); here the stores share that span out.
+    /// Stores are spread between half an interval and a full one, in place of random jitter.
     pub fn first_sync(&self, now: Time, number: usize, of: usize) -> Time {
         if self.sync_interval == Time::NEVER {
             return Time::NEVER;
@@ -60,7 +59,7 @@ impl Disk {
         now + Time::from_nanos(half.saturating_add(share.saturating_mul(number as u64)))
     }
 
-    /// The first sync in the background after `now`, where one was due at `due`.
+    /// The next background sync after `now`, given that one was due at `due`.
     pub fn next_sync(&self, due: Time, now: Time) -> Time {
         let interval = self.sync_interval.as_nanos().max(1);
         let missed = (now - due).as_nanos() / interval;
@@ -72,13 +71,13 @@ impl Disk {
         self.sync_latency.is_some()
     }
 
-    /// How long `files` small files with `bytes` together take.
+    /// Time to write `files` small files totalling `bytes`.
     pub fn files_span(&self, files: u64, bytes: u64) -> Time {
         let whole = files.saturating_mul(self.file_latency.as_nanos());
         Time::from_nanos(whole + bytes.saturating_mul(self.picoseconds_per_byte) / 1_000)
     }
 
-    /// How long `writes` writes of `bytes` together take.
+    /// Time for `writes` writes totalling `bytes`.
     pub fn span(&self, writes: u64, bytes: u64) -> Time {
         let sync = self.sync_latency.unwrap_or(Time::ZERO);
         let each = (self.write_latency + sync).as_nanos();

@@ -2,22 +2,22 @@
 
 use crate::machine::Time;
 
-/// Parts of a byte in which work is counted where the rate changes amid a frame.
+/// Fixed-point units per byte, for rate changes in the middle of a frame.
 const PARTS: u128 = 1 << 32;
 const PICOSECONDS_PER_NANOSECOND: u128 = 1_000;
 
-/// From `from` until `until` a wire carries no more than this.
+/// A bandwidth limit over a time interval.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Limit {
-    /// When it begins.
+    /// Start time.
     pub from: Time,
-    /// When it ends; [`Time::NEVER`]: not.
+    /// End time; [`Time::NEVER`] if permanent.
     pub until: Time,
-    /// 1 or more.
+    /// The rate, at least 1.
     pub bits_per_second: u64,
 }
 
-/// How long a byte takes at a rate of 1 or more.
+/// Transmission time per byte. The rate must be at least 1.
 pub(super) const fn picoseconds_per_byte(bits_per_second: u64) -> u64 {
     let bits_per_second = if bits_per_second == 0 {
         1
@@ -27,8 +27,8 @@ pub(super) const fn picoseconds_per_byte(bits_per_second: u64) -> u64 {
     8_000_000_000_000 / bits_per_second
 }
 
-/// A wire of which limits are known: of those that are on at a moment the smallest rate holds, and the wire's own
-/// if that is smaller.
+/// A link's bandwidth schedule. The effective rate is the minimum of the base rate and all active
+/// limits.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Limits {
     picoseconds_per_byte: u64,
@@ -36,7 +36,7 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// A wire without limits on which a byte takes so long.
+    /// A schedule with only a base rate.
     pub(super) const fn none(picoseconds_per_byte: u64) -> Self {
         Self {
             picoseconds_per_byte,
@@ -44,24 +44,24 @@ impl Limits {
         }
     }
 
-    /// Adds a limit, and forgets those that are over at `now`.
+    /// Adds a limit and discards those that have expired by `now`.
     pub(super) fn add(&mut self, now: Time, limit: Limit) {
         self.limits.retain(|other| other.until > now);
         self.limits.push(limit);
     }
 
-    /// The smallest rate of a limit that is not over at `now`, on already or not.
+    /// The lowest rate among active and future limits.
     pub(super) fn least(&self, now: Time) -> Option<u64> {
         let limits = self.limits.iter().filter(|limit| limit.until > now);
         limits.map(|limit| limit.bits_per_second).min()
     }
 
-    /// When a frame of `bytes` has left whose first bit leaves at `start`.
+    /// When a frame of `bytes` finishes transmitting if it starts at `start`.
     pub(super) fn end_of(&self, start: Time, bytes: u64) -> Time {
         self.end(start, u128::from(bytes) * PARTS)
     }
 
-    /// When so much work is done that begins at `start`.
+    /// When the given work completes if it starts at `start`.
     pub(super) fn end(&self, start: Time, work: u128) -> Time {
         let (mut at, mut work) = (start, work);
         loop {
@@ -77,7 +77,7 @@ impl Limits {
         }
     }
 
-    /// What leaves from one moment to another of a frame of `bytes` that the wire is busy with.
+    /// How much of a frame of `bytes` is transmitted between two timestamps.
     pub(super) fn work(&self, (start, end): (Time, Time), bytes: u64) -> u128 {
         let (mut at, mut work) = (start, 0);
         while at < end {
@@ -89,7 +89,7 @@ impl Limits {
         work.min(u128::from(bytes) * PARTS)
     }
 
-    /// How long a byte takes at a moment, and until when that holds.
+    /// The time per byte at a timestamp, and when it next changes.
     fn rate(&self, at: Time) -> (u64, Time) {
         let mut slowest = self.picoseconds_per_byte;
         let mut next = Time::NEVER;
@@ -124,7 +124,8 @@ mod tests {
         }
     }
 
-    /// 8 Mbit/s, a byte in a microsecond; from 10 ms to 20 ms a quarter of it, from 15 ms to 30 ms a half.
+    /// 8 Mbit/s, a byte in a microsecond; from 10 ms to 20 ms a quarter of it, from 15 ms to 30 ms
+    /// a half.
     fn wire() -> Limits {
         let mut wire = Limits::none(1_000_000);
         wire.add(Time::ZERO, limit(10, 20, 2_000_000));
@@ -181,8 +182,9 @@ mod tests {
     #[test]
     fn work_done_again_on_a_wire_with_a_new_limit_takes_as_long_as_that_allows() {
         let before = Limits::none(1_000_000);
-        // 5 ms of work are left at 8 ms: two are done before the limit begins, three take four times as long,
-        // of which ten milliseconds have two and a half, and the rest goes at the old rate.
+        // 5 ms of work are left at 8 ms: two are done before the limit begins, three take four
+        // times as long, of which ten milliseconds have two and a half, and the rest goes at the
+        // old rate.
         let work = before.work((MS(8), MS(13)), 5_000);
         let end = wire_with(limit(10, 20, 2_000_000)).end(MS(8), work);
         assert_eq!(end, MS(20) + Time::from_micros(500));

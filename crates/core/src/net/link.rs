@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use super::limit::{Limit, Limits, picoseconds_per_byte};
 use crate::machine::Time;
 
-/// One direction of a connection. Frames leave in the order in which they are passed.
+/// One direction of a connection. Frames are delivered in order.
 ///
-/// The byte window works as TCP's does: bytes count until the far end's acknowledgement is back,
-/// one latency after they arrived; a frame that does not fit waits for room.
+/// As in TCP, bytes occupy the window until acknowledged, one latency after their arrival. A frame
+/// that does not fit waits.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Link {
     latency: Time,
@@ -18,34 +18,33 @@ pub struct Link {
     free: Time,
     /// Arrival of the newest frame: later ones never overtake it.
     last_arrival: Time,
-    /// Bytes that the wire can carry in one round trip: with that many in the window and nothing
-    /// late, it never shuts.
+    /// Bandwidth-delay product. A window of this size never fills unless frames are delayed.
     round_trip_bytes: u64,
-    /// What is in the window; counted only from when it might shut. Most links never do, and a
-    /// small link is a fast one.
+    /// Window occupancy, tracked only once the window could fill. Most links never need it, and a
+    /// smaller struct is faster.
     counted: Option<Box<Counted>>,
-    /// `None`: there was never a limit.
+    /// Allocated when the first limit is added.
     limits: Option<Box<Limits>>,
 }
 
-/// A frame on a link.
+/// The timing of a frame in flight.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Passage {
-    /// When its first bit leaves, and when its last one has left.
+    /// Start and end of transmission.
     begins: Time,
     leaves: Time,
-    /// What it needs from there, if nothing lies before it.
+    /// Delay after transmission, unless an earlier frame blocks it.
     rest: Time,
     /// When it arrives.
     pub arrival: Time,
-    /// Its size: times are rounded, and what is left of it by them may be more.
+    /// Frame size, which caps the remaining bytes computed from rounded times.
     bytes: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct Counted {
     bytes: u64,
-    /// When frames stop counting, and their bytes.
+    /// Release time and size of each frame in the window.
     frames: VecDeque<(Time, u64)>,
 }
 
@@ -66,17 +65,17 @@ impl Link {
         link
     }
 
-    /// How long what is passed now is on its way, besides the time that the wire needs.
+    /// Current one-way latency, excluding transmission time.
     pub const fn latency(&self) -> Time {
         self.latency
     }
 
-    /// From now on what is passed has so much more latency.
+    /// Increases the latency of subsequent frames.
     pub fn slow(&mut self, by: Time) {
         self.set_latency(self.latency + by);
     }
 
-    /// From now on what is passed has so much less latency; it still overtakes nothing.
+    /// Decreases the latency of subsequent frames, preserving order.
     pub fn quicken(&mut self, by: Time) {
         self.set_latency(self.latency - by);
     }
@@ -88,17 +87,17 @@ impl Link {
         self.round_trip_bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
     }
 
-    /// What was under way is lost, at `now`: the next frame finds the link as new.
+    /// Discards everything in flight at `now`, leaving the link idle.
     pub fn reset(&mut self, now: Time) {
         self.free = now;
         self.last_arrival = now;
         self.counted = None;
     }
 
-    /// A limit of its bandwidth, known at `now`; of several the smallest rate holds. What is `under_way`, in the
-    /// order in which it was passed, and has not left by then is later accordingly.
+    /// Adds a bandwidth limit at `now`; the lowest active limit applies. Frames in `in_flight`,
+    /// given in send order, are delayed if they have not finished transmitting.
     ///
-    /// On a link with a window that may shut, nothing that has not left may be under way: say its limits ahead.
+    /// If the window can fill, no such frames may exist: declare that link's limits in advance.
     pub fn limit<'a>(
         &mut self,
         now: Time,
@@ -130,18 +129,18 @@ impl Link {
         self.limits = Some(after);
     }
 
-    /// The smallest rate, in bits per second, of a limit that is not over at `now`.
+    /// The lowest active or future limit, in bits per second.
     pub fn least_limit(&self, now: Time) -> Option<u64> {
         self.limits.as_ref()?.least(now)
     }
 
-    /// Passes a frame of `bytes` at `now`, with `extra` latency of its own (jitter, a fault), and
-    /// returns its arrival. Arrivals never go back.
+    /// Sends a frame of `bytes` with `extra` latency (jitter or a fault) and returns its arrival
+    /// time. Arrival times never decrease.
     pub fn pass(&mut self, now: Time, bytes: u64, extra: Time) -> Time {
         self.passage(now, bytes, extra).arrival
     }
 
-    /// The same, with what [`Link::limit`] wants to know of it.
+    /// Like [`Link::pass`], but returns the timing that [`Link::limit`] needs.
     pub fn passage(&mut self, now: Time, bytes: u64, extra: Time) -> Passage {
         let never_shuts = self.round_trip_bytes.saturating_add(bytes) <= self.window;
         if self.counted.is_none() && (extra > Time::ZERO || !never_shuts) {
@@ -173,7 +172,7 @@ impl Link {
 }
 
 impl Passage {
-    /// Something that is on no wire and arrives at `arrival`.
+    /// An arrival that uses no bandwidth.
     pub const fn at(arrival: Time) -> Self {
         Self {
             begins: arrival,
@@ -186,8 +185,8 @@ impl Passage {
 }
 
 impl Counted {
-    /// When the window has room for a frame, from `start` on. A frame larger than the window
-    /// passes alone.
+    /// The earliest time from `start` at which the frame fits. A frame larger than the window is
+    /// sent alone.
     fn wait_for_room(&mut self, mut start: Time, bytes: u64, window: u64) -> Time {
         while let Some(&(freed, size)) = self.frames.front() {
             let fits = self.bytes + bytes <= window;
@@ -289,8 +288,8 @@ mod tests {
         assert_eq!(arrivals[19], US(2_990));
     }
 
-    /// Known ahead or only as it begins, a limit comes to the same, but for what a nanosecond of the frame
-    /// amid which it begins carries.
+    /// Known ahead or only as it begins, a limit comes to the same, but for what a nanosecond of
+    /// the frame amid which it begins carries.
     #[test]
     fn a_limit_that_begins_finds_what_has_not_left() {
         let mut ahead = Link::new(US(70), 8_000_000, u64::MAX);

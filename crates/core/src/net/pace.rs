@@ -6,36 +6,36 @@
 use super::limit::picoseconds_per_byte;
 use crate::machine::Time;
 
-/// What a piece takes, as far as its size allows that.
+/// Target transmission time per chunk, subject to the size limits.
 const PIECE: Time = Time::from_millis(10);
 const LEAST_PIECE_BYTES: usize = 16;
 const LARGEST_PIECE_BYTES: usize = 64 << 10;
-/// Whoever wakes up late by less than this still has the whole rate; what was missed before is gone.
+/// How late the caller may wake without losing throughput.
 const LATENESS: Time = Time::from_millis(10);
 
-/// A wire on which bytes leave piece by piece.
+/// Paces a byte stream in chunks.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Pace {
     bits_per_second: u64,
-    /// When the last piece has left.
+    /// When the last chunk finishes transmitting.
     free: Time,
 }
 
 impl Pace {
-    /// Most bytes to let go at a time at this rate, 1 or more.
+    /// Maximum chunk size at this rate, at least 1.
     pub fn piece_bytes(bits_per_second: u64) -> usize {
         let bits = u128::from(bits_per_second) * u128::from(PIECE.as_nanos()) / 1_000_000_000;
         let bytes = usize::try_from(bits / 8).unwrap_or(usize::MAX);
         bytes.clamp(LEAST_PIECE_BYTES, LARGEST_PIECE_BYTES)
     }
 
-    /// There is no limit any more: what had not left goes at once, and the next limit finds the wire free.
+    /// Removes the limit and clears the backlog, so the next limit starts with an idle link.
     pub const fn open(&mut self) {
         self.bits_per_second = 0;
     }
 
-    /// When the last of `bytes` has left that are there since `ready`, at this rate. Another rate than before begins
-    /// at `now`.
+    /// When `bytes`, available since `ready`, finish transmitting. A rate change takes effect at
+    /// `now`.
     pub fn pass(&mut self, now: Time, bits_per_second: u64, ready: Time, bytes: usize) -> Time {
         if self.bits_per_second != bits_per_second {
             self.bits_per_second = bits_per_second;

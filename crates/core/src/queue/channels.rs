@@ -3,19 +3,19 @@
 //! Thousands of channels hold a few items each. The most recently freed slot is reused first, so
 //! memory and cache footprint scale with the items in flight rather than the channel count.
 
-/// Nothing: the end of a lane, or of the places that are free.
+/// Terminates a channel's list or the free list.
 const NONE: u32 = u32::MAX;
 
-/// Lanes, numbered from 0.
+/// FIFO channels, numbered from 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Channels<T> {
     lanes: Vec<Channel>,
     places: Vec<Slot<T>>,
-    /// The first free place.
+    /// Head of the free list.
     free: u32,
 }
 
-/// The first and the last place of a lane, and how many there are.
+/// A linked list of slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Channel {
     first: u32,
@@ -25,9 +25,9 @@ struct Channel {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Slot<T> {
-    /// The place behind it, on the lane or among the free ones.
+    /// The next slot in the channel or free list.
     next: u32,
-    /// Empty while the place is free.
+    /// `None` while the slot is free.
     item: Option<T>,
 }
 
@@ -49,7 +49,7 @@ impl<T> Channels<T> {
         self.lanes.len()
     }
 
-    /// Puts an item at the end of a lane; true if it is the only one there.
+    /// Appends an item. Returns true if the channel was empty.
     pub(super) fn push(&mut self, lane: usize, item: T) -> bool {
         let place = self.fill(item);
         let lane = &mut self.lanes[lane];
@@ -63,7 +63,7 @@ impl<T> Channels<T> {
         last == NONE
     }
 
-    /// Takes the first item of a lane out.
+    /// Removes a channel's first item.
     pub(super) fn pop(&mut self, lane: usize) -> Option<T> {
         let lane = &mut self.lanes[lane];
         let place = self.places.get_mut(lane.first as usize)?;
@@ -77,22 +77,22 @@ impl<T> Channels<T> {
         item
     }
 
-    /// How many items are on a lane.
+    /// The number of items in a channel.
     pub(super) fn len(&self, lane: usize) -> usize {
         self.lanes[lane].items as usize
     }
 
-    /// The first item of a lane.
+    /// A channel's first item.
     pub(super) fn first(&self, lane: usize) -> Option<&T> {
         self.item(self.lanes[lane].first)
     }
 
-    /// The last item of a lane.
+    /// A channel's last item.
     pub(super) fn last(&self, lane: usize) -> Option<&T> {
         self.item(self.lanes[lane].last)
     }
 
-    /// What is on a lane, in order.
+    /// A channel's items, in order.
     pub(super) fn items(&self, lane: usize) -> impl Iterator<Item = &T> {
         let mut next = self.lanes[lane].first;
         std::iter::from_fn(move || {
@@ -120,7 +120,7 @@ impl<T> Channels<T> {
             }
             None => {
                 self.places.push(filled);
-                // Four thousand million items do not fit into memory.
+                // Memory runs out before the index overflows.
                 self.places.len() as u32 - 1
             }
         }

@@ -1,18 +1,18 @@
 //! In-flight limits shared by fast and atomic batches.
 
-/// Most batches of one kind in flight, and how many there are elsewhere.
+/// In-flight limits for one kind of batch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Limits {
-    /// Most on this stream.
+    /// Maximum batches per stream.
     pub per_stream: u32,
-    /// Most on the server.
+    /// Maximum batches per server.
     pub per_server: u32,
     /// Open on the server's other streams.
     pub elsewhere: u32,
 }
 
 impl Limits {
-    /// Whether a stream with `open` batches has no room for one more.
+    /// Whether a stream with `open` batches has reached either limit.
     pub const fn are_reached(self, open: u32) -> bool {
         open >= self.per_stream || open.saturating_add(self.elsewhere) >= self.per_server
     }

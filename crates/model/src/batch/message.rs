@@ -9,7 +9,7 @@ use crate::nats::error_code::ApiError;
 use crate::nats::header::Headers;
 use crate::nats::{BatchSequence, GapMode, Operation, StreamSequence};
 
-/// A client connection, numbered by the edge (event lane, wire, conformance runner).
+/// A client connection, numbered by the driver (event lane, wire, conformance runner).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnectionId(pub u32);
 
@@ -18,25 +18,25 @@ pub struct ConnectionId(pub u32);
 pub struct SubjectId(pub u32);
 
 impl SubjectId {
-    /// A subject that no stream takes and whose text the edge keeps to itself.
+    /// A subject that matches no stream and has not been interned.
     pub const UNKNOWN: Self = Self(u32::MAX);
 }
 
-/// A batch id (the text between prefix and flow), interned by the edge: equal text, equal handle.
+/// A batch id interned by the driver. Equal ids have equal handles.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct BatchHandle(pub u32);
 
-/// Where an answer goes. The tag is the edge's own and comes back unchanged: a reply subject that
-/// the edge interned, or a batch and sequence packed into a word.
+/// The destination of a reply. The tag is opaque to the server: typically an interned reply
+/// subject, or a packed batch and sequence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReplyTo {
     /// The connection that published.
     pub connection: ConnectionId,
-    /// The edge's name for the reply subject.
+    /// The driver's identifier for the reply subject.
     pub tag: u64,
 }
 
-/// A stream of a server, numbered in the order of creation and never used again.
+/// A stream's number, assigned in creation order and never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct StreamNumber(pub u32);
 
@@ -48,25 +48,25 @@ impl StreamNumber {
 /// A payload, kept as its length and a digest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Payload {
-    /// Bytes.
+    /// Length in bytes.
     pub bytes: u32,
     /// A hash of the content.
     pub digest: u32,
 }
 
-/// What the reply subject of a publish says, or else its headers: a reply subject of fast ingest
-/// counts before the headers of an atomic batch, as in nats-server 2.15.1.
+/// The batch control information of a publish. As in nats-server 2.15.1, a fast-ingest reply
+/// subject takes precedence over atomic batch headers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Control {
     /// Neither kind of batch: a plain publish.
     Plain,
-    /// It ends in `.$FI` and breaks the pattern (error 10206).
+    /// The reply subject ends in `.$FI` but is malformed (error 10206).
     BadPattern,
-    /// The batch id is above 64 bytes (error 10207).
+    /// The batch id exceeds 64 bytes (error 10207).
     BadBatchId,
     /// A fast-ingest message.
     Fast {
-        /// Which batch.
+        /// The batch.
         batch: BatchHandle,
         /// Initial and highest flow, 1..=65535.
         flow: u16,
@@ -77,15 +77,15 @@ pub enum Control {
         /// Operation.
         operation: Operation,
     },
-    /// The id of its atomic batch is above 64 bytes (error 10179).
+    /// The atomic batch id exceeds 64 bytes (error 10179).
     BadAtomicId,
-    /// A message of an atomic batch: a [`Membership`], in a form that makes no message larger.
+    /// An atomic batch message: a [`Membership`], packed to keep this enum small.
     Atomic {
-        /// Which batch.
+        /// The batch.
         batch: BatchHandle,
-        /// Batch sequence; 4 294 967 295 for any above it, which no batch reaches.
+        /// Batch sequence, saturated at `u32::MAX`, which no batch reaches.
         sequence: u32,
-        /// How the sequence is given.
+        /// Validity of the sequence header.
         given: AtomicSequence,
         /// Whether and how it commits.
         commit: AtomicCommit,
@@ -93,7 +93,7 @@ pub enum Control {
 }
 
 impl Control {
-    /// What the headers say about an atomic batch, if the message is part of one.
+    /// The message's atomic batch membership, if any.
     pub const fn membership(self) -> Option<Membership> {
         match self {
             Self::Atomic {
@@ -116,58 +116,58 @@ impl Control {
     }
 }
 
-/// What the headers of a message say about its atomic batch.
+/// A message's parsed atomic batch headers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Membership {
-    /// Which batch. Fast and atomic batches with the same id share a handle, and nothing else.
+    /// The batch. Fast and atomic batches with the same id share a handle but are independent.
     pub batch: BatchHandle,
-    /// `Nats-Batch-Sequence`; 4 294 967 295 for any above it, and unless it is given as a number.
+    /// `Nats-Batch-Sequence`; `u32::MAX` if larger or not a number.
     pub sequence: BatchSequence,
-    /// How the sequence is given.
+    /// Validity of the sequence header.
     pub given: AtomicSequence,
     /// `Nats-Batch-Commit`.
     pub commit: AtomicCommit,
 }
 
-/// How `Nats-Batch-Sequence` is given.
+/// Validity of the `Nats-Batch-Sequence` header.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum AtomicSequence {
-    /// As decimal digits that fit into 64 bits.
+    /// A decimal number that fits in 64 bits.
     Number,
-    /// As something else, more digits included.
+    /// Non-numeric or too large.
     NoNumber,
-    /// Not at all, or empty.
+    /// Absent or empty.
     Missing,
 }
 
-/// What `Nats-Batch-Commit` asks for.
+/// The value of `Nats-Batch-Commit`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum AtomicCommit {
-    /// No such header: the batch goes on.
+    /// Absent: the batch continues.
     No,
     /// `1`: this message is the last one.
     Store,
-    /// `eob`: the message before was the last one, this one is not stored.
+    /// `eob`: commit without storing this message.
     Eob,
     /// Anything else (error 10200).
     Unknown,
 }
 
-/// Why an advisory tells that a batch was abandoned.
+/// The reason given in a batch-abandoned advisory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum AbandonReason {
-    /// No message for the idle timeout.
+    /// The idle timeout expired.
     Timeout,
-    /// More messages than a batch may have.
+    /// The batch exceeded its size limit.
     Large,
-    /// A sequence that is not the next one.
+    /// A message was out of sequence.
     Incomplete,
     /// A required API level that is not met.
     Unsupported,
 }
 
 impl AbandonReason {
-    /// The word in the advisory.
+    /// The string used in the advisory.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Timeout => "timeout",
@@ -183,9 +183,9 @@ impl AbandonReason {
 pub struct Publish {
     /// Subject.
     pub subject: SubjectId,
-    /// Answers go there; `None` without a reply subject.
+    /// Reply destination, if the message has a reply subject.
     pub reply: Option<ReplyTo>,
-    /// What the reply subject says.
+    /// Batch control information.
     pub control: Control,
     /// Payload.
     pub payload: Payload,
@@ -214,7 +214,7 @@ impl Publish {
     }
 }
 
-/// An answer to a published message.
+/// A reply to a published message.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Reply {
     /// Flow ack.
@@ -223,13 +223,13 @@ pub enum Reply {
     Gap(Gap),
     /// Flow error.
     Error(Box<FlowError>),
-    /// No bytes: a message of an atomic batch is staged.
+    /// An empty reply: an atomic batch message was staged.
     Empty,
     /// PubAck of a plain publish (no batch), or of the batch with this id.
     PubAck(PubAck, Option<BatchHandle>),
     /// Error in place of a PubAck: `{"error":…,"stream":…,"seq":0}`.
     Refused(Box<ApiError>),
-    /// Status 503: nobody listens on the subject.
+    /// Status 503: the subject has no subscribers.
     NoResponders(SubjectId),
     /// Status 429 with error 10167 in the body: the ingest queue is full.
     TooManyRequests,
@@ -238,7 +238,7 @@ pub enum Reply {
 /// Why a message is lost between the servers of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Loss {
-    /// It reached a replica that leads no more, or was proposed there and drained.
+    /// It reached a former leader, or was drained from its proposal queue.
     NoLeader,
     /// It was in a server that went down, or on its way there.
     ServerDown,
@@ -246,32 +246,32 @@ pub enum Loss {
     RouteDown,
 }
 
-/// Something that became true inside the server; the driver makes events of them.
+/// A state change inside the server, which the driver converts to an event.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Fact {
-    /// A batch was opened; so many fast batches are registered now.
+    /// A batch was opened.
     BatchOpened {
-        /// Which.
+        /// The batch.
         batch: BatchHandle,
         /// Fast batches registered on the stream.
         open: u32,
         /// First flow.
         flow: u16,
     },
-    /// A batch was forgotten, after its end or by the idle timeout.
+    /// A batch was removed after ending or timing out.
     BatchForgotten {
-        /// Which.
+        /// The batch.
         batch: BatchHandle,
-        /// By the idle timeout.
+        /// Whether the idle timeout caused the removal.
         idle: bool,
     },
-    /// A message went into the stream.
+    /// A message was stored.
     Stored {
         /// Its batch, if it has one.
         batch: Option<BatchHandle>,
         /// Batch sequence; 0 without a batch.
         sequence: BatchSequence,
-        /// Which stream.
+        /// The stream.
         stream: StreamNumber,
         /// Stream sequence.
         stream_sequence: StreamSequence,
@@ -280,18 +280,18 @@ pub enum Fact {
     },
     /// A message of a batch was a duplicate by message id.
     Deduplicated {
-        /// Which batch.
+        /// The batch.
         batch: BatchHandle,
         /// Batch sequence.
         sequence: BatchSequence,
         /// Payload.
         payload: Payload,
     },
-    /// A frame of a batch was refused.
+    /// A batch frame was rejected.
     Rejected {
-        /// Which batch.
+        /// The batch.
         batch: BatchHandle,
-        /// What the frame asked for.
+        /// The frame's operation.
         operation: Operation,
         /// Batch sequence.
         sequence: BatchSequence,
@@ -302,99 +302,98 @@ pub enum Fact {
     },
     /// The ingest queue was full: a frame of a batch is lost.
     Overflowed {
-        /// Which batch.
+        /// The batch.
         batch: BatchHandle,
-        /// What the frame asked for.
+        /// The frame's operation.
         operation: Operation,
         /// Batch sequence.
         sequence: BatchSequence,
     },
-    /// No stream takes its subject: a frame of a batch reaches nobody.
+    /// A batch frame's subject matched no stream.
     Unheard {
-        /// Which batch.
+        /// The batch.
         batch: BatchHandle,
-        /// What the frame asked for.
+        /// The frame's operation.
         operation: Operation,
         /// Batch sequence.
         sequence: BatchSequence,
     },
-    /// A frame of a batch is lost between the servers of a cluster, without an answer.
+    /// A batch frame was silently lost inside the cluster.
     LostInside {
-        /// Which batch.
+        /// The batch.
         batch: BatchHandle,
-        /// What the frame asked for.
+        /// The frame's operation.
         operation: Operation,
         /// Batch sequence.
         sequence: BatchSequence,
-        /// Why.
+        /// The reason.
         loss: Loss,
     },
-    /// A new leader has less in its stream than was stored before: machines lost their power, and
-    /// with it what they had not synced.
+    /// A new leader lacks previously stored messages because power loss discarded unsynced data.
     Rewound {
-        /// Where the stream ends now.
+        /// The new last sequence.
         last: StreamSequence,
-        /// So many messages are gone.
+        /// Number of messages lost.
         lost: u64,
     },
-    /// A batch was abandoned, and an advisory tells so.
+    /// A batch was abandoned, triggering an advisory.
     Abandoned {
-        /// Which.
+        /// The batch.
         batch: BatchHandle,
-        /// On which stream.
+        /// The stream.
         stream: StreamNumber,
-        /// Why.
+        /// The reason.
         reason: AbandonReason,
     },
-    /// A queue of API requests was full on this server: so many are dropped, and an advisory tells so.
+    /// An API queue overflowed, triggering an advisory.
     ApiDropped {
-        /// Which server.
+        /// The server.
         server: u8,
-        /// How many requests.
+        /// Number of requests dropped.
         requests: u32,
     },
-    /// A stream with replicas is led by this one, or by none.
+    /// A replicated stream's leader changed to this server, or to `None`.
     Leader(Option<u8>),
-    /// What became true of an atomic batch.
+    /// An atomic batch changed state.
     Atomic(AtomicFact),
 }
 
-/// Something that became true of an atomic batch.
+/// A state change of an atomic batch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum AtomicFact {
-    /// It was opened.
+    /// The batch was opened.
     Opened {
-        /// Which.
+        /// The batch.
         batch: BatchHandle,
     },
-    /// A message of it went into the stream.
+    /// One of its messages was stored.
     Stored {
-        /// Which batch.
+        /// The batch.
         batch: BatchHandle,
         /// Batch sequence.
         sequence: BatchSequence,
-        /// Which stream.
+        /// The stream.
         stream: StreamNumber,
         /// Stream sequence.
         stream_sequence: StreamSequence,
         /// Payload.
         payload: Payload,
     },
-    /// A message of it will not be stored: it was refused or lost, or its batch is over. An end of
-    /// batch is none.
+    /// A message will not be stored: it was rejected or lost, or its batch ended. Not emitted for
+    /// an EOB.
     Dropped {
-        /// Which batch.
+        /// The batch.
         batch: BatchHandle,
         /// Batch sequence.
         sequence: BatchSequence,
         /// Payload.
         payload: Payload,
     },
-    /// It is forgotten: committed, refused or abandoned.
+    /// The batch was removed after being committed, rejected or abandoned.
     Forgotten {
-        /// Which.
+        /// The batch.
         batch: BatchHandle,
-        /// All of it is in the stream.
+        /// Whether the whole batch was stored.
         committed: bool,
     },
 }

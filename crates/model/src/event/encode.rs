@@ -268,7 +268,7 @@ impl Event {
     }
 }
 
-/// What tells an event of RAFT from others: its kind and a number of 32 bits, then three more.
+/// Encodes a Raft event as its kind, a 32-bit value and three more words.
 fn raft_fields(event: RaftEvent) -> ([u64; 2], [u64; 3]) {
     let number = |term: Term| u64::from(term.0);
     let place = |last: Position| [last.index.0, u64::from(last.term.0), 0];
@@ -298,20 +298,19 @@ fn raft_fields(event: RaftEvent) -> ([u64; 2], [u64; 3]) {
     }
 }
 
-/// Hashes a run: equal hashes mean equal runs, event for event.
+/// Hashes the event sequence of a run, to check that two runs are identical.
 ///
-/// Events are gathered and hashed in bulk with XXH3, which costs a fraction of feeding them one by
-/// one.
+/// Events are buffered and hashed in bulk with XXH3, which is much faster than hashing each one.
 pub struct TraceHasher {
     hasher: Xxh3,
     gathered: Box<[[u8; EVENT_BYTES]; BULK]>,
-    /// So many of them wait to be hashed.
+    /// Number of buffered events.
     waiting: usize,
 }
 
 /// Bytes of an encoded event.
 const EVENT_BYTES: usize = size_of::<EncodedEvent>();
-/// Events that are hashed at once.
+/// Buffer capacity in events.
 const BULK: usize = 204;
 
 impl Default for TraceHasher {

@@ -17,40 +17,40 @@ use crate::net::outbound::Exceeded;
 use crate::raft::RaftEvent;
 use tidegate_core::machine::Time;
 
-/// A publisher of the run, numbered from 0 in the order of the file.
+/// A publisher's zero-based index, in scenario order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct PublisherId(pub u32);
 
-/// A batch of the run, numbered from 0 in the order in which batches open.
+/// A batch's zero-based index, in opening order.
 ///
-/// Batch ids on the wire are random names; events never order or hash by them.
+/// Batch ids on the wire are random, so events are never ordered or hashed by them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct BatchNumber(pub u32);
 
-/// What a server, its stream or a link did to a frame: the reason of an [`Event::Dropped`].
+/// The cause of an [`Event::Dropped`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum DropCause {
     /// The ingest queue was full; the sender gets status 429.
     IngestQueue = 0,
-    /// A fault of the file took it.
+    /// A scenario fault dropped the frame.
     Fault = 1,
     /// The link was cut.
     Cut = 2,
-    /// Nobody listens on the subject; the sender gets status 503.
+    /// The subject has no subscribers; the sender gets status 503.
     NoResponders = 3,
-    /// The server that it was routed to leads no more; nobody hears of it.
+    /// The frame was routed to a former leader and silently dropped.
     NoLeader = 4,
-    /// It was in a server that went down, or on its way there; nobody hears of it.
+    /// The frame was in, or in transit to, a server that went down. The sender is not notified.
     ServerDown = 5,
-    /// The route between two servers was down; nobody hears of it.
+    /// The route between two servers was down. The sender is not notified.
     RouteDown = 6,
-    /// Its client was closed as a slow consumer: what its socket had not taken, what was on its way from it,
-    /// and what it sent before it knew.
+    /// The client was disconnected as a slow consumer. Covers unwritten replies, its frames in
+    /// flight and those it sent before noticing.
     SlowConsumer = 7,
 }
 
-/// The requests whose latency is measured: calls of the API, and a publish that waits for its PubAck.
+/// Requests whose latency is measured: API calls and synchronous publishes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum ApiOperation {
@@ -68,14 +68,14 @@ pub enum ApiOperation {
     MessageGet = 5,
     /// Deletion of one message.
     MessageDelete = 6,
-    /// Purge of a stream that nobody publishes to.
+    /// Purge of an idle stream.
     PurgeOther = 7,
     /// A plain publish.
     Publish = 8,
 }
 
 impl ApiOperation {
-    /// The word in results.
+    /// The name used in results.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Create => "create",
@@ -91,15 +91,17 @@ impl ApiOperation {
     }
 }
 
-/// One thing that happened. `…Seen` is what a client took in, `…Sent` what the server sent out, and
-/// `…Arrived` what has reached a client that may take it in later.
+/// An event in a run.
+///
+/// `…Sent` means that the server sent a reply, `…Arrived` that it reached the client, and `…Seen`
+/// that the client processed it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[allow(missing_docs, reason = "fields are documented on their variant")]
 pub enum Event {
-    // -- client ------------------------------------------------------------------------------
-    /// A publisher begins a batch with these settings. A client that is no fast publisher has batches,
-    /// too: an atomic one, or just messages that are counted together. `flow` is 0 then where no ack
-    /// comes before the last message, and 1 where each message has its own, with so many outstanding.
+    // Client events.
+    /// A publisher started a batch. For other clients than fast publishers, this is an atomic batch
+    /// or a group of messages counted together. Their `flow` is 0 if nothing is acked before the
+    /// last message, or 1 if each message is acked individually, up to the outstanding limit.
     BatchStarted {
         publisher: PublisherId,
         batch: BatchNumber,
@@ -107,7 +109,7 @@ pub enum Event {
         outstanding_acks: u16,
         gap: GapMode,
     },
-    /// A message left the publisher. `intended` is when the load wanted it sent.
+    /// The publisher sent a message. `intended` is its scheduled send time.
     Published {
         batch: BatchNumber,
         operation: Operation,
@@ -115,19 +117,19 @@ pub enum Event {
         sequence: BatchSequence,
         intended: Time,
     },
-    /// The gate shut: the publisher waits for an ack.
+    /// The window is full and the publisher is waiting for an ack.
     Blocked { batch: BatchNumber },
-    /// The gate opened again (or the wait ended in another way).
+    /// The window reopened, or the wait ended for another reason.
     Unblocked { batch: BatchNumber },
-    /// A flow ack reached the publisher. `flow` 0: the client does not tell it.
+    /// The publisher processed a flow ack. `flow` is 0 if the client does not expose it.
     AckSeen {
         batch: BatchNumber,
         flow: u16,
         sequence: BatchSequence,
     },
-    /// A flow ack, or a PubAck (`flow` 0), for messages up to `sequence` has come out of the publisher's
-    /// connection at `arrived`. The publisher takes it in at once or later, which `AckSeen`, `PubAckSeen`
-    /// and `BatchEnded` tell. Live runs only.
+    /// A flow ack or PubAck (`flow` 0) covering `sequence` was read from the connection at
+    /// `arrived`. `AckSeen`, `PubAckSeen` and `BatchEnded` mark when it is processed. Live runs
+    /// only.
     AckArrived {
         batch: BatchNumber,
         flow: u16,
@@ -156,41 +158,40 @@ pub enum Event {
     /// An error in place of a PubAck reached the publisher: `code` is its `err_code`, or 503 / 429
     /// for a bare status.
     RefusalSeen { batch: BatchNumber, code: u16 },
-    /// The PubAck of a single message reached a publisher that has each of its messages acknowledged
-    /// for itself: it covers that message and no other.
+    /// The publisher received a PubAck that covers only this message.
     MessageAckSeen {
         batch: BatchNumber,
         duplicate: bool,
         sequence: BatchSequence,
         stream_sequence: StreamSequence,
     },
-    /// The batch is over for its publisher; `code` is 0 or the error that ended it, `acknowledged`
-    /// the highest sequence it knows to be covered.
+    /// The publisher finished the batch. `code` is the terminating error or 0, and `acknowledged`
+    /// is the highest sequence known to be acked.
     BatchEnded {
         batch: BatchNumber,
         outcome: Outcome,
         code: u16,
         acknowledged: BatchSequence,
     },
-    /// Messages that the load wanted and that this publisher never sent: owed when it stopped, or
-    /// taken by a batch that ended first. Told once, at its end, unless there are none.
+    /// Scheduled messages that were never sent, because the publisher stopped or their batch ended
+    /// first. Emitted once when the publisher finishes, if there are any.
     Withheld {
         publisher: PublisherId,
         messages: u64,
     },
-    /// The publisher has no more to do.
+    /// The publisher finished.
     PublisherDone { publisher: PublisherId },
 
-    // -- server ------------------------------------------------------------------------------
+    // Server events.
     /// The server opened a batch: `open` fast batches are now registered, the first flow is `flow`.
     BatchOpened {
         batch: BatchNumber,
         open: u32,
         flow: u16,
     },
-    /// The server forgot a batch: after its PubAck, or after the idle timeout (`idle`).
+    /// The server removed a batch, after its PubAck or the idle timeout (`idle`).
     BatchForgotten { batch: BatchNumber, idle: bool },
-    /// A message of a batch went into the stream.
+    /// A batch message was stored.
     Stored {
         batch: BatchNumber,
         bytes: u32,
@@ -198,26 +199,26 @@ pub enum Event {
         sequence: BatchSequence,
         stream_sequence: StreamSequence,
     },
-    /// A message of a batch carried a message id that the stream knows: not stored again.
+    /// A batch message was discarded because of a duplicate message id.
     Deduplicated {
         batch: BatchNumber,
         sequence: BatchSequence,
     },
-    /// A message was refused.
+    /// A message was rejected.
     Rejected {
         batch: BatchNumber,
         code: u16,
         sequence: BatchSequence,
     },
-    /// A frame was lost: a message, end of batch or ping on its way in, or a reply (no operation).
+    /// A frame was lost: an inbound message, EOB or ping, or a reply (no operation).
     Dropped {
         batch: BatchNumber,
         cause: DropCause,
         operation: Option<Operation>,
         sequence: BatchSequence,
     },
-    /// An end of batch or a ping reached the server (stored messages tell their arrival). In a live run
-    /// the answer to a ping tells, where the client does not say when it pings.
+    /// The server received an EOB or a ping. In live runs, pings are inferred from their replies if
+    /// the client does not report them.
     ControlReceived {
         batch: BatchNumber,
         operation: Operation,
@@ -251,48 +252,47 @@ pub enum Event {
     /// An error in place of a PubAck left the server.
     RefusalSent { batch: BatchNumber, code: u16 },
 
-    /// Nothing under way could end the wait of this batch: no message of it on its way in, no
-    /// reply on its way out that says more than the publisher knows. Told where a wait ends without
-    /// its reply, so that a slow reply is not taken for a stall.
+    /// Nothing in flight can unblock this batch: no inbound message and no reply with new
+    /// information. Emitted when a wait ends without a reply, to distinguish stalls from slow
+    /// replies.
     AtRest { batch: BatchNumber },
 
-    // -- surroundings ------------------------------------------------------------------------
-    /// A fault of the file fired; numbered from 0 in the order of the file. `server`: whom it befell,
-    /// where it is about one server and there was one.
+    // Environment events.
+    /// A fault was injected. `fault` is its zero-based index in the scenario, and `server` is the
+    /// affected server, if it targeted one.
     Fault { fault: u32, server: Option<u8> },
-    /// A fault of the file that lasts is over.
+    /// A fault with a duration ended.
     Healed { fault: u32 },
-    /// The stream has another leader, by the number of its server; `None`: it has none.
+    /// The stream's leader changed to this server, or to `None`.
     LeaderChanged { leader: Option<u8> },
-    /// The stream ends here now, and so many messages less are in it: they were lost with the power
-    /// of machines that had not synced them.
+    /// Power loss discarded `lost` unsynced messages; the stream now ends at `last`.
     StreamRewound { last: StreamSequence, lost: u64 },
-    /// Something became true in a replica of the stream, on this server.
+    /// A replica's Raft state changed.
     Raft { replica: u8, event: RaftEvent },
-    /// A request of this probe was answered, `latency` after its intended start: `code` is 0, or the
-    /// `err_code` (or 503, 429) that refused it.
+    /// A probe request completed, `latency` after its scheduled start. `code` is 0 on success,
+    /// otherwise the `err_code` or status (503, 429).
     ApiAnswered {
         probe: u32,
         operation: ApiOperation,
         code: u16,
         latency: Time,
     },
-    /// A request left this probe, `late` after its intended start.
+    /// A probe sent a request, `late` after its scheduled start.
     ApiAsked {
         probe: u32,
         operation: ApiOperation,
         late: Time,
     },
-    /// A probe gave up a request, `waited` after its intended start.
+    /// A probe abandoned a request, `waited` after its scheduled start.
     ApiUnanswered {
         probe: u32,
         operation: ApiOperation,
         waited: Time,
     },
-    /// The queue of API requests on this server was full, and so many of them were dropped.
+    /// A server's API queue overflowed and dropped `requests` requests.
     ApiDropped { server: u8, requests: u32 },
-    /// A server closed a client that does not take what it is sent. `client`: a publisher, or a probe,
-    /// which are numbered behind publishers; `None`: one that is neither.
+    /// A server disconnected a slow consumer. `client` indexes publishers followed by probes, and
+    /// is `None` for any other client.
     SlowConsumer {
         client: Option<PublisherId>,
         limit: Exceeded,
@@ -300,7 +300,7 @@ pub enum Event {
 }
 
 impl Event {
-    /// What a publisher tells when `frame` reaches it on the control channel of `batch`.
+    /// The event for a publisher receiving `frame` on the control channel of `batch`.
     pub fn seen(batch: BatchNumber, frame: ControlFrame) -> Self {
         match frame {
             ControlFrame::Ack(ack) => Self::AckSeen {
@@ -330,7 +330,7 @@ impl Event {
         }
     }
 
-    /// The batch that the event is about, if it is about one.
+    /// The batch that this event concerns, if any.
     #[inline]
     pub const fn batch(&self) -> Option<BatchNumber> {
         match *self {
@@ -375,12 +375,12 @@ impl Event {
     }
 }
 
-/// Reads events as they happen. It cannot answer, so no run depends on who watches it.
+/// A passive consumer of events. Observers cannot affect a run.
 pub trait Observer {
-    /// Takes one event of the moment `at`; moments never go back.
+    /// Handles one event. Timestamps never decrease.
     fn see(&mut self, at: Time, event: &Event);
 
-    /// Takes several events, in their order.
+    /// Handles several events in order.
     fn see_all(&mut self, events: &[(Time, Event)]) {
         for (at, event) in events {
             self.see(*at, event);

@@ -5,7 +5,7 @@ use crate::batch::fast::publisher::ControlFrame;
 use crate::batch::message::{BatchHandle, Fact, Loss, Publish, Reply};
 
 impl ControlFrame {
-    /// A reply as a fast publisher takes it; `None`: such a reply never goes to one.
+    /// Converts a reply, or returns `None` if fast publishers never receive its type.
     pub fn of(reply: &Reply) -> Option<Self> {
         Some(match reply {
             Reply::Empty => return None,
@@ -34,7 +34,7 @@ impl From<Loss> for DropCause {
 }
 
 impl Event {
-    /// What the server tells when `frame` leaves it on the control channel of `batch`.
+    /// The event for the server sending `frame` on the control channel of `batch`.
     pub fn sent(batch: BatchNumber, frame: ControlFrame) -> Self {
         match frame {
             ControlFrame::Ack(ack) => Self::AckSent {
@@ -64,8 +64,8 @@ impl Event {
         }
     }
 
-    /// What an end of batch or a ping tells when it reaches the server; other messages tell their
-    /// arrival by what becomes of them.
+    /// The event for the server receiving an EOB or ping. Other messages are reported by their
+    /// outcome instead.
     pub fn received(
         publish: &Publish,
         number: impl FnOnce(BatchHandle) -> BatchNumber,
@@ -78,8 +78,7 @@ impl Event {
         })
     }
 
-    /// What a fact of the server tells; nothing, where it is about no fast batch. `number` gives a batch
-    /// its number in the run.
+    /// The event for a server fact, if it has one. `number` maps batch handles to batch numbers.
     pub fn of_fact(fact: &Fact, number: impl FnOnce(BatchHandle) -> BatchNumber) -> Option<Self> {
         Some(match *fact {
             Fact::BatchOpened { batch, open, flow } => Self::BatchOpened {

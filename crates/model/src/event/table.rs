@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use super::BatchNumber;
 
-/// A value for each open batch. Numbers only grow, so the table is a window over them: memory
-/// follows the span between the oldest open batch and the newest, not the length of the run.
+/// A value per open batch, stored as a sliding window over batch numbers. Memory is proportional to
+/// the distance between the oldest and newest open batch.
 #[derive(Clone, Debug)]
 pub struct BatchTable<T> {
     first: u32,
@@ -22,13 +22,13 @@ impl<T> Default for BatchTable<T> {
 }
 
 impl<T> BatchTable<T> {
-    /// The state of a batch, if it is there.
+    /// The state of a batch, if present.
     pub fn get_mut(&mut self, batch: BatchNumber) -> Option<&mut T> {
         let index = batch.0.checked_sub(self.first)?;
         self.slots.get_mut(index as usize)?.as_mut()
     }
 
-    /// Puts a batch in; one whose window has passed is left out.
+    /// Inserts a batch, unless the window has already moved past its number.
     pub fn insert(&mut self, batch: BatchNumber, state: T) {
         if self.slots.is_empty() {
             self.first = batch.0;
@@ -42,7 +42,7 @@ impl<T> BatchTable<T> {
         self.slots[index as usize] = Some(state);
     }
 
-    /// Takes a batch out.
+    /// Removes a batch.
     pub fn remove(&mut self, batch: BatchNumber) -> Option<T> {
         let index = batch.0.checked_sub(self.first)?;
         let state = self.slots.get_mut(index as usize)?.take();
@@ -53,14 +53,14 @@ impl<T> BatchTable<T> {
         state
     }
 
-    /// Every batch that is there, in order, to be changed.
+    /// Iterates mutably over the batches in order.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (BatchNumber, &mut T)> {
         (self.first..)
             .zip(&mut self.slots)
             .filter_map(|(number, slot)| Some((BatchNumber(number), slot.as_mut()?)))
     }
 
-    /// Every batch that is there, in order.
+    /// Iterates over the batches in order.
     pub fn iter(&self) -> impl Iterator<Item = (BatchNumber, &T)> {
         (self.first..)
             .zip(&self.slots)

@@ -13,27 +13,27 @@ use std::fmt::{self, Display, Write};
 use super::error_code::ApiError;
 use super::{BatchSequence, StreamSequence};
 
-/// `{"type":"ack"}`: everything up to `sequence` is dealt with, and the next flow ack comes after
-/// `messages` more.
+/// `{"type":"ack"}`: acknowledges everything up to `sequence`. The next ack follows after
+/// `messages` more messages.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct FlowAck {
     /// Ack sequence: covers this batch sequence and all before it. 0 in the first ack of a batch.
     pub sequence: BatchSequence,
-    /// The flow now in force: an ack every this many messages, 1..=65535.
+    /// The current flow in messages per ack, 1..=65535.
     pub messages: u16,
 }
 
-/// `{"type":"gap"}`: messages `expected..received` never arrived (or, where `received` is lower,
-/// a sequence came again).
+/// `{"type":"gap"}`: messages `expected..received` are missing or, if `received` is lower, a
+/// sequence was repeated.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Gap {
     /// `last_seq`: the batch sequence that the server expected next.
     pub expected: BatchSequence,
-    /// `seq`: the batch sequence that came instead.
+    /// `seq`: the batch sequence actually received.
     pub received: BatchSequence,
 }
 
-/// `{"type":"err"}`: the message with this sequence was refused; the gap mode says what follows.
+/// `{"type":"err"}`: a message was rejected. The gap mode determines whether the batch continues.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct FlowError {
     /// Batch sequence of the refused message.
@@ -42,14 +42,14 @@ pub struct FlowError {
     pub error: ApiError,
 }
 
-/// The batch is over (or a plain publish is stored): how far it came.
+/// The final acknowledgement of a batch or plain publish.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct PubAck {
     /// Stream sequence of the last message stored; 0 if the batch stored none.
     pub sequence: StreamSequence,
-    /// Batch sequence of the commit, an EOB not counted; `None` for a plain publish.
+    /// Batch sequence of the commit, excluding an EOB; `None` for a plain publish.
     pub count: Option<BatchSequence>,
-    /// The message was known already, and `sequence` is that of the original.
+    /// The message is a duplicate, and `sequence` refers to the original.
     pub duplicate: bool,
 }
 
@@ -120,7 +120,7 @@ impl PubAck {
 }
 
 impl ApiError {
-    /// The error object, as it stands in flow errors, refusals and API answers.
+    /// The error object used in flow errors, rejections and API responses.
     pub fn json(&self) -> impl Display {
         fmt::from_fn(|f| {
             let (status, number) = (self.code.status(), self.code.number());
@@ -143,22 +143,22 @@ impl ApiError {
     }
 }
 
-/// A JSON string without needless escapes: so the server quotes the names in a PubAck.
+/// A minimally escaped JSON string, as the server writes names in a PubAck.
 ///
-/// Control characters are the exception: for them the server writes `\x01`, which is no JSON, and
-/// this writes `\u0001`.
+/// Control characters differ: the server writes `\x01`, which is invalid JSON, while this writes
+/// `\u0001`.
 fn plain_text(text: &str) -> impl Display {
     quoted(text, |_| false)
 }
 
-/// A JSON string that is safe inside HTML: so the server quotes errors.
+/// An HTML-safe JSON string, as the server writes errors.
 fn escaped_text(text: &str) -> impl Display {
     quoted(text, |character| {
         matches!(character, '<' | '>' | '&' | '\u{2028}' | '\u{2029}')
     })
 }
 
-/// A JSON string; characters for which `escapes` holds are written as their number.
+/// A JSON string with Unicode escapes for the characters selected by `escapes`.
 fn quoted(text: &str, escapes: fn(char) -> bool) -> impl Display {
     fmt::from_fn(move |f| {
         f.write_char('"')?;

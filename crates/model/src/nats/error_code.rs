@@ -5,16 +5,16 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// An error with the part of its text that changes.
+/// An error code and the variable part of its description.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ApiError {
-    /// Which error.
+    /// The error code.
     pub code: ErrorCode,
-    /// What the running part of the description says.
+    /// The variable part of the description.
     pub detail: Detail,
 }
 
-/// The running part of an error description.
+/// The variable part of an error description.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub enum Detail {
     /// The text is constant.
@@ -22,7 +22,7 @@ pub enum Detail {
     None,
     /// A number, such as the last sequence.
     Number(u64),
-    /// A text, such as the last message id.
+    /// A string, such as the last message id.
     Text(Arc<str>),
 }
 
@@ -35,14 +35,14 @@ impl From<ErrorCode> for ApiError {
     }
 }
 
-/// Where the detail goes in a text.
+/// The placeholder for the detail in a description.
 const RUNNING_PART: char = '…';
 
 macro_rules! error_codes {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $status:literal, $text:literal;)*) => {
-        /// A JetStream error that a publisher, or the API calls around it, can meet.
+        /// A JetStream error returned by a publish or a related API call.
         ///
-        /// A `…` at the end of a text stands for the [`Detail`].
+        /// In descriptions, `…` is a placeholder for the [`Detail`].
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         pub enum ErrorCode { $($(#[$doc])* $name,)* }
 
@@ -69,7 +69,7 @@ macro_rules! error_codes {
 }
 
 error_codes! {
-    /// The account has no room left.
+    /// The account's resource limits are exceeded.
     AccountLimits = 10002, 400, "resource limits exceeded for account";
     /// The group that would answer has no leader.
     SystemUnavailable = 10008, 503, "JetStream system temporarily unavailable";
@@ -77,7 +77,7 @@ error_codes! {
     ClusterRequired = 10010, 503, "JetStream clustering support required";
     /// The server has no storage left.
     InsufficientResources = 10023, 503, "insufficient resources";
-    /// A request that is no JSON; the detail says where.
+    /// The request is not valid JSON; the detail gives the location.
     InvalidJson = 10025, 400, "invalid JSON: …";
     /// A message with this sequence does not exist.
     NoMessageFound = 10037, 404, "no message found";
@@ -95,11 +95,11 @@ error_codes! {
     StreamNotFound = 10059, 404, "stream not found";
     /// `Nats-Expected-Stream` names another stream.
     ExpectedStream = 10060, 400, "expected stream does not match";
-    /// Another stream takes some of the subjects.
+    /// The subjects overlap with another stream's.
     SubjectsOverlap = 10065, 400, "subjects overlap with an existing stream";
     /// `Nats-Expected-Last-Msg-Id` names another id.
     WrongLastMessageId = 10070, 400, "wrong last msg ID: …";
-    /// An expected last sequence is not the one found.
+    /// The expected last sequence does not match.
     WrongLastSequence = 10071, 400, "wrong last sequence: …";
     /// A limit of a `discard: new` stream is reached; the detail says which.
     StoreFailed = 10077, 503, "…";
@@ -107,7 +107,7 @@ error_codes! {
     HeaderTooBig = 10097, 400, "header size exceeds maximum allowed of 64k";
     /// The stream is sealed.
     Sealed = 10109, 400, "invalid operation on sealed stream";
-    /// A rollup header that the stream does not take; the detail says why.
+    /// The rollup header is invalid or not permitted; the detail gives the reason.
     RollupFailed = 10111, 500, "…";
     /// The same message id is being stored right now.
     DuplicateInProcess = 10158, 409, "duplicate message id is in process";
@@ -115,17 +115,17 @@ error_codes! {
     WrongLastSequenceConstant = 10164, 400, "wrong last sequence";
     /// `Nats-TTL` is malformed.
     InvalidTtl = 10165, 400, "invalid per-message TTL";
-    /// The stream does not take `Nats-TTL`.
+    /// The stream does not allow `Nats-TTL`.
     TtlDisabled = 10166, 400, "per-message TTL is disabled";
     /// The ingest queue of the stream is full.
     TooManyRequests = 10167, 429, "too many requests";
     /// `Nats-Incr` on a stream without counters.
     CounterDisabled = 10168, 400, "message counters is disabled";
-    /// `Nats-Incr` is no number.
+    /// `Nats-Incr` is not a number.
     CounterInvalid = 10171, 400, "message counter increment is invalid";
-    /// The stream does not take atomic batches.
+    /// The stream does not allow atomic batches.
     AtomicDisabled = 10174, 400, "atomic publish is disabled";
-    /// An atomic batch without a sequence that is a number.
+    /// The atomic batch sequence is missing or not a number.
     AtomicSequenceMissing = 10175, 400, "atomic publish sequence is missing";
     /// Messages of the atomic batch are missing, or the server knows no such batch.
     AtomicIncomplete = 10176, 400, "atomic publish batch is incomplete";
@@ -133,29 +133,29 @@ error_codes! {
     AtomicHeader = 10177, 400, "atomic publish unsupported header used: …";
     /// The id of the atomic batch is above 64 bytes.
     AtomicId = 10179, 400, "atomic publish batch ID is invalid";
-    /// `Nats-Required-Api-Level` above what the server has, or no number.
+    /// `Nats-Required-Api-Level` exceeds the server's level or is not a number.
     RequiredApiLevel = 10185, 412, "JetStream minimum api level required";
     /// `Nats-Schedule` on a stream without schedules.
     SchedulesDisabled = 10188, 400, "message schedules is disabled";
     /// An expected-subject header without its sequence.
     ExpectedSubjectMissing = 10193, 400, "missing sequence for expected last sequence per subject";
-    /// A mirror cannot take atomic batches.
+    /// A mirror cannot allow atomic batches.
     MirrorAtomic = 10198, 400, "stream mirrors can not also use atomic publishing";
     /// The atomic batch is larger than the server allows; the detail is the limit.
     AtomicTooLarge = 10199, 400, "atomic publish batch is too large: …";
     /// The commit header of the atomic batch is neither `1` nor `eob`.
     AtomicCommit = 10200, 400, "atomic publish batch commit is invalid";
-    /// A message id of the atomic batch comes twice, or is stored already.
+    /// A message id in the atomic batch is repeated or already stored.
     AtomicDuplicate = 10201, 400, "atomic publish batch contains duplicate message id";
-    /// The stream does not take fast batches.
+    /// The stream does not allow fast batches.
     BatchDisabled = 10205, 400, "batch publish is disabled";
-    /// The reply subject is no valid fast-ingest pattern.
+    /// The fast-ingest reply subject is malformed.
     BatchPattern = 10206, 400, "batch publish pattern is invalid";
     /// The batch id is above 64 bytes.
     BatchId = 10207, 400, "batch publish ID is invalid";
     /// The server knows no such batch.
     BatchUnknown = 10208, 400, "batch publish ID unknown";
-    /// A mirror cannot take fast batches.
+    /// A mirror cannot allow fast batches.
     MirrorBatch = 10209, 400, "stream mirrors can not also use batch publishing";
     /// Too many atomic batches in flight on the stream or the server.
     AtomicInFlight = 10210, 429, "atomic publish too many inflight";
@@ -168,7 +168,7 @@ error_codes! {
 }
 
 impl ErrorCode {
-    /// The error with this number, if it is in the list. 10052 stands for two: the first is given.
+    /// Looks up an error by number. 10052 is shared by two errors and returns the first.
     pub fn from_number(number: u16) -> Option<Self> {
         Self::with_number(number).next()
     }
@@ -180,7 +180,7 @@ impl ErrorCode {
             .filter(move |code| code.number() == number)
     }
 
-    /// Whether the running part of the text is a number.
+    /// Whether the detail is numeric.
     const fn has_number(self) -> bool {
         matches!(
             self,
@@ -188,7 +188,7 @@ impl ErrorCode {
         )
     }
 
-    /// What `description` says in the place of the running part; `None` if it is not this text.
+    /// Extracts the detail from `description`; `None` if it does not match this error.
     fn detail_of(self, description: &str) -> Option<Detail> {
         let Some((head, tail)) = self.text().split_once(RUNNING_PART) else {
             return (description == self.text()).then_some(Detail::None);
@@ -198,21 +198,20 @@ impl ErrorCode {
             return Some(Detail::Text(detail.into()));
         }
         let number: u64 = detail.parse().ok()?;
-        // A number in another spelling would not be printed again as it came.
+        // Non-canonical numbers would not round-trip.
         (number.to_string() == detail).then_some(Detail::Number(number))
     }
 }
 
 impl ApiError {
-    /// An error whose text has a running part.
+    /// Creates an error with a detail.
     pub const fn new(code: ErrorCode, detail: Detail) -> Self {
         Self { code, detail }
     }
 
-    /// The error with this `err_code`, `code` and `description`.
+    /// Looks up an error by `err_code`, `code` and `description`.
     ///
-    /// `None` unless all three are as this list has them, so that what is found prints the same
-    /// again.
+    /// All three must match, so that the result round-trips.
     pub fn from_parts(number: u16, status: u16, description: &str) -> Option<Self> {
         ErrorCode::with_number(number)
             .filter(|code| code.status() == status)

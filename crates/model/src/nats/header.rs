@@ -12,13 +12,13 @@ use std::borrow::Cow;
 
 /// `Nats-Msg-Id`: deduplication.
 pub const MESSAGE_ID: &str = "Nats-Msg-Id";
-/// `Nats-Expected-Stream`: the stream that must take the message.
+/// `Nats-Expected-Stream`: the stream that must store the message.
 pub const EXPECTED_STREAM: &str = "Nats-Expected-Stream";
 /// `Nats-Expected-Last-Sequence`: last sequence of the stream.
 pub const EXPECTED_LAST_SEQUENCE: &str = "Nats-Expected-Last-Sequence";
 /// `Nats-Expected-Last-Subject-Sequence`: last sequence of a subject.
 pub const EXPECTED_LAST_SUBJECT_SEQUENCE: &str = "Nats-Expected-Last-Subject-Sequence";
-/// `Nats-Expected-Last-Subject-Sequence-Subject`: the subject meant by the former.
+/// `Nats-Expected-Last-Subject-Sequence-Subject`: the subject whose last sequence is checked.
 pub const EXPECTED_LAST_SUBJECT_SEQUENCE_SUBJECT: &str =
     "Nats-Expected-Last-Subject-Sequence-Subject";
 /// `Nats-Expected-Last-Msg-Id`: message id of the last message.
@@ -31,9 +31,9 @@ pub const TTL: &str = "Nats-TTL";
 pub const ROLLUP: &str = "Nats-Rollup";
 /// `Nats-Incr`: adds to the counter of the subject.
 pub const INCREMENT: &str = "Nats-Incr";
-/// `Nats-Schedule`: when messages are made of this one.
+/// `Nats-Schedule`: the schedule on which this message is published.
 pub const SCHEDULE: &str = "Nats-Schedule";
-/// `Nats-Schedule-Next`: what becomes of a schedule.
+/// `Nats-Schedule-Next`: a schedule's next action.
 pub const SCHEDULE_NEXT: &str = "Nats-Schedule-Next";
 /// `Nats-Scheduler`: the subject of the schedule.
 pub const SCHEDULER: &str = "Nats-Scheduler";
@@ -42,14 +42,14 @@ pub const STREAM_SOURCE: &str = "Nats-Stream-Source";
 
 /// `Nats-Batch-Id`: the atomic batch of the message.
 pub const BATCH_ID: &str = "Nats-Batch-Id";
-/// `Nats-Batch-Sequence`: batch sequence within it.
+/// `Nats-Batch-Sequence`: the position within the atomic batch.
 pub const BATCH_SEQUENCE: &str = "Nats-Batch-Sequence";
-/// `Nats-Batch-Commit`: ends it.
+/// `Nats-Batch-Commit`: commits the atomic batch.
 pub const BATCH_COMMIT: &str = "Nats-Batch-Commit";
 /// `Nats-Subject`: the subject of the message that a status answers.
 pub const SUBJECT: &str = "Nats-Subject";
 
-/// What every block starts with.
+/// The version prefix of every block.
 const VERSION: &str = "NATS/1.0";
 const LINE_END: &str = "\r\n";
 /// Between name and value.
@@ -57,40 +57,39 @@ const SEPARATOR: &str = ": ";
 /// Characters of a bad line that an error message keeps.
 const EXCERPT_CHARACTERS_MAX: usize = 64;
 
-/// Why bytes are no header block, or a line cannot stand in one. Lines are counted from 1, the
-/// version line included.
+/// An invalid header block or header. Line 1 is the version line.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum HeaderError {
     /// The block does not start with `NATS/1.0`.
     #[error("the header block does not start with `NATS/1.0`")]
     Version,
-    /// What follows the version is no status of three digits.
+    /// The status is not a three-digit code.
     #[error("invalid status {0:?} in the header block")]
     Status(String),
     /// A line, or the block, is not ended by CRLF.
     #[error("line {line} of the header block does not end in CRLF")]
     LineEnd {
-        /// Which line.
+        /// The line number.
         line: usize,
     },
     /// Bytes follow the empty line that ends the block.
     #[error("the header block has {bytes} trailing bytes")]
     AfterEnd {
-        /// How many.
+        /// Number of trailing bytes.
         bytes: usize,
     },
     /// A line without a colon.
     #[error("line {line} of the header block has no colon: {text:?}")]
     NoColon {
-        /// Which line.
+        /// The line number.
         line: usize,
-        /// Its beginning.
+        /// An excerpt of the line.
         text: String,
     },
     /// Nothing before the colon of a line.
     #[error("line {line} of the header block has no name")]
     NoName {
-        /// Which line.
+        /// The line number.
         line: usize,
     },
     /// The block is not UTF-8 from this byte on.
@@ -99,30 +98,30 @@ pub enum HeaderError {
         /// Which byte, counted from 0.
         byte: usize,
     },
-    /// A name that would not be read back: empty, with a colon, or not printable ASCII.
+    /// The name is empty, contains a colon or is not printable ASCII.
     #[error("invalid header name {0:?}")]
     Name(String),
-    /// A value that would not be read back: with CRLF inside or a space at the start.
+    /// The value contains CRLF or starts with a space, so it would not round-trip.
     #[error("invalid value for header `{name}`: {value:?}")]
     Value {
-        /// Whose value.
+        /// The header name.
         name: String,
-        /// Its beginning.
+        /// An excerpt of the value.
         value: String,
     },
 }
 
-/// The status of a block: what a server says instead of, or about, a message.
+/// The status on a header block's version line.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Status {
     /// Three digits, such as 503: no responders.
     pub code: u16,
-    /// What follows them, without white space around it; often empty.
+    /// The trimmed description, often empty.
     pub description: Cow<'static, str>,
 }
 
 impl Status {
-    /// 503: nobody listens on the subject.
+    /// 503: the subject has no subscribers.
     pub const NO_RESPONDERS: Self = Self::new(503, "");
     /// 429: the ingest queue of the stream is full.
     pub const TOO_MANY_REQUESTS: Self = Self::new(429, "Too Many Requests");
@@ -135,7 +134,7 @@ impl Status {
         }
     }
 
-    /// Reads what stands between the version and the end of its line.
+    /// Parses the remainder of the version line.
     fn parse(text: &str) -> Result<Option<Self>, HeaderError> {
         let trimmed = text.trim_matches([' ', '\t']);
         if trimmed.is_empty() {
@@ -167,7 +166,7 @@ impl Status {
     }
 
     fn write_to(&self, block: &mut Vec<u8>) {
-        // Three digits whatever the code, so that the block keeps its form.
+        // Always write three digits to keep the block well formed.
         block.extend_from_slice(format!(" {:03}", self.code.min(999)).as_bytes());
         if !self.description.is_empty() {
             block.push(b' ');
@@ -176,7 +175,7 @@ impl Status {
     }
 }
 
-/// A whole block as it stands before a payload: status, if any, and lines.
+/// A header block: an optional status and the headers.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct HeaderBlock {
     /// The status; only servers send one.
@@ -186,10 +185,10 @@ pub struct HeaderBlock {
 }
 
 impl HeaderBlock {
-    /// Reads the bytes that an `HPUB` or `HMSG` line announces as header.
+    /// Parses the header section of an `HPUB` or `HMSG`.
     ///
     /// # Errors
-    /// Says where the block breaks the form.
+    /// If the block is malformed.
     pub fn parse(block: &[u8]) -> Result<Self, HeaderError> {
         let text = std::str::from_utf8(block).map_err(|error| HeaderError::NotText {
             byte: error.valid_up_to(),
@@ -241,7 +240,7 @@ fn parse_line(text: &str, line: usize) -> Result<(String, String), HeaderError> 
     Ok((name.to_owned(), value.trim_start_matches(' ').to_owned()))
 }
 
-/// Enough of `text` for an error message.
+/// Truncates `text` for an error message.
 fn excerpt(text: &str) -> String {
     text.chars().take(EXCERPT_CHARACTERS_MAX).collect()
 }
@@ -253,7 +252,7 @@ pub struct Headers {
 }
 
 impl Headers {
-    /// A block with these lines, which are taken as they are; [`Headers::append`] checks.
+    /// Creates headers without validation. Use [`Headers::append`] to validate.
     pub const fn new(lines: Vec<(String, String)>) -> Self {
         Self { lines }
     }
@@ -263,7 +262,7 @@ impl Headers {
         &self.lines
     }
 
-    /// The first value of `name`; names are compared as they stand, as nats-server does.
+    /// The first value of `name`. Names are case-sensitive, as in nats-server.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.lines
             .iter()
@@ -271,10 +270,10 @@ impl Headers {
             .map(|(_, value)| value.as_str())
     }
 
-    /// Adds a line at the end.
+    /// Appends a header.
     ///
     /// # Errors
-    /// A name or value that would not be read back as it is; nothing is added then.
+    /// If the name or value would not round-trip. The headers are then unchanged.
     pub fn append(&mut self, name: &str, value: &str) -> Result<(), HeaderError> {
         let printable = |byte: u8| byte.is_ascii_graphic() && byte != b':';
         if name.is_empty() || !name.bytes().all(printable) {
@@ -295,7 +294,7 @@ impl Headers {
         self.lines.is_empty()
     }
 
-    /// Takes out every line called `name`.
+    /// Removes all headers called `name`.
     pub fn remove(&mut self, name: &str) {
         self.lines.retain(|(key, _)| key != name);
     }

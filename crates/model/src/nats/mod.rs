@@ -10,8 +10,8 @@ pub mod wire;
 
 use std::fmt;
 
-/// Most bytes of header block and payload of one message, unless a server is configured otherwise:
-/// `max_payload`, `MAX_PAYLOAD_SIZE` in nats-server's `const.go`.
+/// Default `max_payload`, covering headers and payload (`MAX_PAYLOAD_SIZE` in nats-server's
+/// `const.go`).
 pub const MAX_PAYLOAD_BYTES: usize = 1 << 20;
 
 /// Position of a message within its batch; the first is 1. Zero stands for "none yet".
@@ -44,14 +44,14 @@ impl fmt::Display for StreamSequence {
 /// What a gap in the batch sequence means: ADR-50, "Message Gaps".
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum GapMode {
-    /// A gap is reported and the batch goes on.
+    /// A gap is reported and the batch continues.
     Ok,
     /// A gap ends the batch.
     Fail,
 }
 
 impl GapMode {
-    /// The word in the reply subject.
+    /// The token used in the reply subject.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -60,7 +60,7 @@ impl GapMode {
     }
 }
 
-/// What a fast-ingest message asks for: the operation token of its reply subject.
+/// The operation token of a fast-ingest reply subject.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Operation {
@@ -89,7 +89,7 @@ impl Operation {
         }
     }
 
-    /// Whether the message itself goes into the stream.
+    /// Whether the operation stores its message.
     pub const fn stores(self) -> bool {
         matches!(self, Self::Start | Self::Append | Self::Commit)
     }

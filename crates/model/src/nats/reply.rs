@@ -12,21 +12,21 @@ use super::{BatchSequence, GapMode, Operation};
 
 /// The last token of a fast-ingest reply subject, with its dot.
 pub const SUFFIX: &str = ".$FI";
-/// Most bytes of a batch id ("Server Behavior Design" says characters; the server counts bytes).
+/// Maximum bytes of a batch id ("Server Behavior Design" says characters; the server counts bytes).
 pub const BATCH_ID_BYTES_MAX: usize = 64;
-/// The flow where the flow token is no number above 0.
+/// The flow used if the token is not a positive number.
 pub const FLOW_DEFAULT: u16 = 10;
 /// The highest batch sequence that a message can have.
 pub const SEQUENCE_MAX: BatchSequence = BatchSequence(u64::MAX - 1);
 
-/// What the reply subject of a published message says.
+/// The classification of a reply subject.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Parsed<'a> {
-    /// Not longer than `.$FI`, or without that end: no fast-ingest message.
+    /// Not fast ingest: the `.$FI` suffix is missing or is the whole subject.
     NotFast,
-    /// It ends in `.$FI` and breaks the pattern (error 10206).
+    /// The subject ends in `.$FI` but is malformed (error 10206).
     BadPattern(BadPattern),
-    /// The pattern holds, and the batch id is above [`BATCH_ID_BYTES_MAX`] (error 10207).
+    /// Well formed, but the batch id exceeds [`BATCH_ID_BYTES_MAX`] (error 10207).
     BadBatchId,
     /// A fast-ingest message.
     Fast(FastReply<'a>),
@@ -35,8 +35,7 @@ pub enum Parsed<'a> {
 /// Which rule of the pattern is broken; the tokens are checked from the right.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, thiserror::Error)]
 pub enum BadPattern {
-    /// A dot is missing before the operation, sequence, gap mode, flow or batch id. The last of
-    /// them means that at least one token (an empty one will do) stands before the batch id.
+    /// A token is missing. At least one token, possibly empty, must precede the batch id.
     #[error("too few tokens")]
     TooFewTokens,
     /// The operation is not a number of 0 to 4 ("Client Design": the server rejects any operation
@@ -55,32 +54,31 @@ pub enum BadPattern {
     GapMode,
 }
 
-/// A fast-ingest reply subject in its parts. Prints as the subject.
+/// A parsed fast-ingest reply subject. Displays as the subject.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct FastReply<'a> {
-    /// All before the batch id: the inbox. One token or more; empty only on a subject that starts
-    /// with a dot.
+    /// The inbox tokens before the batch id. Empty only if the subject starts with a dot.
     pub prefix: &'a str,
-    /// One token; empty only where two dots meet.
+    /// A single token, empty if the subject has consecutive dots.
     pub batch_id: &'a str,
-    /// Initial and highest flow, 1..=65535. Counts only in the message that opens the batch.
+    /// Initial and maximum flow, 1..=65535. Used only from the message that opens the batch.
     pub flow: u16,
     /// Gap mode.
     pub gap: GapMode,
     /// Batch sequence, 1..=[`SEQUENCE_MAX`].
     pub sequence: BatchSequence,
-    /// Operation; it goes with the sequence.
+    /// The operation, which is valid for the sequence.
     pub operation: Operation,
 }
 
 /// How the batch sequence is read.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum Sequences {
-    /// 1 to 2^64-2, and nothing beyond.
+    /// Accepts only 1 to 2^64-2.
     #[default]
     Checked,
-    /// As flow and operation are: what is too large wraps around in 64 bits, and what is below 1 then is
-    /// refused. So 2^63 is no sequence, and 2^64 + 3 is 3. nats-server before 2.14.1.
+    /// Wraps as a signed 64-bit integer and rejects results below 1, as nats-server did before
+    /// 2.14.1. Thus 2^63 is invalid and 2^64 + 3 is read as 3.
     Wrapping,
 }
 
@@ -89,9 +87,9 @@ pub fn parse(reply: &str) -> Parsed<'_> {
     parse_by(reply, Sequences::Checked)
 }
 
-/// The same, with sequences read like this.
+/// Like [`parse`], with the given sequence parsing mode.
 pub fn parse_by(reply: &str, sequences: Sequences) -> Parsed<'_> {
-    // A subject that is all suffix is a plain one: there is nothing before its dot.
+    // The suffix alone is a plain subject.
     if reply.len() <= SUFFIX.len() {
         return Parsed::NotFast;
     }
@@ -127,21 +125,21 @@ impl fmt::Display for FastReply<'_> {
 /// Why the reply subjects of a batch cannot be built.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ReplyPrefixError {
-    /// The prefix is no subject to publish to.
+    /// The prefix is not a valid publish subject.
     #[error("the reply prefix {0}")]
     Prefix(subject::SubjectError),
-    /// The batch id is no single token without wildcards.
+    /// The batch id is not a single literal token.
     #[error("the batch id must be a single subject token")]
     BatchId,
     /// The batch id is too long.
     #[error("the batch id is {0} bytes long; the maximum is {BATCH_ID_BYTES_MAX}")]
     BatchIdBytes(usize),
-    /// No flow.
+    /// The flow is 0.
     #[error("the flow must be between 1 and 65535, got 0")]
     Flow,
 }
 
-/// What the reply subjects of one batch have in common: `<prefix>.<id>.<flow>.<gap>.`
+/// The common prefix of a batch's reply subjects: `<prefix>.<id>.<flow>.<gap>.`
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ReplyPrefix {
     text: String,
@@ -153,10 +151,10 @@ pub struct ReplyPrefix {
 const ENDS: [&str; 5] = [".0.$FI", ".1.$FI", ".2.$FI", ".3.$FI", ".4.$FI"];
 
 impl ReplyPrefix {
-    /// The reply subjects of batch `batch_id` below the inbox `prefix`.
+    /// Builds the prefix for batch `batch_id` under the inbox `prefix`.
     ///
     /// # Errors
-    /// Says which part cannot stand in a subject; see [`ReplyPrefixError`].
+    /// If any part is invalid; see [`ReplyPrefixError`].
     pub fn new(
         prefix: &str,
         batch_id: &str,
@@ -199,7 +197,7 @@ impl ReplyPrefix {
     }
 }
 
-/// Takes the tokens from the right, each with the rule that it must keep.
+/// Parses and validates the tokens from right to left.
 fn parse_body(body: &str, sequences: Sequences) -> Result<FastReply<'_>, BadPattern> {
     let (rest, operation) = split_last(body)?;
     let operation = u64::try_from(wrapping_number(operation))
@@ -238,8 +236,8 @@ fn split_last(text: &str) -> Result<(&str, &str), BadPattern> {
     text.rsplit_once('.').ok_or(BadPattern::TooFewTokens)
 }
 
-/// The flow token is never refused: what is no number above 0 is [`FLOW_DEFAULT`], what is too
-/// large is the largest.
+/// Parses the flow, saturating at the maximum. Anything but a positive number yields
+/// [`FLOW_DEFAULT`].
 fn parse_flow(token: &str) -> u16 {
     match wrapping_number(token) {
         ..=0 => FLOW_DEFAULT,
@@ -263,8 +261,8 @@ impl Sequences {
     }
 }
 
-/// A number as the server reads flow and operation: -1 unless all are digits, leading zeros are
-/// fine, and a number that is too large wraps around in 64 bits. So 2^64 + 3 is 3 for it.
+/// Parses flow and operation as the server does: non-digits yield -1, leading zeros are allowed,
+/// and overflow wraps at 64 bits, so 2^64 + 3 is 3.
 fn wrapping_number(token: &str) -> i64 {
     if token.is_empty() {
         return -1;

@@ -4,33 +4,33 @@
 //! final `>` matches one or more; `a*` and `>b` are always literals. Matching is case-sensitive.
 //! See "Subject-Based Messaging" in the NATS documentation. Edge cases follow nats-server 2.15.1.
 
-/// The filter token that stands for exactly one token.
+/// The wildcard that matches exactly one token.
 pub const WILDCARD_ONE: &str = "*";
-/// The last filter token that stands for one or more tokens.
+/// The final wildcard that matches one or more tokens.
 pub const WILDCARD_REST: &str = ">";
 
-/// Why a text is no subject or no filter. Tokens are counted from 1.
+/// An invalid subject or filter. Token positions start at 1.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SubjectError {
-    /// No text at all.
+    /// The string is empty.
     #[error("is empty")]
     Empty,
     /// Nothing before the first dot, after the last, or between two.
     #[error("has an empty token at position {position}")]
     EmptyToken {
-        /// Which token.
+        /// The token's position.
         position: usize,
     },
-    /// Space, tab, line feed, form feed or carriage return: none can stand in a protocol line.
+    /// A token contains a space, tab, line feed, form feed or carriage return.
     #[error("has whitespace in the token at position {position}")]
     WhiteSpace {
-        /// Which token.
+        /// The token's position.
         position: usize,
     },
-    /// A publish names one subject, so it takes no wildcards.
+    /// A publish subject contains a wildcard.
     #[error("has a wildcard at position {position}")]
     Wildcard {
-        /// Which token.
+        /// The token's position.
         position: usize,
     },
     /// `>` covers all that follows and so must be last.
@@ -46,12 +46,12 @@ pub fn tokens(subject: &str) -> impl DoubleEndedIterator<Item = &str> + Clone {
     subject.split('.')
 }
 
-/// Checks a subject to publish to.
+/// Validates a publish subject.
 ///
-/// nats-server answers a bad one with `-ERR 'Invalid Publish Subject'` and routes it all the same.
+/// nats-server replies to an invalid one with `-ERR 'Invalid Publish Subject'` but still routes it.
 ///
 /// # Errors
-/// Says which rule the first bad token breaks.
+/// Reports the first invalid token.
 pub fn check_publish(subject: &str) -> Result<(), SubjectError> {
     check_tokens(subject)?;
     match tokens(subject).position(is_wildcard) {
@@ -62,19 +62,19 @@ pub fn check_publish(subject: &str) -> Result<(), SubjectError> {
     }
 }
 
-/// Checks a reply subject: wildcards are ordinary tokens in it, and whoever subscribes to all of its inbox
-/// hears the answer.
+/// Validates a reply subject. Wildcards are treated as literals, so a subscription to the whole
+/// inbox still receives the reply.
 ///
 /// # Errors
-/// Says which rule the first bad token breaks.
+/// Reports the first invalid token.
 pub fn check_reply(subject: &str) -> Result<(), SubjectError> {
     check_tokens(subject)
 }
 
-/// Checks a filter: a subject of a stream, a subscription or an expected-subject header.
+/// Validates a filter for a stream, subscription or expected-subject header.
 ///
 /// # Errors
-/// Says which rule the first bad token breaks.
+/// Reports the first invalid token.
 pub fn check_filter(filter: &str) -> Result<(), SubjectError> {
     check_tokens(filter)?;
     let last = tokens(filter).count() - 1;
@@ -86,15 +86,15 @@ pub fn check_filter(filter: &str) -> Result<(), SubjectError> {
     }
 }
 
-/// Whether a filter holds no wildcard, so that it takes one subject only.
+/// Whether a filter contains no wildcards.
 pub fn is_literal(filter: &str) -> bool {
     !tokens(filter).any(is_wildcard)
 }
 
-/// Whether `filter` takes `subject`. Both may be any text.
+/// Whether `filter` matches `subject`. Neither needs to be valid.
 ///
-/// A wildcard in the subject is an ordinary token here. A subject with an empty token is taken by
-/// nothing, not even by `>`: nats-server answers it with status 503.
+/// Wildcards in the subject are literals. A subject with an empty token matches nothing, not even
+/// `>`; nats-server replies with status 503.
 pub fn matches(filter: &str, subject: &str) -> bool {
     let mut subject = tokens(subject);
     let mut filter = tokens(filter);
@@ -113,7 +113,7 @@ pub fn matches(filter: &str, subject: &str) -> bool {
     }
 }
 
-/// Whether some subject is taken by both filters. Both must be valid.
+/// Whether any subject matches both filters, which must be valid.
 pub fn overlap(left: &str, right: &str) -> bool {
     let mut left = tokens(left);
     let mut right = tokens(right);
@@ -129,21 +129,21 @@ pub fn overlap(left: &str, right: &str) -> bool {
     }
 }
 
-/// What of a server's own a filter takes: a stream may have it with `no_ack` only, for its acks would
-/// answer the server's requests.
+/// Reserved subjects that a filter overlaps. A stream that captures them needs `no_ack`, because
+/// its acks would answer the server's requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OfServer {
-    /// All there is.
+    /// All subjects.
     Everything,
-    /// Something of JetStream: `$JS.>`, `$JSC.>`, `$NRG.>`.
+    /// JetStream subjects: `$JS.>`, `$JSC.>`, `$NRG.>`.
     JetStream,
-    /// Something of the system: `$SYS.>`, but for what lies within `$SYS.ACCOUNT.>`.
+    /// System subjects: `$SYS.>`, except `$SYS.ACCOUNT.>`.
     System,
 }
 
 impl OfServer {
-    /// What `filter`, which must be valid, takes of the server's own, by `checkStreamCfg` in
-    /// nats-server's `stream.go`.
+    /// The reserved subjects that a valid `filter` overlaps (`checkStreamCfg` in nats-server's
+    /// `stream.go`).
     pub fn in_filter(filter: &str) -> Option<Self> {
         let jetstream = ["$JS.>", "$JSC.>", "$NRG.>"];
         if filter == WILDCARD_REST {
@@ -157,7 +157,7 @@ impl OfServer {
         }
     }
 
-    /// How nats-server refuses it to a stream without `no_ack` (error 10052).
+    /// nats-server's error description for a stream without `no_ack` (error 10052).
     pub const fn refusal(self) -> &'static str {
         match self {
             Self::Everything => "capturing all subjects requires no-ack to be true",
@@ -171,7 +171,7 @@ fn is_wildcard(token: &str) -> bool {
     matches!(token, WILDCARD_ONE | WILDCARD_REST)
 }
 
-/// What subjects and filters have in common.
+/// Validation common to subjects and filters.
 fn check_tokens(subject: &str) -> Result<(), SubjectError> {
     if subject.is_empty() {
         return Err(SubjectError::Empty);

@@ -52,7 +52,7 @@ pub enum ServerVersion {
 }
 
 impl ServerVersion {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 9] = [
         Self::V2_14_0,
         Self::V2_14_1,
@@ -65,7 +65,7 @@ impl ServerVersion {
         Self::V2_15_1,
     ];
 
-    /// As the server writes it.
+    /// The version string reported by the server.
     pub const fn text(self) -> &'static str {
         match self {
             Self::V2_14_0 => "2.14.0",
@@ -80,12 +80,12 @@ impl ServerVersion {
         }
     }
 
-    /// Whether it came out before `other`.
+    /// Whether it was released before `other`.
     pub const fn is_before(self, other: Self) -> bool {
         (self as u8) < other as u8
     }
 
-    /// The version with this text.
+    /// Parses a version string.
     pub fn from_text(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|version| version.text() == text)
     }

@@ -5,12 +5,12 @@
 
 use tidegate_core::machine::Time;
 
-/// What a server has patience for.
+/// The limits at which a server disconnects a slow consumer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct SlowConsumerLimits {
-    /// More bytes than this must not be pending.
+    /// Maximum pending bytes.
     pub max_pending: u64,
-    /// So long after its beginning a write has to be done.
+    /// Maximum duration of one write.
     pub write_deadline: Time,
 }
 
@@ -28,24 +28,24 @@ impl Default for SlowConsumerLimits {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Exceeded {
-    /// More bytes were pending than may be.
+    /// Pending bytes exceeded the limit.
     MaxPending = 0,
-    /// A write was not done in time.
+    /// A write missed its deadline.
     WriteDeadline = 1,
 }
 
-/// The way from a server to one client, as the server sees it. Bytes are counted from its beginning.
+/// The server's outbound state for one client. Byte counts are cumulative.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Outbound {
     given: u64,
-    /// So many bytes the socket takes, of what is given already or will be.
+    /// Total bytes that the socket has accepted or has room for.
     room: u64,
-    /// Bytes of the writes that are done.
+    /// Total bytes of completed writes.
     done: u64,
     write: Option<Write>,
 }
 
-/// A write: it is done when the socket has taken all that was given when it began.
+/// A write, which completes when the socket has accepted all data queued before it started.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Write {
     target: u64,
@@ -53,7 +53,7 @@ struct Write {
 }
 
 impl Outbound {
-    /// A way to a client whose socket takes so many bytes at first.
+    /// Creates a buffer whose socket initially has room for `room` bytes.
     pub const fn new(room: u64) -> Self {
         Self {
             given: 0,
@@ -63,10 +63,10 @@ impl Outbound {
         }
     }
 
-    /// The server has so many bytes more for the client.
+    /// Queues bytes for the client.
     ///
     /// # Errors
-    /// Too much is pending now: the client is to be closed.
+    /// If the pending limit is exceeded. The caller must close the connection.
     pub fn give(
         &mut self,
         now: Time,
@@ -81,25 +81,23 @@ impl Outbound {
         Ok(())
     }
 
-    /// The socket takes so many bytes more.
+    /// Records additional room in the socket.
     pub fn take(&mut self, now: Time, bytes: u64, patience: SlowConsumerLimits) {
         self.room += bytes;
         self.go_on(now, patience);
     }
 
-    /// Bytes that count for the limit: those of the write in progress, until all of it is done, and those
-    /// behind it.
+    /// Bytes that count towards the limit: the entire current write and everything queued after it.
     pub const fn pending(&self) -> u64 {
         self.given - self.done
     }
 
-    /// Bytes that the socket has not taken.
+    /// Bytes that the socket has not accepted.
     pub const fn untaken(&self) -> u64 {
         self.given.saturating_sub(self.room)
     }
 
-    /// When the client is to be closed, unless the write in progress is done by then; never, if nothing is
-    /// being written.
+    /// The deadline of the current write, or [`Time::NEVER`] if there is none.
     pub const fn due(&self) -> Time {
         match self.write {
             Some(write) => write.due,
@@ -107,7 +105,7 @@ impl Outbound {
         }
     }
 
-    /// Writes end and begin as far as the socket takes them.
+    /// Completes and starts writes while the socket has room.
     fn go_on(&mut self, now: Time, patience: SlowConsumerLimits) {
         loop {
             let write = *self.write.get_or_insert_with(|| Write {

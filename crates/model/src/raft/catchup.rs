@@ -19,8 +19,7 @@ use tidegate_core::machine::{Sink, Time};
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Catchup {
     pub(super) id: CatchupId,
-    /// What preceded the append entry that did not follow: the catch-up is through when the log
-    /// reaches it.
+    /// The position before the entry that revealed the gap. Catch-up ends when the log reaches it.
     until: Position,
     /// Where the log ended when progress was last seen, and when that was.
     reached: LogIndex,
@@ -34,11 +33,11 @@ pub(super) struct Progress {
     next: LogIndex,
     /// Where the leader's log ended when it began.
     last: LogIndex,
-    /// Sent and not told as stored.
+    /// Entries sent but not yet confirmed.
     under_way: VecDeque<(LogIndex, u64)>,
     under_way_bytes: u64,
     stalls_at: Time,
-    /// It hears of no progress: with [`RaftDefect::CatchupQueueDeleted`] only.
+    /// Ignores progress updates; set only by [`RaftDefect::CatchupQueueDeleted`].
     deaf: bool,
 }
 
@@ -78,8 +77,8 @@ impl<E: Entry, S: State> Node<E, S> {
         self.send(leader, Message::Response(Response::Behind(last, id)), out);
     }
 
-    /// Whether it is of a catch-up that is over, or was asked for again: nobody subscribes to its
-    /// inbox any more. What arrived before that may still wait to be looked at.
+    /// Whether the message belongs to a finished or superseded catch-up, whose inbox is
+    /// unsubscribed. Earlier arrivals may still be queued.
     pub(super) fn is_unasked_for(&self, input: &Input<E, S>) -> bool {
         let Input::Received { message, .. } = input else {
             return false;
@@ -118,7 +117,7 @@ impl<E: Entry, S: State> Node<E, S> {
         false
     }
 
-    /// A snapshot begins a catch-up: it takes the place of the log (`processAppendEntry`).
+    /// Replaces the log with the snapshot that starts a catch-up (`processAppendEntry`).
     pub(super) fn take_snapshot_sent(
         &mut self,
         now: Time,
@@ -147,7 +146,7 @@ impl<E: Entry, S: State> Node<E, S> {
             last: sent.last,
             state: sent.state.clone(),
         });
-        // The log has it from now on: a crash while it is written comes after the write.
+        // Installed immediately: a crash during the write is treated as occurring after it.
         let last = sent.last;
         out.emit(Action::Fact(Fact::SnapshotStored { last }));
         let restore = Action::Restore {
@@ -192,7 +191,7 @@ impl<E: Entry, S: State> Node<E, S> {
             }
         }
         if next > self.log.last_index() {
-            // Asked for what it does not have, it must not lead.
+            // A leader that lacks the requested entries must step down.
             self.step_down(now, None, out);
             return;
         }
@@ -208,7 +207,7 @@ impl<E: Entry, S: State> Node<E, S> {
         self.send_missing(follower, progress, out);
     }
 
-    /// The follower has told where its log ends.
+    /// Handles a follower's progress update.
     pub(super) fn advance_catchup(
         &mut self,
         now: Time,
@@ -233,7 +232,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// Sends what is missing as far as it may be under way; forgets the catch-up if that is all.
+    /// Sends missing entries up to the in-flight limit, and ends the catch-up once all are sent.
     fn send_missing(
         &mut self,
         follower: NodeId,

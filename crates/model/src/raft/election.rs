@@ -12,12 +12,12 @@ use tidegate_core::machine::{Sink, Time};
 const TERM_FILE_BYTES: u64 = 16;
 
 impl<E: Entry, S: State> Node<E, S> {
-    /// The leader was heard, or a vote given (`resetElectionTimeout`).
+    /// Resets the election timer after leader contact or a granted vote (`resetElectionTimeout`).
     pub(super) const fn restart_election(&mut self, now: Time) {
         self.election = Timer::new(now, self.settings.election);
     }
 
-    /// Looks at the election timer (`runAsFollower`, `runAsCandidate`).
+    /// Polls the election timer (`runAsFollower`, `runAsCandidate`).
     pub(super) fn watch_election(&mut self, now: Time, out: &mut dyn Sink<Action<E, S>>) {
         match self.election.look(now) {
             Ring::No => {}
@@ -32,7 +32,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// Campaigns without waiting for the timer; who leads already does not (`Campaign`).
+    /// Campaigns immediately, unless already leader (`Campaign`).
     pub(super) fn campaign_now(&mut self, now: Time, out: &mut dyn Sink<Action<E, S>>) {
         if !matches!(self.role, Role::Leader(_)) {
             self.campaign(now, out);
@@ -93,7 +93,7 @@ impl<E: Entry, S: State> Node<E, S> {
                 self.fact(Fact::Voted { term, candidate }, out);
                 granted = true;
             } else if self.vote.is_none() && !matches!(self.role, Role::Candidate(_)) {
-                // Its own log is ahead, so it tries soon.
+                // This log is more up to date, so campaign soon.
                 self.election = Timer::new(now, self.settings.campaign);
             }
         }
@@ -105,7 +105,7 @@ impl<E: Entry, S: State> Node<E, S> {
         self.send(candidate, response, out);
     }
 
-    /// `runAsCandidate`, `runAsLeader`; followers do not listen.
+    /// Handles a vote (`runAsCandidate`, `runAsLeader`). Followers ignore it.
     pub(super) fn take_vote_response(
         &mut self,
         now: Time,
@@ -152,8 +152,8 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// `switchToLeader`: the first entry of the term goes out at once, and leadership is told only
-    /// when that is processed.
+    /// Becomes leader (`switchToLeader`). Sends the term's first entry immediately, but announces
+    /// leadership only once that is processed.
     fn take_over(&mut self, now: Time, out: &mut dyn Sink<Action<E, S>>) {
         self.transfer_target = false;
         self.follow(Some(self.id));
@@ -197,7 +197,7 @@ impl<E: Entry, S: State> Node<E, S> {
         self.save_promise();
     }
 
-    /// Notes who leads. Whoever only follows knows nothing of the others (`updateLeader`).
+    /// Records the leader. A follower does not track other peers (`updateLeader`).
     pub(super) fn follow(&mut self, leader: Option<NodeId>) {
         let led = self.leader == Some(self.id);
         self.leader = leader;
@@ -211,14 +211,14 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// Goes on in a higher term, in which it has not voted.
+    /// Advances to a higher term and clears the vote.
     pub(super) fn adopt(&mut self, term: Term) {
         self.term = term;
         self.vote = None;
         self.save_promise();
     }
 
-    /// Writes term and vote, if they are other than on disk (`writeTermVote`).
+    /// Persists term and vote if they changed (`writeTermVote`).
     pub(super) fn save_promise(&mut self) {
         let promise = (self.term, self.vote);
         if self.promised != promise {

@@ -3,77 +3,76 @@
 use super::message::Position;
 use super::{LogIndex, NodeId, Term};
 
-/// What happened to a replica, as far as judges must know.
+/// A replica state change for the judges.
 ///
-/// Small, so that the events of a run can carry it: contents are digests.
+/// Contents are reduced to digests to keep events small.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum RaftEvent {
-    /// A promised vote is on disk.
+    /// A vote was persisted.
     Voted {
-        /// In this term.
+        /// The term.
         term: Term,
-        /// For whom.
+        /// The candidate.
         candidate: NodeId,
     },
     /// It won an election.
     Elected {
-        /// Of this term.
+        /// The term.
         term: Term,
     },
-    /// The layer above was told that it leads.
+    /// Leadership was announced to the application.
     Led {
-        /// In this term.
+        /// The term.
         term: Term,
     },
-    /// An append entry is in the log on disk.
+    /// An append entry was written to disk.
     Stored {
-        /// Its place.
+        /// Log index.
         index: LogIndex,
         /// Term in which it was made.
         term: Term,
-        /// The earliest term in which one of its proposals was checked; 0 if there are none, or if
-        /// the layer above does not tell.
+        /// The earliest term in which any of its proposals was validated; 0 if none or unknown.
         checked_in: Term,
-        /// A digest of what it holds.
+        /// Digest of its contents.
         content: u32,
     },
-    /// The log ends here.
+    /// The log was truncated.
     Truncated {
-        /// Its end.
+        /// The new last position.
         last: Position,
     },
-    /// A snapshot of another replica takes the place of the log.
+    /// A peer's snapshot replaced the log.
     SnapshotStored {
-        /// Its place.
+        /// The last position covered.
         last: Position,
     },
-    /// The process is back.
+    /// The process restarted.
     Recovered {
         /// The end of its log.
         last: Position,
-        /// Its machine had lost power and the group does not sync always.
+        /// Whether unsynced entries may have been lost to a power failure.
         may_lose: bool,
     },
-    /// The layer above was given this append entry as committed.
+    /// A committed entry was delivered to the application.
     Committed {
-        /// Its place.
+        /// Log index.
         index: LogIndex,
     },
-    /// The layer above has applied it, or taken over a snapshot.
+    /// The application applied an entry or restored a snapshot.
     Applied {
-        /// Its place.
+        /// Log index.
         index: LogIndex,
         /// A digest of all that was applied so far.
         prefix: u32,
     },
     /// It asked for a catch-up.
     AskedForCatchup,
-    /// It gave leadership up because it was overrun.
+    /// The leader stepped down because of overrun.
     Overrun,
-    /// As a leader it took proposals, with more append entries than `raft.overrun` not applied yet.
+    /// The leader accepted proposals with more than `raft.overrun` entries unapplied.
     TookWhileBehind,
-    /// It stopped taking append entries.
+    /// The follower stopped accepting append entries.
     Paused,
-    /// It takes them again.
+    /// The follower resumed accepting append entries.
     Resumed,
 }

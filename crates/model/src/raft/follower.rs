@@ -10,7 +10,7 @@ use super::{Entry, LogIndex, NodeId, RaftDefect, State, Term};
 use tidegate_core::machine::{Sink, Time};
 
 impl<E: Entry, S: State> Node<E, S> {
-    /// Takes an append entry or a heartbeat (`processAppendEntry`).
+    /// Handles an append entry or heartbeat (`processAppendEntry`).
     pub(super) fn take_append(
         &mut self,
         now: Time,
@@ -49,8 +49,8 @@ impl<E: Entry, S: State> Node<E, S> {
             self.store(record, out);
         }
         self.commit_up_to(append.commit, out);
-        // Only new ones are answered: an ack for what came by a catch-up would not say that the
-        // log is up to date.
+        // Only new entries are acked, since a catch-up entry does not prove that the log is
+        // current.
         if is_new {
             let success = Response::Success(self.log.last());
             self.send(from, Message::Response(success), out);
@@ -63,7 +63,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// Whether it comes from a catch-up that is over, and would truncate what came since.
+    /// Whether the entry is from a finished catch-up and would truncate newer entries.
     fn is_left_behind(&self, append: &Append<E>) -> bool {
         let Channel::Catchup(id) = append.channel else {
             return false;
@@ -73,8 +73,7 @@ impl<E: Entry, S: State> Node<E, S> {
             && !self.has(RaftDefect::ParallelCatchupTruncates)
     }
 
-    /// Compares terms, and gives way to a leader of an equal or higher one; false if the sender has
-    /// to give way.
+    /// Accepts a leader with an equal or higher term. Returns false if the sender is stale.
     pub(super) fn accept_leader(
         &mut self,
         now: Time,
@@ -94,7 +93,7 @@ impl<E: Entry, S: State> Node<E, S> {
         let follows = matches!(self.role, Role::Follower);
         if leader_term > self.term {
             (self.term, self.vote) = (leader_term, None);
-            // From a catch-up the term is written with the next promise only.
+            // A term learned during catch-up is persisted only with the next term-and-vote write.
             if is_new || !follows {
                 self.save_promise();
             }
@@ -105,8 +104,7 @@ impl<E: Entry, S: State> Node<E, S> {
         true
     }
 
-    /// Whether new append entries are passed over until a catch-up is through; one that stalls is
-    /// asked for again.
+    /// Whether new entries are ignored during a catch-up. Requests it again if it has stalled.
     fn awaits_catchup(
         &mut self,
         now: Time,
@@ -123,8 +121,7 @@ impl<E: Entry, S: State> Node<E, S> {
         true
     }
 
-    /// Whether append entries are passed over until the layer above has applied what it has:
-    /// from `overrun` on, down to `resume`.
+    /// Whether entries are ignored while the apply backlog drains from `overrun` to `resume`.
     pub(super) fn is_paused_for_applies(&mut self, out: &mut dyn Sink<Action<E, S>>) -> bool {
         let (commit, applied) = self.progress();
         let behind = commit.since(applied);
@@ -141,8 +138,8 @@ impl<E: Entry, S: State> Node<E, S> {
         self.paused
     }
 
-    /// Whether the append entry follows the end of the log; makes it so where that is right, and
-    /// asks for a catch-up where something is missing.
+    /// Whether the entry extends the log. Resolves conflicts where allowed, and requests a catch-up
+    /// on a gap.
     fn fits(
         &mut self,
         now: Time,
@@ -158,7 +155,7 @@ impl<E: Entry, S: State> Node<E, S> {
             return self.go_back(append, out);
         }
         if self.catchup.is_some() && append.channel != Channel::New {
-            // The leader had no snapshot for the gap: try again with the next that comes.
+            // The leader had no snapshot for the gap; retry on the next entry.
             self.catchup = None;
         } else {
             self.ask_for_catchup(now, from, previous, out);
@@ -166,8 +163,8 @@ impl<E: Entry, S: State> Node<E, S> {
         false
     }
 
-    /// An append entry that belongs before the end of the log: what is there may be in the way.
-    /// Never answered, for it says nothing about the end of the log.
+    /// Handles an entry that overlaps the log and may conflict with it. It is never acked, since it
+    /// proves nothing about the log's end.
     fn go_back(&mut self, append: &Append<E>, out: &mut dyn Sink<Action<E, S>>) -> bool {
         let (previous, last) = (append.previous, self.log.last());
         if previous.index < self.commit {
@@ -215,7 +212,7 @@ impl<E: Entry, S: State> Node<E, S> {
         self.fact(Fact::Stored { at, record }, out);
     }
 
-    /// Leadership is handed over: the target campaigns soon, and nothing puts it off.
+    /// Handles a leadership transfer. The target's campaign cannot be postponed.
     fn take_transfer(&mut self, now: Time, target: NodeId) {
         if target == self.id {
             self.transfer_target = true;

@@ -6,84 +6,83 @@ use super::message::{Message, Position, Record};
 use super::{LogIndex, NodeId, Range, Term};
 use tidegate_core::machine::Time;
 
-/// What happens to a replica.
+/// An input to a replica.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Input<E, S> {
-    /// The layer above proposes one entry, checked in `term`. [`Action::Refused`] if it is not
-    /// taken; if it is, nothing is said until it is applied or drained.
+    /// Proposes an entry validated in `term`. Rejection emits [`Action::Refused`]; otherwise
+    /// nothing is reported until the entry is applied or drained.
     Propose {
         /// The term of [`Action::Lead`].
         term: Term,
-        /// What is proposed.
+        /// The entry.
         entry: E,
     },
-    /// The same for several that stand together in the log, all or none. They may share an append
-    /// entry with others and may be spread over several.
+    /// Proposes contiguous entries, accepting all or none. They may share an append entry with
+    /// others or span several.
     ProposeAll {
         /// The term of [`Action::Lead`].
         term: Term,
-        /// What is proposed.
+        /// The entries, in order.
         entries: Vec<E>,
     },
-    /// A message of another replica. Those that one sends to another arrive in the order in which
-    /// it sent them, except that a catch-up runs beside the rest.
+    /// A peer message. Messages between two replicas are ordered, except that catch-up traffic is
+    /// independent of the rest.
     Received {
-        /// Who sent it.
+        /// The sender.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message<E, S>,
     },
-    /// The disk has done [`Action::Write`].
+    /// The disk completed an [`Action::Write`].
     Written,
-    /// The disk has synced everything that it had been given and had told as written.
+    /// The disk synced all completed writes.
     Synced,
     /// The driver's answer to [`Action::Draw`], before any other input.
     Drawn(Time),
-    /// The layer above is through with what it was given, up to here (`Processed`).
+    /// Reports the application's progress (`Processed`).
     Processed {
-        /// Looked at, and kept in mind where it waits for more.
+        /// Highest index processed, including entries buffered until later ones arrive.
         processed: LogIndex,
-        /// Stored: a snapshot may stand for it.
+        /// Highest index stored, which a snapshot may cover.
         applied: LogIndex,
     },
-    /// The layer above has written and synced a snapshot of what it had applied at `index`: the log
-    /// up to there may go. Not taken while this replica brings another one up to date, unless
-    /// `force` (`createSnapshotCheckpointLocked`).
+    /// The application synced a snapshot at `index`, so the log can be compacted. Ignored while
+    /// catching up a follower, unless `force` is set (`createSnapshotCheckpointLocked`).
     SnapshotTaken {
-        /// Applied index that it stands for.
+        /// The last applied index that it covers.
         index: LogIndex,
-        /// What it holds.
+        /// The application state.
         state: S,
         /// Even during a catch-up.
         force: bool,
     },
-    /// An operator has the leader step down and hand over, to `preferred` if that one is healthy.
+    /// Transfers leadership, to `preferred` if it is healthy.
     StepDown {
-        /// Who should lead next.
+        /// The preferred successor.
         preferred: Option<NodeId>,
         /// A random number: it picks the target if `preferred` does not.
         chance: u64,
     },
-    /// The replica campaigns now: the creation of its group prefers it (`Campaign`, but
-    /// for its short random delay).
+    /// Campaigns immediately, as the preferred leader of a new group (`Campaign`, without its short
+    /// random delay).
     Campaign,
-    /// The process starts again after a crash, on what its disk has.
+    /// Restarts from persistent state after a crash.
     Restarted(Restart),
 }
 
 /// How a process ended.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Restart {
-    /// It was killed: the operating system has what was written.
+    /// The process was killed; completed writes survive.
     AfterKill,
-    /// The machine lost power: what was not synced is gone.
+    /// The machine lost power; unsynced writes are lost.
     AfterPowerLoss,
 }
 
-/// What the disk has to do before anything that was decided after it may be seen.
+/// Disk work that must complete before subsequent actions become visible.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Write {
-    /// Append entries to write; each is synced if the group syncs always.
+    /// Append entries to write, each synced if `sync_always` is set.
     pub records: u64,
     /// Bytes in them.
     pub record_bytes: u64,
@@ -103,112 +102,110 @@ impl Write {
     }
 }
 
-/// Why a proposal is not taken.
+/// Why a proposal was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Refusal {
     /// This replica does not lead, or leads in another term (`errNotLeader`).
     NotLeader,
-    /// Commits or applies are too far behind: it has just stepped down for it (`isLeaderOverrun`).
+    /// The leader stepped down because commit or apply lag is too high (`isLeaderOverrun`).
     Overrun,
 }
 
-/// What a replica wants done, and what became true in it.
+/// An instruction or notification for the driver.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Action<E, S> {
-    /// To all other replicas.
+    /// Send to all other replicas.
     Broadcast(Message<E, S>),
-    /// To one other replica.
+    /// Send to one replica.
     Send {
-        /// Who.
+        /// The recipient.
         to: NodeId,
-        /// What.
+        /// The message.
         message: Message<E, S>,
     },
-    /// The disk writes; [`Input::Written`] says that it has. Until then the replica does nothing
-    /// but take proposals.
+    /// Write to disk, then supply [`Input::Written`]. Until then the replica only accepts
+    /// proposals.
     Write(Write),
-    /// The driver draws a span; [`Input::Drawn`] answers at once.
+    /// Sample a duration and supply it immediately as [`Input::Drawn`].
     Draw(Range),
-    /// An append entry is committed: the layer above applies its entries, in the order of these
-    /// actions, and answers [`Input::Processed`].
+    /// Apply a committed entry, in action order, then supply [`Input::Processed`].
     Apply {
-        /// Its place.
+        /// Log index.
         index: LogIndex,
-        /// It.
+        /// The append entry.
         record: Arc<Record<E>>,
     },
-    /// The layer above takes over this state, forgets what it has of its own, and answers
-    /// [`Input::Processed`].
+    /// Replace the application state with a snapshot, then supply [`Input::Processed`].
     Restore {
-        /// What it stands for.
+        /// The last index covered.
         index: LogIndex,
-        /// What another replica, or this one before it restarted, put into the snapshot.
+        /// The state saved by a peer, or by this replica before a restart.
         state: S,
     },
-    /// This replica leads, and everything before its term is processed: proposals may come.
+    /// This replica is leader, has processed all earlier terms and accepts proposals.
     Lead {
         /// The term to propose in.
         term: Term,
     },
-    /// It leads no more, whether or not [`Action::Lead`] had been told.
+    /// This replica stepped down, possibly before emitting [`Action::Lead`].
     SteppedDown {
         /// The term in which it led.
         term: Term,
         /// Proposals that had not become append entries: they are lost.
         drained: Vec<E>,
     },
-    /// The proposal of this input is not taken.
+    /// The current proposal was rejected.
     Refused(Refusal),
     /// A fact for events and judges.
     Fact(Fact<E>),
 }
 
-/// Something that became true in a replica or on its disk.
+/// A change in a replica's state or log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Fact<E> {
-    /// It promised its vote, and the promise is on disk.
+    /// A vote was persisted.
     Voted {
-        /// In this term.
+        /// The term.
         term: Term,
-        /// To whom; itself if it campaigns.
+        /// The candidate, which may be this replica.
         candidate: NodeId,
     },
     /// It won the election.
     Elected {
-        /// Of this term.
+        /// The term.
         term: Term,
     },
-    /// An append entry is in the log on disk.
+    /// An append entry was written to disk.
     Stored {
-        /// Its place.
+        /// Log position.
         at: Position,
-        /// It.
+        /// The append entry.
         record: Arc<Record<E>>,
     },
-    /// The log ends here: what came after it is gone.
+    /// The log was truncated.
     Truncated {
-        /// Its end.
+        /// The new last position.
         last: Position,
     },
-    /// A snapshot that another replica sent stands for the log up to here.
+    /// A peer's snapshot replaced the log.
     SnapshotStored {
-        /// Its place.
+        /// The last position covered.
         last: Position,
     },
-    /// The process is back, with what its disk had.
+    /// The process restarted from persistent state.
     Recovered {
         /// The end of its log.
         last: Position,
     },
-    /// It asked its leader for what it misses.
+    /// The follower requested a catch-up.
     AskedForCatchup,
-    /// It gave leadership up because it was overrun.
+    /// The leader stepped down because of overrun.
     Overrun,
-    /// It took proposals, with more append entries than [`Settings::overrun`](super::Settings::overrun)
-    /// not applied yet.
+    /// It took proposals, with more append entries than
+    /// [`Settings::overrun`](super::Settings::overrun) not applied yet.
     TookWhileBehind,
-    /// It takes no more append entries until it has applied what it has.
+    /// The follower stopped accepting entries until its apply backlog drains.
     Paused,
-    /// It takes append entries again.
+    /// The follower resumed accepting entries.
     Resumed,
 }

@@ -14,17 +14,17 @@ use tidegate_core::machine::{Sink, Time};
 /// Entries at which an append entry is full with [`RaftDefect::SmallBatches512`].
 const SMALL_BATCH: u32 = 512;
 
-/// What a leader keeps in mind.
+/// Leader-only state.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Leading<E> {
     term: Term,
-    /// Leadership is told when this is processed (`aflr`); `None` once it is told.
+    /// The index to process before announcing leadership (`aflr`); `None` once announced.
     tell_at: Option<LogIndex>,
-    /// Proposals in no append entry yet.
+    /// Proposals not yet batched into an append entry.
     queue: VecDeque<E>,
-    /// What they count towards a full append entry.
+    /// Their size for batching purposes.
     queue_bytes: u64,
-    /// So many of them were taken together, and go out before anything else is looked at.
+    /// Number of proposals dequeued together, which are sent before other work.
     slice: usize,
     /// An append entry is being written, and proposals need no lock (`fastPathTerm`).
     fast_path: bool,
@@ -36,7 +36,7 @@ pub(super) struct Leading<E> {
     pub(super) catchups: BTreeMap<NodeId, Progress>,
 }
 
-/// Who has acked exactly which append entry, one bit for each replica.
+/// Acks per append entry, one bit per replica.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Acks {
     committed: LogIndex,
@@ -44,7 +44,7 @@ struct Acks {
 }
 
 impl Acks {
-    /// Notes an ack for an index that is not committed, and says how many there are for it.
+    /// Records an ack for an uncommitted index and returns its ack count.
     fn add(&mut self, index: LogIndex, peer: NodeId) -> u32 {
         let place = index.since(self.committed.next()) as usize;
         if self.masks.len() <= place {
@@ -62,7 +62,7 @@ impl Acks {
 }
 
 impl<E: Entry> Leading<E> {
-    /// A leader of `term` from `now` on, who may tell so when `tell_at` is processed.
+    /// Starts leading `term`, to be announced once `tell_at` is processed.
     pub(super) fn new(
         now: Time,
         settings: &Settings,
@@ -100,7 +100,7 @@ impl<E: Entry> Leading<E> {
         !self.catchups.is_empty()
     }
 
-    /// Proposals in no append entry yet.
+    /// Proposals not yet batched into an append entry.
     pub(super) fn waiting(&self) -> impl Iterator<Item = &E> {
         self.queue.iter()
     }
@@ -126,15 +126,15 @@ impl<E: Entry> Leading<E> {
     fn push(&mut self, entries: Vec<E>) {
         self.queue_bytes += entries.iter().map(counted_bytes).sum::<u64>();
         if self.queue.is_empty() {
-            // They stay where they lie.
+            // Reuse the allocation.
             self.queue = entries.into();
         } else {
             self.queue.extend(entries);
         }
     }
 
-    /// Takes the next append entry's worth from the slice in work, with its bytes
-    /// (`runAsLeader`): full is tested after an entry is added, so the last may overshoot.
+    /// Removes one append entry's proposals from the current slice and returns them with their size
+    /// (`runAsLeader`). The limit is checked after each addition, so the last may exceed it.
     fn cut(&mut self, batch_bytes: u64, batch_entries: u32) -> (Box<[E]>, u64) {
         let most = self.slice.min(batch_entries as usize);
         let (mut count, mut bytes) = (most, self.queue_bytes);
@@ -156,7 +156,7 @@ impl<E: Entry> Leading<E> {
     }
 }
 
-/// What an entry counts towards a full append entry.
+/// An entry's size for batching purposes.
 fn counted_bytes<E: Entry>(entry: &E) -> u64 {
     entry.bytes() + 1
 }
@@ -170,7 +170,7 @@ fn next_tick(mut tick: Time, interval: Time, now: Time) -> Time {
 }
 
 impl<E: Entry, S: State> Node<E, S> {
-    /// Whether a proposal of `term` gets in while the disk writes (`tryFastPathPropose`).
+    /// Whether a proposal of `term` can be queued during a disk write (`tryFastPathPropose`).
     pub(super) fn fast_path_open(&self, term: Term) -> bool {
         match &self.role {
             Role::Leader(leading) => leading.fast_path && self.accepts_term(term),
@@ -222,8 +222,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// Whether more is not applied than a leader may have uncommitted or unapplied: nobody is
-    /// overrun who is not behind.
+    /// Whether total unapplied entries exceed the overrun threshold, a precondition for overrun.
     fn is_behind(&self) -> bool {
         let (_, applied) = self.progress();
         self.log.last_index().since(applied) > self.settings.overrun
@@ -237,7 +236,7 @@ impl<E: Entry, S: State> Node<E, S> {
         over && !self.has(RaftDefect::NoOverrunStepdown)
     }
 
-    /// Takes everything that is proposed so far; false if that is nothing.
+    /// Starts a slice with all queued proposals. Returns false if there are none.
     pub(super) fn begin_slice(&mut self) -> bool {
         match &mut self.role {
             Role::Leader(leading) => {
@@ -248,7 +247,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// Sends an append entry from the slice in work; false if there is none.
+    /// Sends an append entry from the current slice. Returns false if it is empty.
     pub(super) fn send_slice(&mut self, now: Time, out: &mut dyn Sink<Action<E, S>>) -> bool {
         let small = self.has(RaftDefect::SmallBatches512);
         let Role::Leader(leading) = &mut self.role else {
@@ -266,7 +265,7 @@ impl<E: Entry, S: State> Node<E, S> {
         true
     }
 
-    /// Stores an append entry and sends it to everybody (`sendAppendEntryLocked`).
+    /// Stores and broadcasts an append entry (`sendAppendEntryLocked`).
     pub(super) fn store_and_send(
         &mut self,
         now: Time,
@@ -289,7 +288,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// Tells followers the commit index, and that the leader lives (`sendHeartbeat`).
+    /// Broadcasts a heartbeat with the commit index (`sendHeartbeat`).
     fn send_heartbeat(&mut self, out: &mut dyn Sink<Action<E, S>>) {
         self.broadcast(self.log.last(), None, out);
     }
@@ -310,7 +309,7 @@ impl<E: Entry, S: State> Node<E, S> {
         self.emit(Action::Broadcast(Message::Append(append)), out);
     }
 
-    /// Tells the layer above that it leads, if it may know (`Processed`).
+    /// Announces leadership to the application once it has caught up (`Processed`).
     pub(super) fn tell_leadership(&mut self, out: &mut dyn Sink<Action<E, S>>) {
         let processed = self.processed;
         if let Role::Leader(leading) = &mut self.role
@@ -322,7 +321,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// `processAppendEntryResponse`; only a leader listens.
+    /// Handles a response on the leader (`processAppendEntryResponse`).
     pub(super) fn take_response(
         &mut self,
         now: Time,
@@ -350,8 +349,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// An ack counts for exactly its index, and only in the term that the index is of
-    /// (`trackResponse`).
+    /// Counts an ack for its exact index, and only in that entry's term (`trackResponse`).
     fn count_ack(&mut self, from: NodeId, at: Position, out: &mut dyn Sink<Action<E, S>>) {
         let of_this_term = at.term == self.term || self.has(RaftDefect::CommitsPreviousTerm);
         if at.index <= self.commit || !of_this_term || at.index > self.log.last_index() {
@@ -370,7 +368,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// `tryCommit`: with an index all before it are committed.
+    /// Commits an index and all earlier ones (`tryCommit`).
     fn commit_by_acks(&mut self, index: LogIndex, out: &mut dyn Sink<Action<E, S>>) {
         self.commit_up_to(index, out);
         if let Role::Leader(leading) = &mut self.role {
@@ -378,8 +376,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// What time brings to a leader: heartbeats, the look for a quorum, catch-ups that stall
-    /// (`runAsLeader`).
+    /// Runs the leader's timers: heartbeat, quorum check and stalled catch-ups (`runAsLeader`).
     pub(super) fn tick(&mut self, now: Time, out: &mut dyn Sink<Action<E, S>>) {
         let settings = self.settings;
         let Role::Leader(leading) = &mut self.role else {
@@ -414,7 +411,7 @@ impl<E: Entry, S: State> Node<E, S> {
         heard.count() as u32 + 1 < self.settings.quorum()
     }
 
-    /// `StepDown`: the transfer is stored and sent like any entry, and leadership given up at once.
+    /// Replicates a leadership transfer entry and steps down immediately (`StepDown`).
     pub(super) fn hand_over(
         &mut self,
         now: Time,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::message::{Position, Record};
 use super::{LogIndex, Term};
 
-/// An amount of log.
+/// The size of a log range.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Load {
     /// Append entries.
@@ -37,12 +37,12 @@ impl Load {
     }
 }
 
-/// A snapshot: it stands for the log up to its place.
+/// A snapshot that replaces a prefix of the log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Snapshot<S> {
-    /// Its place.
+    /// The last position covered.
     pub last: Position,
-    /// What the layer above put into it.
+    /// The application state.
     pub state: S,
 }
 
@@ -50,21 +50,21 @@ pub struct Snapshot<S> {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Log<E, S> {
     snapshot: Option<Snapshot<S>>,
-    /// What comes before the first record.
+    /// The position before the first record.
     base: Position,
     records: VecDeque<Kept<E>>,
-    /// Everything that was ever before the first record.
+    /// Cumulative size before the first record.
     base_load: Load,
-    /// The disk has everything up to here.
+    /// Highest index written to disk.
     written: LogIndex,
-    /// A loss of power leaves everything up to here.
+    /// Highest index that survives power loss.
     synced: LogIndex,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Kept<E> {
     record: Arc<Record<E>>,
-    /// Everything up to this one, itself included.
+    /// Cumulative size, including this record.
     load: Load,
 }
 
@@ -82,7 +82,7 @@ impl<E, S> Default for Log<E, S> {
 }
 
 impl<E, S> Log<E, S> {
-    /// Where it ends.
+    /// The last position.
     pub fn last(&self) -> Position {
         match self.records.back() {
             Some(kept) => Position {
@@ -93,12 +93,12 @@ impl<E, S> Log<E, S> {
         }
     }
 
-    /// The index at which it ends.
+    /// The last index.
     pub fn last_index(&self) -> LogIndex {
         LogIndex(self.base.index.0 + self.records.len() as u64)
     }
 
-    /// The first index whose record is there, or would be.
+    /// The index of the first record, or of the next if the log is empty.
     pub const fn first_index(&self) -> LogIndex {
         self.base.index.next()
     }
@@ -108,13 +108,13 @@ impl<E, S> Log<E, S> {
         self.snapshot.as_ref()
     }
 
-    /// The index that the snapshot stands for; 0 without one.
+    /// The last index covered by the snapshot; 0 without one.
     pub fn snapshot_index(&self) -> LogIndex {
         let snapshot = self.snapshot.as_ref();
         snapshot.map_or(LogIndex(0), |snapshot| snapshot.last.index)
     }
 
-    /// Everything up to here survives a loss of power.
+    /// Highest index that survives power loss.
     pub const fn synced_index(&self) -> LogIndex {
         self.synced
     }
@@ -125,7 +125,7 @@ impl<E, S> Log<E, S> {
         Some(&self.records.get(place as usize)?.record)
     }
 
-    /// The term of what stands at `index`, be it the end of the snapshot.
+    /// The term at `index`, which may be the snapshot's last index.
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {
         if index == self.base.index {
             return Some(self.base.term);
@@ -133,12 +133,12 @@ impl<E, S> Log<E, S> {
         Some(self.get(index)?.term)
     }
 
-    /// What lies after `from`, up to `to`.
+    /// The size of the range after `from`, up to and including `to`.
     pub fn load_between(&self, from: LogIndex, to: LogIndex) -> Load {
         self.load_up_to(to).minus(self.load_up_to(from))
     }
 
-    /// Everything up to `index`, from the first on that this log has seen.
+    /// Cumulative size of all records seen up to `index`.
     fn load_up_to(&self, index: LogIndex) -> Load {
         let place = index.since(self.base.index) as usize;
         match place.min(self.records.len()).checked_sub(1) {
@@ -170,7 +170,8 @@ impl<E, S> Log<E, S> {
         self.synced = self.written;
     }
 
-    /// Ends the log at `last`. A snapshot of more than that goes too (`truncateWAL`).
+    /// Truncates the log after `last`, discarding any snapshot that extends beyond it
+    /// (`truncateWAL`).
     pub(super) fn truncate(&mut self, last: Position) {
         if self.snapshot_index() > last.index {
             self.snapshot = None;
@@ -184,8 +185,8 @@ impl<E, S> Log<E, S> {
         self.synced = self.synced.min(last.index);
     }
 
-    /// Lets a snapshot stand for everything up to its place; records after it stay
-    /// (`installSnapshot`). The snapshot itself is on disk when `set_written` is called.
+    /// Replaces a log prefix with a snapshot (`installSnapshot`), which is persisted by
+    /// `set_written`.
     pub(super) fn compact(&mut self, snapshot: Snapshot<S>) {
         let last = snapshot.last;
         let gone = last.index.since(self.base.index) as usize;
@@ -197,7 +198,7 @@ impl<E, S> Log<E, S> {
         self.synced = self.synced.max(last.index);
     }
 
-    /// What is left after a crash.
+    /// Discards what does not survive a crash.
     pub(super) fn recover(&mut self, power_lost: bool) {
         let last = if power_lost {
             self.synced
@@ -209,7 +210,7 @@ impl<E, S> Log<E, S> {
         }
     }
 
-    /// The highest commit index that a record tells, and the snapshot's.
+    /// The highest commit index in any record or the snapshot.
     pub(super) fn known_commit(&self) -> LogIndex {
         let records = self.records.iter().map(|kept| kept.record.commit);
         records.fold(self.snapshot_index(), LogIndex::max)

@@ -6,7 +6,7 @@ use super::{Entry, LogIndex, NodeId, State, Term};
 
 /// Encoded size of an append entry without entries (`appendEntryBaseLen`).
 const APPEND_BYTES: u64 = 42;
-/// What each entry adds to its own size: its length and its kind (`appendEntry.encode`).
+/// Per-entry overhead for length and type (`appendEntry.encode`).
 const ENTRY_BYTES: u64 = 5;
 /// Encoded size of a response to an append entry (`appendEntryResponseLen`).
 const RESPONSE_BYTES: u64 = 25;
@@ -32,7 +32,7 @@ impl Position {
     }
 }
 
-/// What one append entry holds.
+/// The contents of an append entry.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Content<E> {
     /// Proposals.
@@ -44,7 +44,7 @@ pub enum Content<E> {
 }
 
 impl<E> Content<E> {
-    /// Entries of the layer above.
+    /// The application's entries.
     pub fn proposed(&self) -> &[E] {
         match self {
             Self::Proposed(entries) => entries,
@@ -52,12 +52,11 @@ impl<E> Content<E> {
         }
     }
 
-    /// Encoded size of an append entry that holds this, when the proposals in it have
-    /// `proposed_bytes` in all.
+    /// Encoded size of the append entry, given proposals totalling `proposed_bytes`.
     fn encoded_bytes(&self, proposed_bytes: u64) -> u64 {
         let entries = match self {
             Self::Proposed(entries) => entries.len() as u64 * ENTRY_BYTES + proposed_bytes,
-            // Ids of peers have eight bytes; a state of three peers is about as long as this.
+            // Approximate size of the state of three peers with eight-byte ids.
             Self::NewTerm => ENTRY_BYTES + 34,
             Self::Transfer(_) => ENTRY_BYTES + 8,
         };
@@ -77,14 +76,14 @@ impl<E: Entry> Content<E> {
     }
 }
 
-/// A digest of all that `digest` is of, and `word` behind it.
+/// Extends a running digest with `word`.
 pub const fn lengthened(digest: u64, word: u64) -> u64 {
     (digest ^ word)
         .wrapping_mul(0x9E37_79B9_7F4A_7C15)
         .rotate_left(29)
 }
 
-/// A digest as events carry it.
+/// Shortens a digest for use in events.
 pub const fn short(digest: u64) -> u32 {
     (digest ^ digest >> 32) as u32
 }
@@ -96,16 +95,16 @@ pub struct Record<E> {
     pub term: Term,
     /// How far its leader had committed when it was made.
     pub commit: LogIndex,
-    /// What it holds.
+    /// The contents.
     pub content: Content<E>,
     /// Encoded size.
     pub bytes: u64,
-    /// Of what it holds: made once, for all replicas that store and apply it.
+    /// Digest of the contents, computed once for all replicas.
     pub digest: u64,
 }
 
 impl<E: Entry> Record<E> {
-    /// An append entry, whose proposals have `proposed_bytes` in all.
+    /// Creates an append entry whose proposals total `proposed_bytes`.
     pub fn new(term: Term, commit: LogIndex, content: Content<E>, proposed_bytes: u64) -> Self {
         Self {
             term,
@@ -124,35 +123,36 @@ pub struct CatchupId(pub u64);
 /// How an append entry reaches a follower.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Channel {
-    /// To all followers, as it is made: the only one that is answered.
+    /// Broadcast on creation. Only these entries are acked.
     New,
     /// To one follower that asked for it.
     Catchup(CatchupId),
 }
 
-/// An append entry on its way, or none: a heartbeat.
+/// An append entry message or heartbeat.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Append<E> {
     /// Term of its sender, which may be above that of the record.
     pub leader_term: Term,
-    /// What comes before it in the log.
+    /// The preceding log position.
     pub previous: Position,
-    /// How far its leader has committed.
+    /// The leader's commit index.
     pub commit: LogIndex,
-    /// The append entry; `None` tells the commit index and that the leader lives.
+    /// The append entry; `None` for a heartbeat.
     pub record: Option<Arc<Record<E>>>,
-    /// How it comes.
+    /// The delivery channel.
     pub channel: Channel,
 }
 
-/// A snapshot on its way: it begins a catch-up from before the leader's log (`sendSnapshotToFollower`).
+/// A snapshot that starts a catch-up from before the leader's first entry
+/// (`sendSnapshotToFollower`).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SnapshotSent<S> {
     /// Term of its sender.
     pub leader_term: Term,
-    /// It stands for everything up to here.
+    /// The last position covered.
     pub last: Position,
-    /// What the layer above put into it.
+    /// The application state.
     pub state: S,
     /// Which catch-up it begins.
     pub catchup: CatchupId,
@@ -161,20 +161,20 @@ pub struct SnapshotSent<S> {
 /// A response to an append entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Response {
-    /// It and all before it are in the log, which ends there. An ack for exactly that index.
+    /// Acks exactly this position, which is now the end of the follower's log.
     Success(Position),
-    /// The log ends here and the append entry does not follow: a catch-up from here is wanted.
+    /// The entry does not extend the follower's log. Requests a catch-up from this position.
     Behind(Position, CatchupId),
-    /// The sender is no leader of this term.
+    /// The sender is not the leader of this term.
     Refused(Term),
 }
 
-/// What one replica says to another.
+/// A message between replicas.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Message<E, S> {
     /// An append entry or a heartbeat.
     Append(Append<E>),
-    /// The first message of a catch-up that the leader's log no longer reaches.
+    /// Starts a catch-up whose entries the leader has compacted.
     Snapshot(Box<SnapshotSent<S>>),
     /// The answer to an append entry.
     Response(Response),
@@ -185,7 +185,7 @@ pub enum Message<E, S> {
         /// Where its log ends.
         last: Position,
     },
-    /// The answer.
+    /// The response to a vote request.
     VoteResponse {
         /// Term of the voter.
         term: Term,

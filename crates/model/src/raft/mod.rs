@@ -37,19 +37,20 @@ pub struct NodeId(pub u8);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Term(pub u32);
 
-/// The place of an append entry in the log; the first is 1, and 0 is before it.
+/// The one-based index of an append entry; 0 precedes the first.
 ///
-/// nats-server numbers append entries, not messages: one holds up to [`Settings::batch_entries`].
+/// nats-server indexes append entries, each of which holds up to [`Settings::batch_entries`]
+/// messages.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct LogIndex(pub u64);
 
 impl LogIndex {
-    /// The place after this one.
+    /// The next index.
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }
 
-    /// How many places lie between `earlier` and this one; 0 when `earlier` is later.
+    /// The distance from `earlier`, saturating at zero.
     pub const fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
@@ -73,33 +74,32 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// What the layer above proposes: a message, a delete, a purge.
+/// An application proposal, such as a message, deletion or purge.
 pub trait Entry: Clone + Eq + Hash + fmt::Debug {
     /// Encoded size, which counts towards [`Settings::batch_bytes`] and on links and disks.
     fn bytes(&self) -> u64;
 
-    /// What tells it from other entries, in a word.
+    /// A digest that identifies the entry.
     fn digest(&self) -> u64;
 }
 
-/// What the layer above puts into a snapshot to stand for everything that it has applied.
+/// The application state stored in a snapshot.
 pub trait State: Clone + Eq + Hash + fmt::Debug {
     /// Encoded size.
     fn bytes(&self) -> u64;
 }
 
-/// A span that is drawn evenly from `least` up to, but not including, `most`; `least` itself if
-/// the two are equal.
+/// A uniform distribution of durations over `least..most`, or a constant if they are equal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Range {
-    /// Shortest.
+    /// Inclusive lower bound.
     pub least: Time,
-    /// Longest.
+    /// Exclusive upper bound.
     pub most: Time,
 }
 
 impl Range {
-    /// The span after `part` of `parts` equal parts.
+    /// The duration at fraction `part / parts` of the range.
     pub fn part(self, part: u64, parts: u64) -> Time {
         let width = u128::from((self.most - self.least).as_nanos());
         let span = width * u128::from(part) / u128::from(parts.max(1));
@@ -107,50 +107,49 @@ impl Range {
     }
 }
 
-/// The constants of a group. [`Settings::default`] is nats-server 2.15.
+/// Raft parameters. [`Settings::default`] matches nats-server 2.15.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Settings {
     /// Replicas of the group, 1..=64; they never change.
     pub members: u8,
-    /// Silence of the leader after which a follower campaigns (`randElectionTimeout`).
+    /// Election timeout (`randElectionTimeout`).
     pub election: Range,
-    /// The same for one that has just refused a vote for a log behind its own
-    /// (`randCampaignTimeout`).
+    /// Election timeout after refusing a candidate with an older log (`randCampaignTimeout`).
     pub campaign: Range,
     /// How long the target of a transfer waits before it campaigns (`xferCampaign`).
     pub transfer_delay: Time,
-    /// How long one that has not processed all commits puts its campaign off (`switchToCandidate`).
+    /// Campaign delay for a replica with unprocessed commits (`switchToCandidate`).
     pub campaign_retry: Time,
-    /// Tick of heartbeats; one is sent if nothing was stored for longer than this (`notActive`).
+    /// Heartbeat interval. A heartbeat is sent only if nothing was stored for this long
+    /// (`notActive`).
     pub heartbeat: Time,
-    /// Tick at which a leader looks for its quorum, and the silence that makes a peer count as gone
-    /// (`lostQuorum`).
+    /// Quorum check interval, and the inactivity after which a peer counts as lost (`lostQuorum`).
     pub lost_quorum: Time,
-    /// Silence up to which a peer may become the target of a transfer (`StepDown`).
+    /// Maximum inactivity of a leadership transfer target (`StepDown`).
     pub healthy: Time,
     /// Bytes at which an append entry is full, each entry counting one more than its size; tested
     /// after an entry is added (`runAsLeader`).
     pub batch_bytes: u64,
     /// Entries at which an append entry is full (`runAsLeader`).
     pub batch_entries: u32,
-    /// Append entries not committed or not applied above which a leader steps down and a follower
-    /// stops taking more (`pauseQuorumThreshold`).
+    /// Uncommitted or unapplied entries above which a leader steps down and a follower pauses
+    /// (`pauseQuorumThreshold`).
     pub overrun: u64,
-    /// Append entries not applied down to which a follower then has to come (`paeWarnThreshold`).
+    /// Unapplied entries at which a paused follower resumes (`paeWarnThreshold`).
     pub resume: u64,
-    /// Bytes on their way in a catch-up beyond which no more are sent (`runCatchup`).
+    /// In-flight byte limit of a catch-up (`runCatchup`).
     pub catchup_bytes: u64,
-    /// Time without progress after which either side gives a catch-up up (`runCatchup`,
+    /// Time without progress after which either side abandons a catch-up (`runCatchup`,
     /// `catchupStalled`).
     pub catchup_stall: Time,
     /// Each append entry is synced when it is written (`sync_interval: always`).
     pub sync_always: bool,
-    /// Bugs switched on.
+    /// Enabled defects.
     pub defects: RaftDefects,
 }
 
 impl Settings {
-    /// Votes and logs that decide, the replica's own included.
+    /// The quorum size, including this replica.
     pub const fn quorum(&self) -> u32 {
         self.members as u32 / 2 + 1
     }
@@ -185,36 +184,35 @@ impl Default for Settings {
     }
 }
 
-/// Bugs that nats-server once had, for judges to find. Each names the change that ended it.
+/// Historical nats-server Raft bugs, used to test the judges. Each cites the commit that fixed it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum RaftDefect {
     /// Acks for entries of an earlier term count towards a commit (until c8687fc4d, 2.14.0).
     CommitsPreviousTerm,
-    /// Leadership is told before the first entry of its term is applied (until 98bfe6d26, 2.12).
+    /// Leadership is announced before the term's first entry is applied (until 98bfe6d26, 2.12).
     LeaderBeforeNoop,
     /// A step-down and the transfer that it sends make replicas forget whom they voted for (until
     /// bf8ebe7dd, 2.14.0).
     RepeatVoteSameTerm,
-    /// An entry of another term makes a follower take back what it has committed (until c6f6c25ac,
+    /// An entry of another term makes a follower roll back its commit index (until c6f6c25ac,
     /// 2.14.0).
     CommitRegression,
-    /// What a catch-up sends that is no longer current truncates what was acked since (until
-    /// f871570fb, 2.14.0).
+    /// A stale catch-up truncates entries that have since been acked (until f871570fb, 2.14.0).
     ParallelCatchupTruncates,
-    /// A leader goes on however far commits or applies are behind (until 1f6a11ae8, 2.14.0).
+    /// A leader never steps down because of commit or apply lag (until 1f6a11ae8, 2.14.0).
     NoOverrunStepdown,
-    /// A follower that takes no more entries keeps asking for a catch-up (until 1cc24a3d3, 2.14.0).
+    /// A paused follower keeps requesting a catch-up (until 1cc24a3d3, 2.14.0).
     OverrunKeepsCatchup,
-    /// A proposal that was checked in an earlier term is taken (until b4506ec4a, 2.14.4).
+    /// A proposal validated in an earlier term is accepted (until b4506ec4a, 2.14.4).
     StaleTermProposal,
-    /// A catch-up that replaces another is told of no progress (until 843a9da44, 2.14.3).
+    /// A catch-up that replaces another receives no progress updates (until 843a9da44, 2.14.3).
     CatchupQueueDeleted,
     /// An append entry is full at 512 entries (until d12886665, 2.15).
     SmallBatches512,
 }
 
 impl RaftDefect {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 10] = [
         Self::CommitsPreviousTerm,
         Self::LeaderBeforeNoop,
@@ -250,7 +248,7 @@ impl RaftDefect {
 pub struct RaftDefects(u16);
 
 impl RaftDefects {
-    /// The set with one more.
+    /// Returns the set with `defect` added.
     #[must_use]
     pub const fn with(self, defect: RaftDefect) -> Self {
         Self(self.0 | 1 << defect as u16)

@@ -16,7 +16,7 @@ use super::timer::Timer;
 use super::{Entry, LogIndex, NodeId, Settings, State, Term};
 use tidegate_core::machine::{Machine, Sink, Time};
 
-/// What a replica currently is.
+/// A replica's current role.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Role<E> {
     Follower,
@@ -32,7 +32,7 @@ pub(super) struct Ballot {
     pub(super) empty_votes: u64,
 }
 
-/// How far the layer above is behind, for flow policies and displays.
+/// Replication lag, for flow policies and reporting.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Lag {
     /// Proposals that are in no append entry yet, and their bytes.
@@ -43,7 +43,7 @@ pub struct Lag {
     pub unapplied: Load,
 }
 
-/// A term, and who has this replica's vote in it.
+/// A term and the vote cast in it.
 pub(super) type Promise = (Term, Option<NodeId>);
 
 /// One replica of one group.
@@ -53,9 +53,9 @@ pub struct Node<E, S> {
     pub(super) settings: Settings,
     pub(super) term: Term,
     pub(super) vote: Option<NodeId>,
-    /// What the term file has, once the write under way is done.
+    /// The term file's contents after the current write.
     pub(super) promised: Promise,
-    /// What the term file has.
+    /// The term file's current contents.
     saved: Promise,
     pub(super) role: Role<E>,
     pub(super) leader: Option<NodeId>,
@@ -64,25 +64,25 @@ pub struct Node<E, S> {
     pub(super) processed: LogIndex,
     pub(super) applied: LogIndex,
     pub(super) election: Timer,
-    /// Chosen to lead next: the election timer is not put off (`lxfer`).
+    /// Whether this is a transfer target, whose election timer is not reset (`lxfer`).
     pub(super) transfer_target: bool,
-    /// Takes no append entries until it has applied what it has (`quorumPaused`).
+    /// Whether entries are ignored until the apply backlog drains (`quorumPaused`).
     pub(super) paused: bool,
-    /// Never had a log: its votes count though that is empty (`initializing`).
+    /// Whether it has never had a log, so its votes count despite the empty log (`initializing`).
     pub(super) is_new: bool,
-    /// When each replica was last heard, by number.
+    /// Last contact with each replica.
     pub(super) heard: Vec<Option<Time>>,
     pub(super) catchup: Option<Catchup>,
     pub(super) catchups: u64,
-    /// What other replicas said while the disk wrote.
+    /// Peer messages received during a disk write.
     inbox: VecDeque<Input<E, S>>,
-    /// What the layer above or an operator wanted meanwhile: it waits for the lock only.
+    /// Application and operator calls received during a write. They wait only for the lock.
     calls: VecDeque<Input<E, S>>,
-    /// What this turn writes.
+    /// The current iteration's disk work.
     pub(super) write: Write,
-    /// The disk writes.
+    /// Whether a write is in progress.
     busy: bool,
-    /// Decided after the write, and not to be seen before it is done.
+    /// Actions deferred until the write completes.
     held: Vec<Action<E, S>>,
 }
 
@@ -118,12 +118,12 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// Which replica it is.
+    /// The replica's id.
     pub const fn id(&self) -> NodeId {
         self.id
     }
 
-    /// The constants of its group.
+    /// The group's settings.
     pub const fn settings(&self) -> &Settings {
         &self.settings
     }
@@ -133,12 +133,12 @@ impl<E: Entry, S: State> Node<E, S> {
         self.term
     }
 
-    /// Who leads, as far as it knows; `None` answers publishers with 503.
+    /// The known leader. Without one, publishers receive status 503.
     pub const fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
-    /// Whether it leads and [`Action::Lead`] has been told (`Leader`).
+    /// Whether it is leader and has emitted [`Action::Lead`] (`Leader`).
     pub fn leads(&self) -> bool {
         matches!(&self.role, Role::Leader(leading) if leading.is_told())
     }
@@ -148,28 +148,28 @@ impl<E: Entry, S: State> Node<E, S> {
         &self.log
     }
 
-    /// How far it knows the log to be committed.
+    /// The commit index.
     pub const fn commit(&self) -> LogIndex {
         self.commit
     }
 
-    /// How far the layer above has applied it.
+    /// The applied index.
     pub const fn applied(&self) -> LogIndex {
         self.applied
     }
 
-    /// Whether it takes no append entries until it has applied what it has.
+    /// Whether entries are ignored until the apply backlog drains.
     pub const fn is_paused(&self) -> bool {
         self.paused
     }
 
-    /// Whether it waits for append entries that it missed.
+    /// Whether a catch-up is in progress.
     pub const fn is_catching_up(&self) -> bool {
         self.catchup.is_some()
     }
 
-    /// Whether a snapshot would be taken now: not while the log is needed for replicas that catch up, nor
-    /// while one waits for the disk already.
+    /// Whether a snapshot would be accepted: no follower is catching up and no snapshot is being
+    /// written.
     pub fn takes_snapshots(&self) -> bool {
         let waits = |call: &Input<E, S>| matches!(call, Input::SnapshotTaken { .. });
         !self.catches_up_others() && !self.calls.iter().any(waits)
@@ -179,7 +179,7 @@ impl<E: Entry, S: State> Node<E, S> {
         matches!(&self.role, Role::Leader(leading) if leading.catches_up_others())
     }
 
-    /// Proposals that are in no append entry yet.
+    /// Proposals not yet batched into an append entry.
     pub fn queued(&self) -> impl Iterator<Item = &E> {
         let leading = match &self.role {
             Role::Leader(leading) => Some(leading),
@@ -188,7 +188,7 @@ impl<E: Entry, S: State> Node<E, S> {
         leading.into_iter().flat_map(Leading::waiting)
     }
 
-    /// How far things are behind.
+    /// The current replication lag.
     pub fn lag(&self) -> Lag {
         let queued = match &self.role {
             Role::Leader(leading) => leading.queued(),
@@ -201,14 +201,14 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    // -- the loop ----------------------------------------------------------------------------
+    // Main loop.
 
-    /// Whether the disk writes: inputs wait meanwhile, and proposals get in beside it or wait too.
+    /// Whether a disk write is in progress, which defers all inputs except fast-path proposals.
     pub const fn is_busy(&self) -> bool {
         self.busy
     }
 
-    /// Puts an input behind the write under way.
+    /// Defers an input until the current write completes.
     fn wait(&mut self, input: Input<E, S>) {
         match input {
             Input::Received { .. } => self.inbox.push_back(input),
@@ -216,7 +216,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// Has `action` done once everything that this turn writes is on disk.
+    /// Emits `action` once this iteration's writes complete.
     pub(super) fn emit(&mut self, action: Action<E, S>, out: &mut dyn Sink<Action<E, S>>) {
         if self.write.is_empty() {
             out.emit(action);
@@ -238,7 +238,7 @@ impl<E: Entry, S: State> Node<E, S> {
         self.emit(Action::Fact(fact), out);
     }
 
-    /// Ends a turn: the disk gets what the turn wrote.
+    /// Ends an iteration and submits its writes.
     fn end_turn(&mut self, out: &mut dyn Sink<Action<E, S>>) {
         if !self.write.is_empty() {
             self.busy = true;
@@ -246,9 +246,8 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// Turns, until the disk has to write or nothing is left. Calls get in between any two; then a
-    /// slice of proposals that was begun is sent to its end, before what others said is looked at,
-    /// and new proposals come last (`runAsLeader`).
+    /// Runs until blocked on disk or idle. In priority order, handles calls, the current proposal
+    /// slice, peer messages and new proposals (`runAsLeader`).
     pub(super) fn run(&mut self, now: Time, out: &mut dyn Sink<Action<E, S>>) {
         self.end_turn(out);
         while !self.busy {
@@ -307,7 +306,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// Everything that the last turn wrote is on disk: what waited for it is done.
+    /// Completes a write and releases the deferred actions.
     fn written(&mut self, out: &mut dyn Sink<Action<E, S>>) {
         self.busy = false;
         self.log.set_written(self.settings.sync_always);
@@ -318,7 +317,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    // -- the layer above ---------------------------------------------------------------------
+    // Application interface.
 
     /// `Processed`.
     fn note_processed(
@@ -349,10 +348,9 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    // -- restart -----------------------------------------------------------------------------
+    // Restart.
 
-    /// Starts again on what the disk has, and gives the layer above what is known as committed
-    /// (`initRaftNode`).
+    /// Restarts from disk and replays the entries known to be committed (`initRaftNode`).
     fn restart(&mut self, now: Time, restart: Restart, out: &mut dyn Sink<Action<E, S>>) {
         let mut log = std::mem::take(&mut self.log);
         log.recover(restart == Restart::AfterPowerLoss);
@@ -380,7 +378,7 @@ impl<E: Entry, S: State> Node<E, S> {
         self.commit_up_to(known_commit, out);
     }
 
-    /// Commits and hands over all that the log has up to `index`.
+    /// Commits and delivers the available entries up to `index`.
     pub(super) fn commit_up_to(&mut self, index: LogIndex, out: &mut dyn Sink<Action<E, S>>) {
         while self.commit < index {
             let next = self.commit.next();
@@ -397,7 +395,8 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
-    /// Ends the log at `last`; commits and applies beyond it are taken back (`truncateWAL`).
+    /// Truncates the log after `last`, rolling back the commit and applied indexes if necessary
+    /// (`truncateWAL`).
     pub(super) fn truncate(&mut self, last: Position, out: &mut dyn Sink<Action<E, S>>) {
         self.log.truncate(last);
         self.commit = self.commit.min(last.index);
@@ -406,25 +405,25 @@ impl<E: Entry, S: State> Node<E, S> {
         self.fact(Fact::Truncated { last }, out);
     }
 
-    /// How far commits and applies are, a snapshot counting as both (`isLeaderOverrun`).
+    /// The commit and applied indexes, each at least the snapshot index (`isLeaderOverrun`).
     pub(super) fn progress(&self) -> (LogIndex, LogIndex) {
         let snapshot = self.log.snapshot_index();
         (self.commit.max(snapshot), self.applied.max(snapshot))
     }
 
-    /// Notes that `peer` was heard.
+    /// Records contact with `peer`.
     pub(super) fn hear(&mut self, now: Time, peer: NodeId) {
         if let Some(heard) = self.heard.get_mut(usize::from(peer.0)) {
             *heard = Some(now);
         }
     }
 
-    /// When `peer` was last heard.
+    /// The last contact with `peer`.
     pub fn heard_at(&self, peer: NodeId) -> Option<Time> {
         self.heard.get(usize::from(peer.0)).copied().flatten()
     }
 
-    /// Whether `peer` was heard less than `span` ago.
+    /// Whether the last contact with `peer` was less than `span` ago.
     pub(super) fn heard_within(&self, now: Time, peer: NodeId, span: Time) -> bool {
         self.heard_at(peer).is_some_and(|at| now - at < span)
     }

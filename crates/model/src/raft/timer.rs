@@ -16,26 +16,26 @@ pub(super) struct Timer {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Span {
-    /// Nobody has to know it yet.
+    /// Not sampled yet.
     Open,
-    /// The driver has been asked.
+    /// A sample has been requested.
     Asked,
     Known(Time),
 }
 
-/// What to do when the timer is looked at.
+/// The result of polling the timer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Ring {
-    /// It is not time.
+    /// Not expired.
     No,
-    /// The driver has to draw a span from this range.
+    /// The driver must sample a duration from this range.
     Draw(Range),
-    /// It rings.
+    /// Expired.
     Yes,
 }
 
 impl Timer {
-    /// A timer that rings a span of `range` after `now`.
+    /// A timer that expires after a random duration in `range`.
     pub(super) const fn new(now: Time, range: Range) -> Self {
         Self {
             from: now,
@@ -44,7 +44,7 @@ impl Timer {
         }
     }
 
-    /// A timer that rings `span` after `now`.
+    /// A timer that expires `span` after `now`.
     pub(super) const fn fixed(now: Time, span: Time) -> Self {
         Self {
             from: now,
@@ -56,7 +56,7 @@ impl Timer {
         }
     }
 
-    /// When to look at it.
+    /// When to poll next.
     pub(super) fn due(&self) -> Time {
         match self.span {
             Span::Open => self.from + self.range.least,
@@ -65,7 +65,7 @@ impl Timer {
         }
     }
 
-    /// Looks at it.
+    /// Polls the timer.
     pub(super) fn look(&mut self, now: Time) -> Ring {
         match self.span {
             _ if self.due() > now => Ring::No,
@@ -78,7 +78,7 @@ impl Timer {
         }
     }
 
-    /// The driver's answer. One that nobody waits for any more is dropped: the timer was restarted.
+    /// Sets the sampled duration. Ignored if the timer was reset in the meantime.
     pub(super) fn drawn(&mut self, span: Time) {
         if self.span == Span::Asked {
             self.span = Span::Known(span);

@@ -13,7 +13,7 @@ pub use crate::stream::failure::ApiFailure;
 pub use crate::stream::purge::Purge;
 use tidegate_core::machine::Time;
 
-/// The calls that the model knows, without their arguments.
+/// The kinds of API call that the model supports.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum ApiCall {
     /// Account information.
@@ -56,50 +56,50 @@ pub enum ApiCall {
     ConsumerList,
 }
 
-/// A call.
+/// An API call with its arguments.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum ApiRequest {
-    /// What the account uses, and its limits.
+    /// Reads account usage and limits.
     Account,
-    /// Names of streams, some hundred at a time.
+    /// Lists a page of stream names.
     Names(Page),
-    /// Information on streams, some hundred at a time.
+    /// Lists a page of stream information.
     List(Page),
     /// Creates a stream.
     Create(StreamConfig),
-    /// Puts a whole configuration in place of the current one.
+    /// Replaces a stream's configuration.
     Update(StreamConfig),
     /// Deletes a stream.
     Delete {
         /// Name of the stream.
         stream: String,
     },
-    /// Tells configuration and state of a stream.
+    /// Reads a stream's configuration and state.
     Info {
         /// Name of the stream.
         stream: String,
-        /// What else is told.
+        /// Additional details to include.
         details: InfoDetails,
     },
     /// Removes messages.
     Purge {
         /// Name of the stream.
         stream: String,
-        /// What goes.
+        /// The messages to remove.
         purge: Purge,
     },
     /// Reads one message.
     MessageGet {
         /// Name of the stream.
         stream: String,
-        /// Which message.
+        /// The target message.
         which: Which,
     },
     /// Removes one message.
     MessageDelete {
         /// Name of the stream.
         stream: String,
-        /// Which message.
+        /// The target message.
         sequence: StreamSequence,
     },
     /// Asks the leader of a stream to step down: a cluster operation, refused by a single server.
@@ -107,37 +107,36 @@ pub enum ApiRequest {
         /// Name of the stream.
         stream: String,
     },
-    /// A call that the model answers for an existing stream without doing anything: what concerns
-    /// peers, backups and consumers.
+    /// A peer, backup or consumer call on an existing stream. Answered, but has no effect.
     Other {
         /// Name of the stream.
         stream: String,
-        /// Which call.
+        /// The kind of call.
         call: ApiCall,
     },
 }
 
-/// Which part of a list is wanted.
+/// Selects a page of a list.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Page {
     /// Only streams with a subject that overlaps this one.
     pub subject: Option<String>,
-    /// So many are left out at the front.
+    /// Number of entries to skip.
     pub offset: u64,
 }
 
-/// What information on a stream tells beyond configuration and state.
+/// Optional details in a stream info request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct InfoDetails {
-    /// Messages of each subject that this filter takes.
+    /// Include message counts for subjects matching this filter.
     pub subjects_filter: Option<String>,
-    /// So many of those subjects are left out at the front.
+    /// Number of subjects to skip.
     pub offset: u64,
-    /// The sequences that are missing.
+    /// Include deleted sequences.
     pub deleted: bool,
 }
 
-/// Which message is read.
+/// Selects the message to read.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Which {
     /// The one with this sequence.
@@ -148,41 +147,41 @@ pub enum Which {
     Next(StreamSequence, String),
 }
 
-/// What a call achieved.
+/// A successful API response.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum ApiAnswer {
-    /// What the account uses.
+    /// Account usage.
     Account(AccountInfo),
-    /// Names of streams, and how many there are in all.
+    /// A page of stream names.
     Names(Vec<Arc<str>>, Listed),
-    /// Streams, and how many there are in all.
+    /// A page of stream information.
     List(Vec<StreamInfo>, Listed),
-    /// The stream as it is now: update and info; and create, unless it is there already.
+    /// The current stream, in response to create, update or info.
     Stream(Box<StreamInfo>),
-    /// A stream of the same name and configuration was there already.
+    /// A stream with the same name and configuration already exists.
     Existing(Box<StreamInfo>),
-    /// It is done: delete, message delete.
+    /// A stream or message was deleted.
     Done,
-    /// So many messages were purged.
+    /// The number of messages purged.
     Purged(u64),
     /// One message.
     Message(Box<StoredMessage>),
-    /// A list of consumers, which has none.
+    /// An empty consumer list.
     NoConsumers,
 }
 
-/// Which part of a list this is.
+/// Pagination metadata.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Listed {
-    /// Entries in all.
+    /// Total number of entries.
     pub total: u64,
-    /// So many were left out at the front.
+    /// Number of entries skipped.
     pub offset: u64,
-    /// Most entries of one answer.
+    /// Maximum entries per page.
     pub limit: u64,
 }
 
-/// What the account uses. It has no limits.
+/// Account usage. The modelled account has no limits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct AccountInfo {
     /// Bytes of streams in memory.
@@ -210,49 +209,49 @@ pub struct StreamInfo {
     pub first: StreamSequence,
     /// When the first message was stored, roughly; `None` without messages.
     pub first_at: Option<Time>,
-    /// Last sequence given out.
+    /// Last assigned sequence.
     pub last: StreamSequence,
     /// When the last message was stored; `None` if none ever was.
     pub last_at: Option<Time>,
     /// Sequences missing between first and last.
     pub deleted: u64,
-    /// Which they are, if that was asked.
+    /// The deleted sequences, if requested.
     pub deleted_sequences: Vec<StreamSequence>,
     /// Subjects with messages.
     pub subjects: u64,
-    /// Messages by subject, if that was asked, and how many such subjects there are in all.
+    /// Message counts by subject and the total number of matching subjects, if requested.
     pub subject_counts: Option<(BTreeMap<String, u64>, Listed)>,
-    /// Who leads and who follows, of a stream with replicas.
+    /// Leader and followers, if the stream is replicated.
     pub cluster: Option<ClusterInfo>,
-    /// When this was true.
+    /// When this information was collected.
     pub at: Time,
 }
 
 /// The replicas of a stream, as its leader knows them.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ClusterInfo {
-    /// The server that leads.
+    /// The leader's server.
     pub leader: Option<u8>,
-    /// All others.
+    /// The other replicas.
     pub followers: Vec<FollowerInfo>,
 }
 
-/// A replica that does not lead.
+/// The state of a follower.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct FollowerInfo {
     /// Its server.
     pub server: u8,
     /// It is down.
     pub is_offline: bool,
-    /// It is there, and its log has what the leader has applied.
+    /// Whether it is online and its log contains everything that the leader has applied.
     pub is_current: bool,
-    /// Append entries that its log has yet to get of these.
+    /// Number of those append entries that it lacks.
     pub lag: u64,
-    /// When the leader last heard of it.
+    /// When the leader last heard from it.
     pub heard_at: Option<Time>,
 }
 
-/// A message as it is kept.
+/// A stored message.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct StoredMessage {
     /// Its stream.
@@ -270,7 +269,7 @@ pub struct StoredMessage {
 }
 
 impl ApiRequest {
-    /// The name of the stream that it is about, if it is about one.
+    /// The name of the target stream, if any.
     pub fn stream(&self) -> Option<&str> {
         match self {
             Self::Account | Self::Names(_) | Self::List(_) => None,

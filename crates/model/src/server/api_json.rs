@@ -10,10 +10,10 @@ use super::api::{ApiCall, ApiFailure, ApiRequest, InfoDetails, Page, Purge, Whic
 use crate::nats::StreamSequence;
 use crate::stream::config::StreamConfig;
 
-/// What the subjects of all calls begin with.
+/// The subject prefix of all API calls.
 pub const PREFIX: &str = "$JS.API.";
 
-/// How many tokens stand behind the words of a call.
+/// The arguments that follow the operation in an API subject.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Names {
     /// None.
@@ -26,7 +26,7 @@ enum Names {
     Filter,
 }
 
-/// The calls with the words of their subjects; of two that fit, the first is meant.
+/// API subjects and their calls. The first match wins.
 const CALLS: &[(&str, Names, ApiCall)] = &[
     ("INFO", Names::None, ApiCall::Account),
     ("STREAM.NAMES", Names::None, ApiCall::Names),
@@ -54,10 +54,10 @@ const CALLS: &[(&str, Names, ApiCall)] = &[
     ("CONSUMER.LIST", Names::Stream, ApiCall::ConsumerList),
 ];
 
-/// A call whose body is not what it takes.
+/// A request with an invalid body.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct RequestParseError {
-    /// Which call.
+    /// The kind of call.
     pub call: ApiCall,
     /// The stream that its subject names.
     pub stream: String,
@@ -66,8 +66,9 @@ pub struct RequestParseError {
 }
 
 impl RequestParseError {
-    /// Whether a cluster looks for the stream before it reads the body, and answers that there is none
-    /// (`jetstream_api.go`, `jsStreamPurgeRequest`, `jsMsgDeleteRequest`, `jsMsgGetRequest`).
+    /// Whether a cluster looks up the stream before parsing the body, so that "stream not found"
+    /// takes precedence (`jetstream_api.go`, `jsStreamPurgeRequest`, `jsMsgDeleteRequest`,
+    /// `jsMsgGetRequest`).
     pub const fn comes_behind_the_stream(&self) -> bool {
         matches!(
             self.call,
@@ -76,10 +77,10 @@ impl RequestParseError {
     }
 }
 
-/// Reads a call from its subject and body. `None`: no call that the model knows.
+/// Parses a request. Returns `None` if the call is not modelled.
 ///
 /// # Errors
-/// A body that is not what the call takes.
+/// If the body is invalid for the call.
 pub fn parse(subject: &str, body: &[u8]) -> Option<Result<ApiRequest, RequestParseError>> {
     let rest = subject.strip_prefix(PREFIX)?;
     let (call, stream) = CALLS.iter().find_map(|(words, names, call)| {
@@ -94,7 +95,7 @@ pub fn parse(subject: &str, body: &[u8]) -> Option<Result<ApiRequest, RequestPar
     )
 }
 
-/// The stream named by what stands behind the words of a call, if the number of tokens is right.
+/// Extracts the stream name, if the subject has the right number of arguments.
 fn named(names: Names, rest: &str) -> Option<&str> {
     if names == Names::None {
         return rest.is_empty().then_some("");
@@ -124,7 +125,7 @@ fn read(call: ApiCall, stream: &str, body: &[u8]) -> Result<ApiRequest, ApiFailu
         ApiCall::List => ApiRequest::List(page(body)?),
         ApiCall::Create => ApiRequest::Create(config(stream, body)?),
         ApiCall::Update => {
-            // It looks at the name by itself first, and a creation does not.
+            // Unlike create, update validates the name first.
             json::<StreamConfig>(body)?.check_name()?;
             ApiRequest::Update(config(stream, body)?)
         }
@@ -181,7 +182,7 @@ fn read(call: ApiCall, stream: &str, body: &[u8]) -> Result<ApiRequest, ApiFailu
     })
 }
 
-/// Reads a body; one that is empty or `null` asks for nothing special.
+/// Parses a body. An empty or `null` body yields the default.
 fn json<T: DeserializeOwned + Default>(body: &[u8]) -> Result<T, ApiFailure> {
     if body.is_empty() {
         return Ok(T::default());
@@ -189,16 +190,16 @@ fn json<T: DeserializeOwned + Default>(body: &[u8]) -> Result<T, ApiFailure> {
     lenient(body).map_err(|error| ApiFailure::new(400, 10025, &format!("invalid JSON: {error}")))
 }
 
-/// Reads JSON as Go reads it into a struct: what is `null`, all of it or a field, counts as absent.
+/// Parses JSON as Go does, treating a `null` body or field as absent.
 ///
 /// # Errors
-/// It is no JSON, or of another shape.
+/// If the JSON is malformed or has the wrong shape.
 pub(super) fn lenient<T: DeserializeOwned + Default>(body: &[u8]) -> serde_json::Result<T> {
     let mut value: Value = serde_json::from_slice(body)?;
     match &mut value {
         Value::Null => return Ok(T::default()),
         Value::Object(fields) => fields.retain(|_, field| !field.is_null()),
-        // A list would do for serde, in the order of the fields.
+        // serde would accept an array of positional fields.
         _ => return Err(serde::de::Error::custom("expected an object")),
     }
     serde_json::from_value(value)

@@ -10,21 +10,21 @@ use super::api::{ApiCall, ApiRequest};
 use super::message::ReplyTo;
 use tidegate_core::machine::Time;
 
-/// A request on its way to its answer.
+/// A pending API request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct QueuedRequest {
     pub(super) to: ReplyTo,
     pub(super) request: Box<ApiRequest>,
 }
 
-/// What a desk is like.
+/// Worker pool parameters.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct DeskModel {
-    /// Requests in work at a time.
+    /// Maximum concurrent requests.
     pub(super) workers: usize,
-    /// Requests in a queue at which it is emptied.
+    /// Queue length at which all queued requests are dropped.
     pub(super) limit: usize,
-    /// How long a worker is busy with one.
+    /// Service time per request.
     pub(super) cost: Time,
 }
 
@@ -33,12 +33,12 @@ pub(super) struct DeskModel {
 pub(super) struct ApiWorkerPool {
     calls: VecDeque<QueuedRequest>,
     infos: VecDeque<QueuedRequest>,
-    /// In work, by when it is done: all take the same time.
+    /// Running requests. Service time is constant, so they complete in FIFO order.
     at_work: VecDeque<(Time, QueuedRequest)>,
 }
 
 impl ApiWorkerPool {
-    /// Takes a request; gives the number of those that the queue lost over it, this one included.
+    /// Enqueues a request. Returns how many were dropped on overflow, including this one.
     pub(super) fn take(&mut self, now: Time, asked: QueuedRequest, model: DeskModel) -> u32 {
         let queue = match asked.request.call() {
             ApiCall::Info
@@ -79,7 +79,7 @@ impl ApiWorkerPool {
         self.at_work.front().map_or(Time::NEVER, |(at, _)| *at)
     }
 
-    /// The request that is done; its worker turns to the next.
+    /// Returns the completed request and starts the next.
     pub(super) fn finish(&mut self, now: Time, model: DeskModel) -> Option<QueuedRequest> {
         let (_, asked) = self.at_work.pop_front()?;
         self.begin(now, model);

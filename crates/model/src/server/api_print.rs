@@ -17,18 +17,17 @@ use crate::nats::header::Headers;
 use crate::stream::config::StreamConfig;
 use tidegate_core::machine::Time;
 
-/// What the text of an answer needs beside the answer.
+/// Context needed to serialize a response.
 pub struct Edge<'a> {
-    /// Nanoseconds since 1970 at the start of the run: times of the run count from there.
+    /// Unix time at the start of the run, in nanoseconds.
     pub start_unix_nanos: u64,
-    /// Calls answered until now, and those that failed.
+    /// Total and failed API calls.
     pub calls: (u64, u64),
-    /// The bytes of a message, of which the stream keeps only length and digest; `None` if they
-    /// are not kept any more.
+    /// Looks up a message's body; `None` if it was evicted.
     pub payload: &'a dyn Fn(&StoredMessage) -> Option<Bytes>,
 }
 
-/// The JSON that answers a call.
+/// Serializes the response to a call.
 pub fn print(call: ApiCall, answer: &Result<ApiAnswer, ApiFailure>, edge: &Edge<'_>) -> String {
     let mut response = Response {
         r#type: kind(call),
@@ -64,7 +63,7 @@ pub fn print(call: ApiCall, answer: &Result<ApiAnswer, ApiFailure>, edge: &Edge<
         }
         Ok(ApiAnswer::Names(names, listed)) => {
             response.list(*listed);
-            // An empty list of names is null: so the server writes it.
+            // nats-server encodes an empty name list as null.
             response.streams = Some(if names.is_empty() {
                 Value::Null
             } else {
@@ -94,12 +93,12 @@ pub fn print(call: ApiCall, answer: &Result<ApiAnswer, ApiFailure>, edge: &Edge<
     text(&response)
 }
 
-/// Strings, numbers and maps with text keys: this does not fail.
+/// Cannot fail, since the response contains only strings, numbers and string-keyed maps.
 fn text(response: &Response<'_>) -> String {
     serde_json::to_string(response).unwrap_or_default()
 }
 
-/// What a read meets whose content the model has let go.
+/// The error for a message whose body was evicted.
 fn gone() -> ApiFailure {
     ApiFailure::new(500, 10051, "the message content is no longer retained")
 }
@@ -164,7 +163,7 @@ impl Response<'_> {
         self.limit = Some(listed.limit);
     }
 
-    /// An error, with what stands beside one in the answer to this call.
+    /// Sets the error and the fields that accompany it for this call.
     fn fail(&mut self, call: ApiCall, failure: &ApiFailure) {
         self.error = Some(ErrorJson {
             code: failure.status,
@@ -277,7 +276,7 @@ struct ReplicaJson {
     current: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     offline: bool,
-    /// Nanoseconds since it was heard.
+    /// Nanoseconds since last contact.
     active: u64,
     #[serde(skip_serializing_if = "is_zero")]
     lag: u64,
@@ -368,7 +367,7 @@ struct MessageJson<'a> {
 }
 
 impl<'a> MessageJson<'a> {
-    /// `None`: its content is not kept any more.
+    /// Returns `None` if the body was evicted.
     fn new(message: &'a StoredMessage, edge: &Edge<'_>) -> Option<Self> {
         let data = match message.payload.bytes {
             0 => None,

@@ -18,7 +18,7 @@ use crate::stream::proposal::Proposal;
 use crate::stream::subjects::{Subjects, overlap};
 use tidegate_core::machine::{Sink, Time};
 
-/// Most names, streams and subjects in one answer, as nats-server has them.
+/// nats-server's page sizes for names, streams and subjects.
 const NAMES_LIMIT: u64 = 1_024;
 const LIST_LIMIT: u64 = 256;
 const SUBJECTS_LIMIT: u64 = 100_000;
@@ -26,7 +26,7 @@ const SUBJECTS_LIMIT: u64 = 100_000;
 type Answer = Result<ApiAnswer, ApiFailure>;
 
 impl Server {
-    /// Does a call at `now`.
+    /// Executes a call at `now`.
     pub(super) fn answer(
         &mut self,
         now: Time,
@@ -103,7 +103,7 @@ impl Server {
         Ok(answer)
     }
 
-    /// Puts a new stream onto its server or servers.
+    /// Places a new stream on its servers.
     fn settle(
         &self,
         now: Time,
@@ -128,7 +128,7 @@ impl Server {
         let servers = u32::from(self.model.cluster.servers);
         let wanted = config.num_replicas.clamp(1, servers) as u8;
         if (0..wanted).any(|server| !self.is_up(server)) {
-            // Replicas are on the first servers, and on no others.
+            // Replicas can only be placed on the first servers.
             return Err(ErrorCode::SystemUnavailable.into());
         }
         match config.num_replicas {
@@ -159,8 +159,8 @@ impl Server {
         done.map(|()| ApiAnswer::Done)
     }
 
-    /// Hands a call to the replicas of its stream, if it is one that they have to agree on: then the
-    /// answer comes when it is applied. Gives back what is answered at once.
+    /// Proposes a call that needs consensus, to be answered on apply. Returns calls that should be
+    /// answered immediately.
     pub(super) fn propose_call(
         &mut self,
         now: Time,
@@ -192,8 +192,8 @@ impl Server {
 
     fn update(&mut self, now: Time, config: &StreamConfig, out: &mut dyn Sink<Action>) -> Answer {
         let version = self.model.version;
-        // What is wrong with a configuration by itself comes before whether there is such a stream
-        // (`jetstream_api.go`, `jsStreamUpdateRequest`).
+        // The configuration is validated before the stream is looked up (`jetstream_api.go`,
+        // `jsStreamUpdateRequest`).
         config.clone().complete(version)?;
         self.index(&config.name)?;
         self.check_subjects(config)?;
@@ -209,7 +209,7 @@ impl Server {
         Ok(answer)
     }
 
-    /// The stream goes with its queues: what is in them is lost without a word.
+    /// Deletes a stream and silently drops its queued messages.
     fn delete(&mut self, name: &str, out: &mut dyn Sink<Action>) -> Answer {
         let index = self.index(name)?;
         for host in self.place_mut(name)?.hosts() {
@@ -233,7 +233,7 @@ impl Server {
         self.stored(stream, sequence)
     }
 
-    /// What the account uses: all streams are of one account.
+    /// Usage of the single account that owns all streams.
     fn account(&self) -> AccountInfo {
         let bytes = |storage| {
             let of_kind = self.streams().filter(|s| s.config().storage == storage);
@@ -269,7 +269,7 @@ impl Server {
         })
     }
 
-    /// What concerns peers, backups and consumers, of which the model has none.
+    /// Handles calls for peers, backups and consumers, which are not modelled.
     fn other(&self, name: &str, call: ApiCall) -> Answer {
         if call == ApiCall::PeerRemove {
             return Err(ErrorCode::ClusterRequired.into());
@@ -357,7 +357,7 @@ fn of_page<T>(all: Vec<T>, listed: Listed) -> Vec<T> {
     all.into_iter().skip(skipped).take(limit).collect()
 }
 
-/// With what was asked beyond configuration and state.
+/// Stream information with the requested details.
 fn detailed(now: Time, stream: &Stream, subjects: &Subjects, details: &InfoDetails) -> StreamInfo {
     let mut info = info(now, stream);
     let log = stream.log();

@@ -10,10 +10,10 @@ use tidegate_core::machine::{Sink, Time};
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Servers {
     up: Vec<bool>,
-    /// Clients fall into as many classes as there are servers. By class: the server that they are
-    /// connected to, which changes when theirs goes down.
+    /// The current server of each client class. There is one class per server, and it moves when
+    /// its server goes down.
     homes: Vec<u8>,
-    /// They stand still until then.
+    /// When each server's pause ends.
     frozen_until: Vec<Time>,
 }
 
@@ -36,7 +36,7 @@ impl Servers {
         self.homes[connection.0 as usize % self.homes.len()]
     }
 
-    /// Notes a server that goes down or comes back; false if that is nothing new.
+    /// Marks a server as up or down. Returns false if unchanged.
     fn note(&mut self, server: u8, is_up: bool) -> bool {
         let Some(noted) = self.up.get_mut(usize::from(server)) else {
             return false;
@@ -76,7 +76,7 @@ impl Server {
         self.servers.up.get(usize::from(server)) == Some(&true)
     }
 
-    /// Until when a server stands still.
+    /// When a server's pause ends.
     pub(super) fn frozen_until(&self, server: u8) -> Time {
         let frozen = self.servers.frozen_until.get(usize::from(server));
         frozen.copied().unwrap_or_default()
@@ -99,8 +99,8 @@ impl Server {
             .find(|server| self.is_up(*server))
     }
 
-    /// Whether every server is up and every stream has a leader, whose replicas all have what it has
-    /// applied: as STREAM.INFO tells of peers that are `current` (`server/raft.go`, `Peers`).
+    /// Whether all servers are up and every stream has a leader whose peers are all `current`, as
+    /// STREAM.INFO defines it (`server/raft.go`, `Peers`).
     pub fn is_healthy(&self) -> bool {
         let is_current = |place: &HostedStream| match place {
             HostedStream::Alone(_) => true,
@@ -109,10 +109,11 @@ impl Server {
         self.servers.up.iter().all(|up| *up) && self.places.iter().flatten().all(is_current)
     }
 
-    /// Something befalls a server of the cluster. Its clients are at once those of the next one that
-    /// is up; whoever drives decides when they get there. Disks and routes have their troubles whether it
-    /// is up or not. False: nothing happens, since there is no such server, or it was down already, or it
-    /// is up.
+    /// Injects a fault into a server. If it goes down, its clients are reassigned to the next live
+    /// server; the driver decides when they reconnect. Disk and route faults also apply to servers
+    /// that are down.
+    ///
+    /// Returns false if the server does not exist or is already in the requested up or down state.
     pub fn inject(
         &mut self,
         now: Time,

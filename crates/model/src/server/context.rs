@@ -8,20 +8,19 @@ use crate::stream::StreamContext;
 use crate::stream::subjects::Subjects;
 use tidegate_core::machine::Time;
 
-/// The server around a stream. It is at hand for everything that happens; what the stream itself is
-/// told is put together only where the stream does something.
+/// Server state passed to every handler. A `StreamContext` is built from it only when needed.
 #[derive(Clone, Copy)]
 pub(super) struct ServerContext<'a> {
     pub(super) model: &'a ServerModel,
     pub(super) switches: &'a Switches,
     pub(super) subjects: &'a Subjects,
     pub(super) servers: &'a Servers,
-    /// Batches registered in other places: fast ones, and atomic ones.
+    /// Fast and atomic batches registered on other streams.
     pub(super) elsewhere: (u32, u32),
 }
 
 impl<'a> ServerContext<'a> {
-    /// What the stream is told at `now`, when its ingest queue was so full, in thousandths.
+    /// Builds the stream's context, given the ingest queue occupancy in thousandths.
     pub(super) fn stream(&self, now: Time, ingest_permille: u16) -> StreamContext<'a> {
         let (model, switches) = (self.model, self.switches);
         let (fast, atomic) = self.elsewhere;

@@ -15,12 +15,12 @@ use crate::nats::BatchSequence;
 use crate::stream::{Effect, Stream, StreamContext};
 use tidegate_core::machine::{Sink, Time};
 
-/// Messages with the sums that limits and costs need.
+/// Messages with running totals for limits and costs.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct Slice {
     messages: Vec<Publish>,
     bytes: u64,
-    /// Those that will be stored if nothing speaks against them.
+    /// Expected writes, assuming that no message is rejected.
     writes: u64,
     write_bytes: u64,
 }
@@ -43,8 +43,8 @@ impl Slice {
     }
 }
 
-/// How often a message is written if nothing speaks against it. One of an atomic batch is written as
-/// it is staged and once more at the commit; both are charged as it arrives.
+/// Expected writes for a message. An atomic batch message is written when staged and again on
+/// commit; both are charged on arrival.
 const fn writes(publish: &Publish) -> u64 {
     match publish.control {
         Control::Plain => 1,
@@ -62,20 +62,20 @@ const fn writes(publish: &Publish) -> u64 {
 pub(super) struct Host {
     pub(super) stream: Stream,
     ingest: Slice,
-    /// What the loop is busy with.
+    /// The slice being processed.
     turn: Slice,
-    /// When it is done with it; `NEVER` between turns.
+    /// When the current iteration ends; `NEVER` if idle.
     turn_end: Time,
-    /// When it began with it.
+    /// When the current iteration began.
     turn_begin: Time,
     /// Both queues are ready and the driver has not answered yet.
     choosing: bool,
     out: VecDeque<(ReplyTo, Reply)>,
-    /// What is wrong with the server, if anything ever was.
+    /// Fault state, allocated on first injection.
     trouble: Option<Box<ActiveFaults>>,
 }
 
-/// Answers go to the out-queue, facts straight out.
+/// Queues replies and emits facts immediately.
 pub(super) struct Effects<'a, S: ?Sized> {
     queue: &'a mut VecDeque<(ReplyTo, Reply)>,
     out: &'a mut S,
@@ -104,7 +104,7 @@ impl Host {
         }
     }
 
-    /// Batches registered: fast ones, and atomic ones.
+    /// The numbers of open fast and atomic batches.
     pub(super) fn open_batches(&self) -> (u32, u32) {
         let stream = &self.stream;
         (stream.open_batches(), stream.open_atomic_batches())
@@ -114,7 +114,7 @@ impl Host {
         self.turn_end
     }
 
-    /// Whether its loop is busy with a slice: what arrives meanwhile waits in the queue.
+    /// Whether the loop is processing a slice, so that new messages must wait.
     pub(super) fn is_at_work(&self) -> bool {
         self.turn_end != Time::NEVER
     }
@@ -135,7 +135,7 @@ impl Host {
             || self.messages_inside().next().is_some()
     }
 
-    /// How full the ingest queue is, or was when the slice in work was taken, in thousandths.
+    /// Ingest queue occupancy in thousandths, now or when the current slice was dequeued.
     pub(super) fn ingest_permille(&self, model: &ServerModel) -> u16 {
         let share = |part: u64, whole: u64| part.saturating_mul(1_000) / whole.max(1);
         let fill = |slice: &Slice| {
@@ -148,7 +148,7 @@ impl Host {
         fill(&self.turn).max(fill(&self.ingest)).min(1_000) as u16
     }
 
-    /// Takes a message from a connection, as far as its server is able to.
+    /// Receives a client's message, subject to active faults.
     pub(super) fn receive(
         &mut self,
         now: Time,
@@ -174,12 +174,12 @@ impl Host {
         }
     }
 
-    /// Whether something befalls its server, or did.
+    /// Whether a fault was ever injected into this server.
     pub(super) const fn is_troubled(&self) -> bool {
         self.trouble.is_some()
     }
 
-    /// Gives a message back if its server is up and reads it; one that stands still will do so later.
+    /// Returns the message if the server can read it now. A paused server buffers it.
     pub(super) fn let_in(
         &mut self,
         now: Time,
@@ -200,7 +200,7 @@ impl Host {
         Some(publish)
     }
 
-    /// Takes a message into the queue, or refuses it if that is full.
+    /// Enqueues a message, or rejects it if the queue is full.
     pub(super) fn push(
         &mut self,
         now: Time,
@@ -243,7 +243,7 @@ impl Host {
         }
     }
 
-    /// Puts the slice through the stream; true if the driver has to choose what comes next.
+    /// Processes the slice. Returns true if the driver must choose the next queue.
     pub(super) fn end_turn(
         &mut self,
         now: Time,
@@ -263,7 +263,7 @@ impl Host {
         self.go_on(now, model, out)
     }
 
-    /// Forgets idle batches.
+    /// Expires idle batches.
     pub(super) fn expire(&mut self, now: Time, idle_advisory: bool, out: &mut dyn Sink<Action>) {
         let mut effects = Effects {
             queue: &mut self.out,
@@ -272,7 +272,7 @@ impl Host {
         self.stream.expire(now, idle_advisory, &mut effects);
     }
 
-    /// Does something to the stream that has facts for effects.
+    /// Runs a closure on the stream and emits the resulting facts.
     pub(super) fn with_facts<S: Sink<Action> + ?Sized, R>(
         &mut self,
         out: &mut S,
@@ -285,14 +285,14 @@ impl Host {
         work(&mut self.stream, &mut effects)
     }
 
-    /// Ends the turn of a stream that takes nothing any more: what was in it.
+    /// Aborts the current iteration and returns its messages.
     pub(super) fn drop_turn(&mut self) -> Vec<Publish> {
         self.turn_end = Time::NEVER;
         std::mem::take(&mut self.turn).messages
     }
 
-    /// After something other than its own turn gave the loop answers to send; true if the driver has
-    /// to choose.
+    /// Resumes the loop after replies were queued externally. Returns true if the driver must
+    /// choose.
     pub(super) fn look(
         &mut self,
         now: Time,
@@ -302,7 +302,7 @@ impl Host {
         self.turn_end == Time::NEVER && !self.choosing && self.go_on(now, model, out)
     }
 
-    /// Between turns: what is ready is served; true if both are and the driver has to choose.
+    /// Serves whichever queue is ready. Returns true if both are and the driver must choose.
     pub(super) fn go_on(
         &mut self,
         now: Time,
@@ -327,7 +327,7 @@ impl Host {
         }
     }
 
-    /// Takes the whole queue, which makes room in it at once.
+    /// Drains the ingest queue, freeing its capacity immediately.
     fn begin_turn(&mut self, now: Time, model: &ServerModel) {
         std::mem::swap(&mut self.ingest, &mut self.turn);
         self.turn_begin = now;
@@ -340,7 +340,8 @@ impl Host {
         }
     }
 
-    /// When others get at the stream: between two messages of the turn, which share its time evenly.
+    /// When the stream lock is next released: at a message boundary, assuming equal time per
+    /// message.
     pub(super) fn unlocked(&self, now: Time) -> Time {
         if self.turn_end == Time::NEVER {
             return now;
@@ -349,15 +350,15 @@ impl Host {
         let turn = self.turn_end.since(self.turn_begin).as_nanos();
         let each = turn / (self.turn.messages.len() as u64).max(1);
         let boundary = now + Time::from_nanos(left % each.max(1));
-        // A write that is stuck keeps the lock.
+        // A stalled write holds the lock.
         self.write_end(boundary, 0).min(self.turn_end)
     }
 
-    // -- trouble ---------------------------------------------------------------------------------
+    // Scheduling and faults.
 
-    /// What comes up next on a server of its own, and when: a timer first, then a turn.
+    /// The next event on a standalone server. Timers win ties.
     ///
-    /// Asked several times for each message.
+    /// Called several times per message.
     pub(super) fn next(&self) -> (Time, Coming) {
         let timers = self.stream.due();
         let next = if timers <= self.turn_end {
@@ -382,7 +383,7 @@ impl Host {
     }
 }
 
-/// The queue is full: the message is lost, and its sender hears so at once, past the out-queue.
+/// Drops a message on overflow and notifies its sender directly, bypassing the outbound queue.
 fn overflow(publish: &Publish, out: &mut dyn Sink<Action>) {
     match publish.control {
         Control::Fast {

@@ -15,7 +15,7 @@ pub(super) enum HostedStream {
 }
 
 impl HostedStream {
-    /// The stream, as its leader has it.
+    /// The leader's copy of the stream.
     pub(super) fn stream(&self) -> &Stream {
         match self {
             Self::Alone(host) => &host.stream,
@@ -23,7 +23,7 @@ impl HostedStream {
         }
     }
 
-    /// Who leads and who follows.
+    /// The leader and followers.
     pub(super) fn cluster(&self) -> Option<ClusterInfo> {
         match self {
             Self::Alone(_) => None,
@@ -31,7 +31,7 @@ impl HostedStream {
         }
     }
 
-    /// Batches registered: fast ones, and atomic ones.
+    /// The numbers of open fast and atomic batches.
     pub(super) fn open_batches(&self) -> (u32, u32) {
         match self {
             Self::Alone(host) => host.open_batches(),
@@ -39,7 +39,7 @@ impl HostedStream {
         }
     }
 
-    /// Messages that are not yet dealt with.
+    /// Unprocessed messages.
     pub(super) fn messages_inside(&self) -> Box<dyn Iterator<Item = &Publish> + '_> {
         match self {
             Self::Alone(host) => Box::new(host.messages_inside()),
@@ -47,7 +47,7 @@ impl HostedStream {
         }
     }
 
-    /// Answers that are not yet sent.
+    /// Unsent replies.
     pub(super) fn answers_inside(&self) -> Box<dyn Iterator<Item = (&ReplyTo, &Reply)> + '_> {
         match self {
             Self::Alone(host) => Box::new(host.answers_inside()),
@@ -55,7 +55,7 @@ impl HostedStream {
         }
     }
 
-    /// Whether there is work inside: nothing but timers is left otherwise.
+    /// Whether any work other than timers is pending.
     pub(super) fn is_busy(&self) -> bool {
         match self {
             Self::Alone(host) => host.is_busy(),
@@ -78,7 +78,7 @@ impl HostedStream {
         }
     }
 
-    /// When something comes up, and what.
+    /// The next event and its time.
     pub(super) fn next(&self) -> (Time, Coming) {
         match self {
             Self::Alone(host) => host.next(),
@@ -87,15 +87,15 @@ impl HostedStream {
     }
 }
 
-/// What comes up in a place.
+/// A hosted stream's next event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Coming {
     /// Idle timers of a stream's batches.
     Timers,
-    /// The end of a turn of a stream's loop.
+    /// A loop iteration ends.
     Turn,
-    /// A stream's server goes on, and reads what was sent to it while it stood still.
+    /// A paused server resumes reading from its clients.
     Thaw,
-    /// Something in a group.
+    /// An event in the replica group.
     Group,
 }

@@ -39,7 +39,7 @@ use requests::Later;
 use tidegate_core::machine::{Machine, Sink, Time};
 use unanswered::{lost, unheard};
 
-/// What happens to the server.
+/// An input to the server.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Input {
     /// A message arrived on this connection.
@@ -50,14 +50,14 @@ pub enum Input {
     Drawn(Time),
     /// An API call; [`Action::ApiReply`] answers it.
     Api {
-        /// The answer goes there.
+        /// The reply destination.
         to: ReplyTo,
-        /// What is asked.
+        /// The request.
         request: Box<ApiRequest>,
     },
 }
 
-/// What the internal loop turns to next.
+/// The queue that the internal loop serves next.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Source {
     /// The ingest queue.
@@ -66,56 +66,56 @@ pub enum Source {
     Out,
 }
 
-/// What the server wants done, and what became true in it.
+/// An instruction or notification for the driver.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Action {
-    /// A frame leaves for a client.
+    /// Send a reply to a client.
     Send {
-        /// Where to.
+        /// The reply destination.
         to: ReplyTo,
-        /// What.
+        /// The reply.
         reply: Reply,
     },
-    /// An answer that left its stream is lost on its way to the server of its client.
+    /// A reply was lost between the stream and the client's server.
     Lost {
-        /// Where to.
+        /// The reply destination.
         to: ReplyTo,
-        /// What.
+        /// The lost reply.
         reply: Reply,
-        /// Why.
+        /// The reason.
         loss: Loss,
     },
     /// The answer to an API call.
     ApiReply {
-        /// Where to.
+        /// The reply destination.
         to: ReplyTo,
         /// Which call it answers.
         call: ApiCall,
-        /// What it achieved, or why not.
+        /// The result.
         answer: Result<ApiAnswer, ApiFailure>,
     },
-    /// Ingest and out-queue are both ready: the driver draws which is served first.
+    /// Both queues are ready. The driver must pick one at random.
     Choose,
-    /// A replica waits for a span: the driver draws it evenly from this range, at once.
+    /// The driver must immediately sample a duration uniformly from this range.
     Draw(Range),
-    /// A fact for events.
+    /// A state change to report.
     Fact(Fact),
-    /// A fact of a replica of a stream, for judges of RAFT.
+    /// A replica event for the Raft judges.
     Raft {
-        /// On which server.
+        /// The replica's server.
         replica: NodeId,
-        /// What became true.
+        /// The event.
         event: RaftEvent,
     },
 }
 
-/// Subjects of no stream lead here.
+/// The route of subjects that match no stream.
 const NOWHERE: u32 = u32::MAX;
 
-/// One modelled server, or the cluster that its streams have replicas on.
+/// A modelled server or cluster.
 ///
-/// Each stream has an internal loop of its own, as in nats-server; API calls run beside the loops, on
-/// the desk of each server.
+/// As in nats-server, each stream has its own internal loop. API calls run concurrently on each
+/// server's worker pool.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Server {
     model: ServerModel,
@@ -126,19 +126,18 @@ pub struct Server {
     names: BTreeMap<Arc<str>, u32>,
     /// Streams created so far: the number of the next.
     created: u32,
-    /// Goes up whenever subjects may lead elsewhere.
+    /// Incremented whenever subject routing may change.
     routing: u64,
     /// By server.
     desks: Vec<ApiWorkerPool>,
-    /// Requests and answers between two places, in no order.
+    /// Delayed API requests and responses, unordered.
     api_later: Vec<(Time, Later)>,
-    /// When something of these two is due.
+    /// The earliest API event, in the worker pools or `api_later`.
     api_due: Time,
-    /// Loops that wait for [`Input::Chosen`], in the order in which they asked: the place, and the
-    /// replica there.
+    /// The stream and replica of each loop awaiting [`Input::Chosen`], oldest first.
     choosing: VecDeque<(u32, u8)>,
     servers: Servers,
-    /// Places that wait for [`Input::Drawn`], in the order in which they asked.
+    /// Streams awaiting [`Input::Drawn`], oldest first.
     drawing: VecDeque<u32>,
     /// The model's defects, looked up once.
     switches: Switches,
@@ -166,12 +165,12 @@ impl Server {
         }
     }
 
-    /// What it is like.
+    /// The model parameters.
     pub const fn model(&self) -> &ServerModel {
         &self.model
     }
 
-    /// The id of a subject, to publish to.
+    /// Interns a publish subject.
     pub fn intern(&mut self, subject: &str) -> SubjectId {
         let id = self.subjects.intern(subject);
         if self.routes.len() <= id.0 as usize {
@@ -181,8 +180,7 @@ impl Server {
         id
     }
 
-    /// The id of a subject that a stream takes, and which stream; `None` if none does, and then the
-    /// subject is not remembered.
+    /// Interns a subject only if a stream captures it, and returns its id and that stream.
     pub fn intern_taken(&mut self, subject: &str) -> Option<(SubjectId, &Stream)> {
         let id = match self.subjects.find(subject) {
             Some(id) => id,
@@ -194,8 +192,7 @@ impl Server {
         Some((id, place.stream()))
     }
 
-    /// A number that changes whenever streams come, go or change their subjects: as long as it is
-    /// the same, [`Server::intern_taken`] gives the same.
+    /// The routing version. Results of [`Server::intern_taken`] stay valid until it changes.
     pub const fn routing(&self) -> u64 {
         self.routing
     }
@@ -221,7 +218,7 @@ impl Server {
         &self.subjects
     }
 
-    /// The name of the stream that takes `subject`, if any: answers to it carry this name.
+    /// The name of the stream that captures `subject`, if any.
     pub fn stream_of(&self, subject: SubjectId) -> Option<&Arc<str>> {
         let route = *self.routes.get(subject.0 as usize)?;
         let place = self.places.get(route as usize)?.as_ref()?;
@@ -238,10 +235,10 @@ impl Server {
         self.places.get(index as usize)?.as_ref()
     }
 
-    /// Does an API call at once, for setting a world up; facts go to `out`, the answer is returned.
+    /// Executes an API call immediately, for setup. Facts are emitted to `out`.
     ///
     /// # Errors
-    /// As the API refuses the call.
+    /// If the API rejects the call.
     pub fn call(
         &mut self,
         now: Time,
@@ -251,7 +248,7 @@ impl Server {
         self.answer(now, request, out)
     }
 
-    /// Messages inside that are not yet dealt with.
+    /// Unprocessed messages.
     pub fn messages_inside(&self) -> impl Iterator<Item = &Publish> {
         self.places
             .iter()
@@ -259,7 +256,7 @@ impl Server {
             .flat_map(HostedStream::messages_inside)
     }
 
-    /// Answers inside that are not yet sent, with where they go.
+    /// Unsent replies and their destinations.
     pub fn answers_inside(&self) -> impl Iterator<Item = (&ReplyTo, &Reply)> {
         self.places
             .iter()
@@ -267,7 +264,7 @@ impl Server {
             .flat_map(HostedStream::answers_inside)
     }
 
-    /// Whether there is work inside: nothing but idle timers is left otherwise.
+    /// Whether any work other than idle timers is pending.
     pub fn is_busy(&self) -> bool {
         self.places.iter().flatten().any(HostedStream::is_busy)
     }
@@ -293,7 +290,7 @@ impl Server {
         }
     }
 
-    /// The driver chose for the loop that asked first.
+    /// Delivers the driver's choice to the oldest waiting loop.
     fn chosen(&mut self, now: Time, source: Source, out: &mut dyn Sink<Action>) {
         let Some((index, member)) = self.choosing.pop_front() else {
             return;
@@ -313,7 +310,7 @@ impl Server {
         }
     }
 
-    /// The driver drew for the place that asked first.
+    /// Delivers a random sample to the oldest waiting stream.
     fn drawn(&mut self, now: Time, span: Time, out: &mut dyn Sink<Action>) {
         if let Some(index) = self.drawing.pop_front() {
             self.on_group(now, index, out, |group, context, out| {
@@ -323,7 +320,7 @@ impl Server {
         }
     }
 
-    /// Ends the turn of a host: its slice of messages goes into the stream.
+    /// Ends a host's loop iteration and processes its slice.
     fn end_turn(&mut self, now: Time, index: u32, out: &mut dyn Sink<Action>) {
         let elsewhere = self.elsewhere(index);
         let Some(Some(HostedStream::Alone(host))) = self.places.get_mut(index as usize) else {
@@ -342,7 +339,7 @@ impl Server {
         }
     }
 
-    /// Lets a group act; it says which of its loops has to choose.
+    /// Runs a closure on a group. The closure returns the loop that needs a choice, if any.
     fn on_group(
         &mut self,
         now: Time,
@@ -379,7 +376,7 @@ impl Server {
         }
     }
 
-    /// Batches registered in other places than this one: fast ones, and atomic ones.
+    /// Fast and atomic batches registered on other streams.
     fn elsewhere(&self, index: u32) -> (u32, u32) {
         if self.places.len() == 1 {
             return (0, 0);
@@ -391,9 +388,9 @@ impl Server {
             .fold((0, 0), add)
     }
 
-    /// What comes up next, and when. Of two at the same time, timers go first, then loops.
+    /// The next event and its time. Ties go to timers, then loops.
     ///
-    /// Asked several times for each message, hence by hand.
+    /// Written as a plain loop because it runs several times per message.
     fn next(&self) -> (Time, Due) {
         let mut next = (self.api_due, Due::Call);
         for (index, place) in self.places.iter().enumerate().rev() {
@@ -418,7 +415,7 @@ impl Server {
             .map_or(NOWHERE, |(index, _)| index)
     }
 
-    /// After streams came, went or changed their subjects.
+    /// Rebuilds subject routing after a stream change.
     fn route_again(&mut self) {
         self.routing += 1;
         self.routes = (0..self.subjects.len() as u32)
@@ -431,7 +428,7 @@ fn add(one: (u32, u32), other: (u32, u32)) -> (u32, u32) {
     (one.0 + other.0, one.1 + other.1)
 }
 
-/// Counts the draws that pass.
+/// A sink that counts sample requests.
 struct Noted<'a> {
     draws: usize,
     out: &'a mut dyn Sink<Action>,
@@ -444,12 +441,12 @@ impl Sink<Action> for Noted<'_> {
     }
 }
 
-/// What comes up in time.
+/// A scheduled event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Due {
-    /// Something in a place.
+    /// A stream event.
     At(u32, Coming),
-    /// Something in the API.
+    /// An API event.
     Call,
 }
 

@@ -13,65 +13,65 @@ use crate::stream::atomic::AtomicDefects;
 use crate::stream::note::ReplicaDefects;
 use tidegate_core::machine::Time;
 
-/// What the modelled server is like.
+/// Parameters of the server model.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ServerModel {
-    /// Which release it behaves like.
+    /// The release to model.
     pub version: ServerVersion,
     /// Flow shared by the fast batches of a stream.
     pub flow_total: u16,
-    /// What a batch has to leave room in, by an experimental rule; `None`: nats-server's rule.
+    /// The signal for experimental backpressure; `None` selects nats-server's flow policy.
     pub flow_room: Option<BackpressureSignal>,
-    /// Idle time after which a batch of either kind is forgotten.
+    /// Idle timeout of fast and atomic batches.
     pub batch_idle_timeout: Time,
-    /// Most fast batches per stream.
+    /// Maximum fast batches per stream.
     pub batches_per_stream: u32,
-    /// Most fast batches per server.
+    /// Maximum fast batches per server.
     pub batches_per_server: u32,
-    /// Most atomic batches per stream.
+    /// Maximum atomic batches per stream.
     pub atomic_batches_per_stream: u32,
-    /// Most atomic batches per server.
+    /// Maximum atomic batches per server.
     pub atomic_batches_per_server: u32,
-    /// Most messages of an atomic batch.
+    /// Maximum messages of an atomic batch.
     pub atomic_batch_messages: u32,
-    /// Most messages in the ingest queue.
+    /// Maximum messages in the ingest queue.
     pub ingest_messages: u32,
-    /// Most bytes in the ingest queue.
+    /// Maximum bytes in the ingest queue.
     pub ingest_bytes: u64,
     /// Loop time for each message.
     pub message_cost: Time,
     /// Loop time for each KiB of a message.
     pub kibibyte_cost: Time,
-    /// Time of an API call.
+    /// Service time of an API call.
     pub api_cost: Time,
-    /// API calls that a server works on at a time.
+    /// Concurrent API calls per server.
     pub api_workers: u8,
-    /// API calls in a queue at which it is emptied.
+    /// API queue length at which all queued requests are dropped.
     pub api_queue: u32,
-    /// What may wait for a client that does not take it, and for how long.
+    /// Slow consumer limits.
     pub patience: SlowConsumerLimits,
-    /// The disk under file stores.
+    /// The disk used by file stores.
     pub disk: Disk,
-    /// The servers that streams with replicas are on.
+    /// The cluster that hosts replicated streams.
     pub cluster: ClusterModel,
-    /// Bugs switched on: those of the version, and any others.
+    /// Enabled defects, including those of the modelled version.
     pub defects: BTreeSet<ServerDefect>,
 }
 
-/// The servers of a cluster, and what lies between them.
+/// Parameters of a cluster and its routes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ClusterModel {
-    /// Servers: the most replicas of a stream, 1..=64.
+    /// Number of servers, and thus the maximum replica count, 1..=64.
     pub servers: u8,
-    /// Which of them a client is connected to.
+    /// How clients are assigned to servers.
     pub home: Home,
     /// One-way latency of a route.
     pub latency: Time,
     /// Bandwidth of a route.
     pub bits_per_second: u64,
-    /// Time of the leader's RAFT loop for each proposal, besides the disk.
+    /// Leader CPU time per proposal, excluding disk time.
     pub propose_cost: Time,
-    /// The same for each KiB of it.
+    /// Additional time per KiB of a proposal.
     pub propose_kibibyte_cost: Time,
     /// Time that a replica needs to apply a message.
     pub apply_cost: Time,
@@ -79,16 +79,16 @@ pub struct ClusterModel {
     pub snapshot_entries: u64,
     /// Bytes of append entries in the log above which it takes one, too (`monitorStream`).
     pub snapshot_bytes: u64,
-    /// The constants of RAFT.
+    /// Raft settings.
     pub raft: raft::Settings,
 }
 
 /// Which server of a cluster a client is connected to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Home {
-    /// Each to the first.
+    /// All clients use the first server.
     First,
-    /// One after the other.
+    /// Round-robin.
     InTurn,
 }
 
@@ -109,81 +109,80 @@ impl Default for ClusterModel {
     }
 }
 
-/// Bugs of the server half: made for judges to find, or real ones. A real one is switched on in the
-/// versions that have it; [`ServerDefect::is_in`] says which.
+/// Server defects: real bugs, and synthetic ones that test the judges. Real bugs are enabled in the
+/// affected versions; see [`ServerDefect::is_in`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum ServerDefect {
-    /// Acks a full flow interval before it is stored. Made up.
+    /// Synthetic: acks a full flow interval before it is stored.
     AckBeforeStore,
-    /// The PubAck counts one message too many. Made up.
+    /// Synthetic: the PubAck counts one message too many.
     PubAckCountsOneMore,
-    /// Each hundredth message of a batch is stored twice. Made up.
+    /// Synthetic: every hundredth message of a batch is stored twice.
     StoreTwice,
-    /// Every second flow ack only is sent. Made up.
+    /// Synthetic: only every second flow ack is sent.
     AckHalfAsOften,
-    /// A ping with sequence 1 opens a fast batch and is a gap in it.
+    /// A ping with sequence 1 opens a fast batch and causes a gap.
     Ping1CreatesBatch,
-    /// A repeated or lower sequence ends a fast batch without a gap being told.
+    /// A repeated or lower sequence ends a fast batch without a gap report.
     BackwardSilent,
-    /// A plain message is held to the size limit of its stream after its headers, not before.
+    /// A plain message's size is checked after its headers instead of before.
     PlainSizeLate,
-    /// In gap mode ok a commit that fails its checks gets a flow error and no PubAck, a duplicate
-    /// commit nothing at all: the batch stays for ever, without a timer. A refusal that ends a batch
-    /// gets no PubAck if a message before it was refused, too.
+    /// In gap mode `ok`, a rejected commit gets a flow error but no PubAck, and a duplicate commit
+    /// gets no reply. The batch leaks, with no idle timer. A rejection that ends a batch also gets
+    /// no PubAck if an earlier message was rejected.
     GapOkCommitErrStrands,
-    /// In gap mode ok a repeated or lower sequence sets a fast batch back.
+    /// In gap mode `ok`, a repeated or lower sequence rewinds a fast batch.
     GapOkBackwardRewinds,
-    /// A gap names the last sequence received as the expected one.
+    /// A gap reports the last received sequence instead of the expected one.
     GapLastSeqOffByOne,
     /// A new fast batch does not count itself: the second on a stream opens with the whole flow.
     FlowInitOffByOne,
-    /// An advisory tells of fast batches that were idle for too long.
+    /// A fast batch's idle timeout triggers an advisory.
     TimeoutAdvisoryFast,
-    /// The sequence of an atomic batch that is no number is taken for the largest one.
+    /// A non-numeric atomic batch sequence is treated as the maximum value.
     AtomicSeqLenient,
-    /// The sequence of a fast batch wraps around in 64 bits, signed: one from 2^63 on is refused, and one
-    /// from 2^64 on may be taken for a small one.
+    /// A fast batch sequence wraps as a signed 64-bit integer: values from 2^63 are rejected, and
+    /// values from 2^64 may be read as small ones.
     FastSeqWraps,
-    /// The end of an atomic batch counts as a message against the largest batch.
+    /// An EOB counts towards the atomic batch size limit.
     AtomicEobMaxSize,
-    /// No advisory tells of an atomic batch whose required API level is not met.
+    /// No advisory is sent for an atomic batch whose required API level is not met.
     UnsupportedAdvisoryMissing,
-    /// An atomic batch that fails its checks leaves the messages that had passed in the last sequence
-    /// that messages of fast batches expect, until the next commit of an atomic batch.
+    /// After an atomic batch fails validation, its valid messages still count in the
+    /// expected-last-sequence check of fast batches, until the next atomic commit.
     R1FailedAtomicShiftsLast,
-    /// The header that an end of batch adds to the last message is not counted by the checks: where
-    /// it is one too many for `max_bytes`, all but that message are stored, and the batch stays in
-    /// flight until its id is used again.
+    /// Validation ignores the header that an EOB adds to the last message. If that exceeds
+    /// `max_bytes`, the other messages are still stored and the batch stays in flight until its id
+    /// is reused.
     AtomicEobStoreRefused,
-    /// On one server, of a message that nobody is interested in, the time is not taken down with its
-    /// id, which is forgotten when ids are next gone through: as soon as the window of the first one
-    /// ends, or the window is changed.
+    /// On a single server, the id of a message without interest gets no timestamp. It expires at
+    /// the next sweep: when the oldest id expires or the duplicate window changes.
     InterestIdsUndated,
-    /// In gap mode ok a refused message moves neither the persisted sequence nor the flow: a window of
-    /// them gets no ack.
+    /// In gap mode `ok`, a rejected message advances neither the persisted sequence nor the flow,
+    /// so a full window of rejections is never acked.
     ErrWindowStall,
-    /// A message whose expected last message id is not that of the last message stays pending for good:
-    /// without a further message its batch never ends, and has no timer once it is to end.
+    /// A message with the wrong expected last message id stays pending forever. Its batch cannot
+    /// end without another message, and has no idle timer once committing.
     LastMsgIdLeakR1,
-    /// The end of a batch is not replicated, unless it is a commit that is stored: a new leader takes
-    /// the batch up again.
+    /// The end of a batch is replicated only if it is a stored commit, so a new leader revives the
+    /// batch.
     GhostBatch,
-    /// Duplicates and refusals are not replicated: a new leader sees a gap behind those at the end.
+    /// Duplicates and rejections are not replicated, so a new leader sees trailing ones as a gap.
     TailDupFalseGap,
-    /// A commit that its leader did not live to answer gets no PubAck from the next one.
+    /// If a leader fails before answering a commit, its successor sends no PubAck.
     CommitLostPuback,
-    /// A ping behind an end of batch that is still waiting for its messages counts as a message.
+    /// A ping after an EOB that is waiting for pending messages counts as a message.
     PingAfterEobOvercount,
     /// A stream with `no_ack` does not send the first ack of a batch, which clients wait for.
     NoAckNoStartAck,
-    /// Who proposed what a leader refuses, or drops as it steps down, hears nothing.
+    /// Clients are not notified of proposals that a leader rejects or drops on step-down.
     RefusedProposeSilent,
-    /// A leader that stood still goes on to answer its clients before it hears of its successor.
+    /// A paused leader resumes replying to clients before learning that it was deposed.
     DeposedLeaderSpeaks,
-    /// A new leader knows nothing of the fast batches before it.
+    /// A new leader loses all open fast batches.
     NoCleanLeaderChange,
-    /// A leader that steps down keeps the message ids that it had in flight: while it leads again, and
-    /// until the window ends, messages with them are refused.
+    /// A leader keeps its in-flight message ids on step-down. If re-elected, it rejects those ids
+    /// until the duplicate window ends.
     DedupCleanupRace,
 }
 
@@ -246,16 +245,16 @@ impl ServerDefect {
             Self::AtomicSeqLenient | Self::FastSeqWraps => {
                 version.is_before(ServerVersion::V2_14_1)
             }
-            // Fixed while 2.14.0 was made.
+            // Fixed before 2.14.0 was released.
             Self::GapOkBackwardRewinds
             | Self::GapLastSeqOffByOne
             | Self::FlowInitOffByOne
             | Self::TimeoutAdvisoryFast
             | Self::UnsupportedAdvisoryMissing
             | Self::NoCleanLeaderChange => false,
-            // In 2.14.0, in a race that it seldom loses: not what it does as a rule.
+            // Present in 2.14.0, but only as a rare race.
             Self::DedupCleanupRace => false,
-            // Made up.
+            // Synthetic.
             Self::AckBeforeStore
             | Self::PubAckCountsOneMore
             | Self::StoreTwice
@@ -265,7 +264,7 @@ impl ServerDefect {
 }
 
 impl ServerModel {
-    /// How it chooses flow.
+    /// The configured flow policy.
     pub(super) const fn flow_policy(&self) -> Policy {
         let share = EvenShare {
             total: self.flow_total,
@@ -307,14 +306,14 @@ impl ServerModel {
 }
 
 impl ServerModel {
-    /// Time of a stream's loop for so many messages with so many bytes in all, without a disk.
+    /// Stream loop time for a message count and total size, excluding disk time.
     pub(super) fn loop_span(&self, messages: u64, bytes: u64) -> Time {
         span(messages, bytes, (self.message_cost, self.kibibyte_cost))
     }
 }
 
 impl ClusterModel {
-    /// Time of a leader's RAFT loop for so many proposals with so many bytes in all, without a disk.
+    /// Raft leader time for a proposal count and total size, excluding disk time.
     pub(super) fn propose_span(&self, proposals: u64, bytes: u64) -> Time {
         let costs = (self.propose_cost, self.propose_kibibyte_cost);
         span(proposals, bytes, costs)

@@ -8,22 +8,22 @@ use super::message::{Fact, ReplyTo};
 use super::{Action, HostedStream, Server};
 use tidegate_core::machine::{Sink, Time};
 
-/// Bytes of a configuration or an answer between servers.
+/// Assumed size of a configuration or response on a route.
 const CONFIG_BYTES: u64 = 1_000;
 
-/// What happens to a request later.
+/// A delayed stage of an API request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Later {
     /// It arrives at this server.
     Arrives(u8, QueuedRequest),
-    /// It has what it waited for on this server: the lock of its stream, or the other servers.
+    /// It acquires the stream lock, or the other servers' agreement, on this server.
     Settles(u8, QueuedRequest),
     /// Its answer arrives at the server of its client.
     Answered(ReplyTo, ApiCall, Box<Result<ApiAnswer, ApiFailure>>),
 }
 
 impl Server {
-    /// A client asks something of the API. What is asked of a server that is down is lost.
+    /// Receives an API request. Requests to a server that is down are lost.
     pub(super) fn ask(&mut self, now: Time, asked: QueuedRequest, out: &mut dyn Sink<Action>) {
         let home = self.home(asked.to.connection);
         if !self.is_up(home) {
@@ -34,7 +34,7 @@ impl Server {
                 group.ask(now, usize::from(home), asked);
                 None
             }),
-            // Streams without replicas are on the first server, and so is what concerns no stream.
+            // The first server handles unreplicated streams and requests without a stream.
             None if home == 0 => self.take_request(now, 0, asked, out),
             None => {
                 let at = now + self.model.cluster.latency;
@@ -44,7 +44,7 @@ impl Server {
         self.look_at_api();
     }
 
-    /// A request is at the server that answers it.
+    /// Enqueues a request on the responsible server.
     pub(super) fn take_request(
         &mut self,
         now: Time,
@@ -63,7 +63,7 @@ impl Server {
         self.look_at_api();
     }
 
-    /// The next thing that is due in the API.
+    /// Handles the next API event.
     pub(super) fn api_turn(&mut self, now: Time, out: &mut dyn Sink<Action>) {
         let mut later = self.api_later.iter();
         if let Some(index) = later.position(|(at, _)| *at <= now) {
@@ -96,7 +96,7 @@ impl Server {
         self.look_at_api();
     }
 
-    /// A server went down: what it was asked is lost.
+    /// Drops the requests of a server that went down.
     pub(super) fn forget_requests(&mut self, server: u8) {
         self.desks[usize::from(server)] = Default::default();
         self.api_later.retain(|(_, later)| match later {
@@ -106,14 +106,14 @@ impl Server {
         self.look_at_api();
     }
 
-    /// Notes when something is due in the API: asked for at every turn of the server.
+    /// Caches the time of the next API event, which every step reads.
     pub(super) fn look_at_api(&mut self) {
         let later = self.api_later.iter().map(|(at, _)| *at);
         let desks = (0..self.desks.len() as u8).map(|server| self.desk_due(server));
         self.api_due = later.chain(desks).min().unwrap_or(Time::NEVER);
     }
 
-    /// A server that stands still works on nothing meanwhile.
+    /// When a worker pool's next request completes, allowing for pauses.
     fn desk_due(&self, server: u8) -> Time {
         let due = self.desks[usize::from(server)].due();
         due.max(self.frozen_until(server))
@@ -127,11 +127,11 @@ impl Server {
         }
     }
 
-    /// When what a request waits for after its worker is there.
+    /// When a request can execute after leaving its worker.
     ///
-    /// nats-server locks a stream for each message that it stores (`processJetStreamMsg`), and calls about
-    /// it get in between two of them. What changes configurations in a cluster goes through the meta
-    /// group, which is not modelled: a round trip and a write at either end stand for it.
+    /// nats-server locks a stream per stored message (`processJetStreamMsg`), so calls run between
+    /// messages. Clustered configuration changes use the meta group, approximated here by a round
+    /// trip and a write at each end.
     fn settles_at(&self, now: Time, request: &ApiRequest) -> Time {
         let is_of_meta = matches!(
             request.call(),
@@ -149,7 +149,7 @@ impl Server {
         }
     }
 
-    /// Does a request, or hands it to the replicas of its stream, who answer it.
+    /// Executes a request, or proposes it if it needs consensus.
     fn settle_request(
         &mut self,
         now: Time,
@@ -183,7 +183,7 @@ impl Server {
         }
     }
 
-    /// The place of the stream that a request is about, if that has replicas.
+    /// The index of the request's stream, if it is replicated.
     fn group_of(&self, request: &ApiRequest) -> Option<u32> {
         let index = *self.names.get(request.stream()?)?;
         let place = self.places.get(index as usize)?.as_ref()?;

@@ -9,7 +9,7 @@ const DAY_SECONDS: u64 = 86_400;
 /// Days from the first of March of year 0 to 1970-01-01.
 const DAYS_TO_1970: u64 = 719_468;
 
-/// A moment of a run that began so many nanoseconds after 1970, in UTC; year 1 for none.
+/// Formats a run timestamp in UTC. `None` is formatted as year 1.
 pub fn print(start_unix_nanos: u64, at: Option<Time>) -> String {
     let Some(at) = at else {
         return "0001-01-01T00:00:00Z".to_owned();
@@ -27,8 +27,8 @@ pub fn print(start_unix_nanos: u64, at: Option<Time>) -> String {
     text
 }
 
-/// Reads such a moment, in any zone: zero for one before the start of the run, never for one that
-/// is too far away. `None`: the text has another form.
+/// Parses a timestamp in any zone, clamping it between the start of the run and `NEVER`. Returns
+/// `None` if malformed.
 pub fn parse(start_unix_nanos: u64, text: &str) -> Option<Time> {
     let (date, rest) = text.split_once('T')?;
     let mut parts = date.split('-').map(|part| number(part, 4));
@@ -114,7 +114,7 @@ fn days_of_month(year: u64, month: u64) -> i128 {
     }
 }
 
-/// Days from 1970-01-01 to a date; negative before it. The other way round of [`date`].
+/// Signed days from 1970-01-01 to a date. The inverse of [`date`].
 fn days(year: u64, month: u64, day: u64) -> i128 {
     let (year, month) = (i128::from(year), i128::from(month));
     let year = if month <= 2 { year - 1 } else { year };

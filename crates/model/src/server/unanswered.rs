@@ -5,7 +5,7 @@ use super::message::{BatchHandle, Fact, Loss, Publish, Reply};
 use crate::nats::{BatchSequence, Operation};
 use tidegate_core::machine::Sink;
 
-/// Nobody listens on the subject of a message, and its sender is told so.
+/// Reports that a message has no responders and notifies its sender.
 pub(super) fn unheard(publish: &Publish, out: &mut dyn Sink<Action>) {
     if let Some((batch, operation, sequence)) = publish.frame() {
         out.emit(Action::Fact(Fact::Unheard {
@@ -20,7 +20,7 @@ pub(super) fn unheard(publish: &Publish, out: &mut dyn Sink<Action>) {
     }
 }
 
-/// A message that nobody will ever answer: told where it is a frame of a fast batch.
+/// Reports a silently lost message if it is a fast-batch frame.
 pub(super) fn lost(
     frame: Option<(BatchHandle, Operation, BatchSequence)>,
     loss: Loss,

@@ -9,7 +9,7 @@ use super::dedup;
 use super::directives::HeaderDirectives;
 use crate::batch::message::SubjectId;
 
-/// What is ahead of the log.
+/// Totals of validated messages that are not yet stored.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Ahead {
     messages: u64,
@@ -28,7 +28,7 @@ impl Ahead {
         }
     }
 
-    /// Takes a message back that was added with the same arguments: it is in the log now, or lost.
+    /// Reverses an `add` with the same arguments, once the message is stored or lost.
     pub(super) fn settle(&mut self, asked: &HeaderDirectives<'_>, bytes: u64) {
         self.messages -= 1;
         self.bytes -= bytes;
@@ -58,7 +58,7 @@ impl Ahead {
     }
 }
 
-/// What an atomic batch has ahead of the message in hand.
+/// The messages that precede the current one in an atomic batch.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct InBatch {
     all: Ahead,
@@ -72,7 +72,7 @@ impl InBatch {
         *self.subjects.entry(subject).or_default() += 1;
     }
 
-    /// All of them.
+    /// Totals across all subjects.
     pub(super) const fn all(&self) -> &Ahead {
         &self.all
     }

@@ -25,18 +25,18 @@ use crate::nats::header::{BATCH_COMMIT, EXPECTED_LAST_MESSAGE_ID};
 use crate::nats::{BatchSequence, StreamSequence};
 use tidegate_core::machine::Sink;
 
-/// Bugs of a stream that come with atomic batches.
+/// Stream defects that affect atomic batches.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct AtomicDefects {
-    /// A batch that fails its checks leaves the messages that passed in the last sequence which
-    /// messages of fast batches expect.
+    /// A failed batch's valid messages still count in the expected-last-sequence check of fast
+    /// batches.
     pub shifts_last: bool,
     /// The header that an end of batch adds is not counted before the batch is stored.
     pub eob_store_refused: bool,
 }
 
 impl Stream {
-    /// Takes a message of an atomic batch.
+    /// Handles an atomic batch message.
     pub(super) fn take_atomic(
         &mut self,
         publish: &Publish,
@@ -78,7 +78,7 @@ impl Stream {
         }
     }
 
-    /// A message whose batch id is too long: no batch is touched.
+    /// Rejects a message whose batch id is too long, without affecting any batch.
     pub(super) fn take_bad_atomic_id(&self, publish: &Publish, out: &mut impl Sink<Effect>) {
         let error = match self.check_before_atomic(publish) {
             Err(error) => error,
@@ -87,14 +87,14 @@ impl Stream {
         self.answer_atomic(publish, Reply::Refused(Box::new(error)), out);
     }
 
-    /// Forgets all atomic batches, without a word to their clients.
+    /// Removes all atomic batches without notifying their clients.
     pub(super) fn forget_atomic_batches(&mut self, out: &mut (impl Sink<Effect> + ?Sized)) {
         for ended in self.staging.clear() {
             self.tell_ended(ended, out);
         }
     }
 
-    /// Tells what is over without having been stored.
+    /// Reports a batch that ended without being stored.
     pub(super) fn tell_ended(&self, ended: Ended<Publish>, out: &mut (impl Sink<Effect> + ?Sized)) {
         let Ended {
             batch,
@@ -122,8 +122,7 @@ impl Stream {
         self.check_before_batch(publish, header_bytes, allowed)
     }
 
-    /// The batch is complete: all of it goes into the stream, or nothing. Without an answer it was
-    /// proposed.
+    /// Commits a batch atomically. There is no immediate reply if it was proposed.
     fn commit(
         &mut self,
         commit: &Publish,
@@ -150,7 +149,7 @@ impl Stream {
         }
         if self.is_replicated() {
             if let Some(last) = messages.last_mut() {
-                // The end of a batch is not stored, and it is what the answer is for.
+                // The EOB is not stored, but it receives the reply.
                 last.reply = commit.reply;
             }
             self.staging.close(batch);
@@ -178,7 +177,7 @@ impl Stream {
         })
     }
 
-    /// The checks of a whole batch, message by message, each as if those before it were stored.
+    /// Validates each message of a batch as if the preceding ones were stored.
     fn check_atomic(
         &mut self,
         messages: &[Publish],
@@ -197,15 +196,15 @@ impl Stream {
         checked
     }
 
-    /// A message that the store has refused is taken off what a failed batch has left in the last
-    /// sequence (`stream.go`, `bumpCLFS`).
+    /// Reduces the sequence offset left by a failed batch when the store rejects a message
+    /// (`stream.go`, `bumpCLFS`).
     pub(super) fn unshift_last(&mut self, code: ErrorCode) {
         if matches!(code, ErrorCode::StoreFailed | ErrorCode::WrongLastMessageId) {
             self.shifted_last = self.shifted_last.saturating_sub(1);
         }
     }
 
-    /// The checks of one message of a batch, which is then ahead of the next one.
+    /// Validates one message and counts it towards the checks of later ones.
     fn check_behind(
         &mut self,
         message: &Publish,
@@ -230,7 +229,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Stores messages that passed their checks, in order; gives the sequence of the last one.
+    /// Stores validated messages in order and returns the last sequence.
     pub(super) fn store_atomic(
         &mut self,
         messages: &[Publish],
@@ -272,9 +271,9 @@ impl Stream {
         last
     }
 
-    /// Stores a batch whose last message got a header after its checks, for which there may be no
-    /// room: then all but that message are stored, and the batch keeps its place among those in
-    /// flight until its id is used again.
+    /// Stores a batch whose last message gained a header after validation. If that message no
+    /// longer fits, the others are still stored and the batch stays in flight until its id is
+    /// reused.
     fn store_marked(
         &mut self,
         messages: &[Publish],
@@ -316,7 +315,7 @@ impl Stream {
         self.answer_atomic(publish, Reply::Refused(Box::new(error)), out);
     }
 
-    /// A stream without acks answers nothing at all.
+    /// Sends a reply unless the stream has `no_ack`.
     fn answer_atomic(&self, publish: &Publish, reply: Reply, out: &mut impl Sink<Effect>) {
         if let Some(to) = publish.reply.filter(|_| !self.config.no_ack) {
             out.emit(Effect::Answer(to, reply));
@@ -324,13 +323,13 @@ impl Stream {
     }
 }
 
-/// An end of batch makes the message before it the commit.
+/// Marks the message before an EOB as the commit.
 fn mark_last(messages: &mut [Publish]) {
     let Some(last) = messages.last_mut() else {
         return;
     };
     let mut headers = last.headers.as_deref().cloned().unwrap_or_default();
-    // Name and value are lawful: this does not fail.
+    // Cannot fail: the name and value are valid.
     let _ = headers.append(BATCH_COMMIT, "1");
     last.headers = Some(Arc::new(headers));
 }

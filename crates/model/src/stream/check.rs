@@ -18,10 +18,10 @@ use crate::nats::error_code::{ApiError, Detail, ErrorCode};
 /// Largest header block.
 const MOST_HEADER_BYTES: u32 = 65_535;
 
-/// Why a message does not go into the stream.
+/// Why a message is not stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum RejectReason {
-    /// Its message id is that of the message here; 0 if that is on its way there.
+    /// It duplicates the message at this sequence, or one in flight if 0.
     Duplicate(StreamSequence),
     /// It is refused.
     Refused(ApiError),
@@ -35,7 +35,7 @@ impl From<ErrorCode> for RejectReason {
 
 pub(super) type Checked = Result<(), RejectReason>;
 
-/// What comes before a message and is not in the log.
+/// Preceding messages that are not yet stored.
 #[derive(Clone, Copy, Default)]
 struct Before {
     messages: u64,
@@ -53,7 +53,7 @@ fn refuse_text(code: ErrorCode, text: &str) -> Checked {
 }
 
 impl Stream {
-    /// The size limit of the stream, which comes before everything that a header can ask.
+    /// Checks the message size limit, which precedes all header checks.
     pub(super) fn check_size(&self, header_bytes: u32, payload_bytes: u32) -> Checked {
         match StreamConfig::limit(self.config.max_msg_size) {
             Some(limit) if u64::from(header_bytes) + u64::from(payload_bytes) > limit => {
@@ -68,8 +68,8 @@ impl Stream {
         check_header_bytes(header_bytes)
     }
 
-    /// The checks of a message of a batch: of a fast one whose sequence is accepted, or of an atomic
-    /// one at its commit, with what the batch has `ahead` of it.
+    /// Validates a fast message after its sequence check, or an atomic message on commit. `ahead`
+    /// holds the preceding messages of an atomic batch.
     pub(super) fn check_batched(
         &mut self,
         around: &StreamContext<'_>,
@@ -100,7 +100,7 @@ impl Stream {
         self.check_room(around.subjects, publish, asked, header_bytes, ahead)
     }
 
-    /// The checks of a plain publish, its size among them.
+    /// Validates a plain publish, including its size.
     pub(super) fn check_plain(
         &mut self,
         around: &StreamContext<'_>,
@@ -115,7 +115,7 @@ impl Stream {
         if publish.headers.is_some() {
             check_increment(asked)?;
             self.check_expected_stream(asked)?;
-            // One that is no time at all comes up later.
+            // A malformed TTL is reported later.
             if asked.ttl.is_some_and(directives::ttl_is_valid) && !self.config.allow_msg_ttl {
                 return Err(ErrorCode::TtlDisabled.into());
             }
@@ -131,7 +131,7 @@ impl Stream {
             self.check_bytes(header_bytes, bytes)?;
         }
         if self.config.retention == Retention::Interest {
-            // Nobody is interested: the store, which checks the rest, never sees the message.
+            // Without interest, the message never reaches the store's remaining checks.
             return Ok(());
         }
         if let Some(ttl) = asked.ttl {
@@ -163,8 +163,8 @@ impl Stream {
         known.map_or(Ok(()), |at| Err(RejectReason::Duplicate(at)))
     }
 
-    /// Compared with where the message would go. Behind others of an atomic batch even the right
-    /// number is refused.
+    /// Checks the expected last sequence against the message's prospective position. After the
+    /// first message of an atomic batch, even the correct value is rejected.
     fn check_last_sequence_of_batch(
         &self,
         asked: &HeaderDirectives<'_>,
@@ -195,7 +195,7 @@ impl Stream {
                 Ok(())
             };
         };
-        // By its text alone: a filter with wildcards meets no subject.
+        // The lookup is literal, so a wildcard filter matches nothing.
         let meant = match asked.subject_filter {
             None => Some(subject),
             Some(filter) => subjects.find(filter),
@@ -232,8 +232,7 @@ impl Stream {
         StreamSequence(last.unwrap_or(0))
     }
 
-    /// Whether the message before this one has the id that is expected. On a batch this comes only
-    /// as the message is stored.
+    /// Checks the expected last message id. For batches, this happens only at store time.
     pub(super) fn check_last_message_id(&self, asked: &HeaderDirectives<'_>) -> Checked {
         let Some(expected) = asked.last_message_id else {
             return Ok(());
@@ -265,7 +264,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Room under `discard: new`, as it is counted before a message of a batch is stored.
+    /// Checks `discard: new` limits before a batch message is stored.
     fn check_room(
         &self,
         subjects: &Subjects,
@@ -299,8 +298,7 @@ impl Stream {
         Ok(())
     }
 
-    /// What comes before a message and is not in the log: proposals in flight, and the batch that it
-    /// belongs to.
+    /// Counts preceding unstored messages: in-flight proposals and the message's own batch.
     fn messages_before(&self, batch: Option<&InBatch>, subject: SubjectId) -> Before {
         let state = self.subjects.get(subject.0 as usize);
         let in_flight = state.map_or(0, |state| u64::from(state.in_flight));
@@ -315,8 +313,8 @@ impl Stream {
         before
     }
 
-    /// Room under `discard: new`, as the store counts it: a message that replaces the oldest of its
-    /// subject may come in where no further one could.
+    /// The store's `discard: new` check, which admits a message at the limit if it replaces the
+    /// oldest on its subject.
     pub(super) fn check_room_at_store(
         &mut self,
         subjects: &Subjects,
@@ -347,7 +345,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Whether a subject has no room behind so many messages that are ahead of the log.
+    /// Whether a subject is at its limit, counting unstored messages.
     fn is_subject_full(&self, subject: SubjectId, ahead: u64) -> bool {
         let count = self
             .subjects
@@ -399,7 +397,7 @@ fn check_header_bytes(bytes: u32) -> Checked {
     }
 }
 
-/// Whether a message id comes twice in an atomic batch.
+/// Rejects a message id that is repeated within an atomic batch.
 fn check_duplicate_ahead(asked: &HeaderDirectives<'_>, ahead: Option<&InBatch>) -> Checked {
     match (asked.message_id, ahead) {
         (Some(id), Some(ahead)) if ahead.all().has_id(id) => Err(ErrorCode::AtomicDuplicate.into()),
@@ -416,7 +414,7 @@ fn check_last_sequence(asked: &HeaderDirectives<'_>, last: u64) -> Checked {
     }
 }
 
-/// A message of an atomic batch replaces nothing of its own batch.
+/// Rejects a rollup that would replace messages of the same atomic batch.
 fn check_rollup_ahead(
     subject: SubjectId,
     asked: &HeaderDirectives<'_>,

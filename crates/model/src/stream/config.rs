@@ -34,16 +34,16 @@ pub enum Discard {
     New,
 }
 
-/// When a message has done its duty.
+/// The policy for removing messages.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Retention {
-    /// At the limits.
+    /// Keep messages until a limit is reached.
     #[default]
     Limits,
-    /// When every consumer has it. The model has no consumers: nothing is kept.
+    /// Keep messages until all consumers ack them. The model has no consumers, so it keeps none.
     Interest,
-    /// When a consumer has it.
+    /// Keep messages until one consumer acks them.
     Workqueue,
 }
 
@@ -58,26 +58,26 @@ pub enum PersistMode {
     Async,
 }
 
-/// A stream configuration. Limits of -1 or 0 mean "no limit"; spans are nanoseconds.
+/// A stream configuration. Limits of -1 or 0 mean unlimited, and durations are in nanoseconds.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StreamConfig {
     /// Name.
     pub name: String,
-    /// Subjects, with wildcards; none given and no mirror: the name.
+    /// Subject filters. Defaults to the stream name, except for mirrors.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub subjects: Vec<String>,
     /// Retention.
     pub retention: Retention,
-    /// Most consumers: carried only.
+    /// Maximum consumers. Stored but not enforced.
     pub max_consumers: i64,
-    /// Most messages.
+    /// Maximum messages.
     pub max_msgs: i64,
-    /// Most bytes of records.
+    /// Maximum bytes of records.
     pub max_bytes: i64,
-    /// Greatest age: carried only, messages do not expire in the model.
+    /// Maximum message age. Stored but not enforced.
     pub max_age: i64,
-    /// Most messages of one subject.
+    /// Maximum messages of one subject.
     pub max_msgs_per_subject: i64,
     /// Largest message: header block and payload.
     pub max_msg_size: i64,
@@ -90,7 +90,7 @@ pub struct StreamConfig {
     pub storage: Storage,
     /// Replicas. One server: 1.
     pub num_replicas: u32,
-    /// No answers to publishes.
+    /// Disables publish acknowledgements.
     #[serde(skip_serializing_if = "is_false")]
     pub no_ack: bool,
     /// How long message ids are remembered; 0: two minutes.
@@ -98,7 +98,7 @@ pub struct StreamConfig {
     /// The stream that this one copies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror: Option<Value>,
-    /// Nothing goes in or out any more.
+    /// Messages can no longer be added or removed.
     pub sealed: bool,
     /// Messages cannot be deleted.
     pub deny_delete: bool,
@@ -106,24 +106,24 @@ pub struct StreamConfig {
     pub deny_purge: bool,
     /// Messages may roll up older ones.
     pub allow_rollup_hdrs: bool,
-    /// Reads past the API: carried only.
+    /// Enables direct gets. The stream itself only stores this flag.
     pub allow_direct: bool,
     /// Messages may carry a time to live.
     #[serde(skip_serializing_if = "is_false")]
     pub allow_msg_ttl: bool,
-    /// The stream takes atomic batches.
+    /// Enables atomic batches.
     #[serde(skip_serializing_if = "is_false")]
     pub allow_atomic: bool,
-    /// The stream takes fast batches.
+    /// Enables fast batches.
     #[serde(skip_serializing_if = "is_false")]
     pub allow_batched: bool,
     /// How file writes are flushed.
     #[serde(skip_serializing_if = "is_default_persist")]
     pub persist_mode: PersistMode,
-    /// Free text by key; the server adds its own.
+    /// User metadata, plus keys added by the server.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
-    /// Whatever else the client sent.
+    /// Unmodelled fields.
     #[serde(flatten)]
     pub other: BTreeMap<String, Value>,
 }
@@ -173,7 +173,7 @@ impl Default for StreamConfig {
     }
 }
 
-/// What a stream does with its configuration beyond the text of it.
+/// Validation, defaults and derived values.
 impl StreamConfig {
     /// The limit if there is one.
     pub fn limit(value: i64) -> Option<u64> {
@@ -198,10 +198,11 @@ impl StreamConfig {
         }
     }
 
-    /// The configuration with every default filled in, as a server of this version keeps it.
+    /// Fills in the defaults of this server version.
     ///
     /// # Errors
-    /// As the server refuses it: batches on a mirror, an unlawful mixture of features.
+    /// If the server would reject the configuration, such as batches on a mirror or incompatible
+    /// features.
     pub fn complete(mut self, version: ServerVersion) -> Result<Self, ApiFailure> {
         self.check()?;
         for limit in [
@@ -296,10 +297,10 @@ impl StreamConfig {
         broken.map_or(Ok(()), |(_, failure)| Err(failure))
     }
 
-    /// Checks what the stream is called.
+    /// Validates the stream name.
     ///
     /// # Errors
-    /// No stream can have this name.
+    /// If the name is invalid.
     pub fn check_name(&self) -> Result<(), ApiFailure> {
         let bad = |c: char| matches!(c, '.' | '*' | '>' | '/' | '\\') || c.is_whitespace();
         if self.name.is_empty() || self.name.contains(bad) {
@@ -310,10 +311,10 @@ impl StreamConfig {
         Ok(())
     }
 
-    /// This configuration, complete, in place of `current`.
+    /// Completes this configuration as an update to `current`.
     ///
     /// # Errors
-    /// As the server refuses it: what cannot change, and all that [`StreamConfig::complete`] refuses.
+    /// If an immutable field changes or [`StreamConfig::complete`] fails.
     pub fn replace(self, current: &Self, version: ServerVersion) -> Result<Self, ApiFailure> {
         let mut next = self.complete(version)?;
         let workqueue = |config: &Self| config.retention == Retention::Workqueue;

@@ -7,22 +7,22 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::nats::StreamSequence;
 use tidegate_core::machine::Time;
 
-/// What stands for a message id.
+/// The digest of a message id.
 pub(super) fn digest(id: &str) -> u128 {
     xxh3_128(id.as_bytes())
 }
 
-/// Message ids by digest, each with the sequence that it was stored at.
+/// Maps message id digests to stream sequences.
 ///
-/// An id is kept as 128 bits of its hash: a million million ids meet by chance once in 10^14 runs.
-/// Its size is bounded by what is published within the window, as in nats-server.
+/// Digests have 128 bits, so 10^12 ids collide about once in 10^14 runs. As in nats-server, memory
+/// is bounded by the messages published within the window.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct DedupWindow {
     window: Time,
     sequences: BTreeMap<u128, StreamSequence>,
-    /// In the order that they came, each with its time, if that was taken down.
+    /// Ids in arrival order, with their timestamps if recorded.
     ages: VecDeque<(Option<Time>, u128)>,
-    /// When those past the window are next looked for; never without ids.
+    /// The next expiry sweep; `None` if there are no ids.
     look: Option<Time>,
 }
 
@@ -37,7 +37,7 @@ impl DedupWindow {
         }
     }
 
-    /// Changes the window, for ids already known too, which are gone through at once.
+    /// Changes the window and immediately sweeps existing ids.
     pub const fn set_window(&mut self, window: Time) {
         if self.look.is_some() && self.window.as_nanos() != window.as_nanos() {
             self.look = Some(Time::ZERO);
@@ -54,23 +54,23 @@ impl DedupWindow {
         self.sequences.get(&digest(id)).copied()
     }
 
-    /// Remembers an id that [`DedupWindow::find`] did not know.
+    /// Inserts an id that [`DedupWindow::find`] did not find.
     pub fn insert(&mut self, now: Time, id: &str, sequence: StreamSequence) {
         self.insert_digest(now, digest(id), sequence);
     }
 
-    /// The same for an id of which only the digest is at hand.
+    /// Inserts an id by its digest.
     pub(super) fn insert_digest(&mut self, now: Time, key: u128, sequence: StreamSequence) {
         self.push(now, Some(now), key, sequence);
     }
 
-    /// The same for an id whose time is not taken down: it is forgotten when the ids before it are,
-    /// or as the first one when the ids are next gone through, however young it is.
+    /// Inserts an id without a timestamp. It expires as soon as a sweep reaches it, regardless of
+    /// age.
     pub fn insert_undated(&mut self, now: Time, id: &str, sequence: StreamSequence) {
         self.push(now, None, digest(id), sequence);
     }
 
-    /// Ids remembered, at the time of the last look.
+    /// The number of ids as of the last sweep.
     pub fn len(&self) -> usize {
         self.sequences.len()
     }
@@ -86,16 +86,15 @@ impl DedupWindow {
         self.look.get_or_insert(now + self.window);
     }
 
-    /// Goes through the ids as often as was due by now: when the window of the first one ends, and then
-    /// of the oldest one left (`stream.go`, `purgeMsgIds`).
+    /// Runs all overdue sweeps. Each is scheduled for the expiry of the oldest remaining id
+    /// (`stream.go`, `purgeMsgIds`).
     fn expire(&mut self, now: Time) {
         while let Some(at) = self.look.filter(|at| *at <= now) {
             self.look = self.forget(at);
         }
     }
 
-    /// Forgets what is past the window at this time, up to the first id that is not; tells when that
-    /// one will be.
+    /// Removes ids up to the first unexpired one, and returns when that expires.
     fn forget(&mut self, at: Time) -> Option<Time> {
         while let Some((dated, key)) = self.ages.front() {
             let end = dated.map(|stored| stored + self.window);

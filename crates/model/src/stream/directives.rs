@@ -24,7 +24,7 @@ pub(crate) struct HeaderDirectives<'a> {
 }
 
 impl<'a> HeaderDirectives<'a> {
-    /// No header asks for anything.
+    /// No directives.
     pub(crate) const NOTHING: Self = Self {
         message_id: None,
         expected_stream: None,
@@ -42,8 +42,7 @@ impl<'a> HeaderDirectives<'a> {
         source: None,
     };
 
-    /// What a message asks for. Most have no headers, and nothing is copied for them; `read` is room for
-    /// the others.
+    /// A message's directives, parsed into `read`. The common case without headers copies nothing.
     pub(crate) fn of<'r>(headers: Option<&'a Headers>, read: &'r mut Option<Self>) -> &'r Self {
         match headers {
             None => &Self::NOTHING,
@@ -51,7 +50,7 @@ impl<'a> HeaderDirectives<'a> {
         }
     }
 
-    /// Reads a header block; of a name that stands twice the first line counts.
+    /// Parses a header block. The first of repeated headers wins.
     pub(crate) fn read(headers: &'a Headers) -> Self {
         let mut seen = [false; 14];
         let mut asked = Self::NOTHING;
@@ -82,7 +81,7 @@ impl<'a> HeaderDirectives<'a> {
     }
 }
 
-/// An expected sequence: decimal digits. Anything else is a number that no stream ever reaches.
+/// Parses an expected sequence. Invalid input yields a value that no stream reaches.
 pub(crate) fn sequence(text: &str) -> u64 {
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
         text.parse().unwrap_or(u64::MAX)

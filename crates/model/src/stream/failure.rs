@@ -16,7 +16,7 @@ pub struct ApiFailure {
 }
 
 impl ApiFailure {
-    /// A failure in these words.
+    /// Creates a failure with this description.
     pub fn new(status: u16, number: u16, description: &str) -> Self {
         Self {
             status,
@@ -25,7 +25,7 @@ impl ApiFailure {
         }
     }
 
-    /// An unlawful stream configuration (10052), in these words.
+    /// An invalid stream configuration (10052).
     pub fn invalid_config(description: &str) -> Self {
         Self::new(500, 10052, description)
     }

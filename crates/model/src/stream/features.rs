@@ -9,7 +9,7 @@ use crate::nats::error_code::ErrorCode;
 use crate::nats::subject::check_publish;
 use crate::nats::version::ServerVersion;
 
-/// `Nats-Incr`, which comes before all that is expected of the stream.
+/// Checks `Nats-Incr`, which precedes the `Nats-Expected-*` checks.
 pub(super) fn check_increment(asked: &HeaderDirectives<'_>) -> Checked {
     let Some(increment) = asked.increment else {
         return Ok(());
@@ -22,7 +22,7 @@ pub(super) fn check_increment(asked: &HeaderDirectives<'_>) -> Checked {
     })
 }
 
-/// The headers of schedules, on a message of this subject.
+/// Checks the scheduling headers.
 pub(super) fn check_schedule(subject: &str, asked: &HeaderDirectives<'_>) -> Checked {
     if asked.schedule.is_some() {
         return Err(ErrorCode::SchedulesDisabled.into());
@@ -39,7 +39,7 @@ pub(super) fn check_schedule(subject: &str, asked: &HeaderDirectives<'_>) -> Che
     Err(error)
 }
 
-/// `Nats-Stream-Source`, which servers before 2.15 took from anybody.
+/// Checks `Nats-Stream-Source`, which servers before 2.15 accepted from any client.
 pub(super) fn check_source(version: ServerVersion, asked: &HeaderDirectives<'_>) -> Checked {
     if asked.source.is_some() && !version.is_before(ServerVersion::V2_15_0) {
         return Err(ErrorCode::SourceHeader.into());

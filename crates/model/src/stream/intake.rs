@@ -16,10 +16,10 @@ use crate::nats::header::{Headers, REQUIRED_API_LEVEL};
 use crate::nats::{BatchSequence, GapMode, Operation, StreamSequence};
 use tidegate_core::machine::Sink;
 
-/// Every so manieth message of a batch the defect stores twice.
+/// The store-twice defect affects every Nth message of a batch.
 const TWICE_EVERY: u64 = 100;
 
-/// A fast-ingest message, its reply subject read.
+/// The parsed reply subject of a fast-ingest message.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fast {
     pub(super) batch: BatchHandle,
@@ -29,7 +29,7 @@ pub(super) struct Fast {
     pub(super) operation: Operation,
 }
 
-/// Passes the answers of a batch on to the reply subject of the message in hand.
+/// Forwards a batch's replies to the current message's reply subject.
 pub(super) struct Answers<'a, S> {
     pub(super) to: Option<ReplyTo>,
     pub(super) batch: BatchHandle,
@@ -53,7 +53,7 @@ impl<S: Sink<Effect>> Sink<Answer> for Answers<'_, S> {
 }
 
 impl Stream {
-    /// Takes one message that arrived on a subject of this stream.
+    /// Handles a message published to this stream.
     pub fn take(
         &mut self,
         publish: &Publish,
@@ -94,8 +94,8 @@ impl Stream {
         self.check_before_batch(publish, header_bytes, allowed)
     }
 
-    /// The checks that touch no batch: a message that fails one consumes no batch sequence. The last
-    /// is whether the stream takes such batches.
+    /// Checks that run before batch lookup, so a failure consumes no batch sequence. The last is
+    /// whether this kind of batch is enabled.
     pub(super) fn check_before_batch(
         &self,
         publish: &Publish,
@@ -174,7 +174,7 @@ impl Stream {
         }
     }
 
-    /// The batch of a message: known, or opened by this message.
+    /// Finds or opens the message's batch.
     fn find_or_open(
         &mut self,
         fast: Fast,
@@ -206,7 +206,7 @@ impl Stream {
         Ok(slot)
     }
 
-    /// Header checks, then store and register, or propose; true if the batch is over.
+    /// Validates headers, then stores or proposes the message. Returns true if the batch ended.
     fn take_checked(
         &mut self,
         publish: &Publish,
@@ -234,7 +234,7 @@ impl Stream {
                 }
                 if let Err(RejectReason::Refused(error)) = self.check_last_message_id(asked) {
                     self.unshift_last(error.code);
-                    // The store refuses: the message counts as accepted and never as stored.
+                    // The store rejected the message, so it stays pending forever.
                     self.refuse(publish, error, out);
                     return false;
                 }
@@ -250,7 +250,7 @@ impl Stream {
         over
     }
 
-    /// A check keeps a message out of the stream; true if the batch is over.
+    /// Handles a failed check. Returns true if the batch ended.
     fn hinder(
         &mut self,
         publish: &Publish,
@@ -291,7 +291,7 @@ impl Stream {
         over
     }
 
-    /// Stores a message that the batch has accepted; true if the batch is over.
+    /// Stores an accepted message. Returns true if the batch ended.
     pub(super) fn store_and_register(
         &mut self,
         publish: &Publish,
@@ -345,7 +345,7 @@ impl Stream {
         at
     }
 
-    /// What is proposed and not applied, in thousandths of a backlog that counts as too large.
+    /// Unapplied proposals, in thousandths of the lag threshold.
     fn backlog_permille(&self) -> u16 {
         let ahead = self.in_flight().map_or(0, Ahead::messages);
         (ahead.saturating_mul(1_000) / BACKLOG_FULL).min(1_000) as u16
@@ -369,7 +369,7 @@ impl Stream {
         out.emit(Effect::Fact(Fact::BatchForgotten { batch, idle: false }));
     }
 
-    /// Refuses a message in place of a PubAck; a stream without acks does so in silence.
+    /// Rejects a message, replying unless the stream has `no_ack`.
     pub(super) fn refuse(&self, publish: &Publish, error: ApiError, out: &mut impl Sink<Effect>) {
         if let Some(fact) = rejected(publish.control, publish.payload, error.code) {
             out.emit(fact);
@@ -380,7 +380,7 @@ impl Stream {
     }
 }
 
-/// Answers a refused message in place of a PubAck.
+/// Sends an error instead of a PubAck.
 pub(super) fn answer_refused(publish: &Publish, error: ApiError, out: &mut impl Sink<Effect>) {
     if let Some(to) = publish.reply {
         out.emit(Effect::Answer(to, Reply::Refused(Box::new(error))));
@@ -398,8 +398,7 @@ fn rejected(control: Control, payload: Payload, code: ErrorCode) -> Option<Effec
     }))
 }
 
-/// The message as it goes on once its required API level is met: without that header, and without
-/// a header block if no other is left.
+/// Strips a satisfied API level header, and the header block if it becomes empty.
 pub(super) fn without_level(publish: &Publish, headers: &Headers) -> Publish {
     let mut headers = headers.clone();
     headers.remove(REQUIRED_API_LEVEL);

@@ -13,7 +13,7 @@ use crate::batch::message::{BatchHandle, Payload, SubjectId};
 use crate::nats::header::Headers;
 use crate::nats::{BatchSequence, StreamSequence};
 
-/// A message on its way into the log.
+/// A message to store.
 #[derive(Clone, Debug)]
 pub(super) struct Incoming<'a> {
     pub(super) subject: SubjectId,
@@ -23,19 +23,19 @@ pub(super) struct Incoming<'a> {
     pub(super) headers: Option<&'a Arc<Headers>>,
 }
 
-/// What a message is part of.
+/// The source of a message.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Sender {
     /// No batch.
     Plain,
     /// A fast batch.
     Fast(BatchHandle, SlotId),
-    /// A batch whose messages of this subject have this origin.
+    /// A batch whose origin for this subject is already registered.
     Known(OriginId),
 }
 
 impl Stream {
-    /// Stores a message that passed all checks, and lets go of what the limits or a rollup say.
+    /// Stores a validated message, then applies limits and rollups.
     pub(super) fn store(
         &mut self,
         around: &StreamContext<'_>,
@@ -74,7 +74,7 @@ impl Stream {
             self.enforce_subject_limit(subject);
             self.enforce_limits();
         } else {
-            // Nobody is interested: the sequence is used up, the message is not kept.
+            // Without interest, the message consumes a sequence but is not retained.
             self.remove(at);
         }
         let keep = u64::from(is_kept);
@@ -86,7 +86,7 @@ impl Stream {
         at
     }
 
-    /// Removes one message; false if it is not there.
+    /// Removes a message. Returns false if it does not exist.
     pub(super) fn remove(&mut self, sequence: StreamSequence) -> bool {
         let Some(record) = self.log.remove(sequence) else {
             return false;
@@ -117,7 +117,7 @@ impl Stream {
         true
     }
 
-    /// Removes everything; sequences go on.
+    /// Removes all messages without resetting the sequence.
     pub(super) fn remove_all(&mut self) {
         self.log.clear();
         for state in &mut self.subjects {
@@ -153,7 +153,7 @@ impl Stream {
         }
     }
 
-    /// The first message of a subject; notes where it was found.
+    /// Finds and caches the first message of a subject.
     pub(super) fn first_of(&mut self, subject: SubjectId) -> Option<StreamSequence> {
         let state = self.subjects.get(subject.0 as usize)?;
         if state.count == 0 {
@@ -181,7 +181,7 @@ impl Stream {
         }
     }
 
-    /// Drops the oldest messages while there are too many, or they are too large.
+    /// Evicts the oldest messages until the count and byte limits are met.
     pub(super) fn enforce_limits(&mut self) {
         if self.config.discard != Discard::Old {
             return;

@@ -16,9 +16,9 @@ use crate::nats::{BatchSequence, StreamSequence};
 use tidegate_core::machine::Time;
 
 const CHUNK: usize = 4_096;
-/// The origin of an entry whose message is gone.
+/// The origin that marks a deleted entry.
 const GONE: u32 = u32::MAX;
-/// So many moments are kept to the millisecond; later ones only every so many messages.
+/// Number of timestamps kept at millisecond precision. Later ones are sampled by message count.
 const EXACT_MOMENTS: usize = 65_536;
 const COARSE_MESSAGES: u64 = 64;
 
@@ -37,15 +37,15 @@ pub struct Origin {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct OriginId(u32);
 
-/// One message as it is kept.
+/// A stored message.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Record {
     /// Its batch, if it has one.
     pub batch: Option<BatchHandle>,
     /// Its subject.
     pub subject: SubjectId,
-    /// Batch sequence; 0 without a batch. Stops at 4 294 967 295, which only a jump over a gap can
-    /// reach.
+    /// Batch sequence, or 0 without a batch. Saturates at `u32::MAX`, which is reachable only
+    /// through a gap.
     pub sequence: BatchSequence,
     /// Payload.
     pub payload: Payload,
@@ -64,10 +64,10 @@ struct Chunk {
     live: u32,
 }
 
-/// The messages of a stream by sequence.
+/// A stream's messages, indexed by sequence.
 ///
-/// Equality and hash are those of a running digest over everything ever done to the log, so they
-/// cost nothing; two logs that came to the same content by different ways count as different.
+/// Equality and hashing use a running digest of all operations and take constant time. Logs with
+/// equal contents but different histories are therefore unequal.
 #[derive(Clone, Debug)]
 pub struct Log {
     storage: Storage,
@@ -116,7 +116,7 @@ impl Log {
         StreamSequence(self.first)
     }
 
-    /// Last sequence given out; 0 at the start.
+    /// Last assigned sequence, initially 0.
     pub const fn last(&self) -> StreamSequence {
         StreamSequence(self.last)
     }
@@ -140,12 +140,12 @@ impl Log {
         }
     }
 
-    /// When the newest message came; `None` if none ever did.
+    /// When the latest message was stored, if any.
     pub const fn last_at(&self) -> Option<Time> {
         self.last_at
     }
 
-    /// Names an origin. Each call makes a new name: callers keep it.
+    /// Registers an origin. Every call allocates a new id, so callers should cache it.
     pub fn origin(&mut self, origin: Origin) -> OriginId {
         let batch = origin.batch.map_or(GONE, |batch| batch.0);
         self.mix(u64::from(batch) << 32 | u64::from(origin.subject.0));
@@ -153,7 +153,7 @@ impl Log {
         OriginId(self.origins.len() as u32 - 1)
     }
 
-    /// Bytes of the record of such a message.
+    /// The stored size of such a message.
     pub const fn record_bytes(&self, subject: u32, header: u32, payload: u32) -> u64 {
         let body = subject as u64 + header as u64 + payload as u64;
         match self.storage {
@@ -200,7 +200,7 @@ impl Log {
         StreamSequence(self.last)
     }
 
-    /// The message with this sequence, if it is there.
+    /// The message with this sequence, if present.
     pub fn get(&self, sequence: StreamSequence) -> Option<Record> {
         let entry = self.entry(sequence.0)?;
         let origin = self.origins.get(entry.origin as usize)?;
@@ -222,8 +222,8 @@ impl Log {
         self.headers.len()
     }
 
-    /// When the message with this sequence was stored: to the millisecond for the first tens of
-    /// thousands of moments, later to the next 64 messages.
+    /// When a message was stored. Accurate to the millisecond for the first 65,536 distinct
+    /// timestamps, then to within 64 messages.
     pub fn stored_at(&self, sequence: StreamSequence) -> Option<Time> {
         let after = self
             .moments
@@ -240,7 +240,7 @@ impl Log {
             .filter_map(|at| Some((StreamSequence(at), self.get(StreamSequence(at))?)))
     }
 
-    /// Removes a message and returns what it was.
+    /// Removes and returns a message.
     pub fn remove(&mut self, sequence: StreamSequence) -> Option<Record> {
         let record = self.get(sequence)?;
         let origin = self.entry(sequence.0)?.origin;
@@ -259,7 +259,7 @@ impl Log {
         Some(record)
     }
 
-    /// Removes everything: the next message gets the sequence that it would have got anyway.
+    /// Removes all messages without resetting the sequence.
     pub fn clear(&mut self) {
         if self.messages > 0 || self.first == 0 {
             self.mix(self.last);
@@ -267,8 +267,7 @@ impl Log {
         }
     }
 
-    /// Gives the next message at least this sequence. Only on an empty log: nothing else happens
-    /// to one that is not.
+    /// Advances the next sequence to at least this value. Has no effect on a non-empty log.
     pub fn skip_to(&mut self, next: StreamSequence) {
         if self.messages == 0 && next.0 > self.last + 1 {
             self.last = next.0 - 1;
@@ -282,8 +281,7 @@ impl Log {
         self.chunk_start(self.chunks.len()) > self.compared
     }
 
-    /// Has the chunks that were filled since the last time, and that another replica's log has alike,
-    /// lie in memory once.
+    /// Shares newly filled chunks with other replicas' logs that contain identical ones.
     pub fn share<'a>(&mut self, others: &(impl Iterator<Item = &'a Self> + Clone)) {
         let first = self.compared.saturating_sub(self.base) as usize / CHUNK;
         for index in first..self.chunks.len() {
@@ -301,7 +299,7 @@ impl Log {
         self.compared = self.chunk_start(self.chunks.len());
     }
 
-    /// The sequence of the first entry of a chunk, be it the next one to be filled.
+    /// The first sequence of a chunk, which may be the one being filled.
     const fn chunk_start(&self, index: usize) -> u64 {
         self.base + (index * CHUNK) as u64
     }
@@ -350,7 +348,7 @@ impl Log {
         }
     }
 
-    /// Moves the first sequence on to the next message that is there, and lets go of chunks before.
+    /// Advances the first sequence past deleted messages and frees earlier chunks.
     fn advance_first(&mut self) {
         while self.first <= self.last && self.entry(self.first).is_none() {
             while self.chunks.front().is_some_and(|chunk| chunk.live == 0) {

@@ -48,65 +48,65 @@ use replicated::Replicated;
 use subjects::Subjects;
 use tidegate_core::machine::{Sink, Time};
 
-/// What a stream has to know of the server around it while it handles a message.
+/// The server state that a stream needs to handle a message.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamContext<'a> {
-    /// Now.
+    /// The current time.
     pub now: Time,
-    /// The time that messages are stored with: now, or on replicas when their leader took them.
+    /// The timestamp to store: now, or the proposal time on a replicated stream.
     pub dated: Time,
-    /// Texts of the subjects.
+    /// Interned subjects.
     pub subjects: &'a Subjects,
     /// Release of the server.
     pub version: ServerVersion,
-    /// Most fast batches in flight.
+    /// Maximum fast batches in flight.
     pub limits: Limits,
-    /// What atomic batches have in common before their commits.
+    /// Settings for staging atomic batches.
     pub staging: StagingRules,
-    /// Bugs that come with atomic batches.
+    /// Enabled atomic batch defects.
     pub atomic_defects: AtomicDefects,
-    /// How flow is chosen.
+    /// The flow policy.
     pub policy: Policy,
     /// How full the ingest queue was, in thousandths.
     pub ingest_permille: u16,
-    /// Bugs of a batch that are switched on.
+    /// Enabled fast batch defects.
     pub defects: BatchDefects,
-    /// The bug that stores each hundredth message of a batch twice.
+    /// Defect: every hundredth message of a batch is stored twice.
     pub store_twice: bool,
-    /// The order of old servers, which look at the size of a plain message after its headers.
+    /// Defect: a plain message's size is checked after its headers.
     pub plain_size_late: bool,
-    /// The expected id of the last message is compared by the store, for messages of fast batches.
+    /// Defect: a fast message's expected last message id is checked only by the store.
     pub last_id_leaks: bool,
-    /// On one server, ids of messages that nobody is interested in have no time.
+    /// Defect: on a single server, ids of messages without interest get no timestamp.
     pub undated_ids: bool,
-    /// Bugs of a stream on several servers.
+    /// Enabled replication defects.
     pub replica_defects: ReplicaDefects,
 }
 
-/// What handling a message has for effects.
+/// An effect of handling a message.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Effect {
-    /// An answer, for the out-queue.
+    /// A reply for the outbound queue.
     Answer(ReplyTo, Reply),
-    /// Something became true.
+    /// A state change to report.
     Fact(Fact),
 }
 
 /// Messages of one subject.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 struct SubjectState {
-    /// No message of the subject lies before this; exact if `count` is 1.
+    /// Lower bound of the subject's first sequence; exact if `count` is 1.
     first: u64,
     /// Sequence of the last one; 0 without any.
     last: u64,
     count: u64,
-    /// On the leader of replicas: proposed and not applied.
+    /// Unapplied proposals, on the leader.
     in_flight: u32,
     /// The origin of plain messages of this subject.
     plain: Option<OriginId>,
 }
 
-/// The origins that one batch uses: the last one at hand, for most batches have one subject.
+/// A batch's origins. The last is cached because most batches use one subject.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct BatchOrigins {
     last: Option<(SubjectId, OriginId)>,
@@ -128,15 +128,15 @@ pub struct Stream {
     last_headers: Option<Arc<Headers>>,
     batches: Table<BatchOrigins>,
     staging: Staging<Publish>,
-    /// The last sequence that messages of fast batches expect, where a defect has it too high.
+    /// The last sequence as seen by fast batches, when a defect has inflated it.
     shifted_last: u64,
-    /// It is one replica of several.
+    /// Replication state, if this is a replica.
     replicated: Option<Box<Replicated>>,
 }
 
 impl Stream {
-    /// A stream with a complete configuration, whose batches of both kinds are forgotten after
-    /// `batch_timeout` without messages. `number` names it in facts.
+    /// Creates a stream from a completed configuration. Batches expire after `batch_timeout` of
+    /// inactivity, and `number` identifies the stream in facts.
     pub fn new(number: StreamNumber, now: Time, config: StreamConfig, batch_timeout: Time) -> Self {
         Self {
             number,
@@ -179,7 +179,7 @@ impl Stream {
         &self.log
     }
 
-    /// Fast batches registered: those that commit, or wait for ever, included.
+    /// The number of fast batches, including committing and stranded ones.
     pub const fn open_batches(&self) -> u32 {
         self.batches.open()
     }
@@ -194,23 +194,22 @@ impl Stream {
         self.subjects.iter().filter(|state| state.count > 0).count() as u64
     }
 
-    /// So many things are copied with it one by one: what it knows of subjects, message ids and headers. Its
-    /// messages are shared.
+    /// The cost of a clone: the number of subjects, message ids and headers. Messages are shared.
     pub fn parts(&self) -> u64 {
         (self.subjects.len() + self.dedup.len() + self.log.headers_kept()) as u64
     }
 
-    /// Whether a message takes a write to a file before it is acknowledged.
+    /// Whether messages are written to a file before being acknowledged.
     pub fn writes_files(&self) -> bool {
         self.config.storage == Storage::File
             && self.config.persist_mode == PersistMode::Default
             && self.config.retention != Retention::Interest
     }
 
-    /// Puts a configuration in place of the current one: all of it, not just the changes.
+    /// Replaces the entire configuration.
     ///
     /// # Errors
-    /// As the server refuses it; then nothing has changed.
+    /// If the server would reject the update. The stream is then unchanged.
     pub fn update(
         &mut self,
         config: StreamConfig,
@@ -230,17 +229,17 @@ impl Stream {
         let limits = [&self.config, &config].map(|it| StreamConfig::limit(it.max_msgs_per_subject));
         let holds_subjects_to_limit = match limits {
             [_, None] => false,
-            // Before 2.14.2 no limit is taken for a low one (`UpdateConfig` of both stores).
+            // Before 2.14.2, "unlimited" compares as a low limit (`UpdateConfig` of both stores).
             [None, Some(_)] => !version.is_before(ServerVersion::V2_14_2),
             [Some(before), Some(now)] => now < before,
         };
         let forgets_nobodys = !version.is_before(ServerVersion::V2_15_0);
         self.config = config;
         if turns_to_interest && forgets_nobodys && self.log.messages() > 0 {
-            // Nobody is interested (`stream.go`, `updateWithAdvisory`).
+            // There is no consumer interest (`stream.go`, `updateWithAdvisory`).
             self.remove_all();
         }
-        // The limits of the whole come first, unlike at a message (`UpdateConfig` of both stores).
+        // Unlike on publish, stream-wide limits are applied first (`UpdateConfig` of both stores).
         self.enforce_limits();
         if holds_subjects_to_limit {
             self.enforce_all_subject_limits();
@@ -248,7 +247,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Forgets all batches, without a word to anybody.
+    /// Removes all batches without notifying their clients.
     pub fn forget_batches(&mut self, out: &mut (impl Sink<Effect> + ?Sized)) {
         self.forget_fast_batches(out);
         self.forget_atomic_batches(out);
@@ -260,13 +259,12 @@ impl Stream {
         }
     }
 
-    /// When [`Stream::expire`] is wanted.
+    /// When to call [`Stream::expire`] next.
     pub fn due(&self) -> Time {
         self.batches.due().min(self.staging.due())
     }
 
-    /// Forgets the batches that have been idle for too long; `fast_advisory`: an advisory tells so of
-    /// fast ones, too.
+    /// Expires idle batches. `fast_advisory` enables advisories for fast batches too.
     pub fn expire(
         &mut self,
         now: Time,

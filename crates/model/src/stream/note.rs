@@ -13,12 +13,12 @@ use crate::nats::ack::PubAck;
 use crate::nats::{BatchSequence, GapMode, Operation, StreamSequence};
 use tidegate_core::machine::{Sink, Time};
 
-/// Bugs of a stream on several servers.
+/// Defects of replicated streams.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct ReplicaDefects {
-    /// The leader does not tell followers that a batch is over, unless by a commit that is stored.
+    /// The end of a batch is replicated only if it is a stored commit.
     pub ends_are_untold: bool,
-    /// Nor that a message of a batch was a duplicate or refused.
+    /// Duplicates and rejections are not replicated.
     pub passed_over_is_untold: bool,
     /// A commit that a new leader had applied as a follower gets no PubAck from it.
     pub late_commits_are_silent: bool,
@@ -38,8 +38,8 @@ pub(super) struct Owed {
 }
 
 impl Stream {
-    /// A follower applies a commit, and cannot know whether its leader will live to answer it. It keeps
-    /// the answer for as long as it would keep an idle batch.
+    /// Retains a commit's PubAck on a follower for one idle timeout, in case the leader fails
+    /// before sending it.
     pub(super) fn owe(
         &mut self,
         publish: &Publish,
@@ -77,7 +77,7 @@ impl Stream {
         }
     }
 
-    /// A batch is over for its leader, without a commit that is stored.
+    /// Ends a batch on the leader without a stored commit.
     pub(super) fn end(
         &mut self,
         slot: SlotId,
@@ -91,7 +91,7 @@ impl Stream {
         self.forget(slot, fast.batch, out);
     }
 
-    /// The same behind a message that was applied: if that was the commit, followers know.
+    /// Ends a batch after applying a message. Followers need no note if that was the commit.
     pub(super) fn end_applied(
         &mut self,
         slot: SlotId,
@@ -106,7 +106,7 @@ impl Stream {
         }
     }
 
-    /// Tells followers that all up to `sequence` is dealt with, though the last of it is not stored.
+    /// Replicates progress up to `sequence` when that message was not stored.
     pub(super) fn note_passed_over(
         &mut self,
         fast: Fast,
@@ -147,7 +147,7 @@ impl Stream {
         }
     }
 
-    /// A follower hears of a batch for the first time.
+    /// Registers a new batch on a follower.
     pub(super) fn open_follower(
         &mut self,
         batch: BatchHandle,

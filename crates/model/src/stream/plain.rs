@@ -39,8 +39,8 @@ impl Stream {
             Err(RejectReason::Duplicate(at)) => (at, true),
             Err(RejectReason::Refused(error)) => {
                 self.unshift_last(error.code);
-                // With replicas a sealed stream answers in spite of `no_ack`
-                // (`jetstream_cluster.go`, `processClusteredInboundMsg`).
+                // A sealed replicated stream replies despite `no_ack` (`jetstream_cluster.go`,
+                // `processClusteredInboundMsg`).
                 if self.config.sealed && self.is_replicated() {
                     return answer_refused(publish, error, out);
                 }
@@ -82,7 +82,7 @@ impl Stream {
         duplicate: bool,
         out: &mut impl Sink<Effect>,
     ) {
-        // With replicas a duplicate is told of in spite of `no_ack` (`processClusteredInboundMsg`).
+        // A replicated stream reports duplicates despite `no_ack` (`processClusteredInboundMsg`).
         let is_told = !self.config.no_ack || duplicate && self.is_replicated();
         if let Some(to) = publish.reply.filter(|_| is_told) {
             let ack = PubAck {

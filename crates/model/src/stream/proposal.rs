@@ -8,7 +8,7 @@ use tidegate_core::machine::Time;
 
 /// Encoded size of a message in a proposal without its texts and payload (`encodeStreamMsg`).
 const MESSAGE_BYTES: u64 = 27;
-/// What the membership of an atomic batch adds: its id and two numbers (`encodeStreamMsg` with a
+/// Additional size of an atomic batch message: the id and two numbers (`encodeStreamMsg` with a
 /// batch).
 const MEMBERSHIP_BYTES: u64 = 30;
 /// Encoded size of a purge or a delete, which is a short JSON document.
@@ -16,7 +16,7 @@ const CALL_BYTES: u64 = 150;
 /// Size that a note would have; nats-server sends none.
 const NOTE_BYTES: u64 = 60;
 
-/// What the replicas of a stream agree on, one after the other.
+/// An operation in a stream's replicated log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Proposal {
     /// A message that passed the leader's checks.
@@ -28,31 +28,31 @@ pub enum Proposal {
         /// It ends the batch.
         is_last: bool,
     },
-    /// The API takes messages out.
+    /// A purge request.
     Purge(Box<Purge>),
-    /// The API takes one message out.
+    /// A message deletion request.
     Delete(StreamSequence),
-    /// How far a fast batch has come, where no message says so. nats-server sends none: this is what
-    /// ends the bugs `ghost-batch` and `tail-dup-false-gap`.
+    /// Fast-batch progress that no stored message conveys. nats-server has no such entry; it fixes
+    /// `ghost-batch` and `tail-dup-false-gap`.
     Note(Note),
 }
 
-/// What the leader knows of a fast batch, and followers cannot know from what is stored.
+/// Fast-batch state that followers cannot derive from stored messages.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Note {
     /// The batch.
     pub batch: BatchHandle,
-    /// Flow that its client asks for.
+    /// The flow requested by the client.
     pub flow: u16,
     /// Its gap mode.
     pub gap: GapMode,
-    /// Up to here everything is dealt with.
+    /// Highest processed batch sequence.
     pub sequence: BatchSequence,
-    /// It is over.
+    /// Whether the batch has ended.
     pub is_over: bool,
 }
 
-/// A message with what its leader noted.
+/// A proposed message and its timestamp.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Proposed {
     /// The message as it is to be stored; answers go to its reply subject.
@@ -85,8 +85,8 @@ impl Proposal {
         }
     }
 
-    /// How many at the front of these stand together, all or none: an atomic batch does, and any other
-    /// stands alone.
+    /// The number of leading proposals that form one unit: a whole atomic batch, or a single
+    /// proposal.
     pub fn together(proposals: &[Self]) -> usize {
         let goes_on = |one: &&Self| matches!(one, Self::OfBatch { is_last: false, .. });
         let others = proposals.iter().take_while(goes_on).count();
@@ -107,14 +107,14 @@ impl Proposal {
     }
 }
 
-/// What a call that went through the replicas came to.
+/// The result of a replicated API call.
 pub type CallResult = Result<Called, ApiFailure>;
 
-/// What a call did.
+/// The effect of a successful call.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Called {
-    /// So many messages are gone.
+    /// The number of messages purged.
     Purged(u64),
-    /// The message is gone.
+    /// The message was deleted.
     Deleted,
 }

@@ -9,22 +9,22 @@ use crate::nats::StreamSequence;
 use crate::nats::error_code::ErrorCode;
 use crate::nats::version::ServerVersion;
 
-/// What a purge removes; nothing given: everything.
+/// Purge criteria. The default removes everything.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Purge {
     /// Only subjects that match this.
     pub filter: Option<String>,
-    /// Only below this sequence. The API takes it or `keep`, not both.
+    /// Only below this sequence. Mutually exclusive with `keep`.
     pub sequence: Option<StreamSequence>,
-    /// All but so many of the newest.
+    /// Number of newest messages to keep.
     pub keep: Option<u64>,
 }
 
 impl Stream {
-    /// Removes what `purge` says and tells how many messages that were.
+    /// Purges messages and returns how many were removed.
     ///
     /// # Errors
-    /// Sealed (10109), purges denied (10110).
+    /// If the stream is sealed (10109) or denies purges (10110).
     pub fn purge(
         &mut self,
         subjects: &Subjects,
@@ -39,10 +39,10 @@ impl Stream {
         }
         let filter = purge.filter.as_deref();
         let filter = filter.filter(|filter| !matches!(*filter, "" | ">"));
-        // `PurgeEx` of stores in memory had a way of its own where all subjects are meant.
+        // The memory store's `PurgeEx` used to treat unfiltered purges differently.
         let is_old = version.is_before(ServerVersion::V2_14_2);
         let in_memory = filter.is_none() && self.config.storage == Storage::Memory;
-        // Before 2.14.2 a 1 is taken for none.
+        // Before 2.14.2, a sequence of 1 is treated as unset.
         let one_is_none = is_old && !in_memory;
         let sequence = purge
             .sequence
@@ -52,7 +52,7 @@ impl Stream {
         match filter {
             Some(filter) => self.purge_under(subjects, filter, sequence, keep.unwrap_or(0)),
             None => match sequence {
-                // Nothing is below the first: a stream that was never written stays so.
+                // Nothing precedes sequence 1, so an unwritten stream is unchanged.
                 Some(StreamSequence(0..=1)) => {}
                 Some(sequence) => self.purge_below(sequence),
                 None => match keep {
@@ -100,7 +100,7 @@ impl Stream {
         found.ok_or_else(|| ErrorCode::NoMessageFound.into())
     }
 
-    /// Everything below a sequence; one beyond the end moves the end.
+    /// Purges everything below a sequence, advancing the last sequence if necessary.
     fn purge_below(&mut self, sequence: StreamSequence) {
         if sequence > self.log.last() {
             self.remove_all();
@@ -112,7 +112,8 @@ impl Stream {
         }
     }
 
-    /// Keeps what is left of the last `keep` sequences, unless there are no more messages than that.
+    /// Keeps what is left of the last `keep` sequences, unless there are no more messages than
+    /// that.
     fn keep_last(&mut self, keep: u64) {
         if keep < self.log.messages() {
             self.purge_below(StreamSequence(self.log.last().0 - keep + 1));

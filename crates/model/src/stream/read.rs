@@ -10,7 +10,7 @@ use crate::batch::message::SubjectId;
 use crate::nats::{StreamSequence, subject};
 use tidegate_core::machine::Time;
 
-/// Which subjects some filters take, looked up once.
+/// The subjects matched by a set of filters, resolved once.
 enum Wanted {
     All,
     One(Option<SubjectId>),
@@ -79,8 +79,7 @@ impl Stream {
         last.filter(|last| last.0 > 0)
     }
 
-    /// The last message of each subject that one of `filters` takes, none above `up_to`, in the
-    /// order of the stream.
+    /// The last message up to `up_to` of each subject matching `filters`, in stream order.
     pub fn last_of_each(
         &self,
         subjects: &Subjects,
@@ -107,7 +106,7 @@ impl Stream {
         last
     }
 
-    /// Messages of each subject that `filter` takes, by text.
+    /// Message counts of the subjects matching `filter`, by name.
     pub fn counts_of_each<'a>(
         &self,
         subjects: &'a Subjects,
@@ -121,8 +120,8 @@ impl Stream {
             .collect()
     }
 
-    /// The first sequence that was stored at `at` or later, as far as the log knows moments; one
-    /// above the last if there is none.
+    /// The first sequence stored at or after `at`, within the log's timestamp precision. Returns
+    /// last + 1 if there is none.
     pub fn first_since(&self, at: Time) -> StreamSequence {
         let (mut low, mut high) = (self.log.first().0.max(1), self.log.last().0 + 1);
         while low < high {

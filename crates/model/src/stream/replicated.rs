@@ -21,7 +21,7 @@ use crate::nats::ack::PubAck;
 use crate::nats::{BatchSequence, Operation, StreamSequence};
 use tidegate_core::machine::Sink;
 
-/// What a stream with replicas keeps on each of them.
+/// Per-replica state of a replicated stream.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Replicated {
     leads: bool,
@@ -29,36 +29,36 @@ pub(super) struct Replicated {
     pub(super) owed: VecDeque<Owed>,
     /// On the leader: proposed and not applied.
     in_flight: Ahead,
-    /// What is to be proposed next.
+    /// Proposals not yet handed to Raft.
     pub(super) outbox: Vec<Proposal>,
-    /// Applied messages of an atomic batch whose end is still to come.
+    /// Applied messages of an incomplete atomic batch.
     gathered: Vec<Proposed>,
 }
 
 impl Stream {
-    /// Makes it one replica of several, a follower.
+    /// Turns the stream into a follower replica.
     pub fn replicate(&mut self) {
         self.replicated = Some(Box::default());
-        // A snapshot of a leader's stream still counts what that one had in flight.
+        // A leader's snapshot still includes its in-flight counts.
         self.forget_in_flight();
     }
 
-    /// Whether it takes messages: alone, or as the leader of its replicas.
+    /// Whether it accepts messages, as a standalone stream or a leader.
     pub fn leads(&self) -> bool {
         self.replicated.as_ref().is_none_or(|own| own.leads)
     }
 
-    /// Whether it is one of several.
+    /// Whether it is a replica.
     pub const fn is_replicated(&self) -> bool {
         self.replicated.is_some()
     }
 
-    /// Has what other replicas store alike lie in memory once.
+    /// Shares identical log chunks with other replicas.
     pub fn share_log<'a>(&mut self, others: &(impl Iterator<Item = &'a Log> + Clone)) {
         self.log.share(others);
     }
 
-    /// Whether applied messages wait for the end of their atomic batch: no snapshot may be taken.
+    /// Whether an atomic batch is partly applied, which prohibits snapshots.
     pub fn is_gathering(&self) -> bool {
         let own = self.replicated.as_ref();
         own.is_some_and(|own| !own.gathered.is_empty())
@@ -68,8 +68,8 @@ impl Stream {
         self.replicated.as_ref().map(|own| &own.in_flight)
     }
 
-    /// Becomes leader, everything that was committed before being applied: each fast batch goes on
-    /// from what is stored, and its publisher is told so.
+    /// Becomes leader after all earlier commits are applied. Each fast batch resumes from its
+    /// stored state and its publisher is notified.
     pub fn lead(&mut self, around: &StreamContext<'_>, out: &mut impl Sink<Effect>) {
         let Some(own) = &mut self.replicated else {
             return;
@@ -91,8 +91,8 @@ impl Stream {
         }
     }
 
-    /// Leads no more. What was proposed and is not in the logs of others is lost without a word, and
-    /// so are atomic batches; of fast ones it keeps what it knows.
+    /// Steps down, silently losing unreplicated proposals and atomic batches. Fast batches are
+    /// kept.
     pub fn step_down(&mut self, around: &StreamContext<'_>, out: &mut impl Sink<Effect>) {
         if let Some(own) = &mut self.replicated {
             own.leads = false;
@@ -107,7 +107,7 @@ impl Stream {
         }
     }
 
-    /// Its server goes down: what it keeps in memory of batches and proposals is gone.
+    /// Discards in-memory batch and proposal state.
     pub fn crash(&mut self, out: &mut impl Sink<Effect>) {
         if let Some(own) = &mut self.replicated {
             **own = Replicated::default();
@@ -116,12 +116,12 @@ impl Stream {
         self.forget_batches(out);
     }
 
-    /// What messages that were taken since the last call are to be proposed as, in their order.
+    /// Drains the queued proposals in order.
     pub fn take_proposals(&mut self) -> Vec<Proposal> {
         let Some(own) = &mut self.replicated else {
             return Vec::new();
         };
-        // As much room as this time, so that it need not grow again.
+        // Preallocate for a similar number of proposals.
         let next = Vec::with_capacity(own.outbox.len());
         std::mem::replace(&mut own.outbox, next)
     }
@@ -142,7 +142,7 @@ impl Stream {
         }
     }
 
-    /// Proposes an atomic batch that passed the checks, as entries that stand together.
+    /// Proposes a validated atomic batch as contiguous entries.
     pub(super) fn propose_atomic(&mut self, messages: Vec<Publish>, around: &StreamContext<'_>) {
         let last = messages.len().saturating_sub(1);
         for (index, publish) in messages.into_iter().enumerate() {
@@ -162,7 +162,7 @@ impl Stream {
         }
     }
 
-    /// Applies what is committed, on the leader and on followers alike; a call gives its result.
+    /// Applies a committed proposal on any replica. Returns the result if it is an API call.
     pub fn apply(
         &mut self,
         proposal: &Proposal,
@@ -200,7 +200,7 @@ impl Stream {
         }
     }
 
-    /// A message is on its way.
+    /// Counts a message as in flight.
     fn fly(&mut self, publish: &Publish, asked: &HeaderDirectives<'_>, around: &StreamContext<'_>) {
         let bytes = self.record_bytes(around.subjects, publish, header_bytes(publish));
         if let Some(own) = &mut self.replicated {
@@ -209,7 +209,8 @@ impl Stream {
         }
     }
 
-    /// A message has come through. One that another leader proposed was never counted here.
+    /// Removes a message from the in-flight counts. Those proposed by other leaders were never
+    /// counted.
     fn land(
         &mut self,
         publish: &Publish,
@@ -248,7 +249,7 @@ impl Stream {
         let asked = HeaderDirectives::of(publish.headers.as_deref(), &mut read);
         self.land(publish, asked, around);
         if let Err(RejectReason::Refused(error)) = self.check_last_message_id(asked) {
-            // A batch counts the message as accepted and never as stored.
+            // The message stays pending in its batch forever.
             if self.leads() {
                 self.refuse(publish, error, out);
             }
@@ -267,7 +268,7 @@ impl Stream {
                         self.end_applied(slot, fast, around, out);
                     }
                 }
-                // Forgotten meanwhile: the message stays, and nobody hears of it.
+                // The batch has been removed: store the message without replying.
                 None => {
                     self.store_loose(publish, fast, asked, around, out);
                 }
@@ -276,7 +277,7 @@ impl Stream {
         }
     }
 
-    /// A follower stores a message of a fast batch, and notes how far the batch has come.
+    /// Stores a fast message on a follower and records the batch's progress.
     fn follow(
         &mut self,
         publish: &Publish,
@@ -305,7 +306,7 @@ impl Stream {
         }
     }
 
-    /// Stores a message of a fast batch that is not registered, or not for longer.
+    /// Stores a fast message whose batch is unregistered or about to be removed.
     fn store_loose(
         &mut self,
         publish: &Publish,
@@ -337,8 +338,8 @@ impl Stream {
         at
     }
 
-    /// Keeps a message of an atomic batch until the end of the batch. One that does not follow on what
-    /// is kept rejects that, here as on every replica, and counts only if it begins a batch itself.
+    /// Buffers an atomic batch message until its commit. An out-of-sequence message discards the
+    /// buffer on every replica, and is kept only if it starts a new batch.
     fn gather(
         &mut self,
         message: &Proposed,
@@ -367,7 +368,7 @@ impl Stream {
         }
     }
 
-    /// What was gathered has no end: it is not stored on any replica.
+    /// Discards an incomplete atomic batch.
     fn reject_gathered(&mut self, around: &StreamContext<'_>) {
         let Some(own) = &mut self.replicated else {
             return;
@@ -381,7 +382,7 @@ impl Stream {
         }
     }
 
-    /// The batch is whole.
+    /// Stores a complete atomic batch.
     fn apply_atomic(&mut self, around: &mut StreamContext<'_>, out: &mut impl Sink<Effect>) {
         let Some(own) = &mut self.replicated else {
             return;
@@ -423,7 +424,7 @@ fn batch_of(messages: &[Publish]) -> Option<BatchHandle> {
 }
 
 impl Fast {
-    /// What the reply subject says, if the message is one of fast ingest.
+    /// Extracts the fast-ingest fields, if any.
     pub(super) const fn of(control: Control) -> Option<Self> {
         match control {
             Control::Fast {

@@ -13,12 +13,12 @@ pub struct Subjects {
 }
 
 impl Subjects {
-    /// The id of `text`, new if the text is.
+    /// Interns `text` and returns its id.
     pub fn intern(&mut self, text: &str) -> SubjectId {
         if let Some(id) = self.ids.get(text) {
             return *id;
         }
-        // Four thousand million subjects do not fit into memory.
+        // Memory runs out before the id overflows.
         let id = SubjectId(self.texts.len() as u32);
         let text: Arc<str> = text.into();
         self.texts.push(Arc::clone(&text));
@@ -31,17 +31,17 @@ impl Subjects {
         self.ids.get(text).copied()
     }
 
-    /// The text behind an id; empty for one that this table never gave out.
+    /// The subject for an id; empty if the id is unknown.
     pub fn text(&self, id: SubjectId) -> &str {
         self.texts.get(id.0 as usize).map_or("", |text| text)
     }
 
-    /// The shared text behind an id; `None` for one that this table never gave out.
+    /// The shared subject for an id; `None` if the id is unknown.
     pub fn shared(&self, id: SubjectId) -> Option<Arc<str>> {
         self.texts.get(id.0 as usize).cloned()
     }
 
-    /// How many there are; ids lie below.
+    /// The number of subjects, an exclusive upper bound on ids.
     pub fn len(&self) -> usize {
         self.texts.len()
     }
@@ -52,8 +52,7 @@ impl Subjects {
     }
 }
 
-/// Whether `subject` (without wildcards) falls under `filter`: `*` stands for one token, a final
-/// `>` for one or more.
+/// Whether the literal `subject` matches `filter`. `*` matches one token, a final `>` one or more.
 pub fn matches(filter: &str, subject: &str) -> bool {
     let mut tokens = subject.split('.');
     let mut wanted = filter.split('.').peekable();
@@ -70,7 +69,7 @@ pub fn matches(filter: &str, subject: &str) -> bool {
     tokens.next().is_none()
 }
 
-/// Whether some subject falls under both filters.
+/// Whether any subject matches both filters.
 pub fn overlap(one: &str, other: &str) -> bool {
     let mut left = one.split('.');
     let mut right = other.split('.');

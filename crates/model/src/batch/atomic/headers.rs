@@ -8,9 +8,8 @@ use crate::nats::header::{BATCH_COMMIT, BATCH_ID, BATCH_SEQUENCE, Headers};
 /// Longest batch id, in bytes.
 const ID_BYTES_MAX: usize = 64;
 
-/// What the headers of a message make of it: a message of an atomic batch, whose id `handle` turns
-/// into a handle, or nothing. Of a name that stands twice the first line counts; an empty id is
-/// none, as nats-server sees it.
+/// Reads atomic batch membership from headers, interning the id with `handle`. As in nats-server,
+/// the first of repeated headers wins and an empty id is ignored.
 pub fn read(headers: &Headers, handle: impl FnOnce(&str) -> BatchHandle) -> Option<Control> {
     let id = headers.get(BATCH_ID).filter(|id| !id.is_empty())?;
     if id.len() > ID_BYTES_MAX {
@@ -37,8 +36,8 @@ pub fn read(headers: &Headers, handle: impl FnOnce(&str) -> BatchHandle) -> Opti
     })
 }
 
-/// Decimal digits. What does not fit into 64 bits is no number, but keeps the bits that old servers
-/// read.
+/// Parses decimal digits. A value that overflows 64 bits is invalid, but keeps the wrapped value
+/// that older servers read.
 fn number(text: &str) -> Option<(u64, AtomicSequence)> {
     if let Ok(number) = text.parse()
         && !text.starts_with('+')

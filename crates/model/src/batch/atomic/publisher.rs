@@ -11,70 +11,68 @@ use crate::nats::ack::PubAck;
 use crate::nats::header::Status;
 use tidegate_core::machine::{Machine, Sink, Time};
 
-/// How a publisher works.
+/// Atomic publisher settings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Settings {
-    /// The first message asks for an ack and is waited for: a server without the feature is noticed
-    /// at once.
+    /// Wait for an ack of the first message, to detect missing server support early.
     pub ack_first: bool,
-    /// Every so manieth message asks for an ack and is waited for; 0: none does.
+    /// Wait for an ack of every Nth message; 0 disables this.
     pub ack_every: u64,
-    /// Longest wait for one ack, or for the PubAck.
+    /// Timeout for each ack and for the PubAck.
     pub ack_timeout: Time,
-    /// Most messages of the batch, as the server has it; 1 or more.
+    /// The server's maximum batch size, at least 1.
     pub messages_max: u64,
 }
 
-/// What can happen to a publisher.
+/// An input to the publisher.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Input {
-    /// One more message, only after [`Action::Ready`] (or as the very first input).
+    /// Adds a message. Valid as the first input or after [`Action::Ready`].
     Offer,
-    /// The last message: it is stored and commits. Same condition as `Offer`.
+    /// Adds a final message and commits. Valid whenever `Offer` is.
     Commit,
-    /// The end of the batch, without a message. After `Ready` or [`Action::Full`], with a message
-    /// before it.
+    /// Commits a non-empty batch without adding a message. Valid after `Ready` or [`Action::Full`].
     CommitEob,
     /// A reply to the message with this sequence arrived.
     Reply(BatchSequence, AtomicReply),
-    /// The connection did not take a message.
+    /// The connection failed to send a message.
     PublishFailed,
 }
 
-/// A reply, as far as a publisher cares.
+/// A server reply to an atomic publisher.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum AtomicReply {
-    /// No bytes: the message is staged.
+    /// An empty reply: the message is staged.
     Empty,
     /// The batch is stored.
     PubAck(PubAck),
-    /// An error in place of either, by `err_code`.
+    /// An error, identified by `err_code`.
     Refused(u16),
     /// A status without a body: 503 or 429.
     Status(u16),
 }
 
-/// What a publisher wants done.
+/// An instruction or notification for the driver.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Action {
     /// Send a message, or the end of the batch.
     Publish {
-        /// What its commit header says.
+        /// The value of the commit header.
         commit: AtomicCommit,
-        /// Its sequence.
+        /// Batch sequence.
         sequence: BatchSequence,
-        /// It has a reply subject.
+        /// Whether to set a reply subject.
         wants_reply: bool,
     },
-    /// There is room for one more offer.
+    /// The publisher can accept another message.
     Ready,
-    /// The batch has as many messages as it may have: only its end is taken.
+    /// The batch has reached its maximum size and accepts only an EOB.
     Full,
-    /// An ack is waited for.
+    /// The publisher is waiting for an ack.
     Blocked,
-    /// That wait is over: the ack came, or the batch ended.
+    /// The ack arrived or the batch ended.
     Unblocked,
-    /// The batch is over; nothing follows.
+    /// The batch ended. This is the last action.
     Ended(End),
 }
 
@@ -82,7 +80,7 @@ pub enum Action {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Publisher {
     settings: Settings,
-    /// Highest batch sequence sent, an EOB not counted.
+    /// Highest batch sequence sent, excluding an EOB.
     sent: BatchSequence,
     /// Highest batch sequence that is known to be staged.
     acknowledged: BatchSequence,
@@ -91,9 +89,9 @@ pub struct Publisher {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum State {
-    /// Takes offers.
+    /// Accepting messages.
     Open,
-    /// The ack of the newest message is waited for.
+    /// Waiting for the ack of the latest message.
     Blocked {
         deadline: Time,
     },
@@ -116,17 +114,17 @@ impl Publisher {
         }
     }
 
-    /// Highest batch sequence sent, an EOB not counted.
+    /// Highest batch sequence sent, excluding an EOB.
     pub const fn sent(&self) -> BatchSequence {
         self.sent
     }
 
-    /// Whether a further message is taken now.
+    /// Whether the publisher can accept another message.
     pub const fn is_ready(&self) -> bool {
         matches!(self.state, State::Open) && !self.is_full()
     }
 
-    /// Whether the batch is over.
+    /// Whether the batch has ended.
     pub const fn is_over(&self) -> bool {
         matches!(self.state, State::Ended)
     }
@@ -161,7 +159,7 @@ impl Publisher {
     fn commit(&mut self, now: Time, commit: AtomicCommit, out: &mut dyn Sink<Action>) {
         let is_eob = commit == AtomicCommit::Eob;
         let is_lawful = if is_eob {
-            // An end alone is no batch.
+            // An empty batch cannot be committed.
             self.state == State::Open && self.sent > BatchSequence(0)
         } else {
             self.is_ready()
@@ -195,7 +193,7 @@ impl Publisher {
             AtomicReply::Status(code) if code == Status::NO_RESPONDERS.code => {
                 self.end(Outcome::NoResponders, code, None, out);
             }
-            // A message is lost, and the batch with it.
+            // Losing one message fails the whole batch.
             AtomicReply::Status(code) => self.end(Outcome::Refused, code, None, out),
         }
     }
@@ -204,10 +202,10 @@ impl Publisher {
         if let State::Committing { sequence, .. } = self.state
             && sequence == to
         {
-            // Somebody answers who is no stream.
+            // The responder is not a stream.
             return self.end(Outcome::ClientError, 0, None, out);
         }
-        // One that is staged has all before it staged, too.
+        // Acks are cumulative.
         self.acknowledged = self.acknowledged.max(to.min(self.sent));
         if matches!(self.state, State::Blocked { .. }) && self.acknowledged >= self.sent {
             self.state = State::Open;
@@ -216,8 +214,8 @@ impl Publisher {
         }
     }
 
-    /// Only that of the commit is one of the batch: where the stream takes no notice of the headers,
-    /// each message is stored and acknowledged for itself.
+    /// Only the commit's PubAck covers the batch. A stream that ignores the batch headers stores
+    /// and acks each message individually.
     fn on_pub_ack(&mut self, to: BatchSequence, ack: PubAck, out: &mut dyn Sink<Action>) {
         let is_of_batch = match self.state {
             State::Committing { sequence, .. } => {

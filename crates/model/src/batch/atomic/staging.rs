@@ -13,56 +13,56 @@ use crate::nats::BatchSequence;
 use crate::nats::error_code::{ApiError, Detail, ErrorCode};
 use tidegate_core::machine::Time;
 
-/// What all atomic batches of a stream have in common while one message is handled.
+/// Stream-wide settings for handling an atomic batch message.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Rules {
-    /// Most batches in flight.
+    /// In-flight batch limits.
     pub limits: Limits,
-    /// Most messages of a batch.
+    /// Maximum messages per batch.
     pub messages_max: u64,
-    /// Bugs switched on.
+    /// Enabled defects.
     pub defects: StagingDefects,
 }
 
-/// Bugs that the batches of a server can have before their commits.
+/// Server defects that affect uncommitted batches.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct StagingDefects {
-    /// A sequence that is no number is taken for the largest one.
+    /// A non-numeric sequence is treated as the maximum value.
     pub lenient_sequence: bool,
-    /// An end of batch counts as a message against the largest batch.
+    /// An EOB counts towards the batch size limit.
     pub eob_counts: bool,
     /// No advisory for a batch whose required API level is not met.
     pub silent_level: bool,
 }
 
-/// What a message did.
+/// The result of [`Staging::take`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Taken<M> {
-    /// It opened its batch.
+    /// Whether the message opened its batch.
     pub is_new: bool,
-    /// What becomes of it.
+    /// The message's outcome.
     pub next: Next<M>,
 }
 
-/// What becomes of a message.
+/// The outcome of staging a message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Next<M> {
-    /// It waits for the commit of its batch.
+    /// The message is staged until its batch commits.
     Staged,
     /// The batch is complete. It stays registered, without a timer, until [`Staging::close`].
     Commit(Vec<M>),
-    /// It is refused, and perhaps its batch with it.
+    /// The message is rejected, possibly ending its batch.
     Refused(ApiError, Option<Ended<M>>),
 }
 
-/// A batch that is over without having been stored.
+/// A batch that ended without being stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Ended<M> {
-    /// Which batch.
+    /// The batch.
     pub batch: BatchHandle,
-    /// What was staged of it.
+    /// Its staged messages.
     pub messages: Vec<M>,
-    /// Why it was abandoned, where an advisory tells so.
+    /// The reason to report, if an advisory is due.
     pub advisory: Option<AbandonReason>,
 }
 
@@ -71,13 +71,13 @@ pub struct Ended<M> {
 struct Batch<M> {
     messages: Vec<M>,
     received: BatchSequence,
-    /// When it is abandoned; `NEVER` once its commit is in.
+    /// Idle deadline; `NEVER` once the commit is received.
     deadline: Time,
 }
 
-/// The atomic batches registered on a stream. `M` is a message as the stream keeps it.
+/// The atomic batches registered on a stream. `M` is the stream's message type.
 ///
-/// There are few (50 by default) and each message of them takes far more than a lookup.
+/// There are few batches (50 by default), so lookup is a negligible part of the per-message cost.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Staging<M> {
     batches: BTreeMap<BatchHandle, Batch<M>>,
@@ -88,7 +88,7 @@ pub struct Staging<M> {
 }
 
 impl<M> Staging<M> {
-    /// No batches; those to come are abandoned after `timeout` without messages.
+    /// Creates an empty staging area with the given idle `timeout`.
     pub const fn new(timeout: Time) -> Self {
         Self {
             batches: BTreeMap::new(),
@@ -98,14 +98,14 @@ impl<M> Staging<M> {
         }
     }
 
-    /// Batches registered: those that were stranded by their commit included.
+    /// The number of registered batches, including those stranded by their commit.
     pub fn open(&self) -> u32 {
-        // Limits are of this type.
+        // Bounded by the limits, which are `u32`.
         self.batches.len() as u32
     }
 
-    /// Takes a message of a batch. `level_is_met` says whether the server has the API level that it
-    /// requires, `message` gives it as it is to be staged.
+    /// Handles a batch message. `level_is_met` is whether the server has the required API level,
+    /// and `message` supplies the value to stage.
     pub fn take(
         &mut self,
         now: Time,
@@ -136,12 +136,12 @@ impl<M> Staging<M> {
         Taken { is_new, next }
     }
 
-    /// Forgets a batch whose commit was dealt with.
+    /// Removes a batch after its commit has been processed.
     pub fn close(&mut self, batch: BatchHandle) {
         self.end(batch, None);
     }
 
-    /// When [`Staging::expire`] is wanted.
+    /// When to call [`Staging::expire`] next.
     pub const fn due(&self) -> Time {
         self.due
     }
@@ -154,7 +154,7 @@ impl<M> Staging<M> {
             .flatten()
     }
 
-    /// Forgets all batches, in the order of their handles, without an advisory.
+    /// Removes all batches in handle order, without advisories.
     pub fn clear(&mut self) -> Vec<Ended<M>> {
         self.timers.clear();
         self.due = Time::NEVER;
@@ -190,7 +190,7 @@ impl<M> Staging<M> {
         Ok(())
     }
 
-    /// Takes a message that passed all checks into its batch.
+    /// Adds a validated message to its batch.
     fn accept(&mut self, now: Time, member: Membership, message: impl FnOnce() -> M) -> Next<M> {
         let goes_on = member.commit == AtomicCommit::No;
         let deadline = if goes_on {
@@ -213,7 +213,7 @@ impl<M> Staging<M> {
         }
     }
 
-    /// Why a message ends its batch, if it does, and what the advisory says.
+    /// Returns the error and advisory reason if the message aborts its batch.
     fn check(
         &self,
         member: Membership,
@@ -229,7 +229,7 @@ impl<M> Staging<M> {
             return Err((ErrorCode::RequiredApiLevel.into(), advisory));
         }
         let is_next = self.batches.get(&member.batch).is_some_and(|batch| {
-            // An old one without a timer has seen its commit.
+            // An existing batch without a timer has already received its commit.
             let is_open = is_new || batch.deadline != Time::NEVER;
             is_open && batch.received.next() == member.sequence
         });
@@ -267,8 +267,8 @@ impl<M> Staging<M> {
     }
 }
 
-/// Whether a batch that ends here has too many messages. An end of batch is none; one with the
-/// sequence 0 counts as very many, as in nats-server.
+/// Whether a batch ending here exceeds the size limit. An EOB does not count, but one with sequence
+/// 0 underflows to a huge count, as in nats-server.
 const fn is_too_large(member: Membership, rules: Rules) -> bool {
     let is_message = !matches!(member.commit, AtomicCommit::Eob) || rules.defects.eob_counts;
     let messages = member

@@ -1,33 +1,33 @@
 //! Flow policies: a batch's initial ack interval and its adjustment at each ack.
 
-/// What a policy may look at.
+/// The load signals available to a flow policy.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Pressure {
     /// Fast batches registered on the stream, this one included.
     pub open: u32,
-    /// How full the ingest queue was when this slice of it was taken, in thousandths.
+    /// Ingest queue occupancy when the current slice was dequeued, in thousandths.
     pub ingest_permille: u16,
     /// Messages that a leader has proposed and not applied, in thousandths of [`BACKLOG_FULL`].
     pub backlog_permille: u16,
 }
 
-/// Messages proposed and not applied at which a replicated stream counts as behind: nats-server warns
-/// from there on (`streamLagWarnThreshold`).
+/// The number of unapplied proposals at which nats-server warns that a stream is lagging
+/// (`streamLagWarnThreshold`).
 pub const BACKLOG_FULL: u64 = 10_000;
 
-/// A rule for the flow of a batch.
+/// Chooses a batch's flow: the number of messages per ack.
 pub trait FlowPolicy {
-    /// The flow when a batch opens, 1..=`most`; `most` is what the client asked for.
+    /// The initial flow, between 1 and the client's requested maximum, `most`.
     fn initial(&self, most: u16, pressure: Pressure) -> u16;
 
-    /// The flow after an ack that was reached with `flow`, 1..=`most`.
+    /// The flow that follows `flow` after an ack, between 1 and `most`.
     fn next(&self, flow: u16, most: u16, pressure: Pressure) -> u16;
 }
 
-/// The rule of nats-server: the stream's batches share `total` evenly; a lone batch opens with all
-/// of it, any other with 1; each ack doubles or halves towards the share.
+/// nats-server's policy: a stream's batches share `total` evenly.
 ///
-/// Neither sizes nor queues enter into it.
+/// A lone batch starts with the full share and any other with 1. Each ack doubles or halves the
+/// flow towards the share. Message sizes and queue depths are ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct EvenShare {
     /// Messages shared by all batches of a stream.
@@ -47,7 +47,7 @@ impl FlowPolicy for EvenShare {
     }
 }
 
-/// One step from `flow` towards `target`: twice as much, or half, and never beyond it.
+/// Doubles or halves `flow` towards `target` without overshooting.
 fn step(flow: u16, target: u16, most: u16) -> u16 {
     let target = target.min(most).max(1);
     if flow < target {
@@ -57,29 +57,29 @@ fn step(flow: u16, target: u16, most: u16) -> u16 {
     }
 }
 
-/// An experiment: the even share, of which only what there is room for is granted. With no room left
-/// it comes down to 1, by halves; a batch opens as under [`EvenShare`].
+/// An experimental policy that scales the even share by free queue capacity. With a full queue, the
+/// flow halves down to 1. The initial flow is that of [`EvenShare`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ShareOfRoom {
-    /// What is shared.
+    /// The unscaled share.
     pub share: EvenShare,
-    /// What counts as room.
+    /// The queue whose free capacity scales the share.
     pub room: BackpressureSignal,
 }
 
-/// What a flow has to leave room in.
+/// The queue that throttles flow.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum BackpressureSignal {
     /// The ingest queue.
     IngestQueue,
-    /// What RAFT has to replicate and apply.
+    /// Proposals awaiting replication and apply.
     RaftBacklog,
     /// Whichever of the two is fuller.
     Both,
 }
 
 impl BackpressureSignal {
-    /// How much is left, in thousandths.
+    /// Free capacity, in thousandths.
     fn left(self, pressure: Pressure) -> u16 {
         let taken = match self {
             Self::IngestQueue => pressure.ingest_permille,
@@ -103,12 +103,12 @@ impl FlowPolicy for ShareOfRoom {
     }
 }
 
-/// The policies to choose from, as a value, so that machines stay `Clone + Eq + Hash`.
+/// The available policies. An enum keeps the machines `Clone + Eq + Hash`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Policy {
-    /// What nats-server does.
+    /// nats-server's policy.
     EvenShare(EvenShare),
-    /// An experiment.
+    /// Experimental backpressure-aware policy.
     ShareOfRoom(ShareOfRoom),
 }
 

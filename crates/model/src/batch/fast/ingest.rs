@@ -14,52 +14,52 @@ use crate::nats::error_code::{ApiError, ErrorCode};
 use crate::nats::{BatchSequence, GapMode, Operation, StreamSequence};
 use tidegate_core::machine::Sink;
 
-/// What all batches of a stream have in common while one message is handled.
+/// Stream-wide settings and state for handling a fast batch message.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Rules {
-    /// How flow is chosen.
+    /// The flow policy.
     pub policy: Policy,
-    /// What the policy looks at.
+    /// Input to the flow policy.
     pub pressure: Pressure,
     /// The stream has `no_ack`.
     pub no_ack: bool,
-    /// Bugs switched on.
+    /// Enabled defects.
     pub defects: BatchDefects,
 }
 
-/// Bugs that a batch can have: of old servers, or for judges to find.
+/// Fast batch defects, either reproduced from real servers or planted to test the judges.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct BatchDefects {
     /// Acks a full flow interval before it is stored.
     pub ack_before_store: bool,
     /// The PubAck counts one message too many.
     pub count_one_more: bool,
-    /// Every second flow ack only is sent.
+    /// Only every second flow ack is sent.
     pub ack_half_as_often: bool,
     /// A ping with sequence 1 opens a batch.
     pub ping_opens: bool,
-    /// A repeated or lower sequence is told in no gap.
+    /// A repeated or lower sequence is not reported as a gap.
     pub backward_silent: bool,
-    /// In gap mode ok a repeated or lower sequence sets the batch back.
+    /// In gap mode `ok`, a repeated or lower sequence rewinds the batch.
     pub rewinds: bool,
-    /// A gap names the last sequence received as the expected one.
+    /// A gap reports the last received sequence instead of the expected one.
     pub gap_one_too_low: bool,
-    /// In gap mode ok a commit that is refused or a duplicate ends nothing, and a refusal that ends
-    /// the batch does not settle it.
+    /// In gap mode `ok`, a rejected or duplicate commit leaves the batch open, and a rejection that
+    /// ends the batch does not settle it.
     pub ok_commit_strands: bool,
-    /// A new batch does not count itself where its first flow is chosen.
+    /// A new batch is not counted when its initial flow is chosen.
     pub uncounted_at_open: bool,
-    /// An advisory tells of a batch that was forgotten by the idle timeout.
+    /// An idle timeout triggers an advisory.
     pub idle_advisory: bool,
-    /// A refused message moves neither the persisted sequence nor the flow.
+    /// A rejected message advances neither the persisted sequence nor the flow.
     pub refusals_do_not_count: bool,
-    /// A ping behind an end of batch whose PubAck is still to come counts as a message.
+    /// A ping between an EOB and its PubAck counts as a message.
     pub ping_after_end_counts: bool,
     /// A stream with `no_ack` does not send the first ack.
     pub no_first_ack: bool,
 }
 
-/// What a batch answers to the message in hand.
+/// A reply to the current message.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Answer {
     /// Flow ack.
@@ -68,20 +68,20 @@ pub enum Answer {
     Gap(Gap),
     /// Flow error.
     Error(FlowError),
-    /// The batch is over.
+    /// The batch has ended.
     PubAck(PubAck),
-    /// Error in place of a PubAck: the batch is over and nothing came of it.
+    /// The batch ended with an error instead of a PubAck.
     Refused(ApiError),
 }
 
-/// What becomes of a message after the batch has looked at its sequence.
+/// What the stream should do after the batch has checked a message's sequence.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Next {
-    /// The stream checks it and stores it.
+    /// Validate and store the message.
     Check,
-    /// Nothing more: it is dealt with.
+    /// Nothing; the message has been handled.
     Done,
-    /// Nothing more, and the batch is to be forgotten.
+    /// Remove the batch.
     Forget,
 }
 
@@ -91,30 +91,30 @@ pub enum Next {
 pub struct Ingest {
     /// Highest batch sequence accepted.
     received: BatchSequence,
-    /// Highest batch sequence that counts as stored: duplicates, refusals and gaps included.
+    /// Highest batch sequence considered persisted, including duplicates, rejections and gaps.
     persisted: BatchSequence,
     /// Batch sequence of the last flow ack.
     acked: BatchSequence,
     /// Stream sequence of the last message that this batch stored.
     stored: StreamSequence,
-    /// Messages that passed the checks and are not stored. On one server that is the message in
-    /// hand, plus those that the store refused: these stay for good.
+    /// Messages validated but not stored. On a single server, this is the current message plus any
+    /// that the store rejected, which stay pending forever.
     pending: u64,
-    /// Flow in force.
+    /// Current flow.
     flow: u16,
-    /// Highest flow that the client wants.
+    /// Maximum flow requested by the client.
     most: u16,
-    /// Gap mode of the message that opened the batch: rules over gaps, repeats and pings.
+    /// Gap mode of the opening message, which governs gaps, repeats and pings.
     gap: GapMode,
     committing: bool,
     /// Reply subject of the last message stored.
     reply: Option<ReplyTo>,
-    /// Flow acks that came due so far are odd in number. Only kept with the defect that needs it.
+    /// Parity of the flow acks due so far. Tracked only for `ack_half_as_often`.
     odd_ack: bool,
 }
 
 impl Ingest {
-    /// Opens a batch. `rules.pressure` counts it already.
+    /// Opens a batch. `rules.pressure` must already include it.
     pub fn open(flow: u16, gap: GapMode, rules: Rules) -> Self {
         Self {
             received: BatchSequence(0),
@@ -131,7 +131,7 @@ impl Ingest {
         }
     }
 
-    /// The flow in force.
+    /// The current flow.
     pub const fn flow(&self) -> u16 {
         self.flow
     }
@@ -141,7 +141,7 @@ impl Ingest {
         self.received
     }
 
-    /// Whether the commit is in: such a batch has no idle timeout.
+    /// Whether the commit has been received, which disables the idle timeout.
     pub const fn is_committing(&self) -> bool {
         self.committing
     }
@@ -151,14 +151,14 @@ impl Ingest {
         self.reply
     }
 
-    /// The leader tells a follower how far the batch has come without a message that is stored.
+    /// Applies progress that the leader replicated without a stored message.
     pub fn catch_up(&mut self, sequence: BatchSequence) {
         self.received = self.received.max(sequence);
         self.persisted = self.received;
     }
 
-    /// A follower applied a message of this batch: it knows what is stored, and nothing of what was
-    /// received. nats-server's `applyStreamMsgOp`.
+    /// Applies a message on a follower, which knows what was stored but not what was received. See
+    /// nats-server's `applyStreamMsgOp`.
     pub const fn follow(
         &mut self,
         sequence: BatchSequence,
@@ -171,9 +171,9 @@ impl Ingest {
         self.reply = reply;
     }
 
-    /// The replica has become leader: the batch goes on from what is stored, with a flow chosen anew
-    /// and an ack that says so, for [`Ingest::reply`]. `rules.pressure` counts the batch.
-    /// ADR-50 [fast.leader.survive].
+    /// Resumes the batch from its stored state on a new leader. Chooses a new flow and announces it
+    /// in an ack for [`Ingest::reply`]. `rules.pressure` must include the batch. ADR-50
+    /// [fast.leader.survive].
     pub fn reset(&mut self, rules: Rules, out: &mut impl Sink<Answer>) {
         self.flow = rules.policy.initial(self.most, rules.pressure);
         self.committing = false;
@@ -183,7 +183,7 @@ impl Ingest {
         self.repeat_ack(self.acked, out);
     }
 
-    /// Takes a message of this batch: its sequence and what it asks for.
+    /// Handles the sequence and operation of an incoming message.
     pub fn arrive(
         &mut self,
         operation: Operation,
@@ -209,12 +209,12 @@ impl Ingest {
         self.received = sequence;
         match operation {
             Operation::CommitEob => {
-                // The end itself is no message and does not count.
+                // An EOB does not count as a message.
                 self.received.0 -= 1;
                 self.settle();
                 return self.commit(rules, out);
             }
-            // Completes when the message is dealt with: it cannot be now.
+            // The batch completes later, once this message has been processed.
             Operation::Commit => self.committing = true,
             Operation::Start => {
                 if !(rules.no_ack && rules.defects.no_first_ack) {
@@ -226,13 +226,12 @@ impl Ingest {
         Next::Check
     }
 
-    /// The message that [`Ingest::arrive`] let pass also passed the stream's checks: it is about to
-    /// be stored.
+    /// Marks a message as pending after it passed [`Ingest::arrive`] and the stream's checks.
     pub const fn accepted(&mut self) {
         self.pending += 1;
     }
 
-    /// An accepted message was stored; true if the batch is over.
+    /// Records that an accepted message was stored. Returns true if the batch ended.
     pub fn stored(
         &mut self,
         sequence: BatchSequence,
@@ -245,13 +244,13 @@ impl Ingest {
         self.stored = at;
         self.pending = self.pending.saturating_sub(1);
         self.persisted = if self.pending == 0 {
-            // Skips over duplicates, refusals and gaps.
+            // Skip duplicates, rejections and gaps.
             self.received
         } else {
             sequence
         };
         if self.committing && self.persisted == self.received {
-            // A stream without acks stays silent here only while a refused message is pending.
+            // `no_ack` suppresses this reply only while a rejected message is pending.
             if !(rules.no_ack && self.pending > 0) {
                 self.pub_ack(rules, out);
             }
@@ -261,8 +260,8 @@ impl Ingest {
         false
     }
 
-    /// The message in hand is a duplicate of the one at `original` in the stream, or of one that is
-    /// on its way there if that is 0; true if the batch is over. `gap` is the message's own gap mode.
+    /// Records a duplicate of the message at `original` (0 if that is not yet stored). `gap` is the
+    /// message's own gap mode. Returns true if the batch ended.
     pub fn duplicate(
         &mut self,
         operation: Operation,
@@ -291,8 +290,8 @@ impl Ingest {
         self.complete(rules, out)
     }
 
-    /// The message in hand failed a check; true if the batch is over. `gap` is the message's own
-    /// gap mode.
+    /// Records that the message failed a check. `gap` is the message's own gap mode. Returns true
+    /// if the batch ended.
     pub fn refused(
         &mut self,
         operation: Operation,
@@ -353,7 +352,7 @@ impl Ingest {
         }
     }
 
-    /// What is told where `received` came instead of the next message.
+    /// The gap to report when `received` is not the expected sequence.
     const fn gap_before(&self, received: BatchSequence, rules: Rules) -> Answer {
         let expected = if rules.defects.gap_one_too_low {
             self.received
@@ -363,8 +362,7 @@ impl Ingest {
         Answer::Gap(Gap { expected, received })
     }
 
-    /// The message in hand is dealt with and not stored: it counts for the flow, if not behind one that
-    /// is on its way to the store.
+    /// Counts an unstored message towards the flow, unless an earlier message is pending.
     fn pass_over(&mut self, rules: Rules, out: &mut impl Sink<Answer>) {
         if self.pending == 0 {
             self.persisted = self.received;
@@ -372,7 +370,7 @@ impl Ingest {
         }
     }
 
-    /// With nothing on its way to the store, all that arrived is dealt with.
+    /// If nothing is pending, marks everything received as persisted.
     const fn settle(&mut self) {
         if self.pending == 0 {
             self.persisted = self.received;
@@ -391,7 +389,7 @@ impl Ingest {
         }
     }
 
-    /// Ends the batch if everything that arrived is dealt with.
+    /// Ends the batch if all received messages have been processed.
     fn complete(&self, rules: Rules, out: &mut impl Sink<Answer>) -> bool {
         let over = self.received == self.persisted;
         if over {
@@ -419,7 +417,7 @@ impl Ingest {
         }));
     }
 
-    /// Acks if a flow interval is full; true if it was. One ack stands for several full intervals.
+    /// Sends one ack for all completed flow intervals. Returns true if there were any.
     fn advance_flow(&mut self, rules: Rules, out: &mut impl Sink<Answer>) -> bool {
         let flow = u64::from(self.flow.max(1));
         let mut reached = self.persisted.0;

@@ -1,5 +1,6 @@
-//! Fast ingest (ADR-50): the client half (`publisher`, its `profile` and `window`) and the server half (`ingest` for
-//! one batch, `table` for those of a stream, `flow` for the interval between acks).
+//! Fast ingest (ADR-50): the client half (`publisher`, its `profile` and `window`) and the server
+//! half (`ingest` for one batch, `table` for those of a stream, `flow` for the interval between
+//! acks).
 
 pub mod flow;
 pub mod ingest;

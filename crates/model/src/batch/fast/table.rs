@@ -9,7 +9,7 @@ use crate::batch::limits::Limits;
 use crate::batch::message::BatchHandle;
 use tidegate_core::machine::Time;
 
-/// A batch with what the table keeps beside it. `T` is the stream's own, for each batch.
+/// A batch and its bookkeeping. `T` is per-batch data owned by the stream.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Slot<T> {
     handle: BatchHandle,
@@ -20,13 +20,13 @@ struct Slot<T> {
     timer: Time,
 }
 
-/// Where a batch lies in its table: valid until the batch is removed.
+/// A batch's index in its table, valid until the batch is removed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SlotId(u32);
 
 /// The fast batches registered on a stream.
 ///
-/// Handles are numbered densely by the edge, so they index a vector of four bytes each.
+/// Handles are dense, so lookup uses a vector with four bytes per handle.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Table<T> {
     /// By handle: 1 + the index of its slot, or 0.
@@ -34,16 +34,16 @@ pub struct Table<T> {
     slots: Vec<Option<Slot<T>>>,
     free: Vec<u32>,
     open: u32,
-    /// One entry for each batch with a running timer. It is moved when it comes up, not at each
-    /// message, so it may be earlier than the true deadline, never later.
+    /// One entry per running timer. Entries are rescheduled on expiry rather than per message, so
+    /// they may be earlier than the true deadline but never later.
     timers: BTreeSet<(Time, SlotId)>,
-    /// The first of `timers`, at hand because it is asked for at every turn.
+    /// The earliest of `timers`, cached because every step reads it.
     due: Time,
     timeout: Time,
 }
 
 impl<T> Table<T> {
-    /// An empty table whose batches are forgotten after `timeout` without messages.
+    /// Creates an empty table with the given idle `timeout`.
     pub const fn new(timeout: Time) -> Self {
         Self {
             slot_of: Vec::new(),
@@ -56,12 +56,12 @@ impl<T> Table<T> {
         }
     }
 
-    /// After so long without messages a batch is forgotten.
+    /// The idle timeout.
     pub const fn timeout(&self) -> Time {
         self.timeout
     }
 
-    /// Batches registered: those that commit, or wait for ever, included.
+    /// The number of registered batches, including committing and stranded ones.
     pub const fn open(&self) -> u32 {
         self.open
     }
@@ -74,7 +74,7 @@ impl<T> Table<T> {
         }
     }
 
-    /// Whether one more batch would break a limit.
+    /// Whether another batch would exceed a limit.
     pub const fn is_full(&self, limits: Limits) -> bool {
         limits.are_reached(self.open)
     }
@@ -111,7 +111,7 @@ impl<T> Table<T> {
         SlotId(index)
     }
 
-    /// Forgets a batch; does nothing if it is forgotten already.
+    /// Removes a batch, if present.
     pub fn remove(&mut self, id: SlotId) {
         let Some(slot) = self.slots.get_mut(id.0 as usize).and_then(Option::take) else {
             return;
@@ -123,20 +123,20 @@ impl<T> Table<T> {
         self.open -= 1;
     }
 
-    /// The batch in a slot and the stream's own part of it.
+    /// The batch in a slot and its associated data.
     pub fn get_mut(&mut self, id: SlotId) -> Option<(&mut Ingest, &mut T)> {
         let slot = self.slots.get_mut(id.0 as usize)?.as_mut()?;
         Some((&mut slot.ingest, &mut slot.own))
     }
 
-    /// Notes that a batch was heard of, which puts its timeout off.
+    /// Records activity on a batch, extending its idle deadline.
     pub fn touch(&mut self, id: SlotId, now: Time) {
         if let Some(Some(slot)) = self.slots.get_mut(id.0 as usize) {
             slot.last_seen = now;
         }
     }
 
-    /// Stops the timer of a batch whose commit is in.
+    /// Stops a batch's timer once its commit is received.
     pub fn stop_timer(&mut self, id: SlotId) {
         if let Some(Some(slot)) = self.slots.get_mut(id.0 as usize) {
             self.timers.remove(&(slot.timer, id));
@@ -145,7 +145,7 @@ impl<T> Table<T> {
         }
     }
 
-    /// Notes that a batch was heard of, and starts its timer anew if that was stopped.
+    /// Records activity on a batch and restarts its timer if stopped.
     pub fn restart_timer(&mut self, id: SlotId, now: Time) {
         if let Some(Some(slot)) = self.slots.get_mut(id.0 as usize) {
             slot.last_seen = now;
@@ -165,12 +165,12 @@ impl<T> Table<T> {
             .collect()
     }
 
-    /// When [`Table::expire`] is wanted; perhaps too early, never too late.
+    /// When to call [`Table::expire`] next. May be early, but is never late.
     pub const fn due(&self) -> Time {
         self.due
     }
 
-    /// Forgets the next batch that has been idle for the timeout at `now`, and names it.
+    /// Removes and returns the next batch whose idle timeout has expired by `now`.
     pub fn expire(&mut self, now: Time) -> Option<BatchHandle> {
         while let Some(&(at, id)) = self.timers.first() {
             if at > now {
@@ -195,7 +195,7 @@ impl<T> Table<T> {
         None
     }
 
-    /// Forgets every batch and names them in the order of their slots.
+    /// Removes all batches and reports them in slot order.
     pub fn clear(&mut self) -> Vec<BatchHandle> {
         let open = self.ids();
         open.into_iter()

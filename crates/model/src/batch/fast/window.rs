@@ -5,7 +5,7 @@
 use crate::nats::BatchSequence;
 use crate::nats::ack::FlowAck;
 
-/// The newest ack, and what it allows.
+/// The send window defined by the latest ack.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Window {
     acked: BatchSequence,
@@ -14,7 +14,7 @@ pub struct Window {
 }
 
 impl Window {
-    /// A window before the first ack: `flow` is the one asked for.
+    /// Creates a window that uses the requested `flow` until the first ack.
     pub const fn new(flow: u16, outstanding_acks: u8) -> Self {
         Self {
             acked: BatchSequence(0),
@@ -28,20 +28,19 @@ impl Window {
         self.acked
     }
 
-    /// The flow in force.
+    /// The current flow.
     pub const fn flow(&self) -> u16 {
         self.flow
     }
 
-    /// Whether the gate is open once `sent` messages are out.
+    /// Whether the window is open after `sent` messages.
     pub fn is_open_at(&self, sent: BatchSequence) -> bool {
         let room = u64::from(self.flow) * u64::from(self.outstanding_acks);
         self.acked.0.saturating_add(room) > sent.0
     }
 
-    /// Takes an ack. A later ack covers earlier ones that were lost, so an older one changes
-    /// nothing: neither the ack sequence nor the flow go back. A flow of 0 would shut the gate for
-    /// good and is taken as 1.
+    /// Handles a cumulative ack. Stale acks change neither sequence nor flow. A flow of 0 would
+    /// block forever and is treated as 1.
     pub fn on_ack(&mut self, ack: FlowAck) {
         if ack.sequence >= self.acked {
             self.acked = ack.sequence;
@@ -49,13 +48,13 @@ impl Window {
         }
     }
 
-    /// Takes the flow of any ack, even of one whose sequence is older.
+    /// Handles an ack, adopting its flow even if its sequence is stale.
     pub fn on_any_ack(&mut self, ack: FlowAck) {
         self.acked = self.acked.max(ack.sequence);
         self.flow = ack.messages.max(1);
     }
 
-    /// Counts everything up to `sequence` as dealt with, at the same flow.
+    /// Treats everything up to `sequence` as acked, without changing the flow.
     pub fn cover(&mut self, sequence: BatchSequence) {
         self.acked = self.acked.max(sequence);
     }

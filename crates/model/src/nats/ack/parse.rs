@@ -12,7 +12,7 @@ use super::{FlowAck, Gap, PubAck};
 use crate::nats::error_code::ApiError;
 use crate::nats::{BatchSequence, StreamSequence};
 
-/// An answer of a server, told apart by its content.
+/// A parsed server reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ServerReply<'a> {
     /// `{"type":"ack"}`.
@@ -23,7 +23,7 @@ pub enum ServerReply<'a> {
     Error(FlowErrorReply<'a>),
     /// No type and no error: the end of a batch, or a plain publish that is stored.
     PubAck(PubAckReply<'a>),
-    /// No type and an error: the message, and mostly the batch, is refused.
+    /// An error without a type: the message, and usually its batch, was rejected.
     Refused(ReportedError<'a>),
 }
 
@@ -39,7 +39,7 @@ pub struct FlowErrorReply<'a> {
 /// A PubAck as received, with its names.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PubAckReply<'a> {
-    /// How far it came. Its count may be missing though a batch is named.
+    /// The acknowledgement. Its count may be absent even if a batch is named.
     pub ack: PubAck,
     /// The stream that stored the message.
     pub stream: Cow<'a, str>,
@@ -52,9 +52,9 @@ pub struct PubAckReply<'a> {
 /// An error as a server reported it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ReportedError<'a> {
-    /// One of our list: number, status and text are as there.
+    /// An error whose number, status and description match a known code.
     Known(ApiError),
-    /// Another one.
+    /// Any other error.
     Unknown {
         /// `err_code`.
         number: u16,
@@ -83,7 +83,7 @@ impl ReportedError<'_> {
     }
 }
 
-/// The description as it came.
+/// Prints the description as received.
 impl fmt::Display for ReportedError<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -93,30 +93,30 @@ impl fmt::Display for ReportedError<'_> {
     }
 }
 
-/// Why a body is none of the answers.
+/// Why a reply could not be parsed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplyError {
     /// No bytes: the body of a bare status, or the ack of a message inside an atomic batch.
     #[error("the reply is empty")]
     Empty,
-    /// JSON of another kind, or no JSON from its first byte on.
+    /// The body does not start with a JSON object.
     #[error("the reply is not a JSON object")]
     NotAnObject,
-    /// Malformed JSON, text that is not UTF-8, or a field that comes twice.
+    /// Malformed JSON, invalid UTF-8 or a duplicate field.
     #[error("the reply is malformed: {0}")]
     Malformed(#[from] serde_json::Error),
-    /// A `type` that is none of ours. Long ones are cut.
+    /// An unknown `type`, truncated if long.
     #[error("the reply has the unknown type {0:?}")]
     UnknownType(String),
-    /// A field that this answer must have.
+    /// A required field is missing.
     #[error("the reply is missing `{0}`")]
     Missing(&'static str),
     /// A field whose value is of the wrong kind or out of range.
     #[error("reply field `{field}` must be {expected}")]
     Field {
-        /// Which field.
+        /// The field name.
         field: &'static str,
-        /// What it has to be.
+        /// The expected type or range.
         expected: &'static str,
     },
 }
@@ -124,10 +124,10 @@ pub enum ReplyError {
 /// Characters of an unknown type that an error message keeps.
 const TYPE_CHARACTERS_MAX: usize = 64;
 
-/// Reads the body of an answer: a frame on the control channel, or the answer to a plain publish.
+/// Parses a control channel frame or the reply to a plain publish.
 ///
 /// # Errors
-/// Says what is wrong with the body, naming the field.
+/// If the body is invalid. The error names the offending field.
 pub fn parse_reply(body: &[u8]) -> Result<ServerReply<'_>, ReplyError> {
     match body.trim_ascii_start().first() {
         Some(b'{') => {}
@@ -215,10 +215,10 @@ struct ErrorFields<'a> {
     description: Value<'a>,
 }
 
-/// The value of a field before anybody asks for its kind, so that the error can name the field.
+/// An untyped field value. Types are checked later so that errors can name the field.
 #[derive(Debug, Default)]
 enum Value<'a> {
-    /// No such field, or `null`, which other servers write for the same.
+    /// Absent or `null`; some servers use the latter.
     #[default]
     Absent,
     Flag(bool),
@@ -260,7 +260,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A flag that is absent is not set.
+    /// An absent flag is false.
     fn flag(&self, field: &'static str) -> Result<bool, ReplyError> {
         match self {
             Self::Absent => Ok(false),
@@ -317,7 +317,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Value<'a> {
     }
 }
 
-/// Takes a value of any kind.
+/// A visitor that accepts any JSON value.
 struct AnyKind;
 
 impl<'de> Visitor<'de> for AnyKind {

@@ -11,20 +11,19 @@ use memchr::memchr;
 
 use super::{ClientFrame, Limits, Line, Message, Publish, ServerFrame, Token, WireError, is_blank};
 
-/// Room for the verb and the blanks around it, above the limit for the arguments.
+/// Allowance for the verb and whitespace, in addition to the argument limit.
 const VERB_ROOM: usize = 16;
-/// A size has at most so many digits.
+/// Maximum digits in a size.
 const SIZE_DIGITS: usize = 9;
 
-/// Takes bytes in any split and gives frames of one direction: those of a client
-/// (`Decoder<ClientFrame>`) or of a server (`Decoder<ServerFrame>`).
+/// Decodes a byte stream from a client (`Decoder<ClientFrame>`) or server (`Decoder<ServerFrame>`).
 ///
-/// The same bytes give the same frames, and the same error after them, however they are split.
+/// The resulting frames and errors do not depend on how the input is split.
 #[derive(Clone, Debug)]
 pub struct Decoder<F: Direction> {
     limits: Limits,
     buffer: BytesMut,
-    /// So many bytes at the front of `buffer` hold no line end.
+    /// Length of the `buffer` prefix known to contain no line ending.
     scanned: usize,
     state: State<F::Head>,
     direction: PhantomData<F>,
@@ -36,11 +35,11 @@ enum State<H> {
     Line,
     /// A line announced a body.
     Body(Announced<H>),
-    /// The bytes made no sense.
+    /// Decoding failed permanently.
     Failed(WireError),
 }
 
-/// A message whose control line is read and whose bytes are awaited.
+/// A parsed control line awaiting its body.
 #[derive(Clone, Debug)]
 pub struct Announced<H> {
     head: H,
@@ -48,16 +47,16 @@ pub struct Announced<H> {
     total_bytes: usize,
 }
 
-/// A direction of the protocol: which verbs there are, and what they make.
+/// A protocol direction, which defines the valid verbs and their frames.
 pub trait Direction: Sized + sealed::Sealed {
     /// Whether `INFO` is a verb of this direction, with a limit of its own.
     #[doc(hidden)]
     const HAS_INFO: bool;
 
-    /// What the control line of a message says, until its body is there.
+    /// The parsed control line of a message.
     type Head: Clone + std::fmt::Debug;
 
-    /// Reads a control line without its end. The limits are checked already.
+    /// Parses a control line without its terminator. Limits have already been checked.
     #[doc(hidden)]
     fn line(line: &Words<'_>) -> Result<Parsed<Self>, WireError>;
 
@@ -72,13 +71,13 @@ mod sealed {
     impl Sealed for super::ServerFrame {}
 }
 
-/// What a control line makes.
+/// The result of parsing a control line.
 #[doc(hidden)]
 #[derive(Debug)]
 pub enum Parsed<F: Direction> {
     /// A whole frame.
     Frame(F),
-    /// The first part of one.
+    /// A message whose body follows.
     Body(Announced<F::Head>),
 }
 
@@ -99,7 +98,7 @@ impl<F: Direction> Decoder<F> {
         self.limits = limits;
     }
 
-    /// Takes the next bytes of the stream. Call [`Decoder::next_frame`] until it has no more.
+    /// Appends input. Call [`Decoder::next_frame`] until it returns no frame.
     pub fn push(&mut self, bytes: &[u8]) {
         if !matches!(self.state, State::Failed(_)) {
             self.buffer.extend_from_slice(bytes);
@@ -111,15 +110,15 @@ impl<F: Direction> Decoder<F> {
         &mut self.buffer
     }
 
-    /// Whether the stream could end here: no frame is half read.
+    /// Whether the decoder is at a frame boundary.
     pub fn is_at_rest(&self) -> bool {
         matches!(self.state, State::Line) && self.buffer.is_empty()
     }
 
-    /// The next frame; `None` when more bytes are needed.
+    /// Decodes the next frame, or returns `None` if more input is needed.
     ///
     /// # Errors
-    /// The bytes make no sense or are above a limit. The error stays: every further call gives it.
+    /// If the input is malformed or exceeds a limit. All later calls return the same error.
     pub fn next_frame(&mut self) -> Result<Option<F>, WireError> {
         match self.advance() {
             Ok(frame) => Ok(frame),
@@ -165,7 +164,7 @@ impl<F: Direction> Decoder<F> {
         }
     }
 
-    /// Takes a line and its end out of the buffer.
+    /// Removes a line and its terminator from the buffer.
     fn take_line(&mut self) -> Result<Option<ControlLine>, WireError> {
         let verb = self.buffer.get(..4).unwrap_or_default();
         let is_info = F::HAS_INFO && verb.eq_ignore_ascii_case(b"INFO");
@@ -196,7 +195,7 @@ impl<F: Direction> Decoder<F> {
         Ok(Some(ControlLine { text, limit }))
     }
 
-    /// Whether the body is not complete yet; a wrong byte behind it shows as soon as it is there.
+    /// Whether the body is incomplete. An invalid terminator is reported as soon as it arrives.
     fn body_missing(&self, announced: &Announced<F::Head>) -> Result<bool, WireError> {
         let total = announced.total_bytes;
         let behind = self.buffer.get(total..).unwrap_or_default();
@@ -217,7 +216,7 @@ impl<F: Direction> Decoder<F> {
     }
 }
 
-/// A control line without its end, and the most bytes that its arguments may have.
+/// A control line without its terminator, and its argument size limit.
 struct ControlLine {
     text: Bytes,
     limit: usize,
@@ -251,7 +250,7 @@ impl<'a> Words<'a> {
         self.verb.eq_ignore_ascii_case(verb.as_bytes())
     }
 
-    /// `PING` and `PONG` take no arguments, and what follows them on the line is not looked at.
+    /// Matches `PING` and `PONG` by prefix, ignoring the rest of the line.
     fn begins(&self, verb: &str) -> bool {
         self.verb
             .get(..verb.len())
@@ -305,7 +304,7 @@ fn trim_blanks(mut bytes: &[u8]) -> &[u8] {
 struct Arguments<'a, const N: usize> {
     verb: &'static str,
     line: &'a Bytes,
-    /// Those behind the last argument are empty.
+    /// Unused trailing slots are empty.
     parts: std::array::IntoIter<&'a [u8], N>,
     count: usize,
 }
@@ -321,7 +320,7 @@ impl<'a, const N: usize> Arguments<'a, N> {
         Ok(Token::from_checked(self.line.slice_ref(part)))
     }
 
-    /// The argument that stands only on lines with all `N`.
+    /// The optional argument, present only if the line has all `N`.
     fn next_if_full(&mut self) -> Result<Option<Token>, WireError> {
         if self.count == N {
             self.next().map(Some)
@@ -387,7 +386,7 @@ impl Direction for ClientFrame {
         } else if line.is("UNSUB") {
             let mut arguments = line.arguments::<2>("UNSUB")?;
             let subscription = arguments.next()?;
-            // A count that is no number means "at once", as it does to nats-server.
+            // As in nats-server, a non-numeric count unsubscribes immediately.
             let after = arguments
                 .next_if_full()?
                 .and_then(|after| number(after.as_bytes()));

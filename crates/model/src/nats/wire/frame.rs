@@ -32,7 +32,7 @@ pub enum ClientFrame {
     Unsubscribe {
         /// Subscription id.
         subscription: Token,
-        /// Only once this many messages were delivered in all; `None`: at once.
+        /// Unsubscribe after this many total deliveries; `None` means immediately.
         after: Option<NonZeroU32>,
     },
 }
@@ -54,20 +54,20 @@ pub enum ServerFrame {
     Error(Line),
 }
 
-/// A message on its way to the server.
+/// A message published by a client.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Publish {
     /// Subject.
     pub subject: Token,
     /// Reply subject.
     pub reply: Option<Token>,
-    /// The header block as it stands, its closing empty line included; `None` for `PUB`.
+    /// The raw header block, including its final empty line; `None` for `PUB`.
     pub header: Option<Bytes>,
     /// Payload.
     pub payload: Bytes,
 }
 
-/// A message on its way to a client.
+/// A message delivered to a client.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Message {
     /// Subject.
@@ -76,7 +76,7 @@ pub struct Message {
     pub subscription: Token,
     /// Reply subject.
     pub reply: Option<Token>,
-    /// The header block as it stands, its closing empty line included; `None` for `MSG`.
+    /// The raw header block, including its final empty line; `None` for `MSG`.
     pub header: Option<Bytes>,
     /// Payload.
     pub payload: Bytes,
@@ -137,8 +137,8 @@ impl Publish {
     }
 }
 
-/// Appends a message to `out` as [`Publish::encode`] does, from parts that stay where they are: its subject
-/// and reply subject, each a token, its header block, and its payload.
+/// Like [`Publish::encode`], from borrowed parts. The subject and reply subject must be valid
+/// tokens.
 pub fn put_publish(
     out: &mut BytesMut,
     (subject, reply): (&[u8], Option<&[u8]>),

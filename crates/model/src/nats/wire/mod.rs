@@ -14,16 +14,16 @@ use bytes::Bytes;
 
 use super::MAX_PAYLOAD_BYTES;
 
-/// How much of a peer's bytes a [`Decoder`] takes before it calls them an error.
+/// Input size limits for a [`Decoder`].
 ///
-/// They bound its memory: between two frames it keeps no more than one unfinished frame.
+/// These bound its memory, since it retains at most one incomplete frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// Most bytes of arguments on a control line; nats-server's default is 4096.
+    /// Maximum bytes of arguments on a control line; nats-server's default is 4096.
     pub control_line_bytes: usize,
-    /// Most bytes of an `INFO` line, which grows with the size of a cluster.
+    /// Maximum bytes of an `INFO` line, which grows with the size of a cluster.
     pub info_line_bytes: usize,
-    /// Most bytes of header block and payload together; nats-server's default is 1 MiB.
+    /// Maximum bytes of header block and payload together; nats-server's default is 1 MiB.
     pub payload_bytes: usize,
 }
 
@@ -37,13 +37,12 @@ impl Default for Limits {
     }
 }
 
-/// What was wrong with a peer's bytes. The stream cannot be followed after any of them: the
-/// [`Decoder`] repeats the error from then on.
+/// A protocol error. All are fatal: the [`Decoder`] keeps returning the same error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WireError {
-    /// The line starts with no verb of this direction.
+    /// The verb is not valid in this direction.
     UnknownVerb,
-    /// More arguments than [`Limits`] allow, or as many bytes without an end of line.
+    /// The arguments, or an unterminated line, exceed the [`Limits`].
     LineTooLong {
         /// The limit in bytes.
         limit: usize,
@@ -67,9 +66,9 @@ pub enum WireError {
         /// The limit in bytes.
         limit: usize,
     },
-    /// A payload without CRLF behind it.
+    /// The payload is not followed by CRLF.
     PayloadEnd,
-    /// Arguments that are no UTF-8.
+    /// The arguments are not valid UTF-8.
     NotText,
 }
 
@@ -92,7 +91,7 @@ impl fmt::Display for WireError {
 
 impl std::error::Error for WireError {}
 
-/// Bytes between the arguments of a control line.
+/// Whether a byte separates arguments.
 const fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\r' | b'\n')
 }
@@ -109,12 +108,12 @@ impl Token {
         Self::is_valid(text).then(|| Self(Bytes::copy_from_slice(text.as_bytes())))
     }
 
-    /// Whether `text` may be one.
+    /// Whether `text` is a valid token.
     pub fn is_valid(text: &str) -> bool {
         !text.is_empty() && !text.bytes().any(is_blank)
     }
 
-    /// Bytes already known to be such a text.
+    /// Wraps bytes that are already validated.
     const fn from_checked(bytes: Bytes) -> Self {
         Self(bytes)
     }
@@ -126,7 +125,7 @@ impl Token {
 
     /// The text.
     pub fn as_str(&self) -> &str {
-        // Checked when it was made; the check is repeated because unsafe code is not allowed here.
+        // Validated on construction, and again here to avoid unsafe code.
         std::str::from_utf8(&self.0).unwrap_or_default()
     }
 }
@@ -137,31 +136,31 @@ impl fmt::Debug for Token {
     }
 }
 
-/// Compares like the bytes: a map by tokens can be asked with bytes.
+/// Allows maps keyed by token to be queried with bytes.
 impl std::borrow::Borrow<[u8]> for Token {
     fn borrow(&self) -> &[u8] {
         &self.0
     }
 }
 
-/// The rest of a control line behind its verb: UTF-8 on one line, without blanks at its ends.
+/// The trimmed remainder of a control line after its verb: a single line of UTF-8.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Line(Bytes);
 
 impl Line {
-    /// `text` without the blanks at its ends; `None` if it has a line end inside.
+    /// Trims `text`. Returns `None` if it contains a line break.
     pub fn new(text: &str) -> Option<Self> {
         let text = text.trim_matches(|c: char| u8::try_from(c).is_ok_and(is_blank));
         (!text.bytes().any(|byte| byte == b'\r' || byte == b'\n'))
             .then(|| Self(Bytes::copy_from_slice(text.as_bytes())))
     }
 
-    /// Nothing.
+    /// An empty line.
     pub const fn empty() -> Self {
         Self(Bytes::new())
     }
 
-    /// Bytes already known to be such a text.
+    /// Wraps bytes that are already validated.
     const fn from_checked(bytes: Bytes) -> Self {
         Self(bytes)
     }

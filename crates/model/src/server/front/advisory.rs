@@ -10,7 +10,7 @@ use crate::batch::message::{AbandonReason, BatchHandle, StreamNumber};
 use crate::server::{Server, stamp};
 use tidegate_core::machine::{Sink, Time};
 
-/// The name of the stream follows.
+/// Advisory subject prefix, followed by the stream name.
 const ABANDONED: &str = "$JS.EVENT.ADVISORY.STREAM.BATCH_ABANDONED.";
 const ABANDONED_TYPE: &str = "io.nats.jetstream.advisory.v1.stream_batch_abandoned";
 
@@ -40,7 +40,7 @@ struct Abandoned<'a> {
 }
 
 impl Front {
-    /// Tells that a batch of a stream was abandoned.
+    /// Publishes a batch-abandoned advisory.
     pub(super) fn advise(
         &mut self,
         now: Time,
@@ -65,12 +65,12 @@ impl Front {
             batch: self.names.batch_id(batch).unwrap_or_default(),
             reason: reason.word(),
         };
-        // Texts and numbers: this does not fail.
+        // Serializing strings and numbers cannot fail.
         let payload = serde_json::to_vec(&body).unwrap_or_default();
         self.tell_all(&subject, &payload, out);
     }
 
-    /// Tells that so many requests were dropped, since the queue of the API was full
+    /// Publishes an advisory for requests dropped by a full API queue
     /// (`JSAPILimitReachedAdvisory`).
     pub(super) fn advise_api(&mut self, now: Time, requests: u32, out: &mut dyn Sink<FrontAction>) {
         if self.switch.interest().find(API_LIMIT).is_empty() {
@@ -88,7 +88,7 @@ impl Front {
         self.tell_all(API_LIMIT, &payload, out);
     }
 
-    /// Id and time of the next advisory; the id is as long as those of nats-server, which are drawn.
+    /// The next advisory's id and timestamp. The id is as long as nats-server's random ones.
     fn sign(&mut self, now: Time) -> (String, String) {
         self.advisories += 1;
         let id = format!("ADVISORY{:014}", self.advisories);

@@ -16,7 +16,7 @@ use crate::server::api_print::{Edge, print};
 use tidegate_core::machine::{Sink, Time};
 
 impl Front {
-    /// Sends what the server answers to a message.
+    /// Sends the server's reply to a message.
     pub fn send(
         &mut self,
         now: Time,
@@ -96,7 +96,7 @@ impl Front {
         };
         let body = print(call, answer, &edge);
         self.body(to, None, &body, out);
-        // Many messages may have gone, with or without their stream.
+        // The call may have removed many messages, or the whole stream.
         match call {
             ApiCall::Update | ApiCall::Delete | ApiCall::Purge => {
                 self.contents.follow(server);
@@ -123,7 +123,7 @@ impl Front {
         stream.unwrap_or_else(|| "".into())
     }
 
-    /// Sends a body to where a tag leads.
+    /// Sends a body to the reply subject identified by a tag.
     fn body(
         &mut self,
         to: ReplyTo,
@@ -132,7 +132,7 @@ impl Front {
         out: &mut dyn Sink<FrontAction>,
     ) {
         self.scratch.clear();
-        // Into memory: this does not fail.
+        // Writing to memory cannot fail.
         let _ = write!(self.scratch, "{body}");
         let prefix = self.names.destination(to.tag).and_then(|own| own.prefix);
         let known = prefix.map(|number| self.subscriptions_under(number));
@@ -153,8 +153,8 @@ impl Front {
         self.names.answered(to.tag);
     }
 
-    /// Who takes all reply subjects of a prefix, if that does not depend on the rest of them; looked
-    /// up once for each state of the subscriptions.
+    /// The subscriptions matching all reply subjects under a prefix, unless that depends on the
+    /// suffix. Cached until subscriptions change.
     fn subscriptions_under(&mut self, number: u32) -> Option<Arc<[u64]>> {
         let interest = self.switch.interest();
         let prefix = self.names.prefix_mut(number)?;

@@ -11,18 +11,18 @@ use crate::nats::wire::{ClientFrame, Decoder, Limits, Token};
 use crate::net::outbound::Outbound;
 use tidegate_core::machine::Time;
 
-/// What a client said in its `CONNECT`.
+/// A client's `CONNECT` options.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ClientOptions {
     /// Each frame is answered by `+OK`.
     pub(super) verbose: bool,
-    /// It wants to hear of subjects that are none to publish to.
+    /// Report invalid publish subjects.
     pub(super) pedantic: bool,
-    /// The client hears its own messages.
+    /// Deliver the client's own messages to it.
     pub(super) echo: bool,
-    /// It takes header blocks.
+    /// The client supports headers.
     pub(super) headers: bool,
-    /// It wants to hear that nobody listens.
+    /// Send no-responders statuses.
     pub(super) no_responders: bool,
 }
 
@@ -31,50 +31,50 @@ pub(super) struct ClientOptions {
 pub(super) struct Connection {
     pub(super) decoder: Decoder<ClientFrame>,
     pub(super) output: BytesMut,
-    /// So many bytes of the output are counted already.
+    /// Output bytes already accounted for.
     pub(super) counted: usize,
-    /// Bytes of which nobody knows yet whether the socket takes them at once.
+    /// Bytes that the driver has not yet tried to write.
     pub(super) untried: u64,
-    /// What the socket did not take at once.
+    /// Output that the socket did not accept immediately.
     pub(super) outbound: Outbound,
-    /// When somebody looks at how long a write takes; never, if nobody does.
+    /// When to check the write deadline; `NEVER` if no check is scheduled.
     pub(super) look: Time,
     /// The driver knows that there is output.
     pub(super) is_ready: bool,
     pub(super) options: ClientOptions,
-    /// By the client's id: our number of the subscription.
+    /// Maps the client's subscription ids to internal numbers.
     pub(super) subscriptions: BTreeMap<Token, u64>,
     pub(super) subscription_bytes: usize,
-    /// When bytes last came.
+    /// When data was last received.
     pub(super) heard: Time,
     pub(super) pings_unanswered: u8,
-    /// When the client is looked at for a ping.
+    /// When the ping timer fires.
     pub(super) due: Time,
-    /// Where the subject of its last message led.
+    /// Cached route of the last published subject.
     pub(super) route: Option<Route>,
     /// Number of the reply prefix of its last fast message.
     pub(super) prefix: u32,
-    /// It is to be closed, and nothing counts any more.
+    /// Set once the connection is closing. Further traffic is ignored.
     pub(super) closed: Option<CloseReason>,
 }
 
-/// Where a subject leads, as long as streams and subscriptions stay.
+/// A subject's destinations, valid until streams or subscriptions change.
 #[derive(Clone, Debug)]
 pub(super) struct Route {
     pub(super) subject: Token,
-    /// Of the server's routing.
+    /// Version of the server's routing table.
     pub(super) routing: u64,
-    /// Of the subscriptions.
+    /// Version of the subscription index.
     pub(super) interest: u64,
-    /// The subject is one to publish to. A wildcard leads somewhere all the same.
+    /// Whether it is a valid publish subject. Subjects with wildcards are invalid but still routed.
     pub(super) is_valid: bool,
-    /// It has no empty token, with which it leads nowhere.
+    /// Whether all tokens are non-empty. Otherwise the subject matches nothing.
     pub(super) is_whole: bool,
     pub(super) stream: Option<StreamRoute>,
     pub(super) subscriptions: Arc<[u64]>,
 }
 
-/// The stream that takes a subject.
+/// The stream that captures a subject.
 #[derive(Clone, Debug)]
 pub(super) struct StreamRoute {
     pub(super) subject: SubjectId,
@@ -92,7 +92,7 @@ impl Connection {
             outbound: Outbound::new(0),
             look: Time::NEVER,
             is_ready: false,
-            // As nats-server takes a client that has not said anything.
+            // nats-server's defaults before `CONNECT`.
             options: ClientOptions {
                 verbose: true,
                 pedantic: true,

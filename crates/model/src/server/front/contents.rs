@@ -15,12 +15,12 @@ use crate::nats::StreamSequence;
 use crate::server::Server;
 use crate::stream::Stream;
 
-/// Bytes that a content takes beside its own.
+/// Memory overhead per body.
 const ENTRY_BYTES: u64 = 96;
-/// A stream is looked through for messages that are gone after so many were stored.
+/// Number of stored messages between scans for deleted ones.
 const LOOK_EVERY: u32 = 1_024;
 
-/// What a message on its way is part of.
+/// The batch of a pending message, if any.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum PartOf {
     Nothing,
@@ -28,14 +28,14 @@ enum PartOf {
     AtomicBatch(BatchHandle),
 }
 
-/// A message on its way: batch, batch sequence, digest, and a number that tells equal ones apart.
+/// Identifies a pending message: batch, batch sequence, digest and a tie-breaking counter.
 type Key = (PartOf, u64, u32, u64);
 
-/// Contents on their way and in streams.
+/// Pending and stored message bodies.
 #[derive(Clone, Debug)]
 pub(super) struct Contents {
     pending: BTreeMap<Key, Bytes>,
-    /// The keys of `pending`, oldest first; some are gone already.
+    /// The keys of `pending`, oldest first. May contain stale keys.
     order: VecDeque<Key>,
     next: u64,
     streams: BTreeMap<StreamNumber, Kept>,
@@ -67,12 +67,12 @@ impl Contents {
         }
     }
 
-    /// Nobody reads back what a limit of zero lets go at once.
+    /// Whether retention is disabled by a zero limit.
     const fn keeps_nothing(&self) -> bool {
         self.bytes_max == 0
     }
 
-    /// Takes the content of a message on its way into the server.
+    /// Holds the body of an incoming message.
     pub(super) fn hold(&mut self, control: Control, payload: Payload, content: &Bytes) {
         let (batch, sequence) = match control {
             Control::Plain => (PartOf::Nothing, 0),
@@ -109,7 +109,7 @@ impl Contents {
         self.keep_within();
     }
 
-    /// Puts a stored message's content in its place, and lets that of a refused one go.
+    /// Retains the body of a stored message, or releases that of a rejected one.
     pub(super) fn note(&mut self, server: &Server, fact: &Fact) {
         if self.keeps_nothing() {
             return;
@@ -167,7 +167,7 @@ impl Contents {
             }
             Fact::BatchOpened { .. }
             | Fact::BatchForgotten { .. }
-            // Of a frame that has no content: a message of the same sequence may be on its way.
+            // This frame has no body, and a message with the same sequence may be pending.
             | Fact::Rejected { .. }
             | Fact::Unheard { .. }
             | Fact::Leader(_)
@@ -185,7 +185,7 @@ impl Contents {
         kept.entries.get(place)?.clone()
     }
 
-    /// Contents on their way.
+    /// The number of pending bodies.
     #[cfg(test)]
     pub(super) fn pending_count(&self) -> usize {
         self.pending.len()
@@ -195,7 +195,7 @@ impl Contents {
         !self.pending.is_empty()
     }
 
-    /// Nothing is on its way any more; messages may be staged in atomic batches, if there are some.
+    /// Releases pending bodies, except those that open atomic batches may have staged.
     pub(super) fn forget_pending(&mut self, has_staged: bool) {
         let mut freed = 0;
         self.pending.retain(|(part_of, ..), content| {
@@ -208,7 +208,7 @@ impl Contents {
         self.order.retain(|key| pending.contains_key(key));
     }
 
-    /// Lets go of the contents of messages and streams that are gone.
+    /// Releases the bodies of deleted messages and streams.
     pub(super) fn follow(&mut self, server: &Server) {
         let mut freed = 0;
         self.streams.retain(|number, kept| {
@@ -222,7 +222,7 @@ impl Contents {
         self.bytes -= freed;
     }
 
-    /// The first message on its way with this key.
+    /// Removes the first pending body with this key.
     fn take(
         &mut self,
         (part_of, sequence, digest): (PartOf, u64, u32),
@@ -244,8 +244,7 @@ impl Contents {
         Some(content)
     }
 
-    /// What the message before has, if it has this payload: a server with the defect of storing
-    /// twice stores a message that came once.
+    /// The previous message's body, if its payload matches. Needed for the store-twice defect.
     fn stored_before(
         &self,
         server: &Server,
@@ -296,8 +295,8 @@ impl Contents {
         self.keep_within();
     }
 
-    /// Lets the oldest content go while there is too much: of the stream with most of it, then of
-    /// what is on its way.
+    /// Evicts the oldest bodies until within the limit: first from the largest stream, then pending
+    /// ones.
     fn keep_within(&mut self) {
         while self.bytes > self.bytes_max {
             let fullest = self.streams.values_mut().max_by_key(|kept| kept.count);
@@ -315,7 +314,7 @@ impl Contents {
 }
 
 impl Kept {
-    /// Puts a content at a sequence; gives the bytes that were freed for it.
+    /// Stores a body at a sequence and returns the bytes freed.
     fn store(&mut self, at: u64, content: Option<Bytes>) -> u64 {
         let next = self.base + self.entries.len() as u64;
         let mut freed = 0;
@@ -340,8 +339,8 @@ impl Kept {
         freed
     }
 
-    /// Lets go of what is before the stream's first message and, if many messages in between are
-    /// gone (or `all` is wanted), of theirs; gives the bytes that were freed.
+    /// Releases bodies before the stream's first message, and those of interior deletes if there
+    /// are many or `all` is set. Returns the bytes freed.
     fn follow(&mut self, stream: &Stream, all: bool) -> u64 {
         let log = stream.log();
         let mut freed = 0;
@@ -360,7 +359,7 @@ impl Kept {
             let is_there = log.get(StreamSequence(at)).is_some();
             match entry {
                 Some(_) if is_there && at < self.apart_below => {}
-                // What stays behind of a large read should not keep all of that.
+                // Copy, so that a small slice does not pin a large read buffer.
                 Some(content) if is_there => *content = Bytes::copy_from_slice(content),
                 Some(content) => {
                     freed += cost(content);

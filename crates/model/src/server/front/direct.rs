@@ -18,12 +18,12 @@ use crate::stream::Stream;
 use crate::stream::config::Storage;
 use tidegate_core::machine::Sink;
 
-/// Most subjects of a request for the last message of each.
+/// Maximum subjects in a `multi_last` request.
 const SUBJECTS_MAX: usize = 1_024;
-/// Most bytes of one answer, unless the request says otherwise.
+/// Default maximum response size.
 const BYTES_MAX: i64 = 64 << 20;
 
-/// What a request asks for.
+/// A direct get request.
 #[derive(Deserialize, Default, Debug)]
 #[serde(default)]
 struct Request {
@@ -46,15 +46,15 @@ struct Frame {
     payload: Bytes,
 }
 
-/// What stands in the headers of a message, beside its own.
+/// Metadata headers added to a returned message.
 struct About {
     pending: u64,
     last: StreamSequence,
 }
 
 impl Front {
-    /// Answers a direct get of `words`: a stream, and perhaps a subject. False: nobody listens
-    /// there.
+    /// Serves a direct get. `words` holds a stream name and an optional subject. Returns false if
+    /// there are no responders.
     pub(super) fn direct_get(
         &mut self,
         server: &Server,
@@ -105,7 +105,7 @@ impl Front {
 fn required_level(block: &[u8]) -> Option<i64> {
     let block = HeaderBlock::parse(block).ok()?;
     let level = block.headers.get(REQUIRED_API_LEVEL)?;
-    // What is no number is met by no server.
+    // A non-numeric level is never satisfied.
     Some(level.parse().unwrap_or(i64::MAX))
 }
 
@@ -128,7 +128,7 @@ fn request(subject: Option<&str>, body: &[u8], options: &Options) -> Result<Requ
     let (sequence, since) = (request.seq > 0, request.start_time.is_some());
     let many = !request.multi_last.is_empty();
     if let Some(subject) = subject {
-        // The subject says which message: the body may say how it is given, and no more.
+        // The subject selects the message, so the body may only control its format.
         let is_bounded = request.up_to_seq > 0 || request.up_to_time.is_some();
         if last || next || sequence || since || many || is_bounded || request.batch != 0 {
             return Err("Bad Request");
@@ -219,7 +219,7 @@ impl Reader<'_> {
             return vec![not_found()];
         };
         let log = self.stream.log();
-        // Who reads a long stream so should not have all of it counted each time.
+        // Avoid recounting a long stream for every page.
         let behind = if filter.is_none() && log.deleted() == 0 {
             log.last().0.saturating_sub(last.0)
         } else {
@@ -257,7 +257,7 @@ impl Reader<'_> {
         self.run(now, behind.len() as u64, request, Some(up_to))
     }
 
-    /// Sends `found`, behind which there are more, as far as the request allows, and the end.
+    /// Sends `found` up to the request's limits, followed by the end-of-batch frame.
     fn run(
         &self,
         found: &[StreamSequence],
@@ -291,7 +291,7 @@ impl Reader<'_> {
             bytes = bytes.saturating_add(i64::try_from(size).unwrap_or(i64::MAX));
             frames.push(frame);
             last = *at;
-            // Without headers nobody counts: so nats-server has it.
+            // nats-server does not update the counts if headers are omitted.
             if !no_headers {
                 pending = left;
             }
@@ -303,7 +303,7 @@ impl Reader<'_> {
         frames
     }
 
-    /// One message; `None`: it is not there, or its content is not.
+    /// One message; `None` if it or its body is missing.
     fn message(
         &self,
         at: StreamSequence,
@@ -359,7 +359,7 @@ fn not_found() -> Frame {
     status(404, "Message Not Found", Vec::new())
 }
 
-/// The last frame of many.
+/// The end-of-batch frame.
 fn end(pending: u64, last: StreamSequence, up_to: Option<StreamSequence>) -> Frame {
     let mut lines = vec![
         line("Nats-Num-Pending", &pending),

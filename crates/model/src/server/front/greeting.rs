@@ -31,11 +31,11 @@ pub(super) fn info(
         "client_ip": client_ip,
         "api_lvl": version.api_level(),
     });
-    // JSON has its line ends escaped: it is a line.
+    // JSON escapes line breaks, so this is a valid line.
     Line::new(&info.to_string()).unwrap_or_else(Line::empty)
 }
 
-/// What a client says; what it leaves out is as nats-server takes it.
+/// A `CONNECT` body, with nats-server's defaults.
 #[derive(Deserialize)]
 #[serde(default)]
 struct Connect {
@@ -58,10 +58,10 @@ impl Default for Connect {
     }
 }
 
-/// Reads the JSON of a `CONNECT`; `None`: the client is cut off, as nats-server does it without a
-/// word. That goes for no-responders messages without headers, too.
+/// Parses a `CONNECT` body. Returns `None` if nats-server would disconnect silently, which includes
+/// requesting `no_responders` without `headers`.
 pub(super) fn connect(json: &str) -> Option<ClientOptions> {
-    // A list would do for serde, in the order of the fields.
+    // serde would accept an array of positional fields.
     if !json.starts_with('{') {
         return None;
     }

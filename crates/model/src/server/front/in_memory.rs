@@ -10,7 +10,7 @@ use crate::batch::message::ConnectionId;
 use crate::server::{Action, Input, Server, Source};
 use tidegate_core::machine::{Machine as _, Sink, Time};
 
-/// Spans are drawn in these parts of their range, far from one another.
+/// Samples are taken from this many subdivisions of a range, in widely spaced order.
 const DRAW_PARTS: u64 = 100;
 const DRAW_STEP: u64 = 37;
 
@@ -21,9 +21,9 @@ pub struct InMemoryServer {
     pub server: Server,
     /// Its front.
     pub front: Front,
-    /// What the server's loops turn to where both queues are ready.
+    /// The queue to serve when both are ready.
     source: Source,
-    /// Spans drawn so far: each next one is another part of its range.
+    /// Samples taken so far, which determines the next one.
     draws: u64,
     asked: Vec<FrontAction>,
     answered: Vec<Action>,
@@ -47,7 +47,7 @@ impl InMemoryServer {
         self.front.connect(now, id, "127.0.0.1", out);
     }
 
-    /// Takes bytes of a client. Only [`FrontAction::Ready`] and [`FrontAction::Close`] come out.
+    /// Handles client input. Emits only [`FrontAction::Ready`] and [`FrontAction::Close`].
     pub fn receive(
         &mut self,
         now: Time,
@@ -78,19 +78,19 @@ impl InMemoryServer {
         self.asked = asked;
     }
 
-    /// The bytes for a client that have gathered.
+    /// Drains a client's buffered output.
     pub fn take_output(&mut self, now: Time, id: ConnectionId) -> Bytes {
         let output = self.front.take_output(id);
         self.front.written(now, id, output.len());
         output
     }
 
-    /// When [`InMemoryServer::wake`] is wanted.
+    /// When to call [`InMemoryServer::wake`] next.
     pub fn due(&self) -> Time {
         self.server.due().min(self.front.due())
     }
 
-    /// Lets happen what is due.
+    /// Processes everything that is due.
     pub fn wake(&mut self, now: Time, out: &mut dyn Sink<FrontAction>) {
         self.server.wake(now, &mut self.answered);
         self.answer(now, out);

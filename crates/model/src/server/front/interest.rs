@@ -11,7 +11,7 @@ use crate::batch::message::ConnectionId;
 use crate::nats::subject::{self, WILDCARD_ONE, WILDCARD_REST};
 use crate::nats::wire::Token;
 
-/// Tokens of a fast-ingest reply subject behind its prefix: sequence, operation, `$FI`.
+/// Tokens after the prefix of a fast-ingest reply subject: sequence, operation, `$FI`.
 const REPLY_TOKENS: usize = 3;
 /// The last of them.
 const REPLY_END: &str = "$FI";
@@ -20,12 +20,12 @@ const REPLY_END: &str = "$FI";
 #[derive(Clone, Debug)]
 pub(super) struct Subscription {
     pub(super) connection: ConnectionId,
-    /// The client's id of it.
+    /// The client's subscription id.
     pub(super) name: Token,
     filter: Box<str>,
     pub(super) queue: Option<Arc<str>>,
     pub(super) delivered: u64,
-    /// It ends after so many messages; 0: it does not.
+    /// Auto-unsubscribe limit; 0 if unlimited.
     pub(super) most: u64,
 }
 
@@ -46,13 +46,13 @@ impl Subscription {
         }
     }
 
-    /// Bytes of the texts.
+    /// Total size of its strings.
     pub(super) fn bytes(&self) -> usize {
         let queue = self.queue.as_ref().map_or(0, |queue| queue.len());
         self.filter.len() + self.name.as_bytes().len() + queue
     }
 
-    /// It has had all the messages that it may have.
+    /// Whether the auto-unsubscribe limit has been reached.
     pub(super) const fn is_over(&self) -> bool {
         self.most > 0 && self.delivered >= self.most
     }
@@ -64,11 +64,11 @@ pub(super) struct Interest {
     subscriptions: BTreeMap<u64, Subscription>,
     next: u64,
     literal: BTreeMap<Box<str>, BTreeSet<u64>>,
-    /// By the tokens before the first wildcard, with a dot behind each.
+    /// Wildcard filters, keyed by their literal prefix with its trailing dot.
     wild: BTreeMap<Box<str>, BTreeSet<u64>>,
-    /// How many filters have so many tokens before their first wildcard.
+    /// Number of filters for each literal prefix length, in tokens.
     depths: BTreeMap<usize, usize>,
-    /// By queue: its members, and whose turn it is.
+    /// Member count and round-robin position of each queue group.
     queues: BTreeMap<Arc<str>, (usize, u64)>,
     version: u64,
 }
@@ -86,7 +86,7 @@ impl Interest {
         }
     }
 
-    /// Changes with every subscription that comes or goes.
+    /// Changes on every subscribe and unsubscribe.
     pub(super) const fn version(&self) -> u64 {
         self.version
     }
@@ -148,7 +148,7 @@ impl Interest {
         Some(subscription)
     }
 
-    /// The subscriptions that take `subject`, in the order in which they came.
+    /// The subscriptions matching `subject`, in creation order.
     pub(super) fn find(&self, subject: &str) -> Vec<u64> {
         let mut found: Vec<u64> = Vec::new();
         if let Some(numbers) = self.literal.get(subject) {
@@ -164,8 +164,8 @@ impl Interest {
         found
     }
 
-    /// The subscriptions that take every fast-ingest reply subject that begins with `prefix` (which
-    /// ends in a dot, with three tokens to follow); `None` where it depends on those tokens.
+    /// The subscriptions matching every fast-ingest reply subject under `prefix`, which ends in a
+    /// dot. `None` if the result depends on the remaining three tokens.
     pub(super) fn find_all_under(&self, prefix: &str) -> Option<Vec<u64>> {
         let has_longer = |map: &BTreeMap<Box<str>, BTreeSet<u64>>| {
             let from = (Bound::Included(prefix), Bound::Unbounded);
@@ -190,7 +190,7 @@ impl Interest {
         Some(found)
     }
 
-    /// Whose turn it is in a queue, of so many members that take the message.
+    /// Picks the next matching member of a queue group.
     pub(super) fn turn(&mut self, queue: &str, members: usize) -> usize {
         let Some((_, turn)) = self.queues.get_mut(queue) else {
             return 0;
@@ -200,7 +200,7 @@ impl Interest {
         place as usize
     }
 
-    /// The sets of wildcard filters that lie under the first tokens of `subject`.
+    /// The wildcard filters whose literal prefix matches `subject`.
     fn heads_of<'a>(&'a self, subject: &'a str) -> impl Iterator<Item = &'a BTreeSet<u64>> {
         let mut ends = std::iter::once(0).chain(subject.match_indices('.').map(|(at, _)| at + 1));
         let mut depth = 0;
@@ -215,7 +215,7 @@ impl Interest {
     }
 }
 
-/// The tokens before the first wildcard, with a dot behind each, and how many they are.
+/// A filter's literal prefix, with its trailing dot, and the prefix's token count.
 fn head(filter: &str) -> (&str, usize) {
     let (mut end, mut depth) = (0, 0);
     for token in subject::tokens(filter) {
@@ -237,7 +237,7 @@ fn take_out(map: &mut BTreeMap<Box<str>, BTreeSet<u64>>, key: &str, number: u64)
     }
 }
 
-/// Which of the reply subjects under a prefix a filter takes.
+/// How many of the reply subjects under a prefix a filter matches.
 enum Cover {
     All,
     Some,

@@ -45,10 +45,10 @@ use names::Names;
 use switch::Switch;
 use tidegate_core::machine::{Sink, Time};
 
-/// As much as the window of a modelled link by default; sockets of machines rarely take more.
+/// Equals the default link window. Real socket buffers are rarely larger.
 pub const SOCKET_BYTES: u64 = 4 << 20;
 
-/// What the front is like, and how much it lets grow.
+/// Front end settings and resource limits.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Id of the server, shown to clients.
@@ -59,32 +59,33 @@ pub struct Options {
     pub port: u16,
     /// Nanoseconds since 1970 at the start of the run.
     pub start_unix_nanos: u64,
-    /// Most bytes of header block and payload of one message.
+    /// Maximum bytes of header block and payload of one message.
     pub max_payload_bytes: usize,
-    /// Most bytes of arguments on a control line.
+    /// Maximum bytes of arguments on a control line.
     pub control_line_bytes: usize,
-    /// An idle client is pinged so often.
+    /// Interval between pings to an idle client.
     pub ping_interval: Time,
-    /// A client that leaves more pings than this unanswered is cut off.
+    /// Maximum unanswered pings before a client is disconnected.
     pub pings_unanswered_max: u8,
-    /// Most bytes that a socket takes at once. What gathers for a client before its driver has tried to write
-    /// it is too much when it exceeds this and `max_pending` of the server.
+    /// Socket buffer size. Until the driver attempts a write, a client's output may grow to this
+    /// plus the server's `max_pending`.
     pub socket_bytes: u64,
-    /// Most subscriptions of one connection.
+    /// Maximum subscriptions of one connection.
     pub subscriptions_max: usize,
-    /// Most bytes of subjects, queues and ids of the subscriptions of one connection.
+    /// Maximum total size of a connection's subscription subjects, queue names and ids.
     pub subscription_bytes_max: usize,
-    /// Most subjects that streams may ever have taken; a message on one more is refused.
+    /// Maximum distinct subjects ever captured by streams. Messages on further subjects are
+    /// rejected.
     pub subjects_max: usize,
-    /// Most bytes of content kept for reading back; the oldest goes first. Zero: none is kept.
+    /// Maximum size of retained message bodies. The oldest are evicted first; 0 retains none.
     pub contents_bytes_max: u64,
-    /// A content that is not kept is read back as zeros: where nobody looks at it.
+    /// Return zeros for evicted bodies, for callers that do not inspect them.
     pub blank_contents: bool,
     /// The digest of a payload, as facts carry it.
     pub digest: fn(&[u8]) -> u32,
 }
 
-/// nats-server 2.15.1 with its defaults; limits of our own where it has none.
+/// The defaults of nats-server 2.15.1, with added limits where it has none.
 impl Default for Options {
     fn default() -> Self {
         Self {
@@ -107,10 +108,10 @@ impl Default for Options {
     }
 }
 
-/// What the front wants done.
+/// An instruction for the driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FrontAction {
-    /// A connection has output, after having none: [`Front::take_output`].
+    /// Output became available; call [`Front::take_output`].
     Ready(ConnectionId),
     /// Write what is left, close the connection, and call [`Front::disconnect`].
     Close(ConnectionId, CloseReason),
@@ -118,9 +119,9 @@ pub enum FrontAction {
     Publish(Publish),
     /// An API call.
     Api {
-        /// The answer goes there.
+        /// The reply destination.
         to: ReplyTo,
-        /// What is asked.
+        /// The request.
         request: Box<ApiRequest>,
     },
 }
@@ -128,17 +129,17 @@ pub enum FrontAction {
 /// Why the front closes a connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum CloseReason {
-    /// The client's bytes break the protocol.
+    /// The client violated the protocol.
     Protocol,
-    /// A message above the largest payload.
+    /// A message exceeded the maximum payload.
     MaximumPayload,
-    /// The client does not read what it is sent, and this was too much.
+    /// The client exceeded a slow consumer limit.
     SlowConsumer(Exceeded),
-    /// The client answers no pings.
+    /// The client stopped answering pings.
     Stale,
 }
 
-/// The client side of one modelled server.
+/// The protocol front end of a modelled server.
 #[derive(Clone, Debug)]
 pub struct Front {
     /// Shown to clients.
@@ -147,11 +148,11 @@ pub struct Front {
     switch: Switch,
     names: Names,
     contents: Contents,
-    /// When each connection is looked at for pings.
+    /// Each connection's ping timer.
     timers: BTreeSet<(Time, ConnectionId)>,
     /// API calls answered, and those that failed.
     calls: (u64, u64),
-    /// Advisories told.
+    /// Number of advisories published.
     advisories: u64,
     scratch: Vec<u8>,
 }
@@ -172,8 +173,7 @@ impl Front {
         }
     }
 
-    /// A client has connected from `client_ip`; it is greeted. Ids are the driver's choice and
-    /// must not be in use.
+    /// Registers a client from `client_ip` and sends `INFO`. The driver chooses an unused id.
     pub fn connect(
         &mut self,
         now: Time,
@@ -194,22 +194,22 @@ impl Front {
         self.switch.frame(id, &ServerFrame::Info(info), out);
     }
 
-    /// A client is gone: its subscriptions and its output with it.
+    /// Removes a client with its subscriptions and output.
     pub fn disconnect(&mut self, id: ConnectionId) {
         if let Some(connection) = self.switch.remove(id) {
             self.timers.remove(&(connection.due, id));
         }
     }
 
-    /// The buffer to read a client's bytes into; [`Front::received`] then takes them. `None`: the
-    /// connection is closed.
+    /// The client's read buffer, or `None` if it is closed. Call [`Front::received`] after filling
+    /// it.
     pub fn buffer(&mut self, id: ConnectionId) -> Option<&mut BytesMut> {
         let connection = self.switch.open(id)?;
         Some(connection.decoder.buffer())
     }
 
-    /// Takes what was read into [`Front::buffer`], in any split. True: there is more in it, and this is
-    /// to be called again once what came out is done.
+    /// Processes the data in [`Front::buffer`], which may end mid-frame. If this returns true,
+    /// handle the emitted actions and call it again.
     #[must_use]
     pub fn received(
         &mut self,
@@ -238,33 +238,31 @@ impl Front {
         false
     }
 
-    /// The bytes for a client that have gathered; empty if there are none. They are on their way to the
-    /// client until [`Front::written`].
+    /// Drains a client's buffered output. It remains pending until [`Front::written`].
     pub fn take_output(&mut self, id: ConnectionId) -> Bytes {
         self.switch.take_output(id)
     }
 
-    /// So many bytes of a connection's output were written.
+    /// Reports how many bytes were written to a connection.
     pub fn written(&mut self, now: Time, id: ConnectionId, bytes: usize) {
         self.switch.at(now);
         self.switch.written(id, bytes);
     }
 
-    /// The socket of a connection takes no more for now. What is left of its output waits from now on: only
-    /// that counts for `max_pending` and `write_deadline`.
+    /// Reports that a socket would block. Only output remaining from this point counts towards
+    /// `max_pending` and `write_deadline`.
     pub fn full(&mut self, now: Time, id: ConnectionId, out: &mut dyn Sink<FrontAction>) {
         self.switch.at(now);
         self.switch.full(id, out);
     }
 
-    /// When [`Front::wake`] is wanted: a client is to be pinged, or does not take what is written.
+    /// When to call [`Front::wake`] for the next ping or write deadline.
     pub fn due(&self) -> Time {
         let ping = self.timers.first().map_or(Time::NEVER, |(due, _)| *due);
         ping.min(self.switch.due())
     }
 
-    /// Pings idle clients, and closes those that do not answer, and those that do not take what is written
-    /// to them.
+    /// Pings idle clients, and closes stale connections and slow consumers.
     pub fn wake(&mut self, now: Time, out: &mut dyn Sink<FrontAction>) {
         self.switch.at(now);
         self.switch.look(out);
@@ -288,7 +286,7 @@ impl Front {
                 self.switch.frame(id, &ServerFrame::Ping, out);
                 now + interval
             };
-            // A clock that stands still, or an interval of nothing, must not keep this going.
+            // Guarantee progress even with a stopped clock or a zero interval.
             let next = next.max(now + Time::from_nanos(1));
             if let Some(connection) = self.switch.open(id) {
                 connection.due = next;
@@ -297,8 +295,7 @@ impl Front {
         }
     }
 
-    /// Takes note of what became true in the server. To be called for each fact, when the server is
-    /// at rest again.
+    /// Handles a server fact. Call this for each fact after the server's step has finished.
     pub fn fact(
         &mut self,
         now: Time,
@@ -320,27 +317,28 @@ impl Front {
         }
     }
 
-    /// Whether contents wait to be stored.
+    /// Whether any bodies are pending.
     pub fn holds_contents(&self) -> bool {
         self.contents.has_pending()
     }
 
-    /// Nothing is on its way into the server any more: what is neither stored nor staged will not be.
+    /// Reports that no messages are in flight, so bodies that are neither stored nor staged can be
+    /// released.
     pub fn settled(&mut self) {
         self.contents.forget_pending(self.names.has_open_atomic());
     }
 
-    /// The batch that an answer to there is about, if it is about one.
+    /// The batch associated with a reply destination, if any.
     pub fn batch_of(&self, to: ReplyTo) -> Option<BatchHandle> {
         self.names.batch_of(to.tag)
     }
 
-    /// The text of a batch id, as long as it is remembered.
+    /// The id of a batch, unless it was evicted.
     pub fn batch_id(&self, batch: BatchHandle) -> Option<&str> {
         self.names.batch_id(batch)
     }
 
-    /// The connections that there are.
+    /// The ids of all connections.
     pub fn connection_ids(&self) -> Vec<ConnectionId> {
         self.switch.ids()
     }
@@ -350,7 +348,7 @@ impl Front {
         self.switch.len()
     }
 
-    /// The content of a stored message; `None` if it is not kept (any more).
+    /// The body of a stored message, if retained.
     pub fn content(&self, server: &Server, stream: &str, at: StreamSequence) -> Option<Bytes> {
         let stream = server.stream(stream)?;
         let record = stream.log().get(at)?;
@@ -360,7 +358,7 @@ impl Front {
         }
     }
 
-    /// A frame that is no message.
+    /// Handles a frame other than a publish.
     fn take(&mut self, id: ConnectionId, frame: ClientFrame, out: &mut dyn Sink<FrontAction>) {
         match frame {
             ClientFrame::Connect(line) => {
@@ -391,7 +389,7 @@ impl Front {
                 self.switch.unsubscribe(id, subscription.as_str(), after);
                 self.switch.ok(id, out);
             }
-            // Taken by the caller already.
+            // Already handled by the caller.
             ClientFrame::Publish(_) => {}
         }
     }
@@ -422,8 +420,7 @@ impl Front {
         self.switch.ok(id, out);
     }
 
-    /// The bytes of a client made no sense: it is told what nats-server tells, which is often
-    /// nothing, and cut off.
+    /// Closes a connection after a protocol error, sending `-ERR` only if nats-server would.
     fn refuse(&mut self, id: ConnectionId, error: WireError, out: &mut dyn Sink<FrontAction>) {
         let unknown = Some("Unknown Protocol Operation");
         let (text, why) = match error {

@@ -12,21 +12,21 @@ use crate::nats::reply::{Parsed, SUFFIX, Sequences, parse_by};
 use crate::nats::{BatchSequence, GapMode, Operation, subject};
 use crate::server::model::{ServerDefect, ServerModel};
 
-/// Most batch ids that are remembered; of more, those forgotten by the server go.
+/// Maximum interned batch ids. Beyond this, ids of closed batches are evicted.
 const BATCH_IDS_MAX: usize = 1 << 20;
-/// Most reply prefixes of fast batches; of more, the oldest goes, and answers to it with it.
+/// Maximum reply prefixes. Beyond this, the oldest is evicted and its replies are dropped.
 const PREFIXES_MAX: usize = 1 << 18;
-/// Most other reply subjects without an answer yet.
+/// Maximum other reply subjects awaiting a reply.
 const TARGETS_MAX: usize = 1 << 20;
 
-/// A tag with this bit names a prefix, operation and sequence; one without it, a target.
+/// Set in tags that pack a prefix, operation and sequence. Other tags identify a target.
 const PACKED: u64 = 1 << 63;
 const PREFIX_SHIFT: u32 = 43;
 const PREFIX_MASK: u64 = 0xf_ffff;
 const OPERATION_SHIFT: u32 = 40;
 const SEQUENCE_MASK: u64 = (1 << OPERATION_SHIFT) - 1;
 
-/// What the reply subjects of one batch on one stream have in common.
+/// The reply subject prefix of one batch on one stream.
 #[derive(Clone, Debug)]
 pub(super) struct Prefix {
     /// `<prefix>.<id>.<flow>.<gap>.`
@@ -38,46 +38,46 @@ pub(super) struct Prefix {
     gap: GapMode,
     /// Subjects that begin with it can be published to.
     is_subject: bool,
-    /// The subject of its newest message, where the server does not know it.
+    /// The latest message's subject, if the server has not interned it.
     asked: Option<Box<str>>,
-    /// Who takes all of its subjects, if that is known, and of which state of the subscriptions.
+    /// Cached matching subscriptions, with the index version that they were computed for.
     pub(super) subscriptions: Option<(u64, Option<Arc<[u64]>>)>,
 }
 
-/// Where an answer goes, as far as it is remembered.
+/// A retained reply subject.
 #[derive(Clone, Debug)]
 struct Target {
     reply: Box<str>,
     stream: Option<Arc<str>>,
     batch: Option<BatchHandle>,
-    /// The subject that the message was for, where the server does not know it.
+    /// The message's subject, if the server has not interned it.
     asked: Option<Box<str>>,
-    /// One answer comes at most.
+    /// Whether at most one reply is expected.
     once: bool,
 }
 
-/// Where an answer goes.
+/// A resolved reply destination.
 #[derive(Debug)]
 pub(super) struct Destination<'a> {
-    /// Reply subject; `None`: nobody can hear it.
+    /// Reply subject; `None` if undeliverable.
     pub(super) subject: Option<&'a str>,
     /// The stream that answers.
     pub(super) stream: Option<&'a Arc<str>>,
-    /// The subject that the message was for, where the server does not know it.
+    /// The message's subject, if the server has not interned it.
     pub(super) asked: Option<&'a str>,
     /// The number of the prefix that the subject begins with.
     pub(super) prefix: Option<u32>,
 }
 
-/// All names.
+/// The intern tables.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names {
     handles: BTreeMap<Arc<str>, BatchHandle>,
     ids: BTreeMap<BatchHandle, Arc<str>>,
     next_batch: u32,
-    /// Fast batches that the server knows.
+    /// Open fast batches.
     open: BTreeSet<BatchHandle>,
-    /// Atomic batches that it knows: on how many streams.
+    /// Open atomic batches, with the number of streams on which each is open.
     open_atomic: BTreeMap<BatchHandle, u32>,
     prefixes: VecDeque<Prefix>,
     /// Number of the first of `prefixes`.
@@ -93,7 +93,7 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// None yet, for a server of this model.
+    /// Creates empty tables for a server of this model.
     pub(super) fn new(model: &ServerModel) -> Self {
         let sequences = if model.defects.contains(&ServerDefect::FastSeqWraps) {
             Sequences::Wrapping
@@ -106,8 +106,8 @@ impl Names {
         }
     }
 
-    /// What a reply subject asks for, and the tag that leads back to it. `hint` is the number of
-    /// the prefix seen last, and becomes that of this one.
+    /// Parses and interns a reply subject, returning its control information and tag. `hint` caches
+    /// the most recent prefix number.
     pub(super) fn read(
         &mut self,
         reply: &str,
@@ -183,8 +183,8 @@ impl Names {
         (control, tag)
     }
 
-    /// As [`Names::read`] for a message to `subject`, which no stream takes; `None`: it is no frame
-    /// of a batch.
+    /// Like [`Names::read`], for a `subject` that matches no stream. `None` unless it is a batch
+    /// frame.
     pub(super) fn read_unheard(
         &mut self,
         reply: &str,
@@ -221,7 +221,7 @@ impl Names {
         })
     }
 
-    /// Where a tag leads; `None`: it is not remembered any more.
+    /// Resolves a tag; `None` if it was evicted.
     pub(super) fn destination(&mut self, tag: u64) -> Option<Destination<'_>> {
         if tag & PACKED == 0 {
             let place = tag.checked_sub(self.first_target)?;
@@ -251,7 +251,7 @@ impl Names {
         })
     }
 
-    /// An answer to a tag has gone out: what only one answer goes to is forgotten.
+    /// Releases a single-use tag after its reply.
     pub(super) fn answered(&mut self, tag: u64) {
         if tag & PACKED != 0 {
             return;
@@ -275,7 +275,7 @@ impl Names {
         self.prefixes.get_mut(place as usize)
     }
 
-    /// The batch that a tag is about.
+    /// The batch associated with a tag.
     pub(super) fn batch_of(&self, tag: u64) -> Option<BatchHandle> {
         if tag & PACKED != 0 {
             return Some(self.prefix(self.unpack(tag))?.batch);
@@ -295,7 +295,7 @@ impl Names {
         self.ids.get(&batch).map(|id| &**id)
     }
 
-    /// Learns which batches the server knows.
+    /// Tracks which batches are open.
     pub(super) fn note(&mut self, fact: &Fact) {
         match fact {
             Fact::BatchOpened { batch, .. } => {
@@ -334,7 +334,7 @@ impl Names {
         self.prefixes.get(place as usize)
     }
 
-    /// The number that a packed tag holds the lower bits of: far fewer prefixes than that are kept.
+    /// Recovers a prefix number from its low bits, which are unique among the retained prefixes.
     fn unpack(&self, tag: u64) -> u32 {
         let low = (tag >> PREFIX_SHIFT & PREFIX_MASK) as u32;
         let behind = low.wrapping_sub(self.first_prefix) & PREFIX_MASK as u32;
@@ -392,7 +392,7 @@ impl Names {
         handle
     }
 
-    /// Forgets the older half of the ids, but not those of batches that the server knows.
+    /// Evicts the older half of the ids, except those of open batches.
     fn forget_batch_ids(&mut self) {
         let old: Vec<BatchHandle> = self
             .ids
@@ -428,7 +428,7 @@ fn pack(prefix: u32, sequence: BatchSequence, operation: Operation) -> u64 {
         | sequence.0
 }
 
-/// A reply subject as its prefix, and the numbers that give its text back.
+/// Splits a reply subject losslessly into prefix, sequence and operation.
 fn split(reply: &str) -> Option<(&str, BatchSequence, Operation)> {
     let body = reply.strip_suffix(SUFFIX)?;
     let (body, _) = body.rsplit_once('.')?;
@@ -437,8 +437,8 @@ fn split(reply: &str) -> Option<(&str, BatchSequence, Operation)> {
     Some((&reply[..end], sequence, operation))
 }
 
-/// Reads `<sequence>.<operation>.$FI` where the numbers are written in the one way in which they
-/// print, fit into a tag, and go together.
+/// Parses `<sequence>.<operation>.$FI` if the numbers are canonical, fit in a tag and form a valid
+/// combination.
 fn numbers(text: &[u8]) -> Option<(BatchSequence, Operation)> {
     let body = text.strip_suffix(SUFFIX.as_bytes())?;
     let (digits, operation) = match body {

@@ -14,16 +14,16 @@ use crate::server::api::ApiFailure;
 use crate::server::{Server, api_json};
 use tidegate_core::machine::Sink;
 
-/// Reads of messages past the API.
+/// Subject prefix of direct gets.
 const DIRECT_GET: &str = "DIRECT.GET.";
-/// Where servers answer each other, and where messages are acknowledged: no client may be answered there.
+/// Reply prefixes reserved for server-to-server replies and message acks.
 const RESERVED_REPLIES: [&str; 3] = ["_R_.", "_GR_.", "$JS.ACK."];
-/// Asks a consumer for messages: nobody listens there without consumers.
+/// Pull request prefix. It has no responders because consumers are not modelled.
 const NEXT_MESSAGE: &str = "CONSUMER.MSG.NEXT.";
 
 impl Front {
-    /// A client publishes. True: what follows has to wait for the answer, which nats-server gives at
-    /// once.
+    /// Handles a publish. Returns true if later frames must wait for a reply that nats-server sends
+    /// inline.
     pub(super) fn publish(
         &mut self,
         server: &mut Server,
@@ -71,7 +71,7 @@ impl Front {
         if let Some(stream) = &route.stream {
             self.pass_to_stream(server, id, publish, stream, out);
         } else if (route.is_whole && self.pass_to_api(server, id, publish, out)) || heard > 0 {
-            // Somebody listens.
+            // The subject has a responder.
         } else {
             waits = self.pass_unheard(id, publish, out);
             if !waits {
@@ -84,8 +84,7 @@ impl Front {
         waits
     }
 
-    /// Where the subject of a message leads; the last answer is kept for each connection, taken
-    /// out here and put back by the caller.
+    /// Resolves a subject, taking the connection's cached route. The caller puts it back.
     fn route(
         &mut self,
         server: &mut Server,
@@ -102,7 +101,7 @@ impl Front {
         }
         let text = publish.subject.as_str();
         let is_whole = text.split('.').all(|token| !token.is_empty());
-        // The API's subjects are no stream's, whatever its filters say.
+        // Streams never capture API subjects, regardless of their filters.
         let stream = (is_whole && !text.starts_with(api_json::PREFIX))
             .then(|| server.intern_taken(text))
             .flatten();
@@ -179,9 +178,9 @@ impl Front {
         }));
     }
 
-    /// Whether a message that nobody takes is a frame of a batch, of a client that wants to hear of
-    /// it. Such a one goes to the server all the same, so that it meets faults and is told of like
-    /// any other; the server answers with status 503.
+    /// Forwards an unmatched batch frame if its client enabled `no_responders`, and returns whether
+    /// it did. The frame is then subject to faults and reporting like any other, and the server
+    /// replies with status 503.
     fn pass_unheard(
         &mut self,
         id: ConnectionId,
@@ -212,7 +211,7 @@ impl Front {
         true
     }
 
-    /// Whether the message is for the API, and so is heard.
+    /// Dispatches an API request. Returns false if the API does not subscribe to the subject.
     fn pass_to_api(
         &mut self,
         server: &Server,
@@ -232,7 +231,7 @@ impl Front {
         }
         let reply = publish.reply.as_ref().map(wire::Token::as_str);
         match api_json::parse(text, &publish.payload) {
-            // The server listens on all of the API and says nothing to what it does not know.
+            // The server subscribes to the whole API and ignores unknown calls.
             None => {}
             Some(Ok(request)) => {
                 let tag = self.names.call(reply);
@@ -265,7 +264,7 @@ impl Front {
         true
     }
 
-    /// A client that wants to know is told that nobody listens, on its own subscription.
+    /// Sends a no-responders status if the client enabled it.
     fn nobody_listens(
         &mut self,
         id: ConnectionId,
@@ -296,7 +295,7 @@ impl Front {
             let subscription = interest.get(*number);
             subscription.is_some_and(|own| own.connection == id && own.queue.is_none())
         };
-        // The newest of several: nats-server tells one.
+        // nats-server notifies only one subscription, the newest.
         let Some(number) = interest.find(reply).into_iter().rfind(is_own) else {
             return;
         };
@@ -317,8 +316,8 @@ impl Front {
     }
 }
 
-/// The lines of a header block. nats-server searches for headers in any bytes; of a block that
-/// breaks the form those lines are taken that have one.
+/// Parses headers leniently. Since nats-server searches arbitrary bytes for headers, the valid
+/// lines of a malformed block are kept.
 fn read_headers(block: &[u8]) -> Headers {
     if let Ok(block) = HeaderBlock::parse(block) {
         return block.headers;

@@ -27,12 +27,12 @@ pub(super) struct Switch {
     connections: BTreeMap<ConnectionId, Connection>,
     interest: Interest,
     patience: SlowConsumerLimits,
-    /// Most bytes that a socket takes at once.
+    /// Socket buffer size.
     socket_bytes: u64,
-    /// The moment of the call that is at work.
+    /// The timestamp of the current call.
     now: Time,
-    /// When each connection is looked at that a write is in progress to, or was when it was last looked at:
-    /// most writes are done at once, and cost nothing here.
+    /// Write deadline checks, which may be stale. Most writes complete immediately and need no
+    /// entry.
     looks: BTreeSet<(Time, ConnectionId)>,
 }
 
@@ -48,7 +48,7 @@ impl Switch {
         }
     }
 
-    /// What follows happens at this moment.
+    /// Sets the current time.
     pub(super) const fn at(&mut self, now: Time) {
         self.now = now;
     }
@@ -57,12 +57,12 @@ impl Switch {
         self.now
     }
 
-    /// When [`Switch::look`] is wanted.
+    /// When to call [`Switch::look`] next.
     pub(super) fn due(&self) -> Time {
         self.looks.first().map_or(Time::NEVER, |(due, _)| *due)
     }
 
-    /// Closes the connections whose clients have not taken what was written to them for too long.
+    /// Closes connections that missed their write deadline.
     pub(super) fn look(&mut self, out: &mut dyn Sink<FrontAction>) {
         while let Some(&(at, id)) = self.looks.first()
             && at <= self.now
@@ -106,7 +106,7 @@ impl Switch {
         Some(connection)
     }
 
-    /// A connection that is not to be closed.
+    /// A connection, unless it is closing.
     pub(super) fn open(&mut self, id: ConnectionId) -> Option<&mut Connection> {
         let connection = self.connections.get_mut(&id)?;
         connection.closed.is_none().then_some(connection)
@@ -126,7 +126,7 @@ impl Switch {
         connection.subscriptions.insert(name, number);
     }
 
-    /// Ends a subscription; with `after` above 0, only once so many messages were delivered in all.
+    /// Unsubscribes, or if `after` is positive, does so after that many total deliveries.
     pub(super) fn unsubscribe(&mut self, id: ConnectionId, name: &str, after: u64) {
         let Some(connection) = self.connections.get(&id) else {
             return;
@@ -143,8 +143,8 @@ impl Switch {
         }
     }
 
-    /// Brings a message to the subscriptions with these numbers, but not to connection `except`,
-    /// and says how many got it. Of the members of a queue one gets it, each in turn.
+    /// Delivers to these subscriptions, skipping connection `except`, and returns the delivery
+    /// count. Queue groups are served round-robin.
     pub(super) fn deliver(
         &mut self,
         numbers: &[u64],
@@ -179,7 +179,7 @@ impl Switch {
         count
     }
 
-    /// Brings a message to one subscription.
+    /// Delivers a message to one subscription.
     pub(super) fn hand(
         &mut self,
         number: u64,
@@ -226,14 +226,14 @@ impl Switch {
         self.frame(id, &ServerFrame::Error(line), out);
     }
 
-    /// Sends `+OK` to a client that wants it.
+    /// Sends `+OK` in verbose mode.
     pub(super) fn ok(&mut self, id: ConnectionId, out: &mut dyn Sink<FrontAction>) {
         if self.open(id).is_some_and(|own| own.options.verbose) {
             self.frame(id, &ServerFrame::Ok, out);
         }
     }
 
-    /// From now on nothing counts on this connection; what it has to read is still written.
+    /// Marks a connection as closing. Buffered output is still written.
     pub(super) fn close(
         &mut self,
         id: ConnectionId,
@@ -258,15 +258,14 @@ impl Switch {
     pub(super) fn written(&mut self, id: ConnectionId, bytes: usize) {
         let (now, patience) = (self.now, self.patience);
         if let Some(connection) = self.connections.get_mut(&id) {
-            // What waited goes first; the rest was taken at once, and never waited.
+            // The backlog is written first; the remainder never became pending.
             let waited = connection.outbound.untaken().min(bytes as u64);
             connection.untried = connection.untried.saturating_sub(bytes as u64 - waited);
             connection.outbound.take(now, waited, patience);
         }
     }
 
-    /// The socket of a connection takes no more for now: what is left waits, and too much of it ends the
-    /// connection.
+    /// Marks remaining output as pending when the socket blocks, and enforces the limit.
     pub(super) fn full(&mut self, id: ConnectionId, out: &mut dyn Sink<FrontAction>) {
         let (now, patience) = (self.now, self.patience);
         let Some(connection) = self.open(id).filter(|own| own.untried > 0) else {
@@ -283,11 +282,12 @@ impl Switch {
         }
     }
 
-    /// The output of a connection has grown: the driver hears of it.
+    /// Notifies the driver of new output.
     ///
-    /// It is judged when the driver has tried to write it, for the server has it written while it goes on, and
-    /// a socket with room takes it at once. Where a write waits already, and where no socket has so much
-    /// room, it is judged now: what gathers until the driver's turn has a limit, too.
+    /// Limits normally apply after the driver attempts a write, because nats-server writes
+    /// concurrently and the socket may accept everything. They apply immediately if a write is
+    /// already blocked or the output exceeds the socket buffer, which bounds memory in the
+    /// meantime.
     fn wrote(&mut self, id: ConnectionId, out: &mut dyn Sink<FrontAction>) {
         let most = self.patience.max_pending.saturating_add(self.socket_bytes);
         let Some(connection) = self.open(id) else {
@@ -307,7 +307,7 @@ impl Switch {
         }
     }
 
-    /// A client is too slow: what it has not read yet is thrown away.
+    /// Disconnects a slow consumer and discards its output.
     fn give_up(&mut self, id: ConnectionId, limit: Exceeded, out: &mut dyn Sink<FrontAction>) {
         if let Some(connection) = self.open(id) {
             connection.output = BytesMut::new();

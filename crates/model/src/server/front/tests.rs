@@ -369,7 +369,8 @@ fn who_does_not_read_is_cut_off_and_keeps_no_memory() {
     }
 }
 
-/// What comes at once is judged when the driver has tried to write it, unless no socket takes so much.
+/// What comes at once is judged when the driver has tried to write it, unless no socket takes so
+/// much.
 #[test]
 fn what_a_socket_takes_at_once_never_waits() {
     let message = format!("PUB x 1000\r\n{}\r\n", "x".repeat(1_000));
@@ -679,7 +680,8 @@ fn the_api_answers_what_the_tools_ask() {
         let answer = lab.call(subject, body);
         assert_eq!(pick(&answer, keys), expected, "{subject} {body}: {answer}");
     }
-    // What the server does not know of its API it lets pass in silence; nobody listens for the rest.
+    // What the server does not know of its API it lets pass in silence; nobody listens for the
+    // rest.
     assert_eq!(lab.say(9, "PUB $JS.API.NONE api.r 0\r\n\r\n"), "");
     assert_eq!(
         lab.say(9, "PUB $JS.API.STREAM.CREATE.S.x api.r 0\r\n\r\n"),
@@ -798,8 +800,8 @@ fn atomic(sequence: u64, more: &str) -> String {
     format!("HPUB t.a r {header} {total}\r\n{block}m{sequence:02}\r\n")
 }
 
-/// A batch that is abandoned, and one of the same id that is committed, sent in one go: each message
-/// in the stream has its own content.
+/// A batch that is abandoned, and one of the same id that is committed, sent in one go: each
+/// message in the stream has its own content.
 #[test]
 fn an_atomic_batch_is_answered_and_its_contents_are_kept() {
     let mut lab = Lab::new();

@@ -10,22 +10,22 @@ use super::Host;
 use crate::server::disturb::NEXT;
 use tidegate_core::machine::{Machine as _, Time};
 
-/// What comes up in a group.
+/// A scheduled event in a group.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Due {
-    /// The first of a route is there.
+    /// The first item on a route arrives.
     Arrival(usize),
-    /// A replica's disk is done.
+    /// A replica's disk write completes.
     Written(usize),
-    /// A replica has applied what it is at.
+    /// A replica finishes applying a slice.
     Applied(usize),
-    /// A replica's RAFT looks at its timers.
+    /// A Raft timer fires.
     Raft(usize),
     /// Idle timers of a replica's batches.
     Timers(usize),
     /// A replica's loop is done with its slice.
     Turn(usize),
-    /// A server that stood still reads what its clients sent meanwhile.
+    /// A paused server resumes reading from its clients.
     Thaw(usize),
 }
 
@@ -33,8 +33,8 @@ pub(super) enum Due {
 const KINDS: usize = 6;
 
 impl Due {
-    /// What has this place in the order of a group of so many: arrivals by route, then replicas by
-    /// number, each in the order of [`Due`].
+    /// Decodes an event's position in the tie-break order: arrivals by route, then replicas by
+    /// number, each in [`Due`] order.
     const fn at(place: usize, servers: usize) -> Self {
         let Some(place) = place.checked_sub(servers * servers) else {
             return Self::Arrival(place);
@@ -51,18 +51,17 @@ impl Due {
     }
 }
 
-/// What comes up first at a server. Of several at one moment the one goes first that was due first: a
-/// server that stood still gets to many things at once.
+/// A server's next event. Ties, which are common after a pause, go to the one originally due first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) struct Coming {
-    /// When its server gets to it.
+    /// When the server handles it.
     at: Time,
-    /// When it was due, and behind that its place, in one word.
+    /// The original due time, with the tie-break position in the low bits.
     rank: u64,
 }
 
-/// Bits of a rank that name a place: five servers have 55. What the rest counts lasts nine years, and
-/// a moment beyond that is taken as never.
+/// Bits for the position; five servers need 55 positions. The remaining bits cover nine years, and
+/// later timestamps are treated as never.
 const PLACE_BITS: u32 = 6;
 
 impl Coming {
@@ -87,19 +86,19 @@ impl Group {
         self.members.all().len()
     }
 
-    /// When [`Group::wake`] is wanted.
+    /// When to call [`Group::wake`] next.
     pub(in crate::server) fn due(&self) -> Time {
         self.next.at
     }
 
-    /// What comes up next, and when.
+    /// The next event and its time.
     pub(super) fn next(&self) -> Option<(Time, Due)> {
         let Coming { at, rank } = self.next;
         let place = rank as usize % (1 << PLACE_BITS);
         (at != Time::NEVER).then(|| (at, Due::at(place, self.servers())))
     }
 
-    /// Notes what comes up next: to be called after everything else that changes the group.
+    /// Recomputes the next event. Call this after any change to the group.
     pub(in crate::server) fn look_ahead(&mut self) {
         let members = self.members.take_touched();
         let routes = self.routes.take_touched();
@@ -121,11 +120,11 @@ impl Group {
         self.next = next;
     }
 
-    /// The rank of what comes up first at a server by itself.
+    /// The rank of a server's earliest local event.
     fn first_own(&self, server: usize) -> u64 {
         let member = &self.members[server];
         let host = &member.host;
-        // A server that stood still gets to its clients first, and to its replica afterwards.
+        // After a pause, a server handles its clients before its replica.
         let replica = match host.behind_until() {
             Time::ZERO => Time::ZERO,
             behind => behind + NEXT,
@@ -144,11 +143,10 @@ impl Group {
         ranks.fold(u64::MAX, u64::min)
     }
 
-    /// What comes up first at a server, by itself or from others.
+    /// A server's earliest event, local or from a route.
     fn first_at(&self, server: usize) -> Coming {
         let host = &self.members[server].host;
-        // What others say has to pass through sockets: a server that stood still gets to its own timers
-        // before.
+        // After a pause, local timers fire before peer messages are read from sockets.
         let others = match host.behind_until() {
             Time::ZERO => Time::ZERO,
             behind => behind + NEXT + NEXT,
@@ -163,15 +161,14 @@ impl Group {
         if first == u64::MAX {
             return Coming::NOTHING;
         }
-        // What is due first is also what a server gets to first.
+        // Events are handled in the order in which they were due.
         Coming {
             at: host.awake(Time::from_nanos(first >> PLACE_BITS)),
             rank: first,
         }
     }
 
-    /// The host that a message for the stream goes to. One whose loop is at work looks at it later: nothing
-    /// comes up there that did not before.
+    /// Borrows a host to enqueue a message. If its loop is busy, its schedule stays valid.
     pub(super) fn host_for_message(&mut self, server: usize) -> &mut Host {
         let member = if self.members[server].host.is_at_work() {
             self.members.untouched(server)
@@ -182,23 +179,21 @@ impl Group {
     }
 }
 
-/// Routes that lead to the first of so many servers, one bit for each; shifted by a number, those that
-/// lead to the server of that number.
+/// Bitmask of the routes to server 0. Shift it by N for the routes to server N.
 pub(super) fn inward(servers: usize) -> u64 {
     (0..servers).fold(0, |routes, from| routes | 1 << (from * servers))
 }
 
-/// Up to 64 things in a row, and which of them may have changed since that was last asked: whoever is
-/// lent one to change it may have.
+/// Up to 64 items with dirty flags, which are set by mutable access.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Watched<T> {
     all: Vec<T>,
-    /// One bit for each.
+    /// One dirty bit per item.
     touched: u64,
 }
 
 impl<T> Watched<T> {
-    /// All of them, as good as changed.
+    /// Starts with all items dirty.
     pub(super) fn new(all: Vec<T>) -> Self {
         debug_assert!(all.len() <= 64);
         Self {
@@ -211,7 +206,7 @@ impl<T> Watched<T> {
         &self.all
     }
 
-    /// Lends one for a change after which the same comes up first there.
+    /// Borrows an item without marking it dirty, for changes that do not affect its schedule.
     pub(super) fn untouched(&mut self, index: usize) -> &mut T {
         &mut self.all[index]
     }
@@ -221,7 +216,7 @@ impl<T> Watched<T> {
         &mut self.all
     }
 
-    /// Those that may have changed, one bit for each, and bits of none.
+    /// Returns and clears the dirty bits. Bits beyond the last item may be set.
     fn take_touched(&mut self) -> u64 {
         std::mem::take(&mut self.touched)
     }

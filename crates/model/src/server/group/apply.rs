@@ -31,7 +31,7 @@ impl Group {
     ) -> Option<u8> {
         let applying = std::mem::take(&mut self.members[index].applying);
         self.members[index].apply_end = Time::NEVER;
-        // Experiments with flow look at it, and nothing else does.
+        // Only experimental flow policies use this.
         let host = &self.members[index].host;
         let permille = context
             .model
@@ -51,7 +51,7 @@ impl Group {
         self.tell_processed(now, index, context, out);
         self.snapshot(now, index, context, out);
         self.begin_apply(now, index);
-        // Notes on batches that are over by what was applied.
+        // Propose notes for batches that ended during apply.
         self.propose_decided(now, index, context, out);
         let chooses = self.on_host(now, index, context.servers, out, |host, out| {
             host.look(now, context.model, out)
@@ -59,7 +59,7 @@ impl Group {
         chooses.then_some(index as u8)
     }
 
-    /// Applies an append entry, but for what the store has already.
+    /// Applies an append entry, skipping proposals that are already stored.
     fn apply(
         &mut self,
         at: LogIndex,
@@ -98,7 +98,7 @@ impl Group {
         self.calls = calls;
     }
 
-    /// What a replica stored is in memory already where another one has the same.
+    /// Shares identical log chunks with other replicas to save memory.
     fn share_log(&mut self, index: usize) {
         let (before, rest) = self.members.all_mut().split_at_mut(index);
         if let Some((member, after)) = rest.split_first_mut() {

@@ -15,11 +15,11 @@ use crate::server::message::ReplyTo;
 use crate::stream::proposal::{CallResult, Called, Proposal};
 use tidegate_core::machine::{Sink, Time};
 
-/// Calls whose proposals are on their way, in their order, with the replica that proposed them.
+/// Proposed calls awaiting apply, in order, with the replica that proposed each.
 pub(super) type Calls = VecDeque<(usize, ReplyTo, ApiCall)>;
 
 impl Group {
-    /// The driver's draw, for what was asked for first.
+    /// Delivers a random sample to the oldest waiting request.
     pub(in crate::server) fn drawn(
         &mut self,
         now: Time,
@@ -43,19 +43,19 @@ impl Group {
         self.raft(now, usize::from(id.0), input, context, out);
     }
 
-    /// A client of this server asks something; one that stands still reads it later.
+    /// Receives a client's API request, deferring it if the server is paused.
     pub(in crate::server) fn ask(&mut self, now: Time, home: usize, asked: QueuedRequest) {
         let count = self.servers();
         let at = home % count;
         if self.members[at].host.is_awake(now) {
             return self.pass_on(now, at, asked);
         }
-        // To itself nothing else is ever under way.
+        // The loopback route carries nothing else.
         let own = &mut self.routes[at * count + at].under_way;
         own.push_back((Passage::at(now), Between::Call(asked)));
     }
 
-    /// A request goes on to the leader, as far as this server has heard of one.
+    /// Forwards a request to the leader known to this server.
     pub(super) fn pass_on(&mut self, now: Time, at: usize, asked: QueuedRequest) {
         let member = &self.members[at];
         let leader = match member.term {
@@ -65,7 +65,7 @@ impl Group {
         if leader == at {
             self.asked.push((at as u8, asked));
         } else {
-            // One that the route loses is answered by nobody.
+            // A request lost on the route gets no response.
             let _ = self.send(now, at, leader, Between::Call(asked));
         }
     }
@@ -75,7 +75,7 @@ impl Group {
         std::mem::take(&mut self.asked)
     }
 
-    /// An answer of this server goes to where its client is.
+    /// Routes a response to its client's server.
     pub(in crate::server) fn tell_answer(
         &mut self,
         now: Time,
@@ -88,7 +88,7 @@ impl Group {
         self.on_host(now, at, context.servers, out, |_, out| out.emit(reply));
     }
 
-    /// A call that goes through the proposals; without a leader it fails at once.
+    /// Proposes a call. Fails immediately if there is no leader.
     pub(in crate::server) fn call(
         &mut self,
         now: Time,
@@ -111,7 +111,7 @@ impl Group {
         }
     }
 
-    /// Who leads and who follows.
+    /// The leader and followers.
     pub(in crate::server) fn info(&self) -> ClusterInfo {
         let leader = self.leader().map(|(index, _)| index);
         let members = self.members.all();
@@ -134,10 +134,10 @@ impl Group {
         }
     }
 
-    /// The leader steps down and hands over, as soon as the driver has drawn to whom.
+    /// Transfers leadership once the driver has sampled a successor.
     ///
     /// # Errors
-    /// There is no leader, or it stands still.
+    /// If there is no leader or it is paused.
     pub(in crate::server) fn step_down(
         &mut self,
         now: Time,
@@ -150,7 +150,7 @@ impl Group {
         Ok(())
     }
 
-    /// A leader steps down: nobody answers what it proposed, those included that it drops.
+    /// Abandons a leader's proposed calls on step-down, including drained ones.
     pub(super) fn drop_calls(
         &mut self,
         leader: usize,
@@ -172,7 +172,7 @@ impl Group {
         self.forget_calls(leader);
     }
 
-    /// Nobody answers what this replica proposed.
+    /// Discards this replica's proposed calls without responding.
     pub(super) fn forget_calls(&mut self, leader: usize) {
         self.calls.retain(|(of, ..)| *of != leader);
     }

@@ -9,7 +9,7 @@ use crate::server::message::{Control, Fact, Publish};
 use tidegate_core::machine::Sink;
 
 impl Group {
-    /// Something became true in a replica.
+    /// Emits a replica event.
     pub(super) fn tell(&self, index: usize, event: RaftEvent, out: &mut dyn Sink<Action>) {
         out.emit(Action::Raft {
             replica: NodeId(index as u8),
@@ -17,7 +17,7 @@ impl Group {
         });
     }
 
-    /// The same for what RAFT itself tells.
+    /// Emits the event for a Raft fact.
     pub(super) fn tell_fact(
         &self,
         index: usize,
@@ -51,7 +51,8 @@ impl Group {
         self.tell(index, event, out);
     }
 
-    /// A new leader, which has applied all that is committed, has less than was told as stored.
+    /// Reports data loss if a fully caught-up new leader lacks messages that were reported as
+    /// stored.
     pub(super) fn tell_rewound(&mut self, leader: usize, out: &mut dyn Sink<Action>) {
         let last = self.members[leader].host.stream.log().last();
         if last < self.told {
@@ -71,7 +72,7 @@ impl Group {
     }
 }
 
-/// What tells a proposal from others.
+/// The digest of a proposal.
 pub(super) fn word(proposal: &Proposal) -> u64 {
     match proposal {
         Proposal::Message(message) => word_of(&message.publish),

@@ -39,45 +39,45 @@ pub(super) struct Group {
     routes: Watched<Route>,
     model: ClusterModel,
     told_leader: Option<u8>,
-    /// Up to here the facts of what is stored are told.
+    /// Highest sequence reported as stored.
     told: StreamSequence,
     calls: Calls,
     /// Requests that have reached their server, with its number.
     asked: Vec<(u8, QueuedRequest)>,
-    /// What waits for a draw, in the order in which it was asked for.
+    /// Outstanding requests for random samples, oldest first.
     drawing: VecDeque<Awaited>,
-    /// The leader whose process ends as soon as it has handed over.
+    /// The leader that will shut down after transferring leadership.
     ending: Option<usize>,
-    /// Room for what a replica wants done, kept from one time to the next.
+    /// Reusable buffer for Raft actions.
     wanted: Vec<RaftAction>,
     /// The stream as it was created.
     pristine: Stream,
-    /// By server: the rank of what comes up first there by itself.
+    /// The rank of each server's earliest local event.
     own_rank: Vec<u64>,
-    /// What comes up first at each server, and of those the first.
+    /// Each server's next event, and the earliest of them.
     coming: Vec<Coming>,
     next: Coming,
     /// The routes to the first server, as [`agenda::inward`] has them.
     inward: u64,
 }
 
-/// What a draw is for.
+/// The purpose of a random sample.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Awaited {
-    /// How long this replica waits before it campaigns.
+    /// This replica's election timeout.
     Election(NodeId),
-    /// Whom this leader hands over to.
+    /// This leader's successor.
     Successor(NodeId),
 }
 
-/// Nanoseconds of this stand for the choice of a successor.
+/// The range sampled to pick a successor, with nanoseconds used as a plain number.
 const CHANCES: Range = Range {
     least: Time::ZERO,
     most: Time::from_secs(1),
 };
 
 impl Group {
-    /// The replicas of a new stream, the first of which leads at once.
+    /// Creates a stream's replicas, with the first as leader.
     pub(super) fn new(
         now: Time,
         stream: &Stream,
@@ -121,11 +121,11 @@ impl Group {
         group
     }
 
-    /// The stream as its leader has it; without one, as the replica that has applied most has it.
+    /// The leader's copy of the stream or, without a leader, the most advanced replica's.
     pub(super) fn stream(&self) -> &Stream {
         let best = |members: &[Member]| {
             let of_all = (0..members.len()).max_by_key(|index| members[*index].applied);
-            // A group has replicas.
+            // A group is never empty.
             of_all.unwrap_or(0)
         };
         let leader = self.leader().map(|(index, _)| index);
@@ -133,13 +133,13 @@ impl Group {
         &self.members[index].host.stream
     }
 
-    /// The stream as each replica has it.
+    /// Each replica's copy of the stream.
     #[cfg(test)]
     pub(super) fn replicas(&self) -> impl Iterator<Item = &Stream> {
         self.members.all().iter().map(|member| &member.host.stream)
     }
 
-    /// How far the snapshot of each replica's log reaches.
+    /// Each replica's snapshot index.
     #[cfg(test)]
     pub(super) fn snapshots(&self) -> Vec<raft::LogIndex> {
         let members = self.members.all().iter();
@@ -193,7 +193,7 @@ impl Group {
         routes.flat_map(|route| route.under_way.iter().map(|(_, between)| between))
     }
 
-    /// Whether a message or an answer is inside: RAFT alone is no work.
+    /// Whether any message or reply is in progress, ignoring Raft housekeeping.
     pub(super) fn is_busy(&self) -> bool {
         let is_at_work = |member: &Member| {
             let load = member.node.lag();
@@ -201,13 +201,13 @@ impl Group {
                 || !member.committed.is_empty()
                 || (member.term.is_some() && load.queued.proposals + load.uncommitted.proposals > 0)
         };
-        // Routes last: one that is held may carry a lot of RAFT.
+        // Check routes last, since a held route may contain many Raft messages.
         self.members.all().iter().any(is_at_work)
             || self.messages_inside().next().is_some()
             || self.answers_inside().next().is_some()
     }
 
-    /// A message from a client: it goes to the leader, or nobody listens.
+    /// Routes a client's message to the leader, or reports no responders.
     pub(super) fn publish(
         &mut self,
         now: Time,
@@ -251,7 +251,7 @@ impl Group {
         }
     }
 
-    /// The loop of this member turns to `source`; true if it has to choose again.
+    /// Serves `source` on this member. Returns true if another choice is needed.
     pub(super) fn serve(
         &mut self,
         now: Time,
@@ -269,14 +269,14 @@ impl Group {
         )
     }
 
-    /// Who leads; of two, one of which has not heard of it yet, the newer.
+    /// The leader with the highest term.
     fn leader(&self) -> Option<(usize, Term)> {
         let members = self.members.all().iter().enumerate();
         let leaders = members.filter_map(|(index, member)| Some((index, member.term?)));
         leaders.max_by_key(|(_, term)| *term)
     }
 
-    /// Tells who leads, if that has changed.
+    /// Reports a leader change, if any.
     fn tell_leader(&mut self, out: &mut dyn Sink<Action>) {
         let leader = self.leading();
         if self.told_leader != leader {
@@ -285,7 +285,7 @@ impl Group {
         }
     }
 
-    /// Handles the next thing that is due; the member whose loop has to choose, if one has.
+    /// Handles the next due event. Returns the member whose loop needs a choice, if any.
     pub(super) fn wake(
         &mut self,
         context: &ServerContext<'_>,
@@ -334,13 +334,13 @@ impl Group {
         chooses.1.then_some(chooses.0 as u8)
     }
 
-    /// Sends something from one server to another.
+    /// Sends an item between servers.
     ///
     /// # Errors
-    /// The route is down: it comes back.
+    /// Returns the item if the route is down.
     fn send(&mut self, now: Time, from: usize, to: usize, between: Between) -> Result<(), Between> {
         let index = from * self.servers() + to;
-        // Behind others it changes nothing about what arrives first.
+        // Appending to a non-empty route does not change its next arrival.
         let route = if self.routes.all()[index].under_way.is_empty() {
             &mut self.routes[index]
         } else {
@@ -351,7 +351,7 @@ impl Group {
 
     fn broadcast(&mut self, now: Time, from: usize, between: &Between) {
         for to in (0..self.servers()).filter(|to| *to != from) {
-            // RAFT notices what is lost, and interest is told again.
+            // Raft recovers from loss, and interest is announced again.
             let _ = self.send(now, from, to, between.clone());
         }
     }
@@ -374,7 +374,7 @@ impl Group {
                 self.raft(now, to, Input::Received { from, message }, context, out);
             }
             Between::Interest(term) => self.members[to].interest[from] = term,
-            // Who does not lead any more has no subscription: lost, and nobody hears of it.
+            // A former leader has no subscription, so the message is silently lost.
             Between::Publish(publish) if self.members[to].term.is_none() => {
                 lost(publish.frame(), Loss::NoLeader, out);
             }
@@ -397,7 +397,7 @@ impl Group {
         out: &mut dyn Sink<Action>,
     ) -> bool {
         if self.members[index].term.is_none() {
-            // From the step-down on messages are dropped without a word.
+            // After a step-down, messages are silently dropped.
             for publish in self.members[index].host.drop_turn() {
                 lost(publish.frame(), Loss::NoLeader, out);
             }
@@ -414,7 +414,7 @@ impl Group {
         chooses
     }
 
-    /// Lets a host act: its answers go to where their clients are, and its facts are told once.
+    /// Runs a closure on a host, routing its replies to clients and reporting each fact once.
     fn on_host<R>(
         &mut self,
         now: Time,
@@ -427,7 +427,7 @@ impl Group {
         act(&mut member.host, &mut routed)
     }
 
-    /// A replica, and what takes the effects of its host.
+    /// A replica and the sink for its host's effects.
     fn at_server<'a>(
         &'a mut self,
         now: Time,

@@ -36,35 +36,34 @@ pub(super) type RaftAction = raft::Action<Proposal, Snapshot>;
 pub(super) struct Member {
     pub(super) host: Host,
     pub(super) node: Node<Proposal, Snapshot>,
-    /// In which it may propose: it leads.
+    /// The term in which it may propose, if it is the leader.
     pub(super) term: Option<Term>,
-    /// Who takes messages for the stream, as far as this server has heard: by server, the term in which
-    /// it leads.
+    /// This server's view of subject interest: the term in which each server claims leadership.
     pub(super) interest: Vec<Option<Term>>,
-    /// When the disk under the log is done; `NEVER` while it rests.
+    /// When the current log write completes; `NEVER` if idle.
     pub(super) write_end: Time,
-    /// When what is written by then is synced in the background.
+    /// The next background sync.
     pub(super) sync_due: Time,
     /// Committed, and waiting to be applied.
     pub(super) committed: VecDeque<(LogIndex, Arc<Record<Proposal>>)>,
-    /// When those in work are applied; `NEVER` while there are none.
+    /// When the current slice finishes applying; `NEVER` if idle.
     pub(super) apply_end: Time,
-    /// So many of `committed` are in work.
+    /// Number of `committed` entries being applied.
     pub(super) applying: usize,
-    /// How far it was handed append entries.
+    /// Highest index delivered for apply.
     pub(super) handed_over: LogIndex,
     pub(super) processed: LogIndex,
     pub(super) applied: LogIndex,
-    /// What the store has: all append entries before this, and so many proposals of this one. A
-    /// process that starts again does not apply them again.
+    /// The store's position, as a log index and a proposal count within that entry. Earlier
+    /// proposals are not reapplied after a restart.
     pub(super) stable: (LogIndex, usize),
-    /// Digest of all that it was given and has dealt with.
+    /// Digest of all processed entries.
     pub(super) prefix: u64,
-    /// Its process is just starting, after an end of this kind.
+    /// The kind of crash from which it is currently recovering.
     pub(super) starts: Option<Restart>,
 }
 
-/// An append entry is applied to its end.
+/// Marks an append entry as fully applied.
 pub(super) const APPLIED_WHOLLY: usize = usize::MAX;
 
 impl Member {
@@ -92,8 +91,7 @@ impl Member {
 }
 
 impl Member {
-    /// The server that messages for the stream go to: of two that want them, the one that does not know
-    /// yet that it is deposed is the older.
+    /// The server to route messages to. If several claim leadership, the highest term wins.
     pub(super) fn interested(&self) -> Option<usize> {
         let wanting = self.interest.iter().enumerate();
         let wanting = wanting.filter_map(|(server, term)| Some((server, (*term)?)));
@@ -104,7 +102,7 @@ impl Member {
 }
 
 impl Group {
-    /// Proposes what the loop of a replica has let pass.
+    /// Proposes the messages that a replica's loop has accepted.
     pub(super) fn propose_decided(
         &mut self,
         now: Time,
@@ -118,7 +116,7 @@ impl Group {
             let Some(term) = member.term else {
                 return self.refuse(now, index, &proposals, context, out);
             };
-            // The first begins a write, and while the disk writes all others get in alike.
+            // The first proposal starts a write; the rest can be queued together while it runs.
             let entries = if member.node.is_busy() {
                 std::mem::take(&mut proposals)
             } else {
@@ -135,7 +133,7 @@ impl Group {
                 out,
             );
             if self.members[index].term.is_none() {
-                // Overrun: the leader steps down over this very proposal, which it does not take.
+                // On overrun, the leader rejects this proposal and steps down.
                 match tried {
                     Some(tried) => self.refuse(now, index, &tried, context, out),
                     None => lost(frame, Loss::NoLeader, out),
@@ -144,7 +142,7 @@ impl Group {
         }
     }
 
-    /// Gives a replica an input, and does what it wants done.
+    /// Feeds an input to a replica and executes its actions.
     pub(super) fn raft(
         &mut self,
         now: Time,
@@ -158,7 +156,7 @@ impl Group {
         });
     }
 
-    /// Lets the RAFT of a replica act, and does what it wants done.
+    /// Runs a closure on a Raft node and executes its actions.
     pub(super) fn on_node(
         &mut self,
         now: Time,
@@ -189,7 +187,7 @@ impl Group {
                 self.broadcast(now, index, &Between::Raft(message));
             }
             RaftAction::Send { to, message } => {
-                // What a route loses, RAFT asks for again.
+                // Raft recovers from lost messages.
                 let _ = self.send(now, index, usize::from(to.0), Between::Raft(message));
             }
             RaftAction::Write(write) => {
@@ -235,13 +233,14 @@ impl Group {
                     self.take_back(now, index, last, context);
                 }
             }
-            // Who is refused steps down or has done so: nothing in flight counts any more.
+            // The leader is stepping down or already has, so its in-flight state is discarded
+            // anyway.
             RaftAction::Refused(_) => {}
         }
     }
 
-    /// What was written by the last sync in the background survives a loss of power. A sync is no event
-    /// of its own: this comes before more is written, and before power is lost.
+    /// Marks data written before the last background sync as durable. Syncs are evaluated lazily,
+    /// before each write and before power loss.
     pub(super) fn sync(
         &mut self,
         now: Time,
@@ -259,7 +258,8 @@ impl Group {
         self.raft(now, index, Input::Synced, context, out);
     }
 
-    /// A process opens its store: syncs in the background begin.
+    /// Starts background syncs when a store opens. nats-server schedules the first at random
+    /// between half an interval and a full one (`server/filestore.go`, `setSyncTimer`).
     pub(super) fn begin_syncs(&mut self, now: Time, index: usize, context: &ServerContext<'_>) {
         let of = self.servers();
         self.members[index].sync_due = context.model.disk.first_sync(now, index, of);
@@ -321,7 +321,7 @@ impl Group {
         self.refuse(now, index, drained, context, out);
     }
 
-    /// Nothing comes of these proposals.
+    /// Discards these proposals.
     fn refuse(
         &mut self,
         now: Time,
@@ -340,9 +340,9 @@ impl Group {
         });
     }
 
-    /// Has the first replica elected before anything else happens, at one moment.
+    /// Elects the first replica instantly at creation.
     ///
-    /// `out` hears what replicas tell of it, and not that there is a leader: there was never none.
+    /// Emits Raft events but no leader change, since the stream was never leaderless.
     pub(super) fn elect_first(
         &mut self,
         now: Time,

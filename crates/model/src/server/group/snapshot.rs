@@ -13,7 +13,7 @@ use tidegate_core::machine::{Sink, Time};
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Snapshot {
     stream: Arc<Stream>,
-    /// Digest of all that it stands for.
+    /// Digest of the entries that it covers.
     prefix: u64,
 }
 
@@ -34,8 +34,9 @@ impl State for Snapshot {
 }
 
 impl Group {
-    /// Takes a snapshot if the log has grown enough, and if that copies no more than was proposed since the
-    /// last one: a stream with many subjects or message ids would else be copied again and again.
+    /// Takes a snapshot if the log has grown enough. Skips it if it would copy more than was
+    /// proposed since the last one, to amortize the cost for streams with many subjects or message
+    /// ids.
     pub(super) fn snapshot(
         &mut self,
         now: Time,
@@ -48,7 +49,7 @@ impl Group {
         let since = log.load_between(log.snapshot_index(), member.applied);
         let is_due = since.append_entries >= self.model.snapshot_entries
             || since.bytes > self.model.snapshot_bytes;
-        // After a restart the store is ahead of what is handed over again.
+        // After a restart, the store is ahead of the replayed entries.
         let is_ahead = (member.applied, APPLIED_WHOLLY) < member.stable;
         let is_dear = since.proposals < member.host.stream.parts();
         if !is_due || is_ahead || is_dear || member.host.stream.is_gathering() {
@@ -68,7 +69,7 @@ impl Group {
         self.raft(now, index, input, context, out);
     }
 
-    /// Takes a snapshot over; one that its own disk had has nothing new for a store that was not lost.
+    /// Restores a snapshot. A local snapshot is redundant if the store survived.
     pub(super) fn restore(
         &mut self,
         index: usize,

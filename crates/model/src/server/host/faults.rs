@@ -10,32 +10,32 @@ use crate::raft::Restart;
 use tidegate_core::machine::{Sink, Time};
 
 impl Host {
-    /// When a write of so many parts, done at `end` on a healthy disk, is done on this one.
+    /// Adjusts the completion time of `writes` writes for disk faults.
     pub(in crate::server) fn write_end(&self, end: Time, writes: u64) -> Time {
         let trouble = self.trouble.as_ref();
         trouble.map_or(end, |trouble| trouble.write_end(end, writes))
     }
 
-    /// When its server gets to what is due at `at`.
+    /// When the server handles an event due at `at`, allowing for pauses.
     pub(in crate::server) fn awake(&self, at: Time) -> Time {
         let trouble = self.trouble.as_ref();
         trouble.map_or(at, |trouble| trouble.awake(at))
     }
 
-    /// When it reads what its clients sent while it stood still.
+    /// When the server reads the messages received during a pause.
     pub(in crate::server) fn thaw(&self) -> Time {
         let trouble = self.trouble.as_ref();
         trouble.map_or(Time::NEVER, |trouble| trouble.thaw())
     }
 
-    /// What its clients sent while it stood still.
+    /// Drains the messages received during a pause.
     pub(in crate::server) fn take_unread(&mut self) -> VecDeque<Publish> {
         let trouble = self.trouble.as_mut();
         trouble.map_or_else(VecDeque::new, |trouble| std::mem::take(&mut trouble.unread))
     }
 
-    /// The same, now that it goes on: until a leader has dealt with all of that, its replica comes to
-    /// nothing. Others pass messages on at no cost.
+    /// Drains those messages on resume. A leader's replica is blocked until they are processed;
+    /// followers forward them at no cost.
     pub(in crate::server) fn read_again(
         &mut self,
         now: Time,
@@ -56,29 +56,28 @@ impl Host {
         unread
     }
 
-    /// Its server gets to clients after everything else when it goes on.
+    /// Makes the server read from clients last when it resumes.
     pub(in crate::server) fn read_clients_last(&mut self) {
         self.trouble.get_or_insert_default().reads_clients_last = true;
     }
 
-    /// Until when its replica comes to nothing, since its server stands still or has just gone on.
+    /// When the replica can run again, after a pause and its backlog.
     pub(in crate::server) fn behind_until(&self) -> Time {
         let trouble = self.trouble.as_ref();
         trouble.map_or(Time::ZERO, |trouble| trouble.behind_until)
     }
 
-    /// How its server went down; `None`: it is up.
+    /// How the server went down; `None` if it is up.
     pub(in crate::server) fn went_down(&self) -> Option<Restart> {
         self.trouble.as_ref()?.down
     }
 
-    /// Whether its server is there to be asked.
+    /// Whether the server is up and not paused.
     pub(in crate::server) fn is_awake(&self, now: Time) -> bool {
         self.awake(now) == now
     }
 
-    /// Something befalls its server. One that goes down keeps what the stream has stored, and nothing
-    /// else.
+    /// Injects a fault. A server that goes down keeps only its stored data.
     pub(in crate::server) fn inject(&mut self, what: NodeFault, out: &mut dyn Sink<Action>) {
         self.trouble.get_or_insert_default().note(what);
         let writes = self.stream.writes_files() && !self.stream.is_replicated();

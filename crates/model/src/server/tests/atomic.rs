@@ -321,8 +321,8 @@ fn fast_and_atomic_batches_of_one_id_do_not_meet() {
     assert_eq!(lab.send(65, COMMIT, 2), ["65.2 pub 4 batch 65 count 2"]);
 }
 
-/// What a fast message that expects the last sequence 99 is told, on a stream with one message whose
-/// atomic batch failed at its third message.
+/// What a fast message that expects the last sequence 99 is told, on a stream with one message
+/// whose atomic batch failed at its third message.
 fn told_after_failure(lab: &mut Lab) -> Vec<String> {
     lab.gap = GapMode::Ok;
     lab.plain("t.a", 1, NO_LINES);
@@ -387,8 +387,8 @@ fn a_header_that_no_room_is_left_for_strands_the_batch() {
     assert_eq!(lab.stream().open_atomic_batches(), 0);
 }
 
-/// A message of a batch replaces nothing of its own batch: of a subject only the first may roll up, and
-/// all only the first of the batch.
+/// A message of a batch replaces nothing of its own batch: of a subject only the first may roll up,
+/// and all only the first of the batch.
 #[test]
 fn rollups_in_a_batch_meet_no_message_of_it() {
     let sub: Lines<'_> = &[(header::ROLLUP, "sub")];

@@ -227,8 +227,8 @@ fn unsupported_advisory_missing() {
     assert_eq!(on, (refused, vec![]));
 }
 
-/// ADR-50 says nothing of what a refused message does to the flow in gap mode ok; without the bug it
-/// counts like a duplicate.
+/// ADR-50 says nothing of what a refused message does to the flow in gap mode ok; without the bug
+/// it counts like a duplicate.
 #[test]
 fn err_window_stall() {
     let [off, on] = both(ServerDefect::ErrWindowStall, GapMode::Ok, |lab| {
@@ -296,8 +296,9 @@ fn the_api_level_is_that_of_the_version() {
     }
 }
 
-/// Of one stream whose ids are remembered for ten seconds: what comes of the second message, five seconds
-/// after the first, when it is sent again as the window of the first ends, and then with another window.
+/// Of one stream whose ids are remembered for ten seconds: what comes of the second message, five
+/// seconds after the first, when it is sent again as the window of the first ends, and then with
+/// another window.
 fn sent_again(defect: bool, retention: Retention) -> [bool; 2] {
     let mut model = ServerModel::default();
     switch(&mut model, ServerDefect::InterestIdsUndated, defect);

@@ -132,8 +132,8 @@ fn ping_after_eob_overcount() {
     assert_eq!(off, [start, ack, "0.2 pub 2 batch 0 count 2"]);
 }
 
-/// Over every moment of a step-down after a commit was sent: whether it was stored, and how often it was
-/// answered.
+/// Over every moment of a step-down after a commit was sent: whether it was stored, and how often
+/// it was answered.
 fn commits_over_a_step_down(on: bool) -> Vec<(bool, usize)> {
     let moments = (0..1_500).step_by(10);
     moments

@@ -228,8 +228,8 @@ fn what_nobody_has_synced_is_gone_when_all_lose_power() {
     assert_eq!(ends(&lab), [1, 1, 1]);
 }
 
-/// What all have synced by then stays: a sync of each is due between one minute and two, while its machine
-/// works and its disk does.
+/// What all have synced by then stays: a sync of each is due between one minute and two, while its
+/// machine works and its disk does.
 #[test]
 fn what_was_synced_in_the_background_survives_a_loss_of_power() {
     for (trouble, last) in [(None, 1), (Some(Time::from_secs(130)), 0)] {
@@ -272,8 +272,8 @@ fn a_held_route_delays_and_loses_nothing() {
     assert_eq!(std::mem::take(&mut lab.sent), ["pub 1"]);
 }
 
-/// At a byte in a millisecond an append entry needs longer than the limit lasts, also one that had not left
-/// when it began.
+/// At a byte in a millisecond an append entry needs longer than the limit lasts, also one that had
+/// not left when it began.
 #[test]
 fn a_limited_route_delays_and_loses_nothing() {
     for sent_first in [false, true] {
@@ -332,8 +332,8 @@ fn a_snapshot_stands_for_what_a_replica_missed() {
     }
 }
 
-/// Copies of a stream that remembers ever more ids come ever more rarely: none has to copy more than was
-/// proposed since the last.
+/// Copies of a stream that remembers ever more ids come ever more rarely: none has to copy more
+/// than was proposed since the last.
 #[test]
 fn snapshots_of_a_stream_with_many_parts_are_rare() {
     let taken = |with_ids: bool| {
@@ -388,8 +388,8 @@ fn a_trouble_ends_whether_the_server_is_up_or_not() {
     );
 }
 
-/// A leader that stood still until its successor led, and had forgotten the batch by then, answers its
-/// client before it hears of that; a server without the bug lets its successor answer.
+/// A leader that stood still until its successor led, and had forgotten the batch by then, answers
+/// its client before it hears of that; a server without the bug lets its successor answer.
 #[test]
 fn a_deposed_leader_goes_on_to_answer() {
     for has_it in [true, false] {
@@ -418,8 +418,8 @@ fn a_deposed_leader_goes_on_to_answer() {
     }
 }
 
-/// A replica that stood still for longer than its timer campaigns as it goes on, before it hears what
-/// was sent to it meanwhile.
+/// A replica that stood still for longer than its timer campaigns as it goes on, before it hears
+/// what was sent to it meanwhile.
 #[test]
 fn a_follower_that_stood_still_too_long_unseats_the_leader() {
     let mut lab = lab(|_| {});

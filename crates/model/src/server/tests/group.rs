@@ -175,7 +175,7 @@ fn purges_and_deletes_are_answered_when_they_are_applied() {
     }
 }
 
-/// The RAFT loop of the leader has a cost for each proposal, and takes them in turn.
+/// The Raft loop of the leader has a cost for each proposal, and takes them in turn.
 #[test]
 fn a_delete_waits_for_the_proposals_before_it() {
     let waited = |messages: u64| {
@@ -249,7 +249,8 @@ fn a_message_finds_the_leader_from_any_server() {
     }
 }
 
-/// Two batches share the flow from the beginning of a leadership, one alone has all that it asked for.
+/// Two batches share the flow from the beginning of a leadership, one alone has all that it asked
+/// for.
 #[test]
 fn a_reset_shares_the_flow_anew() {
     let mut lab = lab(|_| {});
@@ -281,8 +282,8 @@ fn a_batch_that_fails_its_checks_leaves_nothing_in_flight() {
     assert_eq!(ends(&lab), [2, 2, 2]);
 }
 
-/// Messages of an atomic batch as a replica gets them, applied to one that has nothing yet: the batch,
-/// the batch sequence, and whether it is the last.
+/// Messages of an atomic batch as a replica gets them, applied to one that has nothing yet: the
+/// batch, the batch sequence, and whether it is the last.
 fn applied(entries: &[(Option<&str>, u64, bool)]) -> (u64, bool) {
     let mut lab = lab(|config| config.allow_atomic = true);
     let subject = lab.server.intern("t.a");

@@ -35,7 +35,8 @@ fn each_message_behind_the_end_of_its_batch_is_refused() {
     assert_eq!(lab.settle(), expected);
 }
 
-/// The gap that lost messages leave is told as soon as one gets in, and a batch of gap mode ok goes on.
+/// The gap that lost messages leave is told as soon as one gets in, and a batch of gap mode ok goes
+/// on.
 #[test]
 fn a_batch_goes_on_behind_messages_that_found_the_queue_full() {
     let model = ServerModel {
