@@ -12,7 +12,6 @@ pub mod config;
 pub mod dedup;
 mod directives;
 pub mod failure;
-mod features;
 mod intake;
 mod keep;
 pub mod log;

@@ -5,13 +5,11 @@
 //! path. `replica` drives Raft and `route` models the links between servers.
 
 mod agenda;
-mod apply;
 mod calls;
 mod events;
 mod fault;
 mod replica;
 mod route;
-mod snapshot;
 
 use std::collections::VecDeque;
 

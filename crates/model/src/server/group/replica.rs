@@ -3,19 +3,19 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::calls::{answer_call, take_call};
 use super::events::word;
 use super::route::Between;
-pub(super) use super::snapshot::Snapshot;
 use super::{Awaited, Group, ServerContext};
 use crate::net::link::Passage;
 use crate::raft::io::Write;
-use crate::raft::message::Record;
-use crate::raft::{self, Entry, LogIndex, Node, NodeId, RaftEvent, Restart, Term};
+use crate::raft::message::{Record, lengthened};
+use crate::raft::{self, Entry, LogIndex, Node, NodeId, RaftEvent, Restart, State, Term};
 use crate::server::host::Host;
 use crate::server::message::Loss;
 use crate::server::{Action, ServerModel, lost, unheard};
-use crate::stream::Stream;
 pub(super) use crate::stream::proposal::Proposal;
+use crate::stream::{Stream, StreamContext};
 use tidegate_core::machine::{Machine as _, Sink, Time};
 
 impl Entry for Proposal {
@@ -98,6 +98,30 @@ impl Member {
         wanting
             .max_by_key(|(_, term)| *term)
             .map(|(server, _)| server)
+    }
+}
+
+/// A stream as it was when a snapshot was taken.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Snapshot {
+    stream: Arc<Stream>,
+    /// Digest of the entries that it covers.
+    prefix: u64,
+}
+
+impl Snapshot {
+    pub(super) fn stream(&self) -> &Stream {
+        &self.stream
+    }
+
+    pub(super) const fn prefix(&self) -> u64 {
+        self.prefix
+    }
+}
+
+impl State for Snapshot {
+    fn bytes(&self) -> u64 {
+        self.stream.log().bytes()
     }
 }
 
@@ -373,5 +397,175 @@ impl Group {
         told.into_iter()
             .filter(of_raft)
             .for_each(|action| out.emit(action));
+    }
+
+    pub(super) fn begin_apply(&mut self, now: Time, index: usize) {
+        let cost = self.model.apply_cost;
+        let member = &mut self.members[index];
+        if member.apply_end != Time::NEVER || member.committed.is_empty() {
+            return;
+        }
+        member.applying = member.committed.len();
+        let records = member.committed.iter().take(member.applying);
+        let entries: usize = records.map(|(_, one)| one.content.proposed().len()).sum();
+        member.apply_end = now + Time::from_nanos(cost.as_nanos().saturating_mul(entries as u64));
+    }
+
+    pub(super) fn end_apply(
+        &mut self,
+        now: Time,
+        index: usize,
+        context: &ServerContext<'_>,
+        out: &mut dyn Sink<Action>,
+    ) -> Option<u8> {
+        let applying = std::mem::take(&mut self.members[index].applying);
+        self.members[index].apply_end = Time::NEVER;
+        // Only experimental flow policies use this.
+        let host = &self.members[index].host;
+        let permille = context
+            .model
+            .flow_room
+            .map(|_| host.ingest_permille(context.model));
+        let mut surroundings = context.stream(now, permille.unwrap_or(0));
+        for _ in 0..applying {
+            let Some((at, record)) = self.members[index].committed.pop_front() else {
+                break;
+            };
+            self.apply(at, &record, index, &mut surroundings, context, out);
+            self.tell_applied(at, index, out);
+        }
+        if self.members[index].host.stream.log().has_new_chunks() {
+            self.share_log(index);
+        }
+        self.tell_processed(now, index, context, out);
+        self.snapshot(now, index, context, out);
+        self.begin_apply(now, index);
+        // Propose notes for batches that ended during apply.
+        self.propose_decided(now, index, context, out);
+        let chooses = self.on_host(now, index, context.servers, out, |host, out| {
+            host.look(now, context.model, out)
+        });
+        chooses.then_some(index as u8)
+    }
+
+    /// Applies an append entry, skipping proposals that are already stored.
+    fn apply(
+        &mut self,
+        at: LogIndex,
+        record: &Record<Proposal>,
+        index: usize,
+        surroundings: &mut StreamContext<'_>,
+        context: &ServerContext<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
+        let mut calls = std::mem::take(&mut self.calls);
+        let now = surroundings.now;
+        let (member, mut routed) = self.at_server(now, index, context.servers, out);
+        for (place, proposal) in record.content.proposed().iter().enumerate() {
+            if (at, place) < member.stable {
+                continue;
+            }
+            let called = member.host.with_facts(&mut routed, |stream, effects| {
+                stream.apply(proposal, surroundings, effects)
+            });
+            if let Some(result) = called
+                && member.term.is_some()
+                && let Some((to, call)) = take_call(&mut calls, index)
+            {
+                answer_call(to, call, result, &mut routed);
+            }
+            if !member.host.stream.is_gathering() {
+                member.stable = (at, place + 1);
+            }
+        }
+        member.prefix = lengthened(member.prefix, record.digest);
+        member.processed = at;
+        if !member.host.stream.is_gathering() {
+            member.applied = at;
+            member.stable = member.stable.max((at, APPLIED_WHOLLY));
+        }
+        self.calls = calls;
+    }
+
+    /// Shares identical log chunks with other replicas to save memory.
+    fn share_log(&mut self, index: usize) {
+        let (before, rest) = self.members.all_mut().split_at_mut(index);
+        if let Some((member, after)) = rest.split_first_mut() {
+            let others = before.iter().chain(after.iter());
+            let logs = others.map(|other| other.host.stream.log());
+            member.host.stream.share_log(&logs);
+        }
+    }
+
+    pub(super) fn tell_processed(
+        &mut self,
+        now: Time,
+        index: usize,
+        context: &ServerContext<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
+        let member = &self.members[index];
+        let input = Input::Processed {
+            processed: member.processed,
+            applied: member.applied,
+        };
+        self.raft(now, index, input, context, out);
+    }
+
+    /// Takes a snapshot if the log has grown enough. Skips it if it would copy more than was
+    /// proposed since the last one, to amortize the cost for streams with many subjects or message
+    /// ids.
+    pub(super) fn snapshot(
+        &mut self,
+        now: Time,
+        index: usize,
+        context: &ServerContext<'_>,
+        out: &mut dyn Sink<Action>,
+    ) {
+        let member = &self.members[index];
+        let log = member.node.log();
+        let since = log.load_between(log.snapshot_index(), member.applied);
+        let is_due = since.append_entries >= self.model.snapshot_entries
+            || since.bytes > self.model.snapshot_bytes;
+        // After a restart, the store is ahead of the replayed entries.
+        let is_ahead = (member.applied, APPLIED_WHOLLY) < member.stable;
+        let is_dear = since.proposals < member.host.stream.parts();
+        if !is_due || is_ahead || is_dear || member.host.stream.is_gathering() {
+            return;
+        }
+        if !member.node.takes_snapshots() {
+            return;
+        }
+        let input = Input::SnapshotTaken {
+            index: member.applied,
+            state: Snapshot {
+                stream: Arc::new(member.host.stream.clone()),
+                prefix: member.prefix,
+            },
+            force: false,
+        };
+        self.raft(now, index, input, context, out);
+    }
+
+    /// Restores a snapshot. A local snapshot is redundant if the store survived.
+    pub(super) fn restore(
+        &mut self,
+        index: usize,
+        at: LogIndex,
+        state: &Snapshot,
+        context: &ServerContext<'_>,
+    ) {
+        let member = &self.members[index];
+        if member.starts.is_none() || member.stable.0 < at {
+            self.set_stream(index, Some((at, state)), context);
+        }
+        let member = &mut self.members[index];
+        member.prefix = state.prefix;
+        member.committed.clear();
+        member.apply_end = Time::NEVER;
+        member.applying = 0;
+        member.handed_over = at;
+        member.processed = at;
+        member.applied = at;
     }
 }
