@@ -108,14 +108,14 @@ fn reply_type(reply: &Value) -> ReplyType {
     match reply.pointer("/body/type").and_then(Value::as_str) {
         Some("ack") => ReplyType::Ack,
         Some("gap") => ReplyType::Gap,
-        None if is_pub_ack(reply) && answers_what_ends_nothing(reply) => ReplyType::EarlyPubAck,
+        None if is_pub_ack(reply) && replies_to_non_commit(reply) => ReplyType::EarlyPubAck,
         None if is_pub_ack(reply) => ReplyType::PubAck,
         _ => ReplyType::Other,
     }
 }
 
 /// Whether this replies to a fast-batch frame other than a commit (operation 2) or EOB (3).
-fn answers_what_ends_nothing(reply: &Value) -> bool {
+fn replies_to_non_commit(reply: &Value) -> bool {
     let to = reply.get("to").and_then(Value::as_str).unwrap_or_default();
     [".0.$FI", ".1.$FI", ".4.$FI"]
         .iter()

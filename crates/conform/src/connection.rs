@@ -17,7 +17,7 @@ use super::run::Stop;
 use tidegate_model::nats::wire::{ClientFrame, Line, Token};
 
 /// Timeout for the handshake and for pings.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A server address and credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,7 +122,7 @@ impl Connection {
         let unreachable = |why: &dyn std::fmt::Display| {
             Stop::Surroundings(format!("no NATS server at {host}: {why}"))
         };
-        let stream = timeout(PATIENCE, TcpStream::connect(host))
+        let stream = timeout(TIMEOUT, TcpStream::connect(host))
             .await
             .map_err(|_| unreachable(&"no answer"))?
             .map_err(|error| unreachable(&error))?;
@@ -144,7 +144,7 @@ impl Connection {
             connection.send(&ClientFrame::Connect(line(&options)?));
             connection.fence().await
         };
-        let in_time = timeout(PATIENCE, handshake).await;
+        let in_time = timeout(TIMEOUT, handshake).await;
         in_time.map_err(|_| unreachable(&"no handshake"))??;
         if connection.inbox.closed || !connection.inbox.errors.is_empty() {
             let errors = connection.inbox.errors.join(", ");
@@ -180,7 +180,7 @@ impl Connection {
             }
             Ok(())
         };
-        let in_time = timeout(PATIENCE, reached).await;
+        let in_time = timeout(TIMEOUT, reached).await;
         self.lag = self.lag.max(asked.elapsed());
         in_time.unwrap_or_else(|_| {
             Err(Stop::Surroundings(

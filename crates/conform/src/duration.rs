@@ -21,7 +21,7 @@ pub fn expected_duration(files: &[VectorFile], against: &Against) -> Duration {
     match against {
         Against::Model => Duration::ZERO,
         Against::Server(_) => cases.map(of_case).sum(),
-        Against::Local | Against::Served => on_servers_of_our_own(cases),
+        Against::Local | Against::Served => local_duration(cases),
     }
 }
 
@@ -44,7 +44,7 @@ fn of_case(case: &Case) -> Duration {
 }
 
 /// Cases with the same server requirements share a pool of parallel servers.
-fn on_servers_of_our_own<'a>(cases: impl Iterator<Item = &'a Case>) -> Duration {
+fn local_duration<'a>(cases: impl Iterator<Item = &'a Case>) -> Duration {
     // Per group: a representative case, the count, the total time and the longest time.
     let mut kinds: Vec<(&Case, u32, Duration, Duration)> = Vec::new();
     for case in cases {
@@ -64,7 +64,7 @@ fn on_servers_of_our_own<'a>(cases: impl Iterator<Item = &'a Case>) -> Duration 
         }
     }
     let of_kind = |(case, count, all, longest): &(&Case, u32, Duration, Duration)| {
-        let shards = u32::try_from(groups::side_by_side(case.replicas)).unwrap_or(1);
+        let shards = u32::try_from(groups::parallelism(case.replicas)).unwrap_or(1);
         let start = if case.replicas > 1 {
             START_R3
         } else {

@@ -20,11 +20,11 @@ use tidegate_live::Server;
 use tidegate_model::nats::version::ServerVersion;
 
 /// Maximum concurrent local servers, including cluster members.
-const SIDE_BY_SIDE: u64 = 6;
+const PARALLEL_SERVERS: u64 = 6;
 
 /// How many local servers or clusters to run in parallel, at least 1.
-pub(super) fn side_by_side(replicas: u64) -> usize {
-    let room = usize::try_from(SIDE_BY_SIDE / replicas.max(1)).unwrap_or(1);
+pub(super) fn parallelism(replicas: u64) -> usize {
+    let room = usize::try_from(PARALLEL_SERVERS / replicas.max(1)).unwrap_or(1);
     room.max(1)
 }
 
@@ -254,7 +254,7 @@ fn run_groups<T: Send>(
 ) -> Result<(), Stop> {
     let stopped = AtomicBool::new(false);
     for group in groups {
-        let shards = side_by_side(group.replicas).min(group.members.len().max(1));
+        let shards = parallelism(group.replicas).min(group.members.len().max(1));
         let next = AtomicUsize::new(0);
         let (sender, receiver) = mpsc::channel::<Report<T>>();
         thread::scope(|scope| {

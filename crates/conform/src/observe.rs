@@ -8,7 +8,7 @@ use super::vector::{INBOX, VOLATILE};
 use tidegate_model::nats::header::HeaderBlock;
 
 /// Body fields that depend on the server's environment.
-const SURROUNDINGS: &[&str] = &["client", "cluster", "domain", "server"];
+const ENVIRONMENT_FIELDS: &[&str] = &["client", "cluster", "domain", "server"];
 /// Fields of an advisory that differ from run to run.
 const ADVISORY_VOLATILE: &[&str] = &["id", "timestamp"];
 /// Headers of a reply that differ from run to run.
@@ -29,7 +29,7 @@ pub(super) fn reply(subject: &str, header: Option<&[u8]>, payload: &[u8]) -> Val
         entry.insert("empty".into(), Value::Bool(true));
     } else if let Some(mut body) = object() {
         if inside.is_some() {
-            SURROUNDINGS.iter().for_each(|key| {
+            ENVIRONMENT_FIELDS.iter().for_each(|key| {
                 body.remove(*key);
             });
             entry.insert("body".into(), Value::Object(body));
@@ -49,7 +49,7 @@ pub(super) fn reply(subject: &str, header: Option<&[u8]>, payload: &[u8]) -> Val
 pub(super) fn advisory(payload: &[u8]) -> Value {
     match serde_json::from_slice::<Map<String, Value>>(payload) {
         Ok(mut body) => {
-            SURROUNDINGS.iter().for_each(|key| {
+            ENVIRONMENT_FIELDS.iter().for_each(|key| {
                 body.remove(*key);
             });
             for key in ADVISORY_VOLATILE {

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::vector::{Answer, Case, Step, StepKind, VectorFile};
 use messages::{Budget, Payloads, substitute, substitute_in_json};
-use object::{Bad, Object};
+use object::{FormatError, Object};
 use tidegate_model::nats::wire::Token;
 use tidegate_scenario::InputError;
 
@@ -35,13 +35,13 @@ pub fn parse(file: &str, text: &str) -> Result<VectorFile, InputError> {
     })
 }
 
-fn whole(file: &str, value: &Value) -> Result<VectorFile, Bad> {
+fn whole(file: &str, value: &Value) -> Result<VectorFile, FormatError> {
     let mut object = Object::of(value)?;
     let format = object.optional_number("format")?.unwrap_or(FORMAT);
     if format > FORMAT {
         let message =
             format!("{format} is newer than the supported format {FORMAT}; upgrade tidegate");
-        return Err(Bad::new(message).within("format"));
+        return Err(FormatError::new(message).within("format"));
     }
     let server_version = object.text("server_version")?.to_owned();
     let replicas = object.number("replicas")?;
@@ -58,7 +58,7 @@ fn whole(file: &str, value: &Value) -> Result<VectorFile, Bad> {
         let case = case(value, &server_version, replicas, &mut budget)
             .map_err(|bad| bad.within(&place))?;
         if !names.insert(case.name.clone()) {
-            return Err(Bad::new("duplicate case name").within(&place));
+            return Err(FormatError::new("duplicate case name").within(&place));
         }
         cases.push(case);
     }
@@ -76,21 +76,21 @@ fn case(
     file_version: &str,
     file_replicas: u64,
     budget: &mut Budget,
-) -> Result<Case, Bad> {
+) -> Result<Case, FormatError> {
     let mut object = Object::of(value)?;
     let name = object.text("name")?.to_owned();
     let server_version = object.optional_text("server_version")?;
     let server_version = server_version.unwrap_or(file_version).to_owned();
     let replicas = object.optional_number("replicas")?.unwrap_or(file_replicas);
     if !matches!(replicas, 1 | 3 | 5) {
-        return Err(Bad::new("must be 1, 3 or 5").within("replicas"));
+        return Err(FormatError::new("must be 1, 3 or 5").within("replicas"));
     }
     if let Some(tags) = object.optional("tags") {
         let is_texts = tags
             .as_array()
             .is_some_and(|tags| tags.iter().all(Value::is_string));
         if !is_texts {
-            return Err(Bad::new("expected a list of strings").within("tags"));
+            return Err(FormatError::new("expected a list of strings").within("tags"));
         }
     }
     let server_batch_limits = match object.optional("server_batch_limits") {
@@ -102,18 +102,18 @@ fn case(
     let create_error = match object.optional("create_error") {
         None => None,
         Some(Value::Object(error)) => Some(Value::Object(error.clone())),
-        Some(_) => return Err(Bad::new("expected an error object").within("create_error")),
+        Some(_) => return Err(FormatError::new("expected an error object").within("create_error")),
     };
     object.skip("note");
     let values = match object.optional("steps") {
         None if create_error.is_some() => &[],
-        None => return Err(Bad::new("missing").within("steps")),
+        None => return Err(FormatError::new("missing").within("steps")),
         Some(Value::Array(values)) => values.as_slice(),
-        Some(_) => return Err(Bad::new("expected a list of steps").within("steps")),
+        Some(_) => return Err(FormatError::new("expected a list of steps").within("steps")),
     };
     let steps = steps(&name, values, budget)?;
     object.finish()?;
-    let mut raw = object.map_itself().clone();
+    let mut raw = object.as_map().clone();
     raw.remove("steps");
     Ok(Case {
         initial_config: initial_config(final_config, &steps),
@@ -130,7 +130,7 @@ fn case(
 
 /// Limits go into a configuration file, so each must be one of the known options with a plain
 /// value.
-fn limits(value: &Value) -> Result<Map<String, Value>, Bad> {
+fn limits(value: &Value) -> Result<Map<String, Value>, FormatError> {
     let mut object = Object::of(value)?;
     for key in ["max_inflight_per_stream", "max_inflight_total", "max_msgs"] {
         object.optional_number(key)?;
@@ -140,11 +140,13 @@ fn limits(value: &Value) -> Result<Map<String, Value>, Bad> {
         let is_duration =
             !inner.is_empty() && inner.chars().all(|c| c.is_ascii_alphanumeric() || c == '.');
         if !is_duration {
-            return Err(Bad::new("expected a duration such as \"\\\"700ms\\\"\"").within("timeout"));
+            return Err(
+                FormatError::new("expected a duration such as \"\\\"700ms\\\"\"").within("timeout"),
+            );
         }
     }
     object.finish()?;
-    Ok(object.map_itself().clone())
+    Ok(object.as_map().clone())
 }
 
 /// Reconstructs the initial configuration from the recorded final one. A key whose first update
@@ -169,7 +171,7 @@ fn initial_config(mut config: Map<String, Value>, steps: &[Step]) -> Map<String,
     config
 }
 
-fn steps(case: &str, values: &[Value], budget: &mut Budget) -> Result<Vec<Step>, Bad> {
+fn steps(case: &str, values: &[Value], budget: &mut Budget) -> Result<Vec<Step>, FormatError> {
     let mut payloads = Payloads::new(case, values, budget);
     let mut steps = Vec::with_capacity(values.len());
     for (index, value) in values.iter().enumerate() {
@@ -194,19 +196,21 @@ const STEP_KEYS: &[&str] = &[
     "stored",
 ];
 
-fn step(value: &Value, payloads: &mut Payloads<'_>) -> Result<Step, Bad> {
+fn step(value: &Value, payloads: &mut Payloads<'_>) -> Result<Step, FormatError> {
     let mut object = Object::of(value)?;
     let mut kinds = STEP_KEYS.iter().filter(|key| object.has(key));
     let kind = match (kinds.next(), kinds.next()) {
         (Some(kind), None) => *kind,
         (Some(first), Some(second)) => {
-            return Err(Bad::new(format!(
+            return Err(FormatError::new(format!(
                 "use either `{first}` or `{second}` in a step, not both"
             )));
         }
         (None, _) => {
             let allowed = STEP_KEYS.join(", ");
-            return Err(Bad::new(format!("unknown step; expected one of {allowed}")));
+            return Err(FormatError::new(format!(
+                "unknown step; expected one of {allowed}"
+            )));
         }
     };
     object.skip("note");
@@ -226,7 +230,9 @@ fn step(value: &Value, payloads: &mut Payloads<'_>) -> Result<Step, Bad> {
         "wait_ms" => {
             let milliseconds = object.number("wait_ms")?;
             if milliseconds > WAIT_MS_MAX {
-                return Err(Bad::new(format!("must be at most {WAIT_MS_MAX}")).within("wait_ms"));
+                return Err(
+                    FormatError::new(format!("must be at most {WAIT_MS_MAX}")).within("wait_ms")
+                );
             }
             StepKind::Wait(milliseconds)
         }
@@ -240,7 +246,7 @@ fn step(value: &Value, payloads: &mut Payloads<'_>) -> Result<Step, Bad> {
     };
     object.finish()?;
     Ok(Step {
-        raw: object.map_itself().clone(),
+        raw: object.as_map().clone(),
         kind,
     })
 }
@@ -260,7 +266,7 @@ const REPLY_KEYS: &[&str] = &[
     "connection",
 ];
 
-fn expect(object: &mut Object<'_>) -> Result<StepKind, Bad> {
+fn expect(object: &mut Object<'_>) -> Result<StepKind, FormatError> {
     let replies = object.list("expect")?;
     for (index, reply) in replies.iter().enumerate() {
         check_reply(reply).map_err(|bad| bad.within(&format!("expect[{index}]")))?;
@@ -268,7 +274,7 @@ fn expect(object: &mut Object<'_>) -> Result<StepKind, Bad> {
     let advisories = match object.optional("advisories") {
         None => Vec::new(),
         Some(Value::Array(advisories)) => advisories.clone(),
-        Some(_) => return Err(Bad::new("expected a list of objects").within("advisories")),
+        Some(_) => return Err(FormatError::new("expected a list of objects").within("advisories")),
     };
     Ok(StepKind::Expect {
         replies: replies.clone(),
@@ -276,7 +282,7 @@ fn expect(object: &mut Object<'_>) -> Result<StepKind, Bad> {
     })
 }
 
-fn check_reply(reply: &Value) -> Result<(), Bad> {
+fn check_reply(reply: &Value) -> Result<(), FormatError> {
     let mut object = Object::of(reply)?;
     REPLY_KEYS.iter().for_each(|key| object.skip(key));
     object.finish()?;
@@ -287,25 +293,25 @@ fn check_reply(reply: &Value) -> Result<(), Bad> {
     let forms = ["body", "body_raw", "empty", "payload_len"];
     if !forms.iter().any(|key| object.has(key)) {
         let message = format!("expected one of {}", forms.join(", "));
-        return Err(Bad::new(message));
+        return Err(FormatError::new(message));
     }
     Ok(())
 }
 
-fn answer(value: &Value) -> Result<Answer, Bad> {
+fn answer(value: &Value) -> Result<Answer, FormatError> {
     match value {
         Value::String(text) if text == "ok" => Ok(Answer::Ok),
         Value::Object(map) if map.len() == 1 && map.contains_key("error") => {
             Ok(Answer::Error(map["error"].clone()))
         }
-        _ => Err(Bad::new("expected \"ok\" or { \"error\": … }").within("reply")),
+        _ => Err(FormatError::new("expected \"ok\" or { \"error\": … }").within("reply")),
     }
 }
 
-fn api(object: &mut Object<'_>) -> Result<StepKind, Bad> {
+fn api(object: &mut Object<'_>) -> Result<StepKind, FormatError> {
     let subject = object.text("api")?;
     if Token::new(subject).is_none() {
-        return Err(Bad::new("invalid subject").within("api"));
+        return Err(FormatError::new("invalid subject").within("api"));
     }
     Ok(StepKind::Api {
         subject: substitute(subject),
@@ -317,9 +323,9 @@ fn api(object: &mut Object<'_>) -> Result<StepKind, Bad> {
     })
 }
 
-fn direct_get(object: &mut Object<'_>) -> Result<StepKind, Bad> {
+fn direct_get(object: &mut Object<'_>) -> Result<StepKind, FormatError> {
     let subject = Token::new(&substitute(object.text("direct_get")?))
-        .ok_or_else(|| Bad::new("invalid subject").within("direct_get"))?;
+        .ok_or_else(|| FormatError::new("invalid subject").within("direct_get"))?;
     let body = match object.optional("body") {
         None | Some(Value::Null) => Vec::new(),
         Some(Value::String(text)) => substitute(text).into_bytes(),

@@ -33,9 +33,9 @@ const QUIET_R3: Duration = Duration::from_millis(250);
 /// next step still detects a late reply.
 const QUIET_SHORT: Duration = Duration::from_millis(25);
 /// How long an expected reply may take on a slow machine.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long an API answer may take.
-const API_PATIENCE: Duration = Duration::from_secs(10);
+const API_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A longer server or client delay invalidates the recording's timing.
 const LATE: Duration = Duration::from_millis(20);
@@ -125,7 +125,7 @@ impl Real {
     /// An API call and its answer.
     fn call(&mut self, subject: &str, body: &[u8]) -> Result<Value, Stop> {
         let (subject, body) = (self.name.subject(subject), self.name.body(body));
-        let call = self.api.call(&subject, &body, API_PATIENCE);
+        let call = self.api.call(&subject, &body, API_TIMEOUT);
         self.runtime.block_on(call)
     }
 
@@ -162,7 +162,7 @@ impl Real {
         let info = self.call(&format!("STREAM.INFO.{STREAM}"), b"")?;
         let names = self.call("STREAM.NAMES", br#"{"subject":"t.>"}"#)?;
         let errors = [info.get("error"), names.get("error")];
-        if errors.into_iter().flatten().any(is_passing) {
+        if errors.into_iter().flatten().any(is_transient) {
             return Ok(None);
         }
         let taken = names.get("streams").and_then(Value::as_array);
@@ -199,7 +199,7 @@ impl Real {
                 });
             };
             attempts += 1;
-            if !is_passing(error)
+            if !is_transient(error)
                 || attempts > ATTEMPTS
                 || case.create_error.as_ref() == Some(error)
             {
@@ -216,7 +216,7 @@ fn no_case() -> Stop {
 
 /// Transient errors: no response, no peers or leader yet, or the leftover directory of a recently
 /// deleted stream.
-fn is_passing(error: &Value) -> bool {
+fn is_transient(error: &Value) -> bool {
     matches!(
         error.get("err_code").and_then(Value::as_u64),
         None | Some(10005 | 10008 | 10009 | 10049)
@@ -299,10 +299,11 @@ impl Peer for Real {
         self.with_case(async |case| {
             if case.fence.is_some() {
                 let seen = case.settle_fenced(wanted).await?;
-                let told = |values: Vec<Value>| values.into_iter().map(|v| name.told(v)).collect();
+                let normalize =
+                    |values: Vec<Value>| values.into_iter().map(|v| name.normalize(v)).collect();
                 return Ok(Seen {
-                    replies: told(seen.replies),
-                    advisories: told(seen.advisories),
+                    replies: normalize(seen.replies),
+                    advisories: normalize(seen.advisories),
                 });
             }
             let connection = &mut case.connection;
@@ -320,7 +321,7 @@ impl Peer for Real {
                 let replies = inbox.messages.len() - advisories;
                 let is_missing = replies + usize::from(inbox.closed) < wanted.replies
                     || advisories < wanted.advisories;
-                if inbox.closed || !is_missing || waited >= PATIENCE {
+                if inbox.closed || !is_missing || waited >= TIMEOUT {
                     // A paused server is silent too, so check that it responds.
                     connection.fence().await?;
                     return Ok(seen(&mut connection.inbox));
@@ -376,7 +377,7 @@ impl Peer for Real {
 
     fn stored(&mut self) -> Result<Value, Stop> {
         let stored = readback::stored(&mut |subject, body| self.call(subject, body))?;
-        Ok(self.name.told(stored))
+        Ok(self.name.normalize(stored))
     }
 
     fn close(&mut self) -> Result<(), Stop> {

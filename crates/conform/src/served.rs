@@ -65,9 +65,9 @@ pub(super) fn start(
 }
 
 /// Discards all events.
-struct Nobody;
+struct NullObserver;
 
-impl Observer for Nobody {
+impl Observer for NullObserver {
     fn see(&mut self, _at: Time, _event: &Event) {}
 }
 
@@ -90,7 +90,7 @@ fn run(
             front::Options::default(),
             Faults::default(),
             Seed(1),
-            Box::new(Nobody),
+            Box::new(NullObserver),
         );
         let stop = async {
             let _ = stopped.await;

@@ -24,7 +24,7 @@ pub enum Next<E> {
 /// Channels and timers are numbered independently from 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Queue<E> {
-    lanes: Channels<(Time, E)>,
+    channels: Channels<(Time, E)>,
     /// Earliest delivery time per channel. Empty until a channel is held.
     held_until: Vec<Time>,
     /// Tree leaf of each channel, then of each timer.
@@ -52,8 +52,8 @@ impl<E> Queue<E> {
     ///
     /// # Panics
     /// If `rank` is not a permutation of `0..channels + wakes`.
-    pub fn new(lanes: usize, wakes: usize, rank: &[u32]) -> Self {
-        let count = lanes + wakes;
+    pub fn new(channels: usize, wakes: usize, rank: &[u32]) -> Self {
+        let count = channels + wakes;
         assert_eq!(rank.len(), count, "every channel and timer needs a rank");
         let mut owner = vec![u32::MAX; count];
         for (index, &leaf) in rank.iter().enumerate() {
@@ -62,7 +62,7 @@ impl<E> Queue<E> {
             *slot = index as u32;
         }
         Self {
-            lanes: Channels::new(lanes),
+            channels: Channels::new(channels),
             held_until: Vec::new(),
             leaf: rank.to_vec(),
             owner,
@@ -77,21 +77,21 @@ impl<E> Queue<E> {
     pub fn with_restless(mut self, wake: usize) -> Self {
         self.hot = Some(HotTimer {
             wake,
-            leaf: self.leaf[self.lanes.count() + wake] as usize,
+            leaf: self.leaf[self.channels.count() + wake] as usize,
             at: Time::NEVER,
         });
         self
     }
 
     /// Appends an item to a channel. `at` must not precede the channel's last item.
-    pub fn push(&mut self, lane: usize, at: Time, item: E) {
+    pub fn push(&mut self, channel: usize, at: Time, item: E) {
         debug_assert!(
-            self.last_at(lane) <= at,
+            self.last_at(channel) <= at,
             "channel timestamps must not decrease"
         );
-        if self.lanes.push(lane, (at, item)) {
-            let head = self.leaves_at(lane, at);
-            self.tree.set(self.leaf[lane] as usize, head);
+        if self.channels.push(channel, (at, item)) {
+            let head = self.leaves_at(channel, at);
+            self.tree.set(self.leaf[channel] as usize, head);
         }
     }
 
@@ -107,7 +107,7 @@ impl<E> Queue<E> {
             };
             return;
         }
-        let leaf = self.leaf[self.lanes.count() + wake];
+        let leaf = self.leaf[self.channels.count() + wake];
         if self.fired == Some(leaf) {
             self.fired = None;
             self.tree.set(leaf as usize, at);
@@ -120,7 +120,7 @@ impl<E> Queue<E> {
     /// rearms it. This saves two tree updates per set and cancel. Not valid for the timer given to
     /// [`Queue::with_restless`].
     pub fn arm_by(&mut self, wake: usize, at: Time) {
-        let leaf = self.leaf[self.lanes.count() + wake];
+        let leaf = self.leaf[self.channels.count() + wake];
         if self.fired == Some(leaf) || at < self.tree.time(leaf as usize) {
             self.arm(wake, at);
         }
@@ -139,24 +139,26 @@ impl<E> Queue<E> {
     }
 
     /// A channel's items, in order.
-    pub fn items(&self, lane: usize) -> impl Iterator<Item = &E> {
-        self.lanes.items(lane).map(|(_, item)| item)
+    pub fn items(&self, channel: usize) -> impl Iterator<Item = &E> {
+        self.channels.items(channel).map(|(_, item)| item)
     }
 
     /// The number of items in a channel.
-    pub fn count(&self, lane: usize) -> usize {
-        self.lanes.len(lane)
+    pub fn count(&self, channel: usize) -> usize {
+        self.channels.len(channel)
     }
 
     /// When a channel's hold ends; zero if it was never held.
-    pub fn held_until(&self, lane: usize) -> Time {
-        let held_until = self.held_until.get(lane).copied();
+    pub fn held_until(&self, channel: usize) -> Time {
+        let held_until = self.held_until.get(channel).copied();
         held_until.unwrap_or(Time::ZERO)
     }
 
     /// The timestamp of a channel's last item; zero if it is empty.
-    pub fn last_at(&self, lane: usize) -> Time {
-        self.lanes.last(lane).map_or(Time::ZERO, |(at, _)| *at)
+    pub fn last_at(&self, channel: usize) -> Time {
+        self.channels
+            .last(channel)
+            .map_or(Time::ZERO, |(at, _)| *at)
     }
 
     /// Pops the earliest event. A timer is disarmed when it fires.
@@ -180,42 +182,42 @@ impl<E> Queue<E> {
             return None;
         }
         let owner = self.owner[leaf] as usize;
-        if let Some(wake) = owner.checked_sub(self.lanes.count()) {
+        if let Some(wake) = owner.checked_sub(self.channels.count()) {
             self.fired = Some(leaf as u32);
             return Some((at, Next::Wake(wake)));
         }
-        let (_, item) = self.lanes.pop(owner)?;
-        let next = self.lanes.first(owner);
+        let (_, item) = self.channels.pop(owner)?;
+        let next = self.channels.first(owner);
         let head = next.map_or(Time::NEVER, |(next, _)| self.leaves_at(owner, *next));
         self.tree.set(leaf, head);
         Some((at, Next::Item(owner, item)))
     }
 
     /// Delivery time of an item due at `at`, allowing for holds.
-    fn leaves_at(&self, lane: usize, at: Time) -> Time {
-        at.max(self.held_until(lane))
+    fn leaves_at(&self, channel: usize, at: Time) -> Time {
+        at.max(self.held_until(channel))
     }
 
     /// Truncates a channel to `keep` items and returns the rest in order.
-    pub fn cut_off(&mut self, lane: usize, keep: usize) -> Vec<E> {
-        let mut kept: Vec<(Time, E)> = std::iter::from_fn(|| self.lanes.pop(lane)).collect();
+    pub fn cut_off(&mut self, channel: usize, keep: usize) -> Vec<E> {
+        let mut kept: Vec<(Time, E)> = std::iter::from_fn(|| self.channels.pop(channel)).collect();
         let lost = kept.split_off(keep.min(kept.len()));
         if kept.is_empty() {
-            self.tree.set(self.leaf[lane] as usize, Time::NEVER);
+            self.tree.set(self.leaf[channel] as usize, Time::NEVER);
         }
         for item in kept {
-            self.lanes.push(lane, item);
+            self.channels.push(channel, item);
         }
         lost.into_iter().map(|(_, item)| item).collect()
     }
 
     /// Delays all deliveries on a channel until `until`, without loss.
-    pub fn hold(&mut self, lane: usize, until: Time) {
-        self.held_until.resize(self.lanes.count(), Time::ZERO);
-        self.held_until[lane] = self.leaves_at(lane, until);
-        if let Some((first, _)) = self.lanes.first(lane) {
-            let head = self.leaves_at(lane, *first);
-            self.tree.set(self.leaf[lane] as usize, head);
+    pub fn hold(&mut self, channel: usize, until: Time) {
+        self.held_until.resize(self.channels.count(), Time::ZERO);
+        self.held_until[channel] = self.leaves_at(channel, until);
+        if let Some((first, _)) = self.channels.first(channel) {
+            let head = self.leaves_at(channel, *first);
+            self.tree.set(self.leaf[channel] as usize, head);
         }
     }
 }
@@ -276,7 +278,7 @@ mod tests {
         assert_eq!(queue.pop(), None);
     }
 
-    /// The tournament against a sort of everything, over random operations.
+    /// Compares the queue with a sorted list under random operations.
     #[test]
     fn agrees_with_a_naive_queue() {
         let mut draw = Seed(3).generator("queue", 0);
@@ -287,51 +289,51 @@ mod tests {
             let mut last = vec![0_u64; leaves];
             for item in 0..2_000 {
                 if draw.random_range(0..3) > 0 {
-                    let lane = draw.random_range(0..leaves);
-                    last[lane] += draw.random_range(0..4);
-                    queue.push(lane, at(last[lane]), item);
-                    naive[lane].push((at(last[lane]), item));
+                    let channel = draw.random_range(0..leaves);
+                    last[channel] += draw.random_range(0..4);
+                    queue.push(channel, at(last[channel]), item);
+                    naive[channel].push((at(last[channel]), item));
                     continue;
                 }
                 let best = (0..leaves)
-                    .filter(|&lane| !naive[lane].is_empty())
-                    .min_by_key(|&lane| (naive[lane][0].0, rank[lane]));
-                let expected = best.map(|lane| {
-                    let (time, item) = naive[lane].remove(0);
-                    (time, Next::Item(lane, item))
+                    .filter(|&channel| !naive[channel].is_empty())
+                    .min_by_key(|&channel| (naive[channel][0].0, rank[channel]));
+                let expected = best.map(|channel| {
+                    let (time, item) = naive[channel].remove(0);
+                    (time, Next::Item(channel, item))
                 });
                 assert_eq!(queue.pop(), expected);
             }
         }
     }
 
-    /// Cuts, holds, timers that fire early and a restless one, against a naive list of everything.
+    /// Compares cuts, holds, early timers and the hot timer with a naive implementation.
     #[test]
     fn cuts_holds_and_early_timers_agree_with_a_naive_queue() {
         let mut draw = Seed(4).generator("queue", 1);
-        let (lanes, wakes) = (5, 4);
+        let (channels, wakes) = (5, 4);
         let rank: Vec<u32> = (0..9).map(|index| (index * 4) % 9).collect();
-        let mut queue: Queue<u32> = Queue::new(lanes, wakes, &rank).with_restless(1);
-        let mut naive: Vec<Vec<(u64, u32)>> = vec![Vec::new(); lanes];
-        let mut held = vec![0; lanes];
+        let mut queue: Queue<u32> = Queue::new(channels, wakes, &rank).with_restless(1);
+        let mut naive: Vec<Vec<(u64, u32)>> = vec![Vec::new(); channels];
+        let mut held = vec![0; channels];
         let mut armed = vec![u64::MAX; wakes];
         let mut now = 0;
         for item in 0..20_000 {
-            let lane = draw.random_range(0..lanes);
+            let channel = draw.random_range(0..channels);
             let wake = draw.random_range(0..wakes);
             let soon = now + draw.random_range(0..20);
             match draw.random_range(0..10) {
                 0 => {
                     let keep = draw.random_range(0..3);
-                    let lost = queue.cut_off(lane, keep);
-                    let kept = keep.min(naive[lane].len());
-                    let rest = naive[lane].split_off(kept);
+                    let lost = queue.cut_off(channel, keep);
+                    let kept = keep.min(naive[channel].len());
+                    let rest = naive[channel].split_off(kept);
                     assert!(rest.into_iter().map(|(_, item)| item).eq(lost));
-                    assert_eq!(queue.count(lane), naive[lane].len());
+                    assert_eq!(queue.count(channel), naive[channel].len());
                 }
                 1 => {
-                    queue.hold(lane, at(soon));
-                    held[lane] = held[lane].max(soon);
+                    queue.hold(channel, at(soon));
+                    held[channel] = held[channel].max(soon);
                 }
                 2 => {
                     queue.arm(wake, at(soon));
@@ -342,23 +344,26 @@ mod tests {
                     armed[wake] = armed[wake].min(soon);
                 }
                 3..7 => {
-                    let last = naive[lane].last().map_or(soon, |(last, _)| soon.max(*last));
-                    queue.push(lane, at(last), item);
-                    naive[lane].push((last, item));
+                    let last = naive[channel]
+                        .last()
+                        .map_or(soon, |(last, _)| soon.max(*last));
+                    queue.push(channel, at(last), item);
+                    naive[channel].push((last, item));
                 }
                 _ => {
-                    let heads = (0..lanes).filter_map(|lane| {
-                        let (time, _) = naive[lane].first()?;
-                        Some(((*time).max(held[lane]), rank[lane], lane))
+                    let heads = (0..channels).filter_map(|channel| {
+                        let (time, _) = naive[channel].first()?;
+                        Some(((*time).max(held[channel]), rank[channel], channel))
                     });
                     let timers = (0..wakes).filter(|&wake| armed[wake] != u64::MAX);
-                    let timers = timers.map(|wake| (armed[wake], rank[lanes + wake], lanes + wake));
+                    let timers =
+                        timers.map(|wake| (armed[wake], rank[channels + wake], channels + wake));
                     let expected = heads.chain(timers).min().map(|(time, _, owner)| {
-                        let next = if owner < lanes {
+                        let next = if owner < channels {
                             Next::Item(owner, naive[owner].remove(0).1)
                         } else {
-                            armed[owner - lanes] = u64::MAX;
-                            Next::Wake(owner - lanes)
+                            armed[owner - channels] = u64::MAX;
+                            Next::Wake(owner - channels)
                         };
                         (at(time), next)
                     });

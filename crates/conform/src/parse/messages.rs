@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::super::vector::{INBOX, Outgoing, STREAM};
-use super::object::{Bad, Object};
+use super::object::{FormatError, Object};
 use tidegate_model::nats::wire::Token;
 
 /// Maximum messages per file, since all are held in memory.
@@ -54,16 +54,16 @@ impl<'a> Payloads<'a> {
     }
 
     /// Counts a message against the limits and returns its fill byte.
-    fn next_filler(&mut self, payload_bytes: u64) -> Result<u8, Bad> {
+    fn next_filler(&mut self, payload_bytes: u64) -> Result<u8, FormatError> {
         let index = self.index;
         self.index += 1;
         self.bytes = self.bytes.saturating_add(payload_bytes);
         let left = self.budget.messages.checked_sub(1);
-        self.budget.messages =
-            left.ok_or_else(|| Bad::new(format!("the file exceeds {MESSAGES_MAX} messages")))?;
+        self.budget.messages = left
+            .ok_or_else(|| FormatError::new(format!("the file exceeds {MESSAGES_MAX} messages")))?;
         if self.bytes > PAYLOAD_BYTES_MAX {
             let message = format!("the case exceeds {PAYLOAD_BYTES_MAX} bytes of payload");
-            return Err(Bad::new(message));
+            return Err(FormatError::new(message));
         }
         Ok(if self.digits {
             b'0' + (index % 10) as u8
@@ -73,12 +73,12 @@ impl<'a> Payloads<'a> {
     }
 
     /// A `publish` step.
-    pub(super) fn message(&mut self, object: &mut Object<'_>) -> Result<Outgoing, Bad> {
+    pub(super) fn message(&mut self, object: &mut Object<'_>) -> Result<Outgoing, FormatError> {
         let subject = token(object.text("publish")?, "publish")?;
         let reply = match object.optional("reply") {
             None | Some(Value::Null) => None,
             Some(Value::String(reply)) => Some(token(reply, "reply")?),
-            Some(_) => return Err(Bad::new("expected a subject or null").within("reply")),
+            Some(_) => return Err(FormatError::new("expected a subject or null").within("reply")),
         };
         // These keys duplicate the reply subject, which is authoritative.
         ["id", "flow", "gap", "seq", "op"]
@@ -88,7 +88,7 @@ impl<'a> Payloads<'a> {
     }
 
     /// A `publish_burst` step.
-    pub(super) fn bursts(&mut self, bursts: &[Value]) -> Result<Vec<Outgoing>, Bad> {
+    pub(super) fn bursts(&mut self, bursts: &[Value]) -> Result<Vec<Outgoing>, FormatError> {
         let mut messages = Vec::new();
         for (index, burst) in bursts.iter().enumerate() {
             self.burst(burst, &mut messages)
@@ -97,7 +97,7 @@ impl<'a> Payloads<'a> {
         Ok(messages)
     }
 
-    fn burst(&mut self, value: &Value, messages: &mut Vec<Outgoing>) -> Result<(), Bad> {
+    fn burst(&mut self, value: &Value, messages: &mut Vec<Outgoing>) -> Result<(), FormatError> {
         let mut object = Object::of(value)?;
         let subject = token(object.text("publish")?, "publish")?;
         let pattern = Pattern::of(&mut object)?;
@@ -113,7 +113,7 @@ impl<'a> Payloads<'a> {
     }
 
     /// A `publish_round_robin` step.
-    pub(super) fn round_robin(&mut self, value: &Value) -> Result<Vec<Outgoing>, Bad> {
+    pub(super) fn round_robin(&mut self, value: &Value) -> Result<Vec<Outgoing>, FormatError> {
         let mut object = Object::of(value)?;
         let subject = token(object.optional_text("publish")?.unwrap_or("t.a"), "publish")?;
         let pattern = Pattern::of(&mut object)?;
@@ -123,7 +123,7 @@ impl<'a> Payloads<'a> {
             for id in ids {
                 let id = id
                     .as_str()
-                    .ok_or_else(|| Bad::new("expected a list of strings").within("ids"))?;
+                    .ok_or_else(|| FormatError::new("expected a list of strings").within("ids"))?;
                 let reply = pattern.reply(id, sequence)?;
                 messages.push(self.outgoing(&mut object, subject.clone(), Some(reply))?);
             }
@@ -135,8 +135,10 @@ impl<'a> Payloads<'a> {
     }
 
     /// A `fill` step, as in `1025 messages, one on each of t.s0 .. t.s1024`.
-    pub(super) fn fill(&mut self, text: &str) -> Result<Vec<Outgoing>, Bad> {
-        let bad = || Bad::new("expected the form `1025 messages, one on each of t.s0 .. t.s1024`");
+    pub(super) fn fill(&mut self, text: &str) -> Result<Vec<Outgoing>, FormatError> {
+        let bad = || {
+            FormatError::new("expected the form `1025 messages, one on each of t.s0 .. t.s1024`")
+        };
         let (count, rest) = text.split_once(' ').ok_or_else(bad)?;
         let count: u64 = count.replace(',', "").parse().map_err(|_| bad())?;
         let first = rest
@@ -146,7 +148,7 @@ impl<'a> Payloads<'a> {
         let stem = first.trim_end_matches(|c: char| c.is_ascii_digit());
         let start: u64 = first[stem.len()..].parse().map_err(|_| bad())?;
         if count > MESSAGES_MAX {
-            return Err(Bad::new(format!(
+            return Err(FormatError::new(format!(
                 "expected at most {MESSAGES_MAX} messages"
             )));
         }
@@ -169,7 +171,7 @@ impl<'a> Payloads<'a> {
         object: &mut Object<'_>,
         subject: Token,
         reply: Option<Token>,
-    ) -> Result<Outgoing, Bad> {
+    ) -> Result<Outgoing, FormatError> {
         let payload_bytes = object.optional_number("payload_len")?.unwrap_or(1);
         let headers = object.optional("headers").map(headers).transpose()?;
         Ok(Outgoing {
@@ -178,7 +180,7 @@ impl<'a> Payloads<'a> {
             headers,
             filler: self.next_filler(payload_bytes)?,
             payload_bytes: usize::try_from(payload_bytes)
-                .map_err(|_| Bad::new("too large").within("payload_len"))?,
+                .map_err(|_| FormatError::new("too large").within("payload_len"))?,
         })
     }
 }
@@ -191,11 +193,11 @@ struct Pattern {
 }
 
 impl Pattern {
-    fn of(object: &mut Object<'_>) -> Result<Self, Bad> {
+    fn of(object: &mut Object<'_>) -> Result<Self, FormatError> {
         let mut word = |key: &str| match object.required(key)? {
             Value::String(text) => Ok(text.clone()),
             Value::Number(number) => Ok(number.to_string()),
-            _ => Err(Bad::new("expected a number or a string").within(key)),
+            _ => Err(FormatError::new("expected a number or a string").within(key)),
         };
         Ok(Self {
             flow: word("flow")?,
@@ -204,7 +206,7 @@ impl Pattern {
         })
     }
 
-    fn reply(&self, id: &str, sequence: u64) -> Result<Token, Bad> {
+    fn reply(&self, id: &str, sequence: u64) -> Result<Token, FormatError> {
         let Self {
             flow,
             gap,
@@ -215,24 +217,26 @@ impl Pattern {
     }
 }
 
-fn range(object: &mut Object<'_>) -> Result<std::ops::RangeInclusive<u64>, Bad> {
+fn range(object: &mut Object<'_>) -> Result<std::ops::RangeInclusive<u64>, FormatError> {
     let from = object.number("from_seq")?;
     let to = object.number("to_seq")?;
     if to < from {
-        return Err(Bad::new("must not be below `from_seq`").within("to_seq"));
+        return Err(FormatError::new("must not be below `from_seq`").within("to_seq"));
     }
     Ok(from..=to)
 }
 
-fn token(text: &str, key: &str) -> Result<Token, Bad> {
+fn token(text: &str, key: &str) -> Result<Token, FormatError> {
     Token::new(&substitute(text)).ok_or_else(|| {
-        Bad::new("expected a subject: a non-empty string without whitespace").within(key)
+        FormatError::new("expected a subject: a non-empty string without whitespace").within(key)
     })
 }
 
-fn headers(value: &Value) -> Result<Vec<(String, String)>, Bad> {
-    let bad =
-        || Bad::new("expected a list of [name, value] pairs without line breaks").within("headers");
+fn headers(value: &Value) -> Result<Vec<(String, String)>, FormatError> {
+    let bad = || {
+        FormatError::new("expected a list of [name, value] pairs without line breaks")
+            .within("headers")
+    };
     let text = |value: &Value| {
         let text = value.as_str().ok_or_else(bad)?;
         if text.contains(['\r', '\n']) {

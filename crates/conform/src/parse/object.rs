@@ -6,14 +6,14 @@ use serde_json::{Map, Value};
 
 /// A violation of the vector format.
 #[derive(Debug)]
-pub(super) struct Bad {
+pub(super) struct FormatError {
     /// Path to the error, innermost first.
     place: Vec<String>,
     /// What is wrong and what is allowed.
     pub(super) message: String,
 }
 
-impl Bad {
+impl FormatError {
     pub(super) fn new(message: impl Into<String>) -> Self {
         Self {
             place: Vec::new(),
@@ -41,17 +41,17 @@ pub(super) struct Object<'a> {
 }
 
 impl<'a> Object<'a> {
-    pub(super) fn of(value: &'a Value) -> Result<Self, Bad> {
+    pub(super) fn of(value: &'a Value) -> Result<Self, FormatError> {
         match value {
             Value::Object(map) => Ok(Self {
                 map,
                 asked: BTreeSet::new(),
             }),
-            _ => Err(Bad::new("expected an object")),
+            _ => Err(FormatError::new("expected an object")),
         }
     }
 
-    pub(super) const fn map_itself(&self) -> &'a Map<String, Value> {
+    pub(super) const fn as_map(&self) -> &'a Map<String, Value> {
         self.map
     }
 
@@ -70,62 +70,65 @@ impl<'a> Object<'a> {
         let _ = self.optional(key);
     }
 
-    pub(super) fn required(&mut self, key: &str) -> Result<&'a Value, Bad> {
+    pub(super) fn required(&mut self, key: &str) -> Result<&'a Value, FormatError> {
         self.optional(key)
-            .ok_or_else(|| Bad::new("missing").within(key))
+            .ok_or_else(|| FormatError::new("missing").within(key))
     }
 
-    pub(super) fn optional_text(&mut self, key: &str) -> Result<Option<&'a str>, Bad> {
+    pub(super) fn optional_text(&mut self, key: &str) -> Result<Option<&'a str>, FormatError> {
         match self.optional(key) {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(text)),
-            Some(_) => Err(Bad::new("expected a string").within(key)),
+            Some(_) => Err(FormatError::new("expected a string").within(key)),
         }
     }
 
-    pub(super) fn text(&mut self, key: &str) -> Result<&'a str, Bad> {
+    pub(super) fn text(&mut self, key: &str) -> Result<&'a str, FormatError> {
         self.optional_text(key)?
-            .ok_or_else(|| Bad::new("missing").within(key))
+            .ok_or_else(|| FormatError::new("missing").within(key))
     }
 
-    pub(super) fn optional_number(&mut self, key: &str) -> Result<Option<u64>, Bad> {
+    pub(super) fn optional_number(&mut self, key: &str) -> Result<Option<u64>, FormatError> {
         match self.optional(key) {
             None => Ok(None),
             Some(value) => value
                 .as_u64()
                 .map(Some)
-                .ok_or_else(|| Bad::new("expected a non-negative integer").within(key)),
+                .ok_or_else(|| FormatError::new("expected a non-negative integer").within(key)),
         }
     }
 
-    pub(super) fn number(&mut self, key: &str) -> Result<u64, Bad> {
+    pub(super) fn number(&mut self, key: &str) -> Result<u64, FormatError> {
         self.optional_number(key)?
-            .ok_or_else(|| Bad::new("missing").within(key))
+            .ok_or_else(|| FormatError::new("missing").within(key))
     }
 
-    pub(super) fn list(&mut self, key: &str) -> Result<&'a Vec<Value>, Bad> {
+    pub(super) fn list(&mut self, key: &str) -> Result<&'a Vec<Value>, FormatError> {
         match self.required(key)? {
             Value::Array(list) => Ok(list),
-            _ => Err(Bad::new("expected a list").within(key)),
+            _ => Err(FormatError::new("expected a list").within(key)),
         }
     }
 
-    pub(super) fn map(&mut self, key: &str) -> Result<&'a Map<String, Value>, Bad> {
+    pub(super) fn map(&mut self, key: &str) -> Result<&'a Map<String, Value>, FormatError> {
         match self.required(key)? {
             Value::Object(map) => Ok(map),
-            _ => Err(Bad::new("expected an object").within(key)),
+            _ => Err(FormatError::new("expected an object").within(key)),
         }
     }
 
     /// Fails if any key was not read.
-    pub(super) fn finish(&self) -> Result<(), Bad> {
+    pub(super) fn finish(&self) -> Result<(), FormatError> {
         match self
             .map
             .keys()
             .find(|key| !self.asked.contains(key.as_str()))
         {
             None => Ok(()),
-            Some(key) => Err(Bad::new(format!("unknown key `{}`", key.escape_debug()))),
+            Some(key) => Err(FormatError::new(format!(
+                "unknown key `{}`",
+                key.escape_debug()
+            ))),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::draw::{Dice, object};
+use super::draw::{Sampler, object};
 use super::headers;
 use tidegate_model::nats::header;
 
@@ -54,10 +54,10 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    pub(super) fn new(dice: &mut Dice, replicated: bool) -> Self {
+    pub(super) fn new(sampler: &mut Sampler, replicated: bool) -> Self {
         let mut weights = [8, 8, 8];
         for weight in &mut weights {
-            *weight = [0, 1, 8, 8][dice.range(0, 3) as usize];
+            *weight = [0, 1, 8, 8][sampler.range(0, 3) as usize];
         }
         if weights == [0, 0, 0] {
             weights[0] = 1;
@@ -66,9 +66,9 @@ impl Traffic {
             fast: BTreeMap::new(),
             atomic: BTreeMap::new(),
             weights,
-            headers: dice.range(1, 12) as u32,
-            wrong: dice.range(2, 30) as u32,
-            ids: dice.range(1, FAST_IDS.len() as u64) as usize,
+            headers: sampler.range(1, 12) as u32,
+            wrong: sampler.range(2, 30) as u32,
+            ids: sampler.range(1, FAST_IDS.len() as u64) as usize,
             stored: 0,
             replicated,
         }
@@ -81,165 +81,165 @@ impl Traffic {
 
     /// A message sent alone, possibly to a subject without subscribers. The connection sends the
     /// no-responders reply, so its position within a larger write would be nondeterministic.
-    pub(super) fn single_message(&mut self, dice: &mut Dice) -> Map<String, Value> {
-        let mut message = self.message(dice);
-        if dice.one_in(60) {
+    pub(super) fn single_message(&mut self, sampler: &mut Sampler) -> Map<String, Value> {
+        let mut message = self.message(sampler);
+        if sampler.one_in(60) {
             message.insert("publish".to_owned(), json!("nowhere"));
         }
         message
     }
 
     /// A message of any kind.
-    pub(super) fn message(&mut self, dice: &mut Dice) -> Map<String, Value> {
-        match dice.weighted(&self.weights) {
-            0 => self.fast(dice),
-            1 => self.atomic(dice),
-            _ => self.plain(dice),
+    pub(super) fn message(&mut self, sampler: &mut Sampler) -> Map<String, Value> {
+        match sampler.weighted(&self.weights) {
+            0 => self.fast(sampler),
+            1 => self.atomic(sampler),
+            _ => self.plain(sampler),
         }
     }
 
     /// A plain or in-sequence fast message, whose replies do not depend on how much of the same
     /// write has been applied.
-    pub(super) fn steady_message(&mut self, dice: &mut Dice) -> Map<String, Value> {
-        let id = FAST_IDS[dice.range(0, self.ids as u64 - 1) as usize];
+    pub(super) fn steady_message(&mut self, sampler: &mut Sampler) -> Map<String, Value> {
+        let id = FAST_IDS[sampler.range(0, self.ids as u64 - 1) as usize];
         match self.fast.get_mut(id) {
-            Some(batch) if batch.next > 1 && !dice.one_in(4) => {
+            Some(batch) if batch.next > 1 && !sampler.one_in(4) => {
                 let reply = fast_reply(id, batch, &batch.next.to_string(), "1");
                 batch.next = batch.next.saturating_add(1);
                 self.stored += 1;
-                outgoing(dice, Some(&reply), &[])
+                outgoing(sampler, Some(&reply), &[])
             }
             _ => {
                 self.stored += 1;
-                outgoing(dice, Some("_INBOX.p"), &[])
+                outgoing(sampler, Some("_INBOX.p"), &[])
             }
         }
     }
 
-    fn plain(&mut self, dice: &mut Dice) -> Map<String, Value> {
-        let reply = (!dice.one_in(10)).then_some("_INBOX.p");
-        let lines = self.own_lines(dice);
+    fn plain(&mut self, sampler: &mut Sampler) -> Map<String, Value> {
+        let reply = (!sampler.one_in(10)).then_some("_INBOX.p");
+        let lines = self.own_lines(sampler);
         self.stored += 1;
-        outgoing(dice, reply, &lines)
+        outgoing(sampler, reply, &lines)
     }
 
-    fn own_lines(&self, dice: &mut Dice) -> Vec<(String, String)> {
-        if dice.one_in(self.headers) {
-            headers::lines(dice, self.stored, self.replicated)
+    fn own_lines(&self, sampler: &mut Sampler) -> Vec<(String, String)> {
+        if sampler.one_in(self.headers) {
+            headers::lines(sampler, self.stored, self.replicated)
         } else {
             Vec::new()
         }
     }
 
-    fn fast(&mut self, dice: &mut Dice) -> Map<String, Value> {
-        if dice.one_in(self.wrong * 4) {
-            let reply = malformed_reply(dice);
-            let lines = self.own_lines(dice);
-            return outgoing(dice, Some(&reply), &lines);
+    fn fast(&mut self, sampler: &mut Sampler) -> Map<String, Value> {
+        if sampler.one_in(self.wrong * 4) {
+            let reply = malformed_reply(sampler);
+            let lines = self.own_lines(sampler);
+            return outgoing(sampler, Some(&reply), &lines);
         }
-        let id = if dice.one_in(200) {
+        let id = if sampler.one_in(200) {
             LONG_ID
         } else {
-            FAST_IDS[dice.range(0, self.ids as u64 - 1) as usize]
+            FAST_IDS[sampler.range(0, self.ids as u64 - 1) as usize]
         };
         let mut batch = match self.fast.get(id) {
             Some(batch) => batch.clone(),
-            None => new_batch(dice),
+            None => new_batch(sampler),
         };
-        let operation = fast_operation(dice, batch.next);
-        let sequence = self.fast_sequence(dice, &batch, operation);
+        let operation = fast_operation(sampler, batch.next);
+        let sequence = self.fast_sequence(sampler, &batch, operation);
         let mut named = batch.clone();
-        if dice.one_in(20) {
-            named = new_batch(dice);
+        if sampler.one_in(20) {
+            named = new_batch(sampler);
         }
         let reply = fast_reply(id, &named, &sequence, operation);
         follow(&mut batch, operation, &sequence);
-        if dice.one_in(12) {
+        if sampler.one_in(12) {
             // The batch may have ended for a reason that is not tracked here.
-            batch = new_batch(dice);
+            batch = new_batch(sampler);
         }
         self.fast.insert(id, batch);
         self.stored += u64::from(["0", "1", "2"].contains(&operation));
-        let lines = self.own_lines(dice);
-        outgoing(dice, Some(&reply), &lines)
+        let lines = self.own_lines(sampler);
+        outgoing(sampler, Some(&reply), &lines)
     }
 
-    fn fast_sequence(&self, dice: &mut Dice, batch: &Batch, operation: &str) -> String {
+    fn fast_sequence(&self, sampler: &mut Sampler, batch: &Batch, operation: &str) -> String {
         let right = match operation {
             "0" => 1,
             "4" => batch.next.saturating_sub(1).max(1),
             _ => batch.next,
         };
-        if dice.one_in(self.wrong) {
-            wrong_sequence(dice, right)
+        if sampler.one_in(self.wrong) {
+            wrong_sequence(sampler, right)
         } else {
             right.to_string()
         }
     }
 
-    fn atomic(&mut self, dice: &mut Dice) -> Map<String, Value> {
-        let id = match dice.range(0, 199) {
+    fn atomic(&mut self, sampler: &mut Sampler) -> Map<String, Value> {
+        let id = match sampler.range(0, 199) {
             0 => LONG_ID,
             1 => "",
-            _ => ATOMIC_IDS[dice.range(0, self.ids as u64 - 1) as usize],
+            _ => ATOMIC_IDS[sampler.range(0, self.ids as u64 - 1) as usize],
         };
         let next = self.atomic.get(id).copied().unwrap_or(1);
-        let is_wrong = dice.one_in(self.wrong);
+        let is_wrong = sampler.one_in(self.wrong);
         let sequence = if is_wrong {
-            wrong_sequence(dice, next)
+            wrong_sequence(sampler, next)
         } else {
             next.to_string()
         };
         let mut lines = vec![(header::BATCH_ID.to_owned(), id.to_owned())];
-        if !dice.one_in(60) {
+        if !sampler.one_in(60) {
             lines.push((header::BATCH_SEQUENCE.to_owned(), sequence));
         }
-        let ends = dice.one_in(if next == 1 { 12 } else { 4 });
+        let ends = sampler.one_in(if next == 1 { 12 } else { 4 });
         if ends {
-            let wrong = dice.one_in(self.wrong);
-            let value = dice.pick(if wrong {
+            let wrong = sampler.one_in(self.wrong);
+            let value = sampler.pick(if wrong {
                 &["0", "2", "EOB", ""]
             } else {
                 &["1", "eob"]
             });
             lines.push((header::BATCH_COMMIT.to_owned(), value.to_owned()));
         }
-        let next = if ends || (is_wrong && dice.one_in(2)) {
+        let next = if ends || (is_wrong && sampler.one_in(2)) {
             1
         } else {
             next + 1
         };
         self.atomic.insert(id, next);
         self.stored += u64::from(ends) * next.max(2);
-        lines.extend(self.own_lines(dice));
-        let reply = (!dice.one_in(12)).then_some("_INBOX.q");
-        outgoing(dice, reply, &lines)
+        lines.extend(self.own_lines(sampler));
+        let reply = (!sampler.one_in(12)).then_some("_INBOX.q");
+        outgoing(sampler, reply, &lines)
     }
 }
 
-fn new_batch(dice: &mut Dice) -> Batch {
+fn new_batch(sampler: &mut Sampler) -> Batch {
     Batch {
         next: 1,
-        flow: dice.pick(&["1", "2", "3", "5", "10", "600", "65536", "0", "x"]),
-        gap: dice.pick(&["ok", "fail"]),
+        flow: sampler.pick(&["1", "2", "3", "5", "10", "600", "65536", "0", "x"]),
+        gap: sampler.pick(&["ok", "fail"]),
     }
 }
 
-fn fast_operation(dice: &mut Dice, next: u64) -> &'static str {
+fn fast_operation(sampler: &mut Sampler, next: u64) -> &'static str {
     let weights = if next == 1 {
         [14, 2, 3, 1, 1]
     } else {
         [1, 18, 2, 2, 3]
     };
-    ["0", "1", "2", "3", "4"][dice.weighted(&weights)]
+    ["0", "1", "2", "3", "4"][sampler.weighted(&weights)]
 }
 
-fn wrong_sequence(dice: &mut Dice, right: u64) -> String {
-    match dice.range(0, 9) {
-        0..=3 => right.saturating_add(dice.range(1, 4)).to_string(),
-        4 => right.saturating_add(dice.range(5, 900)).to_string(),
-        5..=7 => right.saturating_sub(dice.range(1, 3)).to_string(),
-        _ => dice.pick(ODD_SEQUENCES).to_owned(),
+fn wrong_sequence(sampler: &mut Sampler, right: u64) -> String {
+    match sampler.range(0, 9) {
+        0..=3 => right.saturating_add(sampler.range(1, 4)).to_string(),
+        4 => right.saturating_add(sampler.range(5, 900)).to_string(),
+        5..=7 => right.saturating_sub(sampler.range(1, 3)).to_string(),
+        _ => sampler.pick(ODD_SEQUENCES).to_owned(),
     }
 }
 
@@ -263,43 +263,44 @@ fn fast_reply(id: &str, batch: &Batch, sequence: &str, operation: &str) -> Strin
 }
 
 /// A slightly malformed fast-ingest reply subject.
-fn malformed_reply(dice: &mut Dice) -> String {
-    dice.pick(&[
-        "_INBOX.A.10.ok.1.5.$FI",
-        "_INBOX.A.10.ok.1.-1.$FI",
-        "_INBOX.A.10.ok.1.x.$FI",
-        "_INBOX.A.10.ok.1.00.$FI",
-        "_INBOX.A.10.OK.1.0.$FI",
-        "_INBOX.A.10.none.1.0.$FI",
-        "_INBOX.A.10.ok.2.0.$FI",
-        "_INBOX.A.10.ok.1.1.$FI",
-        "_INBOX.A.10.ok.1.3.$FI",
-        "_INBOX.A.-5.ok.1.0.$FI",
-        "_INBOX.A.1e3.fail.1.0.$FI",
-        "_INBOX.ok.1.0.$FI",
-        "_INBOX.0.$FI",
-        "_INBOX.$FI",
-        "A.10.ok.1.0.$FI",
-        "_INBOX.A.10.ok.1.0.$fi",
-        "_INBOX.A.10.ok.1.0",
-        "_INBOX.A.10.ok.1.0.$FI.x",
-        "_INBOX.very.long.prefix.A.10.ok.1.0.$FI",
-    ])
-    .to_owned()
+fn malformed_reply(sampler: &mut Sampler) -> String {
+    sampler
+        .pick(&[
+            "_INBOX.A.10.ok.1.5.$FI",
+            "_INBOX.A.10.ok.1.-1.$FI",
+            "_INBOX.A.10.ok.1.x.$FI",
+            "_INBOX.A.10.ok.1.00.$FI",
+            "_INBOX.A.10.OK.1.0.$FI",
+            "_INBOX.A.10.none.1.0.$FI",
+            "_INBOX.A.10.ok.2.0.$FI",
+            "_INBOX.A.10.ok.1.1.$FI",
+            "_INBOX.A.10.ok.1.3.$FI",
+            "_INBOX.A.-5.ok.1.0.$FI",
+            "_INBOX.A.1e3.fail.1.0.$FI",
+            "_INBOX.ok.1.0.$FI",
+            "_INBOX.0.$FI",
+            "_INBOX.$FI",
+            "A.10.ok.1.0.$FI",
+            "_INBOX.A.10.ok.1.0.$fi",
+            "_INBOX.A.10.ok.1.0",
+            "_INBOX.A.10.ok.1.0.$FI.x",
+            "_INBOX.very.long.prefix.A.10.ok.1.0.$FI",
+        ])
+        .to_owned()
 }
 
 /// As a `publish` step.
 fn outgoing(
-    dice: &mut Dice,
+    sampler: &mut Sampler,
     reply: Option<&str>,
     lines: &[(String, String)],
 ) -> Map<String, Value> {
-    let subject = dice.pick(SUBJECTS);
+    let subject = sampler.pick(SUBJECTS);
     let mut message = object(json!({ "publish": subject }));
     if let Some(reply) = reply {
         message.insert("reply".to_owned(), json!(reply));
     }
-    let bytes: u64 = *dice.pick(&[&1, &1, &1, &0, &10, &60, &300]);
+    let bytes: u64 = *sampler.pick(&[&1, &1, &1, &0, &10, &60, &300]);
     message.insert("payload_len".to_owned(), json!(bytes));
     if !lines.is_empty() {
         message.insert("headers".to_owned(), json!(lines));

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::draw::{Dice, setting, steady_limits};
+use super::draw::{Sampler, setting, steady_limits};
 use super::play::Act;
 
 /// The calls of a case.
@@ -32,9 +32,9 @@ enum Removals {
 }
 
 impl Removals {
-    fn draw(dice: &mut Dice, config: &Map<String, Value>) -> Self {
+    fn draw(sampler: &mut Sampler, config: &Map<String, Value>) -> Self {
         let in_memory = config.get("storage") == Some(&json!("memory"));
-        match dice.one_in(2) {
+        match sampler.one_in(2) {
             _ if in_memory => Self::Any,
             true => Self::Picked,
             false => Self::Below,
@@ -57,18 +57,18 @@ impl Removals {
 }
 
 impl Calls {
-    pub(super) fn new(dice: &mut Dice, config: Map<String, Value>, replicated: bool) -> Self {
+    pub(super) fn new(sampler: &mut Sampler, config: Map<String, Value>, replicated: bool) -> Self {
         Self {
-            removals: Removals::draw(dice, &config),
+            removals: Removals::draw(sampler, &config),
             config,
             replicated,
-            step_downs: dice.range(1, 12) as u32,
+            step_downs: sampler.range(1, 12) as u32,
         }
     }
 
     /// Generates a call. `stored` estimates the last sequence.
-    pub(super) fn call(&mut self, dice: &mut Dice, stored: u64) -> Act {
-        let act = self.any_call(dice, stored);
+    pub(super) fn call(&mut self, sampler: &mut Sampler, stored: u64) -> Act {
+        let act = self.any_call(sampler, stored);
         if self.removals.take(&act) {
             act
         } else {
@@ -76,16 +76,19 @@ impl Calls {
         }
     }
 
-    fn any_call(&mut self, dice: &mut Dice, stored: u64) -> Act {
-        let sequence = dice.range(0, stored + 2);
-        match dice.range(0, 11) {
-            0..=3 => self.update(dice),
-            4 | 5 => call("PURGE", purge(dice, sequence)),
+    fn any_call(&mut self, sampler: &mut Sampler, stored: u64) -> Act {
+        let sequence = sampler.range(0, stored + 2);
+        match sampler.range(0, 11) {
+            0..=3 => self.update(sampler),
+            4 | 5 => call("PURGE", purge(sampler, sequence)),
             6 | 7 => call("MSG.DELETE", json!({ "seq": sequence })),
-            8 => call("MSG.DELETE", dice.pick(&[&json!({}), &Value::Null]).clone()),
-            9 => call("MSG.GET", message_get(dice, sequence)),
+            8 => call(
+                "MSG.DELETE",
+                sampler.pick(&[&json!({}), &Value::Null]).clone(),
+            ),
+            9 => call("MSG.GET", message_get(sampler, sequence)),
             10 => call("INFO", Value::Null),
-            _ if !self.replicated || dice.one_in(self.step_downs) => {
+            _ if !self.replicated || sampler.one_in(self.step_downs) => {
                 call("LEADER.STEPDOWN", Value::Null)
             }
             _ => call("INFO", json!({ "subjects_filter": ">" })),
@@ -93,34 +96,34 @@ impl Calls {
     }
 
     /// Generates a full configuration update.
-    fn update(&mut self, dice: &mut Dice) -> Act {
+    fn update(&mut self, sampler: &mut Sampler) -> Act {
         let mut config = self.config.clone();
-        for _ in 0..dice.range(1, 2) {
-            let (key, value) = match dice.range(0, 6) {
-                0 => ("allow_batched", json!(dice.one_in(2))),
-                1 => ("allow_atomic", json!(dice.one_in(2))),
-                2 if dice.one_in(6) => ("storage", json!(dice.pick(&["file", "memory"]))),
-                3 if dice.one_in(4) => ("sealed", json!(dice.one_in(2))),
-                _ => setting(dice),
+        for _ in 0..sampler.range(1, 2) {
+            let (key, value) = match sampler.range(0, 6) {
+                0 => ("allow_batched", json!(sampler.one_in(2))),
+                1 => ("allow_atomic", json!(sampler.one_in(2))),
+                2 if sampler.one_in(6) => ("storage", json!(sampler.pick(&["file", "memory"]))),
+                3 if sampler.one_in(4) => ("sealed", json!(sampler.one_in(2))),
+                _ => setting(sampler),
             };
             config.insert(key.to_owned(), value);
-            if dice.one_in(6) {
-                config.remove(setting(dice).0);
+            if sampler.one_in(6) {
+                config.remove(setting(sampler).0);
             }
         }
         steady_limits(&mut config);
         // The update may be rejected.
-        if dice.one_in(2) {
+        if sampler.one_in(2) {
             self.config.clone_from(&config);
         }
         call("UPDATE", Value::Object(config))
     }
 
     /// A direct get.
-    pub(super) fn get(&self, dice: &mut Dice, stored: u64) -> Act {
-        if dice.one_in(8) {
-            let subject = dice.pick(&["t.a", "t.b", "t.none", "t.*"]);
-            let body = if dice.one_in(3) {
+    pub(super) fn get(&self, sampler: &mut Sampler, stored: u64) -> Act {
+        if sampler.one_in(8) {
+            let subject = sampler.pick(&["t.a", "t.b", "t.none", "t.*"]);
+            let body = if sampler.one_in(3) {
                 json!({ "batch": 2 })
             } else {
                 Value::Null
@@ -128,11 +131,11 @@ impl Calls {
             return Act::Get(format!("$JS.API.DIRECT.GET.S.{subject}"), body);
         }
         let mut body = Map::new();
-        for _ in 0..dice.range(1, 3) {
-            let (key, value) = get_field(dice, stored);
+        for _ in 0..sampler.range(1, 3) {
+            let (key, value) = get_field(sampler, stored);
             body.insert(key.to_owned(), value);
         }
-        let body = match dice.range(0, 29) {
+        let body = match sampler.range(0, 29) {
             0 => Value::Null,
             1 => json!("{ not json"),
             _ => Value::Object(body),
@@ -145,10 +148,10 @@ fn call(call: &str, body: Value) -> Act {
     Act::Call(format!("STREAM.{call}.S"), body)
 }
 
-fn purge(dice: &mut Dice, sequence: u64) -> Value {
-    let filter = dice.pick(&["t.a", "t.b", "t.*", "t.none", ">"]);
-    let keep = dice.range(0, 3);
-    match dice.range(0, 6) {
+fn purge(sampler: &mut Sampler, sequence: u64) -> Value {
+    let filter = sampler.pick(&["t.a", "t.b", "t.*", "t.none", ">"]);
+    let keep = sampler.range(0, 3);
+    match sampler.range(0, 6) {
         0 => Value::Null,
         1 => json!({ "filter": filter }),
         2 => json!({ "seq": sequence }),
@@ -159,26 +162,29 @@ fn purge(dice: &mut Dice, sequence: u64) -> Value {
     }
 }
 
-fn message_get(dice: &mut Dice, sequence: u64) -> Value {
-    match dice.range(0, 4) {
+fn message_get(sampler: &mut Sampler, sequence: u64) -> Value {
+    match sampler.range(0, 4) {
         0 | 1 => json!({ "seq": sequence }),
-        2 => json!({ "last_by_subj": dice.pick(&["t.a", "t.none"]) }),
+        2 => json!({ "last_by_subj": sampler.pick(&["t.a", "t.none"]) }),
         3 => json!({ "seq": sequence, "next_by_subj": "t.*" }),
         _ => json!({}),
     }
 }
 
-fn get_field(dice: &mut Dice, stored: u64) -> (&'static str, Value) {
-    let sequence = dice.range(0, stored + 2);
-    match dice.range(0, 10) {
+fn get_field(sampler: &mut Sampler, stored: u64) -> (&'static str, Value) {
+    let sequence = sampler.range(0, stored + 2);
+    match sampler.range(0, 10) {
         0..=2 => ("seq", json!(sequence)),
-        3 | 4 => ("batch", json!(dice.range(0, 5))),
-        5 => ("max_bytes", json!(dice.range(0, 120))),
+        3 | 4 => ("batch", json!(sampler.range(0, 5))),
+        5 => ("max_bytes", json!(sampler.range(0, 120))),
         6 => (
             "next_by_subj",
-            json!(dice.pick(&["t.a", "t.*", "t.>", "t.none"])),
+            json!(sampler.pick(&["t.a", "t.*", "t.>", "t.none"])),
         ),
-        7 => ("last_by_subj", json!(dice.pick(&["t.a", "t.b", "t.none"]))),
+        7 => (
+            "last_by_subj",
+            json!(sampler.pick(&["t.a", "t.b", "t.none"])),
+        ),
         8 => {
             let lists = [
                 json!(["t.a"]),
@@ -186,9 +192,9 @@ fn get_field(dice: &mut Dice, stored: u64) -> (&'static str, Value) {
                 json!(["t.a", "t.*"]),
                 json!([]),
             ];
-            ("multi_last", lists[dice.range(0, 3) as usize].clone())
+            ("multi_last", lists[sampler.range(0, 3) as usize].clone())
         }
         9 => ("up_to_seq", json!(sequence)),
-        _ => ("no_hdr", json!(dice.one_in(2))),
+        _ => ("no_hdr", json!(sampler.one_in(2))),
     }
 }

@@ -19,9 +19,9 @@ const WRITE_MAX: u32 = 8;
 const HOUR_NS: u64 = 3_600_000_000_000;
 
 /// Sampling helpers for case generation.
-pub(super) struct Dice(pub(super) Generator);
+pub(super) struct Sampler(pub(super) Generator);
 
-impl Dice {
+impl Sampler {
     /// True with a probability of one in N.
     pub(super) fn one_in(&mut self, times: u32) -> bool {
         self.0.random_ratio(1, times)
@@ -51,16 +51,16 @@ impl Dice {
 
 /// Generates case `number` for this seed.
 pub(super) fn draw(seed: Seed, number: u64, random: &Random) -> Play {
-    let mut dice = Dice(seed.generator("case", number));
+    let mut sampler = Sampler(seed.generator("case", number));
     let replicated = random.replicas > 1;
     let limits = (!replicated && number % 4 == 3).then(narrow_limits);
-    let config = config(&mut dice, replicated);
-    let mut hand = Hand {
-        traffic: Traffic::new(&mut dice, replicated),
-        calls: Calls::new(&mut dice, config.clone(), replicated),
+    let config = config(&mut sampler, replicated);
+    let mut actions = ActionGenerator {
+        traffic: Traffic::new(&mut sampler, replicated),
+        calls: Calls::new(&mut sampler, config.clone(), replicated),
         replicated,
     };
-    let acts = hand.acts(&mut dice);
+    let acts = actions.acts(&mut sampler);
     Play {
         name: format!("random-{}-r{}-{number}", seed.0, random.replicas),
         version: random.model.version.to_string(),
@@ -85,44 +85,44 @@ pub(super) fn object(value: Value) -> Map<String, Value> {
 }
 
 /// Generates a case's actions.
-struct Hand {
+struct ActionGenerator {
     traffic: Traffic,
     calls: Calls,
     replicated: bool,
 }
 
-impl Hand {
-    fn acts(&mut self, dice: &mut Dice) -> Vec<Act> {
-        let calls = dice.range(0, 4) as u32;
+impl ActionGenerator {
+    fn acts(&mut self, sampler: &mut Sampler) -> Vec<Act> {
+        let calls = sampler.range(0, 4) as u32;
         // Other servers of a cluster may be behind when they answer a direct get.
         let gets = if self.replicated {
             0
         } else {
-            dice.range(0, 3) as u32
+            sampler.range(0, 3) as u32
         };
-        let bursts = dice.range(1, 6) as u32;
-        let count = dice.range(8, u64::from(ACTS_MAX));
+        let bursts = sampler.range(1, 6) as u32;
+        let count = sampler.range(8, u64::from(ACTS_MAX));
         let mut acts: Vec<Act> = (0..count)
-            .map(|_| match dice.weighted(&[20, calls, gets]) {
-                0 => self.write(dice, bursts),
-                1 => self.calls.call(dice, self.traffic.stored()),
-                _ => self.calls.get(dice, self.traffic.stored()),
+            .map(|_| match sampler.weighted(&[20, calls, gets]) {
+                0 => self.write(sampler, bursts),
+                1 => self.calls.call(sampler, self.traffic.stored()),
+                _ => self.calls.get(sampler, self.traffic.stored()),
             })
             .collect();
         acts.push(Act::Stored);
         acts
     }
 
-    fn write(&mut self, dice: &mut Dice, bursts: u32) -> Act {
-        if !dice.one_in(bursts) {
-            return Act::Write(vec![self.traffic.single_message(dice)]);
+    fn write(&mut self, sampler: &mut Sampler, bursts: u32) -> Act {
+        if !sampler.one_in(bursts) {
+            return Act::Write(vec![self.traffic.single_message(sampler)]);
         }
-        let count = dice.range(2, u64::from(WRITE_MAX));
+        let count = sampler.range(2, u64::from(WRITE_MAX));
         let messages = (0..count).map(|_| {
             if self.replicated {
-                self.traffic.steady_message(dice)
+                self.traffic.steady_message(sampler)
             } else {
-                self.traffic.message(dice)
+                self.traffic.message(sampler)
             }
         });
         Act::Write(messages.collect())
@@ -130,26 +130,29 @@ impl Hand {
 }
 
 /// A stream for `t.>`.
-fn config(dice: &mut Dice, replicated: bool) -> Map<String, Value> {
+fn config(sampler: &mut Sampler, replicated: bool) -> Map<String, Value> {
     let mut config = object(json!({
         "name": "S",
         "subjects": ["t.>"],
         "num_replicas": if replicated { 3 } else { 1 },
-        "storage": dice.pick(&["file", "memory"]),
+        "storage": sampler.pick(&["file", "memory"]),
     }));
-    let count = dice.range(0, 6);
+    let count = sampler.range(0, 6);
     for switch in ["allow_batched", "allow_atomic"] {
-        if !dice.one_in(6) {
+        if !sampler.one_in(6) {
             config.insert(switch.to_owned(), json!(true));
         }
     }
     for _ in 0..count {
-        let (key, value) = setting(dice);
+        let (key, value) = setting(sampler);
         config.insert(key.to_owned(), value);
     }
-    if config.contains_key("discard_new_per_subject") && !dice.one_in(8) {
+    if config.contains_key("discard_new_per_subject") && !sampler.one_in(8) {
         config.insert("discard".to_owned(), json!("new"));
-        config.insert("max_msgs_per_subject".to_owned(), json!(dice.range(1, 3)));
+        config.insert(
+            "max_msgs_per_subject".to_owned(),
+            json!(sampler.range(1, 3)),
+        );
     }
     steady_limits(&mut config);
     config
@@ -166,31 +169,31 @@ pub(super) fn steady_limits(config: &mut Map<String, Value>) {
 }
 
 /// Generates a valid or invalid stream setting.
-pub(super) fn setting(dice: &mut Dice) -> (&'static str, Value) {
+pub(super) fn setting(sampler: &mut Sampler) -> (&'static str, Value) {
     const RARE: u32 = 12;
-    match dice.range(0, 15) {
-        0 => ("max_msgs", json!(dice.range(0, 9))),
-        1 => ("max_bytes", json!(dice.range(40, 900))),
-        2 => ("max_msgs_per_subject", json!(dice.range(1, 4))),
-        3 => ("max_msg_size", json!(dice.range(20, 160))),
-        4 => ("discard", json!(dice.pick(&["new", "old"]))),
+    match sampler.range(0, 15) {
+        0 => ("max_msgs", json!(sampler.range(0, 9))),
+        1 => ("max_bytes", json!(sampler.range(40, 900))),
+        2 => ("max_msgs_per_subject", json!(sampler.range(1, 4))),
+        3 => ("max_msg_size", json!(sampler.range(20, 160))),
+        4 => ("discard", json!(sampler.pick(&["new", "old"]))),
         5 => ("discard_new_per_subject", json!(true)),
         6 | 7 => ("allow_rollup_hdrs", json!(true)),
         8 | 9 => ("allow_direct", json!(true)),
-        10 => ("allow_msg_ttl", json!(!dice.one_in(RARE))),
-        11 if dice.one_in(2) => ("deny_delete", json!(true)),
+        10 => ("allow_msg_ttl", json!(!sampler.one_in(RARE))),
+        11 if sampler.one_in(2) => ("deny_delete", json!(true)),
         11 => ("deny_purge", json!(true)),
         12 => {
-            let window: &u64 = dice.pick(&[&0, &120_000_000_000, &HOUR_NS, &50_000_000]);
+            let window: &u64 = sampler.pick(&[&0, &120_000_000_000, &HOUR_NS, &50_000_000]);
             ("duplicate_window", json!(window))
         }
-        13 if dice.one_in(3) => ("persist_mode", json!("async")),
+        13 if sampler.one_in(3) => ("persist_mode", json!("async")),
         13 => (
             "retention",
-            json!(dice.pick(&["workqueue", "interest", "limits"])),
+            json!(sampler.pick(&["workqueue", "interest", "limits"])),
         ),
-        14 if dice.one_in(RARE) => ("no_ack", json!(true)),
-        14 if dice.one_in(RARE) => ("sealed", json!(true)),
+        14 if sampler.one_in(RARE) => ("no_ack", json!(true)),
+        14 if sampler.one_in(RARE) => ("sealed", json!(true)),
         14 => ("max_age", json!(2 * HOUR_NS)),
         _ => ("description", json!("a random stream")),
     }

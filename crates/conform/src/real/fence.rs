@@ -36,7 +36,7 @@ const SUBSCRIPTION: &str = "fence";
 /// The sentinel subject, which the stream captures but never stores.
 const SUBJECT: &str = "t.~fence";
 /// How long an answer may take on a slow machine.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum quiet period for a `no_ack` stream, which does not answer sentinels.
 const SILENCE: Duration = Duration::from_millis(200);
 /// Maximum total quiet time per case, since idle batches expire after ten seconds.
@@ -44,11 +44,11 @@ const SILENCE_OF_CASE: Duration = Duration::from_secs(5);
 /// Timeout for advisories from other servers, which sentinels do not order.
 const STRAGGLERS: Duration = Duration::from_millis(300);
 /// How long a stream leader may be unreachable.
-const OUT_OF_REACH: Duration = Duration::from_secs(10);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between leader probes.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 /// Timeout per probe, since a former leader does not reply.
-const LOOK_PATIENCE: Duration = Duration::from_millis(50);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The sentinels of a case.
 pub(super) struct Fence {
@@ -125,7 +125,7 @@ impl OpenCase {
                 count_replies(messages) >= wanted.replies
                     && count_advisories(messages) >= wanted.advisories
             };
-            self.await_messages(PATIENCE, all).await?;
+            self.await_messages(TIMEOUT, all).await?;
         }
         Ok(seen(&mut self.connection.inbox))
     }
@@ -139,12 +139,12 @@ impl OpenCase {
             tokio::time::sleep(silence).await;
             return Ok(());
         }
-        let patience = Instant::now() + OUT_OF_REACH;
+        let patience = Instant::now() + LEADER_TIMEOUT;
         while Instant::now() < patience {
-            if self.message_within(LOOK_PATIENCE).await? == Answered::Yes {
+            if self.message_within(PROBE_TIMEOUT).await? == Answered::Yes {
                 break;
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(PROBE_INTERVAL).await;
         }
         Ok(())
     }
@@ -157,7 +157,7 @@ impl OpenCase {
     async fn message(&mut self) -> Result<Answered, Stop> {
         let answered = match self.silence() {
             Some(silence) => return self.message_within(silence).await,
-            None => self.message_within(PATIENCE).await?,
+            None => self.message_within(TIMEOUT).await?,
         };
         self.note_hole(answered);
         Ok(answered)
@@ -185,7 +185,7 @@ impl OpenCase {
         if let Some(fence) = &self.fence {
             subject = fence.name.subject(&subject);
         }
-        let answered = self.exchange(&subject, &reply, body, PATIENCE).await?;
+        let answered = self.exchange(&subject, &reply, body, TIMEOUT).await?;
         self.note_hole(answered);
         Ok(answered)
     }

@@ -72,18 +72,19 @@ impl Name {
     }
 
     /// Restores the vector format's stream name in a reply, advisory or stored message.
-    pub(super) fn told(&self, mut told: Value) -> Value {
-        self.tell(&mut told);
-        told
+    pub(super) fn normalize(&self, mut json: Value) -> Value {
+        self.normalize_in_place(&mut json);
+        json
     }
 
-    fn tell(&self, told: &mut Value) {
-        match told {
+    fn normalize_in_place(&self, json: &mut Value) {
+        match json {
             Value::Array(line) => {
                 if let [Value::String(name), Value::String(value)] = &mut line[..] {
                     self.tell_header(name, value);
                 } else {
-                    line.iter_mut().for_each(|value| self.tell(value));
+                    line.iter_mut()
+                        .for_each(|value| self.normalize_in_place(value));
                 }
             }
             Value::Object(fields) => {
@@ -91,10 +92,10 @@ impl Name {
                     if key == "stream" && *value == self.0 {
                         *value = Value::from(STREAM);
                     } else if let (RAW, Value::String(text)) = (key.as_str(), &mut *value) {
-                        let told = |name: &str| format!("\"stream\":\"{name}\"");
-                        *text = text.replace(&told(&self.0), &told(STREAM));
+                        let field = |name: &str| format!("\"stream\":\"{name}\"");
+                        *text = text.replace(&field(&self.0), &field(STREAM));
                     } else {
-                        self.tell(value);
+                        self.normalize_in_place(value);
                     }
                 }
             }
@@ -136,7 +137,7 @@ mod tests {
         );
         assert_eq!(name.body(br#"{"seq":3}"#), br#"{"seq":3}"#);
         assert_eq!(name.body(b"{ no json"), b"{ no json");
-        let told = name.told(json!({
+        let json = name.normalize(json!({
             "to": "dg", "body": { "stream": "Q", "seq": 1 },
             "headers": [["Nats-Stream", "Q"], ["Nats-Subject", "$JS.API.DIRECT.GET.Q.t.Q"]],
         }));
@@ -144,9 +145,9 @@ mod tests {
             "to": "dg", "body": { "stream": "S", "seq": 1 },
             "headers": [["Nats-Stream", "S"], ["Nats-Subject", "$JS.API.DIRECT.GET.S.t.Q"]],
         });
-        assert_eq!(told, expected);
+        assert_eq!(json, expected);
         assert_eq!(
-            name.told(json!({ "stream": "Q" })),
+            name.normalize(json!({ "stream": "Q" })),
             json!({ "stream": "S" })
         );
     }

@@ -124,8 +124,7 @@ mod tests {
         }
     }
 
-    /// 8 Mbit/s, a byte in a microsecond; from 10 ms to 20 ms a quarter of it, from 15 ms to 30 ms
-    /// a half.
+    /// 8 Mbit/s (1 byte/us), limited to a quarter from 10 to 20 ms and to half from 15 to 30 ms.
     fn wire() -> Limits {
         let mut wire = Limits::none(1_000_000);
         wire.add(Time::ZERO, limit(10, 20, 2_000_000));
@@ -157,7 +156,8 @@ mod tests {
     fn what_passes_while_the_rate_changes_takes_its_part_of_each() {
         let wire = wire();
         assert_eq!(wire.end_of(Time::ZERO, 10_000), MS(10));
-        // 5,000 bytes before, 2,500 amid the first, 5,000 amid the second alone, 500 after.
+        // 5,000 bytes before the limits, 2,500 during the first, 5,000 during only the second, 500
+        // after.
         assert_eq!(
             wire.end_of(MS(5), 5_000 + 2_500 + 5_000 + 500),
             Time::from_micros(30_500)
@@ -182,9 +182,8 @@ mod tests {
     #[test]
     fn work_done_again_on_a_wire_with_a_new_limit_takes_as_long_as_that_allows() {
         let before = Limits::none(1_000_000);
-        // 5 ms of work are left at 8 ms: two are done before the limit begins, three take four
-        // times as long, of which ten milliseconds have two and a half, and the rest goes at the
-        // old rate.
+        // At 8 ms, 5 ms of work remain: 2 ms finish before the limit, 2.5 ms during its 10 ms at
+        // quarter rate, and the rest at the original rate.
         let work = before.work((MS(8), MS(13)), 5_000);
         let end = wire_with(limit(10, 20, 2_000_000)).end(MS(8), work);
         assert_eq!(end, MS(20) + Time::from_micros(500));

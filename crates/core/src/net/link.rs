@@ -102,7 +102,7 @@ impl Link {
         &mut self,
         now: Time,
         limit: Limit,
-        under_way: impl IntoIterator<Item = &'a mut Passage>,
+        in_flight: impl IntoIterator<Item = &'a mut Passage>,
     ) {
         let before = match self.limits.take() {
             Some(limits) => limits,
@@ -111,7 +111,7 @@ impl Link {
         let mut after = before.clone();
         after.add(now, limit);
         let (mut free, mut last_arrival) = (now, Time::ZERO);
-        for passage in under_way {
+        for passage in in_flight {
             if passage.leaves > now {
                 let begins = passage.begins.max(now);
                 let left = (begins, passage.leaves);
@@ -288,27 +288,27 @@ mod tests {
         assert_eq!(arrivals[19], US(2_990));
     }
 
-    /// Known ahead or only as it begins, a limit comes to the same, but for what a nanosecond of
-    /// the frame amid which it begins carries.
+    /// Declaring a limit in advance or at its start is equivalent, up to a nanosecond's worth of
+    /// bytes.
     #[test]
     fn a_limit_that_begins_finds_what_has_not_left() {
         let mut ahead = Link::new(US(70), 8_000_000, u64::MAX);
         let mut late = ahead.clone();
         ahead.limit(Time::ZERO, limit(500, 1_500, 2_000_000), []);
-        let mut under_way: Vec<Passage> = Vec::new();
+        let mut in_flight: Vec<Passage> = Vec::new();
         let mut known = Vec::new();
         for frame in 0..6 {
             let now = US(frame * 90);
             known.push(ahead.pass(now, 120, US(10 * frame)));
-            under_way.push(late.passage(now, 120, US(10 * frame)));
+            in_flight.push(late.passage(now, 120, US(10 * frame)));
         }
-        late.limit(US(500), limit(500, 1_500, 2_000_000), &mut under_way);
+        late.limit(US(500), limit(500, 1_500, 2_000_000), &mut in_flight);
         for frame in 6..12 {
             let now = US(frame * 90);
             known.push(ahead.pass(now, 120, Time::ZERO));
-            under_way.push(late.passage(now, 120, Time::ZERO));
+            in_flight.push(late.passage(now, 120, Time::ZERO));
         }
-        let found: Vec<Time> = under_way.iter().map(|passage| passage.arrival).collect();
+        let found: Vec<Time> = in_flight.iter().map(|passage| passage.arrival).collect();
         assert_eq!(found, known);
         assert!(found.is_sorted() && found[11] > US(1_500));
     }
@@ -317,13 +317,13 @@ mod tests {
     #[test]
     fn a_limit_finds_no_more_bytes_than_there_are() {
         let mut link = Link::new(US(70), 1_000_000_000_000, u64::MAX);
-        let mut under_way: Vec<Passage> = (0..3)
+        let mut in_flight: Vec<Passage> = (0..3)
             .map(|_| link.passage(US(1), 64, Time::ZERO))
             .collect();
-        link.limit(US(1), limit(1, 60_000_000, 1_000), &mut under_way);
+        link.limit(US(1), limit(1, 60_000_000, 1_000), &mut in_flight);
         let frame = US(512_000);
         let arrival = |frames: u64| US(71) + Time::from_nanos(frame.as_nanos() * frames);
-        let found = under_way.iter().map(|passage| passage.arrival);
+        let found = in_flight.iter().map(|passage| passage.arrival);
         assert!(found.eq((1..=3).map(arrival)));
     }
 
@@ -340,13 +340,13 @@ mod tests {
     #[test]
     fn a_limit_leaves_what_is_off_the_wire_and_a_pause_where_they_are() {
         let mut link = Link::new(US(100), 8_000_000, u64::MAX);
-        let mut under_way = vec![link.passage(Time::ZERO, 50, Time::ZERO)];
+        let mut in_flight = vec![link.passage(Time::ZERO, 50, Time::ZERO)];
         // As after a cut, what is sent again begins later.
         link.reset(US(500));
-        under_way.push(link.passage(US(500), 50, Time::ZERO));
-        link.limit(US(60), limit(60, 1_000, 4_000_000), &mut under_way);
+        in_flight.push(link.passage(US(500), 50, Time::ZERO));
+        link.limit(US(60), limit(60, 1_000, 4_000_000), &mut in_flight);
         assert_eq!(
-            (under_way[0].arrival, under_way[1].arrival),
+            (in_flight[0].arrival, in_flight[1].arrival),
             (US(150), US(700))
         );
         assert_eq!(link.pass(US(600), 50, Time::ZERO), US(800));

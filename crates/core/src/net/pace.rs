@@ -70,7 +70,7 @@ mod tests {
         let mut pace = Pace::default();
         assert_eq!(pace.pass(MS(100), RATE, MS(100), 10), MS(110));
         assert_eq!(pace.pass(MS(100), RATE, MS(100), 10), MS(120));
-        // Five late, and nothing is lost; a hundred late, and there is no rush.
+        // Waking 5 ms late loses no throughput; waking 100 ms late causes no burst.
         assert_eq!(pace.pass(MS(125), RATE, MS(100), 10), MS(130));
         assert_eq!(pace.pass(MS(230), RATE, MS(100), 10), MS(230));
         assert_eq!(pace.pass(MS(230), RATE, MS(100), 10), MS(240));

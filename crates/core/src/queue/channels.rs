@@ -9,8 +9,8 @@ const NONE: u32 = u32::MAX;
 /// FIFO channels, numbered from 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Channels<T> {
-    lanes: Vec<Channel>,
-    places: Vec<Slot<T>>,
+    channels: Vec<Channel>,
+    slots: Vec<Slot<T>>,
     /// Head of the free list.
     free: u32,
 }
@@ -39,71 +39,71 @@ impl<T> Channels<T> {
             items: 0,
         };
         Self {
-            lanes: vec![empty; count],
-            places: Vec::new(),
+            channels: vec![empty; count],
+            slots: Vec::new(),
             free: NONE,
         }
     }
 
     pub(super) const fn count(&self) -> usize {
-        self.lanes.len()
+        self.channels.len()
     }
 
     /// Appends an item. Returns true if the channel was empty.
-    pub(super) fn push(&mut self, lane: usize, item: T) -> bool {
-        let place = self.fill(item);
-        let lane = &mut self.lanes[lane];
-        lane.items += 1;
-        let last = std::mem::replace(&mut lane.last, place);
+    pub(super) fn push(&mut self, channel: usize, item: T) -> bool {
+        let slot = self.fill(item);
+        let channel = &mut self.channels[channel];
+        channel.items += 1;
+        let last = std::mem::replace(&mut channel.last, slot);
         if last == NONE {
-            lane.first = place;
+            channel.first = slot;
         } else {
-            self.places[last as usize].next = place;
+            self.slots[last as usize].next = slot;
         }
         last == NONE
     }
 
     /// Removes a channel's first item.
-    pub(super) fn pop(&mut self, lane: usize) -> Option<T> {
-        let lane = &mut self.lanes[lane];
-        let place = self.places.get_mut(lane.first as usize)?;
-        let item = place.item.take();
-        let next = std::mem::replace(&mut place.next, self.free);
-        self.free = std::mem::replace(&mut lane.first, next);
+    pub(super) fn pop(&mut self, channel: usize) -> Option<T> {
+        let channel = &mut self.channels[channel];
+        let slot = self.slots.get_mut(channel.first as usize)?;
+        let item = slot.item.take();
+        let next = std::mem::replace(&mut slot.next, self.free);
+        self.free = std::mem::replace(&mut channel.first, next);
         if next == NONE {
-            lane.last = NONE;
+            channel.last = NONE;
         }
-        lane.items -= 1;
+        channel.items -= 1;
         item
     }
 
     /// The number of items in a channel.
-    pub(super) fn len(&self, lane: usize) -> usize {
-        self.lanes[lane].items as usize
+    pub(super) fn len(&self, channel: usize) -> usize {
+        self.channels[channel].items as usize
     }
 
     /// A channel's first item.
-    pub(super) fn first(&self, lane: usize) -> Option<&T> {
-        self.item(self.lanes[lane].first)
+    pub(super) fn first(&self, channel: usize) -> Option<&T> {
+        self.item(self.channels[channel].first)
     }
 
     /// A channel's last item.
-    pub(super) fn last(&self, lane: usize) -> Option<&T> {
-        self.item(self.lanes[lane].last)
+    pub(super) fn last(&self, channel: usize) -> Option<&T> {
+        self.item(self.channels[channel].last)
     }
 
     /// A channel's items, in order.
-    pub(super) fn items(&self, lane: usize) -> impl Iterator<Item = &T> {
-        let mut next = self.lanes[lane].first;
+    pub(super) fn items(&self, channel: usize) -> impl Iterator<Item = &T> {
+        let mut next = self.channels[channel].first;
         std::iter::from_fn(move || {
-            let place = self.places.get(next as usize)?;
-            next = place.next;
-            place.item.as_ref()
+            let slot = self.slots.get(next as usize)?;
+            next = slot.next;
+            slot.item.as_ref()
         })
     }
 
-    fn item(&self, place: u32) -> Option<&T> {
-        self.places.get(place as usize)?.item.as_ref()
+    fn item(&self, slot: u32) -> Option<&T> {
+        self.slots.get(slot as usize)?.item.as_ref()
     }
 
     fn fill(&mut self, item: T) -> u32 {
@@ -112,16 +112,16 @@ impl<T> Channels<T> {
             item: Some(item),
         };
         let index = self.free;
-        match self.places.get_mut(index as usize) {
-            Some(place) => {
-                self.free = place.next;
-                *place = filled;
+        match self.slots.get_mut(index as usize) {
+            Some(slot) => {
+                self.free = slot.next;
+                *slot = filled;
                 index
             }
             None => {
-                self.places.push(filled);
+                self.slots.push(filled);
                 // Memory runs out before the index overflows.
-                self.places.len() as u32 - 1
+                self.slots.len() as u32 - 1
             }
         }
     }
@@ -133,26 +133,26 @@ mod tests {
 
     #[test]
     fn lanes_keep_their_order_and_share_places() {
-        let mut lanes = Channels::new(2);
+        let mut channels = Channels::new(2);
         for round in 0..1_000 {
-            assert!(lanes.push(0, round));
-            assert!(lanes.push(1, -round));
-            assert!(!lanes.push(0, round + 1));
+            assert!(channels.push(0, round));
+            assert!(channels.push(1, -round));
+            assert!(!channels.push(0, round + 1));
             assert_eq!(
-                lanes.items(0).copied().collect::<Vec<_>>(),
+                channels.items(0).copied().collect::<Vec<_>>(),
                 [round, round + 1]
             );
             assert_eq!(
-                (lanes.first(0), lanes.last(0), lanes.len(0)),
+                (channels.first(0), channels.last(0), channels.len(0)),
                 (Some(&round), Some(&(round + 1)), 2)
             );
-            assert_eq!(lanes.pop(0), Some(round));
-            assert_eq!(lanes.pop(1), Some(-round));
-            assert_eq!(lanes.pop(1), None);
-            assert_eq!(lanes.pop(0), Some(round + 1));
-            assert_eq!((lanes.first(0), lanes.last(0)), (None, None));
-            assert_eq!((lanes.len(0), lanes.len(1)), (0, 0));
+            assert_eq!(channels.pop(0), Some(round));
+            assert_eq!(channels.pop(1), Some(-round));
+            assert_eq!(channels.pop(1), None);
+            assert_eq!(channels.pop(0), Some(round + 1));
+            assert_eq!((channels.first(0), channels.last(0)), (None, None));
+            assert_eq!((channels.len(0), channels.len(1)), (0, 0));
         }
-        assert_eq!(lanes.places.len(), 3);
+        assert_eq!(channels.slots.len(), 3);
     }
 }

@@ -402,7 +402,7 @@ pub enum AtomicFact {
 mod tests {
     use super::*;
 
-    /// Millions of them lie in queues.
+    /// Queues hold millions of these.
     #[test]
     fn a_control_takes_sixteen_bytes() {
         assert_eq!(size_of::<Control>(), 16);

@@ -36,7 +36,7 @@ impl From<ErrorCode> for ApiError {
 }
 
 /// The placeholder for the detail in a description.
-const RUNNING_PART: char = '…';
+const PLACEHOLDER: char = '…';
 
 macro_rules! error_codes {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $status:literal, $text:literal;)*) => {
@@ -190,7 +190,7 @@ impl ErrorCode {
 
     /// Extracts the detail from `description`; `None` if it does not match this error.
     fn detail_of(self, description: &str) -> Option<Detail> {
-        let Some((head, tail)) = self.text().split_once(RUNNING_PART) else {
+        let Some((head, tail)) = self.text().split_once(PLACEHOLDER) else {
             return (description == self.text()).then_some(Detail::None);
         };
         let detail = description.strip_prefix(head)?.strip_suffix(tail)?;
@@ -222,7 +222,7 @@ impl ApiError {
 /// The description as the server words it.
 impl fmt::Display for ApiError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some((head, tail)) = self.code.text().split_once(RUNNING_PART) else {
+        let Some((head, tail)) = self.code.text().split_once(PLACEHOLDER) else {
             return f.write_str(self.code.text());
         };
         match &self.detail {
@@ -253,7 +253,7 @@ mod tests {
     #[test]
     fn every_text_is_printed_and_read_back() {
         for &code in ErrorCode::ALL {
-            let detail = if !code.text().contains(RUNNING_PART) {
+            let detail = if !code.text().contains(PLACEHOLDER) {
                 Detail::None
             } else if code.has_number() {
                 Detail::Number(7)

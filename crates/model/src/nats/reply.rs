@@ -353,7 +353,7 @@ mod tests {
             ("p.u.10.ok.2.0.$FI", OperationSequence),
             ("p.u.10.ok.1.1.$FI", OperationSequence),
             ("p.u.10.ok.1.3.$FI", OperationSequence),
-            // Gap mode, case and all.
+            // Gap mode is case-sensitive.
             ("p.u.10..1.0.$FI", GapMode),
             ("p.u.10.OK.1.0.$FI", GapMode),
             ("p.u.10.Fail.1.0.$FI", GapMode),

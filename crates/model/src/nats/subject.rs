@@ -262,7 +262,7 @@ mod tests {
             // A wildcard is a whole token, or none.
             ("a*", &["a*"], &["ab", "a"]),
             ("a.>b", &["a.>b"], &["a.b", "a.c.b"]),
-            // No filters, and so without a subject.
+            // Invalid filters match nothing.
             ("a.>.c", &[], &["a.b", "a.b.c", "a.>.c"]),
             ("a..b", &[], &["a..b", "a.x.b"]),
         ];

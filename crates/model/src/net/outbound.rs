@@ -134,7 +134,7 @@ mod tests {
     };
     const AT: fn(u64) -> Time = Time::from_secs;
 
-    /// A way to a client whose socket takes so much, and what it was given at these seconds.
+    /// A buffer with this socket capacity, and data queued at the given seconds.
     fn given(room: u64, gifts: &[(u64, u64)]) -> Outbound {
         let mut outbound = Outbound::new(room);
         for &(at, bytes) in gifts {
@@ -155,7 +155,7 @@ mod tests {
         assert_eq!((outbound.pending(), outbound.due()), (550, AT(11)));
         outbound.take(AT(4), 49, PATIENCE);
         assert_eq!((outbound.pending(), outbound.due()), (550, AT(11)));
-        // The next one is about what waits then.
+        // The next write covers the data pending at that point.
         outbound.take(AT(5), 1, PATIENCE);
         assert_eq!((outbound.pending(), outbound.due()), (400, AT(15)));
         outbound.give(AT(6), 100, PATIENCE).unwrap();

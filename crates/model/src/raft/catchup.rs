@@ -34,11 +34,11 @@ pub(super) struct Progress {
     /// Where the leader's log ended when it began.
     last: LogIndex,
     /// Entries sent but not yet confirmed.
-    under_way: VecDeque<(LogIndex, u64)>,
+    in_flight: VecDeque<(LogIndex, u64)>,
     under_way_bytes: u64,
     stalls_at: Time,
     /// Ignores progress updates; set only by [`RaftDefect::CatchupQueueDeleted`].
-    deaf: bool,
+    ignores_progress: bool,
 }
 
 impl Progress {
@@ -47,8 +47,8 @@ impl Progress {
     }
 
     fn acked(&mut self, index: LogIndex) {
-        if let Some(place) = self.under_way.iter().position(|(sent, _)| *sent == index)
-            && let Some((_, bytes)) = self.under_way.remove(place)
+        if let Some(place) = self.in_flight.iter().position(|(sent, _)| *sent == index)
+            && let Some((_, bytes)) = self.in_flight.remove(place)
         {
             self.under_way_bytes -= bytes;
         }
@@ -79,7 +79,7 @@ impl<E: Entry, S: State> Node<E, S> {
 
     /// Whether the message belongs to a finished or superseded catch-up, whose inbox is
     /// unsubscribed. Earlier arrivals may still be queued.
-    pub(super) fn is_unasked_for(&self, input: &Input<E, S>) -> bool {
+    pub(super) fn is_stale_catchup(&self, input: &Input<E, S>) -> bool {
         let Input::Received { message, .. } = input else {
             return false;
         };
@@ -118,7 +118,7 @@ impl<E: Entry, S: State> Node<E, S> {
     }
 
     /// Replaces the log with the snapshot that starts a catch-up (`processAppendEntry`).
-    pub(super) fn take_snapshot_sent(
+    pub(super) fn install_snapshot(
         &mut self,
         now: Time,
         from: NodeId,
@@ -199,10 +199,10 @@ impl<E: Entry, S: State> Node<E, S> {
             id,
             next,
             last: self.log.last_index(),
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             under_way_bytes: 0,
             stalls_at: now + self.settings.catchup_stall,
-            deaf: replaced && self.has(RaftDefect::CatchupQueueDeleted),
+            ignores_progress: replaced && self.has(RaftDefect::CatchupQueueDeleted),
         };
         self.send_missing(follower, progress, out);
     }
@@ -219,7 +219,7 @@ impl<E: Entry, S: State> Node<E, S> {
             return;
         };
         let told = leading.catchups.get(&follower);
-        if told.is_none_or(|progress| progress.deaf) {
+        if told.is_none_or(|progress| progress.ignores_progress) {
             return;
         }
         let Some(mut progress) = leading.catchups.remove(&follower) else {
@@ -247,7 +247,7 @@ impl<E: Entry, S: State> Node<E, S> {
                 return;
             };
             progress.next = index.next();
-            progress.under_way.push_back((index, record.bytes));
+            progress.in_flight.push_back((index, record.bytes));
             progress.under_way_bytes += record.bytes;
             let append = Append {
                 leader_term: self.term,

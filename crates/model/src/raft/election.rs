@@ -4,7 +4,7 @@ use super::io::{Action, Fact};
 use super::leader::Leading;
 use super::message::{Content, Message, Position};
 use super::node::{Ballot, Node, Role};
-use super::timer::{Ring, Timer};
+use super::timer::{Timer, TimerPoll};
 use super::{Entry, LogIndex, NodeId, RaftDefect, State, Term};
 use tidegate_core::machine::{Sink, Time};
 
@@ -20,15 +20,15 @@ impl<E: Entry, S: State> Node<E, S> {
     /// Polls the election timer (`runAsFollower`, `runAsCandidate`).
     pub(super) fn watch_election(&mut self, now: Time, out: &mut dyn Sink<Action<E, S>>) {
         match self.election.look(now) {
-            Ring::No => {}
-            Ring::Draw(range) => out.emit(Action::Draw(range)),
-            Ring::Yes if matches!(self.role, Role::Follower) && self.catchup.is_some() => {
+            TimerPoll::No => {}
+            TimerPoll::Draw(range) => out.emit(Action::Draw(range)),
+            TimerPoll::Yes if matches!(self.role, Role::Follower) && self.catchup.is_some() => {
                 if self.catchup_stalled(now) {
                     self.catchup = None;
                 }
                 self.restart_election(now);
             }
-            Ring::Yes => self.campaign(now, out),
+            TimerPoll::Yes => self.campaign(now, out),
         }
     }
 
@@ -47,7 +47,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
         self.term.0 += 1;
         self.vote = None;
-        self.save_promise();
+        self.persist_vote();
         if std::mem::take(&mut self.paused) {
             self.fact(Fact::Resumed, out);
         }
@@ -55,7 +55,7 @@ impl<E: Entry, S: State> Node<E, S> {
         self.role = Role::Candidate(Ballot::default());
         self.restart_election(now);
         self.vote = Some(self.id);
-        self.save_promise();
+        self.persist_vote();
         let (term, candidate, last) = (self.term, self.id, self.log.last());
         self.fact(Fact::Voted { term, candidate }, out);
         let request = Message::VoteRequest { term, last };
@@ -64,7 +64,7 @@ impl<E: Entry, S: State> Node<E, S> {
     }
 
     /// `processVoteRequest`.
-    pub(super) fn take_vote_request(
+    pub(super) fn handle_vote_request(
         &mut self,
         now: Time,
         candidate: NodeId,
@@ -88,7 +88,7 @@ impl<E: Entry, S: State> Node<E, S> {
             empty &= !(free && self.is_new);
             if free && last.is_up_to_date_with(own) {
                 self.vote = Some(candidate);
-                self.save_promise();
+                self.persist_vote();
                 self.restart_election(now);
                 self.fact(Fact::Voted { term, candidate }, out);
                 granted = true;
@@ -106,7 +106,7 @@ impl<E: Entry, S: State> Node<E, S> {
     }
 
     /// Handles a vote (`runAsCandidate`, `runAsLeader`). Followers ignore it.
-    pub(super) fn take_vote_response(
+    pub(super) fn handle_vote_response(
         &mut self,
         now: Time,
         from: NodeId,
@@ -148,17 +148,17 @@ impl<E: Entry, S: State> Node<E, S> {
         let (votes, empty_votes) = (ballot.votes.count_ones(), ballot.empty_votes.count_ones());
         let everybody = u32::from(self.settings.members);
         if votes >= self.settings.quorum() || votes + empty_votes == everybody {
-            self.take_over(now, out);
+            self.become_leader(now, out);
         }
     }
 
     /// Becomes leader (`switchToLeader`). Sends the term's first entry immediately, but announces
     /// leadership only once that is processed.
-    fn take_over(&mut self, now: Time, out: &mut dyn Sink<Action<E, S>>) {
+    fn become_leader(&mut self, now: Time, out: &mut dyn Sink<Action<E, S>>) {
         self.transfer_target = false;
         self.follow(Some(self.id));
         let before = self.log.last_index();
-        let tell_at = if self.has(RaftDefect::LeaderBeforeNoop) {
+        let announce_at = if self.has(RaftDefect::LeaderBeforeNoop) {
             before
         } else {
             before.next()
@@ -169,11 +169,11 @@ impl<E: Entry, S: State> Node<E, S> {
             &self.settings,
             term,
             self.commit,
-            tell_at,
+            announce_at,
         ));
         self.fact(Fact::Elected { term }, out);
         self.store_and_send(now, Content::NewTerm, 0, out);
-        self.tell_leadership(out);
+        self.announce_leadership(out);
     }
 
     /// Becomes a follower, of `leader` if known (`switchToFollowerLocked`, `switchState`).
@@ -194,7 +194,7 @@ impl<E: Entry, S: State> Node<E, S> {
             };
             self.emit(stepped_down, out);
         }
-        self.save_promise();
+        self.persist_vote();
     }
 
     /// Records the leader. A follower does not track other peers (`updateLeader`).
@@ -215,11 +215,11 @@ impl<E: Entry, S: State> Node<E, S> {
     pub(super) fn adopt(&mut self, term: Term) {
         self.term = term;
         self.vote = None;
-        self.save_promise();
+        self.persist_vote();
     }
 
     /// Persists term and vote if they changed (`writeTermVote`).
-    pub(super) fn save_promise(&mut self) {
+    pub(super) fn persist_vote(&mut self) {
         let promise = (self.term, self.vote);
         if self.promised != promise {
             self.promised = promise;

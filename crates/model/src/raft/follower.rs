@@ -11,7 +11,7 @@ use tidegate_core::machine::{Sink, Time};
 
 impl<E: Entry, S: State> Node<E, S> {
     /// Handles an append entry or heartbeat (`processAppendEntry`).
-    pub(super) fn take_append(
+    pub(super) fn handle_append(
         &mut self,
         now: Time,
         from: NodeId,
@@ -44,7 +44,7 @@ impl<E: Entry, S: State> Node<E, S> {
             if let Content::Transfer(target) = record.content
                 && is_new
             {
-                self.take_transfer(now, target);
+                self.handle_transfer(now, target);
             }
             self.store(record, out);
         }
@@ -95,7 +95,7 @@ impl<E: Entry, S: State> Node<E, S> {
             (self.term, self.vote) = (leader_term, None);
             // A term learned during catch-up is persisted only with the next term-and-vote write.
             if is_new || !follows {
-                self.save_promise();
+                self.persist_vote();
             }
         }
         if !follows {
@@ -152,7 +152,7 @@ impl<E: Entry, S: State> Node<E, S> {
             return true;
         }
         if previous.index <= last.index {
-            return self.go_back(append, out);
+            return self.handle_overlap(append, out);
         }
         if self.catchup.is_some() && append.channel != Channel::New {
             // The leader had no snapshot for the gap; retry on the next entry.
@@ -165,7 +165,7 @@ impl<E: Entry, S: State> Node<E, S> {
 
     /// Handles an entry that overlaps the log and may conflict with it. It is never acked, since it
     /// proves nothing about the log's end.
-    fn go_back(&mut self, append: &Append<E>, out: &mut dyn Sink<Action<E, S>>) -> bool {
+    fn handle_overlap(&mut self, append: &Append<E>, out: &mut dyn Sink<Action<E, S>>) -> bool {
         let (previous, last) = (append.previous, self.log.last());
         if previous.index < self.commit {
             return false;
@@ -213,13 +213,13 @@ impl<E: Entry, S: State> Node<E, S> {
     }
 
     /// Handles a leadership transfer. The target's campaign cannot be postponed.
-    fn take_transfer(&mut self, now: Time, target: NodeId) {
+    fn handle_transfer(&mut self, now: Time, target: NodeId) {
         if target == self.id {
             self.transfer_target = true;
             self.election = Timer::fixed(now, self.settings.transfer_delay);
         } else if self.has(RaftDefect::RepeatVoteSameTerm) {
             self.vote = None;
-            self.save_promise();
+            self.persist_vote();
         }
     }
 }

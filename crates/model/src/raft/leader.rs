@@ -19,7 +19,7 @@ const SMALL_BATCH: u32 = 512;
 pub(super) struct Leading<E> {
     term: Term,
     /// The index to process before announcing leadership (`aflr`); `None` once announced.
-    tell_at: Option<LogIndex>,
+    announce_at: Option<LogIndex>,
     /// Proposals not yet batched into an append entry.
     queue: VecDeque<E>,
     /// Their size for batching purposes.
@@ -62,17 +62,17 @@ impl Acks {
 }
 
 impl<E: Entry> Leading<E> {
-    /// Starts leading `term`, to be announced once `tell_at` is processed.
+    /// Starts leading `term`, to be announced once `announce_at` is processed.
     pub(super) fn new(
         now: Time,
         settings: &Settings,
         term: Term,
         commit: LogIndex,
-        tell_at: LogIndex,
+        announce_at: LogIndex,
     ) -> Self {
         Self {
             term,
-            tell_at: Some(tell_at),
+            announce_at: Some(announce_at),
             queue: VecDeque::new(),
             queue_bytes: 0,
             slice: 0,
@@ -93,7 +93,7 @@ impl<E: Entry> Leading<E> {
     }
 
     pub(super) const fn is_told(&self) -> bool {
-        self.tell_at.is_none()
+        self.announce_at.is_none()
     }
 
     pub(super) fn catches_up_others(&self) -> bool {
@@ -310,19 +310,19 @@ impl<E: Entry, S: State> Node<E, S> {
     }
 
     /// Announces leadership to the application once it has caught up (`Processed`).
-    pub(super) fn tell_leadership(&mut self, out: &mut dyn Sink<Action<E, S>>) {
+    pub(super) fn announce_leadership(&mut self, out: &mut dyn Sink<Action<E, S>>) {
         let processed = self.processed;
         if let Role::Leader(leading) = &mut self.role
-            && leading.tell_at.is_some_and(|index| processed >= index)
+            && leading.announce_at.is_some_and(|index| processed >= index)
         {
-            leading.tell_at = None;
+            leading.announce_at = None;
             let term = leading.term;
             self.emit(Action::Lead { term }, out);
         }
     }
 
     /// Handles a response on the leader (`processAppendEntryResponse`).
-    pub(super) fn take_response(
+    pub(super) fn handle_response(
         &mut self,
         now: Time,
         from: NodeId,

@@ -292,17 +292,17 @@ impl<E: Entry, S: State> Node<E, S> {
         out: &mut dyn Sink<Action<E, S>>,
     ) {
         match message {
-            Message::Append(append) => self.take_append(now, from, append, out),
-            Message::Snapshot(snapshot) => self.take_snapshot_sent(now, from, *snapshot, out),
-            Message::Response(response) => self.take_response(now, from, response, out),
+            Message::Append(append) => self.handle_append(now, from, append, out),
+            Message::Snapshot(snapshot) => self.install_snapshot(now, from, *snapshot, out),
+            Message::Response(response) => self.handle_response(now, from, response, out),
             Message::VoteRequest { term, last } => {
-                self.take_vote_request(now, from, term, last, out);
+                self.handle_vote_request(now, from, term, last, out);
             }
             Message::VoteResponse {
                 term,
                 granted,
                 empty,
-            } => self.take_vote_response(now, from, term, granted, empty, out),
+            } => self.handle_vote_response(now, from, term, granted, empty, out),
         }
     }
 
@@ -331,7 +331,7 @@ impl<E: Entry, S: State> Node<E, S> {
         }
         self.processed = self.processed.max(processed);
         self.applied = self.applied.max(applied.min(processed));
-        self.tell_leadership(out);
+        self.announce_leadership(out);
     }
 
     /// `createSnapshotCheckpointLocked`, `installSnapshot`.
@@ -453,7 +453,7 @@ impl<E: Entry, S: State> Machine for Node<E, S> {
             | Input::StepDown { .. } => self.is_busy(),
             Input::Written | Input::Synced | Input::Drawn(_) | Input::Restarted(_) => false,
         };
-        if self.is_unasked_for(&input) {
+        if self.is_stale_catchup(&input) {
             return;
         }
         if waits {

@@ -25,7 +25,7 @@ enum Span {
 
 /// The result of polling the timer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Ring {
+pub(super) enum TimerPoll {
     /// Not expired.
     No,
     /// The driver must sample a duration from this range.
@@ -66,15 +66,15 @@ impl Timer {
     }
 
     /// Polls the timer.
-    pub(super) fn look(&mut self, now: Time) -> Ring {
+    pub(super) fn look(&mut self, now: Time) -> TimerPoll {
         match self.span {
-            _ if self.due() > now => Ring::No,
+            _ if self.due() > now => TimerPoll::No,
             Span::Open => {
                 self.span = Span::Asked;
-                Ring::Draw(self.range)
+                TimerPoll::Draw(self.range)
             }
-            Span::Asked => Ring::No,
-            Span::Known(_) => Ring::Yes,
+            Span::Asked => TimerPoll::No,
+            Span::Known(_) => TimerPoll::Yes,
         }
     }
 
@@ -98,12 +98,12 @@ mod tests {
         };
         let mut timer = Timer::new(Time::from_secs(1), range);
         assert_eq!(timer.due(), Time::from_secs(5));
-        assert_eq!(timer.look(Time::from_secs(4)), Ring::No);
-        assert_eq!(timer.look(Time::from_secs(5)), Ring::Draw(range));
+        assert_eq!(timer.look(Time::from_secs(4)), TimerPoll::No);
+        assert_eq!(timer.look(Time::from_secs(5)), TimerPoll::Draw(range));
         assert_eq!(timer.due(), Time::NEVER);
         timer.drawn(Time::from_secs(6));
         assert_eq!(timer.due(), Time::from_secs(7));
-        assert_eq!(timer.look(Time::from_secs(7)), Ring::Yes);
+        assert_eq!(timer.look(Time::from_secs(7)), TimerPoll::Yes);
     }
 
     #[test]

@@ -394,7 +394,7 @@ mod tests {
         assert_eq!(code("$JS.API.STREAM.CREATE.S", json!([1])), 10025);
         assert_eq!(code("$JS.API.STREAM.MSG.GET.S", json!({})), 10003);
         assert_eq!(code("$JS.API.STREAM.PURGE.S", Value::Null), 10059);
-        // What is wrong with a body comes before the stream that it is about.
+        // The body is validated before the stream is looked up.
         let both = json!({"seq": 4, "keep": 1});
         assert_eq!(code("$JS.API.STREAM.PURGE.S", both), 10003);
         assert_eq!(code("$JS.API.STREAM.PURGE.S", json!("all")), 10059);

@@ -19,7 +19,7 @@ pub(super) struct QueuedRequest {
 
 /// Worker pool parameters.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct DeskModel {
+pub(super) struct PoolModel {
     /// Maximum concurrent requests.
     pub(super) workers: usize,
     /// Queue length at which all queued requests are dropped.
@@ -39,7 +39,7 @@ pub(super) struct ApiWorkerPool {
 
 impl ApiWorkerPool {
     /// Enqueues a request. Returns how many were dropped on overflow, including this one.
-    pub(super) fn take(&mut self, now: Time, asked: QueuedRequest, model: DeskModel) -> u32 {
+    pub(super) fn take(&mut self, now: Time, asked: QueuedRequest, model: PoolModel) -> u32 {
         let queue = match asked.request.call() {
             ApiCall::Info
             | ApiCall::List
@@ -80,14 +80,14 @@ impl ApiWorkerPool {
     }
 
     /// Returns the completed request and starts the next.
-    pub(super) fn finish(&mut self, now: Time, model: DeskModel) -> Option<QueuedRequest> {
+    pub(super) fn finish(&mut self, now: Time, model: PoolModel) -> Option<QueuedRequest> {
         let (_, asked) = self.at_work.pop_front()?;
         self.begin(now, model);
         Some(asked)
     }
 
     /// A free worker takes the next request.
-    fn begin(&mut self, now: Time, model: DeskModel) {
+    fn begin(&mut self, now: Time, model: PoolModel) {
         if let Some(asked) = self.calls.pop_front().or_else(|| self.infos.pop_front()) {
             self.at_work.push_back((now + model.cost, asked));
         }
@@ -100,7 +100,7 @@ mod tests {
     use crate::nats::StreamSequence;
     use crate::server::message::ConnectionId;
 
-    const MODEL: DeskModel = DeskModel {
+    const MODEL: PoolModel = PoolModel {
         workers: 2,
         limit: 3,
         cost: Time::from_micros(10),

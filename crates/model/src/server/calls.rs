@@ -99,7 +99,7 @@ impl Server {
         }
         self.places[index] = Some(self.settle(now, index as u32, stream, out));
         self.names.insert(name, index as u32);
-        self.route_again();
+        self.rebuild_routes();
         Ok(answer)
     }
 
@@ -205,7 +205,7 @@ impl Server {
         }
         place.look_ahead();
         let answer = ApiAnswer::Stream(Box::new(info(now, place.stream())));
-        self.route_again();
+        self.rebuild_routes();
         Ok(answer)
     }
 
@@ -218,7 +218,7 @@ impl Server {
         self.places[index as usize] = None;
         self.names.remove(name);
         self.choosing.retain(|(chooser, _)| *chooser != index);
-        self.route_again();
+        self.rebuild_routes();
         Ok(ApiAnswer::Done)
     }
 

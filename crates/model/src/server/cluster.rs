@@ -140,7 +140,7 @@ impl Server {
             NodeFault::Freeze(until) => {
                 let frozen = &mut self.servers.frozen_until[usize::from(server)];
                 *frozen = until.max(*frozen);
-                self.look_at_api();
+                self.update_api_due();
             }
             _ => {}
         }

@@ -129,7 +129,7 @@ pub struct Server {
     /// Incremented whenever subject routing may change.
     routing: u64,
     /// By server.
-    desks: Vec<ApiWorkerPool>,
+    api_pools: Vec<ApiWorkerPool>,
     /// Delayed API requests and responses, unordered.
     api_later: Vec<(Time, Later)>,
     /// The earliest API event, in the worker pools or `api_later`.
@@ -157,7 +157,7 @@ impl Server {
             names: BTreeMap::new(),
             created: 0,
             routing: 0,
-            desks: vec![ApiWorkerPool::default(); usize::from(model_servers)],
+            api_pools: vec![ApiWorkerPool::default(); usize::from(model_servers)],
             api_later: Vec::new(),
             api_due: Time::NEVER,
             choosing: VecDeque::new(),
@@ -284,7 +284,7 @@ impl Server {
                 self.on_group(now, route, out, |group, context, out| {
                     group.publish(now, (from, publish), context, out);
                     None
-                })
+                });
             }
             _ => unheard(&publish, out),
         }
@@ -304,7 +304,7 @@ impl Server {
                 self.on_group(now, index, out, |group, context, out| {
                     let again = group.serve(now, member, source, context, out);
                     again.then_some(member)
-                })
+                });
             }
             _ => {}
         }
@@ -358,7 +358,7 @@ impl Server {
             servers: &self.servers,
             elsewhere,
         };
-        let mut noted = Noted { draws: 0, out };
+        let mut noted = DrawCounter { draws: 0, out };
         let chooses = act(group, &context, &mut noted);
         group.look_ahead();
         let draws = noted.draws;
@@ -416,7 +416,7 @@ impl Server {
     }
 
     /// Rebuilds subject routing after a stream change.
-    fn route_again(&mut self) {
+    fn rebuild_routes(&mut self) {
         self.routing += 1;
         self.routes = (0..self.subjects.len() as u32)
             .map(|id| self.route(self.subjects.text(SubjectId(id))))
@@ -429,12 +429,12 @@ fn add(one: (u32, u32), other: (u32, u32)) -> (u32, u32) {
 }
 
 /// A sink that counts sample requests.
-struct Noted<'a> {
+struct DrawCounter<'a> {
     draws: usize,
     out: &'a mut dyn Sink<Action>,
 }
 
-impl Sink<Action> for Noted<'_> {
+impl Sink<Action> for DrawCounter<'_> {
     fn emit(&mut self, action: Action) {
         self.draws += usize::from(matches!(action, Action::Draw(_)));
         self.out.emit(action);

@@ -3,7 +3,7 @@
 //! Requests for a replicated stream are forwarded to its leader.
 
 use super::api::{ApiAnswer, ApiCall, ApiFailure, ApiRequest};
-use super::api_pool::{DeskModel, QueuedRequest};
+use super::api_pool::{PoolModel, QueuedRequest};
 use super::message::{Fact, ReplyTo};
 use super::{Action, HostedStream, Server};
 use tidegate_core::machine::{Sink, Time};
@@ -41,7 +41,7 @@ impl Server {
                 self.api_later.push((at, Later::Arrives(0, asked)));
             }
         }
-        self.look_at_api();
+        self.update_api_due();
     }
 
     /// Enqueues a request on the responsible server.
@@ -52,15 +52,15 @@ impl Server {
         asked: QueuedRequest,
         out: &mut dyn Sink<Action>,
     ) {
-        let model = self.desk_model();
-        let Some(api_pool) = self.desks.get_mut(usize::from(server)) else {
+        let model = self.pool_model();
+        let Some(api_pool) = self.api_pools.get_mut(usize::from(server)) else {
             return;
         };
         let requests = api_pool.take(now, asked, model);
         if requests > 0 {
             out.emit(Action::Fact(Fact::ApiDropped { server, requests }));
         }
-        self.look_at_api();
+        self.update_api_due();
     }
 
     /// Handles the next API event.
@@ -76,14 +76,14 @@ impl Server {
                     answer: *answer,
                 }),
             }
-            return self.look_at_api();
+            return self.update_api_due();
         }
-        let model = self.desk_model();
-        for server in 0..self.desks.len() as u8 {
-            if self.desk_due(server) > now {
+        let model = self.pool_model();
+        for server in 0..self.api_pools.len() as u8 {
+            if self.pool_due(server) > now {
                 continue;
             }
-            if let Some(asked) = self.desks[usize::from(server)].finish(now, model) {
+            if let Some(asked) = self.api_pools[usize::from(server)].finish(now, model) {
                 let at = self.settles_at(now, &asked.request);
                 if at > now {
                     self.api_later.push((at, Later::Settles(server, asked)));
@@ -93,34 +93,34 @@ impl Server {
             }
             break;
         }
-        self.look_at_api();
+        self.update_api_due();
     }
 
     /// Drops the requests of a server that went down.
     pub(super) fn forget_requests(&mut self, server: u8) {
-        self.desks[usize::from(server)] = Default::default();
+        self.api_pools[usize::from(server)] = Default::default();
         self.api_later.retain(|(_, later)| match later {
             Later::Arrives(at, _) | Later::Settles(at, _) => *at != server,
             Later::Answered(..) => true,
         });
-        self.look_at_api();
+        self.update_api_due();
     }
 
     /// Caches the time of the next API event, which every step reads.
-    pub(super) fn look_at_api(&mut self) {
+    pub(super) fn update_api_due(&mut self) {
         let later = self.api_later.iter().map(|(at, _)| *at);
-        let desks = (0..self.desks.len() as u8).map(|server| self.desk_due(server));
-        self.api_due = later.chain(desks).min().unwrap_or(Time::NEVER);
+        let api_pools = (0..self.api_pools.len() as u8).map(|server| self.pool_due(server));
+        self.api_due = later.chain(api_pools).min().unwrap_or(Time::NEVER);
     }
 
     /// When a worker pool's next request completes, allowing for pauses.
-    fn desk_due(&self, server: u8) -> Time {
-        let due = self.desks[usize::from(server)].due();
+    fn pool_due(&self, server: u8) -> Time {
+        let due = self.api_pools[usize::from(server)].due();
         due.max(self.frozen_until(server))
     }
 
-    fn desk_model(&self) -> DeskModel {
-        DeskModel {
+    fn pool_model(&self) -> PoolModel {
+        PoolModel {
             workers: usize::from(self.model.api_workers),
             limit: self.model.api_queue as usize,
             cost: self.model.api_cost,

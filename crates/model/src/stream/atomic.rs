@@ -66,7 +66,7 @@ impl Stream {
             Next::Staged => self.answer_atomic(publish, Reply::Empty, out),
             Next::Refused(error, ended) => {
                 if let Some(ended) = ended {
-                    self.tell_ended(ended, out);
+                    self.report_ended(ended, out);
                 }
                 self.refuse_atomic(publish, member, error, out);
             }
@@ -90,12 +90,16 @@ impl Stream {
     /// Removes all atomic batches without notifying their clients.
     pub(super) fn forget_atomic_batches(&mut self, out: &mut (impl Sink<Effect> + ?Sized)) {
         for ended in self.staging.clear() {
-            self.tell_ended(ended, out);
+            self.report_ended(ended, out);
         }
     }
 
     /// Reports a batch that ended without being stored.
-    pub(super) fn tell_ended(&self, ended: Ended<Publish>, out: &mut (impl Sink<Effect> + ?Sized)) {
+    pub(super) fn report_ended(
+        &self,
+        ended: Ended<Publish>,
+        out: &mut (impl Sink<Effect> + ?Sized),
+    ) {
         let Ended {
             batch,
             messages,
@@ -144,7 +148,7 @@ impl Stream {
                 messages,
                 advisory: None,
             };
-            self.tell_ended(ended, out);
+            self.report_ended(ended, out);
             return Some(Reply::Refused(Box::new(error)));
         }
         if self.is_replicated() {

@@ -17,7 +17,7 @@ use crate::nats::subject::check_publish;
 use crate::nats::version::ServerVersion;
 
 /// Largest header block.
-const MOST_HEADER_BYTES: u32 = 65_535;
+const HEADER_BYTES_MAX: u32 = 65_535;
 
 /// Why a message is not stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -391,7 +391,7 @@ pub(super) fn header_bytes(publish: &Publish) -> u32 {
 }
 
 fn check_header_bytes(bytes: u32) -> Checked {
-    if bytes > MOST_HEADER_BYTES {
+    if bytes > HEADER_BYTES_MAX {
         Err(ErrorCode::HeaderTooBig.into())
     } else {
         Ok(())

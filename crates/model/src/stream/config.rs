@@ -413,7 +413,7 @@ mod tests {
         for (atomic, batched, needed) in [
             (false, false, "0"),
             (true, false, "2"),
-            // The server asks for 4 where the text says 3.
+            // The server requires level 4, although ADR-50 specifies 3.
             (false, true, "4"),
             (true, true, "4"),
         ] {

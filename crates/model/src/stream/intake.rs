@@ -223,7 +223,7 @@ impl Stream {
             checked = self.check_last_message_id(asked);
         }
         let over = match checked {
-            Err(rejection) => self.hinder(publish, fast, slot, rejection, around, out),
+            Err(rejection) => self.handle_rejection(publish, fast, slot, rejection, around, out),
             Ok(()) => {
                 if let Some((ingest, _)) = self.batches.get_mut(slot) {
                     ingest.accepted();
@@ -251,7 +251,7 @@ impl Stream {
     }
 
     /// Handles a failed check. Returns true if the batch ended.
-    fn hinder(
+    fn handle_rejection(
         &mut self,
         publish: &Publish,
         fast: Fast,

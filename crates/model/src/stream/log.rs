@@ -19,7 +19,7 @@ const CHUNK: usize = 4_096;
 /// The origin that marks a deleted entry.
 const GONE: u32 = u32::MAX;
 /// Number of timestamps kept at millisecond precision. Later ones are sampled by message count.
-const EXACT_MOMENTS: usize = 65_536;
+const EXACT_TIMESTAMPS: usize = 65_536;
 const COARSE_MESSAGES: u64 = 64;
 
 /// Where messages came from: a batch (or none) and a subject.
@@ -85,7 +85,7 @@ pub struct Log {
     digest: u64,
     origins: Vec<Origin>,
     headers: BTreeMap<u64, Arc<Headers>>,
-    moments: Vec<(u64, Time)>,
+    timestamps: Vec<(u64, Time)>,
     last_at: Option<Time>,
 }
 
@@ -106,7 +106,7 @@ impl Log {
             digest: 0,
             origins: Vec::new(),
             headers: BTreeMap::new(),
-            moments: Vec::new(),
+            timestamps: Vec::new(),
             last_at: None,
         }
     }
@@ -176,7 +176,7 @@ impl Log {
         if self.messages == 0 {
             self.first = self.last;
         }
-        self.note_moment(now);
+        self.record_timestamp(now);
         let mut header_bytes = 0;
         if let Some(headers) = headers {
             header_bytes = headers.wire_bytes() as u32;
@@ -226,9 +226,11 @@ impl Log {
     /// timestamps, then to within 64 messages.
     pub fn stored_at(&self, sequence: StreamSequence) -> Option<Time> {
         let after = self
-            .moments
+            .timestamps
             .partition_point(|(from, _)| *from <= sequence.0);
-        self.moments.get(after.checked_sub(1)?).map(|(_, at)| *at)
+        self.timestamps
+            .get(after.checked_sub(1)?)
+            .map(|(_, at)| *at)
     }
 
     /// All messages kept, oldest first, from `sequence` on.
@@ -364,26 +366,26 @@ impl Log {
         self.tail.clear();
         self.tail_live = 0;
         self.headers.clear();
-        self.moments.clear();
+        self.timestamps.clear();
         self.messages = 0;
         self.bytes = 0;
         self.base = self.last + 1;
         self.first = self.last + 1;
     }
 
-    fn note_moment(&mut self, now: Time) {
+    fn record_timestamp(&mut self, now: Time) {
         self.last_at = Some(now);
-        let wanted = match self.moments.last() {
+        let wanted = match self.timestamps.last() {
             None => true,
             Some((from, at)) => {
-                let exact = self.moments.len() < EXACT_MOMENTS;
+                let exact = self.timestamps.len() < EXACT_TIMESTAMPS;
                 now.since(*at) >= Time::from_millis(1)
                     && (exact || self.last - from >= COARSE_MESSAGES)
             }
         };
         if wanted {
             self.mix(now.as_nanos());
-            self.moments.push((self.last, now));
+            self.timestamps.push((self.last, now));
         }
     }
 

@@ -281,7 +281,7 @@ impl Stream {
             out.emit(Effect::Fact(Fact::BatchForgotten { batch, idle: true }));
         }
         while let Some(ended) = self.staging.expire(now) {
-            self.tell_ended(ended, out);
+            self.report_ended(ended, out);
         }
     }
 

@@ -30,7 +30,7 @@ pub struct ReplicaDefects {
 
 /// The PubAck of a commit that a follower has applied.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Owed {
+pub(super) struct RetainedPubAck {
     since: Time,
     to: ReplyTo,
     ack: PubAck,
@@ -40,7 +40,7 @@ pub(super) struct Owed {
 impl Stream {
     /// Retains a commit's PubAck on a follower for one idle timeout, in case the leader fails
     /// before sending it.
-    pub(super) fn owe(
+    pub(super) fn retain_pub_ack(
         &mut self,
         publish: &Publish,
         fast: Fast,
@@ -51,11 +51,12 @@ impl Stream {
         let (Some(own), Some(to)) = (&mut self.replicated, publish.reply) else {
             return;
         };
-        let is_old = |owed: &Owed| owed.since + kept <= around.now;
-        while own.owed.front().is_some_and(is_old) {
-            own.owed.pop_front();
+        let is_old =
+            |retained_pub_acks: &RetainedPubAck| retained_pub_acks.since + kept <= around.now;
+        while own.retained_pub_acks.front().is_some_and(is_old) {
+            own.retained_pub_acks.pop_front();
         }
-        own.owed.push_back(Owed {
+        own.retained_pub_acks.push_back(RetainedPubAck {
             since: around.now,
             to,
             ack: PubAck {
@@ -68,11 +69,11 @@ impl Stream {
     }
 
     /// A new leader answers what its predecessor may have left unanswered.
-    pub(super) fn answer_owed(&mut self, out: &mut impl Sink<Effect>) {
+    pub(super) fn send_retained_pub_acks(&mut self, out: &mut impl Sink<Effect>) {
         if let Some(own) = &mut self.replicated {
-            for owed in std::mem::take(&mut own.owed) {
-                let reply = Reply::PubAck(owed.ack, Some(owed.batch));
-                out.emit(Effect::Answer(owed.to, reply));
+            for retained_pub_acks in std::mem::take(&mut own.retained_pub_acks) {
+                let reply = Reply::PubAck(retained_pub_acks.ack, Some(retained_pub_acks.batch));
+                out.emit(Effect::Answer(retained_pub_acks.to, reply));
             }
         }
     }

@@ -83,8 +83,8 @@ impl Stream {
         out: &mut impl Sink<Effect>,
     ) {
         // A replicated stream reports duplicates despite `no_ack` (`processClusteredInboundMsg`).
-        let is_told = !self.config.no_ack || duplicate && self.is_replicated();
-        if let Some(to) = publish.reply.filter(|_| is_told) {
+        let should_reply = !self.config.no_ack || duplicate && self.is_replicated();
+        if let Some(to) = publish.reply.filter(|_| should_reply) {
             let ack = PubAck {
                 sequence,
                 count: None,

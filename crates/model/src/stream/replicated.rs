@@ -13,7 +13,7 @@ use super::directives::HeaderDirectives;
 use super::intake::{Answers, Fast};
 use super::keep::{Incoming, Sender};
 use super::log::{Log, Origin};
-use super::note::Owed;
+use super::note::RetainedPubAck;
 use super::proposal::{CallResult, Called, Proposal, Proposed};
 use super::{Effect, Stream, StreamContext};
 use crate::batch::message::{BatchHandle, Control, Fact, Publish, Reply};
@@ -26,7 +26,7 @@ use tidegate_core::machine::Sink;
 pub(super) struct Replicated {
     leads: bool,
     /// On a follower: PubAcks of commits that it applied, oldest first.
-    pub(super) owed: VecDeque<Owed>,
+    pub(super) retained_pub_acks: VecDeque<RetainedPubAck>,
     /// On the leader: proposed and not applied.
     in_flight: Ahead,
     /// Proposals not yet handed to Raft.
@@ -75,7 +75,7 @@ impl Stream {
             return;
         };
         own.leads = true;
-        self.answer_owed(out);
+        self.send_retained_pub_acks(out);
         self.forget_in_flight();
         if around.replica_defects.forgets_batches {
             self.forget_fast_batches(out);
@@ -133,7 +133,7 @@ impl Stream {
         asked: &HeaderDirectives<'_>,
         around: &StreamContext<'_>,
     ) {
-        self.fly(publish, asked, around);
+        self.add_in_flight(publish, asked, around);
         if let Some(own) = &mut self.replicated {
             own.outbox.push(Proposal::Message(Proposed {
                 publish: publish.clone(),
@@ -150,7 +150,7 @@ impl Stream {
             let asked = headers
                 .as_deref()
                 .map_or(HeaderDirectives::NOTHING, HeaderDirectives::read);
-            self.fly(&publish, &asked, around);
+            self.add_in_flight(&publish, &asked, around);
             let at = around.now;
             let proposal = Proposal::OfBatch {
                 message: Proposed { publish, at },
@@ -201,7 +201,12 @@ impl Stream {
     }
 
     /// Counts a message as in flight.
-    fn fly(&mut self, publish: &Publish, asked: &HeaderDirectives<'_>, around: &StreamContext<'_>) {
+    fn add_in_flight(
+        &mut self,
+        publish: &Publish,
+        asked: &HeaderDirectives<'_>,
+        around: &StreamContext<'_>,
+    ) {
         let bytes = self.record_bytes(around.subjects, publish, header_bytes(publish));
         if let Some(own) = &mut self.replicated {
             own.in_flight.add(asked, bytes);
@@ -211,7 +216,7 @@ impl Stream {
 
     /// Removes a message from the in-flight counts. Those proposed by other leaders were never
     /// counted.
-    fn land(
+    fn remove_in_flight(
         &mut self,
         publish: &Publish,
         asked: &HeaderDirectives<'_>,
@@ -247,7 +252,7 @@ impl Stream {
     ) {
         let mut read = None;
         let asked = HeaderDirectives::of(publish.headers.as_deref(), &mut read);
-        self.land(publish, asked, around);
+        self.remove_in_flight(publish, asked, around);
         if let Err(RejectReason::Refused(error)) = self.check_last_message_id(asked) {
             // The message stays pending in its batch forever.
             if self.leads() {
@@ -270,7 +275,7 @@ impl Stream {
                 }
                 // The batch has been removed: store the message without replying.
                 None => {
-                    self.store_loose(publish, fast, asked, around, out);
+                    self.store_unregistered(publish, fast, asked, around, out);
                 }
             },
             Some(fast) => self.follow(publish, fast, asked, around, out),
@@ -288,12 +293,12 @@ impl Stream {
     ) {
         let known = self.batches.find(fast.batch);
         if fast.operation == Operation::Commit {
-            let at = self.store_loose(publish, fast, asked, around, out);
+            let at = self.store_unregistered(publish, fast, asked, around, out);
             if let Some(slot) = known {
                 self.batches.remove(slot);
             }
             if !around.replica_defects.late_commits_are_silent {
-                self.owe(publish, fast, at, around);
+                self.retain_pub_ack(publish, fast, at, around);
             }
             return;
         }
@@ -307,7 +312,7 @@ impl Stream {
     }
 
     /// Stores a fast message whose batch is unregistered or about to be removed.
-    fn store_loose(
+    fn store_unregistered(
         &mut self,
         publish: &Publish,
         fast: Fast,
@@ -378,7 +383,7 @@ impl Stream {
             let asked = headers
                 .as_deref()
                 .map_or(HeaderDirectives::NOTHING, HeaderDirectives::read);
-            self.land(&message.publish, &asked, around);
+            self.remove_in_flight(&message.publish, &asked, around);
         }
     }
 
@@ -397,7 +402,7 @@ impl Stream {
         for message in &messages {
             let headers = message.headers.as_deref();
             let asked = headers.map_or(HeaderDirectives::NOTHING, HeaderDirectives::read);
-            self.land(message, &asked, around);
+            self.remove_in_flight(message, &asked, around);
         }
         let sequence = self.store_atomic(&messages, around, out);
         let Some(batch) = batch_of(&messages) else {

@@ -313,7 +313,7 @@ mod tests {
             }
         }
 
-        /// Past the first ack, or without one: so many messages are sent and staged.
+        /// A publisher with the given number of messages staged and no first ack outstanding.
         fn with(settings: Settings, messages: u64) -> Self {
             let mut scene = Self::new(settings);
             for sequence in 1..=messages {

@@ -497,8 +497,7 @@ mod tests {
         (frames, None)
     }
 
-    /// The frames of the bytes, after it was seen that every split position and every chunk length
-    /// gives the same.
+    /// Decodes the bytes, asserting the same result for every split position and chunk length.
     fn decode_every_split<F: Direction + PartialEq + std::fmt::Debug>(
         bytes: &[u8],
     ) -> (Vec<F>, Option<WireError>) {

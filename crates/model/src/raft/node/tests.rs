@@ -32,7 +32,7 @@ const SECOND: Time = Time::from_secs(1);
 const FIRST: NodeId = NodeId(0);
 const SECOND_NODE: NodeId = NodeId(1);
 
-/// Steps, with a disk that is done at once and draws that give the shortest span.
+/// Steps with instant disk writes and minimum timeouts.
 fn step(node: &mut TestNode, now: Time, input: Input<u32, u64>) -> Vec<TestAction> {
     let mut done = Vec::new();
     let mut out = Vec::new();
@@ -76,7 +76,7 @@ fn success(index: u64, term: u32) -> TestMessage {
     }))
 }
 
-/// What it sends of append entries.
+/// The append entries among the actions.
 fn appends(actions: &[TestAction]) -> Vec<&Append<u32>> {
     let sent = actions.iter().filter_map(|action| match action {
         Action::Broadcast(Message::Append(append)) => Some(append),
@@ -504,7 +504,7 @@ fn a_follower_from_before_the_log_gets_the_snapshot_and_what_follows() {
         },
     );
     assert_eq!(node.log().first_index(), LogIndex(4));
-    // The follower hears of the fifth first; what it asks for goes to the leader and back.
+    // The follower receives the fifth entry first and requests a catch-up.
     let mut forth = step(&mut node, now, propose(vec![8]));
     let mut seen = Vec::new();
     while !forth.is_empty() {

@@ -4,7 +4,7 @@
 
 use serde::Serialize;
 
-use super::switch::Parcel;
+use super::switch::Delivery;
 use super::{Front, FrontAction};
 use crate::batch::message::{AbandonReason, BatchHandle, StreamNumber};
 use crate::server::{Server, stamp};
@@ -97,12 +97,12 @@ impl Front {
 
     fn tell_all(&mut self, subject: &str, payload: &[u8], out: &mut dyn Sink<FrontAction>) {
         let numbers = self.switch.interest().find(subject);
-        let parcel = Parcel {
+        let delivery = Delivery {
             subject: subject.as_bytes(),
             reply: None,
             header: None,
             payload,
         };
-        self.switch.deliver(&numbers, parcel, None, out);
+        self.switch.deliver(&numbers, delivery, None, out);
     }
 }

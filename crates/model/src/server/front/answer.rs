@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io::Write as _;
 use std::sync::Arc;
 
-use super::switch::Parcel;
+use super::switch::Delivery;
 use super::{Front, FrontAction};
 use crate::batch::message::{Reply, ReplyTo};
 use crate::nats::ack::PubAckNames;
@@ -50,7 +50,7 @@ impl Front {
                     Some((subject.to_owned(), own.subject?.to_owned()))
                 });
                 if let Some((subject, reply)) = texts {
-                    self.tell_nobody_listens(to.connection, &subject, &reply, out);
+                    self.send_no_responders(to.connection, &subject, &reply, out);
                 }
                 self.names.answered(to.tag);
             }
@@ -143,13 +143,13 @@ impl Front {
             Some(numbers) => numbers,
             None => self.switch.interest().find(subject).into(),
         };
-        let parcel = Parcel {
+        let delivery = Delivery {
             subject: subject.as_bytes(),
             reply: None,
             header,
             payload: &self.scratch,
         };
-        self.switch.deliver(&numbers, parcel, None, out);
+        self.switch.deliver(&numbers, delivery, None, out);
         self.names.answered(to.tag);
     }
 

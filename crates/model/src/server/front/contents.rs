@@ -18,7 +18,7 @@ use crate::stream::Stream;
 /// Memory overhead per body.
 const ENTRY_BYTES: u64 = 96;
 /// Number of stored messages between scans for deleted ones.
-const LOOK_EVERY: u32 = 1_024;
+const SCAN_INTERVAL: u32 = 1_024;
 
 /// The batch of a pending message, if any.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -103,7 +103,7 @@ impl Contents {
         self.bytes += cost(content);
         self.pending.insert(key, content.clone());
         self.order.push_back(key);
-        if self.order.len() > 2 * self.pending.len() + LOOK_EVERY as usize {
+        if self.order.len() > 2 * self.pending.len() + SCAN_INTERVAL as usize {
             self.order.retain(|key| self.pending.contains_key(key));
         }
         self.keep_within();
@@ -285,7 +285,7 @@ impl Contents {
         self.bytes += content.as_ref().map_or(0, cost);
         self.bytes -= kept.store(at.0, content);
         kept.since_look += 1;
-        if kept.since_look >= LOOK_EVERY {
+        if kept.since_look >= SCAN_INTERVAL {
             kept.since_look = 0;
             match server.stream_numbered(number) {
                 Some(stream) => self.bytes -= kept.follow(stream, false),
@@ -319,7 +319,7 @@ impl Kept {
         let next = self.base + self.entries.len() as u64;
         let mut freed = 0;
         // A jump in the sequence: all before it was purged.
-        if self.entries.is_empty() || at > next + u64::from(LOOK_EVERY) {
+        if self.entries.is_empty() || at > next + u64::from(SCAN_INTERVAL) {
             freed = self.entries.drain(..).flatten().map(|own| cost(&own)).sum();
             self.count = 0;
             self.base = at;
@@ -352,7 +352,7 @@ impl Kept {
             self.count -= u64::from(entry.is_some());
             freed += entry.as_ref().map_or(0, cost);
         }
-        if !all && self.count <= 2 * log.messages() + u64::from(LOOK_EVERY) {
+        if !all && self.count <= 2 * log.messages() + u64::from(SCAN_INTERVAL) {
             return freed;
         }
         for (at, entry) in (self.base..).zip(&mut self.entries) {

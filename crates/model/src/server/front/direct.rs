@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::Deserialize;
 
-use super::switch::Parcel;
+use super::switch::Delivery;
 use super::{Front, FrontAction, Options};
 use crate::nats::header::{HeaderBlock, Headers, REQUIRED_API_LEVEL, Status};
 use crate::nats::{StreamSequence, wire};
@@ -89,13 +89,13 @@ impl Front {
             };
         let numbers = self.switch.interest().find(reply.as_str());
         for frame in frames {
-            let parcel = Parcel {
+            let delivery = Delivery {
                 subject: reply.as_bytes(),
                 reply: None,
                 header: frame.header.as_deref(),
                 payload: &frame.payload,
             };
-            self.switch.deliver(&numbers, parcel, None, out);
+            self.switch.deliver(&numbers, delivery, None, out);
         }
         true
     }

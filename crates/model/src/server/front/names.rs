@@ -488,7 +488,7 @@ mod tests {
         names.read(reply, S, &"S".into(), hint)
     }
 
-    /// Whatever the way, a reply is read as `nats::reply` reads it, and its text comes back.
+    /// Every path parses like `nats::reply` and recovers the original subject.
     #[test]
     fn tags_lead_back_to_the_text() {
         let mut names = Names::default();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::connection::{Route, StreamRoute};
-use super::switch::Parcel;
+use super::switch::Delivery;
 use super::{Front, FrontAction};
 use crate::batch::atomic;
 use crate::batch::message::{ConnectionId, Control, Payload, Publish, ReplyTo, SubjectId};
@@ -57,7 +57,7 @@ impl Front {
         }
         let mut heard = 0;
         if !route.subscriptions.is_empty() {
-            let parcel = Parcel {
+            let delivery = Delivery {
                 subject: publish.subject.as_bytes(),
                 reply: publish.reply.as_ref().map(wire::Token::as_bytes),
                 header: publish.header.as_deref(),
@@ -65,7 +65,7 @@ impl Front {
             };
             let except = (!options.echo).then_some(id);
             let numbers = &route.subscriptions;
-            heard = self.switch.deliver(numbers, parcel, except, out);
+            heard = self.switch.deliver(numbers, delivery, except, out);
         }
         let mut waits = false;
         if let Some(stream) = &route.stream {
@@ -75,7 +75,7 @@ impl Front {
         } else {
             waits = self.pass_unheard(id, publish, out);
             if !waits {
-                self.nobody_listens(id, publish, out);
+                self.handle_no_responders(id, publish, out);
             }
         }
         if let Some(connection) = self.switch.open(id) {
@@ -265,19 +265,19 @@ impl Front {
     }
 
     /// Sends a no-responders status if the client enabled it.
-    fn nobody_listens(
+    fn handle_no_responders(
         &mut self,
         id: ConnectionId,
         publish: &wire::Publish,
         out: &mut dyn Sink<FrontAction>,
     ) {
         if let Some(reply) = &publish.reply {
-            self.tell_nobody_listens(id, publish.subject.as_str(), reply.as_str(), out);
+            self.send_no_responders(id, publish.subject.as_str(), reply.as_str(), out);
         }
     }
 
     /// Status 503 on the reply subject, if the connection has a subscription of its own for it.
-    pub(super) fn tell_nobody_listens(
+    pub(super) fn send_no_responders(
         &mut self,
         id: ConnectionId,
         subject: &str,
@@ -306,13 +306,13 @@ impl Front {
         };
         let mut header = Vec::with_capacity(block.wire_bytes());
         block.write_to(&mut header);
-        let parcel = Parcel {
+        let delivery = Delivery {
             subject: reply.as_bytes(),
             reply: None,
             header: Some(&header),
             payload: b"",
         };
-        self.switch.hand(number, parcel, out);
+        self.switch.deliver_one(number, delivery, out);
     }
 }
 

@@ -14,7 +14,7 @@ use tidegate_core::machine::{Sink, Time};
 
 /// A message on its way to subscribers.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Parcel<'a> {
+pub(super) struct Delivery<'a> {
     pub(super) subject: &'a [u8],
     pub(super) reply: Option<&'a [u8]>,
     pub(super) header: Option<&'a [u8]>,
@@ -33,7 +33,7 @@ pub(super) struct Switch {
     now: Time,
     /// Write deadline checks, which may be stale. Most writes complete immediately and need no
     /// entry.
-    looks: BTreeSet<(Time, ConnectionId)>,
+    deadline_checks: BTreeSet<(Time, ConnectionId)>,
 }
 
 impl Switch {
@@ -44,7 +44,7 @@ impl Switch {
             patience,
             socket_bytes,
             now: Time::ZERO,
-            looks: BTreeSet::new(),
+            deadline_checks: BTreeSet::new(),
         }
     }
 
@@ -59,24 +59,26 @@ impl Switch {
 
     /// When to call [`Switch::look`] next.
     pub(super) fn due(&self) -> Time {
-        self.looks.first().map_or(Time::NEVER, |(due, _)| *due)
+        self.deadline_checks
+            .first()
+            .map_or(Time::NEVER, |(due, _)| *due)
     }
 
     /// Closes connections that missed their write deadline.
     pub(super) fn look(&mut self, out: &mut dyn Sink<FrontAction>) {
-        while let Some(&(at, id)) = self.looks.first()
+        while let Some(&(at, id)) = self.deadline_checks.first()
             && at <= self.now
         {
-            self.looks.pop_first();
+            self.deadline_checks.pop_first();
             let Some(connection) = self.open(id) else {
                 continue;
             };
             connection.look = connection.outbound.due();
             let look = connection.look;
             if look <= self.now {
-                self.give_up(id, Exceeded::WriteDeadline, out);
+                self.close_slow_consumer(id, Exceeded::WriteDeadline, out);
             } else if look != Time::NEVER {
-                self.looks.insert((look, id));
+                self.deadline_checks.insert((look, id));
             }
         }
     }
@@ -99,7 +101,7 @@ impl Switch {
 
     pub(super) fn remove(&mut self, id: ConnectionId) -> Option<Connection> {
         let connection = self.connections.remove(&id)?;
-        self.looks.remove(&(connection.look, id));
+        self.deadline_checks.remove(&(connection.look, id));
         for number in connection.subscriptions.values() {
             self.interest.remove(*number);
         }
@@ -148,7 +150,7 @@ impl Switch {
     pub(super) fn deliver(
         &mut self,
         numbers: &[u64],
-        parcel: Parcel<'_>,
+        delivery: Delivery<'_>,
         except: Option<ConnectionId>,
         out: &mut dyn Sink<FrontAction>,
     ) -> usize {
@@ -168,22 +170,22 @@ impl Switch {
                 }
                 continue;
             }
-            count += usize::from(self.hand(*number, parcel, out));
+            count += usize::from(self.deliver_one(*number, delivery, out));
         }
         for (queue, members) in queues {
             let turn = self.interest.turn(&queue, members.len());
             if let Some(number) = members.get(turn) {
-                count += usize::from(self.hand(*number, parcel, out));
+                count += usize::from(self.deliver_one(*number, delivery, out));
             }
         }
         count
     }
 
     /// Delivers a message to one subscription.
-    pub(super) fn hand(
+    pub(super) fn deliver_one(
         &mut self,
         number: u64,
-        parcel: Parcel<'_>,
+        delivery: Delivery<'_>,
         out: &mut dyn Sink<FrontAction>,
     ) -> bool {
         let Some(subscription) = self.interest.get_mut(number) else {
@@ -196,9 +198,13 @@ impl Switch {
         if connection.closed.is_some() {
             return false;
         }
-        let header = parcel.header.filter(|_| connection.options.headers);
-        let parcel = Parcel { header, ..parcel };
-        put_message(&mut connection.output, subscription.name.as_bytes(), parcel);
+        let header = delivery.header.filter(|_| connection.options.headers);
+        let delivery = Delivery { header, ..delivery };
+        put_message(
+            &mut connection.output,
+            subscription.name.as_bytes(),
+            delivery,
+        );
         subscription.delivered += 1;
         if subscription.is_over() {
             self.end(number);
@@ -273,12 +279,12 @@ impl Switch {
         };
         let waits = std::mem::take(&mut connection.untried);
         if let Err(limit) = connection.outbound.give(now, waits, patience) {
-            return self.give_up(id, limit, out);
+            return self.close_slow_consumer(id, limit, out);
         }
         if connection.look == Time::NEVER {
             connection.look = connection.outbound.due();
             let look = (connection.look, id);
-            self.looks.insert(look);
+            self.deadline_checks.insert(look);
         }
     }
 
@@ -308,7 +314,12 @@ impl Switch {
     }
 
     /// Disconnects a slow consumer and discards its output.
-    fn give_up(&mut self, id: ConnectionId, limit: Exceeded, out: &mut dyn Sink<FrontAction>) {
+    fn close_slow_consumer(
+        &mut self,
+        id: ConnectionId,
+        limit: Exceeded,
+        out: &mut dyn Sink<FrontAction>,
+    ) {
         if let Some(connection) = self.open(id) {
             connection.output = BytesMut::new();
         }
@@ -327,13 +338,13 @@ impl Switch {
 }
 
 /// Appends a `MSG` or `HMSG`.
-fn put_message(out: &mut BytesMut, name: &[u8], parcel: Parcel<'_>) {
-    let Parcel {
+fn put_message(out: &mut BytesMut, name: &[u8], delivery: Delivery<'_>) {
+    let Delivery {
         subject,
         reply,
         header,
         payload,
-    } = parcel;
+    } = delivery;
     let header_bytes = header.map_or(0, <[u8]>::len);
     let texts = subject.len() + name.len() + reply.map_or(0, <[u8]>::len);
     out.reserve(texts + header_bytes + payload.len() + 64);

@@ -40,7 +40,7 @@ impl Lab {
         self.say(id.0, &format!("{connect}\r\n"));
     }
 
-    /// Sends text, lets the server finish, and gives what the client reads.
+    /// Sends text, runs the server until idle and returns the client's output.
     fn say(&mut self, id: u32, text: &str) -> String {
         self.tell(id, text);
         self.hear(id)
@@ -78,7 +78,7 @@ impl Lab {
     }
 
     fn stream(&mut self, config: &str) {
-        // Filters with wildcards stand in subjects of calls.
+        // API subjects may contain wildcard filters.
         let connect =
             r#"CONNECT {"verbose":false,"pedantic":false,"headers":true,"no_responders":true}"#;
         self.connect(9, connect);
@@ -203,7 +203,7 @@ fn that_nobody_listens_is_told_to_who_asked_and_can_hear_it() {
             "SUB r.> 1\r\nPUB a r.B.1.ok.1.0.$FI 1\r\nx\r\n",
             "HMSG r.B.1.ok.1.0.$FI 1 33 33\r\nNATS/1.0 503\r\nNats-Subject: a\r\n\r\n\r\n",
         ),
-        // At once, before what follows is looked at.
+        // Answered before later frames are processed.
         (
             CONNECT,
             "SUB r.> 1\r\nPUB a r.B.1.ok.1.0.$FI 1\r\nx\r\nPING\r\n",
@@ -324,7 +324,7 @@ fn a_client_without_headers_gets_the_payload_alone() {
     assert_eq!(lab.coupled.front.connections(), 1);
 }
 
-/// A server with this patience, a client that publishes, and one that has subscribed to `x`.
+/// A server with these slow consumer limits, a publisher and a subscriber to `x`.
 fn before_a_slow_consumer(max_pending: u64, write_deadline: Time) -> Lab {
     let model = ServerModel {
         patience: SlowConsumerLimits {
@@ -344,7 +344,7 @@ fn before_a_slow_consumer(max_pending: u64, write_deadline: Time) -> Lab {
     lab
 }
 
-/// The socket of the slow consumer takes no more.
+/// Fills the slow consumer's socket.
 fn fill(lab: &mut Lab) {
     let front = &mut lab.coupled.front;
     front.full(lab.now, ConnectionId(1), &mut lab.actions);
@@ -369,13 +369,12 @@ fn who_does_not_read_is_cut_off_and_keeps_no_memory() {
     }
 }
 
-/// What comes at once is judged when the driver has tried to write it, unless no socket takes so
-/// much.
+/// A burst counts only after the driver attempts a write, unless it exceeds the socket buffer.
 #[test]
 fn what_a_socket_takes_at_once_never_waits() {
     let message = format!("PUB x 1000\r\n{}\r\n", "x".repeat(1_000));
     let too_much = Some(CloseReason::SlowConsumer(Exceeded::MaxPending));
-    // Of some 14 KB the socket takes so much before it is full.
+    // The socket accepts `taken` of about 14 KB before blocking.
     for (taken, closed) in [(4_500, None), (3_500, too_much)] {
         let mut lab = before_a_slow_consumer(10_000, Time::from_secs(10));
         for _ in 0..14 {
@@ -395,7 +394,7 @@ fn what_a_socket_takes_at_once_never_waits() {
     assert_eq!(lab.closed(1), too_much, "the driver had no turn");
 }
 
-/// Lets the front's own timers go off until then.
+/// Runs the front end's timers until the given time.
 fn wait(lab: &mut Lab, until: Time) {
     while lab.coupled.front.due() <= until {
         lab.now = lab.now.max(lab.coupled.front.due());
@@ -519,7 +518,7 @@ fn contents_go_with_their_messages_and_stay_within_their_limit() {
     let answer = lab.call("STREAM.PURGE.S", "");
     assert_eq!(answer["purged"], 3);
     assert_eq!(content(&lab, 9), None);
-    // More than the limit: the oldest cannot be read back any more, and that is said.
+    // Beyond the limit, reading the oldest message returns an error.
     for digit in 0..3 {
         let payload = digit.to_string().repeat(9_000);
         lab.say(0, &format!("PUB t.a 9000\r\n{payload}\r\n"));
@@ -680,8 +679,7 @@ fn the_api_answers_what_the_tools_ask() {
         let answer = lab.call(subject, body);
         assert_eq!(pick(&answer, keys), expected, "{subject} {body}: {answer}");
     }
-    // What the server does not know of its API it lets pass in silence; nobody listens for the
-    // rest.
+    // Unknown API calls are ignored; other subjects have no responders.
     assert_eq!(lab.say(9, "PUB $JS.API.NONE api.r 0\r\n\r\n"), "");
     assert_eq!(
         lab.say(9, "PUB $JS.API.STREAM.CREATE.S.x api.r 0\r\n\r\n"),
@@ -761,7 +759,7 @@ fn disabled_batches_and_too_many_subjects_are_refused_aloud() {
     );
 }
 
-/// A subscription that comes between two answers of a batch hears the second.
+/// A subscription created between two replies receives the second.
 #[test]
 fn who_listens_to_a_batch_may_change() {
     let mut lab = Lab::new();
@@ -792,7 +790,7 @@ fn who_listens_to_a_batch_may_change() {
     assert_eq!(lab.hear(1), "");
 }
 
-/// A message of atomic batch `x` that says its own sequence.
+/// A message of atomic batch `x` whose payload is its sequence.
 fn atomic(sequence: u64, more: &str) -> String {
     let block =
         format!("NATS/1.0\r\nNats-Batch-Id: x\r\nNats-Batch-Sequence: {sequence}\r\n{more}\r\n");
@@ -818,7 +816,7 @@ fn an_atomic_batch_is_answered_and_its_contents_are_kept() {
         atomic(3, eob),
     ];
     let mut heard = lab.say(0, &all[..5].concat());
-    // A driver says so between any two messages.
+    // A driver may call this between any two messages.
     lab.coupled.front.settled();
     heard += &lab.say(0, &all[5]);
     let bodies: Vec<&str> = heard.split("\r\n").skip(1).step_by(2).collect();
@@ -832,7 +830,7 @@ fn an_atomic_batch_is_answered_and_its_contents_are_kept() {
     assert_eq!(lab.coupled.front.contents.pending_count(), 0);
 }
 
-/// An end of batch that is refused takes no content of another message with it.
+/// A rejected EOB does not release another message's body.
 #[test]
 fn a_refused_end_of_batch_leaves_contents_alone() {
     let mut lab = Lab::new();
@@ -874,7 +872,7 @@ fn an_abandoned_batch_is_told_to_whoever_listens() {
     );
 }
 
-/// Which of the two a message is, if its headers say one thing and its reply subject another.
+/// Precedence between atomic batch headers and a fast-ingest reply subject.
 #[test]
 fn a_message_with_both_kinds_of_batch_is_one_of_a_fast_batch() {
     let mut lab = Lab::new();

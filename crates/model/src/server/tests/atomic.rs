@@ -321,8 +321,8 @@ fn fast_and_atomic_batches_of_one_id_do_not_meet() {
     assert_eq!(lab.send(65, COMMIT, 2), ["65.2 pub 4 batch 65 count 2"]);
 }
 
-/// What a fast message that expects the last sequence 99 is told, on a stream with one message
-/// whose atomic batch failed at its third message.
+/// The reply to a fast message expecting last sequence 99, on a stream with one message and an
+/// atomic batch that failed at its third.
 fn told_after_failure(lab: &mut Lab) -> Vec<String> {
     lab.gap = GapMode::Ok;
     lab.plain("t.a", 1, NO_LINES);
@@ -333,17 +333,17 @@ fn told_after_failure(lab: &mut Lab) -> Vec<String> {
     lab.send_with(0, APPEND, 2, &[(header::EXPECTED_LAST_SEQUENCE, "99")])
 }
 
-/// As a server was seen to do it.
+/// Observed on a real server.
 #[test]
 fn a_failed_batch_shifts_the_last_sequence_for_fast_messages() {
     let mut lab = Lab::for_atomic(|_| {});
     let text = "0.2 err 2: wrong last sequence: 4";
     assert_eq!(told_after_failure(&mut lab), [text]);
-    // Plain publishes are right.
+    // Plain publishes are unaffected.
     let lines = [(header::EXPECTED_LAST_SEQUENCE, "99")];
     let answers = lab.plain("t.a", 1, &lines);
     assert_eq!(answers, ["0.0 refused 10071: wrong last sequence: 2"]);
-    // So is the next atomic batch, and after it everybody is.
+    // So is the next atomic batch, which clears the offset.
     lab.atomic("t.a", 1, "1", NO_LINES);
     let text = "0.3 err 3: wrong last sequence: 3";
     assert_eq!(lab.send_with(0, APPEND, 3, &lines), [text]);
@@ -353,7 +353,7 @@ fn a_failed_batch_shifts_the_last_sequence_for_fast_messages() {
     assert_eq!(told_after_failure(&mut lab), [text]);
 }
 
-/// A batch of two messages with an end, on a stream whose `max_bytes` they fill but for ten bytes.
+/// Two messages and an EOB, which come within ten bytes of `max_bytes`.
 fn tight_batch(defects: &[ServerDefect]) -> (Lab, Vec<String>) {
     let mut lab = Lab::without(defects, |config| {
         config.discard = Discard::New;
@@ -365,7 +365,7 @@ fn tight_batch(defects: &[ServerDefect]) -> (Lab, Vec<String>) {
     (lab, answers)
 }
 
-/// As a server was seen to do it.
+/// Observed on a real server.
 #[test]
 fn a_header_that_no_room_is_left_for_strands_the_batch() {
     let refused = ["0.0 refused 10077: maximum bytes exceeded"];
@@ -387,8 +387,8 @@ fn a_header_that_no_room_is_left_for_strands_the_batch() {
     assert_eq!(lab.stream().open_atomic_batches(), 0);
 }
 
-/// A message of a batch replaces nothing of its own batch: of a subject only the first may roll up,
-/// and all only the first of the batch.
+/// A subject rollup must be the batch's first message on that subject, and a stream rollup its
+/// first message overall.
 #[test]
 fn rollups_in_a_batch_meet_no_message_of_it() {
     let sub: Lines<'_> = &[(header::ROLLUP, "sub")];

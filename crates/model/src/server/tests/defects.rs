@@ -18,7 +18,7 @@ fn lab(defect: ServerDefect, on: bool, gap: GapMode) -> Lab {
     lab
 }
 
-/// Puts a bug in, or takes it away.
+/// Enables or disables a defect.
 pub(super) fn switch(model: &mut ServerModel, defect: ServerDefect, on: bool) {
     if on {
         model.defects.insert(defect);
@@ -27,7 +27,7 @@ pub(super) fn switch(model: &mut ServerModel, defect: ServerDefect, on: bool) {
     }
 }
 
-/// What `play` gives without the defect, and with it.
+/// The results of `play` without and with the defect.
 fn both<T>(defect: ServerDefect, gap: GapMode, play: impl Fn(&mut Lab) -> T) -> [T; 2] {
     [false, true].map(|on| play(&mut lab(defect, on, gap)))
 }
@@ -89,7 +89,7 @@ fn plain_size_late() {
     let too_large = "0.0 refused 10054: message size exceeds maximum allowed";
     assert_eq!(off, [too_large; 4]);
     let refused = "0.0 refused 10071: wrong last sequence: 1";
-    // What a time to live says comes after the size either way.
+    // The TTL value is checked after the size in both cases.
     assert_eq!(on, ["pub 1 duplicate", refused, too_large, too_large]);
 }
 
@@ -114,7 +114,7 @@ fn gap_ok_commit_err_strands() {
     assert_eq!(on.1[1], ["0.9 gap 4->10", "0.9 ack 0/10"]);
     assert_eq!(on.1[2], ["0.9 ack 0/10"]);
     assert_eq!(on.2, 1);
-    // In gap mode fail a commit ends the batch whatever becomes of it.
+    // In gap mode `fail`, a commit always ends the batch.
     let [off, on] = both(defect, GapMode::Fail, |lab| {
         lab.send(0, START, 1);
         lab.send_with(0, COMMIT, 2, WRONG)
@@ -296,9 +296,8 @@ fn the_api_level_is_that_of_the_version() {
     }
 }
 
-/// Of one stream whose ids are remembered for ten seconds: what comes of the second message, five
-/// seconds after the first, when it is sent again as the window of the first ends, and then with
-/// another window.
+/// With a ten-second duplicate window, sends two messages five seconds apart. Returns the replies
+/// to resending the second when the first expires, and again after a window change.
 fn sent_again(defect: bool, retention: Retention) -> [bool; 2] {
     let mut model = ServerModel::default();
     switch(&mut model, ServerDefect::InterestIdsUndated, defect);

@@ -26,7 +26,7 @@ fn both<T>(defect: ServerDefect, play: impl Fn(&mut Lab) -> T) -> [T; 2] {
     [false, true].map(|on| play(&mut lab(defect, on, |_| {})))
 }
 
-/// What a new leader says of the batches that it takes up.
+/// A new leader's replies for the batches that it resumes.
 fn taken_up(lab: &mut Lab) -> Vec<String> {
     step_down(lab);
     lab.settle()
@@ -50,7 +50,7 @@ fn ghost_batch() {
     }
 }
 
-/// Whatever ends a batch without a commit that is stored, and whether all of it is applied by then.
+/// Covers every ending without a stored commit, with and without unapplied messages.
 #[test]
 fn ghost_batch_by_every_end() {
     type End = fn(&mut Lab);
@@ -132,8 +132,7 @@ fn ping_after_eob_overcount() {
     assert_eq!(off, [start, ack, "0.2 pub 2 batch 0 count 2"]);
 }
 
-/// Over every moment of a step-down after a commit was sent: whether it was stored, and how often
-/// it was answered.
+/// For each step-down time after a commit: whether it was stored and how many replies it got.
 fn commits_over_a_step_down(on: bool) -> Vec<(bool, usize)> {
     let moments = (0..1_500).step_by(10);
     moments
@@ -150,7 +149,7 @@ fn commits_over_a_step_down(on: bool) -> Vec<(bool, usize)> {
         .collect()
 }
 
-/// By the source of nats-server; nobody has recorded it.
+/// Derived from the nats-server source, not from a recording.
 #[test]
 fn commit_lost_puback() {
     let [off, on] = [false, true].map(commits_over_a_step_down);
@@ -160,7 +159,7 @@ fn commit_lost_puback() {
     assert!(off.iter().all(|(stored, answers)| *stored || *answers == 0));
 }
 
-/// What the first of three messages keeps the disk from is dropped at the step-down.
+/// Proposals queued behind the first message's disk write are dropped on step-down.
 fn dropped(defect: ServerDefect, on: bool, ask: impl FnOnce(&mut Lab)) -> Lab {
     let mut lab = lab(defect, on, |model| {
         model.disk = Disk::new(Time::from_millis(5), 1_000_000_000, None);
@@ -175,7 +174,7 @@ fn dropped(defect: ServerDefect, on: bool, ask: impl FnOnce(&mut Lab)) -> Lab {
     lab
 }
 
-/// By the source of nats-server; nobody has recorded it.
+/// Derived from the nats-server source, not from a recording.
 #[test]
 fn refused_propose_silent() {
     type Ask = fn(&mut Lab, ReplyTo);
@@ -213,7 +212,7 @@ fn refused_propose_silent() {
     }
 }
 
-/// A leader that lags too far behind refuses what it is asked, and steps down.
+/// An overrun leader rejects the proposal and steps down.
 #[test]
 fn refused_propose_silent_by_an_overrun() {
     let [off, on] = [false, true].map(|on| {
@@ -230,7 +229,7 @@ fn refused_propose_silent_by_an_overrun() {
     assert_eq!(refused(&off), refused(&on) + 1, "{off:?} {on:?}");
 }
 
-/// Before 2.14.0; by the change that ended it.
+/// Before 2.14.0; derived from the fix.
 #[test]
 fn no_clean_leader_change() {
     let [off, on] = both(ServerDefect::NoCleanLeaderChange, |lab| {
@@ -244,7 +243,7 @@ fn no_clean_leader_change() {
     assert_eq!(off.1, ["0.3 pub 3 batch 0 count 3"]);
 }
 
-/// In 2.14.0; by the change that ended it.
+/// In 2.14.0; derived from the fix.
 #[test]
 fn dedup_cleanup_race() {
     let [off, on] = [false, true].map(|on| {

@@ -168,7 +168,7 @@ fn a_follower_that_is_asked_to_end_ends() {
     assert_eq!((ends(&lab), lab.leaders()), (vec![3, 3, 3], vec![]));
 }
 
-/// The old leader is alone: what it takes is never committed, and its successor's log replaces it.
+/// An isolated leader's entries never commit and are replaced by its successor's log.
 #[test]
 fn what_a_leader_takes_that_is_cut_off_is_lost() {
     let mut lab = lab(|_| {});
@@ -207,7 +207,7 @@ fn a_leader_without_followers_steps_down_when_it_looks_for_its_quorum() {
     );
 }
 
-/// Nothing is synced by default: with the power of all servers everything goes.
+/// Nothing is synced by default, so a cluster-wide power loss discards everything.
 #[test]
 fn what_nobody_has_synced_is_gone_when_all_lose_power() {
     let mut lab = lab(|_| {});
@@ -228,8 +228,7 @@ fn what_nobody_has_synced_is_gone_when_all_lose_power() {
     assert_eq!(ends(&lab), [1, 1, 1]);
 }
 
-/// What all have synced by then stays: a sync of each is due between one minute and two, while its
-/// machine works and its disk does.
+/// Synced data survives. Each healthy server first syncs after one to two minutes.
 #[test]
 fn what_was_synced_in_the_background_survives_a_loss_of_power() {
     for (trouble, last) in [(None, 1), (Some(Time::from_secs(130)), 0)] {
@@ -272,8 +271,7 @@ fn a_held_route_delays_and_loses_nothing() {
     assert_eq!(std::mem::take(&mut lab.sent), ["pub 1"]);
 }
 
-/// At a byte in a millisecond an append entry needs longer than the limit lasts, also one that had
-/// not left when it began.
+/// At 1 byte/ms, an append entry outlasts the limit, even one queued before the limit began.
 #[test]
 fn a_limited_route_delays_and_loses_nothing() {
     for sent_first in [false, true] {
@@ -302,8 +300,7 @@ fn a_limited_route_delays_and_loses_nothing() {
     }
 }
 
-/// A log that no longer reaches back, for its entries or for their bytes: the leader's snapshot
-/// begins the catch-up.
+/// After compaction by entry count or size, catch-up starts with the leader's snapshot.
 #[test]
 fn a_snapshot_stands_for_what_a_replica_missed() {
     for (snapshot_entries, snapshot_bytes, by_snapshot) in [
@@ -332,8 +329,7 @@ fn a_snapshot_stands_for_what_a_replica_missed() {
     }
 }
 
-/// Copies of a stream that remembers ever more ids come ever more rarely: none has to copy more
-/// than was proposed since the last.
+/// Snapshots become rarer as ids accumulate: none copies more than was proposed since the last.
 #[test]
 fn snapshots_of_a_stream_with_many_parts_are_rare() {
     let taken = |with_ids: bool| {
@@ -370,7 +366,7 @@ fn a_replica_begins_at_its_snapshot_after_a_loss_of_power() {
     assert_eq!(ends(&lab), [31, 31, 31]);
 }
 
-/// The route of a server is mended while it is down: it is up when the server is.
+/// A route healed while its server is down works once the server restarts.
 #[test]
 fn a_trouble_ends_whether_the_server_is_up_or_not() {
     let mut lab = lab(|_| {});
@@ -388,8 +384,8 @@ fn a_trouble_ends_whether_the_server_is_up_or_not() {
     );
 }
 
-/// A leader that stood still until its successor led, and had forgotten the batch by then, answers
-/// its client before it hears of that; a server without the bug lets its successor answer.
+/// A leader paused past an election and the batch timeout replies before learning that it was
+/// deposed. Without the defect, its successor replies.
 #[test]
 fn a_deposed_leader_goes_on_to_answer() {
     for has_it in [true, false] {
@@ -418,8 +414,7 @@ fn a_deposed_leader_goes_on_to_answer() {
     }
 }
 
-/// A replica that stood still for longer than its timer campaigns as it goes on, before it hears
-/// what was sent to it meanwhile.
+/// A replica paused past its election timeout campaigns on resume, before reading queued messages.
 #[test]
 fn a_follower_that_stood_still_too_long_unseats_the_leader() {
     let mut lab = lab(|_| {});
@@ -438,8 +433,7 @@ fn a_follower_that_stood_still_too_long_unseats_the_leader() {
     );
 }
 
-/// A leader that was cut off does not know yet that it has a successor, and says once more that it
-/// wants messages.
+/// A partitioned leader announces its interest again before learning of its successor.
 #[test]
 fn the_newer_of_two_leaders_gets_the_messages() {
     let mut lab = lab(|_| {});
@@ -458,7 +452,7 @@ fn the_newer_of_two_leaders_gets_the_messages() {
     }
 }
 
-/// The batch goes on with the others: it is not forgotten.
+/// The batch survives on the other replicas.
 #[test]
 fn a_replica_that_is_killed_forgets_no_batch_of_others() {
     let mut lab = lab(|_| {});

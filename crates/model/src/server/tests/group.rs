@@ -249,8 +249,7 @@ fn a_message_finds_the_leader_from_any_server() {
     }
 }
 
-/// Two batches share the flow from the beginning of a leadership, one alone has all that it asked
-/// for.
+/// After a leader change, two batches share the flow, while a lone batch gets its maximum.
 #[test]
 fn a_reset_shares_the_flow_anew() {
     let mut lab = lab(|_| {});

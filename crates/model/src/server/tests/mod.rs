@@ -29,7 +29,7 @@ const COMMIT: Operation = Operation::Commit;
 const EOB: Operation = Operation::CommitEob;
 const PING: Operation = Operation::Ping;
 
-/// A server with one stream `S` on `t.>`, and all frames that left it, in short.
+/// A server with stream `S` on `t.>`, and an abbreviated log of its replies.
 struct Lab {
     server: Server,
     now: Time,
@@ -43,7 +43,7 @@ struct Lab {
     draws: u64,
     /// Snapshots that replicas took over from others.
     taken_over: u32,
-    /// Of whom messages come.
+    /// The publishing connection.
     connection: u32,
 }
 
@@ -95,7 +95,7 @@ impl Lab {
         self.server.stream("S").unwrap()
     }
 
-    /// Sends one message and lets nothing happen yet.
+    /// Sends one message without advancing time.
     fn write(&mut self, subject: &str, control: Control, bytes: u32, lines: Lines<'_>) {
         let subject = self.server.intern(subject);
         let tag = match control {
@@ -159,7 +159,7 @@ impl Lab {
         self.settle()
     }
 
-    /// Lets 100 ms pass and hands over what was sent.
+    /// Advances 100 ms and returns the replies.
     fn settle(&mut self) -> Vec<String> {
         self.pass(Time::from_millis(100));
         std::mem::take(&mut self.sent)
@@ -194,7 +194,7 @@ impl Lab {
                     }
                     Action::Lost { .. } => {}
                     Action::Draw(range) => {
-                        // Two elections never come up at once.
+                        // Avoid simultaneous elections.
                         self.draws += 1;
                         let drawn = Input::Drawn(range.part(self.draws * 3 % 7, 7));
                         self.server.step(self.now, drawn, &mut self.actions);

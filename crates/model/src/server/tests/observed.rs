@@ -5,7 +5,7 @@ use super::*;
 
 const WRONG_LAST_ID: Lines<'_> = &[(header::EXPECTED_LAST_MESSAGE_ID, "x")];
 
-/// A batch that was over and came back with a new leader is one like any other.
+/// A finished batch revived by a new leader behaves like any other.
 #[test]
 fn a_batch_that_came_back_takes_pings_messages_and_another_commit() {
     let mut lab = replicated(|_| {});
@@ -35,8 +35,7 @@ fn each_message_behind_the_end_of_its_batch_is_refused() {
     assert_eq!(lab.settle(), expected);
 }
 
-/// The gap that lost messages leave is told as soon as one gets in, and a batch of gap mode ok goes
-/// on.
+/// The next accepted message reports the gap, and a batch in gap mode `ok` continues.
 #[test]
 fn a_batch_goes_on_behind_messages_that_found_the_queue_full() {
     let model = ServerModel {
@@ -57,7 +56,7 @@ fn a_batch_goes_on_behind_messages_that_found_the_queue_full() {
         full += answers.iter().filter(|one| one.ends_with(" 429")).count();
         gaps += answers.iter().filter(|one| one.contains(" gap ")).count();
     }
-    // A stream without acks says so all the same.
+    // Overflow is reported despite `no_ack`.
     assert!(full >= 300, "{full}");
     assert_eq!(gaps, 19);
     let end = lab.send(0, EOB, sequence + 1).pop().unwrap();

@@ -3,7 +3,7 @@
 use super::*;
 use crate::nats::StreamSequence;
 
-/// Whatever comes in, nothing panics, and the counts of what is kept agree.
+/// Random traffic causes no panic and keeps the stream's counts consistent.
 #[test]
 fn random_traffic_keeps_the_counts_right() {
     bolero::check!()

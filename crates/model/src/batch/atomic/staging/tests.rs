@@ -30,7 +30,7 @@ const fn member(batch: BatchHandle, sequence: u64, commit: AtomicCommit) -> Memb
     }
 }
 
-/// What a message gives, with the sequence for a message.
+/// Stages a message whose value is its sequence.
 fn take_at(
     staging: &mut Staging<u64>,
     now: Time,
@@ -52,7 +52,7 @@ fn staging() -> Staging<u64> {
     Staging::new(SECOND(10))
 }
 
-/// Code and advisory of a refusal; whether the batch went with it.
+/// A rejection's code and advisory, and whether it ended the batch.
 fn refusal(next: Next<u64>) -> (u16, bool, Option<AbandonReason>) {
     match next {
         Next::Refused(error, ended) => {
@@ -70,7 +70,7 @@ fn a_commit_hands_over_all_that_was_staged() {
     assert_eq!(take(&mut staging, 2, AtomicCommit::No), Next::Staged);
     let commit = take(&mut staging, 3, AtomicCommit::Store);
     assert_eq!(commit, Next::Commit(vec![1, 2, 3]));
-    // It counts until it is dealt with, and has no timer.
+    // The batch stays registered until closed, without a timer.
     assert_eq!((staging.open(), staging.due()), (1, Time::NEVER));
     staging.close(A);
     assert_eq!(staging.open(), 0);
@@ -148,7 +148,7 @@ fn an_unknown_commit_ends_the_batch_in_silence() {
     let got = refusal(take(&mut staging, 1, AtomicCommit::Unknown));
     assert_eq!(got, (10_200, true, None));
     take(&mut staging, 1, AtomicCommit::No);
-    // It comes before the look at the sequence.
+    // This check precedes the sequence check.
     let got = refusal(take(&mut staging, 7, AtomicCommit::Unknown));
     assert_eq!(got, (10_200, true, None));
 }
@@ -215,7 +215,7 @@ fn a_message_without_a_sequence_is_dropped_alone() {
         ..member(A, u64::MAX, AtomicCommit::No)
     };
     for given in [AtomicSequence::Missing, AtomicSequence::NoNumber] {
-        // It does not put the timeout off, either.
+        // It does not extend the timeout either.
         let next = take_at(&mut staging, SECOND(5), RULES, without(given), true);
         assert_eq!(refusal(next), (10_175, false, None));
     }

@@ -10,7 +10,7 @@ const COMMIT: Operation = Operation::Commit;
 const EOB: Operation = Operation::CommitEob;
 const PING: Operation = Operation::Ping;
 
-/// What the stream says of a message that the batch lets pass.
+/// The stream's verdict on a message that the batch accepts.
 #[derive(Clone, Copy)]
 enum Fate {
     Store,
@@ -37,7 +37,7 @@ const RELEASED: BatchDefects = BatchDefects {
     no_first_ack: true,
 };
 
-/// A batch, a stream that only counts, and the answers in short.
+/// A batch with a stub stream and abbreviated replies.
 struct Fixture {
     batch: Option<Ingest>,
     gap: GapMode,

@@ -121,7 +121,7 @@ fn an_error_outside_the_list_keeps_its_text() {
             418,
             "tea < pot",
         ),
-        // Known by number, and yet another text or status than the list has.
+        // A known number with a different description or status.
         (
             r#"{"code":400,"err_code":10208,"description":"who?"}"#,
             10_208,
