@@ -97,3 +97,18 @@ fn a_huge_message_count_costs_only_what_is_sent_before_the_stop() {
         assert_eq!(trace(&scenario, lane).sizes.len(), 50);
     }
 }
+
+#[test]
+fn replayed_messages_have_the_sizes_of_the_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let rows = "time,size\n0ms,100\n2ms,0\n1ms,3000\n3ms,17\n";
+    std::fs::write(folder.path().join("log.csv"), rows).unwrap();
+    let file = folder.path().join("replay.toml");
+    let text = "[[publishers]]\ncount = 2\narrival = \"replay\"\nstop = \"20ms\"\n\
+                timestamps = { file = \"log.csv\", share = \"deal\", repeat_every = \"10ms\" }\n";
+    std::fs::write(&file, text).unwrap();
+    let scenario = Scenario::read(file.to_str().unwrap()).unwrap();
+    for lane in LANES {
+        assert_eq!(trace(&scenario, lane).sizes, [100, 3_000, 0, 17].repeat(2));
+    }
+}

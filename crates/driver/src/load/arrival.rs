@@ -40,7 +40,7 @@ enum Kind {
     },
     /// Since `earliest`, as the next.
     Shaped(Box<Shaped>),
-    Replay(Replay),
+    Replay(Box<Replay>),
 }
 
 impl Arrivals {
@@ -64,7 +64,7 @@ impl Arrivals {
             .map_or(u64::MAX as f64, |rate| 1e9 / rate);
         let kind = match (group.arrival, shape) {
             (Arrival::Closed, _) => Kind::Closed,
-            (Arrival::Replay, _) => Kind::Replay(Replay::new(group, index)),
+            (Arrival::Replay, _) => Kind::Replay(Box::new(Replay::new(group, index))),
             (Arrival::Constant | Arrival::Poisson, Some(rates)) => {
                 let draws = group.arrival == Arrival::Poisson;
                 Kind::Shaped(Box::new(Shaped::new(
@@ -118,6 +118,14 @@ impl Arrivals {
                 replay.advance();
                 since(self.earliest, due)
             }
+        }
+    }
+
+    /// The payload size that the replay file gives for the arrival consumed last, if any.
+    pub(super) fn last_size(&self) -> Option<u32> {
+        match &self.kind {
+            Kind::Replay(replay) => replay.last_size(),
+            Kind::Closed | Kind::Constant { .. } | Kind::Poisson { .. } | Kind::Shaped(_) => None,
         }
     }
 

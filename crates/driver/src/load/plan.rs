@@ -385,7 +385,10 @@ impl Plan {
         Planned {
             batch: self.batch,
             sequence: BatchSequence(u64::from(self.sequence)),
-            bytes: self.sizes.next(),
+            bytes: self
+                .arrivals
+                .last_size()
+                .unwrap_or_else(|| self.sizes.next()),
             subject,
             last,
             intended,
@@ -915,5 +918,24 @@ mod tests {
         });
         assert_eq!(plan.step(Time::from_secs(86_400)), Step::Done);
         assert_eq!(plan.withheld(Time::NEVER), 864_000_000_000);
+    }
+
+    #[test]
+    fn replayed_sizes_stay_aligned_when_messages_are_withheld() {
+        let how = tidegate_scenario::Timestamps::File(String::new()).read();
+        let rows = b"time,size\n0s,10\n1s,20\n3s,30\n";
+        let mut plan = plan(&Publishers {
+            arrival: Arrival::Replay,
+            moments: Some(tidegate_scenario::Moments::parse(rows, &how).unwrap()),
+            on_for: Some(Span(Time::from_secs(2))),
+            off_for: Some(Span(Time::from_secs(1))),
+            batches: 0,
+            ..Publishers::default()
+        });
+        let step = plan.step(Time::from_secs(4));
+        assert!(
+            matches!(step, Step::Offer(Planned { bytes: 30, .. })),
+            "{step:?}"
+        );
     }
 }

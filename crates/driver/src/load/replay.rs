@@ -1,13 +1,11 @@
 //! Arrivals at the moments of a file, once or again and again.
 
-use std::sync::Arc;
-
-use tidegate_scenario::{MomentShare, Publishers};
+use tidegate_scenario::{MomentShare, Moments, Publishers};
 
 /// The moments of one publisher, in nanoseconds since its start.
 #[derive(Clone, Debug)]
 pub(super) struct Replay {
-    moments: Arc<[u64]>,
+    moments: Option<Moments>,
     /// Its own ones: the first, and then each so many further on.
     first: usize,
     stride: usize,
@@ -22,9 +20,8 @@ pub(super) struct Replay {
 impl Replay {
     /// The arrivals of publisher number `index` of its group. A group whose file was not read has none.
     pub(super) fn new(group: &Publishers, index: u32) -> Self {
-        let moments = group.moments.as_ref();
-        let moments: Arc<[u64]> =
-            moments.map_or_else(|| Arc::from([]), |read| Arc::clone(&read.ns));
+        let moments = group.moments.clone();
+        let entries = moments.as_ref().map_or(0, |file| file.ns.len());
         let how = group
             .timestamps
             .as_ref()
@@ -33,7 +30,7 @@ impl Replay {
             Some(MomentShare::Deal) => (index as usize, group.count.max(1) as usize),
             Some(MomentShare::Copy) | None => (0, 1),
         };
-        let own = moments.len().saturating_sub(first).div_ceil(stride);
+        let own = entries.saturating_sub(first).div_ceil(stride);
         Self {
             moments,
             first,
@@ -54,8 +51,19 @@ impl Replay {
             None => 0,
             Some(every) => every.checked_mul(round)?,
         };
-        let place = (self.taken % self.own) as usize;
-        begins.checked_add(self.moments[self.first + place * self.stride])
+        begins.checked_add(self.moments.as_ref()?.ns[self.entry(self.taken)?])
+    }
+
+    /// The payload size of the arrival consumed last, if the file has a size column.
+    pub(super) fn last_size(&self) -> Option<u32> {
+        self.moments
+            .as_ref()?
+            .size(self.entry(self.taken.checked_sub(1)?)?)
+    }
+
+    /// The index in the file of this publisher's nth arrival.
+    fn entry(&self, arrival: u64) -> Option<usize> {
+        Some(self.first + arrival.checked_rem(self.own)? as usize * self.stride)
     }
 
     /// Goes on to the message after the next.
@@ -76,7 +84,10 @@ impl Replay {
             None => (0, until),
             Some(every) => (until / every.max(1), until % every.max(1)),
         };
-        let all = self.moments.partition_point(|at| *at < rest);
+        let all = self
+            .moments
+            .as_ref()
+            .map_or(0, |file| file.ns.partition_point(|at| *at < rest));
         let own = all.saturating_sub(self.first).div_ceil(self.stride);
         self.own.saturating_mul(rounds).saturating_add(own as u64)
     }
@@ -87,7 +98,7 @@ mod tests {
     use super::*;
     use tidegate_core::machine::Time;
     use tidegate_core::units::Span;
-    use tidegate_scenario::{Moments, Timestamps, TimestampsFile};
+    use tidegate_scenario::{Timestamps, TimestampsFile};
 
     fn replay(index: u32, share: MomentShare, every: Option<u64>) -> Replay {
         let how = TimestampsFile {

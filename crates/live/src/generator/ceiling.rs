@@ -10,9 +10,11 @@ use crate::interrupt::Interrupts;
 use futures_util::future::LocalBoxFuture;
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
-use tidegate_core::units::Span;
+use tidegate_core::units::{Bytes, Span};
 use tidegate_driver::watch::Observers;
-use tidegate_scenario::{Arrival, Publishers, Scenario, Settings, WarmUp};
+use tidegate_scenario::{
+    Arrival, Moments, PayloadSize, Publishers, Scenario, Settings, WarmUp, WeightedSize,
+};
 
 /// So long it publishes.
 const SPAN: Time = Time::from_millis(250);
@@ -110,7 +112,9 @@ fn at_full_speed(settings: &Settings) -> Settings {
         group.burst = 1;
         group.burst_rate_per_second = None;
         group.timestamps = None;
-        group.moments = None;
+        if let Some(sizes) = group.moments.take().as_ref().and_then(sample_sizes) {
+            group.payload = sizes;
+        }
         group.start = Span(Time::ZERO);
         group.stagger = Span(Time::ZERO);
         group.stop = None;
@@ -124,6 +128,19 @@ fn at_full_speed(settings: &Settings) -> Settings {
     settings.warm_up = WarmUp::default();
     settings.time_limit = Span(SPAN);
     settings
+}
+
+/// Samples the size column of a replay file. Its range alone would overstate the cost of skewed sizes.
+fn sample_sizes(replay: &Moments) -> Option<PayloadSize> {
+    const SAMPLES: usize = 100;
+    let sizes = (0..SAMPLES).map(|sample| {
+        let size = replay.size(sample * replay.ns.len() / SAMPLES)?;
+        Some(WeightedSize {
+            size: Bytes(size.into()),
+            weight: 1,
+        })
+    });
+    sizes.collect::<Option<_>>().map(PayloadSize::Weighted)
 }
 
 #[cfg(test)]
@@ -142,7 +159,7 @@ mod tests {
     #[tokio::test]
     async fn a_fleet_of_all_kinds_of_batches_reaches_a_ceiling_and_it_is_measured_once() {
         let mut ceilings = Ceilings::default();
-        let mut interrupts = Interrupts::new().unwrap();
+        let mut interrupts = Interrupts::from_channel(tokio::sync::broadcast::channel(1).1);
         let scenario = scenario();
         let mut measure = async || {
             let measured = ceilings.measure(&scenario, Seed(1), &mut interrupts).await;

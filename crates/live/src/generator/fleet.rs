@@ -575,4 +575,18 @@ mod tests {
             [0]
         );
     }
+
+    #[tokio::test]
+    async fn replayed_messages_have_the_sizes_of_the_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let rows = "time,size\n0ms,100\n1ms,3000\n2ms,17\n";
+        std::fs::write(folder.path().join("log.csv"), rows).unwrap();
+        let file = folder.path().join("replay.toml");
+        let text = "[[publishers]]\narrival = \"replay\"\ntimestamps = \"log.csv\"\nack_timeout = \"1h\"\n";
+        std::fs::write(&file, text).unwrap();
+        let scenario = Scenario::read(file.to_str().unwrap()).unwrap();
+        let sink = crate::generator::sink::Sink::start().unwrap();
+        let sizes = publish(&scenario, sink.url(), std::future::pending()).await;
+        assert_eq!(sizes, [100, 3_000, 17]);
+    }
 }
