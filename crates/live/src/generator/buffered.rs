@@ -32,7 +32,8 @@ impl<'o> BufferedObservers<'o> {
         }
     }
 
-    fn hand_out(&mut self) {
+    /// Delivers the queued events.
+    pub(crate) fn hand_out(&mut self) {
         for observer in self.observers.iter_mut() {
             observer.see_all(&self.waiting);
         }

@@ -40,6 +40,8 @@ const GRACE: Duration = Duration::from_secs(5);
 const READING_USES: u8 = 7;
 /// File descriptors beside those of the connections.
 const OTHER_DESCRIPTORS: u64 = 256;
+/// Maximum delay before observers receive an event during publishing.
+const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How the publishing came to its end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -172,6 +174,14 @@ impl<'o> LiveWorld<'o> {
             return std::future::pending().await;
         }
         self.alarms.until(&self.clock, at).await;
+    }
+
+    /// Keeps progress displays current when events are too rare to fill the buffer.
+    async fn flush_periodically(&self) -> std::convert::Infallible {
+        loop {
+            tokio::time::sleep(FLUSH_INTERVAL).await;
+            self.buffered.borrow_mut().hand_out();
+        }
     }
 
     fn stop(&self) {
@@ -362,6 +372,7 @@ impl Fleet {
             biased;
             supervised = supervised => (supervised, None),
             lost = lost => ((Ended::Complete, true), Some(lost)),
+            never = world.flush_periodically() => match never {},
         };
         let spent = meter.stop(idle.unwrap_or(Time::ZERO));
         if lost.is_some() {
@@ -378,6 +389,7 @@ impl Fleet {
                 })
             })
             .collect();
+        world.buffered.borrow_mut().hand_out();
         Published {
             ended,
             hurried,
