@@ -1,6 +1,4 @@
-//! From the settings of a file to its modelled server, with the stream in it.
-//!
-//! The simulator and the served model start from the same one.
+//! Builds the server model and its stream from a scenario, for the simulator and `tidegate serve`.
 
 use rand::RngExt;
 
@@ -18,7 +16,7 @@ use tidegate_scenario::{
     Storage, StreamSettings, SyncPolicy,
 };
 
-/// A file that the model cannot do: which key, and what is allowed.
+/// A scenario setting that the model does not support.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key}: {message}")]
 pub struct NotModelled {
@@ -33,7 +31,7 @@ pub struct NotModelled {
 pub struct Modelled {
     /// The server, with its stream.
     pub server: Server,
-    /// What became true while that was set up.
+    /// The actions emitted during setup.
     pub beginning: Vec<Action>,
 }
 
@@ -46,10 +44,10 @@ impl From<Server> for Modelled {
     }
 }
 
-/// The server of a file, with its stream.
+/// Builds the scenario's server and creates its stream.
 ///
 /// # Errors
-/// If the model has no such server or refuses the stream.
+/// Fails if the model does not support the server settings or rejects the stream.
 pub fn server(settings: &Settings) -> Result<Modelled, NotModelled> {
     let wanted = settings.server.clone().unwrap_or_default();
     let disk = settings.disk.clone().unwrap_or_default();
@@ -69,13 +67,13 @@ pub fn server(settings: &Settings) -> Result<Modelled, NotModelled> {
         let created = server.call(Time::ZERO, &request, &mut beginning);
         created.map_err(|error| NotModelled {
             key: key.to_owned(),
-            message: format!("the server refuses the stream: {}", error.description),
+            message: format!("the server rejected the stream: {}", error.description),
         })?;
     }
     Ok(Modelled { server, beginning })
 }
 
-/// The constants of RAFT for the replicas of a file's stream; `None` if it has but one.
+/// The Raft settings of the scenario's stream, or `None` for a single replica.
 pub fn raft(settings: &Settings) -> Option<raft::Settings> {
     let members = settings.stream.replicas;
     let disk = settings.disk.clone().unwrap_or_default();
@@ -86,7 +84,7 @@ pub fn raft(settings: &Settings) -> Option<raft::Settings> {
     })
 }
 
-/// As many servers as the stream has replicas.
+/// Builds a cluster with one server per replica.
 fn cluster(settings: &Settings) -> ClusterModel {
     let network = settings.network.clone().unwrap_or_default();
     let wanted = settings.raft.clone().unwrap_or_default();
@@ -125,7 +123,7 @@ fn cluster(settings: &Settings) -> ClusterModel {
     }
 }
 
-/// The bugs of RAFT in a file: those of its version, and any others.
+/// The enabled Raft bugs: those of the server version, adjusted by the scenario.
 fn raft_defects(settings: &Settings) -> RaftDefects {
     let server = settings.server.clone().unwrap_or_default();
     let version = server.version;
@@ -150,7 +148,7 @@ fn of_server(words: &[Defect]) -> impl Iterator<Item = ServerDefect> {
     })
 }
 
-/// A span that a replica waits for, drawn evenly.
+/// Samples a replica's timeout uniformly from `range`.
 pub fn draw(range: Range, generator: &mut Generator) -> Time {
     let (least, most) = (range.least.as_nanos(), range.most.as_nanos());
     Time::from_nanos(if most > least {
@@ -184,7 +182,7 @@ fn server_model(wanted: &ServerSettings, disk: &DiskSettings) -> ServerModel {
         batch_idle_timeout: wanted.batch_idle_timeout.0,
         batches_per_stream: wanted.batches_per_stream,
         batches_per_server: wanted.batches_per_server,
-        // One option of nats-server stands for both kinds of batches, with a default for each.
+        // One nats-server option sets the limit for both batch types, but their defaults differ.
         atomic_batches_per_stream: if wanted.batches_per_stream == usual.batches_per_stream {
             model.atomic_batches_per_stream
         } else {

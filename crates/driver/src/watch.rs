@@ -1,6 +1,4 @@
-//! Everyone who watches a run: trace hash, judges, recorder, and one more by request.
-//!
-//! The same watchers stand in both worlds.
+//! The observers of simulated and live runs: trace hash, judges, recorder, and an optional extra one.
 
 use crate::modelled;
 use tidegate_core::machine::Time;
@@ -9,35 +7,36 @@ use tidegate_observe::judge::{Findings, Judges, PublisherConfig};
 use tidegate_observe::measure::{Options, Recorder, Summary};
 use tidegate_scenario::{ClientKind, Publishers, Settings};
 
-/// The watchers of one run.
+/// The observers of one run.
 pub struct Observers<'a> {
-    /// Only where a run can be repeated: the simulator.
+    /// Present only in simulations, which are reproducible.
     hash: Option<TraceHasher>,
     judges: Judges,
     recorder: Recorder,
     extra: Option<&'a mut dyn Observer>,
 }
 
-/// What they saw.
+/// The results of all observers.
 #[derive(Clone, Debug)]
 pub struct Observations {
-    /// Equal hashes mean equal runs, event for event; none for a live run, which cannot be repeated.
+    /// Equal hashes mean identical event sequences. `None` for live runs, which are not reproducible.
     pub trace_hash: Option<u64>,
-    /// What the judges found.
+    /// The judges' findings.
     pub findings: Findings,
-    /// What was measured.
+    /// The measurements.
     pub summary: Summary,
 }
 
-/// What a latency means for a client that reads its inbox only inside calls.
-const APPLICATION_SEEN: &str = "application-seen: this client reads its inbox only inside calls, so an ack counts from \
-                                the call in which the application could know of it, not from its arrival";
-/// The same where its arrival is told as well.
-const SOCKET_SEEN: &str = "this client reads its inbox only inside calls: ack latency is application-seen, up to the \
-                           call in which the application could know of an ack; at the socket it ends with the ack's arrival";
+/// Explains ack latency for a client that reads its inbox only during calls.
+const APPLICATION_SEEN: &str = "ack latency is application-seen: this client reads its inbox only during calls, so latency \
+ ends at the call that sees the ack, not when the ack arrives";
+/// The same note for runs that also record arrival times.
+const SOCKET_SEEN: &str = "this client reads its inbox only during calls: ack latency is application-seen and ends at the \
+ call that sees the ack; latency at the socket ends when the ack arrives";
 
 impl<'a> Observers<'a> {
-    /// Watchers for a run of this file. `server_watched`: events tell the server's side.
+    /// Creates the observers for a scenario. `server_watched` means that server-side events are
+    /// available.
     pub fn new(
         settings: &Settings,
         server_watched: bool,
@@ -68,16 +67,16 @@ impl<'a> Observers<'a> {
             groups: groups.collect(),
             server_watched,
         };
-        let manners = |group: &Publishers| {
-            let manner = PublisherConfig {
+        let configs = |group: &Publishers| {
+            let config = PublisherConfig {
                 ack_timeout: group.ack_timeout.0,
                 errors_count_as_acks: group.errors_count_as_acks,
                 fast_ingest: group.client.is_fast_ingest(),
             };
-            std::iter::repeat_n(manner, group.count as usize)
+            std::iter::repeat_n(config, group.count as usize)
         };
-        let manners = settings.publishers.iter().flat_map(manners).collect();
-        let mut judges = Judges::new(manners, server_watched);
+        let configs = settings.publishers.iter().flat_map(configs).collect();
+        let mut judges = Judges::new(configs, server_watched);
         if let Some(raft) = modelled::raft(settings).filter(|_| server_watched) {
             judges = judges.over_replicas(&raft);
         }
@@ -94,12 +93,12 @@ impl<'a> Observers<'a> {
         self.recorder.published()
     }
 
-    /// Nothing is on its way to the stream any more: what was published and is not stored is lost.
+    /// Declares that nothing is in flight, so any published message that is not stored is lost.
     pub const fn settle(&mut self) {
         self.recorder.settle();
     }
 
-    /// What everyone saw, at the end of the run.
+    /// Collects the results at the end of the run.
     pub fn finish(self, end: Time) -> Observations {
         let mut summary = self.recorder.finish(end);
         let findings = self.judges.finish(end);
@@ -124,7 +123,7 @@ impl Observer for Observers<'_> {
         }
     }
 
-    /// One watcher after the other: each finds its code and its counts in the cache of the core.
+    /// Runs one observer at a time, to keep its code and data in the CPU cache.
     fn see_all(&mut self, events: &[(Time, Event)]) {
         if let Some(hash) = &mut self.hash {
             hash.see_all(events);

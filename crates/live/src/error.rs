@@ -1,54 +1,54 @@
-//! What can go wrong around a live run: one sentence for each, with what to do about it.
+//! Errors of live runs, each with its cause and remedy.
 //!
-//! Text that comes from a peer is shortened and cleaned before it is shown.
+//! Text received from a peer is truncated and sanitised before it is shown.
 
-/// The lowest server that takes fast batches.
+/// The oldest server version that supports fast batches.
 pub(crate) const OLDEST_SERVER: (u32, u32, u32) = (2, 14, 0);
 
-/// Why a live run could not be done, or not to its end.
+/// Why a live run could not start or finish.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LiveError {
-    /// The file asks for what a live run cannot do.
+    /// The scenario cannot run against these servers.
     #[error("{file}: {message}")]
     Scenario {
-        /// The file.
+        /// The scenario file.
         file: String,
-        /// What it asks for, and what to do.
+        /// The problem and how to fix it.
         message: String,
     },
-    /// Nobody answers.
-    #[error("no NATS server answers at {servers}: {reason}")]
+    /// No server could be reached.
+    #[error("cannot reach a NATS server at {servers}: {reason}")]
     Unreachable {
         /// The addresses tried, without credentials.
         servers: String,
-        /// What was tried and seen.
+        /// The underlying failure.
         reason: String,
     },
-    /// Somebody answers who is no NATS server, or a broken one.
+    /// The peer is not a NATS server or violates the protocol.
     #[error("{server} does not speak the NATS protocol: {reason}")]
     Protocol {
         /// The address, without credentials.
         server: String,
-        /// What came instead.
+        /// What was received.
         reason: String,
     },
-    /// A server answers, and lets this client not in.
-    #[error("{server} does not let us in: {reason}")]
+    /// A server was reached, but the handshake failed.
+    #[error("handshake with {server} failed: {reason}")]
     NotLetIn {
         /// The address, without credentials.
         server: String,
-        /// What came, and what to do.
+        /// The cause and how to fix it.
         reason: String,
     },
-    /// The server wants other credentials.
-    #[error("{servers} refuses these credentials: {reason}")]
+    /// Authentication failed.
+    #[error("authentication failed at {servers}: {reason}")]
     Credentials {
         /// The addresses tried, without credentials.
         servers: String,
-        /// What the server said.
+        /// The server's error message.
         reason: String,
     },
-    /// The server does not know fast batches.
+    /// The server does not support fast batches.
     #[error(
         "the server at {server} is nats-server {version}; fast batches need {}.{} or later",
         OLDEST_SERVER.0,
@@ -57,122 +57,120 @@ pub enum LiveError {
     OldServer {
         /// The address, without credentials.
         server: String,
-        /// What it calls itself.
+        /// The version it reports.
         version: String,
     },
-    /// The server, or the account, has no JetStream.
-    #[error("JetStream is off at {server}, or for this account: {reason}")]
+    /// JetStream is disabled for the server or account.
+    #[error("JetStream is not enabled at {server}, or not for this account: {reason}")]
     JetStreamOff {
         /// The address, without credentials.
         server: String,
-        /// What was seen.
+        /// The underlying failure.
         reason: String,
     },
     /// A permission is missing.
-    #[error("the account may not do this: {0}")]
+    #[error("permission denied: {0}")]
     Permission(String),
-    /// A stream of this name does not take fast batches.
+    /// The existing stream does not allow fast batches.
     #[error(
-        "stream {stream} exists and does not take fast batches; set allow_batched on it (nats stream edit {stream} --allow-fast), or choose another name with --set stream.name=NAME"
+        "stream {stream} exists but does not allow fast batches; set allow_batched on it (nats \
+         stream edit {stream} --allow-fast), or choose another name with --set stream.name=NAME"
     )]
     NoBatches {
-        /// Its name.
+        /// The stream name.
         stream: String,
     },
-    /// A stream of this name is not what the file describes.
+    /// The existing stream does not match the scenario.
     #[error(
-        "stream {stream} exists and differs from the file: {difference}; {}choose another name with --set stream.name=NAME",
+        "stream {stream} exists but differs from the scenario: {difference}; {}choose another \
+         name with --set stream.name=NAME",
         change(*key)
     )]
     OtherStream {
-        /// Its name.
+        /// The stream name.
         stream: String,
         /// The first difference.
         difference: String,
-        /// The key under `[stream]` that makes it, if there is one.
+        /// The corresponding key under `[stream]`, if any.
         key: Option<&'static str>,
     },
-    /// Streams of the run could not be removed.
+    /// Streams created by the run could not be deleted.
     #[error(
-        "{} may still be there; remove {} by hand: {reason}",
+        "{} may still exist; delete {} manually: {reason}",
         named(streams),
         it_or_them(streams)
     )]
     Remains {
-        /// Their names.
+        /// The stream names.
         streams: Vec<String>,
-        /// Why the first was not removed.
+        /// Why the first deletion failed.
         reason: String,
     },
-    /// The server does not make the stream that the file describes.
-    #[error("stream {stream} cannot be made: {reason}")]
+    /// The scenario's stream could not be created.
+    #[error("cannot create stream {stream}: {reason}")]
     RefusedStream {
-        /// Its name.
+        /// The stream name.
         stream: String,
-        /// What the server said, and what to do.
+        /// The cause and how to fix it.
         reason: String,
     },
-    /// An API call was refused.
+    /// An API call returned an error.
     #[error("{call} failed: {description}{}", in_brackets(*code))]
     Api {
-        /// The call, in words.
+        /// A description of the call.
         call: &'static str,
-        /// `err_code`; 0 without one.
+        /// The `err_code`, or 0.
         code: u64,
-        /// What the server said.
+        /// The server's error message.
         description: String,
     },
-    /// An API call was not answered.
-    #[error("no JetStream answers at {server} within {seconds} s ({call})")]
+    /// An API call timed out.
+    #[error("JetStream at {server} did not respond within {seconds} s ({call})")]
     NoAnswer {
         /// The address, without credentials.
         server: String,
-        /// The call, in words.
+        /// A description of the call.
         call: &'static str,
-        /// How long was waited.
+        /// The timeout.
         seconds: u64,
     },
-    /// A server of our own did not come up.
+    /// A local server failed to start.
     #[error("the local nats-server did not start: {reason}{}", tail(log))]
     LocalServer {
-        /// What was seen.
+        /// The underlying failure.
         reason: String,
         /// The end of its log.
         log: String,
     },
-    /// Servers of our own ended while they were used.
-    #[error(
-        "the nats-server that was started for this run died: {how}{}",
-        tail(log)
-    )]
+    /// The local servers exited during the run.
+    #[error("the local nats-server died during the run: {how}{}", tail(log))]
     ServerDied {
-        /// What was seen.
+        /// How the processes exited.
         how: String,
         /// The end of its log.
         log: String,
     },
-    /// Starting servers was given up from outside.
-    #[error("starting nats-server was given up")]
+    /// Server startup was cancelled.
+    #[error("nats-server startup was cancelled")]
     Stopped,
-    /// Not the version of a nats-server.
-    #[error("`{0}` is no version of nats-server; allowed is one such as 2.15.1")]
+    /// The requested nats-server version is malformed.
+    #[error("`{0}` is not a nats-server version; use a version such as 2.15.1")]
     Version(String),
     /// No usable nats-server was found or fetched.
     #[error("no usable nats-server: {0}")]
     NoServer(String),
-    /// The operating system refuses something.
+    /// An operating system call failed.
     #[error("{what}: {reason}")]
     System {
-        /// What was tried.
+        /// The operation.
         what: String,
-        /// What the system said.
+        /// The system's error message.
         reason: String,
     },
 }
 
 impl LiveError {
-    /// Somebody at `server` answered for another `reason` than the network: a server that lets us not in, or
-    /// none at all.
+    /// Classifies a non-network connection failure as a handshake failure or a protocol error.
     pub(crate) fn not_let_in(server: String, reason: String) -> Self {
         match advice(&reason) {
             Some(advice) => Self::NotLetIn {
@@ -183,7 +181,7 @@ impl LiveError {
         }
     }
 
-    /// The operating system refused `what`.
+    /// Wraps an operating system error from the operation `what`.
     pub(crate) fn system(what: impl Into<String>, reason: impl std::fmt::Display) -> Self {
         Self::System {
             what: what.into(),
@@ -192,25 +190,26 @@ impl LiveError {
     }
 }
 
-/// What to do about a server that speaks, and does not let us in.
+/// Returns the hint for a recognised handshake failure.
 fn advice(reason: &str) -> Option<&'static str> {
-    let ways = [
+    let hints = [
         (
             "UnknownIssuer",
-            "; name its certificate authority with --tlsca",
+            "; pass the server's CA certificate with --tlsca",
         ),
         (
             "CertificateRequired",
-            "; it wants a certificate of ours: --tlscert and --tlskey",
+            "; the server requires a client certificate: pass --tlscert and --tlskey",
         ),
         (
             "expected INFO, got nothing",
-            "; one that begins with TLS needs --tlsfirst",
+            "; if the server uses handshake_first, pass --tlsfirst",
         ),
         ("maximum connections exceeded", ""),
     ];
-    let mut ways = ways.into_iter();
-    ways.find(|(said, _)| reason.contains(said))
+    let mut hints = hints.into_iter();
+    hints
+        .find(|(pattern, _)| reason.contains(pattern))
         .map(|(_, advice)| advice)
 }
 
@@ -242,11 +241,11 @@ fn tail(log: &str) -> String {
     if log.is_empty() {
         String::new()
     } else {
-        format!("\nthe end of its log:\n{log}")
+        format!("\nlast lines of the server log:\n{log}")
     }
 }
 
-/// Text from a peer, fit to be shown: control characters are dots, and it is short.
+/// Truncates text from a peer and replaces control characters with dots.
 pub(crate) fn clean(text: &str) -> String {
     const SHOWN: usize = 200;
     let mut shown: String = text
@@ -305,7 +304,7 @@ mod tests {
         };
         assert_eq!(
             silent.to_string(),
-            "no JetStream answers at nats://127.0.0.1:4222 within 10 s (reading the stream)"
+            "JetStream at nats://127.0.0.1:4222 did not respond within 10 s (reading the stream)"
         );
     }
 
@@ -315,7 +314,7 @@ mod tests {
             LiveError::not_let_in("nats://host".to_owned(), reason.to_owned()).to_string()
         };
         let unknown = told("invalid peer certificate: UnknownIssuer");
-        assert!(unknown.starts_with("nats://host does not let us in: invalid peer certificate"));
+        assert!(unknown.starts_with("handshake with nats://host failed: invalid peer certificate"));
         assert!(unknown.ends_with("--tlsca"), "{unknown}");
         let other = told("expected INFO, got \"HTTP/1.1\"");
         assert!(
@@ -333,11 +332,11 @@ mod tests {
         };
         assert_eq!(
             remains(&["A"]),
-            "stream A may still be there; remove it by hand: no"
+            "stream A may still exist; delete it manually: no"
         );
         assert_eq!(
             remains(&["A", "B"]),
-            "streams A, B may still be there; remove them by hand: no"
+            "streams A, B may still exist; delete them manually: no"
         );
     }
 

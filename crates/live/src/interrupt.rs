@@ -19,7 +19,7 @@ enum Source {
     Channel(Receiver<()>),
 }
 
-/// Whether SIGHUP is to end a run: not where it was ignored from the start, as `nohup` has it.
+/// Whether SIGHUP should end a run. It should not if it was ignored at startup, as under `nohup`.
 pub fn hangup_counts() -> bool {
     #[cfg(target_os = "linux")]
     if let Some(mask) = ignored_signals() {
@@ -46,13 +46,14 @@ fn survives_hangup(shell: &mut Command) -> bool {
 }
 
 impl Interrupts {
-    /// Takes over the signals; to be called within a runtime.
+    /// Installs the signal handlers. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// The system does not let us handle them.
+    /// Fails if a handler cannot be installed.
     pub fn new() -> Result<Self, LiveError> {
-        let take =
-            |kind| signal(kind).map_err(|error| LiveError::system("cannot handle signals", error));
+        let take = |kind| {
+            signal(kind).map_err(|error| LiveError::system("cannot install signal handlers", error))
+        };
         Ok(Self(Source::Signals {
             interrupt: take(SignalKind::interrupt())?,
             terminate: take(SignalKind::terminate())?,

@@ -1,4 +1,4 @@
-//! One live run, from a prepared target to what was found in the stream.
+//! One live run, from a prepared target to stream verification.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::generator::probes::Probes;
 use crate::interrupt::Interrupts;
 use crate::monitoring::poll::{Monitor, MonitorReport, Monitored};
 use crate::servers::local::LocalServers;
-use crate::streams::guard::spare;
+use crate::streams::guard::check_non_destructive;
 use crate::streams::target::Target;
 use crate::verification::readback::read_back;
 use crate::verification::verify::ReadBack;
@@ -25,32 +25,31 @@ use tidegate_model::event::Observer;
 use tidegate_observe::measure::{GeneratorStats, ServerSeries};
 use tidegate_scenario::{IDENTIFIED, LiveSettings, Publishers, Scenario};
 
-/// So long may publishers go on without a server, unless a fault of the file keeps it: one that restarts is back
-/// by then.
+/// How long to tolerate having no server, outside injected faults. This is enough for a restart.
 const WITHOUT_SERVER: Duration = Duration::from_secs(10);
-/// So long may probes take to end where the publishing was cut short: how many messages they had stored is
-/// known only then.
+/// Grace period for probes after an interrupt. Their stored message count is known only once they
+/// finish.
 const END_OF_PROBES: Duration = Duration::from_secs(2);
 
-/// What to know of a run whose publishers went by async-nats unasked.
-const DETOUR: &str = "publishers went by connections of async-nats, which take more processor time: ours have no \
-                      TLS, nkeys and credentials files";
+/// The note for a run whose publishers fell back to async-nats.
+const FALLBACK_NOTE: &str = "publishers fell back to async-nats connections, which use more CPU; tidegate's built-in \
+ connection does not support TLS, NKeys or credentials files";
 
-/// How a live run is done.
+/// Options for a live run.
 #[derive(Clone, Debug)]
 pub struct RunOptions<'a> {
-    /// Seed of arrivals and sizes.
+    /// Seed for arrival times and payload sizes.
     pub seed: Seed,
-    /// Read the stream back and compare.
+    /// Read the stream back and verify it.
     pub read_back: bool,
-    /// The servers, if they are our own: their death ends the run.
+    /// The local servers, if any. The run ends if they all die.
     pub own_servers: Option<&'a LocalServers>,
-    /// Tells the user what is waited for.
+    /// Shows the user a status message during a wait.
     pub say: fn(&str),
 }
 
 impl RunOptions<'_> {
-    /// Ends when servers of our own are gone.
+    /// Completes when all local servers have died.
     async fn servers_gone(&self) -> LiveError {
         match self.own_servers {
             Some(servers) => servers.gone().await,
@@ -59,31 +58,31 @@ impl RunOptions<'_> {
     }
 }
 
-/// What came out, besides the events.
+/// The result of a live run, apart from its events.
 #[derive(Clone, PartialEq, Debug)]
 pub struct LiveOutcome {
     /// How the publishing ended.
     pub ended: Ended,
-    /// Version of the server, as it says.
+    /// The version that the server reports.
     pub server_version: String,
     /// The servers, without credentials.
     pub servers: String,
     /// When publishing ended.
     pub published_until: Time,
-    /// What the generator took and had left; `None` when it did not come to publish.
+    /// The load generator's CPU usage and headroom, or `None` if publishing never started.
     pub generator: Option<GeneratorStats>,
-    /// What the servers said of themselves while it went on.
+    /// Server metrics collected during the run.
     pub monitored: Vec<ServerSeries>,
-    /// What a reader of the result should know.
+    /// Notes for the reader of the result.
     pub notes: Vec<String>,
-    /// Publishers that an error ended.
+    /// Publishers that failed.
     pub failures: Vec<PublisherFailure>,
-    /// What the stream has; `None` when it was not read, or a signal came meanwhile.
+    /// The verification result, or `None` if read-back was skipped or interrupted.
     pub read_back: Option<ReadBack>,
 }
 
 impl LiveOutcome {
-    /// Whether the run ended before its file says, so that results are partial.
+    /// Whether the run ended early, leaving partial results.
     pub const fn is_partial(&self) -> bool {
         match self.ended {
             Ended::Complete => false,
@@ -92,12 +91,13 @@ impl LiveOutcome {
     }
 }
 
-/// Runs `scenario` against `target` and tells everything to `observers`.
+/// Runs `scenario` against `target` and sends all events to `observers`.
 ///
-/// A signal, or the time limit of the file, lets publishers end their batches; the outcome says so.
+/// On a signal or at the time limit, publishers end their batches and the outcome is marked partial.
 ///
 /// # Errors
-/// The publishers cannot connect, or the stream cannot be read back; the events told so far stand.
+/// Fails if the publishers cannot connect or the stream cannot be read back. Events already emitted
+/// remain valid.
 pub async fn run(
     scenario: &Scenario,
     target: &Target,
@@ -107,7 +107,7 @@ pub async fn run(
 ) -> Result<LiveOutcome, LiveError> {
     let settings = &scenario.settings;
     check_target(scenario, target)?;
-    // the stream may hold messages of other runs, even of the same seed
+    // The stream may hold messages from other runs, even with the same seed.
     let run = xxh3_64(target.connection().client.new_inbox().as_bytes());
     let fleet = Fleet::connect(
         settings,
@@ -138,10 +138,12 @@ pub async fn run(
     .await;
     let removed = probes.remove(target).await;
     let mut outcome = ran?;
-    // What was measured stands.
-    outcome.notes.extend(removed.err().map(|error| {
-        format!("the stream that probes purged may still be there; remove it by hand: {error}")
-    }));
+    // A failed cleanup does not invalidate the measurements.
+    outcome.notes.extend(
+        removed
+            .err()
+            .map(|error| format!("the probe stream may still exist; delete it manually: {error}")),
+    );
     Ok(outcome)
 }
 
@@ -158,7 +160,7 @@ pub fn run_boxed<'a>(
     Box::pin(run(scenario, target, observers, options, interrupts))
 }
 
-/// The run itself: publishing, with probes and faults beside it, and reading back.
+/// Publishes with probes and faults running concurrently, then reads the stream back.
 async fn play(
     scenario: &Scenario,
     (fleet, run): (Fleet, u64),
@@ -185,32 +187,32 @@ async fn play(
         world.clock(),
     );
     let publishing = fleet.run(settings, &world, lost, interrupts);
-    let patience = |published: &Published| match published.hurried {
+    let probe_timeout = |published: &Published| match published.aborted {
         true => Some(Duration::ZERO),
         false => (!published.is_whole()).then_some(END_OF_PROBES),
     };
     let (published, probed) = tokio::select! {
         biased;
-        published = probes.beside(&world, publishing, patience) => published,
-        Err(error) = made(chaos.as_ref()) => return Err(error),
+        published = probes.beside(&world, publishing, probe_timeout) => published,
+        Err(error) = inject_faults(chaos.as_ref()) => return Err(error),
     };
     if let Some(lost) = published.lost {
         return Err(lost);
     }
-    let losses = world.claims().lost_connections();
+    let losses = world.history().lost_connections();
     let mut ended = published.ended;
     let published_until = world.now();
     let complaint = target.connector().complaint();
-    let said = monitor.map_or_else(MonitorReport::default, Monitor::finish);
+    let monitoring = monitor.map_or_else(MonitorReport::default, Monitor::finish);
     let generator = Some(world.generator(published.spent));
-    if let Some(chaos) = chaos.as_ref().filter(|_| !published.hurried) {
+    if let Some(chaos) = chaos.as_ref().filter(|_| !published.aborted) {
         tokio::select! {
             biased;
             signal = interrupts.next() => return Ok(LiveOutcome {
                 published_until,
                 generator,
-                monitored: said.series,
-                notes: said.notes,
+                monitored: monitoring.series,
+                notes: monitoring.notes,
                 failures: published.failures,
                 ..cut_short(target, signal)
             }),
@@ -219,14 +221,14 @@ async fn play(
     }
     let mut found = None;
     let mut unread = None;
-    if options.read_back && !published.hurried {
+    if options.read_back && !published.aborted {
         let content = PayloadContent::new(run);
         tokio::select! {
             biased;
             signal = interrupts.next() => ended = Ended::Signal(signal),
             result = read_back(target, settings, &content, (&world, probed)) => match result {
                 Ok(result) => found = Some(result),
-                // Who broke the run off knows that it is partial; what was measured stands.
+                // An interrupted run is already partial, so keep its measurements.
                 Err(error) if matches!(ended, Ended::Signal(_)) => unread = Some(error),
                 Err(error) => return Err(error),
             },
@@ -235,10 +237,10 @@ async fn play(
         }
     }
     let mut notes = chaos.map_or_else(Vec::new, Chaos::into_notes);
-    notes.extend(said.notes);
-    notes.extend(complaint.map(|complaint| format!("a server said: {complaint}")));
+    notes.extend(monitoring.notes);
+    notes.extend(complaint.map(|complaint| format!("a server reported: {complaint}")));
     notes.extend((losses > 0).then(|| lost_connections(losses)));
-    notes.extend(published.is_detour.then(|| DETOUR.to_owned()));
+    notes.extend(published.used_fallback.then(|| FALLBACK_NOTE.to_owned()));
     notes.extend(settings.publishers.iter().filter_map(only_counted));
     notes.extend(unread.map(|error| format!("the stream was not read back: {error}")));
     Ok(LiveOutcome {
@@ -246,14 +248,14 @@ async fn play(
         failures: published.failures,
         published_until,
         generator,
-        monitored: said.series,
+        monitored: monitoring.series,
         read_back: found,
         notes,
         ..cut_short(target, 0)
     })
 }
 
-/// The servers that are asked about themselves: our own, or those that the file names.
+/// The servers to monitor: the local ones, or those listed in the scenario.
 fn monitored(live: &LiveSettings, own: Option<&LocalServers>) -> Vec<Monitored> {
     match own {
         Some(own) => own.monitored().collect(),
@@ -267,7 +269,7 @@ fn monitored(live: &LiveSettings, own: Option<&LocalServers>) -> Vec<Monitored> 
     }
 }
 
-/// A run with replicas or faults needs to know who leads.
+/// Sets up leader tracking, which runs with replicas or faults need.
 async fn cluster<'a>(
     scenario: &Scenario,
     target: &Target,
@@ -282,29 +284,31 @@ async fn cluster<'a>(
         .map(Some)
 }
 
-/// Ends when there is no server any more, and no fault of the file is the reason.
+/// Completes when no server is reachable and no injected fault explains it.
 async fn lost(
     target: &Target,
     options: &RunOptions<'_>,
     chaos: Option<&Chaos<'_, '_>>,
 ) -> LiveError {
-    let meant = || chaos.is_some_and(Chaos::keeps_a_server);
+    let expected = || chaos.is_some_and(Chaos::keeps_a_server);
     tokio::select! {
         biased;
         gone = options.servers_gone() => gone,
-        lost = target.connection().lost_unless(WITHOUT_SERVER, meant) => lost,
+        lost = target.connection().lost_unless(WITHOUT_SERVER, expected) => lost,
     }
 }
 
-/// After the publishing: the servers are well again, and so is our way to them.
+/// Clears all faults after publishing and waits for the control connection to recover.
 async fn heal(chaos: &Chaos<'_, '_>, target: &Target) -> Result<(), LiveError> {
     chaos.heal().await?;
     target.connection().up_within(WITHOUT_SERVER).await;
     Ok(())
 }
 
-/// Ends when a fault cannot be made.
-async fn made(chaos: Option<&Chaos<'_, '_>>) -> Result<std::convert::Infallible, LiveError> {
+/// Injects the faults. Completes only if an injection fails.
+async fn inject_faults(
+    chaos: Option<&Chaos<'_, '_>>,
+) -> Result<std::convert::Infallible, LiveError> {
     match chaos {
         Some(chaos) => chaos.run().await,
         None => std::future::pending().await,
@@ -313,22 +317,24 @@ async fn made(chaos: Option<&Chaos<'_, '_>>) -> Result<std::convert::Infallible,
 
 fn lost_connections(losses: u64) -> String {
     match losses {
-        1 => "one connection of a publisher was lost; what was under way on it may be lost too"
-            .to_owned(),
+        1 => {
+            "a publisher connection was lost once; messages in flight may have been lost".to_owned()
+        }
         _ => format!(
-            "connections of publishers were lost {losses} times; what was under way on them may be lost too"
+            "publisher connections were lost {losses} times; messages in flight may have been \
+             lost"
         ),
     }
 }
 
-/// That messages of a group cannot be told apart where the stream is read back, if so.
+/// Returns a note if read-back cannot identify the group's messages individually.
 fn only_counted(group: &Publishers) -> Option<String> {
     let smallest = group.payload.smallest();
     (smallest < IDENTIFIED).then(|| {
         format!(
-            "{}: payloads may be as small as {smallest}, and below {IDENTIFIED} none has room for what names its \
-             message: those are only counted by subject when the stream is read back, and held to the number that \
-             acks cover",
+            "{}: payloads may be as small as {smallest}, but identifying a message takes \
+             {IDENTIFIED}; these messages are only counted by subject during read-back and \
+             compared with the number acknowledged",
             group.name
         )
     })
@@ -348,17 +354,18 @@ fn cut_short(target: &Target, signal: u8) -> LiveOutcome {
     }
 }
 
-/// Whether `scenario` can be run against `target`, before anything of it is.
+/// Checks that `scenario` can run against `target`, before anything is published.
 ///
 /// # Errors
-/// Its messages are too large for the server, or it may remove messages of others and its file does not allow that.
+/// Fails if messages are too large for the server, or if the run could remove existing messages without
+/// `allow_destructive`.
 pub fn check_target(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
     check_payloads(scenario, target)?;
-    spare(scenario, target)
+    check_non_destructive(scenario, target)
 }
 
-/// A message above the server's limit would end the connection, not the message: servers may be
-/// configured to take less than files may ask for.
+/// A server's `max_payload` may be lower than scenarios allow, and an oversized message would close the
+/// connection.
 fn check_payloads(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
     let most = target.connection().max_payload as u64;
     for (index, group) in scenario.settings.publishers.iter().enumerate() {
@@ -367,8 +374,9 @@ fn check_payloads(scenario: &Scenario, target: &Target) -> Result<(), LiveError>
             return Err(LiveError::Scenario {
                 file: scenario.file.clone(),
                 message: format!(
-                    "publishers[{index}].payload: messages have up to {largest} bytes with their \
-                     headers; this server takes {most} (max_payload)"
+                    "publishers[{index}].payload: messages are up to {largest} bytes including \
+                     headers, but the server's max_payload is {most}; use smaller payloads or raise \
+                     max_payload"
                 ),
             });
         }

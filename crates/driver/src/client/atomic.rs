@@ -1,9 +1,8 @@
-//! tidegate's own publisher of atomic batches, the pure machine of `batch`, over an async-nats
-//! connection.
+//! Runs tidegate's atomic batch publisher over an async-nats connection.
 //!
-//! The first message is waited for, so that a stream without the feature is noticed at once; from
-//! there on nothing is answered but the commit. Until then nothing is stored, so that nothing counts as
-//! acknowledged.
+//! The publisher waits for a reply to the first message, so a stream without atomic batches is detected
+//! immediately. After that only the commit gets a reply. Nothing is stored or acknowledged before the
+//! commit.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -32,22 +31,22 @@ use tidegate_model::nats::{BatchSequence, Operation};
 pub struct AtomicClient<'w, W> {
     connection: Client,
     inbox: Subscriber,
-    /// Reply subjects are this, a dot and the sequence; its last token is the batch id.
+    /// Prefix of the reply subjects, which append the sequence. Its last token is the batch ID.
     inbox_subject: String,
     machine: Publisher,
     emitter: Emitter<'w, W>,
-    /// Subject of the first message: the end of batch goes there, so that the same stream gets it.
+    /// Subject of the first message. The end-of-batch marker reuses it to reach the same stream.
     first_subject: Option<Subject>,
-    /// Offered, and not sent yet.
+    /// The message that has been offered but not yet sent.
     held: Option<(Message, Time)>,
     actions: Vec<Action>,
 }
 
 impl<'w, W: ClientContext> AtomicClient<'w, W> {
-    /// A batch that has sent nothing, with an inbox of its own on `connection`.
+    /// Creates an empty batch with its own inbox on `connection`.
     ///
     /// # Errors
-    /// The connection does not take the subscription; the batch is over then.
+    /// Ends the batch if the subscription fails.
     pub async fn open(
         connection: &Client,
         settings: &BatchSettings,
@@ -70,7 +69,7 @@ impl<'w, W: ClientContext> AtomicClient<'w, W> {
                 ack_first: true,
                 ack_every: 0,
                 ack_timeout: settings.publisher.ack_timeout,
-                // the file has no more in a batch than the server takes
+                // Scenario validation already enforces the server's batch size limit.
                 messages_max: u64::MAX,
             }),
             emitter,
@@ -80,7 +79,7 @@ impl<'w, W: ClientContext> AtomicClient<'w, W> {
         })
     }
 
-    /// Publishes until the batch is over, which is the error.
+    /// Publishes until the batch ends. The end is returned as `Err` so that `?` propagates it.
     async fn play(&mut self, source: &mut impl Source) -> Result<Infallible, BatchEnd> {
         let mut turn = Turn::new();
         let mut now = self.emitter.now();
@@ -120,7 +119,7 @@ impl<'w, W: ClientContext> AtomicClient<'w, W> {
         }
     }
 
-    /// Takes in what comes until `pause` is over.
+    /// Handles replies until `pause` completes.
     async fn rest(&mut self, pause: impl Future<Output = ()>) -> Result<(), BatchEnd> {
         let mut pause = pin!(pause);
         loop {
@@ -133,7 +132,7 @@ impl<'w, W: ClientContext> AtomicClient<'w, W> {
         }
     }
 
-    /// Waits for a reply or the deadline. Nothing is lost when the wait is given up.
+    /// Waits for a reply or the deadline. Cancel safe.
     async fn wait(&mut self) -> Woken {
         let due = self.machine.due();
         let left = due.since(self.emitter.now());
@@ -148,7 +147,7 @@ impl<'w, W: ClientContext> AtomicClient<'w, W> {
     async fn act_on(&mut self, woken: Woken) -> Result<(), BatchEnd> {
         let now = self.emitter.now();
         match woken {
-            // the timers of a world may be coarser than the machine's
+            // The runtime's timers may be coarser than the state machine's.
             Woken::Due(due) => self.machine.wake(now.max(due), &mut self.actions),
             Woken::Reply(None) => {
                 let reason = "the subscription was closed".to_owned();
@@ -157,7 +156,7 @@ impl<'w, W: ClientContext> AtomicClient<'w, W> {
             Woken::Reply(Some(message)) => {
                 let (sequence, reply) =
                     read_reply(&message).map_err(|reason| self.client_error(reason))?;
-                self.tell_reply(now, reply);
+                self.emit_reply(now, reply);
                 let input = Input::Reply(sequence, reply);
                 self.machine.step(now, input, &mut self.actions);
             }
@@ -205,7 +204,7 @@ impl<'w, W: ClientContext> AtomicClient<'w, W> {
         let mut headers = message.headers.unwrap_or_default();
         headers.insert(BATCH_ID, batch_id(&self.inbox_subject));
         headers.insert(BATCH_SEQUENCE, sequence.0.to_string());
-        let (operation, committing) = words_of(commit, sequence);
+        let (operation, committing) = operation_and_header(commit, sequence);
         if let Some(committing) = committing {
             headers.insert(BATCH_COMMIT, committing);
         }
@@ -224,7 +223,7 @@ impl<'w, W: ClientContext> AtomicClient<'w, W> {
         Ok(())
     }
 
-    /// Its payload is never stored.
+    /// Builds the end-of-batch marker, which is never stored.
     fn end_of_batch(&self) -> Option<(Message, Time)> {
         let message = Message {
             subject: self.first_subject.clone()?,
@@ -234,8 +233,8 @@ impl<'w, W: ClientContext> AtomicClient<'w, W> {
         Some((message, self.emitter.now_roughly()))
     }
 
-    /// That a message is staged is no event: it may never be stored.
-    fn tell_reply(&self, now: Time, reply: AtomicReply) {
+    /// Emits the event for a reply. Staging emits none, because the message may never be stored.
+    fn emit_reply(&self, now: Time, reply: AtomicReply) {
         let frame = match reply {
             AtomicReply::Empty => return,
             AtomicReply::PubAck(ack) => ControlFrame::PubAck(ack),
@@ -269,16 +268,16 @@ impl<W: ClientContext> BatchClient for AtomicClient<'_, W> {
     }
 }
 
-/// What ended a wait.
+/// The reason for a wake-up.
 enum Woken {
-    /// A message on the batch inbox; `None` when the subscription is over.
+    /// A message on the batch inbox, or `None` if the subscription has closed.
     Reply(Option<async_nats::Message>),
-    /// The machine wanted to be woken at this moment.
+    /// The state machine's timer for this time has expired.
     Due(Time),
 }
 
-/// What a message is told as, and the value of its commit header.
-const fn words_of(
+/// Returns the operation to report for a message and the value of its commit header.
+const fn operation_and_header(
     commit: AtomicCommit,
     sequence: BatchSequence,
 ) -> (Operation, Option<&'static str>) {
@@ -290,18 +289,18 @@ const fn words_of(
     }
 }
 
-/// The last token of an inbox: no two are alike.
+/// Returns the last token of an inbox, which is unique.
 fn batch_id(inbox: &str) -> &str {
     inbox.rsplit_once('.').map_or(inbox, |(_, id)| id)
 }
 
-/// Which message a reply answers, and what it says.
+/// Parses a reply and the sequence of the message it answers.
 fn read_reply(message: &async_nats::Message) -> Result<(BatchSequence, AtomicReply), String> {
     let subject = message.subject.as_str();
     let sequence = subject.rsplit_once('.').map_or(subject, |(_, last)| last);
     let sequence = sequence
         .parse()
-        .map_err(|_| format!("a reply on {subject}, which nobody asked for"))?;
+        .map_err(|_| format!("unexpected reply on {subject}"))?;
     let status = message.status.map(|status| status.as_u16());
     let reply = match status.filter(|status| *status >= 300) {
         Some(status) => AtomicReply::Status(status),
@@ -310,7 +309,7 @@ fn read_reply(message: &async_nats::Message) -> Result<(BatchSequence, AtomicRep
             ServerReply::PubAck(reply) => AtomicReply::PubAck(reply.ack),
             ServerReply::Refused(error) => AtomicReply::Refused(error.number()),
             ServerReply::Ack(_) | ServerReply::Gap(_) | ServerReply::Error(_) => {
-                return Err("a reply of fast ingest to an atomic batch".to_owned());
+                return Err("received a fast ingest reply to an atomic batch".to_owned());
             }
         },
     };
@@ -372,7 +371,7 @@ mod tests {
 
     #[test]
     fn a_message_says_how_it_commits() {
-        let words = |commit, sequence| words_of(commit, BatchSequence(sequence));
+        let words = |commit, sequence| operation_and_header(commit, BatchSequence(sequence));
         assert_eq!(words(AtomicCommit::No, 1), (Operation::Start, None));
         assert_eq!(words(AtomicCommit::No, 2), (Operation::Append, None));
         assert_eq!(

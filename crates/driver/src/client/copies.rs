@@ -1,7 +1,7 @@
-//! Copies of what the server sends to a batch, for a client that does not show it.
+//! Mirrors the server's replies for a client that does not expose them.
 //!
-//! A second subscription to the batch inbox on the same connection: the server sends each frame once for
-//! each of the two, and the second comes with the same read, or with the next.
+//! A second subscription to the batch inbox, on the same connection, receives a copy of each frame. The
+//! copy arrives in the same socket read as the original, or in the next one.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -18,41 +18,41 @@ use tidegate_model::event::Event;
 use tidegate_model::nats::Operation;
 use tidegate_model::nats::reply::{Parsed, parse};
 
-/// The copies of one batch.
+/// The mirrored replies of one batch.
 pub(super) struct Copies {
     inbox: Subscriber,
-    heard: Received,
+    received: Received,
 }
 
-/// What has come and is not told yet.
+/// Replies that have been received but not yet reported.
 #[derive(Default)]
 struct Received {
-    /// Gaps and flow errors, in their order.
-    trouble: VecDeque<ControlFrame>,
-    /// The newest code with which a message or the batch was refused; 0 without one.
+    /// Gaps and flow errors, in arrival order.
+    errors: VecDeque<ControlFrame>,
+    /// The latest error code for a rejected message or batch, or 0.
     code: u16,
 }
 
 impl Copies {
-    /// Those of the batch with this inbox, from now on.
+    /// Starts mirroring `inbox`.
     ///
     /// # Errors
-    /// The connection takes no subscription.
+    /// Fails if the subscription fails.
     pub(super) async fn of(connection: &Client, inbox: &str) -> Result<Self, SubscribeError> {
         Ok(Self {
             inbox: connection.subscribe(format!("{inbox}.>")).await?,
-            heard: Received::default(),
+            received: Received::default(),
         })
     }
 
-    /// Takes in what is there at `at`.
-    pub(super) fn take_in<W: ClientContext>(&mut self, at: Time, emitter: &Emitter<'_, W>) {
+    /// Handles the replies that are available at `at`.
+    pub(super) fn receive<W: ClientContext>(&mut self, at: Time, emitter: &Emitter<'_, W>) {
         while let Some(Some(message)) = self.inbox.next().now_or_never() {
-            self.heard.take_in(at, &message, emitter);
+            self.received.receive(at, &message, emitter);
         }
     }
 
-    /// Takes in what comes while `work` lasts, and gives what that comes to.
+    /// Handles replies while `work` runs, and returns its output.
     pub(super) async fn during<W: ClientContext, T>(
         &mut self,
         emitter: &Emitter<'_, W>,
@@ -63,28 +63,28 @@ impl Copies {
             tokio::select! {
                 biased;
                 Some(message) = self.inbox.next() => {
-                    self.heard.take_in(emitter.now_roughly(), &message, emitter);
+                    self.received.receive(emitter.now_roughly(), &message, emitter);
                 }
                 done = &mut work => return done,
             }
         }
     }
 
-    /// The first gap or flow error that is not told yet.
-    pub(super) fn next_trouble(&mut self) -> Option<ControlFrame> {
-        self.heard.trouble.pop_front()
+    /// Removes the oldest unreported gap or flow error.
+    pub(super) fn next_error(&mut self) -> Option<ControlFrame> {
+        self.received.errors.pop_front()
     }
 
-    /// The newest code with which a message or the batch was refused; 0 without one.
+    /// The latest error code for a rejected message or batch, or 0.
     pub(super) const fn code(&self) -> u16 {
-        self.heard.code
+        self.received.code
     }
 }
 
 impl Received {
-    /// Arrivals are told at once; of trouble the client has to know first. What makes no sense is for the
-    /// client to object to.
-    fn take_in<W: ClientContext>(
+    /// Reports arrivals immediately, and queues gaps and errors until the client has seen them.
+    /// Malformed frames are left for the client to reject.
+    fn receive<W: ClientContext>(
         &mut self,
         at: Time,
         message: &async_nats::Message,
@@ -96,15 +96,15 @@ impl Received {
         emitter.arrived(at, frame);
         match frame {
             ControlFrame::Ack(_) | ControlFrame::PubAck(_) => {}
-            // A ping that finds one has its answer behind it.
-            ControlFrame::Gap(_) => return self.trouble.push_back(frame),
+            // If a ping revealed the gap, the reply to the ping follows it.
+            ControlFrame::Gap(_) => return self.errors.push_back(frame),
             ControlFrame::Error { code, .. } => {
                 self.code = code;
-                self.trouble.push_back(frame);
+                self.errors.push_back(frame);
             }
             ControlFrame::Refused(code) | ControlFrame::Status(code) => self.code = code,
         }
-        // Answers go where what they answer wants them.
+        // The subject of a reply identifies the request.
         if let Parsed::Fast(asked) = parse(&message.subject)
             && asked.operation == Operation::Ping
         {

@@ -1,4 +1,4 @@
-//! Frames played in, and the unmodified crate against a server that knows just enough of the protocol.
+//! Tests with injected frames, and with the unmodified crate against a minimal mock server.
 
 use super::*;
 use std::cell::{Cell, RefCell};
@@ -14,23 +14,23 @@ use tidegate_model::event::{BatchNumber, Outcome};
 use tidegate_model::nats::{BatchSequence, GapMode, StreamSequence};
 
 const BATCH: BatchNumber = BatchNumber(0);
-/// What came had come then.
+/// The arrival time of every frame.
 const ARRIVED: Time = Time::from_nanos(7);
 
-/// Keeps what is told, and wants to hear of arrivals.
+/// Records events and enables arrival tracking.
 #[derive(Default)]
-struct Ears {
+struct Recorder {
     now: Cell<u64>,
     told: RefCell<Vec<Event>>,
 }
 
-impl Ears {
+impl Recorder {
     fn heard_ack(&self, covers: u64) -> bool {
         let is_it = |event: &Event| matches!(event, Event::AckArrived { sequence, .. } if sequence.0 == covers);
         self.told.borrow().iter().any(is_it)
     }
 
-    /// All but what the publisher did.
+    /// All events except the publisher's own actions.
     fn frames(&self) -> Vec<Event> {
         let told = self.told.borrow();
         let frames = told.iter().filter(|event| {
@@ -43,7 +43,7 @@ impl Ears {
     }
 }
 
-impl ClientContext for Ears {
+impl ClientContext for Recorder {
     fn now(&self) -> Time {
         self.now.set(self.now.get() + 1_000);
         Time::from_nanos(self.now.get())
@@ -90,7 +90,7 @@ const REFUSED: Event = Event::ErrorSeen {
     sequence: BatchSequence(4),
 };
 
-/// What the server answers: message 2 is missing, and message 4 refused.
+/// The mock's replies: message 2 is missing and message 4 is rejected.
 fn answers(operation: &str, sequence: u64) -> Vec<String> {
     match (operation, sequence) {
         ("0", _) => vec![r#"{"type":"ack","seq":0,"msgs":7}"#.to_owned()],
@@ -107,8 +107,8 @@ fn answers(operation: &str, sequence: u64) -> Vec<String> {
     }
 }
 
-/// Serves one connection. With `late` only the crate hears at once; the copies come before the answers to the
-/// next message.
+/// Serves one connection. With `late`, the copies are delayed until just before the replies to the next
+/// message.
 async fn serve(stream: TcpStream, late: bool) -> std::io::Result<()> {
     let mut stream = BufReader::new(stream);
     let info = concat!(
@@ -147,9 +147,10 @@ async fn serve(stream: TcpStream, late: bool) -> std::io::Result<()> {
     }
 }
 
-/// Four messages and the end of the batch; before the fourth, if it `rests`, a wait for the ack for 3.
+/// Four messages and an end-of-batch marker. With `rests`, waits for the ack of message 3 before sending
+/// the fourth.
 struct Script<'e> {
-    ears: &'e Ears,
+    recorder: &'e Recorder,
     sent: u64,
     rests: bool,
 }
@@ -172,20 +173,23 @@ impl Source for Script<'_> {
     }
 
     async fn until(&self, _: Time) {
-        while !self.ears.heard_ack(3) {
+        while !self.recorder.heard_ack(3) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        assert!(!self.ears.frames().contains(&GAP), "nobody knows of it yet");
+        assert!(
+            !self.recorder.frames().contains(&GAP),
+            "the client has not seen it yet"
+        );
     }
 }
 
-/// Plays one batch of the crate; what was told of frames, and how it ended.
+/// Runs one batch through the crate, and returns its frame events and its end.
 fn play(late: bool) -> Vec<Event> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
-    let ears = Ears::default();
+    let recorder = Recorder::default();
     runtime.block_on(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -205,16 +209,16 @@ fn play(late: bool) -> Vec<Event> {
                 profile: Profile::ADR,
             },
         };
-        let client = ExtraClient::open(&jetstream, &settings, &ears).await;
+        let client = ExtraClient::open(&jetstream, &settings, &recorder).await;
         let mut script = Script {
-            ears: &ears,
+            recorder: &recorder,
             sent: 0,
             rests: !late,
         };
         let end = client.ok().unwrap().publish(&mut script).await;
         assert_eq!(end.outcome, Outcome::Committed, "{end:?}");
     });
-    ears.frames()
+    recorder.frames()
 }
 
 #[test]
@@ -250,19 +254,19 @@ fn arrivals_are_told_at_once_and_trouble_when_the_client_knows_of_it() {
 #[test]
 fn a_copy_that_comes_late_is_told_once_and_whole() {
     let frames = play(true);
-    let trouble = frames
+    let errors = frames
         .iter()
         .filter(|event| matches!(event, Event::GapSeen { .. } | Event::ErrorSeen { .. }));
-    assert_eq!(trouble.copied().collect::<Vec<_>>(), [GAP, REFUSED]);
+    assert_eq!(errors.copied().collect::<Vec<_>>(), [GAP, REFUSED]);
 }
 
-/// A ping that finds a gap, one that is up to date, and one that nobody knows the batch of.
+/// Three pings: one reveals a gap, one is up to date, and one is for an unknown batch.
 #[test]
 fn an_answer_to_a_ping_tells_that_it_arrived() {
-    let ears = Ears::default();
-    let emitter = Emitter::new(&ears, BATCH);
-    let mut heard = Received::default();
-    let mut take_in = |subject: &str, body: &'static str| {
+    let recorder = Recorder::default();
+    let emitter = Emitter::new(&recorder, BATCH);
+    let mut received = Received::default();
+    let mut receive = |subject: &str, body: &'static str| {
         let message = async_nats::Message {
             subject: subject.into(),
             reply: None,
@@ -272,25 +276,25 @@ fn an_answer_to_a_ping_tells_that_it_arrived() {
             description: None,
             length: body.len(),
         };
-        heard.take_in(Time::ZERO, &message, &emitter);
+        received.receive(Time::ZERO, &message, &emitter);
     };
     let of_ping = "_INBOX.x.10.ok.9.4.$FI";
-    take_in(of_ping, r#"{"type":"gap","last_seq":8,"seq":10}"#);
-    take_in(of_ping, r#"{"type":"ack","seq":9,"msgs":10}"#);
-    take_in(
+    receive(of_ping, r#"{"type":"gap","last_seq":8,"seq":10}"#);
+    receive(of_ping, r#"{"type":"ack","seq":9,"msgs":10}"#);
+    receive(
         "_INBOX.x.10.ok.9.1.$FI",
         r#"{"type":"ack","seq":9,"msgs":10}"#,
     );
-    take_in(of_ping, r#"{"type":"ack","seq":9,"msgs":10}"#);
-    take_in(
+    receive(of_ping, r#"{"type":"ack","seq":9,"msgs":10}"#);
+    receive(
         of_ping,
         r#"{"type":"err","seq":9,"error":{"code":400,"err_code":10208,"description":"no"}}"#,
     );
-    take_in(of_ping, "no JSON");
-    let pings = ears.told.borrow();
+    receive(of_ping, "no JSON");
+    let pings = recorder.told.borrow();
     let pings = pings.iter().filter(|event| {
         matches!(event, Event::ControlReceived { operation: Operation::Ping, sequence, .. } if sequence.0 == 9)
     });
     assert_eq!(pings.count(), 3);
-    assert_eq!((heard.trouble.len(), heard.code), (2, 10_208));
+    assert_eq!((received.errors.len(), received.code), (2, 10_208));
 }

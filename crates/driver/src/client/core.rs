@@ -1,7 +1,7 @@
-//! tidegate's own publisher, the pure machine of `batch`, over a connection.
+//! Runs tidegate's fast batch publisher over a connection.
 //!
-//! The adapter publishes what the machine names, reads the batch inbox in every call, and keeps the
-//! machine's timers while it waits.
+//! The adapter performs the state machine's actions, drains the batch inbox before each message, and
+//! runs the timers while it waits.
 
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
@@ -23,25 +23,24 @@ use tidegate_model::event::{Event, Outcome};
 use tidegate_model::nats::reply::ReplyPrefix;
 use tidegate_model::nats::{BatchSequence, Operation};
 
-/// One batch of tidegate's own publisher.
+/// One fast batch, published by the core client.
 pub struct CoreClient<'w, W, P> {
     port: P,
     machine: Publisher,
     emitter: Emitter<'w, W>,
-    /// Subject of the first message: pings and end of batch go there, so that the same stream gets
-    /// them.
+    /// Subject of the first message. Pings and the end-of-batch marker reuse it to reach the same
+    /// stream.
     first_subject: Option<Subject>,
-    /// Offered, and not sent yet.
+    /// The message that has been offered but not yet sent.
     held: Option<(Message, Time)>,
     actions: Vec<Action>,
 }
 
 impl<'w, W: ClientContext> CoreClient<'w, W, NatsPort> {
-    /// A batch that has sent nothing, with an inbox of its own on `connection`.
+    /// Creates an empty batch with its own inbox on `connection`.
     ///
     /// # Errors
-    /// The connection does not take the subscription, or its inbox prefix cannot carry a batch; the
-    /// batch is over then.
+    /// Ends the batch if the subscription fails or the inbox prefix is not valid for a batch.
     pub async fn open(
         connection: &Client,
         settings: &BatchSettings,
@@ -56,10 +55,10 @@ impl<'w, W: ClientContext> CoreClient<'w, W, NatsPort> {
 }
 
 impl<'w, W: ClientContext> CoreClient<'w, W, RawPort> {
-    /// As [`CoreClient::open`], on a connection of our own.
+    /// Like [`CoreClient::open`], on a raw connection.
     ///
     /// # Errors
-    /// As there.
+    /// Ends the batch if the inbox prefix is not valid for a batch.
     pub fn open_on_cable(
         raw: &RawConnection,
         settings: &BatchSettings,
@@ -72,7 +71,7 @@ impl<'w, W: ClientContext> CoreClient<'w, W, RawPort> {
     }
 }
 
-/// Names the batch of this inbox to the world; gives what its reply subjects begin with.
+/// Registers the batch ID with the context and returns the prefix of its reply subjects.
 fn name(
     inbox: &str,
     settings: &BatchSettings,
@@ -105,7 +104,7 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
         self
     }
 
-    /// Publishes until the batch is over, which is the error.
+    /// Publishes until the batch ends. The end is returned as `Err` so that `?` propagates it.
     async fn play(&mut self, source: &mut impl Source) -> Result<Infallible, BatchEnd> {
         let mut now = self.emitter.now();
         let mut turn = Turn::new();
@@ -131,21 +130,21 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
             };
             now = self.emitter.now_roughly();
             while let Some(frame) = self.port.frame_now() {
-                now = self.take_in(now, frame).await?;
+                now = self.receive(now, frame).await?;
             }
-            // A smaller flow may have shut the gate meanwhile.
+            // A reduced flow may have left the window full.
             now = self.settle(now).await?;
             self.machine.step(now, input, &mut self.actions);
             now = self.perform(now).await?;
             if !self.machine.is_ready() {
                 now = self.settle(now).await?;
-            } else if turn.is_over() || self.port.is_laden() {
+            } else if turn.is_over() || self.port.should_yield() {
                 tokio::task::yield_now().await;
             }
         }
     }
 
-    /// Takes in what comes until `pause` is over.
+    /// Handles replies until `pause` completes.
     async fn rest(
         &mut self,
         mut now: Time,
@@ -162,7 +161,7 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
         }
     }
 
-    /// Waits, with the machine's timers, until the machine takes another offer.
+    /// Handles replies and timers until the state machine accepts another message.
     async fn settle(&mut self, mut now: Time) -> Result<Time, BatchEnd> {
         while !self.machine.is_ready() {
             let woken = self.wait(now).await;
@@ -171,7 +170,7 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
         Ok(now)
     }
 
-    /// Waits for one frame or timer of the batch. Nothing is lost when the wait is given up.
+    /// Waits for a frame or a timer. Cancel safe.
     async fn wait(&mut self, now: Time) -> Woken {
         let due = self.machine.due();
         let timer = tokio::time::sleep(Duration::from_nanos(due.since(now).as_nanos()));
@@ -182,27 +181,27 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
         }
     }
 
-    /// Says what time it is afterwards, as do the two below: a connection may let itself be waited
-    /// for.
+    /// Handles a wake-up. Like the next two methods it returns the updated time, because sending may
+    /// block.
     async fn act_on(&mut self, now: Time, woken: Woken) -> Result<Time, BatchEnd> {
         match woken {
-            Woken::Frame(frame) => self.take_in(now, frame).await,
+            Woken::Frame(frame) => self.receive(now, frame).await,
             Woken::Due(due) => {
-                // the timers of a world may be coarser than the machine's
+                // The runtime's timers may be coarser than the state machine's.
                 self.machine.wake(now.max(due), &mut self.actions);
                 self.perform(now).await
             }
         }
     }
 
-    async fn take_in(
+    async fn receive(
         &mut self,
         now: Time,
         frame: Result<ControlFrame, String>,
     ) -> Result<Time, BatchEnd> {
         let frame = frame.map_err(|reason| self.emitter.client_error(now, reason))?;
         self.emitter.arrived(now, frame);
-        self.tell_frame(now, frame);
+        self.emit_frame(now, frame);
         self.machine
             .step(now, Input::Reply(frame), &mut self.actions);
         self.perform(now).await
@@ -217,7 +216,7 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
                     sequence,
                 } => {
                     let sent = self.send(now, operation, sequence).await;
-                    now = sent.map_err(|reason| self.not_taken(sequence, reason))?;
+                    now = sent.map_err(|reason| self.send_failed(sequence, reason))?;
                 }
                 Action::Ready => {}
                 Action::Blocked => self.emitter.blocked(now),
@@ -234,8 +233,7 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
         Ok(now)
     }
 
-    /// Sends what the machine wants sent, and tells it once the connection has taken it; says when
-    /// that was.
+    /// Sends a message, emits its event once the connection accepts it, and returns that time.
     async fn send(
         &mut self,
         now: Time,
@@ -273,10 +271,9 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
         Ok(at)
     }
 
-    /// The batch ends when the connection does not take a message, as an application would that
-    /// gets the error: it names no message that could be sent instead. What the machine had decided
-    /// for after the send never comes to pass.
-    fn not_taken(&mut self, sequence: BatchSequence, reason: String) -> BatchEnd {
+    /// Ends the batch after a failed send, as an application would, since there is no replacement
+    /// message. Actions queued after the send are discarded.
+    fn send_failed(&mut self, sequence: BatchSequence, reason: String) -> BatchEnd {
         let now = self.emitter.now();
         let mut follow_up = Vec::new();
         self.machine
@@ -294,7 +291,7 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
         }
     }
 
-    /// The message of a ping or an end of batch: its payload is never stored.
+    /// Builds a ping or an end-of-batch marker, neither of which is stored.
     fn control_message(&self, now: Time) -> Option<(Message, Time)> {
         let subject = self.first_subject.clone()?;
         let message = Message {
@@ -305,7 +302,7 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
         Some((message, now))
     }
 
-    fn tell_frame(&mut self, now: Time, frame: ControlFrame) {
+    fn emit_frame(&mut self, now: Time, frame: ControlFrame) {
         if let ControlFrame::Ack(ack) = frame {
             self.emitter.acknowledged = self.emitter.acknowledged.max(ack.sequence);
         }
@@ -323,11 +320,11 @@ impl<W: ClientContext, P: Port> BatchClient for CoreClient<'_, W, P> {
     }
 }
 
-/// What ended a wait.
+/// The reason for a wake-up.
 enum Woken {
-    /// What came on the batch inbox.
+    /// A frame from the batch inbox.
     Frame(Result<ControlFrame, String>),
-    /// The machine wanted to be woken at this moment.
+    /// The state machine's timer for this time has expired.
     Due(Time),
 }
 

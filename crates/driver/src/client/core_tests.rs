@@ -1,4 +1,4 @@
-//! The core client against a server that knows just enough of the protocol.
+//! Tests of the core client against a minimal mock server.
 
 use super::*;
 use std::cell::{Cell, RefCell};
@@ -14,7 +14,7 @@ use tidegate_model::nats::GapMode;
 use tidegate_model::nats::wire::Line;
 
 const GOOD: &str = "tidegate.0";
-/// No connection takes a message with such a subject.
+/// A subject that every connection rejects.
 const BAD: &str = "tidegate 0";
 
 /// Serves one connection: acks starts and pings, and answers an end of batch.
@@ -60,21 +60,21 @@ async fn serve(stream: TcpStream) -> std::io::Result<()> {
     }
 }
 
-/// Keeps what is told; its clock moves on whenever it is read.
+/// Records events. Its clock advances on every read.
 #[derive(Default)]
-struct Ears {
+struct Recorder {
     now: Cell<u64>,
     told: RefCell<Vec<Event>>,
 }
 
-impl Ears {
+impl Recorder {
     fn sent(&self, wanted: Operation) -> usize {
         let sent = |event: &&Event| matches!(event, Event::Published { operation, .. } if *operation == wanted);
         self.told.borrow().iter().filter(sent).count()
     }
 }
 
-impl ClientContext for Ears {
+impl ClientContext for Recorder {
     fn now(&self) -> Time {
         self.now.set(self.now.get() + 1_000);
         Time::from_nanos(self.now.get())
@@ -89,9 +89,9 @@ impl ClientContext for Ears {
     }
 }
 
-/// Messages to these subjects, then a rest until two pings are out, then the end of the batch.
+/// Sends to these subjects, idles until two pings have been sent, then ends the batch.
 struct Script<'e> {
-    ears: &'e Ears,
+    recorder: &'e Recorder,
     subjects: VecDeque<&'static str>,
     rests: bool,
 }
@@ -106,20 +106,20 @@ impl Source for Script<'_> {
             };
             return Next::Offer(message, now);
         }
-        if self.rests && self.ears.sent(Operation::Ping) < 2 {
+        if self.rests && self.recorder.sent(Operation::Ping) < 2 {
             return Next::Wait(Time::NEVER);
         }
         Next::CommitEob
     }
 
     async fn until(&self, _: Time) {
-        while self.ears.sent(Operation::Ping) < 2 {
+        while self.recorder.sent(Operation::Ping) < 2 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 }
 
-/// The connections that a batch may go by.
+/// The connection types under test.
 #[derive(Clone, Copy, Debug)]
 enum By {
     AsyncNats,
@@ -128,13 +128,13 @@ enum By {
 
 const EACH_WAY: [By; 2] = [By::AsyncNats, By::Cable];
 
-/// Plays one batch; what was told, and how it ended.
-fn play(by: By, subjects: &[&'static str], idle_ping: Option<Time>) -> (Ears, BatchEnd) {
+/// Runs one batch, and returns its events and its end.
+fn play(by: By, subjects: &[&'static str], idle_ping: Option<Time>) -> (Recorder, BatchEnd) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
-    let ears = Ears::default();
+    let recorder = Recorder::default();
     let end = runtime.block_on(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -156,14 +156,14 @@ fn play(by: By, subjects: &[&'static str], idle_ping: Option<Time>) -> (Ears, Ba
             },
         };
         let mut script = Script {
-            ears: &ears,
+            recorder: &recorder,
             subjects: subjects.iter().copied().collect(),
             rests: idle_ping.is_some(),
         };
         match by {
             By::AsyncNats => {
                 let connection = async_nats::connect(address.to_string()).await.unwrap();
-                let client = CoreClient::open(&connection, &settings, &ears).await;
+                let client = CoreClient::open(&connection, &settings, &recorder).await;
                 client.unwrap().publish(&mut script).await
             }
             By::Cable => {
@@ -173,28 +173,28 @@ fn play(by: By, subjects: &[&'static str], idle_ping: Option<Time>) -> (Ears, Ba
                     patience: Duration::from_secs(20),
                     hear: Box::new(|_| {}),
                 };
-                let keeper = ConnectionDriver::open(dial, "_INBOX.x".to_owned())
+                let driver = ConnectionDriver::open(dial, "_INBOX.x".to_owned())
                     .await
                     .unwrap();
-                let client = CoreClient::open_on_cable(&keeper.connection(), &settings, &ears);
+                let client = CoreClient::open_on_cable(&driver.connection(), &settings, &recorder);
                 tokio::select! {
                     biased;
-                    never = keeper.keep() => match never {},
+                    never = driver.keep() => match never {},
                     end = client.unwrap().publish(&mut script) => end,
                 }
             }
         }
     });
-    (ears, end)
+    (recorder, end)
 }
 
 #[test]
 fn an_idle_application_pings() {
     for by in EACH_WAY {
-        let (ears, end) = play(by, &[GOOD; 3], Some(Time::from_millis(5)));
+        let (recorder, end) = play(by, &[GOOD; 3], Some(Time::from_millis(5)));
         assert_eq!(end.outcome, Outcome::Committed, "{by:?}: {end:?}");
         assert_eq!(end.acknowledged, BatchSequence(3));
-        assert!(ears.sent(Operation::Ping) >= 2);
+        assert!(recorder.sent(Operation::Ping) >= 2);
     }
 }
 
@@ -206,12 +206,12 @@ fn a_message_that_the_connection_refuses_is_not_told_as_sent() {
     {
         let mut subjects = vec![GOOD; before];
         subjects.extend([BAD, GOOD]);
-        let (ears, end) = play(by, &subjects, None);
+        let (recorder, end) = play(by, &subjects, None);
         assert_eq!(end.outcome, Outcome::ClientError);
         assert!(end.detail.contains("subject"), "{end:?}");
-        let sent = ears.sent(Operation::Start) + ears.sent(Operation::Append);
+        let sent = recorder.sent(Operation::Start) + recorder.sent(Operation::Append);
         assert_eq!(sent, before);
-        let told = ears.told.borrow();
+        let told = recorder.told.borrow();
         let ended = told
             .iter()
             .filter(|event| matches!(event, Event::BatchEnded { .. }));

@@ -1,12 +1,12 @@
-//! The unmodified `FastPublisher` of the crate `jetstream-extra`, as an application sees it.
+//! Adapter for the unmodified `FastPublisher` of `jetstream-extra`, observed as an application would.
 //!
-//! The crate reads its inbox only inside calls, so acks, gaps and errors are told when a call
-//! returns, not when they arrived. What it does not show is told as 0: the flow of an ack, the
-//! sequences of a gap, the sequence of a flow error, and the code of an error that has no kind of
-//! its own. It also drops the PubAck of a batch that it has given up.
+//! The crate reads its inbox only during calls, so acks, gaps and errors are reported when a call
+//! returns rather than when they arrive. Values it does not expose are reported as 0: the flow of an
+//! ack, the sequences of a gap or flow error, and error codes without a dedicated kind. It also discards
+//! the PubAck of a failed batch.
 //!
-//! In a world that wants to hear of arrivals, `copies` of the frames tell those and what the crate does not
-//! show: the n-th gap or error that it reports is the n-th that came.
+//! If the context tracks arrivals, `copies` supplies arrival times and the hidden values: the nth gap or
+//! error that the crate reports is the nth one received.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -36,18 +36,18 @@ use tidegate_model::nats::{BatchSequence, GapMode, Operation, StreamSequence};
 pub struct ExtraClient<'w, W> {
     publisher: FastPublisher,
     tracker: BatchTracker<'w, W>,
-    /// Highest sequence that a call has sent.
+    /// Highest sequence sent so far.
     sent: BatchSequence,
-    /// Initial flow times outstanding acks: no gate is wider.
+    /// Upper bound of the window: initial flow times outstanding acks.
     widest_window: u64,
 }
 
 impl<'w, W: ClientContext> ExtraClient<'w, W> {
-    /// A batch that has sent nothing.
+    /// Creates an empty batch.
     ///
     /// # Errors
-    /// The crate refuses the settings or the connection's inbox prefix, or the connection takes no
-    /// subscription; the batch is over then.
+    /// Ends the batch if the crate rejects the settings or the inbox prefix, or if the subscription
+    /// fails.
     pub async fn open(
         jetstream: &Context,
         settings: &BatchSettings,
@@ -78,7 +78,7 @@ impl<'w, W: ClientContext> ExtraClient<'w, W> {
         };
         match publisher {
             Ok(publisher) => {
-                // what the crate calls the id is the whole inbox
+                // The crate's batch ID is the entire inbox.
                 let inbox = publisher.batch_id();
                 let id = inbox.rsplit_once('.').map_or(inbox, |(_, id)| id);
                 world.named(*batch, id);
@@ -101,15 +101,14 @@ impl<'w, W: ClientContext> ExtraClient<'w, W> {
         }
     }
 
-    /// Whether the crate must wait at its gate before it sends `next`: the flow in force is never
-    /// above the initial one, so a gate that is shut by that is shut.
-    fn gate_is_shut_for(&self, next: BatchSequence) -> bool {
+    /// Whether the crate is certain to block before sending `next`. The current flow never exceeds the
+    /// initial flow, so the actual window is full whenever the largest possible one is.
+    fn window_is_full_for(&self, next: BatchSequence) -> bool {
         self.tracker.emitter.acknowledged.0 + self.widest_window <= next.0
     }
 
-    /// The next message as it goes out, and whether the call with it opens the batch: such a call
-    /// waits for the first reply, and its message is told at once, since it is on the way long
-    /// before the call ends.
+    /// Describes the next message and returns whether it opens the batch. An opening call waits for the
+    /// first reply long after its message is sent, so that message is reported immediately.
     fn prepare(&self, message: &Message, intended: Time) -> (Sent, bool) {
         let sequence = self.sent.next();
         let first = sequence == BatchSequence(1);
@@ -123,15 +122,15 @@ impl<'w, W: ClientContext> ExtraClient<'w, W> {
             bytes: message.payload.len(),
             intended,
         };
-        let opening = first && !self.gate_is_shut_for(sequence);
+        let opening = first && !self.window_is_full_for(sequence);
         if opening {
             sent.tell(&self.tracker.emitter, self.tracker.emitter.now());
         }
         (sent, opening)
     }
 
-    /// Whether the crate waited at its gate before a commit is known only where the initial flow
-    /// says so; then the commit is told as sent when it is answered, otherwise at the call.
+    /// Commits the batch. If the initial flow proves that the crate blocks first, the commit is reported
+    /// as sent when its reply arrives. Otherwise it is reported at the start of the call.
     async fn commit(self, last: Option<Message>, intended: Time) -> BatchEnd {
         let sequence = self.sent.next();
         let (operation, expected) = match last {
@@ -144,9 +143,9 @@ impl<'w, W: ClientContext> ExtraClient<'w, W> {
             bytes: last.as_ref().map_or(0, |message| message.payload.len()),
             intended,
         };
-        let shut = self.gate_is_shut_for(sequence);
+        let full = self.window_is_full_for(sequence);
         let mut tracker = self.tracker;
-        if shut {
+        if full {
             tracker.emitter.blocked(tracker.emitter.now());
         } else {
             sent.tell(&tracker.emitter, tracker.emitter.now());
@@ -158,7 +157,7 @@ impl<'w, W: ClientContext> ExtraClient<'w, W> {
         let at = tracker.emitter.now();
         match answer {
             Ok(pub_ack) => {
-                if shut {
+                if full {
                     tracker.emitter.unblocked(at);
                     sent.tell(&tracker.emitter, at);
                 }
@@ -198,10 +197,10 @@ impl<W: ClientContext> BatchClient for ExtraClient<'_, W> {
                 let mut call = pin!(self.publisher.add_message(message));
                 match poll_fn(|context| Poll::Ready(call.as_mut().poll(context))).await {
                     Poll::Ready(answer) => (answer, false),
-                    // the first reply is awaited, which is no gate
+                    // Waiting for the first reply is not flow control.
                     Poll::Pending if opening => (self.tracker.during(call).await, false),
-                    // the send buffer holds more than a window: only the gate can hold a message,
-                    // and the crate's own deadline began with the call
+                    // The send buffer is larger than the window, so only flow control can block here.
+                    // The crate's deadline started with the call.
                     Poll::Pending => {
                         self.tracker.emitter.blocked(now);
                         (self.tracker.during(call).await, true)
@@ -211,9 +210,9 @@ impl<W: ClientContext> BatchClient for ExtraClient<'_, W> {
             now = self.tracker.emitter.now_roughly();
             match answer {
                 Ok(ack) => {
-                    let untold = (!opening).then_some(&sent);
+                    let unreported = (!opening).then_some(&sent);
                     let acknowledged = BatchSequence(ack.ack_sequence);
-                    self.tracker.taken(now, acknowledged, untold, blocked);
+                    self.tracker.taken(now, acknowledged, unreported, blocked);
                     self.sent = sent.sequence;
                 }
                 Err(error) => {
@@ -230,18 +229,18 @@ impl<W: ClientContext> BatchClient for ExtraClient<'_, W> {
     }
 }
 
-/// What is told of the batch, apart from the publisher, which a commit uses up.
+/// Reporting state, kept separate from the publisher because a commit consumes that.
 struct BatchTracker<'w, W> {
     emitter: Emitter<'w, W>,
-    /// Where the world wants to hear of arrivals.
+    /// Present if the context tracks arrivals.
     copies: Option<Copies>,
     reported: Arc<Reported>,
-    /// A call has ended well, so that the first ack has come.
+    /// A call has succeeded, so the first ack has arrived.
     answered_once: bool,
 }
 
 impl<W: ClientContext> BatchTracker<'_, W> {
-    /// Does `work`, and hears what comes meanwhile.
+    /// Runs `work` while handling mirrored replies.
     async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
         match &mut self.copies {
             Some(copies) => copies.during(&self.emitter, work).await,
@@ -249,36 +248,36 @@ impl<W: ClientContext> BatchTracker<'_, W> {
         }
     }
 
-    /// Hears what is there at `at`.
-    fn take_in(&mut self, at: Time) {
+    /// Handles the mirrored replies that are available at `at`.
+    fn receive(&mut self, at: Time) {
         if let Some(copies) = &mut self.copies {
-            copies.take_in(at, &self.emitter);
+            copies.receive(at, &self.emitter);
         }
     }
 
-    /// A call has taken a message; `untold` is its sending, unless told before.
+    /// Records a successful call. `unreported` is its message, unless that was already reported.
     fn taken(
         &mut self,
         at: Time,
         acknowledged: BatchSequence,
-        untold: Option<&Sent>,
+        unreported: Option<&Sent>,
         blocked: bool,
     ) {
-        self.tell_reported(at, false);
-        // what opened the gate was seen before the message went out
-        let covers_itself = untold.is_some_and(|sent| acknowledged >= sent.sequence);
+        self.emit_reported(at, false);
+        // The ack that opened the window was seen before the message was sent.
+        let covers_itself = unreported.is_some_and(|sent| acknowledged >= sent.sequence);
         if !covers_itself {
             self.acked(at, acknowledged);
         }
         if blocked {
             self.emitter.unblocked(at);
         }
-        if let Some(sent) = untold {
+        if let Some(sent) = unreported {
             sent.tell(&self.emitter, at);
         }
         self.acked(at, acknowledged);
         if !self.answered_once {
-            // the first ack of a batch covers nothing, and says that the batch is open
+            // The first ack covers no messages; it only confirms that the batch is open.
             self.answered_once = true;
             if acknowledged == BatchSequence(0) {
                 self.emitter.acked(at, 0, acknowledged);
@@ -288,29 +287,29 @@ impl<W: ClientContext> BatchTracker<'_, W> {
 
     fn acked(&mut self, at: Time, acknowledged: BatchSequence) {
         if acknowledged > self.emitter.acknowledged {
-            self.take_in(at);
+            self.receive(at);
             self.emitter.acked(at, 0, acknowledged);
         }
     }
 
-    /// Tells what the callback was told; says whether there was anything. A copy that is not there yet
-    /// is waited for, unless the batch is over.
+    /// Emits the errors passed to the callback and returns whether there were any. An error whose copy
+    /// has not arrived is deferred unless the batch has ended.
     #[inline]
-    fn tell_reported(&mut self, at: Time, is_over: bool) -> bool {
-        self.reported.any.load(Ordering::Relaxed) && self.tell_kinds(at, is_over)
+    fn emit_reported(&mut self, at: Time, is_over: bool) -> bool {
+        self.reported.any.load(Ordering::Relaxed) && self.emit_errors(at, is_over)
     }
 
     #[cold]
-    fn tell_kinds(&mut self, at: Time, is_over: bool) -> bool {
-        self.take_in(at);
+    fn emit_errors(&mut self, at: Time, is_over: bool) -> bool {
+        self.receive(at);
         let batch = self.emitter.batch;
         let mut kinds = self.reported.take();
         let any = !kinds.is_empty();
         while let Some(kind) = kinds.front() {
-            let event = match self.copies.as_mut().map(Copies::next_trouble) {
+            let event = match self.copies.as_mut().map(Copies::next_error) {
                 Some(Some(frame)) => Event::seen(batch, frame),
                 Some(None) if !is_over => break,
-                Some(None) | None => untold(batch, *kind),
+                Some(None) | None => unreported(batch, *kind),
             };
             self.emitter.tell(at, event);
             kinds.pop_front();
@@ -319,10 +318,10 @@ impl<W: ClientContext> BatchTracker<'_, W> {
         any
     }
 
-    /// The `err_code` (or 503, 429) of what ended the batch; 0 without one, and where neither the crate nor
-    /// a copy says.
+    /// The `err_code` (or status 503 or 429) that ended the batch, or 0 if there is none or it is
+    /// unknown.
     fn code(&self, kind: FastPublishErrorKind) -> u16 {
-        // a status has no body, and the crate takes that for a bad one
+        // A status has no body, which the crate treats as a parse error.
         let may_have_one = is_from_server(kind) || kind == FastPublishErrorKind::Serialization;
         match (code_of(kind), &self.copies) {
             (0, Some(copies)) if may_have_one => copies.code(),
@@ -331,9 +330,9 @@ impl<W: ClientContext> BatchTracker<'_, W> {
     }
 
     fn failed(&mut self, at: Time, error: &FastPublishError) -> BatchEnd {
-        // a refused message is reported to the callback, a refused batch is not
-        let reported = self.tell_reported(at, true);
-        self.take_in(at);
+        // The callback receives rejected messages, but not a rejected batch.
+        let reported = self.emit_reported(at, true);
+        self.receive(at);
         let code = self.code(error.kind());
         let outcome = match error.kind() {
             FastPublishErrorKind::GapDetected => Outcome::EndedByServer,
@@ -350,8 +349,8 @@ impl<W: ClientContext> BatchTracker<'_, W> {
     }
 
     fn answered(mut self, at: Time, pub_ack: &BatchPubAck, expected: BatchSequence) -> BatchEnd {
-        self.tell_reported(at, true);
-        self.take_in(at);
+        self.emit_reported(at, true);
+        self.receive(at);
         let count = BatchSequence(pub_ack.batch_size);
         let event = Event::PubAckSeen {
             batch: self.emitter.batch,
@@ -360,7 +359,7 @@ impl<W: ClientContext> BatchTracker<'_, W> {
             sequence: StreamSequence(pub_ack.sequence),
         };
         self.emitter.tell(at, event);
-        // the crate hands out a PubAck that came before the commit as if it answered the commit
+        // The crate returns an early PubAck as if it were the reply to the commit.
         let outcome = if count < expected {
             Outcome::EndedByServer
         } else {
@@ -371,7 +370,7 @@ impl<W: ClientContext> BatchTracker<'_, W> {
     }
 }
 
-/// A message on its way out.
+/// An outgoing message.
 struct Sent {
     operation: Operation,
     sequence: BatchSequence,
@@ -385,7 +384,7 @@ impl Sent {
     }
 }
 
-/// What the crate's callback was told since the last look. The flag spares the lock of each call.
+/// Pending errors from the crate's callback. The flag avoids taking the lock on every call.
 #[derive(Default)]
 struct Reported {
     any: AtomicBool,
@@ -405,18 +404,17 @@ impl Reported {
         std::mem::take(&mut kinds)
     }
 
-    /// These are to be told later. The crate has not been at work since they were taken, so there are no
-    /// others.
-    fn put_back(&self, untold: VecDeque<FastPublishErrorKind>) {
-        if !untold.is_empty() {
-            *self.kinds.lock().unwrap_or_else(PoisonError::into_inner) = untold;
+    /// Requeues deferred errors. The crate has not run since they were taken, so the queue is empty.
+    fn put_back(&self, unreported: VecDeque<FastPublishErrorKind>) {
+        if !unreported.is_empty() {
+            *self.kinds.lock().unwrap_or_else(PoisonError::into_inner) = unreported;
             self.any.store(true, Ordering::Release);
         }
     }
 }
 
-/// What the crate's word alone tells of trouble.
-fn untold(batch: BatchNumber, kind: FastPublishErrorKind) -> Event {
+/// Builds the event for an error of which only the kind is known.
+fn unreported(batch: BatchNumber, kind: FastPublishErrorKind) -> Event {
     let unseen = BatchSequence(0);
     if kind == FastPublishErrorKind::GapDetected {
         Event::GapSeen {
@@ -437,7 +435,7 @@ const fn is_from_server(kind: FastPublishErrorKind) -> bool {
     matches!(kind, FastPublishErrorKind::FlowError) || code_of(kind) != 0
 }
 
-/// The `err_code` behind a kind of error; 0 where the crate does not say.
+/// The `err_code` for an error kind, or 0 if the crate does not expose it.
 const fn code_of(kind: FastPublishErrorKind) -> u16 {
     match kind {
         FastPublishErrorKind::NotEnabled => ErrorCode::BatchDisabled.number(),

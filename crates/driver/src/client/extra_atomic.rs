@@ -1,7 +1,8 @@
-//! The unmodified `BatchPublish` of the crate `jetstream-extra`: atomic batches as an application sends them.
+//! Adapter for the unmodified `BatchPublish` of `jetstream-extra`, which sends atomic batches.
 //!
-//! A call that asks for an answer ends when it is there, and the others when the connection has taken
-//! the message. The crate ends a batch with a message only: one that has none left is given up.
+//! A call that requests a reply returns when the reply arrives; other calls return once the connection
+//! accepts the message. The crate can only commit with a message, so a batch with none left is
+//! abandoned.
 
 use std::convert::Infallible;
 use std::error::Error as _;
@@ -26,12 +27,12 @@ use tidegate_model::nats::{BatchSequence, Operation, StreamSequence};
 pub struct ExtraAtomicClient<'w, W> {
     batch: BatchPublish<Context>,
     emitter: Emitter<'w, W>,
-    /// Highest sequence that a call has sent.
+    /// Highest sequence sent so far.
     sent: BatchSequence,
 }
 
 impl<'w, W: ClientContext> ExtraAtomicClient<'w, W> {
-    /// A batch that has sent nothing.
+    /// Creates an empty batch.
     pub fn new(jetstream: &Context, settings: &BatchSettings, world: &'w W) -> Self {
         let timeout = settings.publisher.ack_timeout;
         let batch = jetstream
@@ -46,7 +47,7 @@ impl<'w, W: ClientContext> ExtraAtomicClient<'w, W> {
         }
     }
 
-    /// Publishes until the batch is over, which is the error.
+    /// Publishes until the batch ends. The end is returned as `Err` so that `?` propagates it.
     async fn play(mut self, source: &mut impl Source) -> Result<Infallible, BatchEnd> {
         let mut now = self.emitter.now();
         let mut turn = Turn::new();
@@ -56,7 +57,7 @@ impl<'w, W: ClientContext> ExtraAtomicClient<'w, W> {
                 Next::Commit(message, intended) => {
                     return Err(self.commit(message, intended, now).await);
                 }
-                // what was sent is dropped by the server when the batch has been idle for long enough
+                // The server discards the staged messages after its idle timeout.
                 Next::CommitEob | Next::Abandon => {
                     let at = self.emitter.now();
                     return Err(self.emitter.ended(at, Outcome::Abandoned, 0, String::new()));
@@ -71,7 +72,8 @@ impl<'w, W: ClientContext> ExtraAtomicClient<'w, W> {
         }
     }
 
-    /// The first message is answered, and on its way long before that is there: it is told at once.
+    /// Adds a message. The first is reported immediately, because it is sent long before its call
+    /// returns.
     async fn add(&mut self, message: Message, intended: Time, now: Time) -> Result<(), BatchEnd> {
         let sequence = self.sent.next();
         let bytes = message.payload.len();
@@ -135,7 +137,7 @@ impl<W: ClientContext> BatchClient for ExtraAtomicClient<'_, W> {
     }
 }
 
-/// The end of a batch that the crate gives up.
+/// Ends a batch after an error from the crate.
 fn failed<W: ClientContext>(
     emitter: &Emitter<'_, W>,
     at: Time,
@@ -149,7 +151,7 @@ fn failed<W: ClientContext>(
     emitter.ended(at, outcome, code, error.to_string())
 }
 
-/// How a batch ends with this error, and the server's code if it answered.
+/// Maps an error to an outcome and, if the server replied, its error code.
 fn why(error: &BatchPublishError) -> (Outcome, u16) {
     if error.kind() == BatchPublishErrorKind::MaxMessagesExceeded && error.source().is_none() {
         return (Outcome::ClientError, ErrorCode::AtomicTooLarge.number());
@@ -161,7 +163,7 @@ fn why(error: &BatchPublishError) -> (Outcome, u16) {
         let code = u16::try_from(refusal.error_code().0).unwrap_or(0);
         return (Outcome::Refused, code);
     }
-    // the crate does not show a status: it is known by its empty body
+    // The crate hides the status, so it is inferred from the empty body.
     if let Some(unread) = source.downcast_ref::<serde_json::Error>() {
         return match unread.is_eof() {
             true => (Outcome::Refused, Status::TOO_MANY_REQUESTS.code),

@@ -1,8 +1,8 @@
-//! `JetStream` of the crate async-nats: each message has a PubAck of its own, and so many may be
-//! without it at a time.
+//! Adapter for async-nats JetStream publishing: one PubAck per message, with a limit on messages in
+//! flight.
 //!
-//! A message that is refused is told as such, and the next one is sent; one that stays unanswered ends
-//! the batch. The crate does not show a status 429: it is known by its empty body.
+//! A rejected message is reported and publishing continues; a timeout ends the batch. The crate hides
+//! status 429, so it is inferred from the empty body.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -27,20 +27,20 @@ use tidegate_model::event::{Event, Outcome};
 use tidegate_model::nats::header::Status;
 use tidegate_model::nats::{BatchSequence, Operation, StreamSequence};
 
-/// Messages that are counted together, each with its own PubAck.
+/// Individually acknowledged messages, accounted as one batch.
 pub struct JetStreamClient<'w, W> {
     jetstream: Context,
     emitter: Emitter<'w, W>,
     in_flight: usize,
-    asked: FuturesUnordered<Asked>,
-    /// Whether each message above those that the teller has as acknowledged is answered.
+    pending: FuturesUnordered<PendingAck>,
+    /// For each message after the acknowledged prefix, whether its reply has arrived.
     answered: VecDeque<bool>,
     sent: BatchSequence,
 }
 
 impl<'w, W: ClientContext> JetStreamClient<'w, W> {
-    /// One that has sent nothing, and will have `in_flight` messages without a PubAck at most; 1: each
-    /// waits for the one before.
+    /// Creates an empty batch with at most `in_flight` unacknowledged messages. 1 publishes
+    /// synchronously.
     pub fn new(
         jetstream: &Context,
         settings: &BatchSettings,
@@ -54,13 +54,13 @@ impl<'w, W: ClientContext> JetStreamClient<'w, W> {
             jetstream,
             emitter: Emitter::new(world, settings.batch),
             in_flight: usize::from(in_flight),
-            asked: FuturesUnordered::new(),
+            pending: FuturesUnordered::new(),
             answered: VecDeque::new(),
             sent: BatchSequence(0),
         }
     }
 
-    /// Publishes until the batch is over, which is the error.
+    /// Publishes until the batch ends. The end is returned as `Err` so that `?` propagates it.
     async fn play(&mut self, source: &mut impl Source) -> Result<Infallible, BatchEnd> {
         let mut now = self.emitter.now();
         let mut turn = Turn::new();
@@ -77,10 +77,10 @@ impl<'w, W: ClientContext> JetStreamClient<'w, W> {
                 Next::Wait(until) => self.rest(source.until(until)).await?,
             }
             now = self.emitter.now_roughly();
-            while let Some(Some(answer)) = self.asked.next().now_or_never() {
-                self.take_in(now, answer)?;
+            while let Some(Some(answer)) = self.pending.next().now_or_never() {
+                self.receive(now, answer)?;
             }
-            if self.asked.len() >= self.in_flight {
+            if self.pending.len() >= self.in_flight {
                 self.wait_for_room().await?;
                 now = self.emitter.now();
             } else if turn.is_over() {
@@ -107,44 +107,44 @@ impl<'w, W: ClientContext> JetStreamClient<'w, W> {
             .published(at, operation, sequence, bytes, intended);
         self.sent = sequence;
         self.answered.push_back(false);
-        self.asked.push(Asked { sequence, answer });
+        self.pending.push(PendingAck { sequence, answer });
         Ok(())
     }
 
-    /// Takes in what comes until `pause` is over.
+    /// Handles replies until `pause` completes.
     async fn rest(&mut self, pause: impl Future<Output = ()>) -> Result<(), BatchEnd> {
         let mut pause = pin!(pause);
         loop {
             let answer = tokio::select! {
                 biased;
-                Some(answer) = self.asked.next(), if !self.asked.is_empty() => answer,
+                Some(answer) = self.pending.next(), if !self.pending.is_empty() => answer,
                 () = &mut pause => return Ok(()),
             };
-            self.take_in(self.emitter.now(), answer)?;
+            self.receive(self.emitter.now(), answer)?;
         }
     }
 
     async fn wait_for_room(&mut self) -> Result<(), BatchEnd> {
         self.emitter.blocked(self.emitter.now());
-        while self.asked.len() >= self.in_flight
-            && let Some(answer) = self.asked.next().await
+        while self.pending.len() >= self.in_flight
+            && let Some(answer) = self.pending.next().await
         {
-            self.take_in(self.emitter.now(), answer)?;
+            self.receive(self.emitter.now(), answer)?;
         }
         self.emitter.unblocked(self.emitter.now());
         Ok(())
     }
 
-    /// The end of a batch whose messages are all answered.
+    /// Waits for all outstanding replies and ends the batch.
     async fn drain(&mut self) -> Result<BatchEnd, BatchEnd> {
-        while let Some(answer) = self.asked.next().await {
-            self.take_in(self.emitter.now(), answer)?;
+        while let Some(answer) = self.pending.next().await {
+            self.receive(self.emitter.now(), answer)?;
         }
         let at = self.emitter.now();
         Ok(self.emitter.ended(at, Outcome::Committed, 0, String::new()))
     }
 
-    fn take_in(&mut self, at: Time, (sequence, answer): Answer) -> Result<(), BatchEnd> {
+    fn receive(&mut self, at: Time, (sequence, answer): Answer) -> Result<(), BatchEnd> {
         let batch = self.emitter.batch;
         match answer {
             Ok(ack) => self.emitter.tell(
@@ -176,8 +176,8 @@ impl<'w, W: ClientContext> JetStreamClient<'w, W> {
         Ok(())
     }
 
-    /// A message is answered. Acknowledged is everything below the first one that is not: what was
-    /// refused has been told.
+    /// Marks a message as answered and advances the acknowledged prefix. Rejections are reported
+    /// separately.
     fn settle(&mut self, sequence: BatchSequence) {
         let below = self.emitter.acknowledged.0;
         let place = sequence.0.saturating_sub(below + 1) as usize;
@@ -205,16 +205,16 @@ impl<W: ClientContext> BatchClient for JetStreamClient<'_, W> {
     }
 }
 
-/// A message and what came of it.
+/// A message's sequence and result.
 type Answer = (BatchSequence, Result<PublishAck, PublishError>);
 
-/// A message that waits for its PubAck.
-struct Asked {
+/// A message awaiting its PubAck.
+struct PendingAck {
     sequence: BatchSequence,
     answer: <PublishAckFuture as IntoFuture>::IntoFuture,
 }
 
-impl Future for Asked {
+impl Future for PendingAck {
     type Output = Answer;
 
     fn poll(mut self: Pin<&mut Self>, waiting: &mut Waiting<'_>) -> Poll<Answer> {
@@ -224,7 +224,7 @@ impl Future for Asked {
     }
 }
 
-/// The code of an error that the server answered with; `None`: it did not answer.
+/// The server's error code, or `None` if the server did not reply.
 fn refused_with(error: &PublishError) -> Option<u16> {
     if error.kind() == PublishErrorKind::StreamNotFound {
         return Some(Status::NO_RESPONDERS.code);

@@ -1,10 +1,10 @@
-//! Clients that publish a batch: one trait, and an adapter for each client code.
+//! The batch client trait, and an adapter for each client implementation.
 //!
-//! To those that are no publishers of batches a batch is so many messages that are counted together.
+//! For clients without a batch protocol, a batch is just a unit of accounting.
 //!
-//! An adapter drives one batch over a NATS connection and tells what its publisher sees in events.
-//! It has no task and no channel of its own. Connections are those of async-nats, but for a [`RawConnection`], which
-//! only our own publisher takes.
+//! An adapter drives one batch over a NATS connection and emits events for what the publisher sees. It
+//! needs no task or channel. All adapters use async-nats; the core client can also use a
+//! [`RawConnection`].
 
 mod atomic;
 mod copies;
@@ -36,33 +36,32 @@ use tidegate_model::batch::fast::publisher::{ControlFrame, Settings};
 use tidegate_model::event::{BatchNumber, Event, Outcome};
 use tidegate_model::nats::{BatchSequence, Operation};
 
-/// The time, and an ear for events: what an adapter needs from the world that it runs in.
+/// Clock and event sink for a client adapter.
 pub trait ClientContext {
-    /// The moment, since the start of the run.
+    /// Time since the start of the run.
     fn now(&self) -> Time;
 
-    /// As [`ClientContext::now`], at less cost: the reading may be a few messages old, within one stretch
-    /// of work without a wait.
+    /// A cheaper [`ClientContext::now`]. Between waits, the reading may be a few messages old.
     fn now_roughly(&self) -> Time;
 
-    /// Takes an event of the moment `at`, which was read from this clock; moments never go back.
+    /// Emits an event. `at` must come from this clock and must not decrease.
     fn tell(&self, at: Time, event: Event);
 
-    /// A batch goes by the id `id` on the wire. Told before anything of it is sent.
+    /// Registers the wire ID of a batch, before any of its messages is sent.
     fn named(&self, _batch: BatchNumber, _id: &str) {}
 
-    /// When what a client finds in its inbox now had come out of its connection; `None` in a world that
-    /// wants to hear of no arrivals.
+    /// When the frames now in the inbox were read from the connection, or `None` if arrivals are not
+    /// tracked.
     fn arrival(&self) -> Option<Time> {
         None
     }
 }
 
-/// Commands and messages that a connection may hold: more than the widest window, so that waiting
-/// for the connection is never mistaken for waiting for an ack.
+/// Queue capacity of a connection. It exceeds the largest window, so connection backpressure is never
+/// mistaken for flow control.
 const CONNECTION_CAPACITY: usize = 8_192;
 
-/// What the connection of a publisher is opened with in every world, on top of `options`.
+/// Adds the options that publisher connections use in both simulated and live runs.
 pub fn connection_of_a_publisher(options: ConnectOptions) -> ConnectOptions {
     options
         .name("tidegate")
@@ -70,74 +69,71 @@ pub fn connection_of_a_publisher(options: ConnectOptions) -> ConnectOptions {
         .subscription_capacity(CONNECTION_CAPACITY)
 }
 
-/// What one batch is published with.
+/// Settings for one batch.
 #[derive(Clone, Debug)]
 pub struct BatchSettings {
     /// Number of the batch in the run.
     pub batch: BatchNumber,
-    /// Flow, gap mode, timeout and profile. A client that has rules of its own takes no notice of
-    /// the profile.
+    /// Flow, gap mode, timeout and profile. Third-party clients ignore the profile.
     pub publisher: Settings,
 }
 
-/// Where a batch gets its messages from.
+/// Supplies the messages of a batch.
 pub trait Source {
-    /// What to do next, asked by a client that is free at `now` and knows `acknowledged` to be
-    /// covered.
+    /// Returns the next step for a client that is ready at `now` and has acks up to `acknowledged`.
     fn next(&mut self, now: Time, acknowledged: BatchSequence) -> Next;
 
-    /// Ends at `at`, or when the source has other plans: ask again then.
+    /// Completes at `at`, or earlier if the schedule changes. Call [`Source::next`] again afterwards.
     fn until(&self, at: Time) -> impl Future<Output = ()>;
 }
 
 /// What a client does next.
 pub enum Next {
-    /// Publish this message, which the load wanted at the given moment.
+    /// Publish this message, which has the given intended send time.
     Offer(Message, Time),
     /// Commit with this message, which is stored.
     Commit(Message, Time),
     /// End the batch without a further message.
     CommitEob,
-    /// Leave without a commit: the server forgets the batch after its idle timeout.
+    /// Abandon the batch without a commit. The server discards it after its idle timeout.
     Abandon,
-    /// Nothing before this moment.
+    /// Wait until this time.
     Wait(Time),
 }
 
-/// The end of a batch for its publisher.
+/// The result of a batch, as seen by its publisher.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BatchEnd {
     /// How it ended.
     pub outcome: Outcome,
-    /// The `err_code` (or 503, 429) that ended it; 0 without one.
+    /// The `err_code` (or status 503 or 429) that ended it, or 0.
     pub code: u16,
-    /// Highest sequence known to be covered.
+    /// Highest acknowledged sequence.
     pub acknowledged: BatchSequence,
-    /// What the client said, for people; empty when there is nothing to say.
+    /// The client's error message, or an empty string.
     pub detail: String,
 }
 
-/// One batch under way.
+/// A batch in progress.
 ///
-/// The client asks its source for messages, publishes them, and waits where its own rules make it
-/// wait. The loop is the client's, so that a message passes through no layer of futures but those
-/// of its client.
+/// The client pulls messages from a source, publishes them and applies its own flow control. It owns the
+/// loop so that messages pass through no additional futures.
 #[expect(
     async_fn_in_trait,
-    reason = "every world drives its clients on one thread, so no bound is wanted"
+    reason = "clients run on a single thread, so no Send bound is needed"
 )]
 pub trait BatchClient: Sized {
-    /// Publishes what `source` gives until the batch is over, and tells it all.
+    /// Publishes messages from `source` and emits events until the batch ends.
     async fn publish(self, source: &mut impl Source) -> BatchEnd;
 }
 
-/// Lets others run after so many messages without a wait: the connection needs the thread too.
+/// A budget of messages between yields, so that the connection task can run.
 struct Turn {
     left: u32,
 }
 
 impl Turn {
-    /// Twice what the runtime's own budget comes to: fewer and larger writes.
+    /// Twice tokio's cooperative budget, for fewer and larger writes.
     const MESSAGES: u32 = 256;
 
     const fn new() -> Self {
@@ -146,7 +142,7 @@ impl Turn {
         }
     }
 
-    /// Counts a message; says whether to yield.
+    /// Counts a message and returns whether to yield.
     const fn is_over(&mut self) -> bool {
         self.left -= 1;
         if self.left > 0 {
@@ -157,7 +153,7 @@ impl Turn {
     }
 }
 
-/// Tells the events that every adapter tells in the same way.
+/// Emits the events that are common to all adapters.
 struct Emitter<'w, W> {
     world: &'w W,
     batch: BatchNumber,
@@ -193,7 +189,7 @@ impl<'w, W: ClientContext> Emitter<'w, W> {
         self.tell(at, Event::Unblocked { batch: self.batch });
     }
 
-    /// A frame is in the inbox: tells of its arrival if it is an ack and the world wants to know.
+    /// Reports the arrival of an ack, if the context tracks arrivals.
     fn arrived(&self, at: Time, frame: ControlFrame) {
         let (flow, sequence) = match frame {
             ControlFrame::Ack(ack) => (ack.messages, ack.sequence),
@@ -214,7 +210,7 @@ impl<'w, W: ClientContext> Emitter<'w, W> {
         }
     }
 
-    /// A flow ack came in; the highest one counts.
+    /// Reports a flow ack and keeps the highest acknowledged sequence.
     fn acked(&mut self, at: Time, flow: u16, sequence: BatchSequence) {
         self.acknowledged = self.acknowledged.max(sequence);
         let batch = self.batch;
@@ -262,7 +258,7 @@ impl<'w, W: ClientContext> Emitter<'w, W> {
         }
     }
 
-    /// The client itself, or its connection, ends the batch; the server has not said a word.
+    /// Ends the batch because of a client or connection error, without a reply from the server.
     fn client_error(&self, at: Time, reason: String) -> BatchEnd {
         self.ended(at, Outcome::ClientError, 0, reason)
     }

@@ -1,5 +1,5 @@
-//! What a fast publisher of ours sends by and hears from, for one batch: an inbox on a connection of
-//! async-nats, or on a [`super::RawConnection`].
+//! The core client's per-batch transport: an inbox on an async-nats connection or a
+//! [`super::RawConnection`].
 
 use std::ops::RangeInclusive;
 
@@ -15,55 +15,55 @@ use tidegate_model::nats::ack::{ServerReply, parse_reply};
 use tidegate_model::nats::reply::ReplyPrefix;
 use tidegate_model::nats::{BatchSequence, Operation};
 
-/// Reply subjects are cut from buffers of two flows of them, within these bytes: many publishers with a
-/// small flow each take little memory.
+/// Size limits of a reply subject buffer. A buffer holds two flows of subjects, so many publishers with
+/// small flows use little memory.
 const REPLY_BUFFER_BYTES: RangeInclusive<usize> = 1 << 10..=16 << 10;
 
-/// One message of a batch, as its publisher numbers it.
+/// The position of a message in its batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
-    /// What it does.
+    /// The batch operation.
     pub operation: Operation,
-    /// Where it stands.
+    /// The batch sequence.
     pub sequence: BatchSequence,
-    /// The flow in force: a hint at how many reply subjects are alive at a time.
+    /// The current flow, used to estimate how many reply subjects are in use at once.
     pub flow: u16,
 }
 
-/// The connection as one batch sees it.
+/// One batch's view of a connection.
 #[expect(
     async_fn_in_trait,
-    reason = "every world drives its clients on one thread, so no bound is wanted"
+    reason = "clients run on a single thread, so no Send bound is needed"
 )]
 pub trait Port {
-    /// Takes a message now, if it can be done without a wait; `None` leaves it to [`Port::send`].
+    /// Sends a message without blocking, or returns `None` if [`Port::send`] is needed.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Port::send`].
     fn send_now(&mut self, _message: &Message, _place: Place) -> Option<Result<(), String>> {
         None
     }
 
-    /// Takes a message; at once, unless the connection has no room.
+    /// Sends a message, waiting only if the connection's buffer is full.
     ///
     /// # Errors
-    /// The connection does not take it: why, in words.
+    /// Returns the reason if the connection rejects the message.
     async fn send(&mut self, message: Message, place: Place) -> Result<(), String>;
 
-    /// The next frame of the batch inbox. Nothing is lost when the wait is given up.
+    /// Waits for the next frame on the batch inbox. Cancel safe.
     ///
     /// # Errors
-    /// What came makes no sense, or nothing more will come.
+    /// Fails if the frame is malformed or the subscription has closed.
     async fn frame(&mut self) -> Result<ControlFrame, String>;
 
-    /// The next frame, if it is there.
+    /// Returns the next frame if one is available.
     fn frame_now(&mut self) -> Option<Result<ControlFrame, String>>;
 
-    /// Whether the connection ought to have the thread before more is sent.
-    fn is_laden(&self) -> bool;
+    /// Whether to yield to the connection before sending more.
+    fn should_yield(&self) -> bool;
 }
 
-/// An inbox on a connection of async-nats.
+/// An inbox on an async-nats connection.
 pub struct NatsPort {
     connection: Client,
     inbox: Subscriber,
@@ -71,10 +71,10 @@ pub struct NatsPort {
 }
 
 impl NatsPort {
-    /// The inbox `inbox` of a batch whose reply subjects begin with `prefix`.
+    /// Subscribes to `inbox` for a batch whose reply subjects start with `prefix`.
     ///
     /// # Errors
-    /// The connection does not take the subscription.
+    /// Fails if the subscription fails.
     pub(super) async fn open(
         connection: &Client,
         inbox: &str,
@@ -109,8 +109,8 @@ impl Port for NatsPort {
         self.inbox.next().now_or_never().map(read)
     }
 
-    /// Its task sees to that.
-    fn is_laden(&self) -> bool {
+    /// The async-nats connection task handles flushing.
+    fn should_yield(&self) -> bool {
         false
     }
 }
@@ -119,13 +119,13 @@ fn read(message: Option<async_nats::Message>) -> Result<ControlFrame, String> {
     read_frame(&message.ok_or("the subscription was closed")?)
 }
 
-/// Reads a message on a batch inbox.
+/// Parses a message from a batch inbox.
 pub(super) fn read_frame(message: &async_nats::Message) -> Result<ControlFrame, String> {
     let status = message.status.map(|status| status.as_u16());
     control_frame(status, &message.payload)
 }
 
-/// Reads a frame of a batch inbox: its status, where it has one, and its body.
+/// Parses a control frame from its optional status and its body.
 pub(super) fn control_frame(status: Option<u16>, body: &[u8]) -> Result<ControlFrame, String> {
     if let Some(status) = status.filter(|status| *status >= 300) {
         return Ok(ControlFrame::Status(status));
@@ -142,7 +142,7 @@ pub(super) fn control_frame(status: Option<u16>, body: &[u8]) -> Result<ControlF
     }
 }
 
-/// Writes reply subjects without an allocation for each.
+/// Builds reply subjects without allocating per message.
 struct Replies {
     prefix: ReplyPrefix,
     text: String,

@@ -1,7 +1,7 @@
-//! Core NATS of the crate async-nats: messages without a reply subject, so that nobody answers any.
+//! Adapter for core NATS publishing with async-nats: no reply subject and no acks.
 //!
-//! What slows it down is its connection alone. The stream may lose its messages unheard, most of all
-//! when they come faster than it stores them; only what is read back says what it has.
+//! The connection is the only source of backpressure. The stream may drop messages silently, especially
+//! when they arrive faster than it can store them. Only read-back shows what was stored.
 
 use async_nats::Client;
 use async_nats::client::traits::Publisher as _;
@@ -14,7 +14,7 @@ use tidegate_core::machine::Time;
 use tidegate_model::event::Outcome;
 use tidegate_model::nats::{BatchSequence, Operation};
 
-/// Messages that are counted together, without an answer to any.
+/// Fire-and-forget messages, accounted as one batch.
 pub struct PublishClient<'w, W> {
     connection: Client,
     emitter: Emitter<'w, W>,
@@ -22,7 +22,7 @@ pub struct PublishClient<'w, W> {
 }
 
 impl<'w, W: ClientContext> PublishClient<'w, W> {
-    /// One that has sent nothing.
+    /// Creates an empty batch.
     pub fn new(connection: &Client, settings: &BatchSettings, world: &'w W) -> Self {
         Self {
             connection: connection.clone(),
@@ -52,7 +52,7 @@ impl<'w, W: ClientContext> PublishClient<'w, W> {
         Ok(())
     }
 
-    /// All that was sent is on its way; nobody says that it arrives.
+    /// Flushes the connection and ends the batch. Delivery is not confirmed.
     async fn leave(&self) -> BatchEnd {
         match self.connection.flush().await {
             Ok(()) => {

@@ -1,8 +1,8 @@
-//! Arrivals: the moment at which the load wants each message sent.
+//! Arrival processes, which give each message its intended send time.
 //!
-//! Open loops (constant, Poisson, replay) know these moments whatever the publisher does; a closed loop
-//! wants the next message as soon as the last one is taken. Pure: `now` comes in, the generator is
-//! seeded.
+//! Open-loop times (constant, Poisson, replay) are independent of the publisher's progress. A closed
+//! loop offers the next message as soon as the previous one is accepted. Time is an argument and
+//! randomness is seeded.
 
 use std::sync::Arc;
 
@@ -15,21 +15,22 @@ use tidegate_core::machine::Time;
 use tidegate_core::seed::Generator;
 use tidegate_scenario::{Arrival, Publishers};
 
-/// Fraction bits of a fixed-point nanosecond: an even rate keeps its rate over any run.
+/// Fractional bits of fixed-point nanoseconds, enough that a constant rate does not drift.
 const FRACTION_BITS: u32 = 32;
 
-/// The intended starts of one publisher, one after the other.
+/// The sequence of intended send times for one publisher.
 #[derive(Clone, Debug)]
 pub struct Arrivals {
     kind: Kind,
-    /// No message is wanted before: the start, or the end of a pause.
+    /// Lower bound for arrivals: the start time or the end of a pause.
     earliest: Time,
 }
 
 #[derive(Clone, Debug)]
 enum Kind {
     Closed,
-    /// Both in nanoseconds with [`FRACTION_BITS`] fraction bits; `elapsed` since `earliest`.
+    /// Both fields are nanoseconds with [`FRACTION_BITS`] fractional bits. `elapsed` is relative to
+    /// `earliest`.
     Constant {
         period: u128,
         elapsed: u128,
@@ -38,17 +39,17 @@ enum Kind {
         mean_ns: f64,
         generator: Box<Generator>,
     },
-    /// Since `earliest`, as the next.
+    /// Times in this variant and the next are relative to `earliest`.
     Shaped(Box<Shaped>),
     Replay(Box<Replay>),
 }
 
 impl Arrivals {
-    /// The arrivals of a publisher of `group` that starts at `start`, and is number `index` of it; Poisson
-    /// arrivals alone draw, from `generator`. `rates` are those of the group.
+    /// Creates the arrivals for publisher `index` of `group`, from `start` and at the group's `rates`.
+    /// Only Poisson arrivals use `generator`.
     ///
-    /// An open loop without a usable rate, or whose file was not read, has no arrivals at all; a checked
-    /// file has one.
+    /// An open loop without a usable rate or a loaded replay file has no arrivals. Validation rules this
+    /// out.
     pub(super) fn new(
         group: &Publishers,
         rates: Option<&Arc<Rates>>,
@@ -91,10 +92,10 @@ impl Arrivals {
         arrivals
     }
 
-    /// When the next message is wanted, asked at `now` by a publisher that is free, and moves on.
+    /// Consumes the next arrival for a publisher that is ready at `now`.
     ///
-    /// An open loop answers with moments of its own, past ones included, and with [`Time::NEVER`] when no
-    /// message comes any more. A closed loop answers `now`, or the later end of a pause.
+    /// An open loop returns the scheduled time, which may be in the past, or [`Time::NEVER`] when
+    /// exhausted. A closed loop returns `now`, or the end of the current pause.
     pub fn next(&mut self, now: Time) -> Time {
         match &mut self.kind {
             Kind::Closed => self.earliest.max(now),
@@ -129,7 +130,7 @@ impl Arrivals {
         }
     }
 
-    /// Whether no message comes any more.
+    /// Whether the arrivals are exhausted.
     pub fn are_over(&self) -> bool {
         match &self.kind {
             Kind::Closed | Kind::Constant { .. } | Kind::Poisson { .. } => false,
@@ -138,8 +139,8 @@ impl Arrivals {
         }
     }
 
-    /// The application rests for `span` from `now` on: a closed loop wants nothing until then, or the end of
-    /// an earlier rest if that is later; an open loop moves all its later arrivals by it.
+    /// Pauses the application for `span` from `now`. A closed loop waits until all its pauses have
+    /// ended; an open loop shifts all later arrivals.
     pub fn pause(&mut self, now: Time, span: Time) {
         match self.kind {
             Kind::Closed => self.earliest = self.earliest.max(now + span),
@@ -149,7 +150,7 @@ impl Arrivals {
         }
     }
 
-    /// Whether these moments are wanted whatever the publisher does.
+    /// Whether arrivals are independent of the publisher's progress.
     pub const fn is_open_loop(&self) -> bool {
         match self.kind {
             Kind::Closed => false,
@@ -159,9 +160,9 @@ impl Arrivals {
         }
     }
 
-    /// Passes over the arrivals of an open loop before `until`, `most` at the most, and says how
-    /// many they were. Poisson arrivals are drawn while `draws` lasts and then taken at their mean
-    /// rate, so that a long backlog costs no more than a short one; those that follow are drawn again.
+    /// Skips up to `most` open-loop arrivals before `until` and returns their count. Poisson arrivals
+    /// are sampled until the `draws` budget runs out and then counted at their mean rate, which bounds
+    /// the cost of a long backlog. Sampling resumes afterwards.
     pub fn pass(&mut self, until: Time, most: u64, draws: &mut u64) -> u64 {
         let own = until.since(self.earliest).as_nanos();
         match &mut self.kind {
@@ -188,8 +189,8 @@ impl Arrivals {
         }
     }
 
-    /// Counts Poisson arrivals at their mean rate; the next one is before `until`. A Poisson process has no
-    /// memory: the first arrival from `until` on is as far from there as one from the other.
+    /// Counts Poisson arrivals at their mean rate, given that the next is before `until`. The process is
+    /// memoryless, so it can restart at `until`.
     fn pass_at_the_mean(&mut self, mean_ns: f64, until: Time, most: u64) -> u64 {
         let count = evenly(
             until.since(self.earliest).as_nanos(),
@@ -207,23 +208,23 @@ impl Arrivals {
 
     fn advance_poisson(&mut self) {
         if let Kind::Poisson { mean_ns, generator } = &mut self.kind {
-            // the logarithm of the standard library may differ in its last bit from one platform to
-            // the next; this one is the same code everywhere. 1 - u is above 0, and exact.
+            // Unlike std, libm gives bit-identical results on all platforms. 1 - u is positive and
+            // exact.
             let distance = -libm::log(1.0 - generator.random::<f64>());
-            // `as` saturates, so a rate near zero ends in `Time::NEVER`
+            // `as` saturates, so a rate near zero yields `Time::NEVER`.
             self.earliest += Time::from_nanos((distance * *mean_ns).round() as u64);
         }
     }
 }
 
-/// Even arrivals before `until`, in nanoseconds, when the next is after `elapsed` and each after a `period`,
-/// both with [`FRACTION_BITS`].
+/// Counts arrivals before `until` nanoseconds that start at `elapsed` and repeat every `period`, both
+/// with [`FRACTION_BITS`].
 fn evenly(until: u64, elapsed: u128, period: u128) -> u64 {
     let room = (u128::from(until) << FRACTION_BITS).saturating_sub(elapsed);
     u64::try_from(room.div_ceil(period.max(1))).unwrap_or(u64::MAX)
 }
 
-/// So long after `start`; never, if that never comes.
+/// Adds an offset to `start`, mapping `None` to never.
 fn since(start: Time, moment: Option<u64>) -> Time {
     moment.map_or(Time::NEVER, |moment| start + Time::from_nanos(moment))
 }
@@ -274,12 +275,12 @@ mod tests {
         assert_eq!(moments, draw(1));
         assert_ne!(moments, draw(2));
         assert!(moments.is_sorted());
-        // 20,000 exponential distances of 1 ms: the sum has a deviation of 0.7 %
+        // The sum of 20,000 exponential intervals of 1 ms has a standard deviation of 0.7%.
         let mean = moments[19_999].as_secs_f64() / 20_000.0;
         assert!((0.000_95..0.001_05).contains(&mean), "{mean}");
     }
 
-    /// Changes only when the draw does; the same on every platform.
+    /// Pins the sampling algorithm, which must give the same values on every platform.
     #[test]
     fn poisson_moments_are_the_same_everywhere() {
         let mut arrivals = arrivals(Arrival::Poisson, Some(1_000.0), 1);
@@ -331,11 +332,11 @@ mod tests {
         let day = Time::from_secs(24 * 3_600);
         let passed = arrivals.pass(day + Time::from_millis(5), u64::MAX, &mut 10_000);
         let expected = 864_000_000_000_u64;
-        // the 10,000 that are drawn have a deviation of 100
+        // The count of 10,000 sampled arrivals has a standard deviation of 100.
         assert!(passed.abs_diff(expected) < 1_000, "{passed}");
     }
 
-    /// Neither the wait for the next arrival nor those between the ones that follow are even.
+    /// The next interval and those after it must all be random.
     #[test]
     fn after_a_long_backlog_arrivals_are_drawn_as_before() {
         let until = Time::from_secs(3_600);
@@ -353,13 +354,13 @@ mod tests {
                 .map(|two| two[1].since(two[0]).as_secs_f64());
             let mean = distances.clone().sum::<f64>() / 20_000.0;
             let squares: f64 = distances.map(|distance| (distance - mean).powi(2)).sum();
-            // the mean and the deviation of an exponential distribution are the same
+            // An exponential distribution has equal mean and standard deviation.
             assert!((0.000_95..0.001_05).contains(&mean), "{mean}");
             let deviation = (squares / 20_000.0).sqrt();
             assert!((0.000_95..0.001_05).contains(&deviation), "{deviation}");
             following.push(moments[0]);
         }
-        // a million takes a thousand seconds at the mean
+        // A million arrivals take 1,000 s at the mean rate.
         let limited = following[1].as_secs_f64();
         assert!((999.0..1_001.0).contains(&limited), "{limited}");
     }

@@ -1,28 +1,27 @@
-//! The arrivals of a publisher ahead of it: how many of them there are up to a moment, without a publisher
-//! that takes them.
+//! Counts a publisher's pending arrivals up to a given time without publishing them.
 
 use super::Arrivals;
 use tidegate_core::machine::Time;
 use tidegate_scenario::Pause;
 
-/// Poisson arrivals of a backlog that are drawn one by one before their mean rate is taken.
+/// Poisson arrivals to sample individually before switching to the mean rate.
 const OWED_DRAWS: u64 = 1 << 20;
 
-/// Arrivals from a message of a batch on, as a publisher in time would take them.
+/// The remaining arrivals, as a publisher that keeps up would consume them.
 #[derive(Clone, Debug)]
 pub(super) struct Backlog<'p> {
     pub(super) arrivals: Arrivals,
-    /// An arrival that is taken from `arrivals` and not yet handed out.
+    /// An arrival taken from `arrivals` but not yet offered.
     pub(super) due: Option<Time>,
     pauses: &'p [Pause],
     messages: u32,
-    /// Place in the batch, and the next of its pauses.
+    /// Position in the batch, followed by the index of its next pause.
     sequence: u32,
     next_pause: usize,
 }
 
 impl<'p> Backlog<'p> {
-    /// Arrivals from message `sequence` of a batch of `messages` on, before pause `next_pause`.
+    /// Starts at message `sequence` of a batch of `messages`, before pause `next_pause`.
     pub(super) fn new(
         (arrivals, due): (Arrivals, Option<Time>),
         (pauses, messages): (&'p [Pause], u32),
@@ -38,7 +37,7 @@ impl<'p> Backlog<'p> {
         }
     }
 
-    /// Passes over the arrivals before `until`, `most` at the most, and says how many they were.
+    /// Skips up to `most` arrivals before `until` and returns their count.
     pub(super) fn pass(&mut self, until: Time, most: u64) -> u64 {
         let mut draws = OWED_DRAWS;
         let mut owed = 0;
@@ -46,13 +45,13 @@ impl<'p> Backlog<'p> {
             if self.sequence == self.messages {
                 (self.sequence, self.next_pause) = (0, 0);
             }
-            // only pauses part the messages: without any, batches make no difference
-            let stretch = match self.pauses.get(self.next_pause) {
+            // Batch boundaries matter only if there are pauses.
+            let segment = match self.pauses.get(self.next_pause) {
                 _ if self.pauses.is_empty() => most - owed,
                 Some(pause) => u64::from(pause.after.min(self.messages) - self.sequence),
                 None => u64::from(self.messages - self.sequence),
             };
-            let stretch = stretch.min(most - owed);
+            let segment = segment.min(most - owed);
             let mut passed = 0;
             if let Some(due) = self.due {
                 if due >= until {
@@ -61,11 +60,11 @@ impl<'p> Backlog<'p> {
                 self.due = None;
                 passed = 1;
             }
-            passed += self.arrivals.pass(until, stretch - passed, &mut draws);
+            passed += self.arrivals.pass(until, segment - passed, &mut draws);
             owed += passed;
             let more = u32::try_from(passed).unwrap_or(u32::MAX);
             self.sequence = self.sequence.saturating_add(more);
-            if passed < stretch {
+            if passed < segment {
                 break;
             }
             while let Some(pause) = self.pauses.get(self.next_pause)
@@ -78,8 +77,7 @@ impl<'p> Backlog<'p> {
         owed
     }
 
-    /// The publisher leaves at `at` for so long: its batch is over, and what would arrive then arrives later
-    /// by as much.
+    /// Starts an off period at `at`: ends the batch and delays later arrivals by `span`.
     pub(super) fn leave(&mut self, at: Time, span: Time) {
         (self.sequence, self.next_pause) = (0, 0);
         self.arrivals.pause(at, span);

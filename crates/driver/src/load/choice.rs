@@ -1,6 +1,4 @@
-//! Which of its subjects each message of a publisher goes to.
-//!
-//! Pure: the generator is seeded.
+//! Selects the subject of each message, using seeded randomness.
 
 use std::sync::Arc;
 
@@ -9,22 +7,22 @@ use rand::RngExt;
 use tidegate_core::seed::Generator;
 use tidegate_scenario::{Publishers, SubjectChoice};
 
-/// The weight of the likeliest subject.
+/// The weight of the most frequent subject.
 const FIRST_WEIGHT: u64 = 1 << 40;
 
-/// What the subjects of a group are chosen by.
+/// The subject distribution of a group.
 #[derive(Clone, Debug)]
 pub(super) enum ChoiceOfGroup {
     InTurn,
     Random,
-    /// The weights up to and with each subject added up.
+    /// Cumulative weights of the subjects.
     Zipf(Arc<[u64]>),
 }
 
 impl ChoiceOfGroup {
     pub(super) fn of(group: &Publishers) -> Self {
         match group.subject_choice {
-            // the only one needs no choice
+            // A single subject needs no sampling.
             _ if group.subjects <= 1 => Self::InTurn,
             SubjectChoice::InTurn => Self::InTurn,
             SubjectChoice::Random => Self::Random,
@@ -40,7 +38,7 @@ impl ChoiceOfGroup {
     }
 }
 
-/// The choices of one publisher, one after the other.
+/// The subject selector of one publisher.
 #[derive(Clone, Debug)]
 pub(super) struct Choice {
     group: ChoiceOfGroup,
@@ -67,7 +65,7 @@ impl Choice {
         }
     }
 
-    /// The subject of the next message, counted from 0.
+    /// Returns the zero-based subject index of the next message.
     pub(super) fn next(&mut self) -> u32 {
         match (&self.group, &mut self.generator) {
             (ChoiceOfGroup::Random, Some(generator)) => generator.random_range(0..self.subjects),

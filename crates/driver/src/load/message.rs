@@ -1,7 +1,6 @@
-//! Messages as clients take them: subject, headers and payload of what a plan wants published.
+//! Builds the subject, headers and payload of planned messages.
 //!
-//! Payloads are cut from buffers that are used again once their payloads are gone, so that a message
-//! costs no allocation of its own.
+//! Payloads are slices of recycled buffers, which avoids an allocation per message.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -15,20 +14,19 @@ use crate::client::Message;
 use tidegate_model::nats::header::MESSAGE_ID;
 use tidegate_scenario::{Publishers, Settings};
 
-/// Payloads are cut from buffers, or from one for each where they are larger. Those of all publishers
-/// together have so many bytes, and each is of a size within [`BUFFER_BYTES`]: small enough that the
-/// buffers under way stay in the cache of the core.
+/// Total size of the active payload buffers of all publishers, chosen to fit in the CPU cache. Each
+/// buffer is clamped to [`BUFFER_BYTES`]; a larger payload gets its own buffer.
 const BUFFERS_BYTES: usize = 1 << 20;
-/// Smallest and largest buffer.
+/// Minimum and maximum buffer size.
 const BUFFER_BYTES: RangeInclusive<usize> = 1 << 10..=16 << 10;
-/// Buffers that are kept for use again have so many bytes in those of all publishers together: a fleet of a
-/// thousand would else hold what each of them once had under way.
+/// Total size of the buffers kept for reuse. Without it, every publisher would retain its peak in-flight
+/// memory.
 const BYTES_KEPT: usize = 8 << 20;
-/// So many buffers of a publisher are kept, whatever their size: the last has payloads under way while one
-/// before it is filled; and the most is more than the widest window of small messages fills.
+/// Limits on the buffers kept per publisher, regardless of size. Two let one be filled while the other
+/// is in flight. The maximum exceeds the largest window of small messages.
 const BUFFERS_KEPT: RangeInclusive<usize> = 2..=64;
 
-/// What the messages of all publishers of a run have in common.
+/// Message settings shared by all publishers of a run.
 #[derive(Clone)]
 pub struct MessagesOfRun {
     /// Distinguishes the message ids of this run from those of any other on the same stream.
@@ -36,12 +34,12 @@ pub struct MessagesOfRun {
     content: PayloadContent,
     streams: u32,
     buffer_bytes: usize,
-    /// Of one publisher.
+    /// Per publisher.
     bytes_kept: usize,
 }
 
 impl MessagesOfRun {
-    /// For a run of this file that is called `run`.
+    /// Creates the shared settings for the run with ID `run`.
     pub fn new(settings: &Settings, run: u64) -> Self {
         let publishers = usize::try_from(settings.publisher_count()).unwrap_or(usize::MAX);
         let publishers = publishers.max(1);
@@ -56,7 +54,7 @@ impl MessagesOfRun {
     }
 }
 
-/// Makes the messages of one publisher.
+/// Builds the messages of one publisher.
 pub struct MessageMaker {
     publisher: u32,
     common: MessagesOfRun,
@@ -64,7 +62,7 @@ pub struct MessageMaker {
     message_ids: bool,
     headers: Vec<HeaderLine>,
     buffer: BytesMut,
-    /// Buffers that are used up, oldest first.
+    /// Exhausted buffers, oldest first.
     spent: VecDeque<BytesMut>,
 }
 
@@ -76,11 +74,10 @@ struct HeaderLine {
 }
 
 impl MessageMaker {
-    /// A maker for publisher number `publisher`.
+    /// Creates the message builder for `publisher`.
     ///
     /// # Errors
-    /// A header rule of the group has a name or value that no header can have: a sentence that says
-    /// which.
+    /// Fails if a header rule has an invalid name or value.
     pub fn new(group: &Publishers, publisher: u32, common: MessagesOfRun) -> Result<Self, String> {
         let headers = group
             .headers
@@ -92,14 +89,15 @@ impl MessageMaker {
                     name: rule
                         .name
                         .parse()
-                        .map_err(|_| format!("`{}` cannot name a header", rule.name))?,
-                    value: rule.value.parse().map_err(|_| {
-                        format!("the value of header `{}` cannot be sent", rule.name)
-                    })?,
+                        .map_err(|_| format!("`{}` is not a valid header name", rule.name))?,
+                    value: rule
+                        .value
+                        .parse()
+                        .map_err(|_| format!("header `{}` has an invalid value", rule.name))?,
                 })
             })
             .collect::<Result<_, String>>()?;
-        // names live as long as the process: cloning a static subject counts no references
+        // The names are leaked because cloning a static subject needs no reference counting.
         let names = group
             .subjects_of(publisher, common.streams)
             .names
@@ -116,7 +114,7 @@ impl MessageMaker {
         })
     }
 
-    /// The message that `planned` stands for.
+    /// Builds the message that `planned` describes.
     pub fn make(&mut self, planned: &Planned) -> Message {
         Message {
             subject: self.subjects[planned.subject as usize].clone(),
@@ -140,13 +138,13 @@ impl MessageMaker {
         self.buffer.split().freeze()
     }
 
-    /// Takes the oldest used buffer if all its payloads are gone, or a new one.
+    /// Reuses the oldest buffer if all its payloads have been dropped, or allocates a new one.
     fn next_buffer(&mut self, bytes: usize) {
         let oldest = self.spent.pop_front();
         let used_up = std::mem::take(&mut self.buffer);
         let (fewest, most) = BUFFERS_KEPT.into_inner();
         let kept = (self.common.bytes_kept / bytes.max(1)).clamp(fewest, most);
-        // one too many is gone with its last payload
+        // A surplus buffer is freed with its last payload.
         if self.spent.len() < kept {
             self.spent.push_back(used_up);
         }
@@ -247,11 +245,7 @@ mod tests {
         };
         let held = make(100);
         let first = places(&held);
-        assert_eq!(
-            first.len(),
-            100,
-            "payloads under way have bytes of their own"
-        );
+        assert_eq!(first.len(), 100, "payloads in flight do not share bytes");
         drop(held);
         let later = make(100);
         assert!(places(&later).intersection(&first).count() > 50);
@@ -272,7 +266,7 @@ mod tests {
         for bytes in [1_000, 4_000, 100_000] {
             let make = |sequence| maker.make(&planned(sequence, bytes)).payload;
             drop((1..100).map(make).collect::<Vec<_>>());
-            // and the one in work
+            // Plus the active buffer.
             maker.make(&planned(100, bytes));
             let kept = maker.spent.len();
             assert!(
@@ -332,6 +326,6 @@ mod tests {
             ..Publishers::default()
         };
         let refused = MessageMaker::new(&group, 0, common());
-        assert!(refused.err().unwrap().contains("cannot name a header"));
+        assert!(refused.err().unwrap().contains("not a valid header name"));
     }
 }

@@ -1,7 +1,7 @@
-//! The load: when messages are wanted, what is in them, and the loop that hands them to a client.
+//! Load generation: arrival times, message contents, and the loop that feeds a client.
 //!
-//! `message`, `runner` and `prober` make real messages for real clients; all else is pure and shared by both
-//! worlds.
+//! `message`, `runner` and `prober` serve real clients. The other modules are pure and shared by
+//! simulated and live runs.
 
 mod arrival;
 mod backlog;

@@ -1,7 +1,7 @@
-//! Payloads: content that follows from who sent it, so that a stream can be read back and checked.
+//! Deterministic payloads that can be verified when the stream is read back.
 //!
-//! The first 16 bytes name publisher, batch and sequence and carry a digest; the rest is filler
-//! that follows from the sequence. Shorter payloads are filler alone and can only be counted.
+//! The first 16 bytes hold the publisher, batch, sequence and a digest. The rest is filler derived from
+//! the sequence. Shorter payloads contain only filler and can only be counted.
 
 use std::sync::Arc;
 
@@ -10,27 +10,27 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use tidegate_scenario::IDENTIFIED;
 
-/// Smallest payload that names its message.
+/// Smallest payload that can identify its message.
 pub const IDENTIFIED_BYTES: u32 = IDENTIFIED.0 as u32;
 
-/// Which message of the run a payload belongs to.
+/// Identifies a message within a run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Identity {
     /// Number of the publisher in the run.
     pub publisher: u32,
-    /// Number of the batch among those of its publisher, from 0.
+    /// Zero-based index among the publisher's batches.
     pub batch: u32,
     /// Batch sequence, from 1.
     pub sequence: u32,
 }
 
-/// Bytes of the filler table; a prime of steps through it keeps neighbours different.
+/// Size of the filler table. A prime step through it makes consecutive payloads differ.
 const FILLER_BYTES: usize = 4_096;
 const FILLER_STEP: usize = 61;
 
-/// Writes and reads the payloads of one run.
+/// Writes and verifies the payloads of one run.
 ///
-/// `run` tells the runs on one stream apart: a payload of another run is not recognised.
+/// The run ID is part of the digest, so payloads from other runs on the same stream are not recognised.
 #[derive(Clone)]
 pub struct PayloadContent {
     run: u64,
@@ -38,7 +38,7 @@ pub struct PayloadContent {
 }
 
 impl PayloadContent {
-    /// The payloads of the run called `run`.
+    /// Creates the payload generator for the run with ID `run`.
     pub fn new(run: u64) -> Self {
         let mut filler = [0; FILLER_BYTES];
         for (index, word) in filler.chunks_exact_mut(8).enumerate() {
@@ -50,8 +50,7 @@ impl PayloadContent {
         }
     }
 
-    /// The digest of a payload: a function of the run, the message and the size, so that nobody
-    /// has to hash the content.
+    /// Computes a digest from the run, identity and size, without hashing the content.
     pub fn digest(&self, identity: Identity, bytes: u32) -> u32 {
         let mut name = [0; 16];
         name[..12].copy_from_slice(&identity.encode());
@@ -59,7 +58,7 @@ impl PayloadContent {
         xxh3_64_with_seed(&name, self.run) as u32
     }
 
-    /// Appends the payload of a message, of so many bytes.
+    /// Appends a payload of length `bytes` to `out`.
     pub fn append(&self, identity: Identity, bytes: usize, out: &mut impl BufMut) {
         let mut rest = bytes;
         if bytes >= IDENTIFIED_BYTES as usize {
@@ -76,8 +75,8 @@ impl PayloadContent {
         }
     }
 
-    /// The digest that a payload carries, as [`PayloadContent::digest`] gives it; of one too short to
-    /// carry one, that of its bytes. Whether the rest of the payload is as written is not looked at.
+    /// Returns the [`PayloadContent::digest`] embedded in a payload, or a hash of the payload if it is
+    /// too short. Does not verify the content.
     pub fn carried_digest(payload: &[u8]) -> u32 {
         match payload.get(12..IDENTIFIED_BYTES as usize) {
             Some(&[a, b, c, d]) => u32::from_le_bytes([a, b, c, d]),
@@ -85,8 +84,8 @@ impl PayloadContent {
         }
     }
 
-    /// Which message of this run has this payload: `None` when it is too short to say, of another
-    /// origin, or not what [`PayloadContent::append`] makes of it.
+    /// Identifies a payload. Returns `None` if it is too short, is not from this run, or differs from
+    /// what [`PayloadContent::append`] wrote.
     pub fn read(&self, payload: &[u8]) -> Option<Identity> {
         let (head, mut rest) = payload.split_at_checked(IDENTIFIED_BYTES as usize)?;
         let word = |at: usize| {

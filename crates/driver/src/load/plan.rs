@@ -1,7 +1,7 @@
-//! The plan of one publisher: which message comes next, when, and where a batch ends.
+//! A publisher's schedule: which message is next, when it is due, and where batches end.
 //!
-//! Pure and cheap: a step makes no allocation but where the publisher leaves for a while, so that both
-//! worlds can ask for each message.
+//! The plan is pure, and cheap enough to query for every message. It allocates only at the start of an
+//! off period.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::Arrivals;
 use super::backlog::Backlog;
 use super::choice::{Choice, ChoiceOfGroup};
 use super::rates::Rates;
-use super::sizes::{Sizes, SizesOfGroup};
+use super::sizes::{SizeDistribution, Sizes};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_core::units::Span;
@@ -17,29 +17,29 @@ use tidegate_model::event::{Outcome, PublisherId};
 use tidegate_model::nats::BatchSequence;
 use tidegate_scenario::{Commit, Pause, Publishers, Settings};
 
-/// A closed loop that is refused its batch for the second time in a row rests for so long, then twice as long each
-/// time, up to the longest rest: it would do nothing else than ask.
-const FIRST_REST: Time = Time::from_millis(10);
-const LONGEST_REST: Time = Time::from_secs(1);
+/// Initial backoff of a closed loop after two consecutive rejected batches. It doubles up to the
+/// maximum, and prevents a busy retry loop.
+const INITIAL_BACKOFF: Time = Time::from_millis(10);
+const MAX_BACKOFF: Time = Time::from_secs(1);
 
 /// What a publisher does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Nothing before this moment; ask again then.
+    /// Wait until this time, then query the plan again.
     Wait(Time),
     /// Publish this message.
     Offer(Planned),
-    /// End the open batch as [`Plan::commit`] says, without a further message, then call
-    /// [`Plan::batch_over`]. Where a message should commit, none is left: an end of batch does.
+    /// End the open batch according to [`Plan::commit`], then call [`Plan::batch_over`]. No message is
+    /// left to commit with, so a message commit becomes an end-of-batch marker.
     End,
-    /// Nothing more, ever.
+    /// The publisher has finished.
     Done,
 }
 
-/// A message that the plan wants published now.
+/// A message that is due.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Planned {
-    /// Number of the batch among those of its publisher, from 0.
+    /// Zero-based index among the publisher's batches.
     pub batch: u32,
     /// Batch sequence, from 1.
     pub sequence: BatchSequence,
@@ -47,17 +47,17 @@ pub struct Planned {
     pub bytes: u32,
     /// Index into the subjects of the publisher.
     pub subject: u32,
-    /// It commits the batch: call [`Plan::batch_over`] when it is answered.
+    /// Whether it commits the batch. If so, call [`Plan::batch_over`] after the reply.
     pub last: bool,
-    /// When the load wanted it sent.
+    /// Intended send time.
     pub intended: Time,
 }
 
-/// What the publishers of a group have in common, made once for all of them.
+/// Distributions built once per group and shared by its publishers.
 #[derive(Clone, Debug)]
 struct Shared {
     rates: Option<Arc<Rates>>,
-    sizes: SizesOfGroup,
+    sizes: SizeDistribution,
     choice: ChoiceOfGroup,
 }
 
@@ -65,13 +65,13 @@ impl Shared {
     fn of(group: &Publishers) -> Self {
         Self {
             rates: Rates::of(group).map(Arc::new),
-            sizes: SizesOfGroup::of(group),
+            sizes: SizeDistribution::of(group),
             choice: ChoiceOfGroup::of(group),
         }
     }
 }
 
-/// Everything that one publisher does, asked for step by step.
+/// The schedule of one publisher, evaluated step by step.
 #[derive(Clone, Debug)]
 pub struct Plan {
     publisher: PublisherId,
@@ -84,33 +84,33 @@ pub struct Plan {
     ping_interval: Option<Time>,
     pauses: Vec<Pause>,
     stop: Time,
-    absences: Option<Absences>,
+    duty_cycle: Option<DutyCycle>,
     batch: u32,
     sequence: u32,
     next_pause: usize,
     due: Option<Time>,
-    /// Batches refused one after the other.
+    /// Consecutive rejected batches.
     refusals: u32,
-    /// A batch ended in a way that its publisher does not go on after.
+    /// A batch ended with an outcome that stops the publisher.
     over: bool,
-    /// Messages of the file that are neither handed out nor withheld when the publisher left: a batch cut
-    /// short does not make them fewer. Without an end where the file has none.
+    /// Messages not yet offered or withheld, or `u64::MAX` without a limit. A batch that ends early does
+    /// not reduce this.
     left: u64,
-    /// Messages handed out and not sent when their batch ended, and those withheld when the publisher left.
+    /// Messages offered but unsent when their batch ended, plus those withheld at an off period.
     unsent: u64,
 }
 
-/// A publisher that leaves and comes again, in turn.
+/// A publisher's on/off cycle.
 #[derive(Clone, Copy, Debug)]
-struct Absences {
-    /// When it leaves next.
+struct DutyCycle {
+    /// Start of the next off period.
     leaves: Time,
-    /// How long it is there each time, and away.
+    /// Durations of the on and off periods.
     on: Time,
     off: Time,
 }
 
-impl Absences {
+impl DutyCycle {
     fn of(group: &Publishers, start: Time) -> Option<Self> {
         let (on, off) = (group.on_for?.0, group.off_for?.0);
         Some(Self {
@@ -120,14 +120,14 @@ impl Absences {
         })
     }
 
-    /// It is away, and will be there again.
+    /// Advances by one cycle.
     fn next(&mut self) {
         self.leaves += self.off + self.on;
     }
 }
 
 impl Plan {
-    /// The plans of all publishers of a file, numbered as events number them, with their groups.
+    /// Returns the plan and group of every publisher, in publisher ID order.
     pub fn all(settings: &Settings, seed: Seed) -> impl Iterator<Item = (Self, &Publishers)> {
         let places = settings.publishers.iter().flat_map(|group| {
             let shared = Shared::of(group);
@@ -143,7 +143,7 @@ impl Plan {
             })
     }
 
-    /// The plan of publisher `publisher` of the run, which is number `index` of its group.
+    /// Creates the plan for `publisher`, which is member `index` of its group.
     fn new(
         group: &Publishers,
         shared: Shared,
@@ -174,7 +174,7 @@ impl Plan {
             ping_interval: group.ping_interval.map(|interval| interval.0),
             pauses,
             stop: stop.unwrap_or(Time::NEVER),
-            absences: Absences::of(group, start),
+            duty_cycle: DutyCycle::of(group, start),
             batch: 0,
             sequence: 0,
             next_pause: 0,
@@ -189,7 +189,7 @@ impl Plan {
         }
     }
 
-    /// Whose plan this is.
+    /// The publisher that this plan belongs to.
     pub const fn publisher(&self) -> PublisherId {
         self.publisher
     }
@@ -204,7 +204,7 @@ impl Plan {
         self.ping_interval
     }
 
-    /// What to do at `now`. A message is handed out once: the plan has moved on.
+    /// Returns the next step at `now`. Each message is offered only once.
     pub fn step(&mut self, now: Time) -> Step {
         loop {
             if self.over || self.batches != 0 && self.batch >= self.batches {
@@ -216,13 +216,13 @@ impl Plan {
             if self.left == 0 {
                 return self.nothing_more();
             }
-            let free = now + self.rest();
+            let free = now + self.backoff();
             let due = *self.due.get_or_insert_with(|| self.arrivals.next(free));
             if due == Time::NEVER {
                 return self.nothing_more();
             }
             let end = self.end();
-            // also for an open loop that is behind: what it still owes at the end is withheld
+            // The end also applies to an open loop that is behind: its backlog is withheld.
             if due.max(now) < end {
                 if due > now {
                     return Step::Wait(due);
@@ -232,7 +232,7 @@ impl Plan {
                     || self.left == 1
                     || self.arrivals.are_over();
                 let last = self.commit == Commit::Message && is_last;
-                return Step::Offer(self.hand_out(due, last));
+                return Step::Offer(self.offer(due, last));
             }
             if let Some(step) = self.step_to_the_end(now, due, end) {
                 return step;
@@ -241,17 +241,17 @@ impl Plan {
         }
     }
 
-    /// How long the publisher rests before its next message. An open loop asks no more often than messages
-    /// arrive, and its moments are not moved.
-    fn rest(&self) -> Time {
+    /// The backoff before the next message. Open loops ignore it, since arrivals already limit their
+    /// retries.
+    fn backoff(&self) -> Time {
         if self.sequence > 0 || self.refusals < 2 {
             return Time::ZERO;
         }
-        let doubled = FIRST_REST.as_nanos() << (self.refusals - 2).min(10);
-        Time::from_nanos(doubled).min(LONGEST_REST)
+        let doubled = INITIAL_BACKOFF.as_nanos() << (self.refusals - 2).min(10);
+        Time::from_nanos(doubled).min(MAX_BACKOFF)
     }
 
-    /// No message is left, wherever in a batch that is.
+    /// The step to take when the messages run out, at any point in a batch.
     const fn nothing_more(&self) -> Step {
         if self.sequence == 0 {
             Step::Done
@@ -260,34 +260,34 @@ impl Plan {
         }
     }
 
-    /// When the publisher stops, or leaves for a while if that is sooner.
+    /// The stop time or the start of the next off period, whichever is earlier.
     fn end(&self) -> Time {
         let leaves = self
-            .absences
-            .map_or(Time::NEVER, |absences| absences.leaves);
+            .duty_cycle
+            .map_or(Time::NEVER, |duty_cycle| duty_cycle.leaves);
         self.stop.min(leaves)
     }
 
-    /// The publisher is away from the moment on at which it leaves. Messages that it owes by then are not
-    /// sent later: they are withheld, as at a stop, and the file has so many fewer to come.
+    /// Starts an off period. As at a stop, the backlog is withheld rather than sent later, and counts
+    /// towards the message limit.
     fn leave(&mut self) {
-        let Some(mut absences) = self.absences else {
+        let Some(mut duty_cycle) = self.duty_cycle else {
             return;
         };
         let mut backlog = self.backlog();
         let owed = match self.arrivals.is_open_loop() {
-            true => backlog.pass(absences.leaves, u64::MAX).min(self.left),
+            true => backlog.pass(duty_cycle.leaves, u64::MAX).min(self.left),
             false => 0,
         };
-        backlog.leave(absences.leaves, absences.off);
+        backlog.leave(duty_cycle.leaves, duty_cycle.off);
         let (arrivals, due) = (backlog.arrivals, backlog.due);
-        // a closed loop asks again when it is back
+        // A closed loop takes a new arrival when it resumes.
         self.due = due.filter(|_| arrivals.is_open_loop());
         self.arrivals = arrivals;
         self.unsent += owed;
         self.left -= owed;
-        absences.next();
-        self.absences = Some(absences);
+        duty_cycle.next();
+        self.duty_cycle = Some(duty_cycle);
     }
 
     fn backlog(&self) -> Backlog<'_> {
@@ -298,12 +298,11 @@ impl Plan {
         )
     }
 
-    /// The open batch is over, its messages sent up to `sent`; the next step belongs to the next
-    /// batch, if there is to be one.
+    /// Ends the open batch, whose messages were sent up to `sent`, and advances to the next.
     ///
-    /// Load goes on after a batch that the server refused or ended, or that ran into its timeout:
-    /// that is when it is wanted most. It ends where a next batch could not fare better: the
-    /// client failed, the run is over, or nobody listened to the first message.
+    /// The load continues after a batch is rejected, ended by the server or timed out, since that is
+    /// when it matters most. It stops if a retry cannot help: after a client error, an interrupt, or no
+    /// responders to the first message.
     pub fn batch_over(&mut self, outcome: Outcome, sent: BatchSequence) {
         self.unsent += u64::from(self.sequence).saturating_sub(sent.0);
         self.refusals = match outcome == Outcome::Refused {
@@ -324,9 +323,9 @@ impl Plan {
         self.next_pause = 0;
     }
 
-    /// Messages that the load wanted before `until`, or its stop if that is sooner, and that were
-    /// not sent: those that an open loop still owes, and those that a batch took and did not send.
-    /// To be asked when no batch is open. A closed loop owes nothing.
+    /// Counts messages that were due before both `until` and the stop time but never sent: the open-loop
+    /// backlog, plus messages that a batch accepted and did not send. A closed loop has no backlog. Call
+    /// this when no batch is open.
     pub fn withheld(&self, until: Time) -> u64 {
         self.unsent + self.owed(until.min(self.stop))
     }
@@ -337,27 +336,26 @@ impl Plan {
         }
         let left = self.left;
         let mut backlog = self.backlog();
-        let mut absences = self.absences;
+        let mut duty_cycle = self.duty_cycle;
         let mut owed = 0;
-        while let Some(absences) = &mut absences
-            && absences.leaves < until
+        while let Some(duty_cycle) = &mut duty_cycle
+            && duty_cycle.leaves < until
             && owed < left
         {
-            owed += backlog.pass(absences.leaves, left - owed);
-            backlog.leave(absences.leaves, absences.off);
-            absences.next();
+            owed += backlog.pass(duty_cycle.leaves, left - owed);
+            backlog.leave(duty_cycle.leaves, duty_cycle.off);
+            duty_cycle.next();
         }
         owed + backlog.pass(until, left - owed)
     }
 
-    /// Offers nothing from `now` on: an open batch ends, no other opens.
+    /// Stops the load at `now`. An open batch ends and no new one starts.
     pub fn stop_at(&mut self, now: Time) {
         self.stop = self.stop.min(now);
     }
 
-    /// The last steps before `end`: a batch whose commit stores a message takes the oldest message that is
-    /// owed for it; a message that the load never wanted is not made up. None when the publisher leaves for a
-    /// while and has no batch any more.
+    /// Returns the final steps before `end`. A message commit uses the oldest overdue message and never
+    /// invents one. Returns `None` when no batch is open and an off period starts.
     fn step_to_the_end(&mut self, now: Time, due: Time, end: Time) -> Option<Step> {
         if end > now {
             return Some(Step::Wait(end));
@@ -367,12 +365,12 @@ impl Plan {
         }
         if self.commit == Commit::Message && due < end {
             self.due = None;
-            return Some(Step::Offer(self.hand_out(due, true)));
+            return Some(Step::Offer(self.offer(due, true)));
         }
         Some(Step::End)
     }
 
-    fn hand_out(&mut self, intended: Time, last: bool) -> Planned {
+    fn offer(&mut self, intended: Time, last: bool) -> Planned {
         self.sequence += 1;
         self.left -= 1;
         let subject = self.choice.next();
@@ -405,7 +403,7 @@ mod tests {
         Plan::new(group, Shared::of(group), PublisherId(0), 0, Seed(1))
     }
 
-    /// Plays the plan with a publisher that takes each message at once.
+    /// Runs the plan with a publisher that never blocks.
     fn play(plan: &mut Plan) -> Vec<String> {
         let mut now = Time::ZERO;
         let mut log = Vec::new();
@@ -575,7 +573,7 @@ mod tests {
             outcomes.collect::<Vec<_>>()
         };
         let (refused, over) = (Outcome::Refused, Outcome::Committed);
-        // The first refusal may have been chance.
+        // A single rejection may be transient.
         let closed = attempts(Arrival::Closed, None, &[refused; 12]);
         assert_eq!(
             closed,
@@ -587,7 +585,7 @@ mod tests {
             &[refused, refused, over, refused, refused],
         );
         assert_eq!(once, [0, 0, 10, 10, 10]);
-        // An open loop keeps its moments.
+        // An open loop keeps its schedule.
         let open = attempts(Arrival::Constant, Some(1_000.0), &[refused; 5]);
         assert_eq!(open, [0, 1, 2, 3, 4]);
     }
@@ -609,7 +607,7 @@ mod tests {
         assert_eq!(plan.withheld(Time::from_secs(9)), 999);
     }
 
-    /// Whatever a plan has handed out before, what it withholds is what it would hand out at once.
+    /// At any point, the withheld count equals what the plan would offer immediately.
     #[test]
     fn what_is_withheld_is_what_a_publisher_in_time_would_have_sent() {
         let pause = |after, milliseconds| Pause {
@@ -734,7 +732,7 @@ mod tests {
         assert_eq!(plan.withheld(Time::NEVER), 0);
     }
 
-    /// A pause of a closed loop runs on while the publisher is away; the clock of an open loop stands still.
+    /// A closed-loop pause keeps running during an off period; an open-loop schedule is suspended.
     #[test]
     fn a_pause_longer_than_an_absence_is_not_cut_short_by_it() {
         for (arrival, next) in [(Arrival::Closed, 36), (Arrival::Constant, 46)] {
@@ -763,7 +761,7 @@ mod tests {
         }
     }
 
-    /// What a slow publisher did not send when it left is withheld, and nothing of it comes later.
+    /// The backlog at the start of an off period is withheld and never sent.
     #[test]
     fn what_is_owed_at_leaving_is_withheld() {
         for arrival in [Arrival::Constant, Arrival::Poisson] {
@@ -787,7 +785,7 @@ mod tests {
         }
     }
 
-    /// Also where more arrived than the file has messages.
+    /// This also holds if arrivals exceed the message limit.
     #[test]
     fn nothing_that_arrived_before_a_leaving_comes_after_it() {
         let group = Publishers {
@@ -801,7 +799,7 @@ mod tests {
         assert_eq!(plan.withheld(Time::NEVER), 2);
     }
 
-    /// Plays the plan with a publisher that takes a message each second; says how many it sent.
+    /// Runs the plan at one message per second and returns the number sent.
     fn play_slowly(plan: &mut Plan) -> u64 {
         let (mut now, mut sent) = (Time::ZERO, 0);
         loop {
@@ -824,7 +822,7 @@ mod tests {
         }
     }
 
-    /// However often a publisher leaves, what it sent and what was withheld are the messages of the file.
+    /// Sent plus withheld equals the message limit, for any number of off periods.
     #[test]
     fn messages_withheld_at_leavings_are_messages_of_the_file() {
         for (messages, batches) in [(4, 1), (4, 3), (5, 2), (1, 9), (2, 8)] {
@@ -846,7 +844,7 @@ mod tests {
         }
     }
 
-    /// Where withheld messages leave less than a whole batch, the last one of the file commits.
+    /// If withheld messages shorten the final batch, its last message still commits.
     #[test]
     fn the_last_message_of_the_file_commits_a_batch_that_is_not_full() {
         let group = Publishers {
@@ -860,7 +858,7 @@ mod tests {
         let mut plan = plan(&group);
         assert!(matches!(plan.step(Time::from_secs(1)), Step::Offer(_)));
         plan.batch_over(Outcome::Abandoned, BatchSequence(1));
-        // seven of the other nine have arrived
+        // Seven of the other nine have arrived.
         assert_eq!(
             plan.step(Time::from_secs(5)),
             Step::Wait(Time::from_secs(15))

@@ -1,8 +1,8 @@
-//! A probe: when it asks what, and how long that took. The same machine in every world.
+//! The pure state machine that schedules and times API probes in simulated and live runs.
 //!
-//! An open loop: a request leaves at its intended start whatever became of earlier ones, and its
-//! latency counts from there. A probe that deletes or reads messages publishes them itself, ahead of
-//! their time, so that no message of a publisher is ever touched. A pure machine.
+//! A probe is an open loop: each request is sent at its intended time regardless of earlier ones, and
+//! latency is measured from that time. Probes that get or delete messages publish their own in advance,
+//! so they never touch a publisher's messages.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,61 +11,60 @@ use tidegate_model::event::{ApiOperation, Event};
 use tidegate_model::nats::StreamSequence;
 use tidegate_scenario::{Probe as Settings, ProbeOperation};
 
-/// Most messages that a probe keeps in the stream for requests to come.
-const STOCK_MOST: u64 = 1_000;
+/// Maximum number of messages that a probe publishes in advance.
+const MAX_STOCK: u64 = 1_000;
 
-/// Bytes of the messages that probes publish.
+/// Payload size of probe messages.
 pub const PROBE_PAYLOAD_BYTES: u32 = 64;
 
-/// What a probe sends; each is answered with its number.
+/// A probe request. Replies are matched by request number.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum ProbeRequest {
-    /// Information on the stream.
+    /// Get the stream info.
     Info,
-    /// This message.
+    /// Get this message.
     MessageGet(StreamSequence),
-    /// That this message be deleted.
+    /// Delete this message.
     MessageDelete(StreamSequence),
-    /// That the probe's subject be purged.
+    /// Purge the probe's subject.
     Purge,
-    /// That the other stream be purged.
+    /// Purge the auxiliary stream.
     PurgeOther,
-    /// An update of the stream, whose description names this number.
+    /// Update the stream with a description derived from this number.
     Update(u32),
-    /// A message to the probe's subject.
+    /// Publish to the probe's subject.
     Publish,
 }
 
 impl ProbeRequest {
-    /// The description of a stream after an update: what it says is of no consequence.
+    /// The placeholder description that an update sets.
     pub fn description(number: u32) -> String {
         format!("tidegate probe {}", number % 2)
     }
 }
 
-/// What happens to a probe.
+/// An input to a probe.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum ProbeInput {
-    /// Its request with this number is answered: `code` 0, or the error that refused it; a PubAck says
-    /// where the message is.
+    /// A reply to a request has arrived.
     Answered {
         /// The number of the request.
         number: u32,
-        /// 0, or the `err_code` (or 503, 429).
+        /// 0 on success, otherwise the `err_code` (or status 503 or 429).
         code: u16,
-        /// Of a PubAck.
+        /// The stream sequence, if the reply is a PubAck.
         sequence: Option<StreamSequence>,
     },
-    /// The publishers are done: no more requests.
+    /// The publishers have finished; schedule no more requests.
     Stop,
 }
 
-/// What a probe wants done.
+/// An action for a probe's driver to perform.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum ProbeAction {
-    /// Send this under this number.
+    /// Send a request with this number.
     Send(u32, ProbeRequest),
-    /// Tell this event.
+    /// Emit this event.
     Tell(Event),
 }
 
@@ -79,28 +78,28 @@ pub struct Probe {
     stop: Time,
     /// Intended start of the next request.
     next: Time,
-    /// Intended starts of requests that wait for a message.
+    /// Intended starts of requests that are waiting for a message to operate on.
     late: VecDeque<Time>,
-    /// Messages of its own that no request has used up.
+    /// Messages published in advance and not yet consumed.
     stock: VecDeque<StreamSequence>,
-    /// So many it wants to have, in stock and on their way.
+    /// Target size of `stock`, including publishes in flight.
     stock_wanted: usize,
-    /// Sent and not answered, by number.
+    /// Requests in flight, by number.
     open: BTreeMap<u32, Open>,
     sent: u32,
     stopped: bool,
 }
 
-/// Something sent.
+/// A request in flight.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Open {
-    /// Of a request that is measured; none: a message for its stock.
+    /// Intended start of a measured request, or `None` for a publish that refills the stock.
     intended: Option<Time>,
     deadline: Time,
 }
 
 impl Probe {
-    /// Probe number `id` of the file.
+    /// Creates probe `id` of the scenario.
     pub fn new(id: u32, settings: &Settings) -> Self {
         let (every, timeout) = (settings.every.0, settings.timeout.0);
         let within_timeout = timeout.as_nanos() / every.as_nanos().max(1) + 1;
@@ -113,10 +112,9 @@ impl Probe {
             next: settings.start.0,
             late: VecDeque::new(),
             stock: VecDeque::new(),
-            // Whatever the stream is given is there before it is wanted, unless that takes longer
-            // than a request may.
+            // Enough that the stock runs out only if a publish takes longer than the request timeout.
             stock_wanted: match settings.operation {
-                ProbeOperation::MessageDelete => within_timeout.min(STOCK_MOST) as usize,
+                ProbeOperation::MessageDelete => within_timeout.min(MAX_STOCK) as usize,
                 ProbeOperation::MessageGet => 1,
                 ProbeOperation::Purge
                 | ProbeOperation::Info
@@ -130,12 +128,12 @@ impl Probe {
         }
     }
 
-    /// Its number in the file.
+    /// The probe's index in the scenario.
     pub const fn id(&self) -> u32 {
         self.id
     }
 
-    /// Whether it sends nothing more and waits for nothing.
+    /// Whether the probe has stopped and has no pending requests.
     pub fn is_done(&self) -> bool {
         self.has_stopped() && self.late.is_empty() && self.open.is_empty()
     }
@@ -156,7 +154,7 @@ impl Probe {
         }
     }
 
-    /// Gives up what has waited too long: it was asked in vain.
+    /// Reports timed-out requests as unanswered.
     fn give_up(&mut self, now: Time, out: &mut dyn Sink<ProbeAction>) {
         while let Some(first) = self.open.first_entry()
             && first.get().deadline <= now
@@ -181,7 +179,7 @@ impl Probe {
         }
     }
 
-    /// Notes the requests that are due before `end`.
+    /// Queues the requests that are due before `end`.
     fn fall_due(&mut self, end: Time) {
         while !self.has_stopped() && self.next < end {
             self.late.push_back(self.next);
@@ -203,7 +201,7 @@ impl Probe {
             }));
             self.send(now, Some(intended), ask, out);
             if ask == ProbeRequest::Purge {
-                // For the next one.
+                // Give the next purge something to remove.
                 self.send(now, None, ProbeRequest::Publish, out);
             }
         }
@@ -216,7 +214,7 @@ impl Probe {
         }
     }
 
-    /// The next request; none while it waits for a message.
+    /// Returns the next request, or `None` if it needs a message and the stock is empty.
     fn next_request(&mut self) -> Option<ProbeRequest> {
         Some(match self.operation {
             ProbeOperation::Info => ProbeRequest::Info,
@@ -250,7 +248,7 @@ impl Probe {
         sequence: Option<StreamSequence>,
         out: &mut dyn Sink<ProbeAction>,
     ) {
-        // One that was given up is answered too late.
+        // Ignore replies to requests that have timed out.
         let Some(open) = self.open.remove(&number) else {
             return;
         };
@@ -279,7 +277,7 @@ impl Machine for Probe {
                 sequence,
             } => self.answered(now, (number, code), sequence, out),
             ProbeInput::Stop => {
-                // What was due before is asked, though nobody came to it in time.
+                // Overdue requests are still sent.
                 self.fall_due(now);
                 self.stopped = true;
             }
@@ -298,7 +296,7 @@ impl Machine for Probe {
         let next = if self.has_stopped() {
             Time::NEVER
         } else if self.sent == 0 && self.stock_wanted > 0 {
-            // Its messages come first.
+            // Fill the stock before the first request.
             self.next.since(self.timeout)
         } else {
             self.next
@@ -332,7 +330,7 @@ mod tests {
         )
     }
 
-    /// Lets everything happen that is due by `until`.
+    /// Runs all timers up to `until`.
     fn pass(probe: &mut Probe, until: Time) -> Vec<(u64, ProbeAction)> {
         let mut all = Vec::new();
         while probe.due() <= until {
@@ -399,7 +397,7 @@ mod tests {
         assert!(answer(&mut probe, MS(90), 0, 41).is_empty());
         let actions = pass(&mut probe, MS(112));
         let delete = ProbeRequest::MessageDelete(StreamSequence(41));
-        // Those that were not acknowledged within the timeout are published again.
+        // Publishes that time out are retried.
         assert!(sends(&actions).contains(&(100, 3, delete)));
         let publishes = sends(&actions);
         assert_eq!(

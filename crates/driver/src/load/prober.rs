@@ -1,6 +1,4 @@
-//! A probe at work: asks over a real connection what its machine wants asked.
-//!
-//! The same loop serves every world that runs real clients.
+//! Drives a probe's state machine over a NATS connection, in the wire lane and in live runs.
 
 use std::future::Future;
 use std::pin::pin;
@@ -17,7 +15,7 @@ use tidegate_scenario::{ProbeOperation, Settings};
 /// One probe with its connection.
 pub struct Prober {
     client: Client,
-    /// What subjects of the API begin with.
+    /// The JetStream API subject prefix.
     api: String,
     probe: Probe,
     inbox: String,
@@ -25,18 +23,17 @@ pub struct Prober {
     stream: String,
     other: String,
     subject: String,
-    /// Of the stream, where it is to be updated.
+    /// The stream's original configuration, for update probes.
     config: Value,
-    /// Messages that the stream said it has.
+    /// Number of probe messages that the stream acknowledged.
     stored: u64,
 }
 
 impl Prober {
-    /// Makes probe number `id` of a file ready, on a connection of its own; its streams are there. Subjects
-    /// of the API begin with `api`.
+    /// Prepares probe `id` on a dedicated connection, with API prefix `api`. Its streams must exist.
     ///
     /// # Errors
-    /// In words: the connection takes no subscription, or the stream does not tell its configuration.
+    /// Fails if the subscription fails or the stream configuration cannot be read.
     pub async fn prepare(
         client: Client,
         api: &str,
@@ -44,7 +41,7 @@ impl Prober {
         id: u32,
     ) -> Result<Self, String> {
         let Some(wanted) = settings.probes.get(id as usize) else {
-            return Err(format!("the file has no probe {id}"));
+            return Err(format!("the scenario has no probe {id}"));
         };
         let inbox = client.new_inbox();
         let answers = client.subscribe(format!("{inbox}.*")).await;
@@ -68,8 +65,8 @@ impl Prober {
         })
     }
 
-    /// Asks until `publishing` has ended and everything is answered or given up. Gives the number of
-    /// messages that it had stored.
+    /// Runs until `publishing` completes and every request is answered or timed out. Returns the number
+    /// of messages that the probe stored.
     pub async fn run<W: Timed>(mut self, world: &W, publishing: impl Future<Output = ()>) -> u64 {
         let mut publishing = pin!(publishing);
         let mut is_stopped = false;
@@ -113,7 +110,7 @@ impl Prober {
         self.probe.step(now, input, actions);
     }
 
-    /// What cannot be sent is not answered, and given up in time.
+    /// Sends a request. A failed send surfaces as a timeout.
     async fn send(&self, number: u32, ask: ProbeRequest) {
         let (api, stream) = (&self.api, &self.stream);
         let (subject, body) = match ask {
@@ -150,12 +147,12 @@ impl Prober {
         let _ = sent.await;
     }
 
-    /// Gives the stream its own description back.
+    /// Restores the stream's original description.
     async fn restore(&self) {
         if !self.config.is_null() {
             let subject = format!("{}.STREAM.UPDATE.{}", self.api, self.stream);
             let body = self.config.to_string();
-            // A stream that is there to stay keeps a description of ours at worst.
+            // At worst, the stream keeps the probe's description.
             let _ = self.client.request(subject, body.into()).await;
         }
     }
@@ -167,14 +164,14 @@ async fn configuration(client: &Client, api: &str, stream: &str) -> Result<Value
     let answer = answer.map_err(|error| error.to_string())?;
     let answer: Value = serde_json::from_slice(&answer.payload).unwrap_or_default();
     match &answer["config"] {
-        Value::Null => Err("the stream does not tell its configuration".to_owned()),
+        Value::Null => Err("the stream info response has no configuration".to_owned()),
         config => Ok(config.clone()),
     }
 }
 
-/// What an answer says: 0 or the error, and of a PubAck where the message is.
+/// Parses a reply into its error code (0 on success) and, for a PubAck, the stream sequence.
 fn read(answer: &Message) -> (u16, Option<StreamSequence>) {
-    // 503, where nobody listens; 429, where the ingest queue is full.
+    // 503 means no responders; 429 means the ingest queue is full.
     if let Some(status) = answer.status {
         return (status.as_u16(), None);
     }

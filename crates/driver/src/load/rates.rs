@@ -1,25 +1,23 @@
-//! A rate that changes over time, and its integral: when has it brought so many messages?
+//! A time-varying rate, its integral, and the inverse that maps a message count to a time.
 //!
-//! Whole numbers only, so that every machine gives the same nanosecond: rates are thousandths of a
-//! message per second, and the integral counts [`MESSAGE`] units for each message, in which steps and
-//! ramps alike come out even.
+//! Integer arithmetic gives the same nanosecond on every machine. Rates are in thousandths of a message
+//! per second, and the integral has [`MESSAGE`] units per message, which keeps steps and ramps exact.
 
 use tidegate_scenario::{Publishers, RateChange};
 
-/// Units of the integral for one message: a thousandth of a message per second brings one unit in half
-/// a nanosecond.
+/// Integral units per message. A rate of 0.001 messages per second adds two units per nanosecond.
 pub(super) const MESSAGE: u128 = 2_000_000_000_000;
 
 /// A rate over time, in nanoseconds since the publisher started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rates {
-    /// In order; the last one has no end, and an even rate.
-    stretches: Vec<Stretch>,
+    /// In time order. The last segment is unbounded and has a constant rate.
+    segments: Vec<Segment>,
 }
 
-/// A stretch of time in which the rate is even, or changes in a straight line.
+/// An interval in which the rate is constant or changes linearly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stretch {
+struct Segment {
     from: u64,
     span: u64,
     /// Thousandths of a message per second, at the start and at the end.
@@ -40,19 +38,19 @@ impl Rates {
 
     /// The rate is `first` until the changes begin.
     fn new(changes: &[RateChange], first: u64) -> Self {
-        let mut stretches: Vec<Stretch> = Vec::with_capacity(changes.len() + 1);
+        let mut segments: Vec<Segment> = Vec::with_capacity(changes.len() + 1);
         let (mut from, mut rate, mut before) = (0, first, 0);
         let mut push = |until: u64, (first, last): (u64, u64), from: u64| {
-            let stretch = Stretch {
+            let segment = Segment {
                 from,
                 span: until - from,
                 first,
                 last,
                 before,
             };
-            if stretch.span > 0 {
-                before += stretch.whole();
-                stretches.push(stretch);
+            if segment.span > 0 {
+                before += segment.whole();
+                segments.push(segment);
             }
         };
         for change in changes {
@@ -61,16 +59,16 @@ impl Rates {
             (from, rate) = (at, next);
         }
         push(u64::MAX, (rate, rate), from);
-        Self { stretches }
+        Self { segments }
     }
 
-    /// The last nanosecond at which the integral is `mark` at most: the moment of the arrival with that
-    /// mark. None if it never gets above. `hint` is the stretch to begin with, and moves on.
+    /// Returns the arrival time for `mark`: the last nanosecond at which the integral is at most `mark`,
+    /// or `None` if it never exceeds it. The search starts at segment `hint` and advances it.
     pub(super) fn moment(&self, mark: u128, hint: &mut usize) -> Option<u64> {
         loop {
-            let stretch = self.stretches.get(*hint)?;
-            if mark < stretch.before + stretch.whole() {
-                return Some(stretch.from + stretch.inverse(mark - stretch.before));
+            let segment = self.segments.get(*hint)?;
+            if mark < segment.before + segment.whole() {
+                return Some(segment.from + segment.inverse(mark - segment.before));
             }
             *hint += 1;
         }
@@ -79,23 +77,22 @@ impl Rates {
     /// The integral up to `moment`, rounded up to a whole unit.
     pub(super) fn up_to(&self, moment: u64) -> u128 {
         let behind = self
-            .stretches
-            .partition_point(|stretch| stretch.from < moment);
-        let Some(stretch) = behind.checked_sub(1).map(|last| self.stretches[last]) else {
+            .segments
+            .partition_point(|segment| segment.from < moment);
+        let Some(segment) = behind.checked_sub(1).map(|last| self.segments[last]) else {
             return 0;
         };
-        stretch.before + stretch.up_to((moment - stretch.from).min(stretch.span))
+        segment.before + segment.up_to((moment - segment.from).min(segment.span))
     }
 }
 
-impl Stretch {
-    /// The integral over all of it.
+impl Segment {
+    /// The integral over the whole segment.
     const fn whole(&self) -> u128 {
         (self.first as u128 + self.last as u128) * self.span as u128
     }
 
-    /// The last nanosecond, from its start, at which the integral from its start is `mark` at most;
-    /// `mark` is below the whole.
+    /// The last offset at which the segment's integral is at most `mark`, which must be below its total.
     fn inverse(&self, mark: u128) -> u64 {
         let span = u128::from(self.span);
         if self.first == self.last {
@@ -104,7 +101,7 @@ impl Stretch {
         if self.first < self.last {
             return self.rising().last_within(mark * span);
         }
-        // a falling ramp is a rising one that is read from its end: what is left there counts
+        // Treat a falling ramp as a rising one in reverse, applied to the remaining area.
         let left = (self.whole() - mark) * span;
         self.span - (self.rising().last_within(left - 1) + 1)
     }
@@ -130,8 +127,8 @@ impl Stretch {
     }
 }
 
-/// A ramp that rises, whose integral is told times its span: then it is a whole number. It lasts for a day
-/// at most and ends at ten million messages per second at most, so that nothing here leaves 128 bits.
+/// A rising ramp. Its integral is scaled by its duration to stay an integer. Ramps are limited to one
+/// day and ten million messages per second, so all values fit in 128 bits.
 struct Ramp {
     low: u128,
     rise: u128,
@@ -144,11 +141,11 @@ impl Ramp {
         2 * self.low * self.span * moment + self.rise * moment * moment
     }
 
-    /// The last nanosecond at which [`Ramp::times_span`] is `limit` at most.
+    /// The last nanosecond at which [`Ramp::times_span`] is at most `limit`.
     fn last_within(&self, limit: u128) -> u64 {
         let (low, limit_roughly) = ((self.low * self.span) as f64, limit as f64);
         let root = (low * low + self.rise as f64 * limit_roughly).sqrt();
-        // a guess that is off by its last bits; what follows makes it exact, whatever it was
+        // The loops below correct any rounding error in this estimate.
         let guess = if root > 0.0 {
             limit_roughly / (low + root)
         } else {
@@ -190,7 +187,7 @@ mod tests {
         }
     }
 
-    /// The moments of the first messages, evenly spread over the integral.
+    /// The first arrival times, evenly spaced over the integral.
     fn moments(changes: &[RateChange], count: u128) -> Vec<Option<u64>> {
         let rates = Rates::new(changes, 0);
         let mut hint = 0;
@@ -214,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_ramp_brings_messages_by_the_square_of_time() {
-        // from 0 to 8 a second within 4 s: t^2 messages after t seconds
+        // From 0 to 8 per second in 4 s gives t^2 messages after t seconds.
         let up = [
             change(4 * SECOND, 8.0, true),
             change(5 * SECOND, 0.0, false),
@@ -224,7 +221,7 @@ mod tests {
             let exact = (index as f64).sqrt() * 1e9;
             assert!((moment.unwrap() as f64 - exact).abs() <= 1.0, "{index}");
         }
-        // and down again: the same, seen from the end
+        // The falling ramp is the mirror image.
         let down = [change(0, 8.0, false), change(4 * SECOND, 0.0, true)];
         let down = moments(&down, 17);
         for (index, moment) in down[..16].iter().enumerate() {
@@ -234,7 +231,7 @@ mod tests {
         assert_eq!(down[16], None);
     }
 
-    /// The inverse is exact on the widest ramps that a file can say, where numbers are largest.
+    /// The inverse is exact for the largest ramps that a scenario allows.
     #[test]
     fn moments_agree_with_the_integral_to_the_nanosecond() {
         let day = 24 * 3_600 * SECOND;
@@ -247,14 +244,14 @@ mod tests {
         ] {
             let rates = Rates::new(&[change(0, first, false), change(day, last, true)], 0);
             let whole = rates.up_to(day);
-            assert_eq!(rates.stretches[0].whole(), whole);
+            assert_eq!(rates.segments[0].whole(), whole);
             let mut hint = 0;
             let mut before = 0;
             for part in 0..1_000 {
                 let mark = whole / 1_000 * part + part;
                 let moment = rates.moment(mark, &mut hint).unwrap();
                 assert!(moment >= before && moment <= day);
-                // rounded up, the integral hides what is less than a unit
+                // Rounding up hides differences of less than one unit.
                 assert!(rates.up_to(moment) <= mark + 1, "{first} {last} {part}");
                 assert!(rates.up_to(moment + 1) > mark, "{first} {last} {part}");
                 before = moment;

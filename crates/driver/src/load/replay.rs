@@ -1,24 +1,25 @@
-//! Arrivals at the moments of a file, once or again and again.
+//! Arrivals from a replay file, optionally repeated.
 
 use tidegate_scenario::{MomentShare, Moments, Publishers};
 
-/// The moments of one publisher, in nanoseconds since its start.
+/// The replayed timestamps of one publisher, in nanoseconds since its start.
 #[derive(Clone, Debug)]
 pub(super) struct Replay {
     moments: Option<Moments>,
-    /// Its own ones: the first, and then each so many further on.
+    /// This publisher takes every `stride`th entry, starting at `first`.
     first: usize,
     stride: usize,
-    /// How many those are.
+    /// Number of entries that this publisher takes per repetition.
     own: u64,
-    /// They begin anew after so long.
+    /// The repeat period.
     every: Option<u64>,
-    /// Arrivals that are over.
+    /// Arrivals consumed so far.
     taken: u64,
 }
 
 impl Replay {
-    /// The arrivals of publisher number `index` of its group. A group whose file was not read has none.
+    /// Creates the arrivals for publisher `index` of `group`. There are none if the replay file is not
+    /// loaded.
     pub(super) fn new(group: &Publishers, index: u32) -> Self {
         let moments = group.moments.clone();
         let entries = moments.as_ref().map_or(0, |file| file.ns.len());
@@ -43,7 +44,7 @@ impl Replay {
         }
     }
 
-    /// When the next message arrives; none: never.
+    /// The time of the next arrival, if any.
     pub(super) fn upcoming(&self) -> Option<u64> {
         let round = self.taken.checked_div(self.own)?;
         let begins = match self.every {
@@ -66,19 +67,19 @@ impl Replay {
         Some(self.first + arrival.checked_rem(self.own)? as usize * self.stride)
     }
 
-    /// Goes on to the message after the next.
+    /// Consumes the next arrival.
     pub(super) const fn advance(&mut self) {
         self.taken += 1;
     }
 
-    /// Passes over the arrivals before `until`, `most` at the most, and says how many they were.
+    /// Skips up to `most` arrivals before `until` and returns their count.
     pub(super) fn pass(&mut self, until: u64, most: u64) -> u64 {
         let passed = self.before(until).saturating_sub(self.taken).min(most);
         self.taken += passed;
         passed
     }
 
-    /// How many arrivals there are before `until`, from the start on.
+    /// Counts all arrivals before `until`, including consumed ones.
     fn before(&self, until: u64) -> u64 {
         let (rounds, rest) = match self.every {
             None => (0, until),

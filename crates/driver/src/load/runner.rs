@@ -1,6 +1,4 @@
-//! One publisher at work: takes the plan step by step and hands each message to a client.
-//!
-//! The same loop serves every world that runs real clients.
+//! Feeds one publisher's plan to a client, in the wire lane and in live runs.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -19,33 +17,33 @@ use tidegate_model::event::{BatchNumber, Event, Outcome};
 use tidegate_model::nats::BatchSequence;
 use tidegate_scenario::Commit;
 
-/// A client's time is spent once so much of it has come together.
-const PORTION: Time = Time::from_micros(10);
+/// Simulated client CPU time accumulates to this amount before the runner sleeps.
+const CHUNK: Time = Time::from_micros(10);
 
-/// A world in which time can be waited for.
+/// A client context with timers.
 pub trait Timed: ClientContext {
-    /// Ends at `at`, or when the world stops.
+    /// Completes at `at`, or when the run stops.
     fn until(&self, at: Time) -> impl Future<Output = ()>;
 }
 
-/// What a runner needs from its world besides.
+/// The environment that a runner needs.
 pub trait World: Timed {
-    /// The number of a batch that opens now.
+    /// Allocates the number of a new batch.
     fn open_batch(&self) -> BatchNumber;
 
-    /// A message is made that goes out next: its batch, its place there, and its payload.
+    /// Called with each message just before it is sent.
     fn made(&self, _batch: BatchNumber, _sequence: BatchSequence, _payload: &[u8]) {}
 
-    /// When the world stopped taking messages, if it has: publishers then end their batches.
+    /// When the run was stopped, if it was. Publishers then end their batches.
     fn stopped(&self) -> Option<Time>;
 }
 
-/// What messages go by, and whose code sends them.
+/// A publisher's connection and client implementation.
 #[derive(Clone)]
 pub enum Transport {
-    /// A connection of async-nats, under this client.
+    /// An async-nats connection, used by the given client.
     Nats(Box<Context>, ClientCode),
-    /// A connection of our own, under our own publisher of fast batches.
+    /// A raw connection, used by the core client.
     Cable(RawConnection),
 }
 
@@ -61,35 +59,35 @@ impl Transport {
 /// One publisher of the run.
 pub struct Runner<'w, W> {
     world: &'w W,
-    carrier: Transport,
+    transport: Transport,
     plan: Plan,
     maker: MessageMaker,
     settings: BatchSettings,
-    /// The batch under way and what is known to be covered of it.
+    /// The open batch and its highest acknowledged sequence.
     open: Option<(BatchNumber, BatchSequence)>,
-    /// Highest sequence of it that was sent.
+    /// Highest sequence sent in the open batch.
     sent: Rc<Cell<BatchSequence>>,
     failure: Option<BatchEnd>,
     done: bool,
-    /// Simulated time of the client for each message, and until when that of the last keeps it busy.
+    /// Simulated client CPU time per message, which advances `busy_until`.
     cost: Time,
     busy_until: Time,
-    /// Handed out by the plan before its batch was open.
+    /// The first message of a batch, held while the batch is opened.
     first: Option<Planned>,
 }
 
 impl<'w, W: World> Runner<'w, W> {
-    /// A publisher that follows `plan` by `carrier`.
+    /// Creates a publisher that executes `plan` over `transport`.
     pub fn new(
         world: &'w W,
-        carrier: Transport,
+        transport: Transport,
         publisher: Settings,
         plan: Plan,
         maker: MessageMaker,
     ) -> Self {
         Self {
             world,
-            carrier,
+            transport,
             plan,
             maker,
             settings: BatchSettings {
@@ -106,21 +104,20 @@ impl<'w, W: World> Runner<'w, W> {
         }
     }
 
-    /// Each message takes its client so much time: for worlds in which code takes none.
+    /// Sets the client CPU time per message, for simulations, where code takes no time.
     ///
-    /// The time is spent in portions, as a thread spends it, rather than message by message.
+    /// The time is spent in slices, as on a real thread, rather than after each message.
     #[must_use]
     pub const fn at_cost(mut self, cost: Time) -> Self {
         self.cost = cost;
         self
     }
 
-    /// Publishes until the plan is done; [`Plan::batch_over`] says when that is sooner than the
-    /// file does.
+    /// Publishes until the plan finishes. See [`Plan::batch_over`] for the outcomes that end it early.
     pub async fn run(&mut self) {
         let mut now = self.world.now();
         loop {
-            self.heed_stop();
+            self.check_stop();
             match self.plan.step(now) {
                 Step::Wait(until) => {
                     self.world.until(until).await;
@@ -141,7 +138,7 @@ impl<'w, W: World> Runner<'w, W> {
         self.finish();
     }
 
-    /// Ends a publisher whose [`Runner::run`] was dropped half-way; harmless after its end.
+    /// Cleans up after [`Runner::run`] was cancelled. Does nothing if it completed.
     pub fn interrupt(&mut self) {
         if self.done {
             return;
@@ -159,14 +156,14 @@ impl<'w, W: World> Runner<'w, W> {
         self.finish();
     }
 
-    /// The last batch that failed, if one did.
+    /// The last failed batch, if any.
     pub fn failure(&self) -> Option<&BatchEnd> {
         self.failure.as_ref()
     }
 
     fn finish(&mut self) {
         self.done = true;
-        self.heed_stop();
+        self.check_stop();
         let publisher = self.plan.publisher();
         let now = self.world.now();
         let messages = self.plan.withheld(now);
@@ -185,7 +182,7 @@ impl<'w, W: World> Runner<'w, W> {
         self.first = Some(first);
         self.settings.batch = batch;
         self.open = Some((batch, BatchSequence(0)));
-        let (flow, outstanding_acks, gap) = self.carrier.code().terms(&self.settings.publisher);
+        let (flow, outstanding_acks, gap) = self.transport.code().terms(&self.settings.publisher);
         let event = Event::BatchStarted {
             publisher: self.plan.publisher(),
             batch,
@@ -195,15 +192,15 @@ impl<'w, W: World> Runner<'w, W> {
         };
         self.world.tell(self.world.now(), event);
         self.sent.set(BatchSequence(0));
-        let ear = EventTap {
+        let tap = EventTap {
             world: self.world,
             sent: Rc::clone(&self.sent),
         };
         let ping_interval = self.plan.ping_interval();
-        let (jetstream, code) = match &self.carrier {
+        let (jetstream, code) = match &self.transport {
             Transport::Nats(jetstream, code) => (&**jetstream, *code),
             Transport::Cable(raw) => {
-                return match CoreClient::open_on_cable(raw, &self.settings, &ear) {
+                return match CoreClient::open_on_cable(raw, &self.settings, &tap) {
                     Ok(client) => client.with_ping_interval(ping_interval).publish(self).await,
                     Err(end) => end,
                 };
@@ -212,37 +209,37 @@ impl<'w, W: World> Runner<'w, W> {
         let connection = jetstream.client();
         match code {
             ClientCode::JetstreamExtra => {
-                match ExtraClient::open(jetstream, &self.settings, &ear).await {
+                match ExtraClient::open(jetstream, &self.settings, &tap).await {
                     Ok(client) => client.publish(self).await,
                     Err(end) => end,
                 }
             }
-            ClientCode::Core => match CoreClient::open(&connection, &self.settings, &ear).await {
+            ClientCode::Core => match CoreClient::open(&connection, &self.settings, &tap).await {
                 Ok(client) => client.with_ping_interval(ping_interval).publish(self).await,
                 Err(end) => end,
             },
             ClientCode::Atomic => {
-                match AtomicClient::open(&connection, &self.settings, &ear).await {
+                match AtomicClient::open(&connection, &self.settings, &tap).await {
                     Ok(client) => client.publish(self).await,
                     Err(end) => end,
                 }
             }
             ClientCode::ExtraAtomic => {
-                let client = ExtraAtomicClient::new(jetstream, &self.settings, &ear);
+                let client = ExtraAtomicClient::new(jetstream, &self.settings, &tap);
                 client.publish(self).await
             }
             ClientCode::Publish => {
-                let client = PublishClient::new(&connection, &self.settings, &ear);
+                let client = PublishClient::new(&connection, &self.settings, &tap);
                 client.publish(self).await
             }
             ClientCode::JetStream { in_flight } => {
-                let client = JetStreamClient::new(jetstream, &self.settings, in_flight, &ear);
+                let client = JetStreamClient::new(jetstream, &self.settings, in_flight, &tap);
                 client.publish(self).await
             }
         }
     }
 
-    fn heed_stop(&mut self) {
+    fn check_stop(&mut self) {
         if let Some(at) = self.world.stopped() {
             self.plan.stop_at(at);
         }
@@ -254,12 +251,12 @@ impl<W: World> Source for Runner<'_, W> {
         if let Some((_, known)) = &mut self.open {
             *known = acknowledged;
         }
-        if self.busy_until > now + PORTION {
+        if self.busy_until > now + CHUNK {
             return Next::Wait(self.busy_until);
         }
         let step = match self.first {
             None => {
-                self.heed_stop();
+                self.check_stop();
                 self.plan.step(now)
             }
             Some(first) => {
@@ -294,15 +291,15 @@ impl<W: World> Source for Runner<'_, W> {
 impl<W: World> Runner<'_, W> {
     fn end(&self) -> Next {
         match self.plan.commit() {
-            // no message is left that could commit
+            // No message is left to commit with.
             Commit::Eob | Commit::Message => Next::CommitEob,
             Commit::None => Next::Abandon,
         }
     }
 }
 
-/// Passes on what a client tells, and keeps what the plan asks for when a batch is over: a client
-/// that is dropped half-way cannot say.
+/// Forwards a client's events and tracks the highest sequence sent, which the plan needs even if the
+/// client is cancelled.
 struct EventTap<'w, W> {
     world: &'w W,
     sent: Rc<Cell<BatchSequence>>,
@@ -339,8 +336,8 @@ impl<W: ClientContext> ClientContext for EventTap<'_, W> {
     }
 }
 
-/// Whether a batch ended with an error that people want to read. One that the server ended early
-/// was answered in full.
+/// Whether to report an outcome as a failure. A batch that the server ended early still received its
+/// PubAck.
 const fn is_failure(outcome: Outcome) -> bool {
     match outcome {
         Outcome::Committed | Outcome::EndedByServer | Outcome::Abandoned => false,

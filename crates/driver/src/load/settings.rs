@@ -1,34 +1,34 @@
-//! From the settings of a file to those of a publisher: the one place where both worlds get them.
+//! Converts scenario settings to publisher settings, for both simulated and live runs.
 
 use tidegate_model::batch::fast::publisher::{Profile, Settings};
 use tidegate_model::nats::GapMode;
 use tidegate_scenario::{ClientKind, GapSetting, Gate, ProfileName, Publishers};
 
-/// Messages without a PubAck where a file says nothing else.
+/// Default limit on messages awaiting a PubAck.
 const IN_FLIGHT: u16 = 256;
 
-/// The code of a publisher, with what it alone has.
+/// A client implementation and its specific options.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientCode {
-    /// Our own publisher of fast batches.
+    /// tidegate's fast batch publisher.
     Core,
-    /// That of the crate jetstream-extra.
+    /// The fast batch publisher of jetstream-extra.
     JetstreamExtra,
-    /// Messages without an answer.
+    /// Core NATS publishing, without acks.
     Publish,
-    /// Messages with a PubAck each, so many of them without it at most.
+    /// JetStream publishing, with one PubAck per message.
     JetStream {
-        /// 1 or more.
+        /// Maximum number of unacknowledged messages; at least 1.
         in_flight: u16,
     },
-    /// Our own publisher of atomic batches.
+    /// tidegate's atomic batch publisher.
     Atomic,
-    /// That of the crate jetstream-extra.
+    /// The atomic batch publisher of jetstream-extra.
     ExtraAtomic,
 }
 
 impl ClientCode {
-    /// The code of the publishers of `group`.
+    /// Returns the client that `group` uses.
     pub const fn of(group: &Publishers) -> Self {
         match group.client {
             ClientKind::Core => Self::Core,
@@ -46,8 +46,7 @@ impl ClientCode {
         }
     }
 
-    /// With what its batches begin: flow, acks outstanding and gap mode, as [`Event::BatchStarted`]
-    /// has them.
+    /// Returns the flow, outstanding acks and gap mode to report in [`Event::BatchStarted`].
     ///
     /// [`Event::BatchStarted`]: tidegate_model::event::Event::BatchStarted
     pub fn terms(self, publisher: &Settings) -> (u16, u16, GapMode) {
@@ -63,8 +62,8 @@ impl ClientCode {
     }
 }
 
-/// What a publisher of `group` runs with. A world adds what it alone knows: bug switches, or the
-/// version of a server.
+/// Returns the publisher settings for `group`. Callers adjust them for bug switches and the server
+/// version.
 pub fn publisher_settings(group: &Publishers) -> Settings {
     let profile = match group.profile {
         ProfileName::Adr => Profile::ADR,

@@ -1,9 +1,8 @@
-//! Arrivals at a rate that changes, or in bursts: even ones, or those of a Poisson process.
+//! Evenly spaced or Poisson arrivals with a varying rate or bursts.
 //!
-//! The integral of the rate says how many messages the load has brought by a moment. Even arrivals come
-//! where it is a whole number; those of a Poisson process where it has grown by an exponential draw, which
-//! is the exact inversion for a rate that changes. With bursts the first message of each comes so, and the
-//! others after it.
+//! The integral of the rate is the expected message count. Even arrivals occur where it reaches an
+//! integer. Poisson arrivals occur each time it grows by an exponential sample, which is the exact
+//! inversion method for a varying rate. With bursts, this schedules the first message of each burst.
 
 use std::sync::Arc;
 
@@ -12,29 +11,30 @@ use rand::RngExt;
 use super::rates::{MESSAGE, Rates};
 use tidegate_core::seed::Generator;
 
-/// Fraction bits of the distance within a burst.
+/// Fractional bits of the spacing within a burst.
 const FRACTION_BITS: u32 = 32;
 
 /// The arrivals of one publisher, in nanoseconds since its start.
 #[derive(Clone, Debug)]
 pub(super) struct Shaped {
     rates: Arc<Rates>,
-    /// The stretch of `rates` that the next burst begins in, or an earlier one.
-    stretch: usize,
+    /// Search hint: a segment of `rates` at or before the next burst.
+    segment: usize,
     /// The integral where the burst begins.
     mark: u128,
-    /// Messages of a burst, and the time between two of them with [`FRACTION_BITS`].
+    /// Messages per burst. Their `spacing` has [`FRACTION_BITS`] fractional bits.
     burst: u32,
     spacing: u128,
-    /// Poisson arrivals alone draw.
+    /// Present only for Poisson arrivals.
     generator: Option<Box<Generator>>,
-    /// When the burst under way begins, if it ever does, and how many of it have come.
+    /// Start of the current burst, if any. `taken` counts its consumed messages.
     begins: Option<u64>,
     taken: u32,
 }
 
 impl Shaped {
-    /// Arrivals at `rates`, `burst` at a time, so far apart within a burst; even without a generator.
+    /// Creates arrivals at `rates` in groups of `burst`. Without a generator the bursts are evenly
+    /// spaced.
     pub(super) fn new(
         rates: Arc<Rates>,
         burst: u32,
@@ -46,7 +46,7 @@ impl Shaped {
         });
         let mut shaped = Self {
             rates,
-            stretch: 0,
+            segment: 0,
             mark: 0,
             burst: burst.max(1),
             spacing,
@@ -61,12 +61,12 @@ impl Shaped {
         shaped
     }
 
-    /// When the next message arrives; none: never.
+    /// The time of the next arrival, if any.
     pub(super) fn upcoming(&self) -> Option<u64> {
         Some(self.begins?.saturating_add(self.after(self.taken)))
     }
 
-    /// Goes on to the message after the next.
+    /// Consumes the next arrival.
     pub(super) fn advance(&mut self) {
         self.taken += 1;
         if self.taken == self.burst
@@ -79,9 +79,8 @@ impl Shaped {
         }
     }
 
-    /// Passes over arrivals before `until`, `most` at the most, and says how many they were. Drawn ones are
-    /// gone through while `draws` lasts and then taken at their mean rate; whole bursts of even ones are
-    /// counted at once.
+    /// Skips up to `most` arrivals before `until` and returns their count. Poisson arrivals are sampled
+    /// until `draws` runs out and then counted at the mean rate. Even bursts are counted in closed form.
     pub(super) fn pass(&mut self, until: u64, most: u64, draws: &mut u64) -> u64 {
         let is_even = self.generator.is_none();
         let mut passed = if is_even {
@@ -102,7 +101,7 @@ impl Shaped {
         passed
     }
 
-    /// Passes over even bursts up to the last that begins before `until`: those before it are over by then.
+    /// Skips to the last even burst that starts before `until`. All earlier bursts have ended by then.
     fn pass_bursts(&mut self, until: u64, most: u64) -> u64 {
         let burst = u128::from(self.burst);
         let taken = u128::from(self.taken);
@@ -118,9 +117,9 @@ impl Shaped {
         u64::try_from(bursts * burst - taken).unwrap_or(most)
     }
 
-    /// Counts drawn arrivals by the integral of the rate alone. The next one is before `until`, and so is
-    /// taken to be what is left of its burst. A Poisson process has no memory: the first burst from `until`
-    /// on is as far from there as one from the other.
+    /// Counts Poisson arrivals from the integral of the rate. The next arrival is before `until`, and
+    /// the rest of its burst is assumed to be too. The process is memoryless, so it can restart at
+    /// `until`.
     fn pass_at_the_mean(&mut self, until: u64, most: u64) -> u64 {
         let rest = u64::from(self.burst - self.taken);
         if most < rest {
@@ -142,25 +141,25 @@ impl Shaped {
         most
     }
 
-    /// The burst with the present mark begins where the rate says, and not before `earliest`.
+    /// Schedules the burst for the current mark, no earlier than `earliest`.
     fn begin(&mut self, earliest: u64) {
-        let moment = self.rates.moment(self.mark, &mut self.stretch);
+        let moment = self.rates.moment(self.mark, &mut self.segment);
         self.begins = moment.map(|moment| moment.max(earliest));
     }
 
-    /// How long after the start of its burst a message comes.
+    /// The offset of a message from the start of its burst.
     fn after(&self, messages: u32) -> u64 {
         let after = (self.spacing * u128::from(messages)) >> FRACTION_BITS;
         u64::try_from(after).unwrap_or(u64::MAX)
     }
 
-    /// From one burst to the next, in units of the integral.
+    /// The distance to the next burst, in integral units.
     fn distance(&mut self) -> u128 {
         let even = MESSAGE * u128::from(self.burst);
         match &mut self.generator {
             None => even,
             Some(generator) => {
-                // as in `arrival`: the logarithm of libm is the same code everywhere
+                // libm gives bit-identical results on all platforms.
                 let distance = -libm::log(1.0 - generator.random::<f64>());
                 (distance * even as f64).round() as u128
             }
@@ -234,8 +233,7 @@ mod tests {
         assert!(moments.windows(2).all(|two| two[1] - two[0] >= 4_999_999));
     }
 
-    /// The number of arrivals of a Poisson process in a stretch has the mean and the variance of the
-    /// integral of its rate over it, whatever the rate does.
+    /// For any rate function, the mean and variance of a Poisson count equal the integral of the rate.
     #[test]
     fn drawn_arrivals_follow_the_rate_over_time() {
         let rates = rates(&[
@@ -272,7 +270,7 @@ mod tests {
                 "{from}: {}",
                 sum / n
             );
-            // the variance of 200 counts has a deviation of a tenth
+            // The sample variance of 200 counts has a standard deviation of 10%.
             assert!(
                 (0.6..1.5).contains(&(squares / n / mean)),
                 "{from}: {}",
@@ -287,7 +285,7 @@ mod tests {
         assert!(runs.iter().flatten().all(|at| *at < 5 * SECOND));
     }
 
-    /// Changes only when the draw does; the same on every platform.
+    /// Pins the sampling algorithm, which must give the same values on every platform.
     #[test]
     fn drawn_moments_are_the_same_everywhere() {
         let rates = rates(&[(0, 100.0, false), (SECOND, 900.0, true)]);
@@ -325,7 +323,7 @@ mod tests {
                 assert_eq!(shaped.pass(until, u64::MAX, &mut draws), expected - 3);
                 assert_eq!(shaped.pass(until, u64::MAX, &mut draws), 0);
                 assert!(shaped.upcoming().is_some_and(|at| at >= until));
-                // beyond the draws the mean is taken
+                // The mean rate is used once the sampling budget runs out.
                 let roughly = new().pass(until, u64::MAX, &mut 100);
                 let deviation = 8.0 * (f64::from(burst) * expected as f64).sqrt() + 10.0;
                 assert!(
@@ -377,7 +375,7 @@ mod tests {
             let n = distances.len() as f64;
             let mean = distances.clone().sum::<f64>() / n;
             let squares: f64 = distances.map(|distance| (distance - mean).powi(2)).sum();
-            // 20,000 exponential distances of half a second
+            // 20,000 exponential intervals with a mean of 0.5 s.
             assert!((0.48..0.52).contains(&mean), "{mean}");
             let deviation = (squares / n).sqrt();
             assert!((0.48..0.52).contains(&deviation), "{deviation}");

@@ -1,7 +1,6 @@
-//! Payload sizes, one after the other.
+//! Samples payload sizes, using seeded randomness.
 //!
-//! What a group draws from is made once and shared by its publishers: there may be thousands. Pure: the
-//! generator is seeded.
+//! A group may have thousands of publishers, so its distribution is built once and shared.
 
 use std::sync::Arc;
 
@@ -10,29 +9,29 @@ use rand::RngExt;
 use tidegate_core::seed::Generator;
 use tidegate_scenario::{PayloadSize, Publishers};
 
-/// How many standard deviations the 99th percentile of a normal distribution is above its median.
+/// The z-score of the 99th percentile.
 const DEVIATIONS_AT_P99: f64 = 2.326_347_874_040_841;
 
-/// What the sizes of a group are drawn from.
+/// The payload size distribution of a group.
 #[derive(Clone, Debug)]
-pub(super) enum SizesOfGroup {
+pub(super) enum SizeDistribution {
     Fixed(u32),
     Even {
         least: u32,
         most: u32,
     },
-    /// Sizes, each with the weights up to and with its own added up.
+    /// Pairs of cumulative weight and size.
     Weighted(Arc<[(u64, u32)]>),
     Spread {
         median: f64,
-        /// Of the logarithm.
+        /// Standard deviation of the logarithm.
         deviation: f64,
         least: u32,
         most: u32,
     },
 }
 
-impl SizesOfGroup {
+impl SizeDistribution {
     pub(super) fn of(group: &Publishers) -> Self {
         let clamp = |bytes: u64| u32::try_from(bytes).unwrap_or(u32::MAX);
         match &group.payload {
@@ -62,38 +61,38 @@ impl SizesOfGroup {
     }
 }
 
-/// The sizes of one publisher. Only drawn ones have a generator.
+/// The size sampler of one publisher. A fixed size needs no generator.
 #[derive(Clone, Debug)]
 pub(super) struct Sizes {
-    group: SizesOfGroup,
+    group: SizeDistribution,
     generator: Option<Box<Generator>>,
 }
 
 impl Sizes {
-    pub(super) fn new(group: SizesOfGroup, generator: impl FnOnce() -> Generator) -> Self {
+    pub(super) fn new(group: SizeDistribution, generator: impl FnOnce() -> Generator) -> Self {
         let generator = match group {
-            SizesOfGroup::Fixed(_) => None,
-            SizesOfGroup::Even { .. } | SizesOfGroup::Weighted(_) | SizesOfGroup::Spread { .. } => {
-                Some(Box::new(generator()))
-            }
+            SizeDistribution::Fixed(_) => None,
+            SizeDistribution::Even { .. }
+            | SizeDistribution::Weighted(_)
+            | SizeDistribution::Spread { .. } => Some(Box::new(generator())),
         };
         Self { group, generator }
     }
 
     pub(super) fn next(&mut self) -> u32 {
         match (&self.group, &mut self.generator) {
-            (SizesOfGroup::Fixed(bytes), _) => *bytes,
-            (SizesOfGroup::Even { least, most }, Some(generator)) => {
+            (SizeDistribution::Fixed(bytes), _) => *bytes,
+            (SizeDistribution::Even { least, most }, Some(generator)) => {
                 generator.random_range(*least..=*most)
             }
-            (SizesOfGroup::Weighted(sizes), Some(generator)) => {
+            (SizeDistribution::Weighted(sizes), Some(generator)) => {
                 let all = sizes.last().map_or(1, |(all, _)| *all);
                 let drawn = generator.random_range(0..all);
                 let place = sizes.partition_point(|(up_to, _)| *up_to <= drawn);
                 sizes.get(place).map_or(0, |(_, bytes)| *bytes)
             }
             (
-                SizesOfGroup::Spread {
+                SizeDistribution::Spread {
                     median,
                     deviation,
                     least,
@@ -106,15 +105,17 @@ impl Sizes {
                 (size.round() as u32).clamp(*least, *most)
             }
             (
-                SizesOfGroup::Even { .. } | SizesOfGroup::Weighted(_) | SizesOfGroup::Spread { .. },
+                SizeDistribution::Even { .. }
+                | SizeDistribution::Weighted(_)
+                | SizeDistribution::Spread { .. },
                 None,
             ) => 0,
         }
     }
 }
 
-/// A draw from the standard normal distribution, by the method of Box and Muller. The functions of libm are
-/// the same code on every platform, as those of the standard library are not.
+/// Samples the standard normal distribution with the Box-Muller transform. Unlike std, libm gives
+/// identical results on all platforms.
 fn normal(generator: &mut Generator) -> f64 {
     let distance = libm::sqrt(-2.0 * libm::log(1.0 - generator.random::<f64>()));
     distance * libm::cos(std::f64::consts::TAU * generator.random::<f64>())
@@ -133,7 +134,7 @@ mod tests {
             ..Publishers::default()
         };
         let generator = || Seed(seed).generator("payload", 0);
-        let mut sizes = Sizes::new(SizesOfGroup::of(&group), generator);
+        let mut sizes = Sizes::new(SizeDistribution::of(&group), generator);
         (0..count).map(|_| sizes.next()).collect()
     }
 
@@ -162,7 +163,7 @@ mod tests {
         let drawn = draw(list, 100_000, 1);
         let small = drawn.iter().filter(|bytes| **bytes == 128).count();
         assert!(drawn.iter().all(|bytes| [128, 65_536].contains(bytes)));
-        // a deviation of 95
+        // The standard deviation is 95.
         assert!(small.abs_diff(90_000) < 500, "{small}");
     }
 
@@ -179,7 +180,7 @@ mod tests {
         let at = |part: usize| f64::from(drawn[drawn.len() / 1_000 * part]);
         assert!((at(500) / 1_000.0 - 1.0).abs() < 0.02, "{}", at(500));
         assert!((at(990) / 20_000.0 - 1.0).abs() < 0.05, "{}", at(990));
-        // the first percentile is as far below the median as the 99th is above
+        // On a log scale, p1 and p99 are equally far from the median.
         assert!((at(10) / 50.0 - 1.0).abs() < 0.05, "{}", at(10));
         assert!(drawn[0] >= 16);
         assert_eq!(drawn.last(), Some(&100_000), "the largest are cut off");
@@ -194,7 +195,7 @@ mod tests {
         );
     }
 
-    /// Changes only when the draw does; the same on every platform.
+    /// Pins the sampling algorithm, which must give the same values on every platform.
     #[test]
     fn spread_sizes_are_the_same_everywhere() {
         let spread = SizeSpread {

@@ -1,48 +1,48 @@
-//! How to get in: who we say we are, how the connection is secured, and where the JetStream API is.
+//! Authentication, TLS and the JetStream API prefix.
 //!
-//! Secrets are held here and nowhere else; nothing prints them.
+//! Secrets are kept only here and are never printed.
 
 use std::fmt;
 use std::path::PathBuf;
 
 use async_nats::{ConnectOptions, ServerAddr};
 
-/// Where the JetStream API is unless a domain or a prefix says otherwise.
+/// The default JetStream API prefix.
 const API: &str = "$JS.API";
 
-/// What a connection is opened with, besides the addresses.
+/// Connection settings other than the server addresses.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Access {
-    /// Who we say we are.
+    /// The client's credentials.
     pub identity: Identity,
-    /// Certificates that servers are trusted by, as PEM; none: those of the system.
+    /// PEM file of trusted CA certificates. `None` uses the system's.
     pub root_certificates: Option<PathBuf>,
-    /// Certificate and key of the client, as PEM.
+    /// PEM files of the client certificate and key.
     pub client_certificate: Option<(PathBuf, PathBuf)>,
-    /// TLS before the greeting of the server, where the server wants that (`handshake_first`).
+    /// Perform the TLS handshake before `INFO`, for servers with `handshake_first`.
     pub tls_first: bool,
-    /// What subjects of the JetStream API begin with, without a dot at the end.
+    /// The JetStream API subject prefix, without a trailing dot.
     pub api_prefix: String,
 }
 
-/// Who a client says it is. What the addresses say counts where this is `Addresses`.
+/// How a client authenticates.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub enum Identity {
-    /// As the addresses say: `user:password@` or `token@`; nobody, if they say nothing.
+    /// Use `user:password@` or `token@` from the URLs, or connect anonymously if there is neither.
     #[default]
     Addresses,
     /// A user with a password.
     User {
-        /// The name.
+        /// The user name.
         name: String,
         /// The password.
         password: String,
     },
     /// A token.
     Token(String),
-    /// The seed of an nkey.
+    /// An NKey seed.
     Nkey(String),
-    /// The text of a credentials file: a JWT, and the seed of its nkey.
+    /// The contents of a credentials file: a JWT and its NKey seed.
     Credentials(String),
 }
 
@@ -59,23 +59,23 @@ impl Default for Access {
 }
 
 impl Access {
-    /// The prefix of the API in a JetStream domain.
+    /// Returns the API prefix for a JetStream domain.
     pub fn prefix_of_domain(domain: &str) -> String {
         format!("$JS.{domain}.API")
     }
 
-    /// Whether this can be used at all.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// The text of a credentials file holds none; what is missing, in words.
+    /// Describes what is missing if the credentials file is invalid.
     pub fn check(&self) -> Result<(), String> {
         self.options().map(drop).map_err(|why| why.to_string())
     }
 
-    /// Options of a connection; none of the identity where the addresses say it.
+    /// Builds connection options, excluding credentials in URLs.
     ///
     /// # Errors
-    /// The text of a credentials file holds none.
+    /// Fails if the credentials file is invalid.
     pub(crate) fn options(&self) -> std::io::Result<ConnectOptions> {
         let options = ConnectOptions::new();
         let mut options = match &self.identity {
@@ -116,7 +116,7 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// `options` with the credentials in the URLs, which async-nats leaves to its caller.
+/// Adds credentials from the URLs to `options`, which async-nats does not do itself.
 pub(crate) fn with_credentials(
     options: ConnectOptions,
     addresses: &[ServerAddr],
@@ -137,7 +137,7 @@ pub(crate) fn credentials_in(addresses: &[ServerAddr]) -> Option<(String, Option
     })
 }
 
-/// Text from a URL with `%41` and the like as the characters that they stand for.
+/// Decodes percent escapes such as `%41`.
 fn percent_decoded(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

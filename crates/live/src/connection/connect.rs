@@ -1,4 +1,4 @@
-//! Connections to the servers under test, and API calls over them, with one clear error each.
+//! Connects to the servers under test, makes API calls, and classifies their errors.
 
 mod publisher;
 
@@ -24,18 +24,18 @@ use crate::generator::clock::Clock;
 use crate::verification::history::Losses;
 use tidegate_driver::client::{connection_of_a_publisher, pause_before};
 
-const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
-const CALL_PATIENCE: Duration = Duration::from_secs(10);
-/// For connections that streams are read back by: async-nats's own choice.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The async-nats default, used for read-back connections.
 const READ_BUFFER_BYTES: u16 = u16::MAX;
-/// For those of publishers, which hear little but acks; there may be thousands.
+/// Smaller, because publishers receive little but acks and may number thousands.
 const READ_BUFFER_BYTES_OF_PUBLISHER: u16 = 8 << 10;
-/// A connection that is down for so long is lost: its client found no server to go on with.
+/// A connection counts as lost if it cannot reconnect within this time.
 const LOST_AFTER: Duration = Duration::from_secs(2);
-/// Between two looks at a connection.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// A cluster that has just lost or not yet found its leader answers calls with this error. An election
-/// takes 4 to 9 seconds, and another one may follow.
+/// Polling interval for the connection state.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The error from a cluster without a leader. An election takes 4 to 9 seconds and may need a second
+/// round.
 const TEMPORARILY_UNAVAILABLE: u64 = 10_008;
 const UNAVAILABLE_RETRIES: u32 = 80;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -46,26 +46,26 @@ pub struct Connector {
     addresses: Vec<ServerAddr>,
     access: Access,
     shown: String,
-    trouble: Arc<ServerErrors>,
-    detour: Option<Arc<Detour>>,
+    errors: Arc<ServerErrors>,
+    proxies: Option<Arc<ProxyAddresses>>,
 }
 
-/// The doors by which publishers get to the servers, where faults of links are about them.
-struct Detour {
-    /// Of publishers with doors of their own, by number.
+/// Addresses of the fault proxies that publishers connect through.
+struct ProxyAddresses {
+    /// Dedicated proxies, by publisher number.
     named: BTreeMap<u32, Vec<ServerAddr>>,
     others: Vec<ServerAddr>,
 }
 
-/// What is known of a connection.
+/// The state of a connection.
 #[derive(Default)]
 struct Link {
-    /// When it went down, unless it is up.
+    /// When it disconnected, or `None` while connected.
     down: Mutex<Option<Clock>>,
     losses: Losses,
 }
 
-/// What servers complained about on any connection.
+/// The latest server error on any connection.
 #[derive(Default)]
 struct ServerErrors {
     last: Mutex<Option<String>>,
@@ -73,11 +73,11 @@ struct ServerErrors {
 }
 
 impl Connector {
-    /// A connector to any of `servers`, as URLs. Credentials of the first URL that has some count for
-    /// all: `user:password@`, or a token as `token@`.
+    /// Creates a connector for these server URLs. The first credentials found (`user:password@` or
+    /// `token@`) apply to all servers.
     ///
     /// # Errors
-    /// One of them is no URL of a server.
+    /// Fails if a URL is invalid.
     pub fn new(servers: &[String]) -> Result<Self, LiveError> {
         if (0..servers.len()).any(|index| is_credential_fragment(servers, index)) {
             return Err(LiveError::Unreachable {
@@ -93,15 +93,15 @@ impl Connector {
             addresses: addresses.collect::<Result<_, _>>()?,
             access: Access::default(),
             shown: without_credentials(servers),
-            trouble: Arc::default(),
-            detour: None,
+            errors: Arc::default(),
+            proxies: None,
         })
     }
 
-    /// Lets publishers go by the doors for them, if there are any.
+    /// Routes publishers through the fault proxies, if any.
     ///
     /// # Errors
-    /// None that a door can give.
+    /// Never fails in practice, since proxy addresses are valid URLs.
     pub(crate) fn by(self, links: Option<&Links>) -> Result<Self, LiveError> {
         let Some(links) = links else { return Ok(self) };
         let addresses = |proxies: Vec<SocketAddr>| {
@@ -114,38 +114,38 @@ impl Connector {
             let proxies = addresses(links.for_publisher(Some(number)))?;
             Ok((number, proxies))
         });
-        let detour = Detour {
+        let proxies = ProxyAddresses {
             named: named.collect::<Result<_, LiveError>>()?,
             others: addresses(links.for_publisher(None))?,
         };
         Ok(Self {
-            detour: Some(Arc::new(detour)),
+            proxies: Some(Arc::new(proxies)),
             ..self
         })
     }
 
-    /// How many file descriptors a connection of a publisher takes here: a door takes two more.
+    /// File descriptors per publisher connection. A proxy adds two.
     pub(crate) const fn descriptors(&self) -> u64 {
-        if self.detour.is_some() { 3 } else { 1 }
+        if self.proxies.is_some() { 3 } else { 1 }
     }
 
-    /// Gets in like this, instead of as the addresses say.
+    /// Sets authentication, TLS and the API prefix.
     #[must_use]
     pub fn with_access(self, access: Access) -> Self {
         Self { access, ..self }
     }
 
-    /// A connector to the same servers that does not hear what they complain about here.
+    /// Returns a connector to the same servers that tracks server errors separately.
     pub(crate) fn alike(&self) -> Self {
         Self {
-            trouble: Arc::default(),
+            errors: Arc::default(),
             ..self.clone()
         }
     }
 
-    /// The missing permission that a server complained about last, in its words.
+    /// The latest permissions violation that a server reported.
     pub(crate) fn complaint(&self) -> Option<String> {
-        self.trouble.violation()
+        self.errors.violation()
     }
 
     /// The servers, without credentials.
@@ -153,30 +153,30 @@ impl Connector {
         &self.shown
     }
 
-    /// A new connection to a server that takes fast batches.
+    /// Connects to a server that supports fast batches.
     ///
     /// # Errors
-    /// Nobody answers, it is no NATS server, it refuses the credentials, or it is too old.
+    /// Fails if the server is unreachable, is not a NATS server, rejects the credentials or is too old.
     pub async fn connect(&self) -> Result<Connection, LiveError> {
         self.connect_to(self.addresses.clone(), READ_BUFFER_BYTES)
             .await
     }
 
-    /// As [`Connector::connect`]; for the publisher of this number: the servers are tried in turn, as
-    /// publishers spread over them in the simulator, by the door that is the publisher's.
+    /// Connects publisher `number`, through its proxy if it has one. Publishers are assigned to servers
+    /// round-robin, as in the simulator.
     ///
     /// # Errors
-    /// As [`Connector::connect`].
+    /// See [`Connector::connect`].
     async fn connect_publisher(&self, number: u32) -> Result<Connection, LiveError> {
         let addresses = self.addresses_for(number);
         self.connect_to(addresses, READ_BUFFER_BYTES_OF_PUBLISHER)
             .await
     }
 
-    /// The servers, in the order in which the publisher of this number tries them.
+    /// The servers in the order that publisher `number` tries them.
     fn addresses_for(&self, number: u32) -> Vec<ServerAddr> {
-        let mut addresses = match &self.detour {
-            Some(detour) => detour.named.get(&number).unwrap_or(&detour.others),
+        let mut addresses = match &self.proxies {
+            Some(proxies) => proxies.named.get(&number).unwrap_or(&proxies.others),
             None => &self.addresses,
         }
         .clone();
@@ -190,27 +190,29 @@ impl Connector {
         addresses: Vec<ServerAddr>,
         read_bytes: u16,
     ) -> Result<Connection, LiveError> {
-        let (trouble, link) = (Arc::clone(&self.trouble), Arc::<Link>::default());
-        let heard = Arc::clone(&link);
+        let (errors, link) = (Arc::clone(&self.errors), Arc::<Link>::default());
+        let callback_link = Arc::clone(&link);
         let options = connection_of_a_publisher(self.options()?)
-            .connection_timeout(CONNECT_PATIENCE)
+            .connection_timeout(CONNECT_TIMEOUT)
             .read_buffer_capacity(read_bytes)
             .reconnect_delay_callback(|attempts| pause_before(attempts.saturating_sub(1)))
             .retain_servers_order()
-            .request_timeout(Some(CALL_PATIENCE))
+            .request_timeout(Some(CALL_TIMEOUT))
             .event_callback(move |event| {
-                let (trouble, link) = (Arc::clone(&trouble), Arc::clone(&heard));
+                let (errors, link) = (Arc::clone(&errors), Arc::clone(&callback_link));
                 async move {
-                    trouble.hear(&event);
-                    link.hear(&event);
+                    errors.on_event(&event);
+                    link.on_event(&event);
                 }
             });
-        let all = CONNECT_PATIENCE * u32::try_from(addresses.len()).unwrap_or(u32::MAX);
+        let all = CONNECT_TIMEOUT * u32::try_from(addresses.len()).unwrap_or(u32::MAX);
         let connecting = options.connect(addresses);
         let client = match tokio::time::timeout(all + Duration::from_secs(1), connecting).await {
             Ok(Ok(client)) => client,
             Ok(Err(error)) => return Err(self.classify(&error)),
-            Err(_) => return Err(self.unreachable("no greeting came in time".to_owned())),
+            Err(_) => {
+                return Err(self.unreachable("timed out waiting for the server's INFO".to_owned()));
+            }
         };
         let info = client.server_info();
         if release(&info.version).is_none_or(|version| version < OLDEST_SERVER) {
@@ -226,7 +228,7 @@ impl Connector {
             version: info.version,
             max_payload: info.max_payload,
             shown: self.shown.clone(),
-            trouble: Arc::clone(&self.trouble),
+            errors: Arc::clone(&self.errors),
             link,
         })
     }
@@ -265,10 +267,10 @@ impl Connector {
                 }
             }
             ConnectErrorKind::TimedOut => self.unreachable(format!(
-                "no NATS greeting within {} s",
-                CONNECT_PATIENCE.as_secs()
+                "no INFO received within {} s",
+                CONNECT_TIMEOUT.as_secs()
             )),
-            ConnectErrorKind::Io if !is_of_the_network(error) => {
+            ConnectErrorKind::Io if !is_os_error(error) => {
                 LiveError::not_let_in(self.shown.clone(), reason)
             }
             ConnectErrorKind::Io
@@ -285,21 +287,21 @@ impl Connector {
 pub struct Connection {
     /// The connection.
     pub client: Client,
-    /// JetStream over it.
+    /// The JetStream context.
     pub jetstream: Context,
     /// Version of the server.
     pub version: String,
-    /// Largest payload that the server takes, in bytes.
+    /// The server's maximum payload size in bytes.
     pub max_payload: usize,
-    /// What subjects of the JetStream API begin with.
+    /// The JetStream API subject prefix.
     pub api_prefix: String,
     shown: String,
-    trouble: Arc<ServerErrors>,
+    errors: Arc<ServerErrors>,
     link: Arc<Link>,
 }
 
 impl Connection {
-    /// The same connection for one more publisher: unanswered JetStream publishes are counted apart.
+    /// Shares the connection with another publisher, which gets its own count of pending JetStream acks.
     pub(crate) fn shared(&self) -> Self {
         Self {
             jetstream: jetstream::with_prefix(self.client.clone(), &self.api_prefix),
@@ -307,40 +309,46 @@ impl Connection {
         }
     }
 
-    /// Ends when the connection is lost: down for 2 s, with no server to go on with.
+    /// Completes once the connection has been down for 2 s.
     pub async fn lost(&self) -> LiveError {
         self.lost_unless(LOST_AFTER, || false).await
     }
 
-    /// Ends when the connection has been down for `span`, and it is as long that it was `meant` to be.
-    pub(crate) async fn lost_unless(&self, span: Duration, meant: impl Fn() -> bool) -> LiveError {
-        let mut last_meant = None;
+    /// Completes once the connection has been down for `span`, and no outage has been `expected` for as
+    /// long.
+    pub(crate) async fn lost_unless(
+        &self,
+        span: Duration,
+        expected: impl Fn() -> bool,
+    ) -> LiveError {
+        let mut last_expected = None;
         let is_recent = |last: Option<Clock>| last.is_some_and(|last| !last.is_past(span));
-        while !self.link.is_down_for(span) || is_recent(last_meant) {
-            if meant() {
-                last_meant = Some(Clock::start());
+        while !self.link.is_down_for(span) || is_recent(last_expected) {
+            if expected() {
+                last_expected = Some(Clock::start());
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
         LiveError::Unreachable {
             servers: self.shown.clone(),
-            reason: "the connection is lost".to_owned(),
+            reason: "the connection was lost".to_owned(),
         }
     }
 
-    /// Ends when the connection is up, or after `patience`.
-    pub(crate) async fn up_within(&self, patience: Duration) {
+    /// Waits up to `timeout` for the connection to be up.
+    pub(crate) async fn up_within(&self, timeout: Duration) {
         let clock = Clock::start();
-        while self.link.is_down_for(Duration::ZERO) && !clock.is_past(patience) {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+        while self.link.is_down_for(Duration::ZERO) && !clock.is_past(timeout) {
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
-    /// Makes an API call, `call` in words and `subject` after the prefix of the API, and gives its answer.
+    /// Makes an API request and returns the response. `call` describes it in errors, and `subject`
+    /// excludes the API prefix.
     ///
     /// # Errors
-    /// JetStream is off, a permission is missing, nothing came in time, the connection is lost, or
-    /// the answer is an error.
+    /// Fails if JetStream is disabled, permission is denied, the request times out, the connection is
+    /// lost or the server returns an error.
     pub async fn call(
         &self,
         call: &'static str,
@@ -368,24 +376,24 @@ impl Connection {
         subject: &str,
         body: &Value,
     ) -> Result<Value, LiveError> {
-        self.trouble.forget();
+        self.errors.forget();
         let subject = format!("{}.{subject}", self.api_prefix);
         let request = self.client.request(subject, body.to_string().into());
         let answer = tokio::select! {
             biased;
             answer = request => answer,
-            reason = self.trouble.next_violation() => return Err(LiveError::Permission(reason)),
+            reason = self.errors.next_violation() => return Err(LiveError::Permission(reason)),
             lost = self.lost() => return Err(lost),
         };
         let message = answer.map_err(|error| match error.kind() {
             RequestErrorKind::NoResponders => LiveError::JetStreamOff {
                 server: self.shown.clone(),
-                reason: format!("nobody answers {call}"),
+                reason: format!("no responders while {call}"),
             },
             RequestErrorKind::TimedOut => LiveError::NoAnswer {
                 server: self.shown.clone(),
                 call,
-                seconds: CALL_PATIENCE.as_secs(),
+                seconds: CALL_TIMEOUT.as_secs(),
             },
             RequestErrorKind::InvalidSubject | RequestErrorKind::Other => LiveError::Api {
                 call,
@@ -396,7 +404,7 @@ impl Connection {
         let answer: Value =
             serde_json::from_slice(&message.payload).map_err(|error| LiveError::Protocol {
                 server: self.shown.clone(),
-                reason: format!("the answer to {call} is no JSON ({error})"),
+                reason: format!("received invalid JSON while {call} ({error})"),
             })?;
         match answer.get("error") {
             Some(error) => Err(self.refused(call, error)),
@@ -423,13 +431,13 @@ impl Connection {
     }
 }
 
-/// Whether a server of this version survives a ping before the first reply of a batch: from 2.15.1 on.
+/// Whether this version handles a ping before the first reply of a batch (2.15.1 and later).
 fn takes_early_pings(version: &str) -> bool {
     release(version).is_some_and(|version| version >= (2, 15, 1))
 }
 
 impl Link {
-    fn hear(&self, event: &async_nats::Event) {
+    fn on_event(&self, event: &async_nats::Event) {
         let mut down = self.down.lock().unwrap_or_else(PoisonError::into_inner);
         match event {
             async_nats::Event::Connected => *down = None,
@@ -448,7 +456,7 @@ impl Link {
 }
 
 impl ServerErrors {
-    fn hear(&self, event: &async_nats::Event) {
+    fn on_event(&self, event: &async_nats::Event) {
         if let async_nats::Event::ServerError(error) = event {
             let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
             *last = Some(clean(&error.to_string()));
@@ -467,7 +475,7 @@ impl ServerErrors {
         last.as_ref().filter(is_violation).cloned()
     }
 
-    /// Ends when a server reports that a permission is missing.
+    /// Waits for a server to report a permissions violation.
     async fn next_violation(&self) -> String {
         loop {
             let news = self.news.notified();
@@ -479,11 +487,11 @@ impl ServerErrors {
     }
 }
 
-/// A server of this URL.
+/// Parses a server URL.
 fn address(server: &str) -> Result<ServerAddr, LiveError> {
     server.parse().map_err(|error| LiveError::Unreachable {
         servers: without_credentials(&[server.to_owned()]),
-        reason: format!("this is no server URL such as nats://127.0.0.1:4222 ({error})"),
+        reason: format!("invalid server URL ({error}); use the form nats://127.0.0.1:4222"),
     })
 }
 
@@ -494,8 +502,8 @@ fn describe(error: &ConnectError) -> String {
     }
 }
 
-/// Whether the operating system reported it; otherwise what came is no NATS protocol.
-fn is_of_the_network(error: &ConnectError) -> bool {
+/// Whether this is an operating system error rather than a protocol error.
+fn is_os_error(error: &ConnectError) -> bool {
     std::error::Error::source(error)
         .and_then(|source| source.downcast_ref::<std::io::Error>())
         .is_some_and(|error| error.raw_os_error().is_some())
@@ -510,7 +518,7 @@ mod tests {
         let servers = ["http://me:secret@host".to_owned()];
         let error = Connector::new(&servers).err().unwrap().to_string();
         assert!(
-            error.contains("no server URL") && !error.contains("secret"),
+            error.contains("invalid server URL") && !error.contains("secret"),
             "{error}"
         );
     }

@@ -1,7 +1,6 @@
-//! A look at a server before a real client connects: who it is, and whether its API answers.
+//! A readiness check for a server's identity and JetStream API.
 //!
-//! Speaks as little of the NATS protocol as that takes, blocking, with a deadline and a bound on
-//! everything read.
+//! This is a minimal blocking NATS client, with a timeout and size limit on every read.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -11,7 +10,7 @@ use serde_json::Value;
 
 use crate::error::clean;
 
-/// Longest line and largest payload that is read.
+/// Size limit for lines and payloads.
 const LARGEST: u64 = 1 << 20;
 
 /// A connection for a few requests.
@@ -21,16 +20,16 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// Connects and reads who answers; no step waits longer than `patience`.
+    /// Connects and reads `INFO`. `timeout` applies to each step.
     ///
     /// # Errors
-    /// One sentence: nobody listens, or what comes is no NATS greeting.
-    pub(crate) fn connect(address: SocketAddr, patience: Duration) -> Result<Self, String> {
+    /// Fails if the connection fails or the peer sends no valid `INFO`.
+    pub(crate) fn connect(address: SocketAddr, timeout: Duration) -> Result<Self, String> {
         let stream =
-            TcpStream::connect_timeout(&address, patience).map_err(|error| error.to_string())?;
+            TcpStream::connect_timeout(&address, timeout).map_err(|error| error.to_string())?;
         stream
-            .set_read_timeout(Some(patience))
-            .and_then(|()| stream.set_write_timeout(Some(patience)))
+            .set_read_timeout(Some(timeout))
+            .and_then(|()| stream.set_write_timeout(Some(timeout)))
             .map_err(|error| error.to_string())?;
         let mut probe = Self {
             reader: BufReader::new(stream),
@@ -39,22 +38,22 @@ impl Probe {
         let line = probe.line()?;
         let body = line
             .strip_prefix("INFO ")
-            .ok_or_else(|| format!("the greeting is `{}`", clean(&line)))?;
+            .ok_or_else(|| format!("expected INFO, got `{}`", clean(&line)))?;
         probe.info = serde_json::from_str(body)
-            .map_err(|_| format!("the greeting is `{}`", clean(&line)))?;
+            .map_err(|_| format!("expected INFO, got `{}`", clean(&line)))?;
         probe.send("CONNECT {\"verbose\":false,\"pedantic\":false,\"headers\":true,\"no_responders\":true}\r\n")?;
         Ok(probe)
     }
 
-    /// `server_name` of the greeting.
+    /// The `server_name` from `INFO`.
     pub(crate) fn server_name(&self) -> &str {
         self.info["server_name"].as_str().unwrap_or_default()
     }
 
-    /// Sends one API request and gives its answer.
+    /// Sends an API request and returns the response.
     ///
     /// # Errors
-    /// One sentence: nobody serves the subject, nothing came in time, or no JSON came.
+    /// Fails on no responders, a timeout or invalid JSON.
     pub(crate) fn request(&mut self, subject: &str, body: &Value) -> Result<Value, String> {
         const INBOX: &str = "_INBOX.probe";
         let body = body.to_string();
@@ -75,11 +74,11 @@ impl Probe {
                     let bytes = number(words.next_back())?;
                     (number(words.next_back())?, bytes)
                 }
-                "-ERR" => return Err(format!("the server says {}", clean(&line))),
+                "-ERR" => return Err(format!("the server returned {}", clean(&line))),
                 _ => continue,
             };
             if bytes > LARGEST || headers > bytes {
-                return Err(format!("an answer of {bytes} bytes"));
+                return Err(format!("invalid response size of {bytes} bytes"));
             }
             let mut payload = vec![0; bytes as usize + 2];
             self.reader
@@ -87,10 +86,10 @@ impl Probe {
                 .map_err(|error| error.to_string())?;
             let json = &payload[headers as usize..bytes as usize];
             if json.is_empty() {
-                return Err(format!("nobody serves {subject}"));
+                return Err(format!("no responders on {subject}"));
             }
             return serde_json::from_slice(json)
-                .map_err(|error| format!("the answer is no JSON: {error}"));
+                .map_err(|error| format!("the response is not valid JSON: {error}"));
         }
     }
 
@@ -116,10 +115,10 @@ impl Probe {
 
 fn number(word: Option<&str>) -> Result<u64, String> {
     word.and_then(|word| word.parse().ok())
-        .ok_or_else(|| "a message without its size".to_owned())
+        .ok_or_else(|| "a message has no size field".to_owned())
 }
 
-/// The numbers of a server version such as `2.15.1` or `2.15.0-dev`.
+/// Parses a server version such as `2.15.1` or `2.15.0-dev`.
 pub(crate) fn release(version: &str) -> Option<(u32, u32, u32)> {
     let numbers = version.trim_start_matches('v').split(['.', '-']);
     let mut numbers = numbers.map(|number| number.parse().ok());
@@ -168,7 +167,7 @@ mod tests {
             if bytes.is_empty() {
                 continue;
             }
-            assert!(error.err().unwrap().contains("greeting"), "{bytes:?}");
+            assert!(error.err().unwrap().contains("expected INFO"), "{bytes:?}");
         }
     }
 
@@ -177,20 +176,20 @@ mod tests {
         for (bytes, expected) in [
             (
                 b"INFO {}\r\nMSG _INBOX.probe 1 x\r\n".as_slice(),
-                "without its size",
+                "no size field",
             ),
             (
                 b"INFO {}\r\nMSG _INBOX.probe 1 99999999999\r\n",
-                "an answer of",
+                "invalid response size",
             ),
             (b"INFO {}\r\nMSG _INBOX.probe 1 2\r\nxx\r\n", "no JSON"),
             (
                 b"INFO {}\r\nHMSG _INBOX.probe 1 16 16\r\nNATS/1.0 503\r\n\r\n\r\n",
-                "nobody serves",
+                "no responders",
             ),
             (
                 b"INFO {}\r\nHMSG _INBOX.probe 1 17 16\r\nNATS/1.0 503\r\n\r\n\r\n",
-                "an answer of",
+                "invalid response size",
             ),
             (
                 b"INFO {}\r\n-ERR 'Authorization Violation'\r\n",

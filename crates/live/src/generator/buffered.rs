@@ -1,13 +1,13 @@
-//! Everybody who watches a live run. They are told in portions: their code costs more where it takes turns with
-//! the client's for each message (`cargo bench --bench live_cost`, "recording").
+//! Delivers events to observers in chunks, which is cheaper than alternating between client and observer
+//! code for every message (`cargo bench --bench live_cost`, "recording").
 
 use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, Observer};
 
-/// So many events are told together.
-const PORTION: usize = 256;
+/// Events per chunk.
+const CHUNK: usize = 256;
 
-/// Observers, and what they have yet to hear.
+/// Observers and their undelivered events.
 pub(crate) struct BufferedObservers<'o> {
     observers: &'o mut [&'o mut dyn Observer],
     waiting: Vec<(Time, Event)>,
@@ -21,19 +21,19 @@ impl<'o> BufferedObservers<'o> {
         }
     }
 
-    /// Tells them of this sooner or later, and in the order of such calls.
+    /// Queues an event for in-order delivery.
     pub(crate) fn tell(&mut self, at: Time, event: Event) {
         if self.observers.is_empty() {
             return;
         }
         self.waiting.push((at, event));
-        if self.waiting.len() == PORTION {
-            self.hand_out();
+        if self.waiting.len() == CHUNK {
+            self.flush();
         }
     }
 
     /// Delivers the queued events.
-    pub(crate) fn hand_out(&mut self) {
+    pub(crate) fn flush(&mut self) {
         for observer in self.observers.iter_mut() {
             observer.see_all(&self.waiting);
         }
@@ -41,10 +41,10 @@ impl<'o> BufferedObservers<'o> {
     }
 }
 
-/// Nobody misses the end.
+/// Flushes the remaining events.
 impl Drop for BufferedObservers<'_> {
     fn drop(&mut self) {
-        self.hand_out();
+        self.flush();
     }
 }
 
@@ -68,7 +68,7 @@ mod tests {
     fn everybody_hears_everything_in_its_order() {
         let (mut one, mut other) = (EventTap::default(), EventTap::default());
         let moment = |number: u32| Time::from_micros(u64::from(number));
-        let count = PORTION as u32 * 2 + 7;
+        let count = CHUNK as u32 * 2 + 7;
         {
             let observers: &mut [&mut dyn Observer] = &mut [&mut one, &mut other];
             let mut buffered = BufferedObservers::new(observers);

@@ -1,4 +1,4 @@
-//! What the generator does at the most: the fleet of a run at full speed against the sink.
+//! Measures the load generator's maximum rate by running the publishers unthrottled against a null sink.
 
 use std::future::pending;
 
@@ -16,14 +16,14 @@ use tidegate_scenario::{
     Arrival, Moments, PayloadSize, Publishers, Scenario, Settings, WarmUp, WeightedSize,
 };
 
-/// So long it publishes.
+/// Duration of the measurement.
 const SPAN: Time = Time::from_millis(250);
-/// The sink takes so long to answer at the very most.
-const PATIENCE: Time = Time::from_secs(5);
-/// More publishers change little, and connecting them takes time.
-const PUBLISHERS_MOST: u64 = 256;
+/// Minimum ack timeout during the measurement.
+const TIMEOUT: Time = Time::from_secs(5);
+/// More publishers barely change the result and take longer to connect.
+const MAX_PUBLISHERS: u64 = 256;
 
-/// The ceilings of the fleets that were measured by this process.
+/// A cache of measured ceilings, by publisher configuration.
 #[derive(Default)]
 pub struct Ceilings {
     known: Vec<(Vec<Publishers>, f64)>,
@@ -41,12 +41,12 @@ fn measure_boxed<'a>(
 }
 
 impl Ceilings {
-    /// Messages per second of CPU time of the fleet of `scenario`, at full speed with its sizes, flows and
-    /// clients, and with everyone watching; or the number of the signal that came meanwhile. Takes a
-    /// quarter of a second, once for each fleet.
+    /// Returns the messages per CPU second that the scenario's publishers reach unthrottled, with their
+    /// sizes, flows, clients and all observers, or the number of an interrupting signal. Takes 250 ms
+    /// per distinct configuration.
     ///
     /// # Errors
-    /// The sink cannot be started or reached, or a publisher had trouble with it.
+    /// Fails if the sink cannot be started or reached, or if a publisher fails.
     pub async fn measure(
         &mut self,
         scenario: &Scenario,
@@ -84,7 +84,10 @@ async fn measure(
     }
     if let Some(failure) = published.failures.first() {
         let end = &failure.end;
-        let what = format!("publisher {} of the sink failed", failure.publisher.0);
+        let what = format!(
+            "publisher {} failed while measuring the load generator's ceiling",
+            failure.publisher.0
+        );
         return Err(LiveError::system(
             what,
             format!("{:?} {}", end.outcome, end.detail),
@@ -95,7 +98,7 @@ async fn measure(
         .messages_per_cpu_second(world.published())))
 }
 
-/// The same fleet without a schedule.
+/// Returns the same publishers with all pacing removed.
 fn at_full_speed(settings: &Settings) -> Settings {
     let mut settings = settings.clone();
     let all: u64 = settings
@@ -104,7 +107,7 @@ fn at_full_speed(settings: &Settings) -> Settings {
         .map(|group| u64::from(group.count))
         .sum();
     for group in &mut settings.publishers {
-        let kept = u64::from(group.count) * PUBLISHERS_MOST / all.max(PUBLISHERS_MOST);
+        let kept = u64::from(group.count) * MAX_PUBLISHERS / all.max(MAX_PUBLISHERS);
         group.count = u32::try_from(kept.max(1)).unwrap_or(group.count);
         group.arrival = Arrival::Closed;
         group.rate_per_second = None;
@@ -123,7 +126,7 @@ fn at_full_speed(settings: &Settings) -> Settings {
         group.off_for = None;
         group.pauses.clear();
         group.batches = 0;
-        group.ack_timeout = group.ack_timeout.max(Span(PATIENCE));
+        group.ack_timeout = group.ack_timeout.max(Span(TIMEOUT));
     }
     settings.warm_up = WarmUp::default();
     settings.time_limit = Span(SPAN);

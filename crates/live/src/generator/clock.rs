@@ -1,6 +1,6 @@
-//! The live clock: time since the start of the run, and what the thread took of it.
+//! Elapsed time and thread CPU usage.
 //!
-//! The only place of a live run that reads a clock.
+//! No other part of a live run reads a clock.
 
 use std::time::{Duration, Instant};
 
@@ -9,17 +9,17 @@ use rustix::time::{ClockId, clock_gettime};
 use tidegate_core::machine::Time;
 use tidegate_observe::measure::CpuUsage;
 
-/// A clock that stands at zero when it is made.
+/// A monotonic clock that starts at zero.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     start: Instant,
 }
 
 impl Clock {
-    /// A clock whose zero is now.
+    /// Starts a clock.
     #[expect(
         clippy::disallowed_methods,
-        reason = "a live run is measured by the clock of the machine"
+        reason = "live runs are measured in wall time"
     )]
     pub fn start() -> Self {
         Self {
@@ -27,7 +27,7 @@ impl Clock {
         }
     }
 
-    /// The time since the start; it never goes back.
+    /// Time since the start. Never decreases.
     pub fn now(&self) -> Time {
         Time::from_nanos(u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
@@ -37,13 +37,13 @@ impl Clock {
         self.start.elapsed() >= span
     }
 
-    /// The moment on the clock of the machine, for timers; `None` where there is none so late.
+    /// Converts `at` to an `Instant` for timers, or returns `None` on overflow.
     pub fn instant(&self, at: Time) -> Option<Instant> {
         self.start.checked_add(Duration::from_nanos(at.as_nanos()))
     }
 }
 
-/// Measures what this thread takes from now on.
+/// Measures the current thread's CPU usage.
 pub(crate) struct Meter {
     clock: Clock,
     cpu_ns: u64,
@@ -60,7 +60,7 @@ impl Meter {
         }
     }
 
-    /// What the thread took since, of which it had nothing to do in the first `idle`.
+    /// Returns the usage so far, excluding an initial `idle` period from the elapsed time.
     pub(crate) fn stop(&self, idle: Time) -> CpuUsage {
         let waited = waited_for_core_ns().zip(self.waited_for_core_ns);
         CpuUsage {
@@ -71,15 +71,14 @@ impl Meter {
     }
 }
 
-/// CPU time of this thread so far, user and system.
+/// User and system CPU time of this thread, from the POSIX thread clock.
 fn thread_cpu_ns() -> u64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     let whole = u64::try_from(time.tv_sec).unwrap_or(0);
     whole * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap_or(0)
 }
 
-/// How long this thread was ready to run and had no core so far: the second number of `schedstat`,
-/// where the kernel counts it.
+/// Time this thread has spent in the run queue: the second field of Linux's `schedstat`, if available.
 fn waited_for_core_ns() -> Option<u64> {
     if !cfg!(target_os = "linux") {
         return None;

@@ -1,7 +1,7 @@
-//! Many publishers at once on one thread, with a connection each or on some that they share.
+//! Runs all publishers on one thread, over dedicated or shared connections.
 //!
-//! All publishers are polled by one task, beside the tasks of their connections; a publisher costs
-//! no task, and a message no allocation, timer or channel beyond those of its client.
+//! A single task polls every publisher, alongside the connection tasks. This adds no per-message
+//! allocation, timer or channel to those of the client.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -31,54 +31,54 @@ use tidegate_observe::measure::{
 };
 use tidegate_scenario::{Arrival, Driver, Settings};
 
-/// So many connections are opened at a time.
+/// Maximum concurrent connection attempts.
 const CONNECTING: usize = 32;
-/// Longest time for publishers to end their batches after a stop.
+/// Grace period for publishers to end their batches after a stop.
 const GRACE: Duration = Duration::from_secs(5);
-/// A reading of the clock serves so many messages more, unless there is a wait between them: about
-/// five microseconds, where reading it for each would take a twentieth of the whole cost.
+/// How often a clock reading is reused between waits, which spans about 5 µs. Reading the clock for
+/// every message would take 5% of the CPU time.
 const READING_USES: u8 = 7;
-/// File descriptors beside those of the connections.
+/// File descriptors reserved for uses other than connections.
 const OTHER_DESCRIPTORS: u64 = 256;
 /// Maximum delay before observers receive an event during publishing.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How the publishing came to its end.
+/// Why publishing ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ended {
     /// Every publisher is done.
     Complete,
-    /// The time limit of the file.
+    /// The scenario's time limit was reached.
     TimeLimit,
     /// A signal, by number.
     Signal(u8),
 }
 
-/// What came of the publishing.
+/// The result of the publishing phase.
 pub(crate) struct Published {
     pub(crate) ended: Ended,
-    /// A second signal came: nothing more is to be waited for.
-    pub(crate) hurried: bool,
+    /// A second signal arrived, so skip all further waits.
+    pub(crate) aborted: bool,
     pub(crate) failures: Vec<PublisherFailure>,
-    /// What the publishing thread took for it.
+    /// CPU usage of the publishing thread.
     pub(crate) spent: CpuUsage,
-    /// The servers are gone, and that ended it.
+    /// Set if publishing ended because the servers were lost.
     pub(crate) lost: Option<LiveError>,
-    /// Publishers went by async-nats where the file lets them have connections of our own.
-    pub(crate) is_detour: bool,
+    /// Some publishers fell back from raw connections to async-nats.
+    pub(crate) used_fallback: bool,
 }
 
 impl Published {
-    /// Nothing cut it short.
+    /// Whether publishing ran to completion.
     pub(crate) fn is_whole(&self) -> bool {
-        self.ended == Ended::Complete && !self.hurried && self.lost.is_none()
+        self.ended == Ended::Complete && !self.aborted && self.lost.is_none()
     }
 }
 
-/// A publisher that a batch has ended.
+/// A publisher with a failed batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PublisherFailure {
-    /// Which.
+    /// The publisher's ID.
     pub publisher: PublisherId,
     /// Its group.
     pub group: String,
@@ -86,28 +86,28 @@ pub struct PublisherFailure {
     pub end: BatchEnd,
 }
 
-/// The live world: one clock, and everybody who watches.
+/// The clock and observers of a live run.
 pub(crate) struct LiveWorld<'o> {
     clock: Clock,
-    /// The newest reading of the clock, and how often it may still be used.
+    /// The latest clock reading and its remaining uses.
     reading: Cell<(Time, u8)>,
-    /// When the publishers were given the thread last: between two such turns connections read.
+    /// When the publishers were last polled. Connections read between polls.
     turn: Cell<Time>,
     buffered: RefCell<BufferedObservers<'o>>,
-    claims: RefCell<History>,
-    /// Only where the load knows when it wants its messages.
+    history: RefCell<History>,
+    /// Present only for open-loop load.
     late_starts: Option<RefCell<LateStarts>>,
     wake_lag: RefCell<LatencyHistogram>,
     batches: Cell<u32>,
     stopped: Cell<Option<Time>>,
     stopping: Notify,
     alarms: Alarms,
-    /// Tells the user what is waited for.
+    /// Shows the user a status message during a wait.
     say: fn(&str),
 }
 
 impl<'o> LiveWorld<'o> {
-    /// A world for a run of this file, whose clock starts now.
+    /// Creates the environment for a run and starts its clock.
     pub(crate) fn new(settings: &Settings, observers: &'o mut [&'o mut dyn Observer]) -> Self {
         let is_open_loop = settings
             .publishers
@@ -118,7 +118,7 @@ impl<'o> LiveWorld<'o> {
             reading: Cell::new((Time::ZERO, 0)),
             turn: Cell::new(Time::ZERO),
             buffered: RefCell::new(BufferedObservers::new(observers)),
-            claims: RefCell::default(),
+            history: RefCell::default(),
             late_starts: is_open_loop.then(RefCell::default),
             wake_lag: RefCell::new(latency_histogram()),
             batches: Cell::new(0),
@@ -129,13 +129,13 @@ impl<'o> LiveWorld<'o> {
         }
     }
 
-    /// Tells the user by `say` what is waited for.
+    /// Sets the callback for status messages.
     #[must_use]
     pub(crate) fn saying(self, say: fn(&str)) -> Self {
         Self { say, ..self }
     }
 
-    /// Tells the user what is waited for.
+    /// Shows the user a status message during a wait.
     pub(crate) fn say(&self, what: &str) {
         (self.say)(what);
     }
@@ -145,30 +145,34 @@ impl<'o> LiveWorld<'o> {
         self.clock
     }
 
-    /// What the publishers have said so far.
-    pub(crate) fn claims(&self) -> std::cell::Ref<'_, History> {
-        self.claims.borrow()
+    /// The publishers' history so far.
+    pub(crate) fn history(&self) -> std::cell::Ref<'_, History> {
+        self.history.borrow()
     }
 
-    /// A leader stands still or is cut off from now on: it may be deposed and not hear of it.
+    /// Records that a leader was frozen or partitioned, so it may become stale without knowing.
     pub(crate) fn leader_may_be_deposed(&self) {
-        self.claims.borrow_mut().leader_may_be_deposed();
+        self.history.borrow_mut().leader_may_be_deposed();
     }
 
     /// Messages sent so far.
     pub(crate) fn published(&self) -> u64 {
-        let claims = self.claims.borrow();
-        claims.batches().iter().map(|batch| batch.published.0).sum()
+        let history = self.history.borrow();
+        history
+            .batches()
+            .iter()
+            .map(|batch| batch.published.0)
+            .sum()
     }
 
-    /// The figures of the generator, for what the publishing took.
+    /// Returns the load generator's statistics for the given CPU usage.
     pub(crate) fn generator(&self, spent: CpuUsage) -> GeneratorStats {
         let late = self.late_starts.as_ref();
         let late = late.map(|late| late.borrow().count());
         GeneratorStats::new(spent, self.published(), &self.wake_lag.borrow(), late)
     }
 
-    /// Ends at `at`, whoever has stopped.
+    /// Sleeps until `at`, even if the run has been stopped.
     pub(crate) async fn sleep_until(&self, at: Time) {
         if at == Time::NEVER {
             return std::future::pending().await;
@@ -180,7 +184,7 @@ impl<'o> LiveWorld<'o> {
     async fn flush_periodically(&self) -> std::convert::Infallible {
         loop {
             tokio::time::sleep(FLUSH_INTERVAL).await;
-            self.buffered.borrow_mut().hand_out();
+            self.buffered.borrow_mut().flush();
         }
     }
 
@@ -209,14 +213,14 @@ impl ClientContext for LiveWorld<'_> {
         }
     }
 
-    /// The beginning of this turn: connections have read nothing since, and whoever had something in his
-    /// inbox then is given the thread.
+    /// The start of this poll. Connections have read nothing since, and every publisher with a pending
+    /// frame runs in it.
     fn arrival(&self) -> Option<Time> {
         Some(self.turn.get())
     }
 
     fn tell(&self, at: Time, event: Event) {
-        self.claims.borrow_mut().see(at, &event);
+        self.history.borrow_mut().see(at, &event);
         if let Some(late) = &self.late_starts {
             late.borrow_mut().see(at, &event);
         }
@@ -255,15 +259,15 @@ impl Timed for LiveWorld<'_> {
 /// Publishers with their connections, ready to run.
 pub(crate) struct Fleet {
     members: Vec<Member>,
-    /// Of the connections that are our own.
-    keepers: Vec<ConnectionDriver>,
-    /// Not all that should be our own are.
-    is_detour: bool,
+    /// Drivers of the raw connections.
+    drivers: Vec<ConnectionDriver>,
+    /// Some raw connections fell back to async-nats.
+    used_fallback: bool,
     time_limit: Time,
 }
 
 struct Member {
-    carrier: Transport,
+    transport: Transport,
     early_pings: bool,
     losses: Losses,
     plan: Plan,
@@ -272,10 +276,10 @@ struct Member {
 }
 
 impl Fleet {
-    /// Opens the connections of the publishers of the file; `run` names the run in payloads.
+    /// Connects the scenario's publishers. `run` identifies the run in payloads.
     ///
     /// # Errors
-    /// A connection cannot be opened, or the file asks for a header that cannot be sent.
+    /// Fails if a connection cannot be opened or a header is invalid.
     pub(crate) async fn connect(
         settings: &Settings,
         file: &str,
@@ -284,19 +288,23 @@ impl Fleet {
         connector: &Connector,
     ) -> Result<Self, LiveError> {
         let connections = settings.connections();
-        make_room_for_connections(connections, connector.descriptors())?;
+        raise_descriptor_limit(connections, connector.descriptors())?;
         let groups = (0..).zip(&settings.publishers);
         let group_of = groups.flat_map(|(index, group)| (0..group.count).map(move |_| index));
         let messages = MessagesOfRun::new(settings, run);
-        let cables = Cables::of(settings, connections);
+        let raw_connections = RawConnections::of(settings, connections);
         let opened: Vec<_> = stream::iter(0..connections as u32)
             .map(|number| {
-                PublisherConnection::open(connector, number, cables.inboxes_begin(number, run))
+                PublisherConnection::open(
+                    connector,
+                    number,
+                    raw_connections.inbox_prefix(number, run),
+                )
             })
             .buffered(CONNECTING)
             .try_collect()
             .await?;
-        let (connections, keepers): (Vec<_>, Vec<_>) = opened.into_iter().unzip();
+        let (connections, drivers): (Vec<_>, Vec<_>) = opened.into_iter().unzip();
         let members = Plan::all(settings, seed)
             .zip(group_of)
             .zip(connections.iter().cycle());
@@ -310,7 +318,7 @@ impl Fleet {
                     }
                 })?;
             Ok(Member {
-                carrier: connection.carrier(ClientCode::of(group)),
+                transport: connection.transport(ClientCode::of(group)),
                 early_pings: connection.early_pings,
                 losses: connection.losses.clone(),
                 plan,
@@ -320,14 +328,14 @@ impl Fleet {
         });
         Ok(Self {
             members: members.collect::<Result<_, LiveError>>()?,
-            is_detour: cables.are_missing_in(&keepers),
-            keepers: keepers.into_iter().flatten().collect(),
+            used_fallback: raw_connections.are_missing_in(&drivers),
+            drivers: drivers.into_iter().flatten().collect(),
             time_limit: settings.time_limit.0,
         })
     }
 
-    /// Publishes until all are done, the time is over, or a signal comes; a second signal does not
-    /// wait for batches to end. Ends as well when `lost` does: there is no server any more.
+    /// Publishes until completion, the time limit, a signal, or `lost` reports that no server is left. A
+    /// second signal skips the wait for open batches.
     pub(crate) async fn run(
         self,
         settings: &Settings,
@@ -337,8 +345,8 @@ impl Fleet {
     ) -> Published {
         let members = self.members.iter();
         let losses = members.map(|member| member.losses.clone()).collect();
-        world.claims.borrow_mut().count_losses(losses);
-        let mut crew: Vec<_> = self
+        world.history.borrow_mut().count_losses(losses);
+        let mut runners: Vec<_> = self
             .members
             .into_iter()
             .map(|member| {
@@ -347,18 +355,19 @@ impl Fleet {
                 let mut settings = publisher_settings(group);
                 settings.profile.ping_while_opening = member.early_pings;
                 let (plan, maker) = (member.plan, member.maker);
-                let runner = Runner::new(world, member.carrier, settings, plan, maker);
+                let runner = Runner::new(world, member.transport, settings, plan, maker);
                 (publisher, &group.name, runner)
             })
             .collect();
-        let publishers: FuturesUnordered<_> =
-            crew.iter_mut().map(|(_, _, runner)| runner.run()).collect();
+        let publishers: FuturesUnordered<_> = runners
+            .iter_mut()
+            .map(|(_, _, runner)| runner.run())
+            .collect();
         let limit = world.alarms.until(&world.clock, self.time_limit);
-        // the runners yield by themselves: the budget of the runtime would make a full turn look
-        // like a wait
-        let publishing = beside(self.keepers, publishers.for_each(|()| async {}));
+        // Runners yield explicitly. A yield forced by tokio's budget would be mistaken for flow control.
+        let publishing = drive_connections(self.drivers, publishers.for_each(|()| async {}));
         let publishing = tokio::task::unconstrained(publishing);
-        // boxed, so that the publishers let go of the crew below
+        // Boxed and moved, so that the borrow of the runners ends before they are used below.
         let mut publishing = Box::pin(publishing);
         let publishing = std::future::poll_fn(move |context| {
             world.turn.set(world.now());
@@ -367,8 +376,8 @@ impl Fleet {
         let idle = settings.publishers.iter().map(|group| group.start.0).min();
         let meter = Meter::start();
         let supervised = supervise(world, publishing, limit, interrupts);
-        // None of them could end a batch any more.
-        let ((ended, hurried), lost) = tokio::select! {
+        // Without a server, no batch can end cleanly.
+        let ((ended, aborted), lost) = tokio::select! {
             biased;
             supervised = supervised => (supervised, None),
             lost = lost => ((Ended::Complete, true), Some(lost)),
@@ -378,7 +387,7 @@ impl Fleet {
         if lost.is_some() {
             world.stop();
         }
-        let failures = crew
+        let failures = runners
             .iter_mut()
             .filter_map(|(publisher, group, runner)| {
                 runner.interrupt();
@@ -389,22 +398,22 @@ impl Fleet {
                 })
             })
             .collect();
-        world.buffered.borrow_mut().hand_out();
+        world.buffered.borrow_mut().flush();
         Published {
             ended,
-            hurried,
+            aborted,
             failures,
             spent,
             lost,
-            is_detour: self.is_detour,
+            used_fallback: self.used_fallback,
         }
     }
 }
 
-/// Which connections can be our own: those that no other client than ours sends by.
-struct Cables(Vec<bool>);
+/// Which connections can be raw: those used only by the core client.
+struct RawConnections(Vec<bool>);
 
-impl Cables {
+impl RawConnections {
     fn of(settings: &Settings, connections: u64) -> Self {
         let live = settings.live.clone().unwrap_or_default();
         let mut own = vec![live.driver == Driver::Own; connections as usize];
@@ -418,30 +427,30 @@ impl Cables {
         Self(own)
     }
 
-    /// Whether there are fewer keepers than connections that should be our own.
-    fn are_missing_in(&self, keepers: &[Option<ConnectionDriver>]) -> bool {
-        self.0.iter().filter(|own| **own).count() > keepers.iter().flatten().count()
+    /// Whether fewer raw connections were opened than planned.
+    fn are_missing_in(&self, drivers: &[Option<ConnectionDriver>]) -> bool {
+        self.0.iter().filter(|own| **own).count() > drivers.iter().flatten().count()
     }
 
-    /// What inboxes on a connection of our own begin with; `None` where it is to be one of async-nats.
-    fn inboxes_begin(&self, number: u32, run: u64) -> Option<String> {
+    /// The inbox prefix of a raw connection, or `None` for an async-nats connection.
+    fn inbox_prefix(&self, number: u32, run: u64) -> Option<String> {
         let is_own = self.0.get(number as usize).is_some_and(|own| *own);
         is_own.then(|| format!("_INBOX.{run:016x}-{number}"))
     }
 }
 
-/// Does the publishing while the connections are kept, and ends when these have sent everything.
-async fn beside(keepers: Vec<ConnectionDriver>, publishing: impl Future<Output = ()>) {
-    let cables: Vec<_> = keepers.iter().map(ConnectionDriver::connection).collect();
-    let mut kept: FuturesUnordered<_> = keepers.into_iter().map(ConnectionDriver::keep).collect();
+/// Runs `publishing` while driving the raw connections, then flushes them.
+async fn drive_connections(drivers: Vec<ConnectionDriver>, publishing: impl Future<Output = ()>) {
+    let raw_connections: Vec<_> = drivers.iter().map(ConnectionDriver::connection).collect();
+    let mut kept: FuturesUnordered<_> = drivers.into_iter().map(ConnectionDriver::keep).collect();
     let sent = async {
         publishing.await;
         let flushing = async {
-            for raw in &cables {
+            for raw in &raw_connections {
                 raw.flushed().await;
             }
         };
-        // A server that does not read keeps nobody.
+        // A server that stops reading must not block shutdown.
         let _ = tokio::time::timeout(GRACE, flushing).await;
     };
     let keeping = async {
@@ -457,8 +466,8 @@ async fn beside(keepers: Vec<ConnectionDriver>, publishing: impl Future<Output =
     }
 }
 
-/// Lets the publishers work to their end; at the time limit or a signal they get a short time to
-/// end their batches, and are then dropped. Says whether a second signal came.
+/// Runs the publishers to completion. At the time limit or a signal they get a grace period and are then
+/// cancelled. Also returns whether a second signal arrived.
 async fn supervise(
     world: &LiveWorld<'_>,
     mut publishing: impl Future<Output = ()> + Unpin,
@@ -475,7 +484,8 @@ async fn supervise(
     if matches!(ended, Ended::Signal(_)) {
         let seconds = GRACE.as_secs();
         world.say(&format!(
-            "waiting up to {seconds} s for publishers to end their batches; another signal ends the run at once"
+            "waiting up to {seconds} s for publishers to end their batches; interrupt again to \
+             stop immediately"
         ));
     }
     tokio::select! {
@@ -486,8 +496,8 @@ async fn supervise(
     }
 }
 
-/// Each connection takes so many file descriptors; the soft limit may be raised to the hard one.
-fn make_room_for_connections(count: u64, descriptors: u64) -> Result<(), LiveError> {
+/// Raises the soft file descriptor limit, up to the hard limit, to fit `count` connections.
+fn raise_descriptor_limit(count: u64, descriptors: u64) -> Result<(), LiveError> {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let wanted = count * descriptors + OTHER_DESCRIPTORS;
     let mut limit = getrlimit(Resource::Nofile);
@@ -504,7 +514,7 @@ fn make_room_for_connections(count: u64, descriptors: u64) -> Result<(), LiveErr
     Err(LiveError::system(
         format!("the publishers need {count} connections"),
         format!(
-            "this process may open {} files; raise the limit (ulimit -n), or let publishers share \
+            "the open file limit is {}; raise it (ulimit -n), or let publishers share \
              connections (live.connections)",
             getrlimit(Resource::Nofile).current.unwrap_or(0)
         ),

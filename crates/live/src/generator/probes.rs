@@ -1,5 +1,5 @@
-//! Probes of a live run: each with a connection of its own, all on a thread of their own, so that the
-//! publishers' work does not count as the server's.
+//! Runs API probes on a dedicated thread with one connection each, so that publisher CPU time is not
+//! measured as server latency.
 
 use std::future::Future;
 use std::thread::JoinHandle;
@@ -22,27 +22,27 @@ use tidegate_model::event::Event;
 use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_scenario::{Scenario, Settings};
 
-/// The probes of a run, connected.
+/// The connected probes of a run.
 pub(crate) struct Probes {
-    /// The stream that some of them purge.
+    /// The auxiliary stream for purge probes.
     other: Option<String>,
     thread: Option<Thread>,
 }
 
 struct Thread {
-    /// Says when the run begins.
+    /// Signals the start of the run.
     begin: oneshot::Sender<Clock>,
-    /// Says that the publishers are done.
+    /// Signals that the publishers have finished.
     publishing: oneshot::Sender<()>,
     events: mpsc::UnboundedReceiver<Event>,
     handle: JoinHandle<u64>,
 }
 
 impl Probes {
-    /// Connects the probes of a file, and makes the stream that some of them purge.
+    /// Connects the probes and creates their auxiliary stream if needed.
     ///
     /// # Errors
-    /// A connection cannot be opened, or there is a stream of that name already.
+    /// Fails if a connection cannot be opened or the stream already exists.
     pub(crate) async fn connect(scenario: &Scenario, target: &Target) -> Result<Self, LiveError> {
         let settings = &scenario.settings;
         let other = settings.other_stream();
@@ -50,26 +50,26 @@ impl Probes {
             0 => None,
             _ => Some(Thread::start(settings.clone(), target.connector().clone()).await?),
         };
-        // Last: what fails before leaves nothing behind.
+        // Create the stream last, so that earlier failures need no cleanup.
         if let Some(name) = &other {
             make(target, name).await?;
         }
         Ok(Self { other, thread })
     }
 
-    /// Asks while `publishing` goes on, and tells the world; then waits for what is not answered yet, with as
-    /// much `patience` as what came of the publishing leaves, or to the end. Gives what came of it, and the
-    /// number of messages that probes had stored, if it came to be known.
+    /// Runs the probes and forwards their events during `publishing`, then waits for outstanding
+    /// requests, up to the `timeout` chosen for the result. Returns that result and, if known, the
+    /// number of messages that probes stored.
     pub(crate) async fn beside<T>(
         &mut self,
         world: &LiveWorld<'_>,
         publishing: impl Future<Output = T>,
-        patience: impl FnOnce(&T) -> Option<Duration>,
+        timeout: impl FnOnce(&T) -> Option<Duration>,
     ) -> (T, Option<u64>) {
         let Some(mut thread) = self.thread.take() else {
             return (publishing.await, Some(0));
         };
-        // It is gone if that fails, and has nothing to say.
+        // This fails only if the thread has already exited.
         let _ = thread.begin.send(world.clock());
         let mut publishing = std::pin::pin!(publishing);
         let published = loop {
@@ -80,34 +80,34 @@ impl Probes {
             }
         };
         let _ = thread.publishing.send(());
-        let patience = patience(&published);
+        let timeout = timeout(&published);
         let end = async {
             while let Some(event) = thread.events.recv().await {
-                // What was under way when a run was cut short is told as that.
-                if patience.is_none() {
+                // After an interrupt, requests in flight stay recorded as in flight.
+                if timeout.is_none() {
                     world.tell(world.now(), event);
                 }
             }
         };
-        let has_ended = match patience {
+        let has_ended = match timeout {
             None => {
                 end.await;
                 true
             }
-            Some(patience) => tokio::time::timeout(patience, end).await.is_ok(),
+            Some(timeout) => tokio::time::timeout(timeout, end).await.is_ok(),
         };
         let stored = has_ended.then(|| thread.handle.join().ok()).flatten();
         (published, stored)
     }
 
-    /// Removes the stream that was made for probes.
+    /// Deletes the auxiliary stream.
     ///
     /// # Errors
-    /// The server does not.
+    /// Fails if the API call fails.
     pub(crate) async fn remove(&self, target: &Target) -> Result<(), LiveError> {
         if let Some(name) = &self.other {
             let delete = format!("STREAM.DELETE.{name}");
-            let call = "removing the stream of probes";
+            let call = "deleting the probe stream";
             target.connection().call(call, &delete, &json!({})).await?;
         }
         Ok(())
@@ -118,25 +118,25 @@ async fn make(target: &Target, name: &str) -> Result<(), LiveError> {
     let connection = target.connection();
     let info = format!("STREAM.INFO.{name}");
     let there = connection
-        .call("reading the stream of probes", &info, &json!({}))
+        .call("looking up the probe stream", &info, &json!({}))
         .await;
     match there {
         Ok(_) => {
             return Err(LiveError::RefusedStream {
                 stream: name.to_owned(),
-                reason: "it is there already, and probes would purge it; remove it if it is left over from a run that \
-                         was killed, or choose another name with --set stream.name=NAME"
+                reason: "it already exists and probes would purge it; delete it if it is left over from a \
+                 killed run, or choose another name with --set stream.name=NAME"
                     .to_owned(),
             });
         }
-        // Only this says that there is none.
+        // Only this error proves that the stream does not exist.
         Err(LiveError::Api { code, .. })
             if code == u64::from(ErrorCode::StreamNotFound.number()) => {}
         Err(error) => return Err(error),
     }
     let create = format!("STREAM.CREATE.{name}");
     let config = json!({ "name": name, "subjects": [name], "storage": "memory" });
-    let made = connection.call("making the stream of probes", &create, &config);
+    let made = connection.call("creating the probe stream", &create, &config);
     made.await.map(drop)
 }
 
@@ -144,7 +144,7 @@ impl Thread {
     async fn start(settings: Settings, connector: Connector) -> Result<Self, LiveError> {
         let (begin, begun) = oneshot::channel();
         let (publishing, published) = oneshot::channel::<()>();
-        let (told, events) = mpsc::unbounded_channel();
+        let (sender, events) = mpsc::unbounded_channel();
         let (ready, is_ready) = oneshot::channel();
         let work = move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -157,26 +157,29 @@ impl Thread {
                     Ok(probers) => (probers, Ok(())),
                     Err(problem) => (Vec::new(), Err(problem)),
                 };
-                // Whoever asked is gone, and so is the run.
+                // This fails only if the run was cancelled.
                 let _ = ready.send(problem);
                 let Ok(clock) = begun.await else { return 0 };
                 let alarms = Alarms::default();
                 let world = ProbeWorld {
                     clock,
                     alarms,
-                    told,
+                    sender,
                 };
                 ask(probers, &world, published).await
             })
         };
         let handle = std::thread::Builder::new().name("probes".to_owned());
         let handle = handle.spawn(work).map_err(|error| {
-            LiveError::system("no thread for probes".to_owned(), error.to_string())
+            LiveError::system(
+                "cannot start the probe thread".to_owned(),
+                error.to_string(),
+            )
         })?;
         match is_ready.await {
             Ok(ready) => ready?,
             Err(_) => {
-                let what = "no runtime for probes".to_owned();
+                let what = "cannot start the probe runtime".to_owned();
                 return Err(LiveError::system(what, String::new()));
             }
         }
@@ -202,13 +205,13 @@ async fn prepare(settings: &Settings, connector: &Connector) -> Result<Vec<Probe
     Ok(probers)
 }
 
-/// Runs all probes to their end; gives the number of messages that they had stored.
+/// Runs all probes to completion and returns the number of messages they stored.
 async fn ask(probers: Vec<Prober>, world: &ProbeWorld, published: oneshot::Receiver<()>) -> u64 {
     let (ended, end) = tokio::sync::watch::channel(false);
     let all = probers.into_iter().map(|prober| {
         let mut end = end.clone();
         let publishing = async move {
-            // An end without a word is an end too.
+            // A closed channel also means that publishing has ended.
             let _ = end.wait_for(|is_over| *is_over).await;
         };
         prober.run(world, publishing)
@@ -221,11 +224,11 @@ async fn ask(probers: Vec<Prober>, world: &ProbeWorld, published: oneshot::Recei
     stored.iter().sum()
 }
 
-/// The world as probes see it: the clock of the run, and a way to its observers.
+/// The probes' context: the run's clock and a channel to its observers.
 struct ProbeWorld {
     clock: Clock,
     alarms: Alarms,
-    told: mpsc::UnboundedSender<Event>,
+    sender: mpsc::UnboundedSender<Event>,
 }
 
 impl ClientContext for ProbeWorld {
@@ -237,10 +240,10 @@ impl ClientContext for ProbeWorld {
         self.clock.now()
     }
 
-    /// Told to observers a little later, at the moment when the run hears of it.
+    /// The event is timestamped slightly later, when the main thread receives it.
     fn tell(&self, _at: Time, event: Event) {
-        // Nobody listens once the run is broken off.
-        let _ = self.told.send(event);
+        // The receiver is dropped when the run is cancelled.
+        let _ = self.sender.send(event);
     }
 }
 

@@ -1,8 +1,8 @@
-//! A server that throws everything away: it greets, answers pings, and acks batches as their publishers
-//! asked for. The generator runs against it to learn what it can do at the most.
+//! A null server for measuring the load generator's ceiling. It sends `INFO`, answers pings, acks at the
+//! requested flow and discards all messages.
 //!
-//! It keeps nothing of a batch: what there is to answer stands in the reply subject of a message, and
-//! for an atomic batch in its headers.
+//! It keeps no batch state: each reply is derived from the reply subject or, for atomic batches, the
+//! headers.
 
 use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -25,17 +25,17 @@ use tidegate_model::nats::wire::{
 };
 use tidegate_model::nats::{BatchSequence, MAX_PAYLOAD_BYTES, Operation, StreamSequence, subject};
 
-/// What it says it is: a server that takes everything a client of ours may do.
+/// The advertised version, which enables every client feature.
 const VERSION: &str = "2.15.1";
-/// nats-server grants no more.
-const FLOW_MOST: u16 = 500;
-/// Room for one read.
+/// The maximum flow that nats-server grants.
+const MAX_FLOW: u16 = 500;
+/// Read buffer size.
 const READ_BYTES: usize = 256 << 10;
-/// Subscriptions of one connection; no publisher has more than two for its batch, and those of the last on
-/// their way out.
-const SUBSCRIPTIONS_MOST: usize = 1_024;
+/// Subscription limit per connection. A publisher needs at most two per batch, plus those of its
+/// previous batch.
+const MAX_SUBSCRIPTIONS: usize = 1_024;
 
-/// A running sink, on a thread of its own. Dropping it ends it.
+/// A sink running on its own thread. It stops when dropped.
 pub(crate) struct Sink {
     address: SocketAddr,
     stop: Option<oneshot::Sender<()>>,
@@ -43,19 +43,19 @@ pub(crate) struct Sink {
 }
 
 impl Sink {
-    /// Starts one on a free port of 127.0.0.1.
+    /// Starts a sink on a free port of 127.0.0.1.
     ///
     /// # Errors
-    /// There is no port or no thread to be had.
+    /// Fails if no port or thread is available.
     pub(crate) fn start() -> Result<Self, LiveError> {
-        let trouble = |error| LiveError::system("cannot start a sink for messages", error);
-        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(trouble)?;
-        let address = listener.local_addr().map_err(trouble)?;
-        listener.set_nonblocking(true).map_err(trouble)?;
+        let failed = |error| LiveError::system("cannot start the message sink", error);
+        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(failed)?;
+        let address = listener.local_addr().map_err(failed)?;
+        listener.set_nonblocking(true).map_err(failed)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .map_err(trouble)?;
+            .map_err(failed)?;
         let (stop, stopped) = oneshot::channel();
         let work = move || {
             runtime.block_on(async {
@@ -70,11 +70,11 @@ impl Sink {
         Ok(Self {
             address,
             stop: Some(stop),
-            thread: Some(thread.spawn(work).map_err(trouble)?),
+            thread: Some(thread.spawn(work).map_err(failed)?),
         })
     }
 
-    /// Where it is.
+    /// The client URL.
     pub(crate) fn url(&self) -> String {
         format!("nats://{}", self.address)
     }
@@ -84,7 +84,7 @@ impl Drop for Sink {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // One that has panicked is gone, too.
+            // A thread that panicked has also stopped.
             let _ = thread.join();
         }
     }
@@ -99,7 +99,7 @@ async fn accept(listener: std::net::TcpListener, address: SocketAddr) {
     }
 }
 
-/// Serves a connection until its client is gone, or says what makes no sense.
+/// Serves a connection until it closes or violates the protocol.
 async fn serve(mut socket: TcpStream, address: SocketAddr) {
     let mut peer = Peer::greeted(address);
     loop {
@@ -119,16 +119,16 @@ async fn serve(mut socket: TcpStream, address: SocketAddr) {
     }
 }
 
-/// One connection, without its socket.
+/// The protocol state of one connection.
 struct Peer {
     decoder: Decoder<ClientFrame>,
-    /// Subjects, and the subscriptions that are for them.
+    /// Pairs of subject filter and subscription ID.
     subscriptions: Vec<(Token, Token)>,
     out: BytesMut,
 }
 
 impl Peer {
-    /// One that is about to hear who we are.
+    /// Creates a peer with `INFO` queued for sending.
     fn greeted(address: SocketAddr) -> Self {
         let info = json!({
             "server_id": "TIDEGATE_SINK",
@@ -142,7 +142,7 @@ impl Peer {
             "max_payload": MAX_PAYLOAD_BYTES,
         });
         let mut out = BytesMut::new();
-        // JSON has its line ends escaped: it is a line.
+        // JSON escapes newlines, so this is always a single line.
         let info = Line::new(&info.to_string()).unwrap_or_else(Line::empty);
         ServerFrame::Info(info).encode(&mut out);
         Self {
@@ -152,7 +152,7 @@ impl Peer {
         }
     }
 
-    /// Answers all whole frames that have been read.
+    /// Replies to all complete frames in the buffer.
     fn answer(&mut self) -> Result<(), WireError> {
         while let Some(frame) = self.decoder.next_frame()? {
             match frame {
@@ -163,7 +163,7 @@ impl Peer {
                     subscription,
                     ..
                 } => {
-                    if self.subscriptions.len() < SUBSCRIPTIONS_MOST {
+                    if self.subscriptions.len() < MAX_SUBSCRIPTIONS {
                         self.subscriptions.push((subject, subscription));
                     }
                 }
@@ -185,9 +185,9 @@ impl Peer {
         }
     }
 
-    /// Every `flow` messages an ack.
+    /// Acks every `flow` messages.
     fn fast(&mut self, reply: &Token, fast: &FastReply<'_>) {
-        let flow = fast.flow.min(FLOW_MOST);
+        let flow = fast.flow.min(MAX_FLOW);
         let ack = |sequence| FlowAck {
             sequence,
             messages: flow,
@@ -210,8 +210,8 @@ impl Peer {
         }
     }
 
-    /// A message that wants a PubAck, or one of an atomic batch: an empty answer for each that asks, and a
-    /// PubAck at the end.
+    /// Handles a JetStream publish or an atomic batch message. Staged messages get an empty reply; the
+    /// rest get a PubAck.
     fn single_or_atomic(&mut self, reply: &Token, header: Option<&[u8]>) {
         let block = header.and_then(|block| HeaderBlock::parse(block).ok());
         let headers = block.as_ref().map(|block| &block.headers);
@@ -228,7 +228,7 @@ impl Peer {
             AtomicCommit::No => self.send(reply, ""),
             AtomicCommit::Store => self.stored(reply, id, BatchSequence(sequence)),
             AtomicCommit::Eob => self.stored(reply, id, BatchSequence(sequence.saturating_sub(1))),
-            // a server refuses it, and no publisher of ours sends it
+            // A real server rejects this, and tidegate never sends it.
             AtomicCommit::Unknown => {}
         }
     }
@@ -247,8 +247,8 @@ impl Peer {
         self.send(reply, ack.json(names));
     }
 
-    /// Sends `body` to who listens on `subject`: the newest subscriptions first, where those of the batch in
-    /// work stand side by side.
+    /// Sends `body` to the subscribers of `subject`. Searches newest first, since the current batch's
+    /// subscriptions are adjacent there.
     fn send(&mut self, subject: &Token, body: impl Display) {
         let listens = |filter: &Token| subject::matches(filter.as_str(), subject.as_str());
         let newest = self.subscriptions.iter().rev();
@@ -281,7 +281,7 @@ mod tests {
         peer
     }
 
-    /// The bodies that come for what a client with a batch inbox sends.
+    /// Returns the reply bodies that a client with a batch inbox receives.
     fn answers(lines: &[&str]) -> Vec<String> {
         let mut peer = peer();
         peer.decoder.push(b"CONNECT {}\r\nSUB in.b.> 7\r\n");
@@ -372,7 +372,7 @@ mod tests {
         assert_eq!(plain, [r#"{"stream":"SINK","seq":1}"#]);
     }
 
-    /// No bytes make it panic, or take more memory than their own for long.
+    /// No input causes a panic or lasting memory use beyond its own size.
     #[test]
     fn bytes_of_strangers_do_no_harm() {
         fn takes(bytes: &[u8], split: usize) {
@@ -383,7 +383,7 @@ mod tests {
                     break;
                 }
             }
-            assert!(peer.subscriptions.len() <= SUBSCRIPTIONS_MOST);
+            assert!(peer.subscriptions.len() <= MAX_SUBSCRIPTIONS);
         }
         let words = [
             "PUB s in.b.",

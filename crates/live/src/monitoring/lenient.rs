@@ -1,14 +1,13 @@
-//! JSON of others, read into what is wanted of it: a value of another kind is not known, and spoils nothing
-//! around it.
+//! Lenient JSON parsing: a value of an unexpected type becomes unknown without failing the document.
 //!
-//! What is not wanted is passed over, and never kept.
+//! Unused values are skipped rather than stored.
 
 use std::fmt;
 use std::marker::PhantomData;
 
 use serde::de::{Deserialize, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-/// A value that may be missing, or of another kind.
+/// A value that may be missing or have the wrong type.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Maybe<T>(pub(crate) Option<T>);
 
@@ -18,7 +17,7 @@ impl<T> Default for Maybe<T> {
     }
 }
 
-/// What a value is wanted to be; each kind takes what is one.
+/// An expected type. Each implementation overrides the methods for the JSON types it accepts.
 pub(crate) trait Kind: Sized {
     fn of_number(_: u64) -> Option<Self> {
         None
@@ -65,7 +64,7 @@ impl Kind for String {
     }
 }
 
-/// Those of its items that are of the kind.
+/// Keeps the items that have the expected type.
 impl<T: Kind> Kind for Vec<T> {
     fn of_list<'de, A: SeqAccess<'de>>(mut list: A) -> Result<Option<Self>, A::Error> {
         let mut items = Self::new();
@@ -76,7 +75,7 @@ impl<T: Kind> Kind for Vec<T> {
     }
 }
 
-/// Makes structs that are deserialized from objects kinds.
+/// Implements `Kind` for structs that deserialize from objects.
 macro_rules! objects {
     ($($name:ident),* $(,)?) => {
         $(impl Kind for $name {

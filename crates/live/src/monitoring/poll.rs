@@ -1,7 +1,8 @@
-//! What servers say of themselves while a run goes on, asked at their monitoring ports.
+//! Polls the servers' monitoring endpoints during a run.
 //!
-//! On a thread of its own: neither the publishers nor their clock notice. A server that is down, stands still or
-//! talks nonsense is a hole in its series, and never the end of a run; of one that never answers a note says why.
+//! A dedicated thread keeps this from affecting publishers or their timing. A server that is down,
+//! frozen or returns invalid data leaves a gap in its series and never fails the run. If it never
+//! responds, a note explains why.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,46 +22,46 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
 use tidegate_observe::measure::{ServerFigures, ServerSeries};
 
-/// Most bytes of an answer: a server with more to say is not asked in this way.
+/// Maximum response size. Larger responses are discarded.
 const LARGEST_ANSWER: u64 = 4 << 20;
-/// Longest wait for the answers of a server; shorter where it is asked more often.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// Longest wait for the addresses of a server, once, before it is asked.
+/// Response timeout, capped at the polling interval.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for the one-time DNS lookup.
 const LOOKUP: Duration = Duration::from_secs(5);
-/// What is asked; of connections only those to which most is to be written.
+/// The endpoints to poll. `connz` is limited to the connections with the most pending bytes.
 const PATHS: [&str; 3] = [
     "varz",
     "jsz?accounts=true&streams=true",
     "connz?sort=pending&limit=256",
 ];
 
-/// A server to be asked.
+/// A server to poll.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Monitored {
-    /// What it is called in results; `None`: as it calls itself.
+    /// Its name in results. `None` uses the name that the server reports.
     pub(crate) name: Option<String>,
     /// Its monitoring port, such as `http://127.0.0.1:8222`.
     pub(crate) url: String,
 }
 
-/// Servers that are asked.
+/// A running monitor thread.
 pub(crate) struct Monitor {
     end: oneshot::Sender<()>,
     thread: JoinHandle<MonitorReport>,
 }
 
-/// What servers said in a run.
+/// The monitoring data of a run.
 #[derive(Debug, Default)]
 pub(crate) struct MonitorReport {
-    /// Of each server.
+    /// One series per server.
     pub(crate) series: Vec<ServerSeries>,
-    /// Who never answered, and why.
+    /// Notes on servers that never responded.
     pub(crate) notes: Vec<String>,
 }
 
 impl Monitor {
-    /// Asks `servers` about themselves and `stream`, each `every`, from now on by the time of `clock`; `None` if
-    /// there are none, or the system has no thread.
+    /// Starts polling `servers` for their own metrics and those of `stream`, at interval `every` and
+    /// with timestamps from `clock`. Returns `None` if there are no servers or the thread cannot start.
     pub(crate) fn start(
         servers: Vec<Monitored>,
         stream: String,
@@ -76,46 +77,46 @@ impl Monitor {
             .build()
             .ok()?;
         let work = move || {
-            let said = runtime.block_on(ask(&servers, &stream, every, clock, ended));
-            // A system that still looks a name up is not waited for.
+            let report = runtime.block_on(poll(&servers, &stream, every, clock, ended));
+            // Do not wait for a pending DNS lookup.
             runtime.shutdown_background();
-            said
+            report
         };
         let thread = std::thread::Builder::new().name("monitor".to_owned());
         let thread = thread.spawn(work).ok()?;
         Some(Self { end, thread })
     }
 
-    /// What they said.
+    /// Stops polling and returns the data.
     pub(crate) fn finish(self) -> MonitorReport {
-        // It listens until it has heard this.
+        // The thread runs until it receives this.
         let _ = self.end.send(());
         self.thread.join().unwrap_or_default()
     }
 }
 
-async fn ask(
+async fn poll(
     servers: &[Monitored],
     stream: &str,
     every: Duration,
     clock: Clock,
     mut ended: oneshot::Receiver<()>,
 ) -> MonitorReport {
-    let mut all: Vec<Asked> = servers.iter().map(Asked::new).collect();
-    let found = join_all(servers.iter().map(|server| Place::find(&server.url)));
-    let places = tokio::select! {
+    let mut all: Vec<PollState> = servers.iter().map(PollState::new).collect();
+    let found = join_all(servers.iter().map(|server| Endpoint::find(&server.url)));
+    let endpoints = tokio::select! {
         biased;
         _ = &mut ended => {
-            let unfound = Err("the run was over before its address was found".to_owned());
-            all.iter_mut().for_each(|asked| asked.hear(&unfound));
-            return said(all);
+            let unfound = Err("the run ended before the DNS lookup completed".to_owned());
+            all.iter_mut().for_each(|polled| polled.record(&unfound));
+            return report(all);
         }
-        places = found => places,
+        endpoints = found => endpoints,
     };
-    let patience = every.min(PATIENCE);
+    let timeout = every.min(TIMEOUT);
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Of so many ticks one is a look.
+    // Poll once every `ticks_each` ticks.
     let (mut ticks_each, mut left) = (1_u64, 0);
     loop {
         tokio::select! {
@@ -129,33 +130,39 @@ async fn ask(
         }
         left = ticks_each - 1;
         let at_ns = clock.now().as_nanos();
-        let look = join_all(places.iter().map(|place| answers(place, patience, stream)));
-        let look = tokio::select! {
+        let round = join_all(
+            endpoints
+                .iter()
+                .map(|endpoint| answers(endpoint, timeout, stream)),
+        );
+        let round = tokio::select! {
             biased;
             _ = &mut ended => break,
-            look = look => look,
+            round = round => round,
         };
-        let lags = lags_of(look.iter().flatten());
-        for (asked, said) in all.iter_mut().zip(&look) {
-            asked.hear(said);
-            asked.series.push(at_ns, figures(said.as_ref().ok(), &lags));
+        let lags = lags_of(round.iter().flatten());
+        for (polled, report) in all.iter_mut().zip(&round) {
+            polled.record(report);
+            polled
+                .series
+                .push(at_ns, figures(report.as_ref().ok(), &lags));
         }
-        if all.iter().any(|asked| asked.series.is_full()) {
-            all.iter_mut().for_each(|asked| asked.series.thin_out());
+        if all.iter().any(|polled| polled.series.is_full()) {
+            all.iter_mut().for_each(|polled| polled.series.thin_out());
             ticks_each = ticks_each.saturating_mul(2);
         }
     }
-    said(all)
+    report(all)
 }
 
-/// A server while it is asked.
-struct Asked {
+/// The polling state of one server.
+struct PollState {
     series: ServerSeries,
-    /// Why it has not answered so far; `None` once it has.
+    /// The latest failure, or `None` once the server has responded.
     silent: Option<String>,
 }
 
-impl Asked {
+impl PollState {
     fn new(server: &Monitored) -> Self {
         let name = server.name.clone().unwrap_or_default();
         Self {
@@ -164,12 +171,12 @@ impl Asked {
         }
     }
 
-    fn hear(&mut self, said: &Result<MonitorResponses, String>) {
-        match said {
-            Ok(said) => {
+    fn record(&mut self, report: &Result<MonitorResponses, String>) {
+        match report {
+            Ok(report) => {
                 self.silent = None;
                 if self.series.name.is_empty() {
-                    self.series.name = said.server().unwrap_or_default().to_owned();
+                    self.series.name = report.server().unwrap_or_default().to_owned();
                 }
             }
             Err(why) => {
@@ -181,57 +188,58 @@ impl Asked {
     }
 }
 
-/// What all said. Who has not said what it is called has the name of its port.
-fn said(all: Vec<Asked>) -> MonitorReport {
-    let mut said = MonitorReport::default();
-    for Asked { mut series, silent } in all {
+/// Builds the report. A server whose name is unknown is identified by its URL.
+fn report(all: Vec<PollState>) -> MonitorReport {
+    let mut report = MonitorReport::default();
+    for PollState { mut series, silent } in all {
         let monitor = &series.monitor;
-        // A run may be over before anybody was asked.
+        // The run may have ended before the first poll.
         if let Some(why) = silent.filter(|why| !why.is_empty()) {
             let who = match series.name.as_str() {
                 "" => String::new(),
                 name => format!(" of {name}"),
             };
-            said.notes.push(format!(
-                "the monitoring port{who} at {monitor} never answered, and there are no figures of its server: {why}"
+            report.notes.push(format!(
+                "the monitoring port{who} at {monitor} never responded, so its server metrics are \
+                 missing: {why}"
             ));
         }
         if series.name.is_empty() {
             series.name.clone_from(&series.monitor);
         }
-        said.series.push(series);
+        report.series.push(series);
     }
-    said
+    report
 }
 
-/// What one server said, and of its replica whoever leads.
-fn figures(said: Option<&MonitorResponses>, lags: &BTreeMap<&str, u64>) -> ServerFigures {
-    let Some(said) = said else {
+/// Combines a server's metrics with the replica lag that the leader reports for it.
+fn figures(report: Option<&MonitorResponses>, lags: &BTreeMap<&str, u64>) -> ServerFigures {
+    let Some(report) = report else {
         return ServerFigures::default();
     };
     ServerFigures {
-        raft_lag: said.server().and_then(|name| lags.get(name).copied()),
-        ..said.figures()
+        raft_lag: report.server().and_then(|name| lags.get(name).copied()),
+        ..report.figures()
     }
 }
 
-/// A monitoring port, looked up.
-struct Place<'a> {
+/// A resolved monitoring endpoint.
+struct Endpoint<'a> {
     authority: &'a str,
     base: &'a str,
     addresses: Vec<SocketAddr>,
 }
 
-impl<'a> Place<'a> {
-    /// Looks a monitoring port up.
+impl<'a> Endpoint<'a> {
+    /// Resolves a monitoring URL.
     ///
     /// # Errors
-    /// That leads nowhere in time; in words.
+    /// Fails if the URL is invalid or the lookup fails or times out.
     async fn find(url: &'a str) -> Result<Self, String> {
-        let (authority, base) = parts(url).ok_or("it has no address")?;
+        let (authority, base) = parts(url).ok_or("invalid URL")?;
         let looking = tokio::time::timeout(LOOKUP, lookup_host(authority)).await;
-        let found = looking.map_err(|_| "its address was not found in time")?;
-        let found = found.map_err(|error| format!("its address was not found: {error}"))?;
+        let found = looking.map_err(|_| "DNS lookup timed out")?;
+        let found = found.map_err(|error| format!("DNS lookup failed: {error}"))?;
         Ok(Self {
             authority,
             base,
@@ -240,22 +248,22 @@ impl<'a> Place<'a> {
     }
 }
 
-/// The answers of a server.
+/// Polls one server.
 ///
 /// # Errors
-/// It does not give the first; why, in words.
+/// Fails if `/varz` cannot be read.
 async fn answers(
-    place: &Result<Place<'_>, String>,
-    patience: Duration,
+    endpoint: &Result<Endpoint<'_>, String>,
+    timeout: Duration,
     stream: &str,
 ) -> Result<MonitorResponses, String> {
-    let place = place.as_ref().map_err(Clone::clone)?;
+    let endpoint = endpoint.as_ref().map_err(Clone::clone)?;
     let all = PATHS.map(|path| async move {
-        let got = tokio::time::timeout(patience, get(place, path)).await;
+        let got = tokio::time::timeout(timeout, get(endpoint, path)).await;
         let late = |_| {
             format!(
-                "nothing within {}",
-                Span(Time::from_nanos(patience.as_nanos() as u64))
+                "timed out after {}",
+                Span(Time::from_nanos(timeout.as_nanos() as u64))
             )
         };
         got.map_err(late)?.map_err(|error| error.to_string())
@@ -267,11 +275,11 @@ async fn answers(
         .map_err(|error| error.to_string())
 }
 
-/// An answer over HTTP, head and body.
-async fn get(place: &Place<'_>, path: &str) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(&place.addresses[..]).await?;
-    let (authority, base) = (place.authority, place.base);
-    // By HTTP/1.0 the body ends with the connection.
+/// Fetches a raw HTTP response, including its headers.
+async fn get(endpoint: &Endpoint<'_>, path: &str) -> io::Result<Vec<u8>> {
+    let mut stream = TcpStream::connect(&endpoint.addresses[..]).await?;
+    let (authority, base) = (endpoint.authority, endpoint.base);
+    // With HTTP/1.0, closing the connection ends the body.
     let request = format!("GET {base}/{path} HTTP/1.0\r\nHost: {authority}\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut answer = Vec::new();
@@ -280,13 +288,13 @@ async fn get(place: &Place<'_>, path: &str) -> io::Result<Vec<u8>> {
         .read_to_end(&mut answer)
         .await?;
     if answer.len() as u64 > LARGEST_ANSWER {
-        let what = format!("its answer is larger than {}", Bytes(LARGEST_ANSWER));
+        let what = format!("the response is larger than {}", Bytes(LARGEST_ANSWER));
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, what));
     }
     Ok(answer)
 }
 
-/// Host with port, and what stands before paths, of the URL of a monitoring port.
+/// Splits a monitoring URL into its authority and base path.
 fn parts(url: &str) -> Option<(&str, &str)> {
     let rest = url.strip_prefix("http://")?;
     let (authority, base) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -307,7 +315,7 @@ mod tests {
         assert_eq!(parts("nats://a:1"), None);
     }
 
-    /// One that answers, one that accepts and is silent, one that is not there, one that is no such port.
+    /// Four servers: healthy, silent, unreachable, and one that does not speak HTTP.
     #[tokio::test]
     async fn who_does_not_answer_is_a_hole_and_nobody_waits_long() {
         let well = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -325,23 +333,23 @@ mod tests {
             monitored(other.local_addr().unwrap()),
         ];
         drop(gone);
-        // Who asks may give up before the answer is through.
-        let saying = |listener: TcpListener, said: &'static [u8], asked: UnboundedSender<()>| async move {
+        // The client may disconnect before the response is complete.
+        let saying = |listener: TcpListener, report: &'static [u8], polled: UnboundedSender<()>| async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 let _ = stream.read(&mut [0; 256]).await;
-                let _ = stream.write_all(said).await;
-                let _ = asked.send(());
+                let _ = stream.write_all(report).await;
+                let _ = polled.send(());
             }
         };
-        let said = b"HTTP/1.0 200 OK\r\n\r\n{\"server_name\":\"n\",\"mem\":7}";
-        let (asked, mut questions) = unbounded_channel();
-        tokio::spawn(saying(well, said, asked));
-        let (asked, _unheard) = unbounded_channel();
-        tokio::spawn(saying(other, b"INFO {}\r\n", asked));
+        let report = b"HTTP/1.0 200 OK\r\n\r\n{\"server_name\":\"n\",\"mem\":7}";
+        let (polled, mut questions) = unbounded_channel();
+        tokio::spawn(saying(well, report, polled));
+        let (polled, _unheard) = unbounded_channel();
+        tokio::spawn(saying(other, b"INFO {}\r\n", polled));
         let clock = Clock::start();
         let every = Duration::from_secs(1);
         let monitor = Monitor::start(servers, "S".to_owned(), every, clock).unwrap();
-        // Three questions a look: with the next one, two looks are over.
+        // Each poll makes three requests, so the seventh means that two polls have finished.
         for _ in 0..7 {
             questions.recv().await.unwrap();
         }
@@ -366,13 +374,13 @@ mod tests {
         );
         assert_eq!(all[1].name, all[1].monitor);
         let whys = [
-            "nothing within 1s",
+            "timed out after 1s",
             "refused",
-            "does not answer like a monitoring port",
+            "not from a monitoring port",
         ];
         assert_eq!(notes.len(), whys.len(), "{notes:?}");
         for ((note, series), why) in notes.iter().zip(&all[1..]).zip(whys) {
-            let who = format!("the monitoring port at {} never answered", series.monitor);
+            let who = format!("the monitoring port at {} never responded", series.monitor);
             assert!(note.starts_with(&who) && note.contains(why), "{note}");
         }
     }
@@ -385,11 +393,11 @@ mod tests {
         let servers = [Monitored { name: None, url }];
         let (end, ended) = oneshot::channel();
         let finish = async {
-            tokio::time::sleep(PATIENCE / 2).await;
+            tokio::time::sleep(TIMEOUT / 2).await;
             end.send(()).unwrap();
         };
         let (report, ()) =
-            tokio::join!(ask(&servers, "S", PATIENCE, Clock::start(), ended), finish);
+            tokio::join!(poll(&servers, "S", TIMEOUT, Clock::start(), ended), finish);
         assert!(report.series[0].at_ns.is_empty());
     }
 }

@@ -1,9 +1,8 @@
-//! What the answers of a monitoring port say: `/varz`, `/jsz` and `/connz` of nats-server, read with
-//! indulgence.
+//! Lenient parsing of nats-server's `/varz`, `/jsz` and `/connz` responses.
 //!
-//! Only fields that are wanted are read, of however many streams a server tells. Whatever is missing or of
-//! another kind is not known. Field names are those of nats-server's `server/monitor.go`; those with `omitempty`
-//! are zero where the object around them is there.
+//! Only the required fields are kept, however many streams a server lists. Missing or mistyped values
+//! are unknown. Field names follow `server/monitor.go`; an absent `omitempty` field is zero if its
+//! parent object is present.
 
 use std::collections::BTreeMap;
 
@@ -13,31 +12,31 @@ use crate::error::clean;
 use crate::monitoring::lenient::{Kind, Maybe, objects};
 use tidegate_observe::measure::ServerFigures;
 
-/// The answers of a server at one look: what they say of it and of one stream.
+/// The metrics of a server and one stream from a single poll.
 #[derive(Clone, PartialEq, Debug)]
 pub struct MonitorResponses {
     server: Option<String>,
     figures: ServerFigures,
-    /// Who follows, if it leads, and how many append entries each is behind.
+    /// On the leader, each follower's name and lag in append entries.
     followers: Option<Vec<(String, u64)>>,
 }
 
 /// Why there are no [`MonitorResponses`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NoAnswers {
-    /// Not what is said over HTTP when all is well: its status, where there is one.
-    #[error("it does not answer like a monitoring port{}", .0.map(|code| format!(": status {code}")).unwrap_or_default())]
+    /// The response is not HTTP 200. Holds the status code, if any.
+    #[error("the response is not from a monitoring port{}", .0.map(|code| format!(": status {code}")).unwrap_or_default())]
     Http(Option<u16>),
-    /// What was said is not of a nats-server.
-    #[error("its answer is not that of a nats-server")]
+    /// The body is not a nats-server response.
+    #[error("the response is not from a nats-server")]
     Nonsense,
 }
 
 impl MonitorResponses {
-    /// Reads answers over HTTP, head and body, for what they say of the server and of `stream`.
+    /// Parses raw HTTP responses into metrics for the server and `stream`.
     ///
     /// # Errors
-    /// The first is none of a server; what is wrong with the others is only not known.
+    /// Fails if `varz` is invalid. Errors in the other responses only leave values unknown.
     pub fn read(
         varz: &[u8],
         jsz: Option<&[u8]>,
@@ -66,14 +65,14 @@ impl MonitorResponses {
                 let pending = all.into_iter().filter_map(|one| known(one.pending_bytes));
                 pending.fold(0, u64::saturating_add).min(MOST)
             }),
-            // With `omitempty`.
+            // This field is `omitempty`.
             api_in_flight: api.as_ref().map(|api| known(api.inflight).unwrap_or(0)),
             api_requests: api.and_then(|api| known(api.total)),
             leads,
             raft_lag: None,
         };
         let replicas = cluster.replicas.0.unwrap_or_default().into_iter();
-        // With `omitempty`.
+        // This field is `omitempty`.
         let behind = |one: Replica| Some((clean(&one.name.0?), known(one.lag).unwrap_or(0)));
         let followers = (leads == Some(true)).then(|| replicas.filter_map(behind).collect());
         Ok(Self {
@@ -83,26 +82,28 @@ impl MonitorResponses {
         })
     }
 
-    /// What the server calls itself.
+    /// The name that the server reports.
     pub fn server(&self) -> Option<&str> {
         self.server.as_deref()
     }
 
-    /// What it says of itself and of the stream; how far its replica is behind only a leader knows.
+    /// The server's metrics, excluding replica lag, which only the leader knows.
     pub const fn figures(&self) -> ServerFigures {
         self.figures
     }
 }
 
-/// How many append entries the replica of each server is behind, by its name, as whoever says that he leads
-/// says: none for himself. Of several who say so the first counts.
-pub fn lags_of<'a>(look: impl IntoIterator<Item = &'a MonitorResponses>) -> BTreeMap<&'a str, u64> {
+/// Returns each replica's lag in append entries by server name, as reported by the leader, whose own lag
+/// is zero. If several servers claim leadership, the first wins.
+pub fn lags_of<'a>(
+    responses: impl IntoIterator<Item = &'a MonitorResponses>,
+) -> BTreeMap<&'a str, u64> {
     let mut lags = BTreeMap::new();
-    for said in look {
-        let Some(followers) = &said.followers else {
+    for response in responses {
+        let Some(followers) = &response.followers else {
             continue;
         };
-        let itself = said.server().map(|name| (name, 0));
+        let itself = response.server().map(|name| (name, 0));
         let followers = followers.iter().map(|(name, lag)| (name.as_str(), *lag));
         for (name, lag) in itself.into_iter().chain(followers) {
             lags.entry(name).or_insert(lag);
@@ -196,7 +197,7 @@ impl Jsz {
         let accounts = self.account_details.0?.into_iter();
         let streams = accounts.flat_map(|account| account.stream_detail.0.unwrap_or_default());
         let mut found = streams.filter(|detail| detail.name.0.as_deref() == Some(stream));
-        // another account may have one of the same name, without replicas
+        // Another account may have an unreplicated stream of the same name.
         found.find_map(|detail| detail.cluster.0)
     }
 }
@@ -206,7 +207,7 @@ fn read_object<T: Kind>(answer: Option<&[u8]>) -> Option<T> {
     read
 }
 
-/// The body of an answer that says that all is well.
+/// Returns the body of an HTTP 200 response.
 fn body(answer: &[u8]) -> Result<&[u8], NoAnswers> {
     let mut headers = [httparse::EMPTY_HEADER; 32];
     let mut head = httparse::Response::new(&mut headers);
@@ -219,7 +220,7 @@ fn body(answer: &[u8]) -> Result<&[u8], NoAnswers> {
     }
 }
 
-/// No figure of a result is larger.
+/// The largest value allowed in a result.
 const MOST: u64 = 1 << 53;
 
 fn known(Maybe(number): Maybe<u64>) -> Option<u64> {
@@ -261,8 +262,8 @@ mod tests {
 
     #[test]
     fn what_is_not_said_is_not_known() {
-        let said = read(VARZ, None).unwrap();
-        let figures = said.figures();
+        let response = read(VARZ, None).unwrap();
+        let figures = response.figures();
         assert_eq!(figures.cpu_percent, Some(12.5));
         assert_eq!(figures.slow_consumers, Some(0));
         assert_eq!(
@@ -284,10 +285,10 @@ mod tests {
         let follower = br#"{"server_name": "n2"}"#;
         let follower = read(follower, Some(&jsz("n1", "[]"))).unwrap();
         assert_eq!(follower.figures().leads, Some(false));
-        let look = [follower, leader];
+        let responses = [follower, leader];
         let lags = [("n1", 0), ("n2", 40), ("n3", 0)];
-        assert_eq!(lags_of(&look), BTreeMap::from(lags));
-        assert_eq!(lags_of(&look[..1]), BTreeMap::new(), "nobody leads");
+        assert_eq!(lags_of(&responses), BTreeMap::from(lags));
+        assert_eq!(lags_of(&responses[..1]), BTreeMap::new(), "nobody leads");
     }
 
     #[test]
@@ -295,17 +296,17 @@ mod tests {
         let odd = r#"[7, {"name": "n2", "lag": [1]}, {"name": {}, "lag": 3}, null]"#;
         let varz = br#"{"server_name": "n1", "cpu": true, "mem": {"a": [1]}, "connections": 3, "more": [{}],
             "jetstream": {"stats": {"api": []}}}"#;
-        let said = read(varz, Some(&jsz("n1", odd))).unwrap();
-        let figures = said.figures();
+        let response = read(varz, Some(&jsz("n1", odd))).unwrap();
+        let figures = response.figures();
         assert_eq!((figures.connections, figures.memory_bytes), (Some(3), None));
         assert_eq!((figures.cpu_percent, figures.api_in_flight), (None, None));
-        assert_eq!(lags_of([&said]), BTreeMap::from([("n1", 0), ("n2", 0)]));
+        assert_eq!(lags_of([&response]), BTreeMap::from([("n1", 0), ("n2", 0)]));
     }
 
     #[test]
     fn pending_bytes_are_those_of_all_connections() {
         let connz = http(br#"{"connections": [{"pending_bytes": 3}, {"pending_bytes": -1}, {"pending_bytes": 4}]}"#);
-        let said = MonitorResponses::read(&http(VARZ), None, Some(&connz), "S").unwrap();
-        assert_eq!(said.figures().pending_bytes, Some(7));
+        let response = MonitorResponses::read(&http(VARZ), None, Some(&connz), "S").unwrap();
+        assert_eq!(response.figures().pending_bytes, Some(7));
     }
 }

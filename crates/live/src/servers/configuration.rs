@@ -1,10 +1,10 @@
-//! What a file says of its server, as the configuration of a real one.
+//! Translates scenario settings into nats-server configuration.
 
 use tidegate_scenario::{DiskSettings, ServerSettings, Settings, SyncPolicy};
 
-/// Configuration for servers of our own: those of
-/// [`SETTINGS_OF_REAL_SERVERS`](tidegate_scenario::SETTINGS_OF_REAL_SERVERS) that are not as by
-/// default. Empty when there are none.
+/// Returns local server configuration for the
+/// [`SETTINGS_OF_REAL_SERVERS`](tidegate_scenario::SETTINGS_OF_REAL_SERVERS) that differ from their
+/// defaults. It may be empty.
 pub fn configuration(settings: &Settings) -> String {
     let server = settings.server.clone().unwrap_or_default();
     let default = ServerSettings::default();

@@ -1,7 +1,6 @@
-//! Servers of our own: one nats-server, or a cluster of three, on 127.0.0.1 and in a temporary
-//! folder.
+//! Runs a local nats-server or cluster on 127.0.0.1, in a temporary directory.
 //!
-//! They never outlive us: each runs under a guard, see `node`.
+//! A guard process ensures that no server outlives tidegate; see `node`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,34 +19,33 @@ use crate::monitoring::poll::Monitored;
 use crate::servers::node::Node;
 use crate::servers::plan::Plan;
 
-/// Ports are probed and then used; between the two somebody else may take one.
+/// Startup is retried because another process may take a port between selection and use.
 const PORT_ATTEMPTS: u32 = 5;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Between two looks at whether servers still live, while they are used.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between liveness checks during a run.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What local servers are started with.
+/// Options for starting local servers.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The nats-server to run.
     pub binary: PathBuf,
-    /// Added to the configuration of each server, such as
-    /// `jetstream { limits { batch { timeout: "700ms" } } }`. The store folder, the ports and the
-    /// cluster are set already; users are not.
+    /// Extra configuration for each server, such as `jetstream { limits { batch { timeout: "700ms" } }
+    /// }`. The store directory, ports and cluster are already configured; users are not.
     pub extra_config: String,
-    /// Longest wait until the servers are ready.
+    /// Startup timeout.
     pub patience: Duration,
-    /// Client ports to try first, one for each server; empty: any free ones.
+    /// Preferred client ports, one per server. If empty, free ports are chosen.
     pub ports: Vec<u16>,
-    /// Doors before the servers, so that links and routes can be disturbed; with doors of their own
-    /// for the publishers of these numbers. `None`: no doors.
+    /// Enables fault proxies on client links and routes, with dedicated proxies for these publishers.
+    /// `None` disables them.
     pub links: Option<BTreeSet<u32>>,
-    /// Set from outside, at any time: give up starting.
+    /// Set this at any time to cancel startup.
     pub stop: Arc<AtomicBool>,
 }
 
 impl Options {
-    /// Free ports, no extra configuration, ready within 30 s.
+    /// Defaults to free ports, no extra configuration and a 30 s timeout.
     pub fn new(binary: impl Into<PathBuf>) -> Self {
         Self {
             binary: binary.into(),
@@ -72,12 +70,12 @@ pub struct LocalServers {
 }
 
 impl LocalServers {
-    /// Starts `count` servers, 1 or more, and waits until JetStream takes a stream with a replica
-    /// on each.
+    /// Starts `count` servers (at least 1) and waits until JetStream accepts a stream replicated on all
+    /// of them.
     ///
     /// # Errors
-    /// The binary cannot be run, a server ends or is not ready in time: the end of its log is in the
-    /// error. Or `options.stop` was set. Nothing is left running then.
+    /// Fails if the binary cannot run, a server exits or times out, or `options.stop` is set. Server
+    /// failures include the end of the log. No process is left running.
     pub fn start(count: usize, options: &Options) -> Result<Self, LiveError> {
         let mut attempt = 1;
         loop {
@@ -91,15 +89,15 @@ impl LocalServers {
         }
     }
 
-    /// Client URLs, one for each server; with doors those that no fault of links is about.
+    /// One client URL per server. Link faults do not affect these addresses.
     pub fn urls(&self) -> &[String] {
         &self.urls
     }
 
-    /// Leads publishers by the doors before the servers, if there are any.
+    /// Routes publishers through the fault proxies, if any.
     ///
     /// # Errors
-    /// None that servers of ours can give.
+    /// Never fails in practice, since proxy addresses are valid URLs.
     pub fn lead(&self, connector: Connector) -> Result<Connector, LiveError> {
         connector.by(self.links())
     }
@@ -109,7 +107,7 @@ impl LocalServers {
         self.nodes.iter().map(Node::server_pid).collect()
     }
 
-    /// Log files of the servers; they go with the servers.
+    /// The servers' log files, which are deleted when the servers stop.
     pub fn logs(&self) -> Vec<PathBuf> {
         self.nodes.iter().map(Node::log).collect()
     }
@@ -119,7 +117,7 @@ impl LocalServers {
         self.nodes.iter().map(Node::log_tail).collect()
     }
 
-    /// Servers that have ended by themselves, each in one sentence.
+    /// Describes each server that exited unexpectedly.
     pub fn losses(&self) -> Vec<String> {
         let count = self.nodes.len();
         let of_themselves = |(_, node): &(u32, &Node)| !node.is_ended_by_fault();
@@ -134,7 +132,7 @@ impl LocalServers {
             .collect()
     }
 
-    /// What the servers call themselves, by number from 0.
+    /// The server names, in index order.
     pub(crate) fn names(&self) -> &[String] {
         &self.names
     }
@@ -148,22 +146,23 @@ impl LocalServers {
         })
     }
 
-    /// The doors before them, if there are any.
+    /// The fault proxies, if any.
     pub(crate) fn links(&self) -> Option<&Links> {
         self.links.as_deref()
     }
 
-    /// How many servers there are.
+    /// The number of servers.
     pub(crate) fn count(&self) -> usize {
         self.nodes.len()
     }
 
-    /// A server, by number from 0.
+    /// Returns a server by its zero-based index.
     pub(crate) fn node(&self, index: u8) -> Option<&Node> {
         self.nodes.get(usize::from(index))
     }
 
-    /// That none of the servers lives any more, if so; one that a fault ended may come back.
+    /// Returns an error if all servers have died. One stopped by a fault does not count, since it may
+    /// restart.
     pub fn death(&self) -> Option<LiveError> {
         if self.nodes.iter().any(Node::is_ended_by_fault) {
             return None;
@@ -175,20 +174,20 @@ impl LocalServers {
         })
     }
 
-    /// Ends when none of the servers lives any more.
+    /// Completes when all local servers have died.
     pub async fn gone(&self) -> LiveError {
         loop {
             if let Some(death) = self.death() {
                 return death;
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
-    /// Stops the servers and removes their files.
+    /// Stops the servers and deletes their files.
     ///
     /// # Errors
-    /// A server or its files are still there after 10 s.
+    /// Fails if a server is still running after 10 s or its files cannot be deleted.
     pub fn stop(mut self) -> Result<(), LiveError> {
         self.shut_down()
     }
@@ -197,7 +196,7 @@ impl LocalServers {
         let directory = tempfile::Builder::new()
             .prefix("tidegate-")
             .tempdir()
-            .map_err(|error| LiveError::system("cannot make a temporary folder", error))?;
+            .map_err(|error| LiveError::system("cannot create a temporary directory", error))?;
         let plan = Plan::new(count, options, ports, directory.path())?;
         let mut servers = Self {
             nodes: Vec::with_capacity(count),
@@ -262,12 +261,12 @@ impl LocalServers {
 
 impl Drop for LocalServers {
     fn drop(&mut self) {
-        // nobody is left to tell; whatever is still there, its guard removes
+        // Errors cannot be reported here. The guards clean up whatever remains.
         let _ = self.shut_down();
     }
 }
 
-/// A server that has ended before it was ready, such as on a port that somebody else has taken.
+/// Fails if a server exited during startup, for example because its port was taken.
 fn check_alive(node: &Node) -> Result<(), StartError> {
     let Some(reason) = node.ended() else {
         return Ok(());

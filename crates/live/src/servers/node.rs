@@ -1,10 +1,9 @@
-//! One nats-server of our own, and its guard.
+//! A local nats-server process and its guard.
 //!
-//! The server never outlives us. It runs under a small shell guard that holds one end of a pipe; when
-//! our end closes, because we stop, fail, panic or are killed hard, the guard kills the server and
-//! removes its files. A server that a fault has ended it starts again when we say so, over the same pipe: no
-//! life of a server is without it. The guard has a process group of its own, so that a Ctrl-C at the terminal
-//! reaches us alone.
+//! The guard is a shell script that holds one end of a pipe. When the pipe closes because tidegate
+//! exits, panics or is killed, the guard kills the server and deletes its files. Restarts after a fault
+//! are requested over the same pipe, so a server is never unguarded. The guard has its own process
+//! group, so Ctrl-C reaches only tidegate.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom, Write};
@@ -22,14 +21,14 @@ use crate::error::LiveError;
 use crate::generator::clock::Clock;
 
 const LOG_TAIL_BYTES: u64 = 1_024;
-/// Longest wait for server and guard to end.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// A guard that does its work has ended the server by then.
-const GUARD_PATIENCE: Duration = Duration::from_secs(2);
+/// Timeout for the server and guard to exit.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// A working guard kills its server within this time.
+const GUARD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Arguments: binary, node folder, common folder. Its standard input is the pipe: a line on it starts
-/// a server that has ended again, its end is the end of all. It answers with the number of each process.
-/// It takes no SIGHUP: the system sends one to its group if we die while the server in it stands still.
+/// The guard script. Arguments: binary, node directory, shared directory. A line on stdin restarts an
+/// exited server, and EOF shuts everything down. It prints each server's PID. It ignores SIGHUP, which
+/// the kernel sends to its group if tidegate dies while the server is stopped.
 const GUARD: &str = r#"
 trap '' HUP
 exec 3<&0 4>&1 </dev/null >/dev/null 2>&1
@@ -53,26 +52,26 @@ rmdir -- "$3"
 pub(crate) struct Node {
     folder: PathBuf,
     guard: Child,
-    life: Mutex<Life>,
+    process: Mutex<Process>,
 }
 
-/// What changes when a server ends and starts again.
+/// State that changes when a server exits or restarts.
 #[derive(Debug)]
-struct Life {
+struct Process {
     server_pid: u32,
     /// Closing it ends the server.
     pipe: Option<ChildStdin>,
-    /// The guard tells process ids there.
-    told: Option<BufReader<ChildStdout>>,
-    /// It is down because a fault ended it.
+    /// The guard's output, which carries the PIDs.
+    output: Option<BufReader<ChildStdout>>,
+    /// The server was stopped by an injected fault.
     ended_by_fault: bool,
 }
 
 impl Node {
-    /// Starts `binary` with the configuration in `folder`, which lies in `common`.
+    /// Starts `binary` with the configuration in `folder`, a subdirectory of `common`.
     ///
     /// # Errors
-    /// There is no shell for the guard.
+    /// Fails if the guard's shell cannot start.
     pub(crate) fn spawn(binary: &Path, folder: PathBuf, common: &Path) -> Result<Self, LiveError> {
         let mut guard = Command::new("sh")
             .args(["-c", GUARD, "tidegate-guard"])
@@ -88,57 +87,57 @@ impl Node {
                 reason: format!("sh cannot be run: {error}"),
                 log: String::new(),
             })?;
-        let mut life = Life {
+        let mut process = Process {
             server_pid: 0,
             pipe: guard.stdin.take(),
-            told: guard.stdout.take().map(BufReader::new),
+            output: guard.stdout.take().map(BufReader::new),
             ended_by_fault: false,
         };
-        let started = life.hear();
+        let started = process.read_pid();
         let node = Self {
             folder,
             guard,
-            life: Mutex::new(life),
+            process: Mutex::new(process),
         };
         started.map(|()| node)
     }
 
-    fn life(&self) -> MutexGuard<'_, Life> {
-        self.life.lock().unwrap_or_else(PoisonError::into_inner)
+    fn process(&self) -> MutexGuard<'_, Process> {
+        self.process.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Process id of the server, or of the one that was there last.
+    /// PID of the current or most recent server process.
     pub(crate) fn server_pid(&self) -> u32 {
-        self.life().server_pid
+        self.process().server_pid
     }
 
-    /// Sends the server a signal on behalf of a fault; `ends` says that it is not to live on.
+    /// Signals the server to inject a fault. `ends` marks the resulting exit as expected.
     pub(crate) fn signal(&self, signal: Signal, ends: bool) {
-        let mut life = self.life();
-        // Its number may be somebody else's by now.
+        let mut process = self.process();
+        // The PID of an exited server may have been reused.
         if self.exit_code().is_none() {
-            life.ended_by_fault |= ends;
-            life.signal(signal);
+            process.ended_by_fault |= ends;
+            process.signal(signal);
         }
     }
 
-    /// Whether it is down because a fault ended it.
+    /// Whether the server was stopped by an injected fault.
     pub(crate) fn is_ended_by_fault(&self) -> bool {
-        self.life().ended_by_fault
+        self.process().ended_by_fault
     }
 
-    /// Starts the server again after a fault has ended it, with the same ports and files.
+    /// Restarts the server after a fault, with the same ports and files.
     ///
     /// # Errors
-    /// Its guard is gone.
+    /// Fails if the guard has exited.
     pub(crate) fn start_again(&self) -> Result<(), LiveError> {
-        let mut life = self.life();
-        if let Some(mut pipe) = life.pipe.as_ref() {
-            // A guard that is gone says nothing, which is the error.
+        let mut process = self.process();
+        if let Some(mut pipe) = process.pipe.as_ref() {
+            // If the guard has exited, the read below reports it.
             let _ = pipe.write_all(b"start\n");
         }
-        life.hear()?;
-        life.ended_by_fault = false;
+        process.read_pid()?;
+        process.ended_by_fault = false;
         Ok(())
     }
 
@@ -165,48 +164,49 @@ impl Node {
         read().unwrap_or_default()
     }
 
-    /// How the server has ended, if it has.
+    /// Describes how the server exited, if it has.
     pub(crate) fn ended(&self) -> Option<String> {
         match self.exit_code() {
-            // as a shell tells it
+            // Shells report a signal as 128 plus its number.
             Some(code @ 129..=192) => Some(format!("it was killed by signal {}", code - 128)),
-            Some(code) => Some(format!("it ended with code {code}")),
+            Some(code) => Some(format!("it exited with code {code}")),
             None if self.guard_is_gone() && !is_alive(self.server_pid()) => {
-                Some("it has gone, and its guard with it".to_owned())
+                Some("both it and its guard process have exited".to_owned())
             }
             None => None,
         }
     }
 
     fn exit_code(&self) -> Option<u32> {
-        let told = fs::read_to_string(self.folder.join("exit"));
-        told.unwrap_or_default().trim().parse().ok()
+        let output = fs::read_to_string(self.folder.join("exit"));
+        output.unwrap_or_default().trim().parse().ok()
     }
 
     fn guard_is_gone(&self) -> bool {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         let pid = Pid::from_child(&self.guard);
-        // Left to be waited for by `wait_gone`.
+        // `NOWAIT` leaves the child for `wait_gone` to reap.
         !matches!(waitid(WaitId::Pid(pid), options), Ok(None))
     }
 
-    /// Lets the guard end the server.
+    /// Closes the pipe, which makes the guard kill the server.
     pub(crate) fn let_go(&self) {
-        self.life().pipe = None;
+        self.process().pipe = None;
     }
 
-    /// Waits until server and guard have ended.
+    /// Waits for the server and guard to exit.
     ///
     /// # Errors
-    /// They are still there after 10 s.
+    /// Times out after 10 s.
     pub(crate) fn wait_gone(&mut self) -> Result<(), LiveError> {
         let clock = Clock::start();
-        while !clock.is_past(PATIENCE) {
+        while !clock.is_past(TIMEOUT) {
             let guard = self.guard.try_wait();
             match guard.map_err(|error| LiveError::system("cannot wait for a server", error))? {
-                // Its other half may have been killed; as long as it waits the number is the server's.
-                None if clock.is_past(GUARD_PATIENCE) => self.life().signal(Signal::KILL),
-                // It was killed itself, and the other half is on its own.
+                // The guard's subshell may have been killed. The PID is valid while the guard waits for
+                // it.
+                None if clock.is_past(GUARD_TIMEOUT) => self.process().signal(Signal::KILL),
+                // The guard was killed, so wait for its subshell to kill the server.
                 Some(status) if status.code().is_none() && is_alive(self.server_pid()) => {}
                 Some(_) => return Ok(()),
                 None => {}
@@ -214,22 +214,22 @@ impl Node {
             std::thread::park_timeout(Duration::from_millis(2));
         }
         Err(LiveError::system(
-            format!("nats-server {} does not end", self.server_pid()),
-            "killed 10 s ago",
+            format!("nats-server (PID {}) did not exit", self.server_pid()),
+            "still running 10 s after it was killed",
         ))
     }
 }
 
-impl Life {
-    /// Takes in the process id of a server that its guard has just started.
-    fn hear(&mut self) -> Result<(), LiveError> {
+impl Process {
+    /// Reads the PID of the server that the guard has just started.
+    fn read_pid(&mut self) -> Result<(), LiveError> {
         const LONGEST: u64 = 32;
         let mut line = String::new();
-        if let Some(told) = &mut self.told {
-            let _ = told.take(LONGEST).read_line(&mut line);
+        if let Some(output) = &mut self.output {
+            let _ = output.take(LONGEST).read_line(&mut line);
         }
         self.server_pid = line.trim().parse().map_err(|_| LiveError::LocalServer {
-            reason: "its guard did not start it".to_owned(),
+            reason: "the guard process failed to launch it".to_owned(),
             log: String::new(),
         })?;
         Ok(())
@@ -237,7 +237,7 @@ impl Life {
 
     fn signal(&self, signal: Signal) {
         if let Some(pid) = i32::try_from(self.server_pid).ok().and_then(Pid::from_raw) {
-            // It may have ended just now.
+            // The process may have just exited.
             let _ = kill_process(pid, signal);
         }
     }
@@ -250,7 +250,7 @@ impl Drop for Node {
     }
 }
 
-/// Whether a process is there and has not ended; it is not ours to wait for.
+/// Whether a process that is not a direct child is still running.
 fn is_alive(pid: u32) -> bool {
     #[cfg(target_os = "linux")]
     if let Ok(stat) = fs::read_to_string(format!("/proc/{pid}/stat")) {

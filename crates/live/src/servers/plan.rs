@@ -1,5 +1,4 @@
-//! What servers of our own are started with: names, ports, folders and configuration; and when they are
-//! ready.
+//! Names, ports, directories, configuration and readiness checks for local servers.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -14,26 +13,26 @@ use crate::error::LiveError;
 use crate::faults::links::Links;
 use crate::servers::local::Options;
 
-/// Longest wait for one step of a probe.
-const PROBE_PATIENCE: Duration = Duration::from_secs(2);
+/// Timeout for each step of a readiness check.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Names, ports and folders of servers that are to be started.
+/// Names, ports and directories of the servers to start.
 pub(crate) struct Plan {
     root: PathBuf,
     unique: String,
     client_ports: Vec<u16>,
-    /// Empty for a server that is alone.
+    /// Empty for a standalone server.
     route_ports: Vec<u16>,
     monitor_ports: Vec<u16>,
     links: Option<Links>,
 }
 
 impl Plan {
-    /// Plans `count` servers in the folder `root`, and writes their files there; `ports` are client ports
-    /// to take.
+    /// Plans `count` servers and writes their configuration under `root`. `ports` are the preferred
+    /// client ports.
     ///
     /// # Errors
-    /// There are no free ports, or files cannot be written.
+    /// Fails if no ports are free or a file cannot be written.
     pub(crate) fn new(
         count: usize,
         options: &Options,
@@ -65,17 +64,17 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The folder of all of them.
+    /// The directory shared by all servers.
     pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 
-    /// The folder of a server.
+    /// The directory of one server.
     pub(crate) fn node(&self, index: usize) -> PathBuf {
         self.root.join(format!("n{index}"))
     }
 
-    /// Nobody else's server has this name, so an answer under it is an answer of ours.
+    /// A unique server name, which distinguishes this server from any other on its port.
     pub(crate) fn name(&self, index: usize) -> String {
         format!("{}-n{index}", self.unique)
     }
@@ -96,12 +95,12 @@ impl Plan {
             .collect()
     }
 
-    /// The doors before the servers, which are on their own from now on.
+    /// Transfers ownership of the fault proxies.
     pub(crate) fn into_links(self) -> Option<Links> {
         self.links
     }
 
-    /// Where we reach a server ourselves.
+    /// The address for control connections to a server.
     fn address(&self, index: usize) -> SocketAddr {
         let proxy = self.links.as_ref().and_then(|links| links.aside(index));
         proxy.unwrap_or_else(|| local(self.client_ports[index]))
@@ -118,7 +117,7 @@ impl Plan {
             let _ = writeln!(text, "client_advertise: \"{}\"", self.address(index));
         }
         if let Some(port) = self.route_ports.get(index) {
-            // Addresses of clients are nobody's business: publishers know all servers already.
+            // Publishers already know all servers, so client addresses are not advertised.
             let _ = writeln!(
                 text,
                 "cluster {{ name: \"{}\", listen: \"{}\", no_advertise: true, {} }}",
@@ -133,10 +132,10 @@ impl Plan {
         fs::write(self.node(index).join("server.conf"), text)
     }
 
-    /// Where a server finds the others. Servers tell each other of servers that they have met, and dial those
-    /// that they have no route to: with doors, at an address where nobody is.
+    /// Builds a server's route configuration. Servers dial peers that they learn of through gossip, so
+    /// with proxies each advertises an address where nothing listens.
     fn routes(&self, index: usize) -> String {
-        let (routes, told) = match &self.links {
+        let (routes, advertised) = match &self.links {
             Some(links) => (links.routes_of(index), links.told_of(index)),
             None => (
                 self.route_ports.iter().map(|port| local(*port)).collect(),
@@ -145,23 +144,23 @@ impl Plan {
         };
         let routes = routes.iter().map(|at| format!("\"nats://{at}\""));
         let routes = format!("routes: [{}]", routes.collect::<Vec<_>>().join(", "));
-        match told {
-            Some(told) => format!("advertise: \"{told}\", {routes}"),
+        match advertised {
+            Some(advertised) => format!("advertise: \"{advertised}\", {routes}"),
             None => routes,
         }
     }
 
-    /// Asks every server who it is, and the first for a stream that needs all of them.
+    /// Checks every server's name, then creates a stream replicated on all of them.
     ///
     /// # Errors
-    /// What is not ready, in words.
+    /// Describes what is not ready.
     pub(crate) fn is_ready(&self) -> Result<(), String> {
         let mut first = None;
         for index in 0..self.client_ports.len() {
             let address = self.address(index);
-            let probe = Probe::connect(address, PROBE_PATIENCE)?;
+            let probe = Probe::connect(address, PROBE_TIMEOUT)?;
             if probe.server_name() != self.name(index) {
-                return Err(format!("somebody else answers at {address}"));
+                return Err(format!("a different server is listening at {address}"));
             }
             first.get_or_insert(probe);
         }
@@ -188,17 +187,17 @@ fn accepted(answer: &serde_json::Value) -> Result<(), String> {
     }
 }
 
-/// Ports for servers, all different, that nobody else is given while this is there: a door on the port that it
-/// leads to would dial itself without end.
+/// Distinct server ports, reserved until dropped. Otherwise a proxy could bind its own upstream port and
+/// connect to itself in a loop.
 struct Reserved {
     ports: Vec<u16>,
     _listeners: Vec<TcpListener>,
 }
 
 impl Reserved {
-    /// So many ports, of which the first are the `preferred` ones, be they free or not.
+    /// Reserves `count` ports, starting with the `preferred` ones even if they are in use.
     fn new(count: usize, preferred: &[u16]) -> std::io::Result<Self> {
-        // One that is taken is for the server to complain of.
+        // The server reports a port that is in use.
         let preferred = &preferred[..preferred.len().min(count)];
         let taken = preferred.iter().filter_map(|port| listen(*port).ok());
         let mut listeners: Vec<_> = taken.collect();

@@ -1,4 +1,4 @@
-//! Messages of others: no run removes them from a stream that was there before it, unless its file allows that.
+//! Prevents a run from removing messages from an existing stream unless the scenario allows it.
 
 use serde_json::Value;
 
@@ -7,23 +7,24 @@ use crate::streams::target::{Target, key_of};
 use tidegate_model::nats::header::{ROLLUP, SCHEDULE, SCHEDULE_NEXT};
 use tidegate_scenario::{Probe, ProbeOperation, Scenario, Settings};
 
-/// Headers by which a message removes others. A schedule is the last message of its subject, or ends another one.
+/// Headers that remove other messages. A schedule replaces earlier messages on its subject, or ends
+/// another schedule.
 const REMOVING: [&str; 3] = [ROLLUP, SCHEDULE, SCHEDULE_NEXT];
-/// Limits at which a stream removes its oldest messages, as the server calls them.
+/// Server names of the limits at which a stream discards its oldest messages.
 const LIMITS: [&str; 2] = ["max_msgs", "max_bytes"];
 const LIMIT_OF_SUBJECTS: &str = "max_msgs_per_subject";
 
 /// How publishing may remove messages from a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Removal {
-    /// By headers.
+    /// Rollup headers are allowed.
     rollups: bool,
-    /// At this limit, as files call it.
+    /// The scenario key of a limit that discards messages.
     limit: Option<&'static str>,
 }
 
 impl Removal {
-    /// From the stream that `info` describes; none by limits where there is nothing yet.
+    /// Inspects a stream info response. Limits are ignored if the stream is empty.
     pub(crate) fn from_stream(info: &Value) -> Self {
         let config = &info["config"];
         let is_set = |limit: &str| config[limit].as_i64() > Some(0);
@@ -40,10 +41,10 @@ impl Removal {
         }
     }
 
-    /// What a run of `settings` may remove, if it may: the key, and how.
+    /// If `settings` could remove messages, returns the responsible key and an explanation.
     fn by(self, settings: &Settings) -> Option<(String, String)> {
         if let Some(limit) = self.limit {
-            let how = "drops its oldest messages at this limit".to_owned();
+            let how = "discards its oldest messages at this limit".to_owned();
             return Some((format!("stream.{limit}"), how));
         }
         let groups = settings.publishers.iter().enumerate();
@@ -59,16 +60,16 @@ impl Removal {
                 .any(|known| known.eq_ignore_ascii_case(name))
         };
         let (group, rule, name) = headers.find(|(_, _, name)| removes(name))?;
-        let how = format!("removes older messages as {name} tells it");
+        let how = format!("the {name} header removes older messages from it");
         Some((format!("publishers[{group}].headers[{rule}]"), how))
     }
 }
 
-/// Whether a run spares what others have in its streams.
+/// Checks that a run preserves existing data in its streams.
 ///
 /// # Errors
-/// It may remove some of that, and its file does not allow it.
-pub(crate) fn spare(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
+/// Fails if it might not and `allow_destructive` is unset.
+pub(crate) fn check_non_destructive(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
     let settings = &scenario.settings;
     let live = settings.live.as_ref();
     if live.is_some_and(|live| live.allow_destructive) {
@@ -81,9 +82,9 @@ pub(crate) fn spare(scenario: &Scenario, target: &Target) -> Result<(), LiveErro
         return Err(LiveError::Scenario {
             file: scenario.file.clone(),
             message: format!(
-                "probes[{probe}].operation: \"update\" sends the configuration of stream {} as it was when the run \
-                 began, over changes that others make meanwhile; say allow_destructive = true under [live] if it may, \
-                 or leave the probe out",
+                "probes[{probe}].operation: \"update\" resends the initial configuration of \
+                 stream {}, overwriting any changes made during the run; set allow_destructive = \
+                 true under [live] to allow this, or remove the probe",
                 target.first_stream()
             ),
         });
@@ -93,8 +94,8 @@ pub(crate) fn spare(scenario: &Scenario, target: &Target) -> Result<(), LiveErro
             return Err(LiveError::Scenario {
                 file: scenario.file.clone(),
                 message: format!(
-                    "{key}: stream {} was there before this run, and {how}; say allow_destructive = true under \
-                     [live] if it may lose them, or choose another stream with --set stream.name=NAME",
+                    "{key}: stream {} already exists and {how}; set allow_destructive = true under \
+                     [live] to allow this, or choose another stream with --set stream.name=NAME",
                     stream.name
                 ),
             });
@@ -131,7 +132,7 @@ mod tests {
             assert_eq!(full(json!({ "discard": "old", name: -1 })), None);
         }
         assert_eq!(full(json!({ "discard": "new", "max_msgs": 9 })), None);
-        // That of a subject drops messages unless the stream says otherwise.
+        // A per-subject limit discards messages unless `discard_new_per_subject` is set.
         let mut config = json!({ "discard": "new", "max_msgs_per_subject": 9 });
         assert!(full(config.clone()).is_some());
         config["discard_new_per_subject"] = true.into();

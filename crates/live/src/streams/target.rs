@@ -1,5 +1,4 @@
-//! The streams under test: made as the file says, used if they are there already, removed if they are
-//! ours.
+//! Creates or reuses the streams under test, and deletes those that the run created.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -16,12 +15,12 @@ use tidegate_core::units::Span;
 use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_scenario::{Discard, PersistMode, Storage, StreamSettings};
 
-/// After a signal: longest wait for the server to say whether there is one more stream to remove, and to remove it.
+/// Timeout for a pending stream creation or deletion after a signal.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// In words, for errors.
+/// Describes the call in error messages.
 const CREATING: &str = "creating the stream";
-/// A server that is alone keeps one copy (JSStreamReplicasNotSupportedErr).
+/// A standalone server supports only one replica (JSStreamReplicasNotSupportedErr).
 const NO_REPLICAS: u64 = 10_074;
 
 /// Servers and streams, ready for a run.
@@ -34,22 +33,22 @@ pub struct Target {
 /// One stream of a run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TargetStream {
-    /// Its name.
+    /// The stream name.
     pub name: String,
-    /// Whether this run made it.
+    /// Whether this run created it.
     pub created: bool,
     /// Last stream sequence before the run.
     pub last_sequence: u64,
-    /// How the run may remove messages that were there before it.
+    /// How the run could remove existing messages.
     pub(crate) removal: Removal,
 }
 
 impl Target {
-    /// Connects to one of `servers` and makes these streams, or takes those that are there like that.
+    /// Connects to one of `servers` and creates the streams, reusing existing ones that match.
     ///
     /// # Errors
-    /// No server answers, it is too old, JetStream is off, a permission is missing, or a stream of
-    /// such a name exists and is another one.
+    /// Fails if the server is unreachable or too old, JetStream is disabled, permission is denied, or an
+    /// existing stream has a different configuration.
     pub async fn prepare(
         servers: &[String],
         streams: &[StreamSettings],
@@ -63,11 +62,11 @@ impl Target {
         }
     }
 
-    /// As [`Target::prepare`] at the servers of `connector`, until a signal comes, whose number it gives
-    /// then. What was being made goes again.
+    /// Like [`Target::prepare`], using `connector`. On a signal, deletes the streams created so far and
+    /// returns the signal number.
     ///
     /// # Errors
-    /// As [`Target::prepare`]; and after a signal when a stream may be there still.
+    /// See [`Target::prepare`]. Also fails if a stream may remain after a signal.
     pub async fn prepare_unless_interrupted(
         connector: Connector,
         streams: &[StreamSettings],
@@ -88,7 +87,7 @@ impl Target {
                 signal = interrupts.next() => {
                     stop.set(true);
                     let making = tokio::time::timeout(GRACE, making);
-                    let made = unless_hurried(interrupts, making).await;
+                    let made = unless_interrupted(interrupts, making).await;
                     (Some(signal), made.and_then(Result::ok))
                 }
                 made = &mut making => (None, Some(made)),
@@ -101,10 +100,10 @@ impl Target {
             };
         };
         let unknown = made.is_none_or(|made| matches!(made, Err(LiveError::NoAnswer { .. })));
-        // The one that was being made is not removed: it may have been there before.
+        // Do not delete the stream in progress, since it may have existed before the run.
         let begun = streams.get(target.streams.len()).filter(|_| unknown);
         let made = target.made().map(|stream| stream.name.clone()).collect();
-        let mut left = match unless_hurried(interrupts, target.remove()).await {
+        let mut left = match unless_interrupted(interrupts, target.remove()).await {
             Some(Ok(())) => Vec::new(),
             Some(Err(LiveError::Remains { streams, .. })) => streams,
             Some(Err(error)) => return Err(error),
@@ -116,7 +115,7 @@ impl Target {
         }
         Err(LiveError::Remains {
             streams: left,
-            reason: "interrupted while streams were being made".to_owned(),
+            reason: "interrupted while creating streams".to_owned(),
         })
     }
 
@@ -128,7 +127,7 @@ impl Target {
         }
     }
 
-    /// Makes streams one after the other, until `stop` is set.
+    /// Creates the streams in order until `stop` is set.
     async fn make(
         &mut self,
         streams: &[StreamSettings],
@@ -144,7 +143,7 @@ impl Target {
         Ok(())
     }
 
-    /// The streams that this run made.
+    /// The streams that this run created.
     fn made(&self) -> impl Iterator<Item = &TargetStream> {
         self.streams.iter().filter(|stream| stream.created)
     }
@@ -162,11 +161,10 @@ impl Target {
             Err(LiveError::Api { code, .. }) if is_not_found(code) => {
                 let create = format!("STREAM.CREATE.{name}");
                 let mut wanted = config.clone();
-                // For reading back where there are no consumers; a stream that is there already
-                // may do without.
+                // Enables read-back without consumers. Existing streams do not need it.
                 wanted["allow_direct"] = Value::Bool(true);
-                // Whoever finds it knows whose it is. No other run asks for an equal one: the server would
-                // let both believe that they have made it, and the first to end would remove it.
+                // Marks the owner and makes the configuration unique. Creation is idempotent, so two
+                // runs would otherwise both own the stream and the first to finish would delete it.
                 wanted["metadata"] = json!({
                     "tidegate": env!("CARGO_PKG_VERSION"),
                     "tidegate.run": connection.client.new_inbox(),
@@ -194,7 +192,7 @@ impl Target {
             },
         };
         if let Err(error) = compare(name, &config, &answer["config"]) {
-            // a server that leaves a setting out has made a stream that is of no use
+            // The stream is unusable if the server ignored a setting.
             if stream.created {
                 let removed = self.remove_one(&stream).await;
                 remains(vec![stream.name], removed.err())?;
@@ -209,35 +207,35 @@ impl Target {
         &self.connector
     }
 
-    /// The connection of the target itself.
+    /// The control connection.
     pub const fn connection(&self) -> &Connection {
         &self.connection
     }
 
-    /// The streams, one at least; publishers are spread over them in turn.
+    /// The streams (at least one). Publishers are assigned to them round-robin.
     pub fn streams(&self) -> &[TargetStream] {
         &self.streams
     }
 
-    /// The first stream, which faults and probes are about.
+    /// The first stream, which faults and probes target.
     pub fn first_stream(&self) -> &str {
         self.streams.first().map_or("", |stream| &stream.name)
     }
 
-    /// Whether this run made all of the streams.
+    /// Whether this run created all of the streams.
     pub fn created(&self) -> bool {
         self.streams.iter().all(|stream| stream.created)
     }
 
-    /// Removes the streams that this run made.
+    /// Deletes the streams that this run created.
     ///
     /// # Errors
-    /// [`LiveError::Remains`]: the server does not remove them all.
+    /// Returns [`LiveError::Remains`] if any deletion fails.
     pub async fn remove(self) -> Result<(), LiveError> {
         let mut streams = Vec::new();
         let mut first = None;
         for stream in self.made() {
-            // Who does not answer is not asked for each.
+            // After one timeout, skip the remaining requests.
             if !matches!(first, Some(LiveError::NoAnswer { .. })) {
                 let Err(error) = self.remove_one(stream).await else {
                     continue;
@@ -249,19 +247,19 @@ impl Target {
         remains(streams, first)
     }
 
-    /// As [`Target::remove`], for somebody who wants to get away: it ends with another signal, and soon in any case.
+    /// Like [`Target::remove`], but gives up after a short timeout or another signal.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Target::remove`].
     pub async fn remove_soon(self, interrupts: &mut Interrupts) -> Result<(), LiveError> {
         let made: Vec<_> = self.made().map(|stream| stream.name.clone()).collect();
         let removing = tokio::time::timeout(GRACE, self.remove());
-        match unless_hurried(interrupts, removing).await {
+        match unless_interrupted(interrupts, removing).await {
             Some(Ok(removed)) => removed,
             Some(Err(_)) | None if made.is_empty() => Ok(()),
             Some(Err(_)) | None => Err(LiveError::Remains {
                 streams: made,
-                reason: "nobody waited for the server".to_owned(),
+                reason: "stopped waiting for the server after an interrupt".to_owned(),
             }),
         }
     }
@@ -270,18 +268,18 @@ impl Target {
         let delete = format!("STREAM.DELETE.{}", stream.name);
         let answer = self
             .connection
-            .call("removing the stream", &delete, &json!({}))
+            .call("deleting the stream", &delete, &json!({}))
             .await;
         match answer {
-            // Somebody was faster.
+            // Already deleted.
             Err(LiveError::Api { code, .. }) if is_not_found(code) => Ok(()),
             removed => removed.map(drop),
         }
     }
 }
 
-/// What comes of `work`, unless one more signal comes first.
-async fn unless_hurried<T>(
+/// Returns the output of `work`, or `None` if another signal arrives first.
+async fn unless_interrupted<T>(
     interrupts: &mut Interrupts,
     work: impl Future<Output = T>,
 ) -> Option<T> {
@@ -307,8 +305,7 @@ fn is(code: u64, error: ErrorCode) -> bool {
     code == u64::from(error.number())
 }
 
-/// Why the server does not make the stream, where that is for the file to change; else the error as
-/// it is.
+/// Adds advice to creation errors that a scenario change can fix. Other errors pass through.
 async fn explain(
     connection: &Connection,
     settings: &StreamSettings,
@@ -326,12 +323,12 @@ async fn explain(
         OVERLAP => {
             let whose = taken_by(connection, &settings.subjects).await;
             format!(
-                "its subjects overlap those of {whose}; choose others with stream.subjects and \
-                 publishers.0.subject, or remove that stream"
+                "its subjects overlap those of {whose}; change stream.subjects and \
+                 publishers.0.subject, or delete that stream"
             )
         }
         NO_REPLICAS => {
-            format!("{description}; set stream.replicas to 1, or name a cluster with --servers")
+            format!("{description}; set stream.replicas to 1, or point --servers at a cluster")
         }
         INVALID => description.clone(),
         _ => return error,
@@ -342,7 +339,7 @@ async fn explain(
     }
 }
 
-/// The stream that has one of these subjects, in words.
+/// Describes the stream that owns one of these subjects.
 async fn taken_by(connection: &Connection, subjects: &[String]) -> String {
     for subject in subjects {
         let named = json!({ "subject": subject });
@@ -358,10 +355,10 @@ async fn taken_by(connection: &Connection, subjects: &[String]) -> String {
     "another stream".to_owned()
 }
 
-/// The creation request: every setting of the file, and the server's defaults for the rest.
+/// Builds the creation request from the scenario, leaving other settings at the server's defaults.
 ///
-/// Atomic batches are named only where the file wants them: a stream that takes them as well does no
-/// run any harm. So is the mode of its writes, since servers before 2.12 do not know it.
+/// `allow_atomic` is included only if required, since it is harmless on an existing stream. So is
+/// `persist_mode`, which servers before 2.12 do not support.
 fn stream_config(settings: &StreamSettings) -> Value {
     let limit =
         |limit: Option<u64>| limit.map_or(-1, |limit| i64::try_from(limit).unwrap_or(i64::MAX));
@@ -396,7 +393,7 @@ fn stream_config(settings: &StreamSettings) -> Value {
     config
 }
 
-/// The key under `[stream]` for what the server calls `setting`, if files can say it.
+/// Maps a server setting to its key under `[stream]`, if it has one.
 pub(crate) fn key_of(setting: &str) -> Option<&'static str> {
     const KEYS: [(&str, &str); 13] = [
         ("allow_atomic", "allow_atomic"),
@@ -417,12 +414,12 @@ pub(crate) fn key_of(setting: &str) -> Option<&'static str> {
     keys.find_map(|(known, key)| (known == setting).then_some(key))
 }
 
-/// Messages are written in the background; a stream that says nothing writes them first.
+/// The persist mode that writes in the background. By default a stream writes before it acks.
 const ASYNC: &str = "async";
 
-/// Holds the stream that is there to the one that the file wants.
+/// Checks a stream's actual configuration against the scenario.
 fn compare(name: &str, wanted: &Value, found: &Value) -> Result<(), LiveError> {
-    // what a server leaves out is the zero of its kind
+    // The server omits zero values.
     let found_value = |key: &str, like: &Value| match (&found[key], like) {
         (Value::Null, Value::Bool(_)) => Value::Bool(false),
         (value, _) => value.clone(),
@@ -453,19 +450,19 @@ fn compare(name: &str, wanted: &Value, found: &Value) -> Result<(), LiveError> {
             return Err(other(key, format!("{key} is {found}, not {wanted}")));
         }
     }
-    // No file can ask for these, and each makes a stream that has not what was published.
+    // Scenarios cannot set these, and both make the stream's contents differ from what was published.
     for key in ["max_age", "subject_transform"] {
         let set = &found[key];
         if !set.is_null() && *set != 0 {
             let set = clean(&set.to_string());
-            let difference = format!("{key} is {set}, and no run allows for it");
+            let difference = format!("{key} is {set}, which tidegate does not support");
             return Err(other(key, difference));
         }
     }
     Ok(())
 }
 
-/// A value of the server's as files write it.
+/// Formats a server value in scenario syntax.
 fn as_in_files(key: &str, value: &Value) -> String {
     match value.as_u64().filter(|_| key == "duplicate_window") {
         Some(nanoseconds) => format!("\"{}\"", Span(Time::from_nanos(nanoseconds))),

@@ -1,6 +1,6 @@
-//! What the publishers of a run say they did, batch by batch, gathered from their events.
+//! The per-batch history of what publishers sent and saw, built from their events.
 //!
-//! `verify` holds it to the stream.
+//! `verify` checks it against the stream.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use tidegate_model::event::{BatchNumber, Event, Observer, Outcome, PublisherId};
 use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 use tidegate_observe::measure::Sequences;
 
-/// At most so many gaps and refused messages are kept of a batch.
+/// Maximum number of gaps, and of rejected messages, recorded per batch.
 const KEPT: usize = 10_000;
 
-/// How often a connection was lost: its client counts, and whoever has a clone reads.
+/// A connection's disconnect counter, shared between clones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Losses(Arc<AtomicU32>);
 
@@ -28,50 +28,50 @@ impl Losses {
     }
 }
 
-/// All batches of a run, as their publishers tell them.
+/// All batches of a run, as seen by their publishers.
 #[derive(Debug, Default)]
 pub struct History {
     batches: Vec<BatchHistory>,
     /// The batches of each publisher, in order.
     of_publisher: Vec<Vec<BatchNumber>>,
-    /// The connection of each publisher, in order; none where nobody counts.
+    /// Disconnect counters by publisher. Empty if disconnects are not tracked.
     losses: Vec<Losses>,
     leader_may_be_deposed: bool,
 }
 
-/// One batch, as its publisher tells it.
+/// One batch, as seen by its publisher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchHistory {
-    /// Whose it is.
+    /// The publisher's ID.
     pub publisher: PublisherId,
     /// Gap mode.
     pub gap: GapMode,
-    /// Highest sequence sent that is to be stored.
+    /// Highest sequence sent, excluding control messages.
     pub published: BatchSequence,
-    /// Highest sequence that the publisher takes as covered.
+    /// Highest acknowledged sequence.
     pub acknowledged: BatchSequence,
-    /// How it ended; `None` while it has not.
+    /// The outcome, or `None` while the batch is open.
     pub outcome: Option<Outcome>,
     /// Batch count of the PubAck.
     pub counted: Option<BatchSequence>,
-    /// Sequences reported missing: first and first that is there again.
+    /// Half-open ranges of sequences reported missing.
     pub gaps: Vec<(BatchSequence, BatchSequence)>,
-    /// How many of them, the first, were told before any leader may have been deposed unawares.
+    /// Number of leading `gaps` reported before any leader could have become stale.
     pub(crate) gaps_of_leaders: usize,
-    /// Sequences reported as refused.
+    /// Sequences reported as rejected.
     pub refused: Vec<BatchSequence>,
-    /// The messages that have a PubAck of their own; `None`: none has, as in a batch of any kind.
+    /// Messages with an individual PubAck. `None` for fast and atomic batches.
     pub(crate) acked_singly: Option<Sequences>,
-    /// The client does not say which messages it was told to be missing or refused.
+    /// The client does not expose which messages were reported missing or rejected.
     pub vague: bool,
-    /// Gaps and errors that it was told of; `u64::MAX`: one of a deposed leader may stand for any number of them.
+    /// Number of gap and error reports. `u64::MAX` after a report from a possibly stale leader, which
+    /// may stand for any number.
     pub(crate) reports: u64,
-    /// How often its connection had been lost at its newest ack.
+    /// The disconnect count at the latest ack.
     losses: u32,
-    /// What was sent as it was lost again.
+    /// Highest sequence sent when the next disconnect occurred.
     sent_at_loss: Option<BatchSequence>,
-    /// Sent and not acked when a connection was lost: first, and first beyond. What was told of these may
-    /// not have been heard.
+    /// Half-open ranges that were in flight at a disconnect. Reports about them may have been lost.
     pub(crate) unheard: Vec<(BatchSequence, BatchSequence)>,
 }
 
@@ -81,24 +81,24 @@ impl History {
         &self.batches
     }
 
-    /// Batch `index`, from 0, of a publisher.
+    /// Looks up a publisher's batch by its zero-based index.
     pub fn find(&self, publisher: u32, index: u32) -> Option<BatchNumber> {
         let batches = self.of_publisher.get(publisher as usize)?;
         batches.get(index as usize).copied()
     }
 
-    /// A leader stands still or is cut off from now on: gaps that are told later may be those of one that is deposed
-    /// and has not heard of it.
+    /// Records that a leader was frozen or partitioned, so later gap reports may come from a stale
+    /// leader.
     pub(crate) const fn leader_may_be_deposed(&mut self) {
         self.leader_may_be_deposed = true;
     }
 
-    /// The publishers have these connections, in their order.
+    /// Sets the disconnect counters, in publisher order.
     pub(crate) fn count_losses(&mut self, losses: Vec<Losses>) {
         self.losses = losses;
     }
 
-    /// How often connections of publishers were lost, each counted once whoever shares it.
+    /// Total disconnects, counting each shared connection once.
     pub(crate) fn lost_connections(&self) -> u64 {
         let mut counted = BTreeSet::new();
         let connections = self.losses.iter();
@@ -106,40 +106,40 @@ impl History {
         connections.map(|losses| u64::from(losses.count())).sum()
     }
 
-    /// How often the connection of a publisher was lost.
+    /// The disconnect count of a publisher's connection.
     fn losses_of(losses: &[Losses], publisher: PublisherId) -> u32 {
         losses.get(publisher.0 as usize).map_or(0, Losses::count)
     }
 
     fn published(&mut self, batch: BatchNumber, sequence: BatchSequence) {
-        let Some(claim) = self.batches.get_mut(batch.0 as usize) else {
+        let Some(record) = self.batches.get_mut(batch.0 as usize) else {
             return;
         };
-        if Self::losses_of(&self.losses, claim.publisher) != claim.losses {
-            claim.sent_at_loss.get_or_insert(claim.published);
+        if Self::losses_of(&self.losses, record.publisher) != record.losses {
+            record.sent_at_loss.get_or_insert(record.published);
         }
-        claim.published = sequence;
+        record.published = sequence;
     }
 
-    /// An ack up to `sequence`.
+    /// Records an ack up to `sequence`.
     fn acked(&mut self, batch: BatchNumber, sequence: BatchSequence) {
-        let Some(claim) = self.batches.get_mut(batch.0 as usize) else {
+        let Some(record) = self.batches.get_mut(batch.0 as usize) else {
             return;
         };
-        let losses = Self::losses_of(&self.losses, claim.publisher);
-        if losses != claim.losses && sequence > claim.acknowledged {
-            claim.losses = losses;
-            // The first ack that is read behind the loss may have come before it.
-            let sent = claim.sent_at_loss.take().unwrap_or(claim.published);
-            let unheard = (claim.acknowledged.next(), sent.next());
-            claim.unheard.push(unheard);
+        let losses = Self::losses_of(&self.losses, record.publisher);
+        if losses != record.losses && sequence > record.acknowledged {
+            record.losses = losses;
+            // The first ack read after a disconnect may have arrived before it.
+            let sent = record.sent_at_loss.take().unwrap_or(record.published);
+            let unheard = (record.acknowledged.next(), sent.next());
+            record.unheard.push(unheard);
         }
-        claim.acknowledged = claim.acknowledged.max(sequence);
+        record.acknowledged = record.acknowledged.max(sequence);
     }
 
     fn with(&mut self, batch: BatchNumber, change: impl FnOnce(&mut BatchHistory)) {
-        if let Some(claim) = self.batches.get_mut(batch.0 as usize) {
-            change(claim);
+        if let Some(record) = self.batches.get_mut(batch.0 as usize) {
+            change(record);
         }
     }
 
@@ -222,20 +222,20 @@ impl Observer for History {
                 received,
             } => {
                 let is_of_leader = !self.leader_may_be_deposed;
-                self.with(batch, |claim| claim.gap(expected, received, is_of_leader));
+                self.with(batch, |record| record.gap(expected, received, is_of_leader));
             }
             Event::ErrorSeen {
                 batch, sequence, ..
-            } => self.with(batch, |claim| claim.refused(sequence)),
+            } => self.with(batch, |record| record.refused(sequence)),
             Event::MessageAckSeen {
                 batch, sequence, ..
-            } => self.with(batch, |claim| {
-                claim.acknowledged = claim.acknowledged.max(sequence);
-                let acked = claim.acked_singly.get_or_insert_default();
+            } => self.with(batch, |record| {
+                record.acknowledged = record.acknowledged.max(sequence);
+                let acked = record.acked_singly.get_or_insert_default();
                 acked.take(sequence.0);
             }),
             Event::PubAckSeen { batch, count, .. } => {
-                self.with(batch, |claim| claim.counted = Some(count));
+                self.with(batch, |record| record.counted = Some(count));
             }
             Event::BatchEnded {
                 batch,
@@ -243,13 +243,13 @@ impl Observer for History {
                 acknowledged,
                 ..
             } => {
-                // The window of a publisher may cover refused messages, too; only a PubAck brings news.
+                // The publisher's window may also cover rejected messages, so only a PubAck counts here.
                 if matches!(outcome, Outcome::Committed | Outcome::EndedByServer) {
                     self.acked(batch, acknowledged);
                 }
-                self.with(batch, |claim| claim.outcome = Some(outcome));
+                self.with(batch, |record| record.outcome = Some(outcome));
             }
-            // told by no client, or of no interest here
+            // Other events are server-side or irrelevant here.
             _ => {}
         }
     }

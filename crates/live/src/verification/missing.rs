@@ -1,8 +1,8 @@
-//! What is missing from the stream, held to what its publishers were told.
+//! Checks missing messages against the acks and gap reports that publishers received.
 //!
-//! Message by message where each names itself; by their number where some are too short to, where a client does
-//! not say what gaps reported, and where the stream may have dropped them. What has a lawful explanation is
-//! held against nobody, and told apart.
+//! Messages are checked individually where possible. Only counts are compared if payloads are too short
+//! to identify, the client hides gap ranges, or the stream may have evicted messages. Losses that the
+//! protocol permits are reported separately from violations.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use tidegate_model::event::{BatchNumber, PublisherId};
 use tidegate_model::nats::{BatchSequence, GapMode};
 use tidegate_observe::measure::{LossReport, LostRange, ReportedLosses, Sequences};
 
-/// What a stream may drop of what it has stored.
+/// Which stored messages a stream may evict.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Drops {
     /// Nothing.
@@ -20,16 +20,16 @@ pub(crate) enum Drops {
     Nothing,
     /// Its oldest messages, at a limit.
     Oldest,
-    /// Any: the oldest of a subject, or what a header takes away.
+    /// Any message, through a per-subject limit or a header.
     Any,
 }
 
-/// What the file says that bears on what may be missing.
+/// The scenario settings that determine which messages may be missing.
 #[derive(Debug, Default)]
 pub(crate) struct Terms {
     pub(crate) drops: Drops,
     pub(crate) groups: Vec<Group>,
-    /// Publishers whose messages may be too short to name themselves: the bucket of subjects of each.
+    /// The subject bucket of each publisher whose payloads may be too short to identify.
     pub(crate) buckets: BTreeMap<u32, u32>,
 }
 
@@ -37,70 +37,70 @@ pub(crate) struct Terms {
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) name: String,
-    /// The first publisher beyond it.
+    /// Exclusive upper bound of its publisher IDs.
     pub(crate) end: u32,
-    /// Messages of each batch whose ids others may have, too: the first and last of each range.
+    /// Inclusive ranges of batch sequences whose message IDs may be duplicates.
     pub(crate) repeated: Vec<(u64, u64)>,
 }
 
 impl Terms {
-    /// The number of the group of a publisher.
+    /// The index of a publisher's group.
     fn group_of(&self, publisher: PublisherId) -> usize {
         self.groups
             .partition_point(|group| group.end <= publisher.0)
     }
 
-    /// Messages of each batch of a publisher whose ids others may have, too.
+    /// Inclusive ranges of batch sequences whose message IDs may be duplicates.
     pub(crate) fn repeated(&self, publisher: PublisherId) -> &[(u64, u64)] {
         let group = self.groups.get(self.group_of(publisher));
         group.map_or(&[], |group| &group.repeated)
     }
 }
 
-/// Why it is not known whether the promise of an ack is broken.
+/// Why an acknowledged but missing message is inconclusive.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Doubt {
-    /// The client does not say which messages gaps reported.
+    /// The client does not expose gap ranges.
     Unnamed,
-    /// A gap may have been lost with the connection.
+    /// A gap report may have been lost in a disconnect.
     Unheard,
-    /// Its message id may be that of a stored message.
+    /// The message may have been deduplicated.
     Repeated,
 }
 
-/// Numbers of messages.
+/// Message counts.
 #[derive(Clone, Copy, Default, Debug)]
 struct Count {
     missing: u64,
-    /// Those of them that acks cover.
+    /// Missing messages covered by an ack.
     covered: u64,
-    /// Those of these that nothing excuses.
+    /// Covered messages whose absence has no valid explanation.
     promised: u64,
 }
 
-/// What is missing, as it is found.
+/// Accumulates missing messages.
 pub(crate) struct Missing<'a> {
     terms: &'a Terms,
-    /// Messages that acks cover, but for those that were reported.
+    /// Messages covered by acks, excluding those reported missing or rejected.
     covered: u64,
-    /// Those of them that were never stored.
+    /// Covered messages that were never stored.
     never_stored: u64,
-    /// What the stream may have dropped.
+    /// Messages that the stream may have evicted.
     dropped: Count,
     doubts: BTreeMap<(usize, Doubt), u64>,
     buckets: BTreeMap<u32, Bucket>,
-    /// The newest batch that may not have heard of a gap.
+    /// The latest batch that may have missed a gap report.
     unheard: Option<BatchNumber>,
 }
 
-/// What publishers say of messages that are counted by subject.
+/// Publisher-side totals for messages that are counted by subject.
 #[derive(Default)]
 struct Bucket {
     publishers: Vec<PublisherId>,
     published: u64,
     promised: u64,
     doubtful: u64,
-    /// Whose the first doubtful one is, and why.
+    /// Group and reason of the first inconclusive message.
     doubt: Option<(usize, Doubt)>,
 }
 
@@ -117,48 +117,48 @@ impl<'a> Missing<'a> {
         }
     }
 
-    /// Whether the stream has dropped something that may be a message of this run.
+    /// Whether the stream may have evicted messages from this run.
     fn has_dropped(&self, result: &ReadBack) -> bool {
         self.terms.drops != Drops::Nothing && result.evicted > 0
     }
 
-    /// A batch whose messages name themselves, and which of them came.
+    /// Checks a batch of identifiable messages against the sequences found.
     pub(crate) fn of_batch(
         &mut self,
         batch: BatchNumber,
-        claim: &BatchHistory,
-        came: &Sequences,
+        record: &BatchHistory,
+        found: &Sequences,
         result: &mut ReadBack,
     ) {
-        let heard = claim.heard(self.terms.repeated(claim.publisher));
-        let published = claim.published.0;
+        let heard = record.heard(self.terms.repeated(record.publisher));
+        let published = record.published.0;
         self.covered += covered(heard.pieces(1, published)).covered;
-        for (first, last) in came.missing(published) {
+        for (first, last) in found.missing(published) {
             let pieces = heard.pieces(first, last);
-            // What came later than one that is there is younger: it goes after that.
-            let is_younger = self.terms.drops == Drops::Oldest && last > came.lowest();
+            // Oldest-first eviction cannot remove a message while an older one remains.
+            let is_younger = self.terms.drops == Drops::Oldest && last > found.lowest();
             if self.has_dropped(result) && !is_younger {
                 self.dropped.add(covered(pieces));
                 continue;
             }
             for (first, last, told) in pieces {
                 let range = LostRange {
-                    publisher: claim.publisher.0,
+                    publisher: record.publisher.0,
                     batch: batch.0,
                     first,
                     last,
                     told,
                 };
-                self.lost(range, claim, result);
+                self.lost(range, record, result);
             }
         }
-        if claim.vague {
-            self.hold_to_number(batch, claim, came, result);
+        if record.vague {
+            self.check_hole_count(batch, record, found, result);
         }
     }
 
-    /// These are not there, and were not dropped.
-    fn lost(&mut self, range: LostRange, claim: &BatchHistory, result: &mut ReadBack) {
+    /// Records a missing range that eviction does not explain.
+    fn lost(&mut self, range: LostRange, record: &BatchHistory, result: &mut ReadBack) {
         let messages = range.messages();
         result.lost += messages;
         result.lost_ranges.add(range);
@@ -168,87 +168,87 @@ impl<'a> Missing<'a> {
                 self.never_stored += messages;
                 result.acknowledged_lost += messages;
                 result.find(Finding {
-                    publisher: Some(claim.publisher),
+                    publisher: Some(record.publisher),
                     batch: Some(BatchNumber(range.batch)),
                     sequence: Some(BatchSequence(range.first)),
-                    what: claim.broken_promise(range),
+                    what: record.describe_violation(range),
                 });
             }
             LossReport::Unclear => {
                 self.never_stored += messages;
-                let doubt = claim.doubt(range.first);
+                let doubt = record.doubt(range.first);
                 let batch = BatchNumber(range.batch);
                 if doubt == Doubt::Unheard && self.unheard != Some(batch) {
                     self.unheard = Some(batch);
                     result.unheard_gaps += 1;
                 }
-                let group = self.terms.group_of(claim.publisher);
+                let group = self.terms.group_of(record.publisher);
                 *self.doubts.entry((group, doubt)).or_default() += messages;
             }
         }
     }
 
-    /// Whoever does not say which messages a gap reported was told of each hole all the same: there are no
-    /// more holes than reports.
-    fn hold_to_number(
+    /// For clients that hide gap ranges, checks that the stream has no more holes than there were
+    /// reports.
+    fn check_hole_count(
         &self,
         batch: BatchNumber,
-        claim: &BatchHistory,
-        came: &Sequences,
+        record: &BatchHistory,
+        found: &Sequences,
         result: &mut ReadBack,
     ) {
-        let has_duplicates = !self.terms.repeated(claim.publisher).is_empty();
-        if claim.gap == GapMode::Fail || has_duplicates || self.has_dropped(result) {
+        let has_duplicates = !self.terms.repeated(record.publisher).is_empty();
+        if record.gap == GapMode::Fail || has_duplicates || self.has_dropped(result) {
             return;
         }
-        let acked = claim.acknowledged.min(claim.published);
+        let acked = record.acknowledged.min(record.published);
         let may_be_unheard = |first: u64, last: u64| {
-            let mut unheard = claim.unheard.iter();
+            let mut unheard = record.unheard.iter();
             unheard.any(|(from, beyond)| first < beyond.0 && from.0 <= last)
         };
-        let holes = came.missing(acked.0);
+        let holes = found.missing(acked.0);
         let holes: Vec<_> = holes
             .filter(|(first, last)| !may_be_unheard(*first, *last))
             .collect();
-        let unreported = (holes.len() as u64).saturating_sub(claim.reports);
+        let unreported = (holes.len() as u64).saturating_sub(record.reports);
         if unreported > 0 {
             result.acknowledged_lost += unreported;
-            let (holes, reports) = (holes.len(), claim.reports);
+            let (holes, reports) = (holes.len(), record.reports);
             result.find(Finding {
-                publisher: Some(claim.publisher),
+                publisher: Some(record.publisher),
                 batch: Some(batch),
                 sequence: None,
                 what: format!(
-                    "an ack for {acked} passes over {holes} holes in the stream, and gaps and errors reported \
-                     {reports}"
+                    "the ack for {acked} spans {holes} holes in the stream, but only {reports} gaps \
+                     or errors were reported"
                 ),
             });
         }
     }
 
-    /// A batch whose messages are counted by subject, in this bucket.
-    pub(crate) fn of_short(&mut self, bucket: u32, claim: &BatchHistory) {
-        let heard = claim.heard(self.terms.repeated(claim.publisher));
-        let group = self.terms.group_of(claim.publisher);
+    /// Adds a batch whose messages are counted by subject to `bucket`.
+    pub(crate) fn of_short(&mut self, bucket: u32, record: &BatchHistory) {
+        let heard = record.heard(self.terms.repeated(record.publisher));
+        let group = self.terms.group_of(record.publisher);
         let bucket = self.buckets.entry(bucket).or_default();
-        if bucket.publishers.last() != Some(&claim.publisher) {
-            bucket.publishers.push(claim.publisher);
+        if bucket.publishers.last() != Some(&record.publisher) {
+            bucket.publishers.push(record.publisher);
         }
-        bucket.published += claim.published.0;
-        for (first, last, told) in heard.pieces(1, claim.published.0) {
+        bucket.published += record.published.0;
+        for (first, last, told) in heard.pieces(1, record.published.0) {
             match told {
                 LossReport::Missing | LossReport::Nothing => {}
                 LossReport::Acknowledged => bucket.promised += last - first + 1,
                 LossReport::Unclear => {
                     bucket.doubtful += last - first + 1;
-                    let doubt = || (group, claim.doubt(first));
+                    let doubt = || (group, record.doubt(first));
                     bucket.doubt.get_or_insert_with(doubt);
                 }
             }
         }
     }
 
-    /// The end: `short` are the messages that came too short to name themselves, by bucket.
+    /// Completes the check. `short` counts the unidentifiable messages found in each bucket.
     pub(crate) fn finish(mut self, short: &BTreeMap<u32, u64>, result: &mut ReadBack) {
         for (number, bucket) in std::mem::take(&mut self.buckets) {
             let found = short.get(&number).copied().unwrap_or(0);
@@ -260,7 +260,7 @@ impl<'a> Missing<'a> {
             promised,
         } = self.dropped;
         let dropped = missing.min(result.evicted);
-        // They were stored, and went for newer ones.
+        // Evicted messages count as stored.
         result.stored += dropped;
         result.lost += missing - dropped;
         result.loss_is_known = missing == 0 || result.probes_are_known;
@@ -270,21 +270,23 @@ impl<'a> Missing<'a> {
             result.acknowledged_lost += too_many;
             let evicted = result.evicted;
             result.find(Finding::of_all(format!(
-                "acks cover {promised} messages that are not in the stream, which dropped {evicted} at the most"
+                "{promised} acknowledged messages are missing from the stream, which evicted at \
+                 most {evicted}"
             )));
         } else if promised > 0 {
             result.notes.push(format!(
-                "acks cover {promised} messages that the stream no longer has; it dropped {}, so these were held to \
-                 that number alone",
+                "{promised} acknowledged messages are no longer in the stream; it evicted {}, so \
+                 only the counts were compared",
                 result.evicted
             ));
         }
         let acked_and_stored = self.covered.saturating_sub(self.never_stored);
         result.unacknowledged_stored = result.stored.saturating_sub(acked_and_stored);
-        self.tell_doubts(result);
+        self.note_inconclusive(result);
     }
 
-    /// A number of messages cannot be held against the server as long as those of others may be among them.
+    /// Checks a bucket's count. A surplus is not a violation, since other clients may use the same
+    /// subjects.
     fn of_bucket(&mut self, bucket: &Bucket, found: u64, result: &mut ReadBack) {
         let covered = bucket.promised + bucket.doubtful;
         let count = Count {
@@ -295,7 +297,7 @@ impl<'a> Missing<'a> {
         self.covered += covered;
         result.only_counted += found;
         result.stored += found.min(bucket.published);
-        // Nobody can tell whose these are: a stream that may have those of others stays.
+        // The surplus counts as foreign, and a stream that may hold foreign messages is kept.
         result.foreign += found.saturating_sub(bucket.published);
         if self.has_dropped(result) {
             self.dropped.add(count);
@@ -312,7 +314,8 @@ impl<'a> Missing<'a> {
                     _ => None,
                 },
                 ..Finding::of_all(format!(
-                    "acks cover {promised} messages on subjects where the stream has {found}"
+                    "{promised} messages were acknowledged, but the stream has only {found} on their \
+                     subjects"
                 ))
             });
         }
@@ -325,27 +328,29 @@ impl<'a> Missing<'a> {
         }
     }
 
-    /// For whom an ack was not held to the stream, and why.
-    fn tell_doubts(&self, result: &mut ReadBack) {
+    /// Adds a note for each group whose acks could not be verified.
+    fn note_inconclusive(&self, result: &mut ReadBack) {
         for ((group, doubt), messages) in &self.doubts {
             let why = match doubt {
                 Doubt::Unnamed => {
-                    "its client does not say which messages gaps reported, so whether these were is not known"
+                    "this client does not expose gap ranges, so they may have been reported as gaps"
                 }
-                Doubt::Repeated => "others may have their message ids, so they may be duplicates",
-                // Batches are counted for that.
+                Doubt::Repeated => {
+                    "their message IDs are not unique, so they may have been dropped as duplicates"
+                }
+                // Counted per batch in `unheard_gaps`.
                 Doubt::Unheard => continue,
             };
             let name = self.terms.groups.get(*group);
             let name = name.map_or("publishers", |group| &group.name);
             result.notes.push(format!(
-                "{name}: acks pass over {messages} messages that the stream does not have; {why}"
+                "{name}: acks cover {messages} messages that are not in the stream; {why}"
             ));
         }
     }
 }
 
-/// What acks cover of these pieces.
+/// Counts the messages in these ranges by ack coverage.
 fn covered(pieces: impl Iterator<Item = (u64, u64, LossReport)>) -> Count {
     let mut count = Count::default();
     for (first, last, told) in pieces {
@@ -374,7 +379,7 @@ impl Count {
 }
 
 impl BatchHistory {
-    /// What its publisher was told of its messages; ids of `repeated` ones may be those of others.
+    /// The reports that the publisher received. Messages in `repeated` may have duplicate IDs.
     fn heard(&self, repeated: &[(u64, u64)]) -> ReportedLosses {
         let covered = self.acknowledged.0;
         let gaps = self.gaps.iter();
@@ -387,7 +392,7 @@ impl BatchHistory {
         };
         let repeated = repeated.iter().copied();
         match self.gap {
-            // What an ack covers is stored, whatever was reported.
+            // In this mode an ack guarantees storage, regardless of other reports.
             GapMode::Fail => ReportedLosses {
                 reported: reported
                     .map(|(first, last)| (first.max(covered.saturating_add(1)), last))
@@ -408,7 +413,7 @@ impl BatchHistory {
         }
     }
 
-    /// Why it is not clear whether this message should be there.
+    /// Why the absence of this message is inconclusive.
     fn doubt(&self, sequence: u64) -> Doubt {
         let sequence = BatchSequence(sequence);
         let mut unheard = self.unheard.iter();
@@ -421,15 +426,15 @@ impl BatchHistory {
         }
     }
 
-    /// What is wrong if the stream does not have these, in words.
-    fn broken_promise(&self, LostRange { first, last, .. }: LostRange) -> String {
+    /// Describes the violation for a missing range.
+    fn describe_violation(&self, LostRange { first, last, .. }: LostRange) -> String {
         if self.acked_singly.is_some() {
-            return "acknowledged by a PubAck of its own, and not in the stream".to_owned();
+            return "acknowledged by its own PubAck, but missing from the stream".to_owned();
         }
         let (covered, mode) = (self.acknowledged, self.gap.as_str());
         format!(
-            "an ack for {covered} covers message {first} to {last} in gap mode {mode}, which the stream does not \
-             have"
+            "the ack for {covered} covers messages {first} to {last} in gap mode {mode}, but \
+             they are missing from the stream"
         )
     }
 }

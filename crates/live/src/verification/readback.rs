@@ -1,7 +1,6 @@
-//! Reads the streams back after a run and hands each message to the comparison.
+//! Reads the streams back after a run and passes each message to the verifier.
 //!
-//! Everything from the last sequence before the run to the end is read; no more than a few thousand
-//! messages are held at a time.
+//! Everything after the last pre-run sequence is read, with at most a few thousand messages in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,17 +20,16 @@ use tidegate_model::nats::header::{MESSAGE_ID, ROLLUP, SCHEDULE, SCHEDULE_NEXT, 
 use tidegate_model::nats::{BatchSequence, StreamSequence};
 use tidegate_scenario::{Discard, Publishers, Settings, StreamSettings};
 
-/// Messages that are still on their way when publishers give up may come later: the ends of the streams are
-/// looked at again until they stay where they are for so long, and at most so often.
+/// Messages in flight may be stored after publishers stop. Streams are polled until they have not grown
+/// for this long, at most `ROUNDS` times.
 const STABLE: Duration = Duration::from_millis(300);
 const ROUNDS: u32 = 20;
 
-/// Reads back what the run left in the streams of `target`, and tells each message as an event of
-/// the moment it is read. Probes had `probed` messages stored, which are passed over;
-/// `None`: nobody knows how many.
+/// Reads back the streams of `target` and emits an event for each message, timestamped when it is read.
+/// Probe messages are skipped; `probed` is their count, if known.
 ///
 /// # Errors
-/// A stream cannot be read.
+/// Fails if a stream cannot be read.
 pub(crate) async fn read_back(
     target: &Target,
     settings: &Settings,
@@ -49,16 +47,16 @@ pub(crate) async fn read_back(
     let is_stable = read_to_the_end(&mut ends, &mut take).await?;
     let between: u64 = ends.iter().map(End::between).sum();
     let terms = terms(settings, shorts.publishers);
-    let mut result = reader.finish(&world.claims(), &terms, between, probed);
+    let mut result = reader.finish(&world.history(), &terms, between, probed);
     if !target.created() {
-        // somebody else may write to a stream that is not ours
+        // Other clients may be writing to an existing stream.
         result.complete = result.foreign == 0;
     }
     result.complete &= is_stable;
     Ok(result)
 }
 
-/// Reads what came into the streams since the run began, until nothing more comes; whether that is so.
+/// Reads all messages added since the run started. Returns whether the streams stopped growing.
 async fn read_to_the_end(
     ends: &mut [End<'_>],
     take: &mut impl FnMut(&Stored),
@@ -73,8 +71,8 @@ async fn read_to_the_end(
     .await
 }
 
-/// Looks for more until there is none, [`STABLE`] after the look before; whether it came to that. The first
-/// look proves nothing: a server has read what nobody waits for an ack of before it stores any of it.
+/// Polls every [`STABLE`] until nothing new is found, and returns whether that happened. An empty first
+/// poll proves nothing, since fire-and-forget messages may still be queued in the server.
 async fn until_quiet(
     mut look: impl AsyncFnMut() -> Result<bool, LiveError>,
 ) -> Result<bool, LiveError> {
@@ -88,7 +86,7 @@ async fn until_quiet(
     Ok(false)
 }
 
-/// How far one stream was read.
+/// The read position in one stream.
 struct End<'a> {
     target: &'a Target,
     stream: &'a TargetStream,
@@ -106,7 +104,7 @@ impl<'a> End<'a> {
         }
     }
 
-    /// Reads on to where the stream ends now; whether there was more.
+    /// Reads to the current end of the stream and returns whether it had grown.
     async fn read_on(&mut self, take: &mut impl FnMut(&Stored)) -> Result<bool, LiveError> {
         let end = last_sequence(self.target, &self.stream.name).await?;
         if end <= self.read_to {
@@ -117,7 +115,7 @@ impl<'a> End<'a> {
         Ok(true)
     }
 
-    /// Sequences since the run began.
+    /// The number of sequences added since the run started.
     const fn between(&self) -> u64 {
         self.read_to.saturating_sub(self.stream.last_sequence)
     }
@@ -150,7 +148,7 @@ fn take(
     if let Some(bucket) = shorts.publishers.get(&identity.publisher) {
         return reader.short(*bucket);
     }
-    let found = reader.identified(identity, &world.claims());
+    let found = reader.identified(identity, &world.history());
     let Some(batch) = found else {
         return;
     };
@@ -165,7 +163,7 @@ fn take(
     world.tell(world.now(), event);
 }
 
-/// Publishers whose messages may be too short to name themselves, by the subjects that they share.
+/// Publishers whose payloads may be too short to identify, bucketed by shared subjects.
 #[derive(Default)]
 struct UntaggedPublishers {
     /// Subject to bucket.
@@ -188,11 +186,11 @@ impl UntaggedPublishers {
         shorts
     }
 
-    /// A publisher on these subjects. What it shares subjects with is one bucket from now on.
+    /// Adds a publisher and merges all buckets that share a subject with it.
     fn add(&mut self, publisher: u32, names: Vec<String>) {
         let shared = names.iter().filter_map(|name| self.subjects.get(name));
         let shared: BTreeSet<u32> = shared.copied().collect();
-        // Its own number is no other's.
+        // The publisher's ID is a unique bucket ID.
         let bucket = shared.first().copied().unwrap_or(publisher);
         if shared.len() > 1 {
             let all = self.subjects.values_mut();
@@ -206,7 +204,7 @@ impl UntaggedPublishers {
     }
 }
 
-/// What the file says of messages that may be missing. `buckets`: those of publishers with short messages.
+/// Collects the settings that explain missing messages. `buckets` covers publishers with short payloads.
 fn terms(settings: &Settings, buckets: BTreeMap<u32, u32>) -> Terms {
     let mut end = 0;
     let groups = settings.publishers.iter().map(|group| {
@@ -258,7 +256,7 @@ mod tests {
     use tidegate_core::units::Bytes;
     use tidegate_scenario::{PayloadSize, Scenario};
 
-    /// Whether it got quiet, and after how many looks, if these find more.
+    /// Returns whether the stream settled and after how many polls, given which polls find messages.
     async fn looks(finding: impl Fn(u32) -> bool) -> (bool, u32) {
         let mut looks = 0;
         let quiet = until_quiet(async || {

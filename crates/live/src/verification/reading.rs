@@ -1,8 +1,8 @@
-//! The messages of a stream in their order, by whichever way the server has to read them.
+//! Reads a stream in order, using the best method that the server supports.
 //!
-//! An ordered consumer, unless the server refuses consumers; then batched direct gets, where the
-//! stream allows them; else one call of the API for each message. Only the leader is sure to have all that was
-//! acked, and it alone answers calls: where another way ends, it is asked whether there is more.
+//! It tries an ordered consumer, then batched direct gets, then one API call per message. Only the
+//! leader is guaranteed to have every acknowledged message, and only the leader answers API calls, so it
+//! is checked for more whenever another method runs out.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -21,19 +21,19 @@ use crate::error::{LiveError, clean};
 use crate::streams::target::Target;
 use tidegate_model::nats::error_code::ErrorCode;
 
-/// In words, for errors.
+/// Describes the call in error messages.
 const CALL: &str = "reading the stream back";
-/// Longest wait for the next message.
-const PATIENCE: Duration = Duration::from_secs(15);
-/// Messages without a turn for others.
+/// Timeout for the next message.
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// Messages between yields.
 const MESSAGES_PER_TURN: u32 = 256;
-/// Messages asked for by one direct get.
+/// Messages per direct get.
 const MESSAGES_PER_GET: usize = 1_000;
-/// Bytes after which a direct get ends early: what is under way stays small.
+/// Byte limit per direct get, which bounds the data in flight.
 const BYTES_PER_GET: usize = 4 << 20;
-/// API calls that are under way at a time.
+/// Maximum concurrent API calls.
 const CALLS_AT_A_TIME: usize = 64;
-/// Messages asked for by calls before another way is tried again.
+/// Messages to fetch through API calls before retrying a faster method.
 const CALLS_IN_A_ROW: u64 = 10_000;
 
 /// A message of the stream.
@@ -50,13 +50,13 @@ pub(crate) struct Stored {
 pub(crate) struct Reading<'a> {
     target: &'a Target,
     stream: &'a str,
-    /// Until the servers refuse one.
+    /// True until a consumer fails.
     has_consumers: bool,
     turn: u32,
 }
 
 impl<'a> Reading<'a> {
-    /// A reading of `stream` at the servers of `target`.
+    /// Creates a reader for `stream` on `target`.
     pub(crate) const fn new(target: &'a Target, stream: &'a str) -> Self {
         Self {
             target,
@@ -66,10 +66,10 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Hands the messages from sequence `from` to `to` that are there to `take`, in their order.
+    /// Passes the stored messages in `from..=to` to `take`, in order.
     ///
     /// # Errors
-    /// The leader does not say what is there.
+    /// Fails if a request to the leader fails.
     pub(crate) async fn range(
         &mut self,
         from: u64,
@@ -88,7 +88,8 @@ impl<'a> Reading<'a> {
             if reached > to {
                 break;
             }
-            // Either reads any of the replicas, which may be behind: that of a leader who was cut off for minutes.
+            // Both methods may read from a lagging replica, such as a former leader after a long
+            // partition.
             let Some(first) = self.first_from(reached).await? else {
                 break;
             };
@@ -103,7 +104,7 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// The first sequence from `from` on at which the leader has a message; `None`: there is none.
+    /// The leader's first stored sequence at or after `from`, if any.
     async fn first_from(&self, from: u64) -> Result<Option<u64>, LiveError> {
         let get = format!("STREAM.MSG.GET.{}", self.stream);
         let wanted = json!({ "seq": from, "next_by_subj": ">" });
@@ -118,8 +119,8 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// As far as a consumer leads; gives the sequence to go on from. After a consumer that failed no other is
-    /// made. Why it did is for an API call to say: it has the better words.
+    /// Reads with a consumer and returns the next sequence to read. A failure disables consumers and is
+    /// not reported, since the API fallback gives a clearer error.
     async fn by_consumer(&mut self, from: u64, to: u64, take: &mut impl FnMut(&Stored)) -> u64 {
         let mut next = from;
         let whole = self.consume(&mut next, to, take).await;
@@ -127,7 +128,7 @@ impl<'a> Reading<'a> {
         next
     }
 
-    /// Reads on from `next` until the consumer has no more; `None` if it fails.
+    /// Reads from `next` until the consumer is drained. Returns `None` on failure.
     async fn consume(
         &mut self,
         next: &mut u64,
@@ -148,7 +149,7 @@ impl<'a> Reading<'a> {
         }
         let mut messages: Ordered = consumer.messages().await.ok()?;
         loop {
-            let message = tokio::time::timeout(PATIENCE, messages.next()).await;
+            let message = tokio::time::timeout(TIMEOUT, messages.next()).await;
             let message = message.ok()??.ok()?;
             let info = message.info().ok()?;
             let (sequence, pending) = (info.stream_sequence, info.pending);
@@ -167,8 +168,8 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// As far as direct gets lead; gives the sequence to go on from. Why they lead no further is
-    /// for an API call to say: it has the better words.
+    /// Reads with direct gets and returns the next sequence to read. Failures are not reported, since
+    /// the API fallback gives a clearer error.
     async fn by_direct_gets(&mut self, from: u64, to: u64, take: &mut impl FnMut(&Stored)) -> u64 {
         let jetstream = &self.target.connection().jetstream;
         let mut next = from;
@@ -219,17 +220,17 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// The stream, whose leader answers calls.
+    /// The stream handle for API calls.
     async fn log(&self) -> Result<Stream<()>, LiveError> {
         let jetstream = &self.target.connection().jetstream;
         let log = jetstream.get_stream_no_info(self.stream).await;
         log.map_err(|error| failed(&error))
     }
 
-    /// Why the message `sequence` was not given.
+    /// Explains why message `sequence` could not be read.
     async fn refused(&self, sequence: u64, error: &RawMessageError) -> LiveError {
         if let RawMessageErrorKind::JetStream(_) = error.kind() {
-            // Asked again for the server's own words.
+            // Repeat the request to get the server's original error.
             let get = format!("STREAM.MSG.GET.{}", self.stream);
             let sequence = json!({ "seq": sequence });
             let again = self.target.connection().call(CALL, &get, &sequence).await;
@@ -240,7 +241,7 @@ impl<'a> Reading<'a> {
         failed(error)
     }
 
-    /// Gives others a turn now and then.
+    /// Yields periodically.
     async fn pause(&mut self) {
         self.turn += 1;
         if self.turn == MESSAGES_PER_TURN {
@@ -270,8 +271,8 @@ fn failed(reason: &dyn Display) -> LiveError {
     }
 }
 
-/// An error of the server as async-nats prints it, ending in `(code 500, error code 10012)`; of
-/// anything else the code is 0.
+/// Splits an async-nats error ending in `(code 500, error code 10012)` into its description and error
+/// code. Other text gets code 0.
 fn words_and_code(text: &str) -> (&str, u64) {
     let split = || {
         let (words, codes) = text.strip_suffix(')')?.rsplit_once(" (code ")?;

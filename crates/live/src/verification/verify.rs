@@ -1,8 +1,8 @@
-//! The stream read back, and held to what the publishers say.
+//! Verifies the stream's contents against the publishers' history.
 //!
-//! Payloads of 16 bytes and more name their message, so that loss, duplicates and order are told
-//! exactly; shorter ones are counted by subject. Memory follows the batches and their holes, not
-//! the messages.
+//! Payloads of at least 16 bytes identify their message, so loss, duplication and reordering are
+//! detected exactly. Shorter ones are counted by subject. Memory grows with the number of batches and
+//! holes, not messages.
 
 use std::collections::BTreeMap;
 
@@ -13,70 +13,70 @@ use tidegate_model::event::{BatchNumber, Outcome, PublisherId};
 use tidegate_model::nats::BatchSequence;
 use tidegate_observe::measure::{InsertOutcome, LostRanges, Sequences};
 
-/// At most so many findings are kept; the rest are counted.
+/// Maximum number of findings to keep. The rest are only counted.
 const KEPT: usize = 100;
 
-/// What was found in the stream.
+/// The result of verifying a stream.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReadBack {
     /// Messages of this run, each counted once.
     pub stored: u64,
-    /// Published and not stored.
+    /// Messages published but not stored.
     pub lost: u64,
-    /// Those of them that acks cover, and that no gap or error reported: so many at the least. Each breaks a
-    /// promise.
+    /// A lower bound on lost messages that were acknowledged and never reported in a gap or error. Each
+    /// is a violation.
     pub acknowledged_lost: u64,
-    /// Stored, and covered by no ack that reached their publisher.
+    /// Stored messages for which the publisher received no ack.
     pub unacknowledged_stored: u64,
-    /// What is lost, but for messages too short to name themselves and those that the stream may have dropped.
+    /// The lost ranges, excluding messages that are too short to identify or may have been evicted.
     pub lost_ranges: LostRanges,
-    /// `stored` and `lost` can be told apart: else probes removed messages, and nobody knows how many, while the
-    /// stream dropped others.
+    /// Whether `stored` and `lost` are exact. False if the stream evicted messages while probes removed
+    /// an unknown number.
     pub loss_is_known: bool,
-    /// Stored again: copies beyond the first.
+    /// Extra copies of stored messages.
     pub duplicates: u64,
-    /// Stored behind a later message of the same batch.
+    /// Messages stored after a later message of the same batch.
     pub out_of_order: u64,
-    /// Messages of nobody in this run, or with a changed payload.
+    /// Messages that are not from this run or have a modified payload.
     pub foreign: u64,
-    /// Messages that the stream dropped at a limit before they were read; those that probes removed are
-    /// among them unless `probes_are_known`.
+    /// Messages evicted by a limit before read-back. Includes those removed by probes unless
+    /// `probes_are_known`.
     pub evicted: u64,
-    /// It is known how many messages probes had stored.
+    /// Whether the number of messages stored by probes is known.
     pub probes_are_known: bool,
-    /// Messages too short to name themselves: `stored` and `lost` count them by subject alone.
+    /// Messages too short to identify, which `stored` and `lost` count only by subject.
     pub only_counted: u64,
     /// Everything between the start of the run and the end of the stream was read.
     pub complete: bool,
-    /// Where the stream breaks what publishers were promised.
+    /// Violations of the guarantees given to publishers.
     pub findings: Vec<Finding>,
-    /// Batches that were told of missing messages which are there, by a leader that stood still or
-    /// was cut off (`deposed-leader-speaks`).
+    /// Batches that received false gap reports from a frozen or partitioned leader
+    /// (`deposed-leader-speaks`).
     pub false_gaps: u64,
-    /// Batches in gap mode ok that lost messages without being told, and their connection between the
-    /// acks on either side: a gap is told once.
+    /// Batches in gap mode ok with an unreported loss and a disconnect between the surrounding acks. The
+    /// server sends each gap report only once.
     pub unheard_gaps: u64,
-    /// Findings beyond those kept.
+    /// The number of findings omitted from `findings`.
     pub more_findings: u64,
-    /// Whose acks could not be held to the stream, and why.
+    /// Notes on acks that could not be verified.
     pub notes: Vec<String>,
 }
 
-/// A promise that the stream does not keep.
+/// A violated guarantee.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Finding {
-    /// Whose message, where it is that of one publisher.
+    /// The publisher, if exactly one is affected.
     pub publisher: Option<PublisherId>,
-    /// Of which batch, where that is known.
+    /// The batch, if known.
     pub batch: Option<BatchNumber>,
-    /// The first message concerned, where that is known.
+    /// The first affected message, if known.
     pub sequence: Option<BatchSequence>,
-    /// What was promised, and what is there.
+    /// What was expected and what was found.
     pub what: String,
 }
 
 impl Finding {
-    /// One about nobody in particular.
+    /// Creates a finding that is not specific to a publisher.
     pub(crate) const fn of_all(what: String) -> Self {
         Self {
             publisher: None,
@@ -88,7 +88,7 @@ impl Finding {
 }
 
 impl ReadBack {
-    /// Keeps a finding, or counts it.
+    /// Records a finding, or only counts it once the limit is reached.
     pub(crate) fn find(&mut self, finding: Finding) {
         if self.findings.len() == KEPT {
             self.more_findings += 1;
@@ -98,7 +98,7 @@ impl ReadBack {
     }
 }
 
-/// Takes the messages of the stream in their order, then compares.
+/// Accumulates a stream's messages in order, then verifies them.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
     batches: BTreeMap<BatchNumber, Seen>,
@@ -108,10 +108,10 @@ pub(crate) struct Reader {
     short: BTreeMap<u32, u64>,
 }
 
-/// What is there of one batch.
+/// The messages found for one batch.
 #[derive(Debug, Default)]
 struct Seen {
-    came: Sequences,
+    found: Sequences,
     distinct: u64,
     duplicates: u64,
     first_duplicate: u64,
@@ -120,14 +120,14 @@ struct Seen {
 }
 
 impl Reader {
-    /// A message that names itself; gives the number of its batch, if the run has it.
+    /// Records an identified message and returns its batch, if it belongs to this run.
     pub(crate) fn identified(
         &mut self,
         identity: Identity,
-        claims: &History,
+        history: &History,
     ) -> Option<BatchNumber> {
         self.read += 1;
-        let Some(batch) = claims.find(identity.publisher, identity.batch) else {
+        let Some(batch) = history.find(identity.publisher, identity.batch) else {
             self.foreign += 1;
             return None;
         };
@@ -136,34 +136,34 @@ impl Reader {
         Some(batch)
     }
 
-    /// A message that is too short to name itself, in bucket `bucket` of subjects.
+    /// Records a message that is too short to identify in its subject bucket.
     pub(crate) fn short(&mut self, bucket: u32) {
         self.read += 1;
         *self.short.entry(bucket).or_default() += 1;
     }
 
-    /// A message of a probe.
+    /// Records a probe message.
     pub(crate) const fn of_probe(&mut self) {
         self.read += 1;
         self.probes += 1;
     }
 
-    /// A message of nobody in this run.
+    /// Records a message that is not from this run.
     pub(crate) fn foreign(&mut self) {
         self.read += 1;
         self.foreign += 1;
     }
 
-    /// Compares. `between` says how many sequences lie between the start of the run and the end of the stream,
-    /// `probed` how many messages probes had stored, if that is known.
+    /// Runs the checks. `between` is the number of sequences added since the run started, and `probed`
+    /// is the number of messages stored by probes, if known.
     pub(crate) fn finish(
         self,
-        claims: &History,
+        history: &History,
         terms: &Terms,
         between: u64,
         probed: Option<u64>,
     ) -> ReadBack {
-        // Probes delete and purge what they published, and nothing else.
+        // Probes delete and purge only their own messages.
         let removed = probed.map_or(0, |probed| probed.saturating_sub(self.probes));
         let mut result = ReadBack {
             foreign: self.foreign,
@@ -174,18 +174,18 @@ impl Reader {
         };
         let mut missing = Missing::new(terms);
         let nothing = Seen::default();
-        for (number, claim) in (0..).map(BatchNumber).zip(claims.batches()) {
-            if let Some(bucket) = terms.buckets.get(&claim.publisher.0) {
-                missing.of_short(*bucket, claim);
+        for (number, record) in (0..).map(BatchNumber).zip(history.batches()) {
+            if let Some(bucket) = terms.buckets.get(&record.publisher.0) {
+                missing.of_short(*bucket, record);
                 continue;
             }
             let seen = self.batches.get(&number).unwrap_or(&nothing);
             result.stored += seen.distinct;
             result.duplicates += seen.duplicates;
             result.out_of_order += seen.out_of_order;
-            missing.of_batch(number, claim, &seen.came, &mut result);
-            let may_repeat = !terms.repeated(claim.publisher).is_empty();
-            seen.compare(number, claim, may_repeat, &mut result);
+            missing.of_batch(number, record, &seen.found, &mut result);
+            let may_repeat = !terms.repeated(record.publisher).is_empty();
+            seen.compare(number, record, may_repeat, &mut result);
         }
         missing.finish(&self.short, &mut result);
         result
@@ -194,7 +194,7 @@ impl Reader {
 
 impl Seen {
     fn take(&mut self, sequence: u64) {
-        match self.came.take(sequence) {
+        match self.found.take(sequence) {
             InsertOutcome::First => self.distinct += 1,
             InsertOutcome::Late => {
                 if self.out_of_order == 0 {
@@ -212,60 +212,58 @@ impl Seen {
         }
     }
 
-    /// Finds what is there and should not be. `may_repeat`: message ids of its publisher may be those of others.
+    /// Finds messages that should not be in the stream. `may_repeat` means that message IDs may be
+    /// duplicates.
     fn compare(
         &self,
         batch: BatchNumber,
-        claim: &BatchHistory,
+        record: &BatchHistory,
         may_repeat: bool,
         result: &mut ReadBack,
     ) {
-        let (of_leaders, of_deposed) = claim.told_missing();
-        let told_missing = self.came.first_within(of_leaders);
-        let told_by_deposed = self.came.first_within(of_deposed);
-        result.false_gaps += u64::from(told_by_deposed.is_some());
+        let (of_leaders, of_deposed) = record.reported_missing();
+        let reported_missing = self.found.first_within(of_leaders);
+        let reported_by_stale = self.found.first_within(of_deposed);
+        result.false_gaps += u64::from(reported_by_stale.is_some());
         let mut find = |sequence: u64, what: String| {
             result.find(Finding {
-                publisher: Some(claim.publisher),
+                publisher: Some(record.publisher),
                 batch: Some(batch),
                 sequence: Some(BatchSequence(sequence)),
                 what,
             });
         };
-        if !may_repeat && let Some(first) = told_missing {
-            let gaps = claim.gaps.len();
+        if !may_repeat && let Some(first) = reported_missing {
+            let gaps = record.gaps.len();
             find(
                 first,
-                format!("reported missing in one of {gaps} gaps, and stored"),
+                format!("stored, but reported missing in one of {gaps} gaps"),
             );
         }
-        let covered = claim.acknowledged.0;
-        if covered > claim.published.0 {
-            let published = claim.published;
+        let covered = record.acknowledged.0;
+        if covered > record.published.0 {
+            let published = record.published;
             find(
                 covered,
-                format!("an ack covers message {covered}, and only {published} were published"),
+                format!("an ack covers message {covered}, but only {published} were published"),
             );
         }
-        // a commit that was given up on may have been sent, or not
-        let uncertain = u64::from(claim.outcome != Some(Outcome::Committed));
-        if self.came.highest() > claim.published.0 + uncertain {
-            let published = claim.published;
+        // A failed commit may or may not have been sent.
+        let uncertain = u64::from(record.outcome != Some(Outcome::Committed));
+        if self.found.highest() > record.published.0 + uncertain {
+            let published = record.published;
             find(
-                self.came.highest(),
-                format!("the stream has this message, and only {published} were published"),
+                self.found.highest(),
+                format!("the stream has this message, but only {published} were published"),
             );
         }
         if self.duplicates > 0 {
             let (count, first) = (self.duplicates, self.first_duplicate);
-            find(first, format!("stored twice, the first of {count}"));
+            find(first, format!("stored twice (first of {count})"));
         }
         if self.out_of_order > 0 {
             let (count, first) = (self.out_of_order, self.first_out_of_order);
-            find(
-                first,
-                format!("stored behind a later message, the first of {count}"),
-            );
+            find(first, format!("stored out of order (first of {count})"));
         }
     }
 }
@@ -273,9 +271,9 @@ impl Seen {
 type Range = (u64, u64);
 
 impl BatchHistory {
-    /// The messages that the publisher was told to be missing, first and first beyond of each range: by a leader,
-    /// and by one that may be deposed and not know it.
-    fn told_missing(&self) -> (impl Iterator<Item = Range>, impl Iterator<Item = Range>) {
+    /// The half-open ranges reported missing by a current leader, and those reported by a possibly stale
+    /// one.
+    fn reported_missing(&self) -> (impl Iterator<Item = Range>, impl Iterator<Item = Range>) {
         let (of_leaders, others) = self.gaps.split_at(self.gaps_of_leaders);
         let range =
             |(expected, received): &(BatchSequence, BatchSequence)| (expected.0, received.0);
@@ -294,10 +292,10 @@ mod tests {
     use tidegate_observe::measure::{LossReport, LostRange};
 
     /// One batch of publisher 0 that sent 10 messages and saw an ack for `acked`.
-    fn claims(gap: GapMode, acked: u64, more: &[Event]) -> History {
+    fn history(gap: GapMode, acked: u64, more: &[Event]) -> History {
         let batch = BatchNumber(0);
-        let mut claims = History::default();
-        let mut see = |event| claims.see(Time::ZERO, &event);
+        let mut history = History::default();
+        let mut see = |event| history.see(Time::ZERO, &event);
         see(Event::BatchStarted {
             publisher: PublisherId(0),
             batch,
@@ -320,16 +318,16 @@ mod tests {
             sequence: BatchSequence(acked),
         });
         more.iter().for_each(|event| see(*event));
-        claims
+        history
     }
 
-    fn read(claims: &History, sequences: impl IntoIterator<Item = u32>) -> ReadBack {
-        read_from(claims, sequences, &Terms::default(), 0)
+    fn read(history: &History, sequences: impl IntoIterator<Item = u32>) -> ReadBack {
+        read_from(history, sequences, &Terms::default(), 0)
     }
 
-    /// The same from a stream that has dropped so many.
+    /// The same, for a stream that has evicted messages.
     fn read_from(
-        claims: &History,
+        history: &History,
         sequences: impl IntoIterator<Item = u32>,
         terms: &Terms,
         dropped: u64,
@@ -343,9 +341,9 @@ mod tests {
                 batch: 0,
                 sequence,
             };
-            reader.identified(identity, claims);
+            reader.identified(identity, history);
         }
-        reader.finish(claims, terms, count + dropped, Some(0))
+        reader.finish(history, terms, count + dropped, Some(0))
     }
 
     fn whats(result: &ReadBack) -> Vec<(u64, &str)> {
@@ -358,7 +356,7 @@ mod tests {
             .collect()
     }
 
-    /// First and last of what is lost, and what was told of it.
+    /// The lost ranges and how each was reported.
     fn lost(result: &ReadBack) -> Vec<(u64, u64, LossReport)> {
         let ranges = result.lost_ranges.ranges.iter();
         ranges
@@ -368,17 +366,17 @@ mod tests {
 
     #[test]
     fn a_whole_batch_gives_no_findings() {
-        let result = read(&claims(GapMode::Fail, 10, &[]), 1..=10);
+        let result = read(&history(GapMode::Fail, 10, &[]), 1..=10);
         assert_eq!((result.stored, result.lost), (10, 0));
         assert!(result.findings.is_empty());
     }
 
     #[test]
     fn loss_above_the_ack_is_counted_and_below_it_found() {
-        let result = read(&claims(GapMode::Fail, 7, &[]), 1..=7);
+        let result = read(&history(GapMode::Fail, 7, &[]), 1..=7);
         assert_eq!((result.stored, result.lost), (7, 3));
         assert!(result.findings.is_empty());
-        let result = read(&claims(GapMode::Fail, 8, &[]), (1..=4).chain(6..=7));
+        let result = read(&history(GapMode::Fail, 8, &[]), (1..=4).chain(6..=7));
         assert_eq!((result.stored, result.lost), (6, 4));
         let found: Vec<_> = whats(&result).iter().map(|(at, _)| *at).collect();
         assert_eq!(found, [5, 8]);
@@ -389,7 +387,7 @@ mod tests {
         ];
         assert_eq!(lost(&result), told);
         assert_eq!(result.acknowledged_lost, 2);
-        let only: [LostRange; 1] = read(&claims(GapMode::Fail, 0, &[]), [])
+        let only: [LostRange; 1] = read(&history(GapMode::Fail, 0, &[]), [])
             .lost_ranges
             .ranges
             .try_into()
@@ -398,7 +396,7 @@ mod tests {
         assert_eq!(only[0].messages(), 10);
     }
 
-    /// The window of a publisher may end above the last ack, for refused messages move it, too.
+    /// Rejected messages also advance the window, so it may end beyond the last ack.
     #[test]
     fn at_the_end_of_a_batch_only_a_pub_ack_is_news() {
         let found = |outcome| {
@@ -408,7 +406,7 @@ mod tests {
                 code: 0,
                 acknowledged: BatchSequence(8),
             };
-            let result = read(&claims(GapMode::Ok, 7, &[ended]), 1..=7);
+            let result = read(&history(GapMode::Ok, 7, &[ended]), 1..=7);
             result.acknowledged_lost
         };
         assert_eq!(found(Outcome::TimedOut), 0);
@@ -418,7 +416,7 @@ mod tests {
     #[test]
     fn what_is_stored_without_an_ack_is_counted() {
         let unacknowledged = |acked, stored: &[u32]| {
-            let result = read(&claims(GapMode::Fail, acked, &[]), stored.iter().copied());
+            let result = read(&history(GapMode::Fail, acked, &[]), stored.iter().copied());
             result.unacknowledged_stored
         };
         assert_eq!(unacknowledged(10, &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10]), 0);
@@ -427,7 +425,7 @@ mod tests {
         assert_eq!(unacknowledged(0, &[1, 2]), 2);
     }
 
-    /// With a gap that does not say what is missing, as of `jetstream-extra`.
+    /// A gap without a range, as `jetstream-extra` reports it.
     #[test]
     fn a_client_that_names_no_gap_is_held_to_their_number() {
         let unnamed = Event::GapSeen {
@@ -444,13 +442,13 @@ mod tests {
             ..Terms::default()
         };
         let result = |gaps: &[Event], stored: &[u32]| {
-            let claims = claims(GapMode::Ok, 10, gaps);
-            read_from(&claims, stored.iter().copied(), &terms, 0)
+            let history = history(GapMode::Ok, 10, gaps);
+            read_from(&history, stored.iter().copied(), &terms, 0)
         };
         let one = result(&[unnamed], &[1, 2, 3, 4, 8, 9, 10]);
         assert_eq!((one.findings.len(), one.acknowledged_lost), (0, 0));
         assert_eq!(lost(&one), [(5, 7, LossReport::Unclear)]);
-        assert!(one.notes[0].starts_with("extra: acks pass over 3 messages"));
+        assert!(one.notes[0].starts_with("extra: acks cover 3 messages"));
         let two = result(&[unnamed], &[1, 2, 4, 8, 9, 10]);
         assert_eq!((two.findings.len(), two.acknowledged_lost), (1, 1));
         let told_twice = result(&[unnamed; 2], &[1, 2, 4, 8, 9, 10]);
@@ -467,42 +465,42 @@ mod tests {
             }],
             ..Terms::default()
         };
-        let claims = claims(GapMode::Fail, 10, &[]);
-        let result = |stored: &[u32]| read_from(&claims, stored.iter().copied(), &terms, 0);
+        let history = history(GapMode::Fail, 10, &[]);
+        let result = |stored: &[u32]| read_from(&history, stored.iter().copied(), &terms, 0);
         let duplicates = result(&[1, 2, 3, 6, 7, 8, 9, 10]);
         assert_eq!(duplicates.findings, []);
-        assert!(duplicates.notes[0].contains("may be duplicates"));
+        assert!(duplicates.notes[0].contains("dropped as duplicates"));
         let another = result(&[1, 2, 3, 6, 8, 9, 10]);
         assert_eq!(whats(&another)[0].0, 7);
     }
 
     #[test]
     fn a_stream_that_drops_messages_is_held_to_their_number_and_order() {
-        let claims = claims(GapMode::Fail, 10, &[]);
+        let history = history(GapMode::Fail, 10, &[]);
         let found = |drops, stored: &[u32], dropped| {
             let terms = Terms {
                 drops,
                 ..Terms::default()
             };
-            let result = read_from(&claims, stored.iter().copied(), &terms, dropped);
+            let result = read_from(&history, stored.iter().copied(), &terms, dropped);
             let findings: Vec<_> = whats(&result).iter().map(|(at, _)| *at).collect();
             (result.stored, result.acknowledged_lost, findings)
         };
         let oldest = |stored, dropped| found(Drops::Oldest, stored, dropped);
         assert_eq!(oldest(&[5, 6, 7, 8, 9, 10], 4), (10, 0, vec![]));
         assert_eq!(oldest(&[5, 6, 7, 8, 9, 10], 3), (9, 1, vec![0]));
-        // Younger than one that is there.
+        // Newer than a message that is still stored.
         assert_eq!(oldest(&[5, 6, 8, 9], 4), (8, 2, vec![7, 10]));
-        // It dropped nothing.
+        // Nothing was evicted.
         assert_eq!(oldest(&[5, 6, 7, 8, 9, 10], 0), (6, 4, vec![1]));
         assert_eq!(found(Drops::Any, &[1, 5, 8], 7), (10, 0, vec![]));
         assert_eq!(found(Drops::Any, &[1, 5, 8], 5), (8, 2, vec![0]));
     }
 
-    /// As where a run was cut short and its probes did not end in time.
+    /// As after an interrupt, when the probes did not finish in time.
     #[test]
     fn what_probes_removed_is_not_taken_for_known() {
-        let claims = claims(GapMode::Fail, 5, &[]);
+        let history = history(GapMode::Fail, 5, &[]);
         let finish = |drops, probed| {
             let terms = Terms {
                 drops,
@@ -515,9 +513,9 @@ mod tests {
                     batch: 0,
                     sequence,
                 };
-                reader.identified(identity, &claims);
+                reader.identified(identity, &history);
             }
-            let result = reader.finish(&claims, &terms, 12, probed);
+            let result = reader.finish(&history, &terms, 12, probed);
             (result.evicted, result.lost, result.loss_is_known)
         };
         assert_eq!(finish(Drops::Nothing, Some(4)), (0, 2, true));
@@ -526,7 +524,7 @@ mod tests {
         assert_eq!(finish(Drops::Any, None), (4, 0, false));
     }
 
-    /// Messages 1 to 7 and 9 have a PubAck each; the last of them is not told before message 9's.
+    /// Messages 1 to 7 and 9 each have a PubAck; that of 7 is reported after that of 9.
     #[test]
     fn each_message_with_its_own_ack_is_looked_for() {
         let acked = |sequence| Event::MessageAckSeen {
@@ -537,8 +535,8 @@ mod tests {
         };
         let told: Vec<_> = [1, 2, 3, 4, 5, 6, 9, 7].map(acked).into();
         let found = |stored: &[u32]| {
-            let claims = claims(GapMode::Ok, 0, &told);
-            let result = read(&claims, stored.iter().copied());
+            let history = history(GapMode::Ok, 0, &told);
+            let result = read(&history, stored.iter().copied());
             whats(&result).iter().map(|(at, _)| *at).collect::<Vec<_>>()
         };
         assert_eq!(found(&[1, 2, 3, 4, 5, 6, 7, 9]), [0; 0]);
@@ -555,9 +553,9 @@ mod tests {
             received: BatchSequence(6),
         };
         let there = || (1..=3).chain(6..=10);
-        let reported = read(&claims(GapMode::Ok, 10, &[gap]), there());
+        let reported = read(&history(GapMode::Ok, 10, &[gap]), there());
         assert_eq!((reported.lost, reported.findings.len()), (2, 0));
-        let unreported = read(&claims(GapMode::Ok, 10, &[]), there());
+        let unreported = read(&history(GapMode::Ok, 10, &[]), there());
         assert_eq!(whats(&unreported)[0].0, 4);
     }
 
@@ -570,8 +568,8 @@ mod tests {
         };
         let told = [gap(2, 3), gap(4, 8)];
         let found = |stored: &[u32]| {
-            let claims = claims(GapMode::Ok, 0, &told);
-            let result = read(&claims, stored.iter().copied());
+            let history = history(GapMode::Ok, 0, &told);
+            let result = read(&history, stored.iter().copied());
             whats(&result).iter().map(|(at, _)| *at).collect::<Vec<_>>()
         };
         assert_eq!(found(&[1, 3, 8, 9]), [0; 0]);
@@ -581,8 +579,8 @@ mod tests {
         assert_eq!(found(&[1, 3, 4, 8]), [4]);
     }
 
-    /// As on a cluster whose leader stood still or was cut off: told and counted, and no broken promise. What was
-    /// told before is.
+    /// After a leader is frozen or partitioned, false gaps are counted but are not violations. Earlier
+    /// ones are.
     #[test]
     fn a_deposed_leader_may_tell_gaps_that_are_none() {
         let gap = |expected, received| Event::GapSeen {
@@ -591,10 +589,10 @@ mod tests {
             received: BatchSequence(received),
         };
         let told = |before: &[Event], after: Event| {
-            let mut claims = claims(GapMode::Ok, 10, before);
-            claims.leader_may_be_deposed();
-            claims.see(Time::ZERO, &after);
-            let result = read(&claims, 1..=10);
+            let mut history = history(GapMode::Ok, 10, before);
+            history.leader_may_be_deposed();
+            history.see(Time::ZERO, &after);
+            let result = read(&history, 1..=10);
             let found: Vec<_> = whats(&result).iter().map(|(at, _)| *at).collect();
             (result.false_gaps, found)
         };
@@ -603,14 +601,14 @@ mod tests {
         assert_eq!(told(&[gap(2, 3)], gap(4, 6)), (1, vec![2]));
     }
 
-    /// As of a publisher whose server is restarted: the gap was told on its way down.
+    /// As in a server restart, where the gap report is sent during shutdown.
     #[test]
     fn a_gap_may_be_lost_with_the_connection() {
         let losses = Losses::default();
-        let mut claims = History::default();
-        claims.count_losses(vec![losses.clone()]);
+        let mut history = History::default();
+        history.count_losses(vec![losses.clone()]);
         let batch = BatchNumber(0);
-        claims.see(
+        history.see(
             Time::ZERO,
             &Event::BatchStarted {
                 publisher: PublisherId(0),
@@ -620,7 +618,7 @@ mod tests {
                 gap: GapMode::Ok,
             },
         );
-        let publish = |claims: &mut History, sequence| {
+        let publish = |history: &mut History, sequence| {
             let published = Event::Published {
                 batch,
                 operation: Operation::Append,
@@ -628,28 +626,28 @@ mod tests {
                 sequence: BatchSequence(sequence),
                 intended: Time::ZERO,
             };
-            claims.see(Time::ZERO, &published);
+            history.see(Time::ZERO, &published);
         };
-        let ack = |claims: &mut History, sequence| {
+        let ack = |history: &mut History, sequence| {
             let ack = Event::AckSeen {
                 batch,
                 flow: 10,
                 sequence: BatchSequence(sequence),
             };
-            claims.see(Time::ZERO, &ack);
+            history.see(Time::ZERO, &ack);
         };
-        publish(&mut claims, 30);
-        ack(&mut claims, 10);
+        publish(&mut history, 30);
+        ack(&mut history, 10);
         losses.add();
-        // Read with the end of the connection, or repeated for a ping.
-        ack(&mut claims, 10);
-        publish(&mut claims, 35);
-        ack(&mut claims, 20);
-        publish(&mut claims, 40);
-        ack(&mut claims, 40);
+        // Read just as the connection closed, or repeated in reply to a ping.
+        ack(&mut history, 10);
+        publish(&mut history, 35);
+        ack(&mut history, 20);
+        publish(&mut history, 40);
+        ack(&mut history, 40);
         let lost = |first, last| {
             let result = read(
-                &claims,
+                &history,
                 (1..=40).filter(|one| !(first..=last).contains(one)),
             );
             let found: Vec<_> = whats(&result).iter().map(|(at, _)| *at).collect();
@@ -663,50 +661,50 @@ mod tests {
 
     #[test]
     fn duplicates_and_order_are_told_apart() {
-        let late = read(&claims(GapMode::Fail, 0, &[]), [1, 2, 5, 3, 4, 6]);
+        let late = read(&history(GapMode::Fail, 0, &[]), [1, 2, 5, 3, 4, 6]);
         assert_eq!((late.out_of_order, late.duplicates, late.stored), (2, 0, 6));
-        let twice = read(&claims(GapMode::Fail, 0, &[]), [1, 2, 3, 2, 2]);
+        let twice = read(&history(GapMode::Fail, 0, &[]), [1, 2, 3, 2, 2]);
         assert_eq!(
             (twice.out_of_order, twice.duplicates, twice.stored),
             (0, 2, 3)
         );
-        assert_eq!(whats(&twice), [(2, "stored twice, the first of 2")]);
+        assert_eq!(whats(&twice), [(2, "stored twice (first of 2)")]);
     }
 
     #[test]
     fn what_was_never_published_is_found() {
-        let result = read(&claims(GapMode::Fail, 0, &[]), 1..=12);
+        let result = read(&history(GapMode::Fail, 0, &[]), 1..=12);
         assert_eq!(whats(&result)[0].0, 12);
-        let result = read(&claims(GapMode::Fail, 12, &[]), 1..=10);
+        let result = read(&history(GapMode::Fail, 12, &[]), 1..=10);
         assert_eq!(whats(&result)[0].0, 12);
     }
 
     #[test]
     fn strangers_are_foreign() {
-        let claims = claims(GapMode::Fail, 0, &[]);
+        let history = history(GapMode::Fail, 0, &[]);
         let mut reader = Reader::default();
         let stranger = Identity {
             publisher: 0,
             batch: 1,
             sequence: 1,
         };
-        assert_eq!(reader.identified(stranger, &claims), None);
-        let result = reader.finish(&claims, &Terms::default(), 1, Some(0));
+        assert_eq!(reader.identified(stranger, &history), None);
+        let result = reader.finish(&history, &Terms::default(), 1, Some(0));
         assert_eq!((result.foreign, result.stored, result.lost), (1, 0, 10));
     }
 
-    /// Ten messages were published, which are too short to name themselves.
+    /// Ten published messages that are too short to identify.
     #[test]
     fn short_messages_are_counted_and_held_to_acks() {
-        let found = |acked, more: &[Event], came| {
-            let claims = claims(GapMode::Ok, acked, more);
+        let found = |acked, more: &[Event], found| {
+            let history = history(GapMode::Ok, acked, more);
             let terms = Terms {
                 buckets: BTreeMap::from([(0, 7)]),
                 ..Terms::default()
             };
             let mut reader = Reader::default();
-            (0..came).for_each(|_| reader.short(7));
-            reader.finish(&claims, &terms, came, Some(0))
+            (0..found).for_each(|_| reader.short(7));
+            reader.finish(&history, &terms, found, Some(0))
         };
         let counts = |result: &ReadBack| (result.stored, result.lost, result.foreign);
         let more = found(10, &[], 11);

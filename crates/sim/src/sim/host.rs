@@ -1,4 +1,4 @@
-//! A publisher's host: its plan and its publisher core; `frames` makes what goes on the wire.
+//! A publisher in the event lane: its plan and state machine. `frames` builds its network frames.
 
 mod frames;
 
@@ -16,7 +16,7 @@ use tidegate_model::server::message::{
 };
 use tidegate_scenario::{Commit, HeaderRule};
 
-/// What the hosts of a group share.
+/// Settings shared by the hosts of a group.
 pub(super) struct Group {
     pub(super) settings: Arc<publisher::Settings>,
     pub(super) publish_cost: Time,
@@ -40,7 +40,7 @@ struct Open {
     core: Publisher,
     /// The message that the core holds or is about to publish.
     planned: Option<Planned>,
-    /// The first subject used: pings and ends of batch go there.
+    /// The first subject used, which pings and end-of-batch markers reuse.
     home: (SubjectId, u32),
 }
 
@@ -53,25 +53,25 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    /// Whether this reply says more than the publisher knows.
+    /// Whether this reply would let the publisher make progress.
     pub(super) fn is_released_by(&self, frame: &ControlFrame) -> bool {
         match frame {
             ControlFrame::Ack(ack) => self.opening || ack.sequence > self.acknowledged,
             ControlFrame::PubAck(_) | ControlFrame::Refused(_) => true,
-            // In gap mode ok both only inform.
+            // In gap mode ok, both are informational.
             ControlFrame::Gap(_) | ControlFrame::Error { .. } => self.gap == GapMode::Fail,
             ControlFrame::Status(_) => false,
         }
     }
 }
 
-/// What every host needs of the world.
+/// The simulation state that hosts share.
 pub(super) struct Shared<'w, 'o> {
     pub(super) fabric: &'w mut Fabric<'o>,
     pub(super) content: &'w PayloadContent,
     pub(super) next_batch: &'w mut u32,
     pub(super) publishers: usize,
-    /// Whether nothing of a batch is under way, asked when a wait ends in vain.
+    /// Whether the batch has nothing in flight. Checked when a wait ends without a reply.
     pub(super) at_rest: bool,
 }
 
@@ -103,7 +103,7 @@ impl Host {
         })
     }
 
-    /// A frame of this host as the server takes it.
+    /// Converts one of this host's frames to a server input.
     pub(super) fn publish(&self, frame: UpFrame) -> Publish {
         let settings = &self.group.settings;
         Publish {
@@ -125,9 +125,9 @@ impl Host {
         }
     }
 
-    /// The plan is asked for its next step.
+    /// Executes the plan's next step.
     pub(super) fn ready(&mut self, shared: &mut Shared<'_, '_>) {
-        // Between room for one more message and that message, the server may have ended the batch.
+        // The server may have ended the batch since the publisher became ready.
         if self.open.as_ref().is_some_and(|open| !open.core.is_ready()) {
             return;
         }
@@ -157,7 +157,7 @@ impl Host {
             },
             Step::Done => {
                 self.done = true;
-                self.tell_withheld(shared);
+                self.emit_withheld(shared);
                 shared
                     .fabric
                     .tell(&Event::PublisherDone { publisher: self.id });
@@ -165,12 +165,12 @@ impl Host {
         }
     }
 
-    /// The core's own timer.
+    /// Fires the state machine's timer.
     pub(super) fn timer(&mut self, shared: &mut Shared<'_, '_>) {
         self.act(shared, |core, now, sink| core.wake(now, sink));
     }
 
-    /// A reply arrives. One for a batch that is over finds no subscription any more.
+    /// Handles a reply. Replies to an ended batch are dropped, since its subscription is gone.
     pub(super) fn reply(
         &mut self,
         batch: BatchNumber,
@@ -184,17 +184,17 @@ impl Host {
         self.step(publisher::Input::Reply(frame), shared);
     }
 
-    /// The run is over before this publisher is.
+    /// Stops the publisher because the run has ended.
     pub(super) fn interrupt(&mut self, shared: &mut Shared<'_, '_>) {
         if self.open.is_some() {
             self.leave(Outcome::Interrupted, shared);
         }
         if !self.done {
-            self.tell_withheld(shared);
+            self.emit_withheld(shared);
         }
     }
 
-    fn tell_withheld(&self, shared: &mut Shared<'_, '_>) {
+    fn emit_withheld(&self, shared: &mut Shared<'_, '_>) {
         let messages = self.plan.withheld(shared.fabric.now);
         if messages > 0 {
             shared.fabric.tell(&Event::Withheld {
@@ -229,7 +229,7 @@ impl Host {
         self.act(shared, |core, now, sink| core.step(now, input, sink));
     }
 
-    /// Lets the core act, then follows up on what it decided.
+    /// Steps the state machine and performs its actions.
     fn act(
         &mut self,
         shared: &mut Shared<'_, '_>,
@@ -287,7 +287,7 @@ impl Host {
         self.next_batch(outcome, sent, now + self.group.publish_cost, shared);
     }
 
-    /// Leaves the open batch without a word to the server.
+    /// Abandons the open batch without notifying the server.
     fn leave(&mut self, outcome: Outcome, shared: &mut Shared<'_, '_>) {
         let Some(open) = self.open.take() else { return };
         let batch = open.number;

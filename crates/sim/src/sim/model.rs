@@ -1,4 +1,4 @@
-//! From the settings of a file to the machines of a world.
+//! Builds the simulation's state machines from a scenario.
 
 use super::SimError;
 use super::host::Group;
@@ -9,10 +9,10 @@ use tidegate_model::nats::version::ServerVersion;
 use tidegate_model::server::ServerDefect;
 use tidegate_scenario::{Defect, Lane, Publishers, Settings};
 
-/// The server of a file, with its stream.
+/// Builds the scenario's server and creates its stream.
 ///
 /// # Errors
-/// If the lane cannot run the file, or the model has no such server or refuses the stream.
+/// Fails if the lane or model does not support the scenario, or the server rejects the stream.
 pub(super) fn server(settings: &Settings, lane: Lane) -> Result<Modelled, SimError> {
     if let Some((key, message)) = settings.not_simulated(lane) {
         return Err(SimError::new(&key, &message));
@@ -20,7 +20,7 @@ pub(super) fn server(settings: &Settings, lane: Lane) -> Result<Modelled, SimErr
     modelled::server(settings).map_err(|refused| SimError::new(&refused.key, &refused.message))
 }
 
-/// What the hosts of a group share.
+/// Settings shared by the hosts of a group.
 pub(super) fn group(group: &Publishers, settings: &Settings) -> Group {
     Group {
         settings: PublisherDefects::of(settings).settings(group).into(),
@@ -30,31 +30,30 @@ pub(super) fn group(group: &Publishers, settings: &Settings) -> Group {
     }
 }
 
-/// What a file changes in publishers of our own: bugs, and what its server does not bear.
+/// Adjustments to the core client for injected bugs and server limitations.
 #[derive(Clone, Copy)]
 pub(super) struct PublisherDefects {
-    /// To a 2.14 a ping before the first reply is a batch of its own: a client does without there, as
-    /// it does in a live run.
+    /// On 2.14 a ping before the first reply opens a new batch, so clients omit it, as in live runs.
     early_pings: bool,
     ignores_gate: bool,
     waits_for_ever: bool,
 }
 
 impl PublisherDefects {
-    /// Those of a file.
+    /// Reads the adjustments from a scenario.
     pub(super) fn of(settings: &Settings) -> Self {
         let server = settings.server.as_ref();
         let defects = server.map_or(&[][..], |server| &server.defects);
         let version = server.map_or_else(ServerVersion::default, |server| server.version);
         Self {
-            // There they would open batches.
+            // With this bug, early pings would open batches.
             early_pings: !ServerDefect::Ping1CreatesBatch.is_in(version),
             ignores_gate: defects.contains(&Defect::PublisherIgnoresGate),
             waits_for_ever: defects.contains(&Defect::PublisherWaitsForEver),
         }
     }
 
-    /// What a publisher of `group` runs with.
+    /// Returns the adjusted publisher settings for `group`.
     pub(super) fn settings(self, group: &Publishers) -> publisher::Settings {
         let mut settings = publisher_settings(group);
         settings.profile.ping_while_opening &= self.early_pings;

@@ -1,4 +1,4 @@
-//! Keeps a cable: reads and writes its socket, answers pings, and finds another server when one is gone.
+//! Drives a raw connection: socket I/O, keepalive pings and reconnection.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -10,50 +10,50 @@ use std::time::Duration;
 use bytes::{BufMut as _, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::handshake::{Dial, Greeted, READ_BYTES};
+use super::handshake::{Dial, Established, READ_BYTES};
 use super::{RawConnection, State};
 use tidegate_model::nats::wire::{ClientFrame, Decoder, Limits, ServerFrame};
 
-/// Where nothing is sent or heard for so long the server is pinged, and given up when so many pings are not
-/// answered, as by async-nats.
+/// As in async-nats, an idle connection is pinged at this interval and closed after `MAX_PINGS`
+/// unanswered pings.
 const PING_INTERVAL: Duration = Duration::from_secs(60);
-const PINGS_MOST: u32 = 2;
-/// A buffer that has grown beyond this is given back when it is written.
+const MAX_PINGS: u32 = 2;
+/// A buffer that grows beyond this size is freed once written.
 const BUFFER_KEPT_BYTES: usize = 256 << 10;
 
-/// What becomes of a connection.
+/// A connection state change or server error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConnectionEvent<'a> {
-    /// It is up again.
+    /// The connection was re-established.
     Up,
-    /// It is lost, and what its socket had taken may be lost with it.
+    /// The connection was lost, possibly with data already written to the socket.
     Lost,
-    /// The server complains, in these words.
+    /// The server sent this `-ERR` message.
     Complaint(&'a str),
 }
 
-/// Whoever has this keeps the cable up, by running [`ConnectionDriver::keep`].
+/// The I/O half of a raw connection. Its owner must poll [`ConnectionDriver::keep`].
 pub struct ConnectionDriver {
     raw: RawConnection,
     dial: Dial,
-    greeted: Greeted,
+    established: Established,
 }
 
 impl ConnectionDriver {
-    /// Opens a cable. What inboxes on it begin with is to be nobody else's.
+    /// Opens a raw connection. The inbox prefix must be unique.
     ///
     /// # Errors
-    /// No server lets us in like this: the last one's reason.
-    pub async fn open(mut dial: Dial, inboxes_begin: String) -> io::Result<Self> {
-        let greeted = dial.first().await?;
+    /// Returns the last server's error if no server accepts the connection.
+    pub async fn open(mut dial: Dial, inbox_prefix: String) -> io::Result<Self> {
+        let established = dial.first().await?;
         Ok(Self {
-            raw: RawConnection::new(inboxes_begin, greeted.info.max_payload),
+            raw: RawConnection::new(inbox_prefix, established.info.max_payload),
             dial,
-            greeted,
+            established,
         })
     }
 
-    /// The cable, for publishers.
+    /// Returns a handle for publishers.
     pub fn connection(&self) -> RawConnection {
         self.raw.clone()
     }
@@ -64,46 +64,46 @@ impl ConnectionDriver {
         self.connection()
     }
 
-    /// Version of the server, as it says.
+    /// The version that the server reports.
     pub fn server_version(&self) -> &str {
-        &self.greeted.info.version
+        &self.established.info.version
     }
 
-    /// Keeps the cable up for as long as this is run.
+    /// Drives the connection, reconnecting as needed, until the future is dropped.
     pub async fn keep(self) -> Infallible {
         let Self {
             raw,
             mut dial,
-            mut greeted,
+            mut established,
         } = self;
         let state = &*raw.0;
         loop {
-            let mut portion = Cursor::default();
-            // The socket is closed with it: there may be thousands that dial.
-            let Err(_) = serve(state, greeted, &mut portion, &dial).await;
+            let mut chunk = Cursor::default();
+            // This closes the socket before redialling, which matters with thousands of connections.
+            let Err(_) = serve(state, established, &mut chunk, &dial).await;
             state.is_up.set(false);
             state.is_writing.set(false);
             state.written.notify_waiters();
             (dial.hear)(ConnectionEvent::Lost);
-            greeted = dial.again().await;
-            state.max_payload.set(greeted.info.max_payload);
-            state.begin_again(untouched(portion));
+            established = dial.again().await;
+            state.max_payload.set(established.info.max_payload);
+            state.resubscribe(untouched(chunk));
             state.is_up.set(true);
             (dial.hear)(ConnectionEvent::Up);
         }
     }
 }
 
-/// The frames of a portion of which the socket, which stands at its position, has taken nothing.
-fn untouched(portion: Cursor<BytesMut>) -> BytesMut {
-    let (all, taken) = (portion.get_ref().len() as u64, portion.position());
-    // They are of our own making.
+/// Returns the frames that start at or after the cursor, of which no byte has been written.
+fn untouched(chunk: Cursor<BytesMut>) -> BytesMut {
+    let (all, taken) = (chunk.get_ref().len() as u64, chunk.position());
+    // These frames were encoded locally, so they need no size limit.
     let limits = Limits {
         payload_bytes: usize::MAX,
         ..Limits::default()
     };
     let mut decoder = Decoder::<ClientFrame>::new(limits);
-    *decoder.buffer() = portion.into_inner();
+    *decoder.buffer() = chunk.into_inner();
     while all - (decoder.buffer().len() as u64) < taken {
         if !matches!(decoder.next_frame(), Ok(Some(_))) {
             break;
@@ -112,23 +112,23 @@ fn untouched(portion: Cursor<BytesMut>) -> BytesMut {
     std::mem::take(decoder.buffer())
 }
 
-/// Serves one connection until it is lost; `portion` is then what was being written.
+/// Serves one connection until it fails, leaving the interrupted write in `chunk`.
 async fn serve(
     state: &State,
-    greeted: Greeted,
-    portion: &mut Cursor<BytesMut>,
+    established: Established,
+    chunk: &mut Cursor<BytesMut>,
     dial: &Dial,
 ) -> io::Result<Infallible> {
-    let Greeted {
+    let Established {
         mut socket,
         mut decoder,
         ..
-    } = greeted;
+    } = established;
     let (mut reader, mut writer) = socket.split();
     let unanswered = Cell::new(0);
     let reading = async {
         loop {
-            // Some may have come behind the greeting.
+            // The handshake may have left frames in the buffer.
             while let Some(frame) = decoder.next_frame().map_err(io::Error::other)? {
                 state.is_busy.set(true);
                 match frame {
@@ -136,7 +136,7 @@ async fn serve(
                     ServerFrame::Ping => state.put(|out| out.put_slice(b"PONG\r\n")),
                     ServerFrame::Pong => unanswered.set(0),
                     ServerFrame::Error(text) => {
-                        (dial.hear)(ConnectionEvent::Complaint(text.as_str()))
+                        (dial.hear)(ConnectionEvent::Complaint(text.as_str()));
                     }
                     ServerFrame::Info(_) | ServerFrame::Ok => {}
                 }
@@ -150,28 +150,28 @@ async fn serve(
     };
     let writing = async {
         loop {
-            poll_fn(|context| state.poll_out(context, portion.get_mut())).await;
-            writer.write_all_buf(portion).await?;
+            poll_fn(|context| state.poll_out(context, chunk.get_mut())).await;
+            writer.write_all_buf(chunk).await?;
             state.is_writing.set(false);
             state.written.notify_waiters();
-            portion.set_position(0);
-            portion.get_mut().clear();
-            if portion.get_ref().capacity() > BUFFER_KEPT_BYTES {
-                *portion.get_mut() = BytesMut::new();
+            chunk.set_position(0);
+            chunk.get_mut().clear();
+            if chunk.get_ref().capacity() > BUFFER_KEPT_BYTES {
+                *chunk.get_mut() = BytesMut::new();
             }
         }
     };
     let pinging = async {
         loop {
             tokio::time::sleep(PING_INTERVAL).await;
-            match Pulse::of(state.is_busy.replace(false), unanswered.get()) {
-                Pulse::Beats => {}
-                Pulse::Ask => {
+            match Keepalive::of(state.is_busy.replace(false), unanswered.get()) {
+                Keepalive::Active => {}
+                Keepalive::Ask => {
                     unanswered.set(unanswered.get() + 1);
                     state.put(|out| out.put_slice(b"PING\r\n"));
                     state.is_busy.set(false);
                 }
-                Pulse::Gone => return Err(io::ErrorKind::TimedOut.into()),
+                Keepalive::Gone => return Err(io::ErrorKind::TimedOut.into()),
             }
         }
     };
@@ -183,33 +183,33 @@ async fn serve(
     }
 }
 
-/// Whether the server is taken to be there.
+/// The result of a keepalive check.
 #[derive(PartialEq, Eq, Debug)]
-enum Pulse {
-    /// Something was sent or heard of late.
-    Beats,
-    /// Nobody knows: it is to be pinged.
+enum Keepalive {
+    /// There was recent traffic.
+    Active,
+    /// The connection is idle and needs a ping.
     Ask,
-    /// It has answered no ping.
+    /// Too many pings went unanswered.
     Gone,
 }
 
-impl Pulse {
+impl Keepalive {
     const fn of(is_busy: bool, unanswered: u32) -> Self {
         match (is_busy, unanswered) {
-            (true, _) => Self::Beats,
-            (false, PINGS_MOST..) => Self::Gone,
+            (true, _) => Self::Active,
+            (false, MAX_PINGS..) => Self::Gone,
             (false, _) => Self::Ask,
         }
     }
 }
 
 impl State {
-    /// Takes what waits to go out, for an empty buffer.
+    /// Swaps the pending output for an empty buffer.
     fn poll_out(&self, context: &Context<'_>, going: &mut BytesMut) -> Poll<()> {
         let mut out = self.out.borrow_mut();
         if out.is_empty() {
-            self.idle_keeper.set(Some(context.waker().clone()));
+            self.idle_driver.set(Some(context.waker().clone()));
             return Poll::Pending;
         }
         std::mem::swap(&mut *out, going);
@@ -224,19 +224,19 @@ mod tests {
 
     #[test]
     fn a_server_is_given_up_when_it_is_silent_and_answers_no_ping() {
-        assert_eq!(Pulse::of(false, 0), Pulse::Ask);
-        assert_eq!(Pulse::of(false, PINGS_MOST - 1), Pulse::Ask);
-        assert_eq!(Pulse::of(false, PINGS_MOST), Pulse::Gone);
-        assert_eq!(Pulse::of(true, PINGS_MOST), Pulse::Beats);
+        assert_eq!(Keepalive::of(false, 0), Keepalive::Ask);
+        assert_eq!(Keepalive::of(false, MAX_PINGS - 1), Keepalive::Ask);
+        assert_eq!(Keepalive::of(false, MAX_PINGS), Keepalive::Gone);
+        assert_eq!(Keepalive::of(true, MAX_PINGS), Keepalive::Active);
     }
 
     #[test]
     fn frames_that_no_socket_has_begun_are_sent_again() {
         let frames = "PUB a 3\r\none\r\nPUB b 5\r\ntwo\r\n\r\nUNSUB 1\r\n";
         let left = |taken| {
-            let mut portion = Cursor::new(BytesMut::from(frames));
-            portion.set_position(taken);
-            String::from_utf8(untouched(portion).to_vec()).unwrap()
+            let mut chunk = Cursor::new(BytesMut::from(frames));
+            chunk.set_position(taken);
+            String::from_utf8(untouched(chunk).to_vec()).unwrap()
         };
         assert_eq!(left(0), frames);
         assert_eq!(left(1), frames[14..]);

@@ -1,4 +1,4 @@
-//! How a cable gets in: the greeting of a server, who we say we are, and its first `PONG`.
+//! The handshake of a raw connection: `INFO`, `CONNECT` and the first `PONG`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,34 +12,34 @@ use tokio::net::TcpStream;
 use super::driver::ConnectionEvent;
 use tidegate_model::nats::wire::{ClientFrame, Decoder, Limits, Line, ServerFrame};
 
-/// Room for one read: publishers hear little but acks, and there may be thousands of them.
+/// Read buffer size. It is small because publishers receive little but acks and may number thousands.
 pub(super) const READ_BYTES: usize = 2 << 10;
-/// Longest time between two attempts to find a server. A client may well wait for longer (async-nats up to 4 s), but
-/// then an outage looks longer than it was.
-const PAUSE_MOST: Duration = Duration::from_millis(250);
+/// Maximum reconnect delay. Clients may wait longer (async-nats up to 4 s), but that would inflate
+/// measured outages.
+const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
-/// How long to wait before this attempt to find a server, from 0: not at all at first, then ever longer.
+/// Returns the exponential backoff before a reconnect attempt. Attempt 0 has no delay.
 pub fn pause_before(attempt: usize) -> Duration {
     let doubled = 2_u64.saturating_pow(u32::try_from(attempt).unwrap_or(u32::MAX));
     match attempt {
         0 => Duration::ZERO,
-        _ => Duration::from_millis(doubled).min(PAUSE_MOST),
+        _ => Duration::from_millis(doubled).min(MAX_BACKOFF),
     }
 }
 
-/// Whom to call, and what to say.
+/// Parameters of a raw connection.
 pub struct Dial {
-    /// Host and port of the servers, in the order in which they are tried.
+    /// Host and port of each server, in the order to try them.
     pub servers: Vec<(String, u16)>,
-    /// The JSON of `CONNECT`.
+    /// The JSON body of `CONNECT`.
     pub introduction: Line,
-    /// Longest time for one server to let us in.
+    /// Handshake timeout per server.
     pub patience: Duration,
-    /// Hears what becomes of the connection.
+    /// Callback for connection events.
     pub hear: Box<dyn Fn(ConnectionEvent<'_>)>,
 }
 
-/// What a server says of itself that matters here.
+/// The relevant fields of the server's `INFO`.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Info {
     pub(super) version: String,
@@ -50,8 +50,8 @@ pub(super) struct Info {
     connect_urls: Vec<String>,
 }
 
-/// A connection that is let in.
-pub(super) struct Greeted {
+/// A connection that has completed its handshake.
+pub(super) struct Established {
     pub(super) socket: TcpStream,
     pub(super) decoder: Decoder<ServerFrame>,
     pub(super) info: Info,
@@ -59,46 +59,46 @@ pub(super) struct Greeted {
 
 impl Dial {
     /// Tries each server once.
-    pub(super) async fn first(&mut self) -> io::Result<Greeted> {
-        let mut failure = io::Error::other("no server is named");
+    pub(super) async fn first(&mut self) -> io::Result<Established> {
+        let mut failure = io::Error::other("no server address was given");
         for server in self.servers.clone() {
             match self.call(&server).await {
-                Ok(greeted) => return Ok(greeted),
+                Ok(established) => return Ok(established),
                 Err(error) => failure = error,
             }
         }
         Err(failure)
     }
 
-    /// Tries the servers in turn until one lets us in, with pauses that grow.
-    pub(super) async fn again(&mut self) -> Greeted {
+    /// Tries the servers round-robin, with backoff, until one accepts the connection.
+    pub(super) async fn again(&mut self) -> Established {
         for attempt in 0.. {
             tokio::time::sleep(pause_before(attempt)).await;
             let server = self.servers[attempt % self.servers.len()].clone();
-            if let Ok(greeted) = self.call(&server).await {
-                return greeted;
+            if let Ok(established) = self.call(&server).await {
+                return established;
             }
         }
         std::future::pending().await
     }
 
-    async fn call(&mut self, server: &(String, u16)) -> io::Result<Greeted> {
-        let greeted = self.greeted_by_one_of(server).await?;
-        for url in &greeted.info.connect_urls {
+    async fn call(&mut self, server: &(String, u16)) -> io::Result<Established> {
+        let established = self.connect_any(server).await?;
+        for url in &established.info.connect_urls {
             if let Some(found) = host_and_port(url).filter(|found| !self.servers.contains(found)) {
                 self.servers.push(found);
             }
         }
-        Ok(greeted)
+        Ok(established)
     }
 
-    /// A name may stand for several servers.
-    async fn greeted_by_one_of(&self, (host, port): &(String, u16)) -> io::Result<Greeted> {
-        let mut failure = io::Error::other("the name has no address");
+    /// Tries every address that the host name resolves to.
+    async fn connect_any(&self, (host, port): &(String, u16)) -> io::Result<Established> {
+        let mut failure = io::Error::other("the host name resolved to no addresses");
         for address in tokio::net::lookup_host((host.as_str(), *port)).await? {
-            let greeting = greet(address, &self.introduction);
+            let greeting = handshake(address, &self.introduction);
             match tokio::time::timeout(self.patience, greeting).await {
-                Ok(Ok(greeted)) => return Ok(greeted),
+                Ok(Ok(established)) => return Ok(established),
                 Ok(Err(error)) => failure = error,
                 Err(late) => failure = late.into(),
             }
@@ -107,16 +107,16 @@ impl Dial {
     }
 }
 
-async fn greet(address: SocketAddr, introduction: &Line) -> io::Result<Greeted> {
+async fn handshake(address: SocketAddr, introduction: &Line) -> io::Result<Established> {
     let mut socket = TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
     let mut decoder = Decoder::new(Limits::default());
     let info = match next_frame(&mut socket, &mut decoder).await? {
         ServerFrame::Info(json) => serde_json::from_str::<Info>(json.as_str())?,
-        other => return Err(io::Error::other(format!("no greeting, but {other:?}"))),
+        other => return Err(io::Error::other(format!("expected INFO, got {other:?}"))),
     };
     if info.tls_required {
-        return Err(io::Error::other("the server wants TLS"));
+        return Err(io::Error::other("the server requires TLS"));
     }
     let mut out = BytesMut::new();
     ClientFrame::Connect(introduction.clone()).encode(&mut out);
@@ -132,7 +132,7 @@ async fn greet(address: SocketAddr, introduction: &Line) -> io::Result<Greeted> 
             | ServerFrame::Message(_) => {}
         }
     }
-    Ok(Greeted {
+    Ok(Established {
         socket,
         decoder,
         info,
@@ -155,7 +155,7 @@ async fn next_frame(
     }
 }
 
-/// The parts of `HOST:PORT`, as servers tell of each other.
+/// Parses a `HOST:PORT` entry of `connect_urls`.
 fn host_and_port(text: &str) -> Option<(String, u16)> {
     let (host, port) = text.rsplit_once(':')?;
     let host = host.trim_start_matches('[').trim_end_matches(']');

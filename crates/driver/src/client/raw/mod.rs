@@ -1,12 +1,11 @@
-//! A connection of our own, for publishers that send much: the client protocol over TCP, and no more of it
-//! than a batch needs.
+//! A minimal NATS client connection for high-rate publishers, implementing only what a batch needs.
 //!
-//! In async-nats each message crosses a channel to the task of its connection, and that takes most of what
-//! a publisher costs (`cargo bench --bench live_cost`). Here a publisher writes its message straight into
-//! the buffer that the socket is written from. Without TLS, nkeys and credentials files: who needs them
-//! goes by async-nats. Publishers may share a cable; all of it stays on one thread.
+//! In async-nats every message crosses a channel to the connection task, which dominates a publisher's
+//! CPU cost (`cargo bench --bench live_cost`). Here publishers write directly into the socket's output
+//! buffer. TLS, NKeys and credentials files are not supported and require async-nats. Publishers on the
+//! same thread may share a connection.
 //!
-//! `keeper` reads and writes the socket, and finds another server when one is gone; `greeting` gets in.
+//! `driver` handles socket I/O and reconnection; `handshake` establishes the connection.
 
 mod driver;
 mod handshake;
@@ -33,53 +32,53 @@ use tidegate_model::nats::header::{HeaderBlock, Headers};
 use tidegate_model::nats::reply::ReplyPrefix;
 use tidegate_model::nats::wire::{self, Token};
 
-/// With so much waiting for the socket, publishers let it be written: larger writes are not cheaper, and
-/// leave the cache of the core.
-const LADEN_BYTES: usize = 48 << 10;
-/// With so much waiting, they wait. It is more than most windows hold, so that waiting for the connection
-/// is hardly ever mistaken for waiting for an ack.
+/// Publishers yield to the writer at this buffer size. Larger writes are no cheaper and overflow the CPU
+/// cache.
+const YIELD_BYTES: usize = 48 << 10;
+/// Publishers block at this buffer size. It exceeds most windows, so connection backpressure is rarely
+/// mistaken for flow control.
 const FULL_BYTES: usize = 32 << 20;
 
-/// A connection of our own. Clones are of the same.
+/// A handle to a raw connection. Clones share the connection.
 #[derive(Clone)]
 pub struct RawConnection(Rc<State>);
 
 struct State {
-    /// What inboxes of this connection begin with.
-    inboxes_begin: String,
-    /// Inboxes by the number of their subscription.
+    /// Prefix of this connection's inboxes.
+    inbox_prefix: String,
+    /// Inboxes by subscription ID.
     inboxes: RefCell<BTreeMap<u64, Rc<Inbox>>>,
     next_inbox: Cell<u64>,
-    /// Whole frames that wait for the socket.
+    /// Complete frames waiting to be written.
     out: RefCell<BytesMut>,
-    /// The keeper, while it has nothing to write.
-    idle_keeper: Cell<Option<Waker>>,
-    /// The socket has a part of what was `out`.
+    /// The driver's waker, while it has nothing to write.
+    idle_driver: Cell<Option<Waker>>,
+    /// A buffer taken from `out` is being written.
     is_writing: Cell<bool>,
     is_up: Cell<bool>,
-    /// Something was sent or heard since the keeper looked last.
+    /// There has been traffic since the last keepalive check.
     is_busy: Cell<bool>,
     max_payload: Cell<usize>,
-    /// Told whenever all of a portion is written, and when the connection is lost.
+    /// Notified when a write completes or the connection is lost.
     written: Notify,
 }
 
-/// What came for one batch.
+/// The frames received for one batch.
 struct Inbox {
     subject: String,
     frames: RefCell<VecDeque<Result<ControlFrame, String>>>,
-    /// Who waits for it.
+    /// The reader's waker.
     waiting: Cell<Option<Waker>>,
 }
 
 impl RawConnection {
-    fn new(inboxes_begin: String, max_payload: usize) -> Self {
+    fn new(inbox_prefix: String, max_payload: usize) -> Self {
         Self(Rc::new(State {
-            inboxes_begin,
+            inbox_prefix,
             inboxes: RefCell::default(),
             next_inbox: Cell::new(1),
             out: RefCell::default(),
-            idle_keeper: Cell::default(),
+            idle_driver: Cell::default(),
             is_writing: Cell::new(false),
             is_up: Cell::new(true),
             is_busy: Cell::new(false),
@@ -88,14 +87,14 @@ impl RawConnection {
         }))
     }
 
-    /// An inbox that no other batch has.
+    /// Returns a unique inbox subject.
     pub(super) fn new_inbox(&self) -> String {
         let number = self.0.next_inbox.get();
         self.0.next_inbox.set(number + 1);
-        format!("{}-{number}", self.0.inboxes_begin)
+        format!("{}-{number}", self.0.inbox_prefix)
     }
 
-    /// Listens on an inbox, for a batch whose reply subjects begin with `prefix`.
+    /// Subscribes to `inbox` for a batch whose reply subjects start with `prefix`.
     pub(super) fn port(&self, inbox: &str, prefix: ReplyPrefix) -> RawPort {
         let state = &self.0;
         let subscription = state.next_inbox.get();
@@ -117,7 +116,7 @@ impl RawConnection {
         }
     }
 
-    /// Ends when the socket has all that was sent, or the connection is lost.
+    /// Completes when all output has been written to the socket or the connection is lost.
     pub async fn flushed(&self) {
         loop {
             let written = self.0.written.notified();
@@ -131,33 +130,35 @@ impl RawConnection {
 }
 
 impl State {
-    /// Writes something to go out.
+    /// Appends to the output buffer and wakes the driver.
     fn put(&self, write: impl FnOnce(&mut BytesMut)) {
         write(&mut self.out.borrow_mut());
         self.is_busy.set(true);
-        if let Some(keeper) = self.idle_keeper.take() {
-            keeper.wake();
+        if let Some(driver) = self.idle_driver.take() {
+            driver.wake();
         }
     }
 
     fn publish(&self, message: &Message, reply: &str) -> Result<(), String> {
         let subject = message.subject.as_str();
         if !Token::is_valid(subject) {
-            return Err(format!("{subject:?} is no subject"));
+            return Err(format!("invalid subject {subject:?}"));
         }
         let header = message.headers.as_ref().filter(|lines| !lines.is_empty());
         let header = header.map(header_block);
         let bytes = header.as_ref().map_or(0, Vec::len) + message.payload.len();
         let most = self.max_payload.get();
         if bytes > most {
-            return Err(format!("{bytes} bytes are above max_payload, {most}"));
+            return Err(format!(
+                "a message of {bytes} bytes exceeds max_payload ({most})"
+            ));
         }
         let subjects = (subject.as_bytes(), Some(reply.as_bytes()));
         self.put(|out| wire::put_publish(out, subjects, header.as_deref(), &message.payload));
         Ok(())
     }
 
-    /// Takes in a message of the server.
+    /// Routes a message from the server to its inbox.
     fn deliver(&self, message: &wire::Message) {
         let subscription = message.subscription.as_str().parse().ok();
         let inboxes = self.inboxes.borrow();
@@ -165,7 +166,7 @@ impl State {
             return;
         };
         let mut frames = inbox.frames.borrow_mut();
-        // As async-nats does with a slow consumer.
+        // Drop on overflow, as async-nats does for a slow consumer.
         if frames.len() < CONNECTION_CAPACITY {
             frames.push_back(read(message));
         }
@@ -174,9 +175,9 @@ impl State {
         }
     }
 
-    /// On a new connection the subscriptions come first, then what the last one had not begun to send, then what
-    /// has waited meanwhile.
-    fn begin_again(&self, unsent: BytesMut) {
+    /// Rebuilds the output after a reconnect: subscriptions, then unsent frames, then frames queued
+    /// during the outage.
+    fn resubscribe(&self, unsent: BytesMut) {
         let mut out = self.out.borrow_mut();
         let waiting = out.split();
         for (number, inbox) in &*self.inboxes.borrow() {
@@ -253,10 +254,10 @@ impl Port for RawPort {
         self.inbox.frames.borrow_mut().pop_front()
     }
 
-    /// Not where the socket has no room, so that the keeper could do nothing with the thread.
-    fn is_laden(&self) -> bool {
+    /// False while the socket is blocked, because yielding would not help the driver.
+    fn should_yield(&self) -> bool {
         let state = &self.raw.0;
-        state.out.borrow().len() >= LADEN_BYTES && !state.is_writing.get()
+        state.out.borrow().len() >= YIELD_BYTES && !state.is_writing.get()
     }
 }
 

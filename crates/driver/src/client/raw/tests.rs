@@ -1,4 +1,4 @@
-//! Cables against servers that know just enough of the protocol.
+//! Tests of raw connections against minimal mock servers.
 
 use super::*;
 use std::time::Duration;
@@ -19,7 +19,7 @@ async fn listen() -> (TcpListener, (String, u16)) {
     (listener, ("127.0.0.1".to_owned(), port))
 }
 
-/// Takes a connection and greets it, up to the answer to its first ping.
+/// Accepts a connection and completes the handshake.
 async fn let_in(listener: &TcpListener, info: &str, answer: &str) -> Socket {
     let (stream, _) = listener.accept().await.unwrap();
     let mut socket = BufReader::new(stream);
@@ -74,12 +74,12 @@ fn message(payload: &'static str) -> Message {
     }
 }
 
-/// Runs `test` beside the keeper of a cable to `servers`.
-async fn with_cable<T>(keeper: ConnectionDriver, test: impl AsyncFnOnce(RawConnection) -> T) -> T {
-    let raw = keeper.connection();
+/// Runs `test` while driving a raw connection to `servers`.
+async fn with_cable<T>(driver: ConnectionDriver, test: impl AsyncFnOnce(RawConnection) -> T) -> T {
+    let raw = driver.connection();
     tokio::select! {
         biased;
-        never = keeper.keep() => match never {},
+        never = driver.keep() => match never {},
         done = test(raw) => done,
     }
 }
@@ -89,10 +89,10 @@ async fn a_cable_goes_on_at_the_next_server_with_its_subscriptions() {
     let ((first, one), (second, two)) = (listen().await, listen().await);
     let heard = Rc::default();
     let opening = ConnectionDriver::open(dial(vec![one, two], &heard), "_INBOX.x".to_owned());
-    let (keeper, mut socket) = tokio::join!(opening, let_in(&first, INFO, "PONG"));
-    let keeper = keeper.unwrap();
-    assert_eq!(keeper.server_version(), "2.15.1");
-    with_cable(keeper, async |raw| {
+    let (driver, mut socket) = tokio::join!(opening, let_in(&first, INFO, "PONG"));
+    let driver = driver.unwrap();
+    assert_eq!(driver.server_version(), "2.15.1");
+    with_cable(driver, async |raw| {
         let mut port = port(&raw);
         port.send(message("one"), place(1)).await.unwrap();
         assert_eq!(line(&mut socket).await, "SUB _INBOX.x-1.> 2");
@@ -128,7 +128,7 @@ async fn whoever_is_not_let_in_hears_why() {
         (INFO, "-ERR 'Authorization Violation'", "Authorization"),
         (tls, "", "TLS"),
         ("HTTP/1.1 400 Bad Request", "", "unknown protocol operation"),
-        ("PING", "", "no greeting"),
+        ("PING", "", "expected INFO"),
     ] {
         let (listener, server) = listen().await;
         let heard = Rc::default();
@@ -149,24 +149,24 @@ async fn whoever_is_not_let_in_hears_why() {
 async fn what_no_server_would_take_is_refused() {
     let (listener, server) = listen().await;
     let opening = ConnectionDriver::open(dial(vec![server], &Rc::default()), "_INBOX.x".to_owned());
-    let (keeper, _socket) = tokio::join!(opening, let_in(&listener, INFO, "PONG"));
-    with_cable(keeper.unwrap(), async |raw| {
+    let (driver, _socket) = tokio::join!(opening, let_in(&listener, INFO, "PONG"));
+    with_cable(driver.unwrap(), async |raw| {
         let mut port = port(&raw);
         let mut large = message("0123456789012345678901234567890123456789012345678");
         let mut lines = HeaderMap::new();
         lines.insert("Name", "value");
         large.headers = Some(lines);
         let error = port.send(large, place(1)).await.unwrap_err();
-        assert_eq!(error, "74 bytes are above max_payload, 64");
+        assert_eq!(error, "a message of 74 bytes exceeds max_payload (64)");
         let mut injected = message("x");
         injected.subject = "s 1\r\nPUB t".into();
         let error = port.send(injected, place(1)).await.unwrap_err();
-        assert!(error.contains("no subject"), "{error}");
+        assert!(error.contains("invalid subject"), "{error}");
     })
     .await;
 }
 
-/// No bytes of a server make it panic, or hold more frames than it may.
+/// No server input causes a panic or overfills the inbox.
 #[test]
 fn bytes_of_strangers_do_no_harm() {
     let words = [

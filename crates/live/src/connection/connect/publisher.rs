@@ -1,4 +1,4 @@
-//! The connections of publishers: our own where that is possible, and those of async-nats elsewhere.
+//! Publisher connections: raw where possible, otherwise async-nats.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use async_nats::{Event, ServerAddr, ServerError};
 use serde_json::json;
 
 use super::{
-    CONNECT_PATIENCE, Connection, Connector, Link, OLDEST_SERVER, release, takes_early_pings,
+    CONNECT_TIMEOUT, Connection, Connector, Link, OLDEST_SERVER, release, takes_early_pings,
 };
 use crate::connection::access::{Access, Identity, credentials_in};
 use crate::error::LiveError;
@@ -15,63 +15,65 @@ use tidegate_driver::client::{ConnectionDriver, ConnectionEvent, Dial, RawConnec
 use tidegate_driver::load::{ClientCode, Transport};
 use tidegate_model::nats::wire::Line;
 
-/// A connection that one or more publishers send by.
+/// A connection used by one or more publishers.
 pub(crate) struct PublisherConnection {
-    line: Way,
-    /// Whether the server survives a ping before the first reply of a batch.
+    line: Backend,
+    /// Whether the server handles a ping before the first reply of a batch.
     pub(crate) early_pings: bool,
-    /// Counts how often it is lost.
+    /// Counts disconnects.
     pub(crate) losses: Losses,
 }
 
-enum Way {
+enum Backend {
     Nats(Box<Connection>),
     Own(RawConnection),
 }
 
 impl PublisherConnection {
-    /// Opens one for the publisher of this number. Where `inboxes_begin` is given, a cable whose inboxes
-    /// begin like that, if one gets in; its keeper comes with it, and has to be run.
+    /// Connects publisher `number`. Given an `inbox_prefix`, tries a raw connection first and also
+    /// returns its driver, which the caller must poll.
     ///
     /// # Errors
-    /// As [`Connector::connect`].
+    /// See [`Connector::connect`].
     pub(crate) async fn open(
         connector: &Connector,
         number: u32,
-        inboxes_begin: Option<String>,
+        inbox_prefix: Option<String>,
     ) -> Result<(Self, Option<ConnectionDriver>), LiveError> {
-        if let Some(begin) = inboxes_begin
-            && let Some((keeper, losses)) = connector.raw(number, begin).await
+        if let Some(begin) = inbox_prefix
+            && let Some((driver, losses)) = connector.raw(number, begin).await
         {
-            let berth = Self {
-                line: Way::Own(keeper.connection()),
-                early_pings: takes_early_pings(keeper.server_version()),
+            let opened = Self {
+                line: Backend::Own(driver.connection()),
+                early_pings: takes_early_pings(driver.server_version()),
                 losses,
             };
-            return Ok((berth, Some(keeper)));
+            return Ok((opened, Some(driver)));
         }
         let connection = connector.connect_publisher(number).await?;
-        let berth = Self {
+        let opened = Self {
             early_pings: takes_early_pings(&connection.version),
             losses: connection.link.losses.clone(),
-            line: Way::Nats(Box::new(connection)),
+            line: Backend::Nats(Box::new(connection)),
         };
-        Ok((berth, None))
+        Ok((opened, None))
     }
 
-    /// What one more publisher with this code sends by. Over a cable only our own code does.
-    pub(crate) fn carrier(&self, code: ClientCode) -> Transport {
+    /// Returns the transport for another publisher. Raw connections support only the core client.
+    pub(crate) fn transport(&self, code: ClientCode) -> Transport {
         match &self.line {
-            Way::Nats(connection) => Transport::Nats(Box::new(connection.shared().jetstream), code),
-            Way::Own(raw) => Transport::Cable(raw.clone()),
+            Backend::Nats(connection) => {
+                Transport::Nats(Box::new(connection.shared().jetstream), code)
+            }
+            Backend::Own(raw) => Transport::Cable(raw.clone()),
         }
     }
 }
 
 impl Connector {
-    /// A connection of our own for the publisher of this number. `None` where there can be none, or where
-    /// none gets in: async-nats then does better, or says why.
-    async fn raw(&self, number: u32, inboxes_begin: String) -> Option<(ConnectionDriver, Losses)> {
+    /// Opens a raw connection for publisher `number`. Returns `None` if that is unsupported or fails;
+    /// async-nats then either succeeds or gives a better error.
+    async fn raw(&self, number: u32, inbox_prefix: String) -> Option<(ConnectionDriver, Losses)> {
         let introduction = introduction(&self.access, &self.addresses)?;
         let addresses = self.addresses_for(number);
         if addresses.iter().any(|address| address.scheme() != "nats") {
@@ -79,12 +81,12 @@ impl Connector {
         }
         let servers = addresses.iter();
         let servers = servers.map(|address| (address.host().to_owned(), address.port()));
-        let (trouble, link) = (Arc::clone(&self.trouble), Arc::<Link>::default());
+        let (errors, link) = (Arc::clone(&self.errors), Arc::<Link>::default());
         let losses = link.losses.clone();
         let dial = Dial {
             servers: servers.collect(),
             introduction,
-            patience: CONNECT_PATIENCE,
+            patience: CONNECT_TIMEOUT,
             hear: Box::new(move |notice| {
                 let event = match notice {
                     ConnectionEvent::Up => Event::Connected,
@@ -94,17 +96,17 @@ impl Connector {
                         Event::ServerError(ServerError::Other(text))
                     }
                 };
-                trouble.hear(&event);
-                link.hear(&event);
+                errors.on_event(&event);
+                link.on_event(&event);
             }),
         };
-        let keeper = ConnectionDriver::open(dial, inboxes_begin).await.ok()?;
-        release(keeper.server_version()).filter(|version| *version >= OLDEST_SERVER)?;
-        Some((keeper, losses))
+        let driver = ConnectionDriver::open(dial, inbox_prefix).await.ok()?;
+        release(driver.server_version()).filter(|version| *version >= OLDEST_SERVER)?;
+        Some((driver, losses))
     }
 }
 
-/// What a cable says when it is greeted; `None` where that takes TLS, or a signature.
+/// Builds `CONNECT` for a raw connection, or returns `None` if TLS or a signature is required.
 fn introduction(access: &Access, addresses: &[ServerAddr]) -> Option<Line> {
     if access.tls_first || access.root_certificates.is_some() || access.client_certificate.is_some()
     {
@@ -144,7 +146,7 @@ mod tests {
     use tokio::io::AsyncWriteExt as _;
     use tokio::net::TcpListener;
 
-    fn said(identity: Identity, address: &str) -> Option<serde_json::Value> {
+    fn sent(identity: Identity, address: &str) -> Option<serde_json::Value> {
         let access = Access {
             identity,
             ..Access::default()
@@ -156,20 +158,20 @@ mod tests {
     #[test]
     fn a_cable_says_who_it_is_as_async_nats_would() {
         let plain = "nats://127.0.0.1";
-        let nobody = said(Identity::Addresses, plain).unwrap();
+        let nobody = sent(Identity::Addresses, plain).unwrap();
         assert!(nobody["user"].is_null() && nobody["auth_token"].is_null());
         let user = || Identity::User {
             name: "me".to_owned(),
             password: "it \"is\"".to_owned(),
         };
-        let named = said(user(), plain).unwrap();
+        let named = sent(user(), plain).unwrap();
         assert_eq!(
             (&named["user"], &named["pass"]),
             (&json!("me"), &json!("it \"is\""))
         );
-        let token = said(Identity::Token("t".to_owned()), plain).unwrap();
+        let token = sent(Identity::Token("t".to_owned()), plain).unwrap();
         assert_eq!(token["auth_token"], "t");
-        let in_address = said(Identity::Addresses, "nats://me:p%40ss@127.0.0.1").unwrap();
+        let in_address = sent(Identity::Addresses, "nats://me:p%40ss@127.0.0.1").unwrap();
         assert_eq!(
             (&in_address["user"], &in_address["pass"]),
             (&json!("me"), &json!("p@ss"))
@@ -198,8 +200,8 @@ mod tests {
     #[test]
     fn where_it_takes_a_signature_or_tls_there_is_no_cable() {
         let plain = "nats://127.0.0.1";
-        assert_eq!(said(Identity::Nkey(String::new()), plain), None);
-        assert_eq!(said(Identity::Credentials(String::new()), plain), None);
+        assert_eq!(sent(Identity::Nkey(String::new()), plain), None);
+        assert_eq!(sent(Identity::Credentials(String::new()), plain), None);
         let access = Access {
             root_certificates: Some("ca.pem".into()),
             ..Access::default()

@@ -1,59 +1,62 @@
-//! What a fast publisher asks for, and how it behaves where clients differ.
+//! Fast publisher settings and client behaviour profiles.
 
 use crate::nats::GapMode;
 use tidegate_core::machine::Time;
 
-/// What a publisher asks for, and how it behaves where clients differ.
+/// The settings of a fast publisher.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Settings {
-    /// Initial and highest flow, 1 or more.
+    /// Initial and maximum flow; at least 1.
     pub flow: u16,
     /// Flow acks that may be outstanding, 1..=3.
     pub outstanding_acks: u8,
-    /// What a gap does.
+    /// How the server handles a gap.
     pub gap: GapMode,
-    /// Longest wait for a reply.
+    /// Timeout for a reply.
     pub ack_timeout: Time,
-    /// Behaviour where clients differ.
+    /// Client-specific behaviour.
     pub profile: Profile,
 }
 
-/// Where clients differ. [`Profile::ADR`] is the rule of ADR-50, [`Profile::JETSTREAM_EXTRA`] what one
-/// of them does.
+/// Behaviour that varies between clients. [`Profile::ADR`] follows ADR-50, and
+/// [`Profile::JETSTREAM_EXTRA`] models the Rust client.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Profile {
-    /// Test the gate before the sequence is taken and the message sent, against the next sequence;
-    /// commits wait at the gate too. The Rust client 0.3.0 does this.
+    /// Check the window against the next sequence before sending, for commits too. The Rust client 0.3.0
+    /// does this.
     pub gate_before_publish: bool,
-    /// Ping while waiting for the first reply. Not against 2.14, where such a ping opens a batch.
+    /// Ping while waiting for the first reply. Disable this for 2.14, where such a ping opens a batch.
     pub ping_while_opening: bool,
     /// Ping while waiting for the PubAck of a commit.
     pub ping_while_committing: bool,
-    /// Ping when nothing was sent for this long, so that the server keeps the batch.
+    /// Ping after this much idle time to keep the batch alive.
     pub idle_ping: Option<Time>,
     /// In gap mode ok, a flow error counts as an ack of its sequence.
     pub errors_count_as_acks: bool,
-    /// Shortest time between two pings of a wait.
+    /// Lower bound for the default ping interval.
     pub ping_interval_min: Time,
-    /// The flow of an ack is taken even if its sequence is an older one.
+    /// Apply an ack's flow even if its sequence is stale.
     pub any_ack_sets_flow: bool,
-    /// The batch ends by the error of a call, as the Rust client's does:
+    /// Failures surface as errors from calls, as in the Rust client:
     ///
-    /// - trouble (a gap or a flow error in gap mode fail, a refusal) ends a wait at once, without the
-    ///   PubAck that the server may owe; otherwise it ends the next offer, and a commit is not sent
-    ///   but waits for the PubAck without pings;
-    /// - a PubAck before the commit is kept until the commit is sent, and passes for its answer;
-    /// - a bare status is a frame that cannot be read;
-    /// - a ping before the first message is an error, since nothing says where to send it.
+    /// - A rejection, or a gap or flow error in gap mode fail, ends a wait immediately, without the
+    ///   final PubAck. Outside a wait it fails the next offer; a commit is then not sent, but waits for
+    ///   the PubAck without pinging.
+    ///
+    /// - An early PubAck is kept and treated as the reply to the commit.
+    ///
+    /// - A bare status is a parse error.
+    ///
+    /// - A ping before the first message is an error, because it has no subject.
     pub ends_in_calls: bool,
-    /// Bug switch: sends on when the gate is shut.
+    /// Bug switch: keep sending when the window is full.
     pub ignores_gate: bool,
-    /// Bug switch: waits without pings and deadline.
+    /// Bug switch: wait without pings or a deadline.
     pub waits_for_ever: bool,
 }
 
 impl Profile {
-    /// The rule of ADR-50, revision 11.
+    /// The behaviour specified by ADR-50, revision 11.
     pub const ADR: Self = Self {
         gate_before_publish: false,
         ping_while_opening: true,

@@ -1,16 +1,17 @@
-//! The client half of one fast batch: sequences, gate, pings, deadlines, and how the batch ends.
+//! The client side of a fast batch: sequences, flow control, pings, deadlines and outcomes.
 //!
-//! The machine knows no message contents: the driver offers, and publishes what an action names.
+//! The state machine never sees message contents. Its driver offers messages and performs the resulting
+//! actions.
 
 mod calls;
+mod failure;
 mod port;
-mod trouble;
 
 use std::sync::Arc;
 
-use self::calls::Noted;
+use self::calls::Deferred;
+use self::failure::FatalGap;
 pub use self::port::{Action, ControlFrame, End, Input, Outcome};
-use self::trouble::FatalGap;
 pub use super::profile::{Profile, Settings};
 use super::window::Window;
 use crate::nats::ack::{Gap, PubAck};
@@ -20,7 +21,7 @@ use tidegate_core::machine::{Machine, Sink, Time};
 /// `err_code` of an unknown batch.
 const BATCH_UNKNOWN: u16 = 10_208;
 
-/// The client half of one fast batch.
+/// The client side of one fast batch.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Publisher {
     /// Shared by the batches of a group.
@@ -28,37 +29,37 @@ pub struct Publisher {
     /// Overrides the default time between pings.
     ping_interval: Option<Time>,
     window: Window,
-    /// Highest batch sequence sent, an EOB not counted.
+    /// Highest batch sequence sent, excluding an EOB.
     sent: BatchSequence,
-    /// When anything was sent last, for idle pings.
+    /// Time of the last send, for idle pings.
     last_sent: Time,
-    noted: Noted,
+    deferred: Deferred,
     state: State,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum State {
-    /// Nothing is sent yet.
+    /// Nothing has been sent.
     Idle,
-    /// The start is sent; its first reply decides.
+    /// Waiting for the reply to the first message.
     Opening(Wait),
-    /// The gate is open.
+    /// The window has room.
     Open,
-    /// The gate is shut. `held` is what waits behind a gate that stands before the send.
+    /// The window is full. `held` is the pending operation of a client that checks before sending.
     Blocked { wait: Wait, held: Option<Operation> },
-    /// The commit is sent.
+    /// Waiting for the reply to the commit.
     Committing(Wait),
-    /// The server has ended the batch (gap mode fail) and owes the PubAck.
+    /// The server has ended the batch (gap mode fail); waiting for its PubAck.
     Failing {
         wait: Wait,
         code: u16,
         gap: Option<FatalGap>,
     },
-    /// Over.
+    /// The batch has ended.
     Ended,
 }
 
-/// A wait with pings in thirds and a deadline.
+/// The timers of a wait for a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Wait {
     next_ping: Time,
@@ -66,7 +67,7 @@ struct Wait {
 }
 
 impl Publisher {
-    /// A publisher that has sent nothing.
+    /// Creates a publisher for a new batch.
     pub fn new(settings: impl Into<Arc<Settings>>) -> Self {
         let settings = settings.into();
         let window = Window::new(settings.flow, settings.outstanding_acks);
@@ -76,7 +77,7 @@ impl Publisher {
             window,
             sent: BatchSequence(0),
             last_sent: Time::ZERO,
-            noted: Noted::NOTHING,
+            deferred: Deferred::NOTHING,
             state: State::Idle,
         }
     }
@@ -89,7 +90,7 @@ impl Publisher {
         self
     }
 
-    /// Highest batch sequence sent, an EOB not counted.
+    /// Highest batch sequence sent, excluding an EOB.
     pub const fn sent(&self) -> BatchSequence {
         self.sent
     }
@@ -99,7 +100,7 @@ impl Publisher {
         self.window.acked()
     }
 
-    /// The flow in force, from the newest ack on, or as asked for.
+    /// The current flow: that of the latest ack, or the requested flow before the first.
     pub const fn flow(&self) -> u16 {
         self.window.flow()
     }
@@ -114,7 +115,7 @@ impl Publisher {
         matches!(self.state, State::Opening(_))
     }
 
-    /// Whether a further offer is taken now.
+    /// Whether the publisher can accept another message.
     pub const fn is_ready(&self) -> bool {
         matches!(self.state, State::Idle | State::Open)
     }
@@ -137,21 +138,21 @@ impl Publisher {
         }
     }
 
-    /// A third of the ack timeout; clients may have a floor.
+    /// The configured interval, or a third of the ack timeout subject to the profile's minimum.
     fn ping_interval(&self) -> Time {
         let third = Time::from_nanos(self.settings.ack_timeout.as_nanos() / 3);
         let default = third.max(self.settings.profile.ping_interval_min);
         self.ping_interval.unwrap_or(default)
     }
 
-    /// Takes an offer: sends it, or holds it behind a gate that stands before the send.
+    /// Sends an offered message, or holds it if the profile checks first and the window is full.
     fn offer(&mut self, now: Time, operation: Operation, out: &mut dyn Sink<Action>) {
-        if self.heeds(now, operation, out) {
+        if self.apply_deferred(now, operation, out) {
             return;
         }
         let profile = self.settings.profile;
-        let shut = !self.window.is_open_at(self.sent.next());
-        if profile.gate_before_publish && shut && !profile.ignores_gate {
+        let full = !self.window.is_open_at(self.sent.next());
+        if profile.gate_before_publish && full && !profile.ignores_gate {
             let wait = self.wait(now, true);
             self.state = State::Blocked {
                 wait,
@@ -185,7 +186,7 @@ impl Publisher {
             Operation::Commit | Operation::CommitEob => {
                 self.state =
                     State::Committing(self.wait(now, self.settings.profile.ping_while_committing));
-                if let Some(pub_ack) = self.noted.pub_ack {
+                if let Some(pub_ack) = self.deferred.pub_ack {
                     self.on_pub_ack(pub_ack, out);
                 }
             }
@@ -194,9 +195,9 @@ impl Publisher {
         }
     }
 
-    /// The gate after a send: open for the next offer, or a wait.
+    /// Checks the window after a send, and either becomes ready or blocks.
     fn after_publish(&mut self, now: Time, out: &mut dyn Sink<Action>) {
-        if self.is_shut() {
+        if self.is_window_full() {
             self.block(now, out);
         } else {
             self.state = State::Open;
@@ -204,8 +205,8 @@ impl Publisher {
         }
     }
 
-    /// Whether a gate that stands behind the send is shut.
-    fn is_shut(&self) -> bool {
+    /// Whether the window is full, for profiles that check after sending.
+    fn is_window_full(&self) -> bool {
         let profile = self.settings.profile;
         !profile.gate_before_publish && !profile.ignores_gate && !self.window.is_open_at(self.sent)
     }
@@ -231,7 +232,7 @@ impl Publisher {
                     self.renew_wait(now);
                 }
                 self.after_window_moved(now, out);
-                self.take_gap_back(now, ack.sequence, ack.sequence == before, out);
+                self.retract_gap(now, ack.sequence, ack.sequence == before, out);
             }
             ControlFrame::Gap(gap) => self.on_gap(now, gap, out),
             ControlFrame::Error { sequence, code } => {
@@ -239,7 +240,7 @@ impl Publisher {
                     self.window.cover(sequence);
                     self.after_window_moved(now, out);
                 }
-                self.on_trouble(now, code, None, out);
+                self.on_failure(now, code, None, out);
             }
             ControlFrame::PubAck(pub_ack) => self.on_pub_ack(pub_ack, out),
             ControlFrame::Refused(code) if self.settings.profile.ends_in_calls => {
@@ -250,7 +251,7 @@ impl Publisher {
             }
             ControlFrame::Refused(code) => {
                 let cause = match self.state {
-                    // The unknown batch is a consequence; what ended it came before.
+                    // Report the original error; "unknown batch" is only its consequence.
                     State::Failing { code: cause, .. } if code == BATCH_UNKNOWN && cause != 0 => {
                         cause
                     }
@@ -258,7 +259,7 @@ impl Publisher {
                 };
                 self.end(Outcome::Refused, cause, None, out);
             }
-            // In the middle of a batch a status is about one lost message: the gap rules follow.
+            // Mid-batch, a status means one lost message, which gap detection handles.
             ControlFrame::Status(503)
                 if matches!(self.state, State::Opening(_) | State::Committing(_)) =>
             {
@@ -268,9 +269,9 @@ impl Publisher {
         }
     }
 
-    /// An ack that says more starts the wait anew: the ack timeout is the longest wait for the
-    /// *next* ack, and a slow link with a large window is no outage. A repeated ack, as a ping
-    /// brings, renews nothing. Clients whose gate stands before the send have one deadline for all.
+    /// Restarts the wait after an ack that makes progress. The timeout applies to the *next* ack, so a
+    /// slow link with a large window is not an outage. Repeated acks, such as ping replies, do not
+    /// restart it. Clients that check the window before sending keep their original deadline.
     fn renew_wait(&mut self, now: Time) {
         let pings = match self.state {
             State::Blocked { .. } => true,
@@ -290,12 +291,12 @@ impl Publisher {
         }
     }
 
-    /// An ack may open the batch or the gate; other states only note it.
+    /// Opens the batch or unblocks the publisher if an ack allows it.
     fn after_window_moved(&mut self, now: Time, out: &mut dyn Sink<Action>) {
         match self.state {
             State::Opening(_) => self.after_publish(now, out),
-            // A smaller flow can shut a gate that was open: a new leader's first ack does.
-            State::Open if self.is_shut() => self.block(now, out),
+            // A reduced flow, as in a new leader's first ack, can leave the window full.
+            State::Open if self.is_window_full() => self.block(now, out),
             State::Blocked { held: None, .. } if self.window.is_open_at(self.sent) => {
                 out.emit(Action::Unblocked);
                 self.state = State::Open;
@@ -318,7 +319,7 @@ impl Publisher {
     }
 
     fn on_pub_ack(&mut self, pub_ack: PubAck, out: &mut dyn Sink<Action>) {
-        if self.keeps(pub_ack, out) {
+        if self.defer_pub_ack(pub_ack, out) {
             return;
         }
         let (outcome, code) = match self.state {
@@ -326,9 +327,10 @@ impl Publisher {
             State::Failing { gap: Some(gap), .. } if gap.is_behind_the_commit() => {
                 (self.end_of_commit(pub_ack), 0)
             }
-            State::Failing { code, .. } => {
-                (self.noted_end().unwrap_or(Outcome::EndedByServer), code)
-            }
+            State::Failing { code, .. } => (
+                self.deferred_outcome().unwrap_or(Outcome::EndedByServer),
+                code,
+            ),
             State::Idle
             | State::Opening(_)
             | State::Open
@@ -357,8 +359,8 @@ impl Publisher {
         }));
     }
 
-    /// A message that never left gives its sequence back, so that it leaves no hole; if others
-    /// went out behind it, the hole is there and the batch ends.
+    /// Reuses the sequence of an unsent message to avoid a gap. If later messages were already sent, the
+    /// gap is unavoidable and the batch ends.
     fn on_publish_failed(&mut self, sequence: BatchSequence, out: &mut dyn Sink<Action>) {
         match self.state {
             State::Ended => {}
@@ -391,8 +393,8 @@ impl Publisher {
         }
     }
 
-    /// The ping of this moment: the highest sequence that was sent and counts. After an EOB that is
-    /// the last message, since the EOB's own sequence would look like a gap.
+    /// Sends a ping with the highest message sequence. An EOB is excluded, since its sequence would look
+    /// like a gap.
     fn ping(&mut self, now: Time, out: &mut dyn Sink<Action>) {
         if self.cannot_ping(out) {
             return;
@@ -416,7 +418,10 @@ impl Machine for Publisher {
             Input::Commit if self.is_ready() => self.offer(now, Operation::Commit, out),
             Input::CommitEob if self.is_ready() => self.offer(now, Operation::CommitEob, out),
             Input::Offer | Input::Commit | Input::CommitEob => {
-                debug_assert!(self.is_over(), "offered without room");
+                debug_assert!(
+                    self.is_over(),
+                    "message offered while the publisher is not ready"
+                );
             }
             Input::Reply(_) if self.is_over() => {}
             Input::Reply(frame) => self.on_frame(now, frame, out),
@@ -442,18 +447,18 @@ impl Machine for Publisher {
     fn wake(&mut self, now: Time, out: &mut dyn Sink<Action>) {
         let interval = self.ping_interval();
         let is_custom = self.ping_interval.is_some();
-        let noted = self.noted_end();
+        let deferred = self.deferred_outcome();
         if let Some(wait) = self.current_wait() {
             if now >= wait.deadline {
                 let (outcome, code) = match self.state {
-                    State::Failing { code, .. } => (noted.unwrap_or(Outcome::TimedOut), code),
+                    State::Failing { code, .. } => (deferred.unwrap_or(Outcome::TimedOut), code),
                     _ => (Outcome::TimedOut, 0),
                 };
                 self.end(outcome, code, None, out);
             } else if now >= wait.next_ping {
                 // With a short custom interval, catching up after a late wake-up would send a burst.
                 let from = if is_custom { now } else { wait.next_ping };
-                // The last third ends in the deadline, not in a ping: thirds are rounded down.
+                // Skip a ping that coincides with the deadline. Rounding down thirds loses up to 2 ns.
                 let next = from + interval.max(Time::from_nanos(1));
                 wait.next_ping = if next + Time::from_nanos(2) >= wait.deadline {
                     Time::NEVER

@@ -1,4 +1,4 @@
-//! What a publisher core decides, as frames on the wire and events.
+//! Converts a publisher's actions into frames and events.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use tidegate_model::nats::{BatchSequence, Operation};
 use tidegate_model::server::message::{Payload, SubjectId};
 use tidegate_scenario::HeaderRule;
 
-/// Turns what the core decides into frames and events.
+/// Converts a publisher's actions into frames and events.
 pub(super) struct HostSink<'h, 'w, 'o> {
     pub(super) id: PublisherId,
     pub(super) group: &'h Group,
@@ -94,7 +94,7 @@ impl HostSink<'_, '_, '_> {
         self.shared.content.digest(identity, planned.bytes)
     }
 
-    /// The headers of a message: by rule, and its id if the group has ids.
+    /// Builds a message's headers from the group's rules, with a message ID if enabled.
     fn headers(&self, sequence: BatchSequence) -> Option<Arc<Headers>> {
         let group = self.group;
         if !group.message_ids && group.headers.is_empty() {

@@ -1,4 +1,4 @@
-//! What runs on the hosts of a world: the server, and each publisher with its real client.
+//! The tasks of the simulated hosts: the server, and publishers with real clients.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,24 +17,24 @@ use tidegate_driver::load::{ClientCode, MessageMaker, Plan, Prober, Runner, Tran
 use tidegate_model::batch::fast::publisher;
 use tidegate_scenario::Settings;
 
-/// What subjects of the modelled API begin with.
+/// The JetStream API subject prefix.
 const API: &str = "$JS.API";
-/// Between two attempts to open the first connection.
+/// Retry interval for the initial connection.
 const RETRY: Duration = Duration::from_millis(100);
-/// Longest time for the last bytes of a publisher to leave it.
-const FAREWELL: Duration = Duration::from_secs(5);
+/// Timeout for a publisher's final flush.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The server: for as long as the world stands.
+/// Runs the server until the simulation ends.
 pub(super) async fn server(shared: Rc<Shared>) {
     let hub = Rc::clone(&shared.hub);
     let clock = Rc::new(ServerClock(Rc::clone(&shared.clock)));
     if let Ok(listener) = TcpListener::bind((SERVER, PORT)).await {
-        // it ends with the world
+        // Cancelled when the simulation ends.
         let _ = serve(listener, hub, clock, std::future::pending()).await;
     }
 }
 
-/// What a publisher runs with.
+/// The configuration of one publisher.
 pub(super) struct Publisher {
     pub(super) client: ClientCode,
     pub(super) settings: publisher::Settings,
@@ -42,44 +42,44 @@ pub(super) struct Publisher {
     pub(super) plan: Plan,
     pub(super) maker: MessageMaker,
     pub(super) time_limit: Time,
-    /// How many publishers and probes there are: the run starts when all are connected.
+    /// The number of publishers and probes. The run starts when all have connected.
     pub(super) crew: usize,
 }
 
-/// A publisher, from its connection to its last word.
-pub(super) async fn publisher(seat: PublisherContext, publisher: Publisher) {
+/// Runs a publisher from connect to disconnect.
+pub(super) async fn publisher(context: PublisherContext, publisher: Publisher) {
     let client = connect().await;
-    seat.connect(Some(client.clone()));
-    let shared = &seat.shared;
+    context.connect(Some(client.clone()));
+    let shared = &context.shared;
     begin(shared, publisher.crew).await;
     let runner = Runner::new(
-        &seat,
+        &context,
         Transport::Nats(Box::new(jetstream::new(client.clone())), publisher.client),
         publisher.settings,
         publisher.plan,
         publisher.maker,
     );
-    let mut at_work = AtWork {
+    let mut guard = RunnerGuard {
         runner: runner.at_cost(publisher.cost),
         shared,
         is_done: false,
     };
-    at_work.runner.run().await;
-    at_work.is_done = true;
-    drop(at_work);
+    guard.runner.run().await;
+    guard.is_done = true;
+    drop(guard);
     shared.publishing.set(shared.publishing.get() - 1);
     shared.published.notify_waiters();
-    // what was published and not committed may still be in the client
-    let _ = tokio::time::timeout(FAREWELL, client.flush()).await;
-    // and what a fault makes late is still on the connection
-    seat.all_dealt_with(publisher.time_limit).await;
-    seat.connect(None);
+    // Uncommitted messages may still be buffered in the client.
+    let _ = tokio::time::timeout(FLUSH_TIMEOUT, client.flush()).await;
+    // Messages delayed by a fault may still be in flight.
+    context.all_dealt_with(publisher.time_limit).await;
+    context.connect(None);
     drop(client);
     shared.done.set(shared.done.get() + 1);
     shared.clock.pause();
 }
 
-/// One more is connected; ends when the run starts.
+/// Registers a connected client and waits for the run to start.
 async fn begin(shared: &Shared, crew: usize) {
     shared.connected.set(shared.connected.get() + 1);
     if shared.connected.get() == crew {
@@ -88,21 +88,21 @@ async fn begin(shared: &Shared, crew: usize) {
     shared.clock.started().await;
 }
 
-/// Probe number `id` of the file, one of a crew of so many.
-pub(super) async fn probe(seat: PublisherContext, settings: Rc<Settings>, id: u32, crew: usize) {
-    let _done = Done(Rc::clone(&seat.shared));
+/// Runs probe `id`, one of `crew` clients in total.
+pub(super) async fn probe(context: PublisherContext, settings: Rc<Settings>, id: u32, crew: usize) {
+    let _done = Done(Rc::clone(&context.shared));
     let client = connect().await;
-    let shared = &seat.shared;
+    let shared = &context.shared;
     let prober = Prober::prepare(client.clone(), API, &settings, id).await;
     begin(shared, crew).await;
-    // The server is the model, and its stream is there.
+    // Preparation should succeed, since the modelled stream always exists.
     if let Ok(prober) = prober {
-        prober.run(&seat, shared.all_published()).await;
+        prober.run(&context, shared.all_published()).await;
     }
     drop(client);
 }
 
-/// Notes that a probe is done, when the run ends first, too: nobody waits for it.
+/// Marks a probe as done on drop, even if the run ends first.
 struct Done(Rc<Shared>);
 
 impl Drop for Done {
@@ -112,14 +112,14 @@ impl Drop for Done {
     }
 }
 
-/// A runner that is interrupted if it is dropped before its end: when the run ends, hosts crash.
-struct AtWork<'w> {
+/// Interrupts an unfinished runner on drop, since hosts are crashed when the run ends.
+struct RunnerGuard<'w> {
     runner: Runner<'w, PublisherContext>,
     shared: &'w Shared,
     is_done: bool,
 }
 
-impl Drop for AtWork<'_> {
+impl Drop for RunnerGuard<'_> {
     fn drop(&mut self) {
         if !self.is_done {
             self.runner.interrupt();
@@ -129,7 +129,7 @@ impl Drop for AtWork<'_> {
     }
 }
 
-/// A connection to the server, however long it takes.
+/// Connects to the server, retrying indefinitely.
 async fn connect() -> Client {
     loop {
         let options = connection_of_a_publisher(ConnectOptions::new());

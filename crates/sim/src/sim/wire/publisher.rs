@@ -1,7 +1,7 @@
-//! The world as one publisher sees it, and what all of them share.
+//! A publisher's context in the wire lane, and the state that publishers share.
 //!
-//! Events are gathered in a log that `run` empties between steps: software of hosts lives as long as
-//! its substrate, longer than those who watch.
+//! Events go into a log that `run` drains between steps, because host tasks live as long as the
+//! substrate and so outlive the observers.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,10 +22,10 @@ use tidegate_driver::load::{PayloadContent, Timed, World};
 use tidegate_model::event::{BatchNumber, Event, Observer, Outcome, PublisherId};
 use tidegate_model::nats::BatchSequence;
 
-/// Between two looks at the server's work, at least.
-const A_LITTLE: Time = Time::from_micros(1);
+/// Minimum interval between checks for pending server work.
+const MIN_POLL_INTERVAL: Time = Time::from_micros(1);
 
-/// Events that nobody has seen yet, and what they say of frames under way.
+/// Undelivered events, and the in-flight state derived from events.
 #[derive(Clone)]
 pub(super) struct Log(Rc<Events>);
 
@@ -37,7 +37,7 @@ struct Events {
 }
 
 impl Log {
-    /// An empty log of so many publishers with such a link each.
+    /// Creates an empty log for `publishers` publishers, each connected by `link`.
     pub(super) fn new(publishers: u32, link: LinkSettings) -> Self {
         Self(Rc::new(Events {
             ways: RefCell::new(Ways::new(publishers, link)),
@@ -45,17 +45,17 @@ impl Log {
         }))
     }
 
-    /// What is on the way between publishers and the server.
+    /// The frames in flight between publishers and the server.
     pub(super) fn ways(&self) -> RefMut<'_, Ways> {
         self.0.ways.borrow_mut()
     }
 
-    /// When the last event was.
+    /// The time of the latest event.
     pub(super) fn last_at(&self) -> Time {
         self.0.last_at.get()
     }
 
-    /// Shows everything to `observer`, and forgets it; says how much that was.
+    /// Drains the events into `observer` and returns their count.
     pub(super) fn drain(&self, observer: &mut dyn Observer) -> u64 {
         let mut events = self.0.unseen.borrow_mut();
         for (at, event) in events.iter() {
@@ -79,7 +79,7 @@ impl Observer for Log {
     }
 }
 
-/// Batches by the ids that their clients gave them.
+/// Maps client-assigned batch IDs to batch numbers.
 #[derive(Default)]
 pub(super) struct Batches {
     opened: u32,
@@ -93,7 +93,7 @@ impl Batches {
         number
     }
 
-    /// The number of the batch with this id; one that no publisher has opened gets a new one.
+    /// Returns the batch number for `id`, allocating one if the ID is unknown.
     pub(super) fn number_of(&mut self, id: &str) -> BatchNumber {
         match self.by_id.get(id) {
             Some(number) => *number,
@@ -106,13 +106,13 @@ impl Batches {
     }
 }
 
-/// Messages on their way of clients that are no fast publishers: nothing but their payloads says
-/// which they are. By digest; of two with the same one, the first made is taken to arrive first.
+/// In-flight messages of clients without fast ingest, which only the payload digest identifies. On a
+/// collision, the earlier message is assumed to arrive first.
 #[derive(Default)]
 pub(super) struct Made(BTreeSet<(u32, BatchNumber, BatchSequence)>);
 
 impl Made {
-    /// Which message was stored with this digest.
+    /// Removes and returns the message with this digest.
     pub(super) fn take(&mut self, digest: u32) -> Option<(BatchNumber, BatchSequence)> {
         let from = (digest, BatchNumber(0), BatchSequence(0));
         let first = *self.0.range(from..).next()?;
@@ -121,26 +121,26 @@ impl Made {
     }
 }
 
-/// What everybody in a world shares.
+/// State shared by all hosts of a simulation.
 pub(super) struct Shared {
     pub(super) clock: Rc<RunClock>,
     pub(super) log: Log,
     pub(super) batches: Rc<RefCell<Batches>>,
     pub(super) made: Rc<RefCell<Made>>,
     pub(super) hub: Rc<RefCell<ServerEndpoint>>,
-    /// Publishers that have more to do, and who hears when none has.
+    /// The number of active publishers. `published` is notified as they finish.
     pub(super) publishing: Cell<usize>,
     pub(super) published: Notify,
-    /// Publishers and probes that are connected, that are done, and that were interrupted.
+    /// Counts of publishers and probes that have connected, finished or been interrupted.
     pub(super) connected: Cell<usize>,
     pub(super) done: Cell<usize>,
     pub(super) unfinished: Cell<usize>,
-    /// Publishers whose link carries nothing now: bytes may be on it.
+    /// Publishers whose link is stalled and may be holding data.
     pub(super) stopped_links: RefCell<BTreeMap<PublisherId, u32>>,
 }
 
 impl Shared {
-    /// Ends when every publisher is done.
+    /// Completes when every publisher has finished.
     pub(super) async fn all_published(&self) {
         while self.publishing.get() > 0 {
             self.published.notified().await;
@@ -148,7 +148,7 @@ impl Shared {
     }
 }
 
-/// A publisher's place in the world.
+/// The client context of one simulated publisher.
 pub(super) struct PublisherContext {
     pub(super) shared: Rc<Shared>,
     pub(super) publisher: PublisherId,
@@ -167,19 +167,18 @@ impl PublisherContext {
         }
     }
 
-    /// Whether the server's side of its messages is known by their payloads.
+    /// Sets whether to match stored messages to this publisher by payload digest.
     pub(super) const fn noting_messages(mut self, notes: bool) -> Self {
         self.notes_messages = notes;
         self
     }
 
-    /// This is the connection of the publisher; `None`: it has none any more.
+    /// Sets or clears the publisher's connection.
     pub(super) fn connect(&self, connection: Option<Client>) {
         self.connection.replace(connection);
     }
 
-    /// Ends when the server has dealt with all that this publisher has handed to its connection, or
-    /// at the time limit.
+    /// Waits until the server has processed everything this publisher sent, or until the time limit.
     pub(super) async fn all_dealt_with(&self, time_limit: Time) {
         self.shared.log.ways().released(self.now(), self.publisher);
         while let Some(at) = self.busy_until().filter(|_| self.now() < time_limit) {
@@ -187,23 +186,22 @@ impl PublisherContext {
         }
     }
 
-    /// When to look again whether something of this publisher is on its link or in the server.
+    /// When to check again, if this publisher still has data on its link or in the server.
     fn busy_until(&self) -> Option<Time> {
         let (now, hub) = (self.now(), self.shared.hub.borrow());
         let there = self.shared.log.ways().there_at(self.publisher);
         if now <= there {
-            return Some(there + A_LITTLE);
+            return Some(there + MIN_POLL_INTERVAL);
         }
         let is_busy = hub.has_work_of(self.publisher);
-        is_busy.then(|| hub.due().max(now + A_LITTLE))
+        is_busy.then(|| hub.due().max(now + MIN_POLL_INTERVAL))
     }
 
-    /// Nothing under way could end the wait of this publisher: neither on its link nor in the
-    /// server.
+    /// Whether nothing on the link or in the server could unblock this publisher.
     fn is_at_rest(&self) -> bool {
         let links = self.shared.stopped_links.borrow();
         let held = links.get(&self.publisher).is_some_and(|faults| *faults > 0);
-        // while there is no connection, the client keeps what it has to send
+        // A disconnected client buffers its outgoing messages.
         let connection = self.connection.borrow();
         let connected = connection
             .as_ref()

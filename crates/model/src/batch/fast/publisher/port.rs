@@ -1,4 +1,4 @@
-//! What goes into a fast publisher and what comes out of it.
+//! Inputs and outputs of the fast publisher.
 
 use crate::nats::ack::{FlowAck, Gap, PubAck};
 use crate::nats::{BatchSequence, Operation};
@@ -9,23 +9,23 @@ use crate::nats::{BatchSequence, Operation};
 pub enum Outcome {
     /// A PubAck answered the commit.
     Committed = 0,
-    /// The server ended the batch early (gap, refused message) and said so in a PubAck.
+    /// The server ended the batch early with a PubAck, after a gap or a rejected message.
     EndedByServer = 1,
-    /// The server refused the batch with an error.
+    /// The server rejected the batch with an error.
     Refused = 2,
     /// No reply within the ack timeout.
     TimedOut = 3,
-    /// Nobody listens on the subject (status 503).
+    /// The subject has no responders (status 503).
     NoResponders = 4,
-    /// The publisher left without a commit, as the file says.
+    /// The publisher left without a commit, as configured.
     Abandoned = 5,
     /// The run ended first (Ctrl-C, time limit).
     Interrupted = 6,
-    /// The client gave up for a reason of its own (a frame it cannot read, a closed connection).
+    /// The client failed locally, for example on a malformed frame or a closed connection.
     ClientError = 7,
 }
 
-/// What can happen to a publisher.
+/// An input to a publisher.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Input {
     /// One more message, only after [`Action::Ready`] (or as the very first input).
@@ -36,11 +36,11 @@ pub enum Input {
     CommitEob,
     /// A frame arrived on the control channel.
     Reply(ControlFrame),
-    /// The connection did not take the message with this sequence.
+    /// Sending the message with this sequence failed.
     PublishFailed(BatchSequence),
 }
 
-/// A frame on the control channel, as far as a publisher cares.
+/// The parts of a control channel frame that a publisher uses.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum ControlFrame {
     /// Flow ack.
@@ -49,7 +49,7 @@ pub enum ControlFrame {
     Gap(Gap),
     /// Flow error with the `err_code` of its cause.
     Error {
-        /// The refused message.
+        /// The rejected message.
         sequence: BatchSequence,
         /// `err_code`.
         code: u16,
@@ -62,7 +62,7 @@ pub enum ControlFrame {
     Status(u16),
 }
 
-/// What a publisher wants done.
+/// An action for a publisher's driver to perform.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Action {
     /// Send a message, an end of batch or a ping with this sequence.
@@ -72,25 +72,25 @@ pub enum Action {
         /// Batch sequence of the reply subject.
         sequence: BatchSequence,
     },
-    /// There is room for one more offer.
+    /// The publisher can accept another message.
     Ready,
-    /// The gate is shut.
+    /// The window is full.
     Blocked,
-    /// The wait at the gate is over: an ack came, or the server ended the batch.
+    /// The publisher is no longer blocked: an ack arrived or the server ended the batch.
     Unblocked,
-    /// The batch is over, and with it any wait; nothing follows.
+    /// The batch has ended, along with any wait. This is the last action.
     Ended(End),
 }
 
 /// How the batch ended.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct End {
-    /// In one word.
+    /// The outcome.
     pub outcome: Outcome,
     /// The error that ended it, 0 if none: an `err_code`, or 503.
     pub code: u16,
     /// The highest sequence known to be covered by an ack.
     pub acknowledged: BatchSequence,
-    /// The PubAck, if one came.
+    /// The PubAck, if one was received.
     pub pub_ack: Option<PubAck>,
 }

@@ -1,4 +1,4 @@
-//! Scenes of one publisher against replies by hand.
+//! Tests of one publisher against scripted replies.
 
 use super::*;
 use crate::nats::StreamSequence;
@@ -38,7 +38,7 @@ impl Scene {
         })))
     }
 
-    /// Lets time pass up to the next wake-up.
+    /// Advances time to the next wake-up.
     fn wake(&mut self) -> (Time, Vec<Action>) {
         let mut out = Vec::new();
         self.now = self.publisher.due();
@@ -47,7 +47,7 @@ impl Scene {
         (self.now, out)
     }
 
-    /// Offers until the gate shuts and returns how many went out.
+    /// Offers messages until the window is full and returns the number sent.
     fn offer_all(&mut self) -> u64 {
         while self.publisher.is_ready() {
             self.step(Input::Offer);
@@ -171,7 +171,7 @@ fn a_held_message_leaves_when_the_ack_comes() {
     );
 }
 
-/// A new leader starts every flow at one, and repeats what is acked.
+/// A new leader restarts the flow at 1 and repeats the last ack.
 #[test]
 fn an_ack_that_lowers_the_flow_shuts_an_open_gate() {
     let mut scene = Scene::new(100, 2, GapMode::Ok, Profile::ADR);
@@ -264,7 +264,7 @@ fn in_gap_mode_fail_a_gap_stops_sending_and_waits_for_the_pub_ack() {
     assert_eq!(scene.step(Input::Reply(ControlFrame::PubAck(reply))), [end]);
 }
 
-/// Three messages out, and a gap that says the second is missing.
+/// Three messages sent, and a gap report for the second.
 fn told_a_gap(profile: Profile, commits: bool) -> Scene {
     let mut scene = Scene::new(10, 2, GapMode::Fail, profile);
     scene.step(Input::Offer);
@@ -282,8 +282,7 @@ fn told_a_gap(profile: Profile, commits: bool) -> Scene {
     scene
 }
 
-/// ADR-50 [fast.leader.survive]: the leader that told the gap had been replaced, and its successor has
-/// everything.
+/// ADR-50 [fast.leader.survive]: a stale leader reported the gap, and its successor has every message.
 #[test]
 fn a_gap_is_none_if_an_ack_covers_what_it_misses() {
     let mut scene = told_a_gap(Profile::ADR, false);
@@ -293,7 +292,7 @@ fn a_gap_is_none_if_an_ack_covers_what_it_misses() {
     assert_eq!(scene.step(Input::Offer)[0], publish(Operation::Append, 4));
 }
 
-/// The successor has stored what it was sent, and its next flow ack is far.
+/// The successor has stored everything, and its next flow ack is not due yet.
 #[test]
 fn an_ack_repeated_for_a_ping_refutes_a_gap_unless_another_comes_first() {
     for told_again in [false, true] {
@@ -628,7 +627,7 @@ fn an_ack_that_says_more_starts_the_wait_anew_and_a_repeated_one_does_not() {
     assert_eq!(scene.publisher.due(), Time::from_millis(1_900));
 }
 
-/// A batch of the Rust client's ways that is open, with `sent` messages out.
+/// An open batch with the Rust client's profile and `sent` messages sent.
 fn rust(gap: GapMode, sent: u64) -> Scene {
     let mut scene = Scene::new(10, 2, gap, Profile::JETSTREAM_EXTRA);
     scene.step(Input::Offer);

@@ -1,19 +1,18 @@
-//! Gap mode fail: trouble that ends a batch, and gaps that turn out to be none.
+//! Gap mode fail: failures that end a batch, and recovery from false gap reports.
 //!
-//! A leader that stood still and was replaced meanwhile tells gaps where its successor has everything, and with
-//! whom the batch goes on. A batch that a gap has ended stores nothing behind it: an ack from there that comes
-//! after the gap says that it was none. So does an ack that is repeated for a ping, without another gap before
-//! it. More methods of the publisher.
+//! A stale leader may report a gap even though its successor has every message and continues the batch.
+//! A real gap ends the batch, so a later ack at or beyond the gap proves the report false. So does a
+//! repeated ack in reply to a ping, if no new gap report precedes it.
 
 use super::{Action, BatchSequence, Gap, GapMode, Operation, Outcome, Publisher, State};
 use tidegate_core::machine::{Sink, Time};
 
-/// A gap that is said to have ended the batch.
+/// A reported gap that ends the batch unless it proves false.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct FatalGap {
-    /// The first message that is said to be missing.
+    /// The first message reported missing.
     first: BatchSequence,
-    /// A ping has left since, which a batch that has ended or misses something answers with a gap.
+    /// A ping has been sent since. If the batch has ended or misses messages, the reply is another gap.
     pinged: bool,
     interrupted: Interrupted,
 }
@@ -22,7 +21,7 @@ pub(super) struct FatalGap {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Interrupted {
     Sending,
-    /// This waited behind a gate that stands before the send.
+    /// An operation held because the window was full.
     Holding(Operation),
     Committing,
 }
@@ -46,7 +45,7 @@ impl Publisher {
         let may_be_none =
             self.settings.gap == GapMode::Fail && !self.settings.profile.ends_in_calls;
         if may_be_none && gap.expected > self.sent {
-            // Nobody misses what was never sent: it is of a leader that knows less than its successor.
+            // An unsent message cannot be missing, so this report is from a stale leader.
             return;
         }
         let gap = FatalGap {
@@ -61,11 +60,12 @@ impl Publisher {
                 _ => Interrupted::Sending,
             },
         };
-        self.on_trouble(now, 0, Some(gap), out);
+        self.on_failure(now, 0, Some(gap), out);
     }
 
-    /// A gap or an error: in gap mode fail the server has ended the batch and owes the PubAck.
-    pub(super) fn on_trouble(
+    /// Handles a gap or flow error. In gap mode fail the server has ended the batch and a PubAck
+    /// follows.
+    pub(super) fn on_failure(
         &mut self,
         now: Time,
         code: u16,
@@ -82,7 +82,7 @@ impl Publisher {
         match &mut self.state {
             State::Opening(_) | State::Open | State::Committing(_) => {}
             State::Blocked { .. } => out.emit(Action::Unblocked),
-            // Whatever the gap was, this ends the batch.
+            // This error ends the batch even if the gap was false.
             State::Failing {
                 gap: before @ Some(_),
                 code: cause,
@@ -101,16 +101,15 @@ impl Publisher {
         };
     }
 
-    /// A ping leaves.
+    /// Records that a ping was sent.
     pub(super) fn pinged(&mut self) {
         if let State::Failing { gap: Some(gap), .. } = &mut self.state {
             gap.pinged = true;
         }
     }
 
-    /// An ack up to `sequence` has come, which may be a repeated one; the batch goes on if that refutes a
-    /// gap.
-    pub(super) fn take_gap_back(
+    /// Resumes the batch if an ack up to `sequence`, possibly repeated, proves a gap report false.
+    pub(super) fn retract_gap(
         &mut self,
         now: Time,
         sequence: BatchSequence,
@@ -128,7 +127,7 @@ impl Publisher {
             self.state = State::Committing(self.wait(now, pings));
             return;
         }
-        // Whoever offers could not do so until now.
+        // The application was unable to publish until now.
         out.emit(Action::Blocked);
         out.emit(Action::Unblocked);
         match gap.interrupted {
