@@ -40,7 +40,7 @@ pub(super) fn record(
         objections: Vec::new(),
         settings: scenario.settings.clone(),
         notes,
-        replay: replay_command(world, &scenario.file, seed.0, &[]),
+        replay: replay_command(world, &scenario.file, seed.0, &scenario.overrides()),
     }
 }
 

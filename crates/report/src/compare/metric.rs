@@ -186,7 +186,7 @@ impl Metric {
         let sign = if change > 0.0 { "+" } else { "" };
         let points = match self.scale() {
             Scale::Ratio => "%",
-            Scale::Difference => "points",
+            Scale::Difference => "pp",
         };
         let percent = change * 100.0;
         let digits = match percent.abs() {

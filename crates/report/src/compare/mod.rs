@@ -239,7 +239,8 @@ impl Pair<'_> {
             (None, None) => (None, Basis::Nothing),
         };
         let change = changed(new_mean - base_mean);
-        let places = |value: f64| rounded(value, 6);
+        // Adding zero turns -0 into 0.
+        let places = |value: f64| rounded(value, 6) + 0.0;
         Some(Row {
             metric,
             baseline: rounded(unscaled(base_mean), 6),

@@ -42,7 +42,7 @@ pub fn comparison_page(comparison: &Comparison, sides: &[&Side]) -> Result<Strin
 }
 
 const HOW_TO_READ: &str = "<h2>How to read this</h2>\n<dl>\n\
-<dt>Change</dt><dd>In percent of the baseline, or in percentage points for fractions. Several \
+<dt>Change</dt><dd>In percent of the baseline, or in percentage points (pp) for fractions. Several \
 runs are combined by geometric mean, or by arithmetic mean for fractions.</dd>\n\
 <dt>Interval</dt><dd>The confidence interval of the change, corrected so that those of all judged \
 metrics hold jointly. With several runs per side it is Welch's interval. With one run per side it \

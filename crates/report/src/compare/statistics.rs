@@ -112,9 +112,10 @@ pub(super) fn hedges_g(base: &[f64], new: &[f64]) -> Option<f64> {
     let free = base_free + new_free;
     let pooled = ((base_variance * base_free + new_variance * new_free) / free).sqrt();
     let correction = 1.0 - 3.0 / (4.0 * free - 1.0);
-    // The variance of identical values is rounding error, not exactly zero.
-    (pooled > 1e-9 * base_mean.abs().max(new_mean.abs()))
-        .then(|| correction * (new_mean - base_mean) / pooled)
+    // Near-deterministic runs differ only by rounding, which would give an arbitrarily large g.
+    let difference = new_mean - base_mean;
+    let negligible = (0.01 * difference.abs()).max(1e-9 * base_mean.abs());
+    (pooled > negligible).then(|| correction * difference / pooled)
 }
 
 #[cfg(test)]

@@ -104,7 +104,7 @@ pub(super) fn interval(row: &Row) -> String {
             row.metric.format_change(high)
         )
         .replace(" % to", " to")
-        .replace(" points to", " to"),
+        .replace(" pp to", " to"),
     }
 }
 

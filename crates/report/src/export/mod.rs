@@ -187,7 +187,7 @@ mod tests {
         assert_eq!(
             rows,
             [
-                "{publishers.0.flow: -1.5, @a, b: \"=1+1\"}",
+                "{publishers.0.flow: -1.5E0, @a, b: \"=1+1\"}",
                 "{publishers.0.flow: null, @a, b: null}"
             ]
         );
