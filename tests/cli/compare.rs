@@ -54,7 +54,7 @@ fn compare_says_by_its_exit_code_whether_something_got_worse() {
     sandbox.run(&close).expect(0);
     let strict = sandbox.run(&[&close[..], &["--strict"]].concat()).expect(1);
     assert!(
-        strict.err.contains("not sure that it is no worse"),
+        strict.err.contains("cannot rule out a regression"),
         "{}",
         strict.err
     );
@@ -63,7 +63,7 @@ fn compare_says_by_its_exit_code_whether_something_got_worse() {
         (&["compare", one, one, "--judge", "speed"], "throughput"),
         (
             &["compare", one, one, "--tolerance", "200%"],
-            "0% to below 100%",
+            "less than 100%",
         ),
         (&["compare", one], "CANDIDATE"),
         (&["compare", one, one, one, one, one, one, one], "CANDIDATE"),

@@ -162,7 +162,7 @@ fn a_server_that_is_killed_ends_the_run_and_the_stream_is_named() {
     let url = servers.urls()[0].clone();
     let file = long_live().replace("messages = 1_000", "messages = 1_000\nack_timeout = \"1s\"");
     let sandbox = Sandbox::with(&[("live.toml", &file)]);
-    let arguments = ["live", "live.toml", "--servers", &url, "--out", "o"];
+    let arguments = ["live", "live.toml", "--servers", &url, "--json"];
     let child = sandbox.command(&arguments).spawn().unwrap();
     until_messages(&url);
     servers.stop().unwrap();
@@ -173,7 +173,7 @@ fn a_server_that_is_killed_ends_the_run_and_the_stream_is_named() {
         done.err
     );
     assert!(done.err.contains("the connection is lost"), "{}", done.err);
-    let result = sandbox.json("o/result.json");
+    let result = done.document();
     assert_eq!(result["partial"], true);
     assert_eq!(result["expected"], false);
 }
@@ -224,7 +224,7 @@ fn a_live_run_that_is_not_as_expected_can_be_repeated() {
             format!("live live.toml --seed 1 --set expect.stored=7 --servers {servers}")
         );
         let replay: Vec<&str> = replay.iter().map(String::as_str).collect();
-        run(&replay).expect(1);
+        run(&[&replay[..], &["--json"]].concat()).expect(1);
     }
     servers.stop().unwrap();
 }
@@ -261,7 +261,7 @@ fn a_message_that_vanishes_makes_a_violation() {
             .starts_with("message 1: ")
     );
     let notes = result["notes"].to_string();
-    assert!(notes.contains("1 contradiction"), "{notes}");
+    assert!(notes.contains("1 inconsistency"), "{notes}");
     servers.stop().unwrap();
 }
 
@@ -318,7 +318,7 @@ fn a_signal_ends_a_live_run_though_the_server_stands_still() {
     let servers = local_server();
     let url = servers.urls()[0].clone();
     let sandbox = Sandbox::with(&[("long.toml", &long_live())]);
-    let arguments = ["live", "long.toml", "--servers", &url, "--out", "o"];
+    let arguments = ["live", "long.toml", "--servers", &url, "--json"];
     let child = sandbox.command(&arguments).spawn().unwrap();
     until_messages(&url);
     signal_process(servers.pids()[0], "STOP");
@@ -331,7 +331,7 @@ fn a_signal_ends_a_live_run_though_the_server_stands_still() {
         "{}",
         done.err
     );
-    assert_eq!(sandbox.json("o/result.json")["partial"], true);
+    assert_eq!(done.document()["partial"], true);
     servers.stop().unwrap();
 }
 

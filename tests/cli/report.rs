@@ -6,12 +6,11 @@ use crate::fixtures::SMALL;
 #[test]
 fn report_makes_pages_and_says_where() {
     let sandbox = Sandbox::with(&[("small.toml", SMALL), ("file", "")]);
-    sandbox
-        .run(&["sim", "small.toml", "--out", "runs/a"])
-        .expect(0);
-    sandbox
-        .run(&["sim", "small.toml", "--out", "runs/b"])
-        .expect(0);
+    let result = sandbox.run(&["sim", "small.toml", "--json"]).expect(0).out;
+    for folder in ["runs/a", "runs/b"].map(|name| sandbox.path(name)) {
+        std::fs::create_dir_all(&folder).unwrap();
+        std::fs::write(folder.join("result.json"), &result).unwrap();
+    }
     let results = ["report", "runs/a/result.json", "runs/b/result.json"];
     let done = sandbox
         .run(&[&results[..], &["--out", "pages", "--charts", "svg"]].concat())

@@ -260,7 +260,7 @@ fn a_signal_is_heard_under_every_fault() {
     }
     let output = served.shut_down();
     assert!(
-        output.contains("0 connected") && output.contains("3 turned away"),
+        output.contains("0 connected") && output.contains("3 rejected"),
         "{output}"
     );
 

@@ -90,8 +90,10 @@ fn the_exit_code_says_whether_the_file_was_right() {
         .expect(1);
     let replay = replay_of(&done.err);
     assert_eq!(replay, ["sim", "wrong.toml", "--seed", "2"]);
-    let again = sandbox.run(&replay).expect(1);
-    assert!(again.out.contains("wrong.toml seed 2"), "{}", again.out);
+    let again = sandbox
+        .run(&[replay, vec!["--json".to_owned()]].concat())
+        .expect(1);
+    assert_eq!(again.document()["seed"], 2);
 }
 
 #[test]

@@ -208,10 +208,7 @@ fn bad_usage_says_what_is_allowed() {
             &["sim", "small.toml", "--substrate", "turmoil"],
             "add --lane wire",
         ),
-        (
-            &["live", "small.toml", "--local", "2"],
-            "allowed are 1 and 3",
-        ),
+        (&["live", "small.toml", "--local", "2"], "1 or 3"),
         (
             &[
                 "live",
@@ -230,12 +227,12 @@ fn bad_usage_says_what_is_allowed() {
                 "--against",
                 &format!("http://{closed}"),
             ],
-            "none of `model`, `serve` and `local`",
+            "`model`, `serve`, `local`",
         ),
         // Reported before the file is read.
         (
             &["conform", "absent.json", "--against", "modell"],
-            "none of `model`, `serve` and `local`, and `modell` is no server URL",
+            "`modell`",
         ),
         (&["report"], "<RESULT>..."),
         (

@@ -39,7 +39,7 @@ impl Live {
         std::fs::write(folder.path().join("live.toml"), text).unwrap();
         std::fs::create_dir(folder.path().join("tmp")).unwrap();
         let child = Command::new(env!("CARGO_BIN_EXE_tidegate"))
-            .args(["live", "live.toml", "--local", "3", "--out", "o"])
+            .args(["live", "live.toml", "--local", "3", "--json"])
             .args(changes.iter().flat_map(|change| ["--set", *change]))
             .current_dir(&folder)
             .env("TMPDIR", folder.path().join("tmp"))
@@ -79,12 +79,8 @@ impl Live {
         all_gone(&self.folder);
         let left = std::fs::read_dir(self.folder.path().join("tmp")).unwrap();
         assert_eq!(left.count(), 0);
-        let result = std::fs::read(self.folder.path().join("o/result.json")).unwrap();
-        (
-            output.code,
-            output.err,
-            serde_json::from_slice(&result).unwrap(),
-        )
+        let result = output.document();
+        (output.code, output.err, result)
     }
 }
 

@@ -178,13 +178,21 @@ fn a_run_tells_what_its_generator_had_left() {
     );
     assert_eq!(generator["late_starts"], Value::Null);
     // Whether the run is client-bound depends on the machine, but the exit code must agree.
-    let bound = share > 0.85 || figure("core_share") > 0.85;
-    assert_eq!(generator["client_bound"], bound);
+    let bound = generator["client_bound"].as_bool().unwrap();
+    // Waiting for a core also makes a run client-bound.
+    assert!(
+        bound || (share <= 0.85 && figure("core_share") <= 0.85),
+        "{generator}"
+    );
+    let warned = !full["warnings"][0].is_null();
     assert_eq!(
         (code, &full["expected"]),
-        (Some(bound.into()), &(!bound).into())
+        (Some(warned.into()), &(!warned).into())
     );
-    assert_eq!(full["unmet"].to_string().contains("client-bound"), bound);
+    assert_eq!(
+        full["unmet"].to_string().contains("generator-saturated"),
+        bound
+    );
 
     let (code, idle) = run("arrival = \"constant\"\nrate_per_second = 50\n", &[]);
     let generator = &idle["generator"];

@@ -28,7 +28,7 @@ impl Live {
         std::fs::write(folder.path().join("live.toml"), text).unwrap();
         std::fs::create_dir(folder.path().join("tmp")).unwrap();
         let child = Command::new(env!("CARGO_BIN_EXE_tidegate"))
-            .args(["live", "live.toml", "--out", "o"])
+            .args(["live", "live.toml", "--json"])
             .current_dir(&folder)
             .env("TMPDIR", folder.path().join("tmp"))
             .env("NATS_SERVER", server_binary())
@@ -79,12 +79,8 @@ impl Live {
         until("the end of the server", || arguments(server).is_empty());
         let left = std::fs::read_dir(folder.path().join("tmp")).unwrap();
         assert_eq!(left.count(), 0);
-        let result = std::fs::read(folder.path().join("o/result.json")).unwrap();
-        (
-            output.code,
-            output.err,
-            serde_json::from_slice(&result).unwrap(),
-        )
+        let result = output.document();
+        (output.code, output.err, result)
     }
 }
 
@@ -110,7 +106,7 @@ fn a_server_of_our_own_that_dies_is_named_with_its_last_words() {
     );
     let unmet = result["unmet"].to_string();
     assert!(
-        unmet.contains("was broken off") && !unmet.contains("interrupted"),
+        unmet.contains("interrupted") && !notes.contains("a signal ended"),
         "{unmet}"
     );
 }

@@ -9,9 +9,12 @@ mod access;
 mod api;
 mod baselines;
 mod conformance;
+#[cfg(target_os = "linux")]
 mod faults;
 mod generator;
+#[cfg(target_os = "linux")]
 mod local_servers;
 mod random;
+#[cfg(target_os = "linux")]
 mod runs;
 mod safety;

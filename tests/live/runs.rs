@@ -643,13 +643,13 @@ fn the_binary_writes_a_partial_result_on_a_signal_and_cleans_up() {
             std::fs::create_dir_all(&folder).unwrap();
             folder
         };
-        let (servers, out) = (folder("servers"), folder("out"));
+        let servers = folder("servers");
         let file = place.path().join("endless.toml");
         let text = "format = 1\nabout = \"test\"\n[[publishers]]\nbatches = 1000000\n";
         std::fs::write(&file, text).unwrap();
         let mut child = Command::new(env!("CARGO_BIN_EXE_tidegate"))
-            .args(["live", "--json", "--out"])
-            .args([&out, &file])
+            .args(["live", "--json"])
+            .arg(&file)
             .env("TMPDIR", &servers)
             .env("NATS_SERVER", server_binary())
             .stdout(Stdio::piped())
@@ -666,7 +666,6 @@ fn the_binary_writes_a_partial_result_on_a_signal_and_cleans_up() {
         assert_eq!(result["partial"], true);
         assert_eq!(result["totals"]["lost"], 0);
         assert_eq!(result["totals"]["stored"], result["totals"]["published"]);
-        assert!(out.join("result.json").is_file());
         assert!(!any_process_mentions(name));
         assert_eq!(std::fs::read_dir(&servers).unwrap().count(), 0);
     }
