@@ -228,6 +228,10 @@ fn a_small_backlog_and_an_outage_that_was_caught_up_are_not_overload() {
     let backlog = held("2970ms", "3010ms");
     assert!(backlog.totals.offered > backlog.totals.published);
     assert_eq!(backlog.warnings, []);
+    let fault = "[[faults]]\naction = 'hold'\nfrom = '200ms'\nuntil = '2s'\n";
+    let past_the_end = Case::new(&format!("{OPEN_LOOP}messages = 1000\n{fault}")).result("", 0);
+    assert!(past_the_end.groups[0].final_lag_ns > Some(1_000_000_000));
+    assert_eq!(past_the_end.warnings, []);
 }
 
 #[test]

@@ -149,6 +149,12 @@ impl RunResult {
         {
             return Some(Shortfall::Unsent { unsent, offered });
         }
+        // An outage that spans the end of the schedule delays the last message by its own length,
+        // even if publishers catch up at once.
+        let outage_ns = match self.faults.is_empty() && self.leader_changes.is_empty() {
+            true => 0.0,
+            false => self.stall_time_ns.waits.max as f64,
+        };
         let lags = self.open_groups().filter_map(|(group, settings)| {
             let settings = settings.first()?;
             let duration = self
@@ -162,7 +168,8 @@ impl RunResult {
                 |rate| f64::from(settings.burst) / rate * 1e9,
             );
             let lag_ns = self.final_lag_ns(group);
-            (lag_ns as f64 > period + slack_ns.max(BACKLOG_FRACTION * duration)).then_some(lag_ns)
+            (lag_ns as f64 > period + outage_ns + slack_ns.max(BACKLOG_FRACTION * duration))
+                .then_some(lag_ns)
         });
         lags.max().map(|lag_ns| Shortfall::Late { lag_ns })
     }
