@@ -1,4 +1,4 @@
-//! Quantities as files write them: spans of time, bytes, bits per second.
+//! Quantities with units: durations, sizes, bit rates and counts.
 //!
 //! Each parses from text with a unit and prints back to text that parses to the same value.
 
@@ -11,15 +11,17 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::machine::Time;
 
-/// A span of time, written as `250us`, `1.5ms`, `10s`, `2m` or `1h`.
+/// A duration, written as `250us`, `1.5ms`, `10s`, `1m30s` or `1h`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Span(pub Time);
 
-/// A number of bytes, written as `128`, `1KiB`, `64MiB`, `10kB`, `2GB`.
+/// A number of bytes, written as `128`, `1KiB`, `64MiB`, `10kB` or `2GB`.
+///
+/// Case is ignored. `KB`, `MB` and `GB` are decimal; `KiB`, `MiB` and `GiB` are binary.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Bytes(pub u64);
 
-/// A bit rate, written as `10Gbit/s`, `100Mbit/s`, `56kbit/s`.
+/// A bit rate, written as `10Gbit/s`, `100Mbps` or `56kbit/s`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct BitRate(pub u64);
 
@@ -87,18 +89,74 @@ const RATE_UNITS: &[(&str, u64)] = &[
     ("bit/s", 1),
 ];
 
-/// Parses `number unit`; the number may have decimals as long as the value is whole.
-fn parse(text: &str, units: &[(&str, u64)], bare: Option<u64>) -> Option<u64> {
-    let text = text.trim();
-    let digits = text
-        .find(|c: char| !c.is_ascii_digit() && c != '.' && c != '_')
-        .unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit = unit.trim();
-    let factor = match unit {
-        "" => bare?,
-        unit => units.iter().find(|(name, _)| *name == unit)?.1,
+/// Other spellings of units. Case is ignored, so `KB` is `kB`: 1,000 bytes.
+const ALIASES: &[(&str, &[&str])] = &[
+    ("h", &["hr", "hrs", "hour", "hours"]),
+    ("m", &["min", "mins", "minute", "minutes"]),
+    ("s", &["sec", "secs", "second", "seconds"]),
+    ("ms", &["msec", "millisecond", "milliseconds"]),
+    // The micro sign and the Greek letter mu.
+    (
+        "us",
+        &["\u{b5}s", "\u{3bc}s", "usec", "microsecond", "microseconds"],
+    ),
+    ("ns", &["nsec", "nanosecond", "nanoseconds"]),
+    ("TiB", &["Ti"]),
+    ("TB", &["T"]),
+    ("GiB", &["Gi"]),
+    ("GB", &["G"]),
+    ("MiB", &["Mi"]),
+    ("MB", &["M"]),
+    ("KiB", &["Ki"]),
+    ("kB", &["k"]),
+    ("B", &["byte", "bytes"]),
+    ("Gbit/s", &["Gbps", "Gb/s", "Gbit", "Gbits/s"]),
+    ("Mbit/s", &["Mbps", "Mb/s", "Mbit", "Mbits/s"]),
+    ("kbit/s", &["kbps", "kb/s", "kbit", "kbits/s"]),
+    ("bit/s", &["bps", "b/s", "bit", "bits/s"]),
+];
+
+fn factor(unit: &str, units: &[(&str, u64)]) -> Option<u64> {
+    // `MB/s` and `MBps` mean bytes per second and must not be read as bits.
+    if ["B/", "Bp", "BP"].iter().any(|bytes| unit.contains(bytes)) {
+        return None;
+    }
+    let is_unit = |name: &&str| name.eq_ignore_ascii_case(unit);
+    let has_alias = |name: &str| {
+        ALIASES
+            .iter()
+            .any(|(of, aliases)| *of == name && aliases.iter().any(is_unit))
     };
+    let found = units
+        .iter()
+        .find(|(name, _)| is_unit(name) || has_alias(name));
+    found.map(|(_, factor)| *factor)
+}
+
+/// Parses a number and a unit, or for durations a descending series of them such as `1m30s`.
+/// `bare` is the factor of a number without a unit.
+fn parse(text: &str, units: &[(&str, u64)], bare: Option<u64>) -> Option<u64> {
+    let is_numeric = |c: char| c.is_ascii_digit() || c == '.' || c == '_';
+    let mut rest = text.trim();
+    if rest.chars().all(is_numeric) {
+        return scale(rest, bare?);
+    }
+    let (mut total, mut previous) = (0_u64, u64::MAX);
+    while !rest.is_empty() {
+        let (number, tail) = rest.split_at(rest.find(|c| !is_numeric(c))?);
+        let (unit, tail) = tail.split_at(tail.find(is_numeric).unwrap_or(tail.len()));
+        if !tail.is_empty() && units != SPAN_UNITS {
+            return None;
+        }
+        previous = factor(unit.trim(), units).filter(|factor| *factor < previous)?;
+        total = total.checked_add(scale(number, previous)?)?;
+        rest = tail;
+    }
+    Some(total)
+}
+
+/// Multiplies a decimal number by `factor`, provided that the product is an integer.
+fn scale(number: &str, factor: u64) -> Option<u64> {
     let number = number.replace('_', "");
     let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
     if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') || fraction.len() > 18 {
@@ -133,7 +191,7 @@ fn print(value: u64, units: &[(&str, u64)], f: &mut fmt::Formatter<'_>) -> fmt::
 }
 
 impl Span {
-    /// A span as [`Span::from_str`] reads it, or a number without a unit, of so many nanoseconds each.
+    /// Like [`Span::from_str`], but a number without a unit is multiplied by `nanoseconds`.
     pub fn with_bare(text: &str, nanoseconds: u64) -> Option<Self> {
         parse(text, SPAN_UNITS, Some(nanoseconds)).map(|ns| Self(Time::from_nanos(ns)))
     }
@@ -195,9 +253,9 @@ quantity!(
     None,
     |ns| Self(Time::from_nanos(ns)),
     |span: &Span| span.0.as_nanos(),
-    "a span of time such as \"250us\", \"1.5ms\", \"10s\", \"2m\" or \"1h\"",
-    r"^[0-9_.]+ *(ns|us|ms|s|m|h)$",
-    "a span of time: number and ns, us, ms, s, m or h"
+    "a duration such as \"250us\", \"1.5ms\", \"10s\", \"2m\" or \"1h\"",
+    r"^([0-9_.]+ *[A-Za-zµμ]+ *)+$",
+    "a duration: number and ns, us, ms, s, m or h"
 );
 quantity!(
     Bytes,
@@ -206,7 +264,7 @@ quantity!(
     Self,
     |bytes: &Bytes| bytes.0,
     "a number of bytes such as \"128\", \"1KiB\", \"64MiB\" or \"10kB\"",
-    r"^[0-9_.]+ *(B|kB|KiB|MB|MiB|GB|GiB|TB|TiB)?$",
+    r"^[0-9_.]+ *[A-Za-z]*$",
     "bytes: number and B, kB, KiB, MB, MiB, GB, GiB, TB or TiB"
 );
 quantity!(
@@ -216,7 +274,7 @@ quantity!(
     Self,
     |rate: &BitRate| rate.0,
     "a bit rate such as \"10Gbit/s\" or \"100Mbit/s\"",
-    r"^[0-9_.]+ *(bit/s|kbit/s|Mbit/s|Gbit/s)$",
+    r"^[0-9_.]+ *[A-Za-z/]+$",
     "a bit rate: number and bit/s, kbit/s, Mbit/s or Gbit/s"
 );
 
@@ -245,6 +303,41 @@ mod tests {
                 Bytes(bytes).to_string().parse::<Bytes>().unwrap(),
                 Bytes(bytes)
             );
+        }
+    }
+
+    #[test]
+    fn common_spellings_are_accepted() {
+        for (text, canonical) in [
+            ("1m30s", "90s"),
+            ("1h 5 Min", "65m"),
+            ("500µs", "500us"),
+            ("2MS", "2ms"),
+        ] {
+            assert_eq!(text.parse::<Span>().unwrap().to_string(), canonical);
+        }
+        for (text, bytes) in [
+            ("1KB", 1_000),
+            ("1kib", 1_024),
+            ("2Mi", 2 << 20),
+            ("1mb", 1_000_000),
+            ("5 bytes", 5),
+        ] {
+            assert_eq!(text.parse(), Ok(Bytes(bytes)));
+        }
+        for text in ["1Gbps", "1gbit", "1000 Mb/s", "1GBit/s"] {
+            assert_eq!(text.parse(), Ok(BitRate(1_000_000_000)));
+        }
+    }
+
+    #[test]
+    fn ambiguous_spellings_are_rejected() {
+        for text in [
+            "1m30", "1s1m", "1s1s", "1,5s", "1 5s", "1MB/s", "1MBps", "1M5k",
+        ] {
+            assert!(text.parse::<Span>().is_err(), "{text}");
+            assert!(text.parse::<Bytes>().is_err(), "{text}");
+            assert!(text.parse::<BitRate>().is_err(), "{text}");
         }
     }
 

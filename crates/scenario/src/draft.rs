@@ -15,6 +15,7 @@ use super::load_checks::check_arrivals;
 use super::path::KeyPath;
 use super::shape::check_shape;
 use super::shown::{shown, shown_file};
+use super::spelling::normalize;
 use super::{Moments, MomentsError, Publishers, Settings, TimestampsFile, set};
 
 /// A change made after the file was parsed.
@@ -81,6 +82,7 @@ impl Draft {
 
     /// Fills in defaults, loads replay files and validates the result.
     pub(super) fn resolve(&mut self) -> Result<Settings, Invalid> {
+        normalize(&mut self.written);
         check_shape(&self.written)?;
         let mut settings = Settings::deserialize(&self.written)
             .map_err(|error| Problem::new(KeyPath::root(), error.to_string()))?;

@@ -10,17 +10,13 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::arrival::{MomentOrigin, TimestampsFile};
+use super::arrival::TimestampsFile;
 use super::payload::{PayloadSize, SizeRange};
 use super::shown::shown;
-use tidegate_core::units::Span;
+use tidegate_core::units::{Bytes, Span};
 
 /// Largest file that is read: 64 MiB.
 const LARGEST_BYTES: u64 = 64 << 20;
-/// Most moments of a file.
-const MOST_MOMENTS: usize = 4_000_000;
-/// No moment is later: 24 h, the longest run.
-const LATEST_NS: u64 = 24 * 3_600 * 1_000_000_000;
 
 /// The moments of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,7 +79,14 @@ impl Moments {
                 "\"{file}\" is larger than 64 MiB, the largest allowed"
             ));
         }
-        let ns = moments_of(bytes, how)?;
+        let rows = super::replay::parse(bytes, how)?;
+        let ns: Arc<[u64]> = rows.iter().map(|row| row.ns).collect();
+        let sizes: Arc<[u32]> = rows.iter().filter_map(|row| row.size).collect();
+        let bounds = sizes.iter().min().zip(sizes.iter().max());
+        let range = bounds.map(|(&min, &max)| SizeRange {
+            min: Bytes(min.into()),
+            max: Bytes(max.into()),
+        });
         let Some(last) = ns.last() else {
             return refuse(format!("\"{file}\" has no moment; at least one is needed"));
         };
@@ -96,9 +99,9 @@ impl Moments {
             ));
         }
         let moments = Self {
-            ns: ns.into(),
+            ns,
             digest: xxh3_64(bytes),
-            sizes: None,
+            sizes: range.map(|range| (sizes, range)),
         };
         match &how.digest {
             Some(digest) if *digest != moments.digest() => refuse(format!(
@@ -131,56 +134,11 @@ impl Moments {
     }
 }
 
-fn moments_of(bytes: &[u8], how: &TimestampsFile) -> Result<Vec<u64>, MomentsError> {
-    let mut moments: Vec<u64> = Vec::new();
-    let mut origin = None;
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    for (number, line) in (1..).zip(bytes.split(|byte| *byte == b'\n')) {
-        let refuse = |message: String| Err(MomentsError::Line(number, message));
-        let Ok(line) = std::str::from_utf8(line) else {
-            return refuse("is not UTF-8 text".to_owned());
-        };
-        let text = line.split('#').next().unwrap_or_default().trim();
-        if text.is_empty() {
-            continue;
-        }
-        if moments.len() == MOST_MOMENTS {
-            return refuse(format!(
-                "is one moment too many; allowed are {MOST_MOMENTS}"
-            ));
-        }
-        let Some(moment) = Span::with_bare(text, how.unit.nanoseconds()) else {
-            return refuse(format!(
-                "\"{}\" is no moment; allowed are a number, in the unit that the scenario says, and a \
-                 span of time such as 250us, to the nanosecond",
-                shown(text)
-            ));
-        };
-        let origin = *origin.get_or_insert(match how.origin {
-            MomentOrigin::Start => 0,
-            MomentOrigin::First => moment.0.as_nanos(),
-        });
-        let since = moment.0.as_nanos().checked_sub(origin);
-        let Some(since) = since.filter(|since| moments.last().is_none_or(|last| last <= since))
-        else {
-            return refuse(format!("{} is before the moment above it", shown(text)));
-        };
-        if since > LATEST_NS {
-            return refuse(format!(
-                "{} is later than 24h; where moments are dates, origin = \"first\" counts them from the \
-                 first one",
-                shown(text)
-            ));
-        }
-        moments.push(since);
-    }
-    Ok(moments)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::arrival::{MomentUnit, Timestamps};
+    use super::super::arrival::{MomentOrigin, MomentUnit, Timestamps};
     use super::*;
+    use crate::replay::MAX_ROWS;
     use tidegate_core::machine::Time;
 
     fn how() -> TimestampsFile {
@@ -261,13 +219,13 @@ mod tests {
     #[test]
     fn a_wrong_file_is_told_by_its_line() {
         let table: &[(&[u8], usize, &str)] = &[
-            (b"0\n1 hour\n", 2, "\"1 hour\" is no moment"),
-            (b"1\n\n-1\n", 3, "\"-1\" is no moment"),
-            (b"0.0000000001", 1, "is no moment"),
-            (b"2\n1\n", 2, "1 is before the moment above it"),
+            (b"0\n1 week\n", 2, "\"1 week\" is not a timestamp"),
+            (b"1\n\n-1\n", 3, "\"-1\" is not a timestamp"),
+            (b"0.0.1", 1, "is not a timestamp"),
+            (b"20\n1\n", 2, "1 is more than 10s out of order"),
             (b"0\n\xff\n", 2, "is not UTF-8"),
-            (b"1700000000\n", 1, "is later than 24h"),
-            (b"99999999999999999999\n", 1, "is no moment"),
+            (b"90000\n", 1, "is later than 24h"),
+            (b"99999999999999999999\n", 1, "is not a timestamp"),
         ];
         for (bytes, line, words) in table {
             let error = Moments::parse(bytes, &how()).unwrap_err();
@@ -292,8 +250,8 @@ mod tests {
 
     #[test]
     fn too_many_moments_are_refused() {
-        let text = "1\n".repeat(MOST_MOMENTS + 1);
+        let text = "1\n".repeat(MAX_ROWS + 1);
         let error = Moments::parse(text.as_bytes(), &how()).unwrap_err();
-        assert!(matches!(error, MomentsError::Line(line, _) if line == MOST_MOMENTS + 1));
+        assert!(matches!(error, MomentsError::Line(line, _) if line == MAX_ROWS + 1));
     }
 }

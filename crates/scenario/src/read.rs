@@ -18,6 +18,7 @@ use super::lines::{Lines, line_at, value_and_lines};
 use super::only::{Merged, ONLY, RunsIn, merged};
 use super::path::KeyPath;
 use super::shown::{shown, shown_file};
+use super::spelling::normalize;
 use super::{Scenario, Settings};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -206,7 +207,7 @@ impl Scenario {
             file: file.clone(),
             line: error.span().map(|span| line_at(text, span.start)),
             key: None,
-            message: format!("is not valid TOML: {}", one_line(error.message())),
+            message: format!("is not valid TOML: {}", syntax_advice(text, &error)),
         })?;
         let (mut base, lines) = value_and_lines(text, document.as_table())
             .map_err(|(problem, line)| problem.into_error(&file, Some(line)))?;
@@ -232,8 +233,9 @@ impl Scenario {
         edits: &[Edit],
         replays: Replays,
     ) -> Result<Self, InputError> {
-        let Merged { value, keys } = merged(&source.base, source.only.as_ref(), world)
+        let Merged { mut value, keys } = merged(&source.base, source.only.as_ref(), world)
             .map_err(|problem| source.locate(problem, file))?;
+        normalize(&mut value);
         let in_file = |problem| source.locate(Merged::in_file(&keys, world, problem), file);
         let mut original = Draft {
             written: value,
@@ -242,6 +244,7 @@ impl Scenario {
         };
         let mut draft = original.clone();
         draft.apply(edits)?;
+        normalize(&mut draft.written);
         check_keys_written(&original.written)
             .or_else(|problem| check_keys_written(&draft.written).map_err(|_| problem))
             .map_err(in_file)?;
@@ -354,8 +357,42 @@ fn write_sorted(value: &Value, text: &mut String) {
     }
 }
 
-fn one_line(message: &str) -> String {
-    let lines: Vec<String> = message.lines().map(shown).collect();
+/// Explains a TOML syntax error, with the corrected line where the mistake is a common one.
+fn syntax_advice(text: &str, error: &toml_edit::TomlError) -> String {
+    let line = error
+        .span()
+        .and_then(|span| text.lines().nth(line_at(text, span.start) - 1));
+    let line = line.and_then(|line| line.split('#').next()).unwrap_or("");
+    if line.contains(['“', '”', '‘', '’']) {
+        return "replace the typographic quotes with straight quotes (\")".to_owned();
+    }
+    if let Some(c) = line
+        .chars()
+        .find(|c| matches!(c, '\u{a0}' | '\u{200b}' | '\u{202f}' | '\u{feff}'))
+    {
+        return format!("remove the invisible character U+{:04X}", u32::from(c));
+    }
+    // Only plain words are echoed, since a URL could contain a password.
+    let is_plain = |text: &str| {
+        !text.is_empty()
+            && text
+                .chars()
+                .all(|c| c.is_alphanumeric() || "._-/ ".contains(c))
+    };
+    if let Some((key, value)) = line
+        .split_once('=')
+        .map(|(key, value)| (key.trim(), value.trim()))
+        && is_plain(key)
+        && is_plain(value)
+        && value.parse::<toml_edit::Value>().is_err()
+    {
+        return format!(
+            "the value needs quotes; write `{} = \"{}\"`",
+            shown(key),
+            shown(value)
+        );
+    }
+    let lines: Vec<String> = error.message().lines().map(shown).collect();
     lines.join(", ")
 }
 
@@ -419,7 +456,7 @@ mod tests {
         let (folder, file) = folder("0\nsoon\n");
         let error = Scenario::read(&file).unwrap_err().to_string();
         let wanted = format!(
-            "{}:2: \"soon\" is no moment",
+            "{}:2: \"soon\" is not a timestamp",
             folder.path().join("moments.txt").display()
         );
         assert!(error.starts_with(&wanted), "{error}");

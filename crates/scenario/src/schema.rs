@@ -20,6 +20,10 @@ pub fn scenario_schema() -> &'static Value {
     static SCHEMA: OnceLock<Value> = OnceLock::new();
     SCHEMA.get_or_init(|| {
         let mut schema = settings_schema().clone();
+        // `spelling` joins a list of objectives into one string.
+        let slo = &mut schema["$defs"]["Expect"]["properties"]["slo"];
+        slo["type"] = serde_json::json!(["string", "array"]);
+        slo["items"] = serde_json::json!({ "type": "string" });
         let mut properties = schema["properties"].clone();
         if let Some(properties) = properties.as_object_mut() {
             properties.retain(|name, _| !OF_BOTH.contains(&name.as_str()));

@@ -5,8 +5,8 @@ use serde_json::{Map, Value, json};
 use super::error::Problem;
 use super::lines::value_and_lines;
 use super::path::{KeyPath, Step};
-use super::schema::{definition_name, settings_schema};
-use super::shape::unknown;
+use super::schema::settings_schema;
+use super::shape::{resolved, unknown};
 use super::shown::shown;
 
 /// Makes the change `key=value` in `file`; gives the key.
@@ -129,13 +129,6 @@ fn missing_index(here: &KeyPath, path: &KeyPath, position: usize) -> Problem {
 fn no_such_key(here: &KeyPath, path: &KeyPath, why: &str) -> Problem {
     let message = format!("no such key: `{}` {why}", shown(&here.to_string()));
     Problem::new(path.clone(), message)
-}
-
-fn resolved(schema: &'static Value) -> &'static Value {
-    match schema.get("$ref").and_then(definition_name) {
-        Some(name) => resolved(&settings_schema()["$defs"][name]),
-        None => schema,
-    }
 }
 
 /// What the items of a list are, or of the list among several forms.

@@ -100,7 +100,10 @@ fn check_object(
     for name in required.filter_map(Value::as_str) {
         if object.get(name).is_none_or(Value::is_null) {
             let needed = expected(&known[name]);
-            let message = format!("is missing; it must be {needed}");
+            let message = match name {
+                "publishers" => "is missing; add a `[[publishers]]` section".to_owned(),
+                _ => format!("is missing; it must be {needed}"),
+            };
             return Err(Problem::new(path.key(name), message));
         }
     }
@@ -129,7 +132,11 @@ pub(super) fn unknown(name: &str, known: &Map<String, Value>, path: &KeyPath) ->
 /// The one of `known` that is so much like `written` that it may be meant.
 fn nearest<'a>(written: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     const ALIKE: f64 = 0.8;
-    let written: String = written.chars().take(64).collect();
+    let written: String = written
+        .chars()
+        .take(64)
+        .flat_map(char::to_lowercase)
+        .collect();
     let known = known.map(|word| (strsim::jaro_winkler(&written, word), word));
     let alike = known.filter(|(likeness, _)| *likeness >= ALIKE);
     let nearest = alike.max_by(|left, right| left.0.total_cmp(&right.0));
@@ -138,7 +145,7 @@ fn nearest<'a>(written: &str, known: impl Iterator<Item = &'a str>) -> Option<&'
 
 /// The choice that `value` is meant as: of its kind, and of several tables the one that knows most of
 /// its keys.
-fn fitting<'a>(value: &Value, choices: &'a [Value]) -> Option<&'a Value> {
+pub(super) fn fitting<'a>(value: &Value, choices: &'a [Value]) -> Option<&'a Value> {
     let kind = match value {
         Value::Object(_) => "object",
         Value::Array(_) => "array",
@@ -174,13 +181,13 @@ fn or_words(choices: &[Value]) -> String {
 }
 
 /// The schema, or what it refers to.
-fn resolved(schema: &Value) -> &Value {
+pub(super) fn resolved(schema: &Value) -> &Value {
     let name = schema.get("$ref").and_then(definition_name);
     name.map_or(schema, |name| &settings_schema()["$defs"][name])
 }
 
 /// The words or numbers of an enumeration.
-fn words(schema: &Value) -> Option<Vec<&Value>> {
+pub(super) fn words(schema: &Value) -> Option<Vec<&Value>> {
     if let Some(words) = schema["enum"].as_array() {
         return Some(words.iter().collect());
     }
@@ -349,6 +356,14 @@ fn check_quantity(
 ) -> Result<(), Problem> {
     let refuse = |message: String| Err(Problem::new(path.clone(), message));
     let unfit = || format!("{} is not {}", found(value), quantity.words());
+    if let (Quantity::Span, Some(number)) = (
+        quantity,
+        value.as_u64().or_else(|| value.as_str()?.parse().ok()),
+    ) {
+        return refuse(format!(
+            "{number} needs a unit; write \"{number}s\" or \"{number}ms\""
+        ));
+    }
     let Some(text) = value.as_str() else {
         return refuse(unfit());
     };
@@ -376,7 +391,16 @@ pub(super) fn not_a_table(value: &Value, path: &KeyPath) -> Problem {
 }
 
 fn unfit(value: &Value, schema: &Value, path: &KeyPath) -> Problem {
-    let message = format!("{} is not {}", found(value), expected(schema));
+    let is_top_level = path.steps().len() == 1;
+    let message = match (value, schema["type"].as_str()) {
+        (Value::Object(_), Some("array")) if is_top_level => {
+            format!("write `[[{path}]]`, with double brackets")
+        }
+        (Value::Array(_), Some("object")) if is_top_level => {
+            format!("write `[{path}]`, with single brackets")
+        }
+        _ => format!("{} is not {}", found(value), expected(schema)),
+    };
     Problem::new(path.clone(), message)
 }
 

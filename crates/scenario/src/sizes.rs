@@ -4,7 +4,7 @@
 
 use super::error::Problem;
 use super::path::KeyPath;
-use super::{PayloadSize, Publishers};
+use super::{Moments, PayloadSize, Publishers};
 use tidegate_core::units::Bytes;
 use tidegate_model::nats::MAX_PAYLOAD_BYTES;
 use tidegate_model::nats::header::{Headers, MESSAGE_ID};
@@ -45,7 +45,11 @@ impl Publishers {
     /// The largest payload; where nothing bounds it, the largest that goes with its headers.
     pub fn largest_payload(&self) -> Bytes {
         let most = (MAX_PAYLOAD_BYTES as u64).saturating_sub(self.largest_header_block());
-        self.payload.largest(Bytes(most))
+        let replayed = self.moments.as_ref().and_then(Moments::payload_range);
+        replayed
+            .as_ref()
+            .unwrap_or(&self.payload)
+            .largest(Bytes(most))
     }
 
     /// Most bytes of headers on one message; 0 without any.

@@ -116,7 +116,9 @@ fn quantile(name: &str) -> Option<f64> {
     };
     let percent: f64 = match digits.strip_prefix("99") {
         // p999 is the usual spelling of p99.9.
-        Some(decimals) if !decimals.contains('.') => format!("99.{decimals}").parse().ok()?,
+        Some(decimals) if decimals.bytes().all(|byte| byte.is_ascii_digit()) => {
+            format!("99.{decimals}").parse().ok()?
+        }
         _ => digits.parse().ok()?,
     };
     (percent > 0.0 && percent <= 100.0).then_some(percent / 100.0)
@@ -181,5 +183,69 @@ impl fmt::Display for Slo {
             .map(|objective| &*objective.text)
             .collect();
         f.write_str(&texts.join(","))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fragments;
+
+    #[test]
+    fn objectives_bound_their_metric() {
+        for (text, metric, met, missed) in [
+            ("P99 < 50ms", SloMetric::Latency(0.99), 49e6, 50e6),
+            ("p999<=1s", SloMetric::Latency(99.9 / 100.0), 1e9, 1.1e9),
+            ("api_max≤2s", SloMetric::ApiLatency(1.0), 2e9, 3e9),
+            ("throughput>=50k/s", SloMetric::Throughput, 50e3, 49e3),
+            ("loss=0", SloMetric::Loss, 0.0, 1.0),
+            ("loss<1%", SloMetric::LossRate, 0.009, 0.01),
+            ("gap-rate<0.5", SloMetric::GapRate, 0.4, 0.5),
+            ("longest_wait<1m30s", SloMetric::LongestWait, 89e9, 90e9),
+        ] {
+            let objective = Objective::parse(text).unwrap();
+            assert_eq!(objective.metric, metric, "{text}");
+            assert!(objective.is_met_by(met), "{text}");
+            assert!(
+                !objective.is_met_by(missed) && !objective.is_met_by(f64::NAN),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn errors_explain_the_fix() {
+        for (text, advice) in [
+            ("", "expected 1 to"),
+            ("p99", "in quotes"),
+            ("p101<1s", "unknown metric"),
+            ("p99<50", "with a unit"),
+            ("p99>1s", "upper bound"),
+            ("throughput<5", "lower bound"),
+            ("loss<0", "write loss=0"),
+            ("gap_rate<2", "from 0 to 1"),
+        ] {
+            let error = text.parse::<Slo>().unwrap_err();
+            assert!(error.contains(advice), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn whatever_parses_round_trips() {
+        let parts = [
+            "p99<", "loss≤", "rate>", "max<1s,", "=", "1", "5ms", "%", ",", " ", "e999", "-",
+        ];
+        let parsed: Vec<Slo> = fragments(&parts)
+            .filter_map(|text| text.parse().ok())
+            .collect();
+        assert!(parsed.len() > 50);
+        for slo in parsed {
+            assert!(
+                slo.objectives
+                    .iter()
+                    .all(|it| it.limit.is_finite() && it.limit >= 0.0)
+            );
+            assert_eq!(slo.to_string().parse(), Ok(slo));
+        }
     }
 }

@@ -7,6 +7,19 @@ use super::*;
 use tidegate_core::machine::Time;
 use tidegate_core::units::{BitRate, Bytes, Span};
 
+mod overrides;
+
+/// Reproducible concatenations of up to eight `parts`, for property tests of parsers.
+pub(super) fn fragments(parts: &[&str]) -> impl Iterator<Item = String> {
+    (0..5_000_u32).map(|seed| {
+        let picks = xxhash_rust::xxh3::xxh3_64(&seed.to_le_bytes()).to_le_bytes();
+        let picks = picks.into_iter().take(1 + seed as usize % 8);
+        picks
+            .map(|pick| parts[usize::from(pick) % parts.len()])
+            .collect()
+    })
+}
+
 const SMALL: &str = "format = 1\nabout = \"x\"\n[[publishers]]\n";
 
 fn error(text: &str) -> String {
@@ -103,11 +116,11 @@ fn errors_name_file_line_key_fault_and_remedy() {
         ),
         (
             "ack_timeout = \"10\"",
-            "f.toml:4: publishers[0].ack_timeout: \"10\" is not a span of time in quotes, such as \"250us\", \"10s\" or \"2m\"",
+            "f.toml:4: publishers[0].ack_timeout: 10 needs a unit; write \"10s\" or \"10ms\"",
         ),
         (
             "ack_timeout = 10",
-            "f.toml:4: publishers[0].ack_timeout: 10 is not a span of time in quotes, such as \"250us\", \"10s\" or \"2m\"",
+            "f.toml:4: publishers[0].ack_timeout: 10 needs a unit; write \"10s\" or \"10ms\"",
         ),
         (
             "ack_timeout = \"2h\"",
@@ -118,8 +131,8 @@ fn errors_name_file_line_key_fault_and_remedy() {
             "f.toml:4: publishers[0].payload: 1GiB is out of range; allowed are 0B to 1MiB",
         ),
         (
-            "payload = 1024",
-            "f.toml:4: publishers[0].payload: 1024 is not a number of bytes in quotes, such as \"128B\", \"1KiB\" or \"64MiB\"",
+            "payload = 1.5",
+            "f.toml:4: publishers[0].payload: 1.5 is not a number of bytes in quotes, such as \"128B\", \"1KiB\" or \"64MiB\"",
         ),
         (
             "payload = { min = \"1B\" }",
@@ -176,6 +189,34 @@ fn errors_name_file_line_key_fault_and_remedy() {
             "[[faults]]",
             "f.toml:4: faults[0].action: is missing; it must be one of \"drop\", \"delay\", \"duplicate\", \"cut\"",
         ),
+        (
+            "stop = 10s",
+            "f.toml:4: is not valid TOML: the value needs quotes; write `stop = \"10s\"`",
+        ),
+        (
+            "[faults]",
+            "f.toml:4: faults: write `[[faults]]`, with double brackets",
+        ),
+        (
+            "ping_interval = '5s'",
+            "f.toml:4: publishers[0].ping_interval: 5s must be shorter than ack_timeout",
+        ),
+        (
+            "ping_interval = '1s'\nclient = 'jetstream-extra'",
+            "f.toml:4: publishers[0].ping_interval: goes with client",
+        ),
+        (
+            "ping_interval = '1s'\nclient = 'Publish'",
+            "f.toml:4: publishers[0].ping_interval: is about fast ingest",
+        ),
+        (
+            "[expect]\nslo = ['p99<5']",
+            "f.toml:5: expect.slo: `p99<5` needs a duration",
+        ),
+        (
+            "[expect]\nwarnings = ['x']",
+            "f.toml:5: expect.warnings[0]: \"x\" is not a warning code",
+        ),
         ("flow = ", "f.toml:4: is not valid TOML: "),
     ];
     for (more, expected) in table {
@@ -190,13 +231,10 @@ fn errors_name_file_line_key_fault_and_remedy() {
 #[test]
 fn the_head_of_a_file_is_checked() {
     let table: &[(&str, &str)] = &[
+        ("", "f.toml:1: publishers: is missing"),
         (
-            "",
-            "f.toml:1: format: is missing; it must be a whole number, 1",
-        ),
-        (
-            "format = 2\nnew = 1",
-            "f.toml:1: format: 2 is newer than this tidegate reads; allowed is 1",
+            "format = 3\nnew = 1",
+            "f.toml:1: format: 3 is newer than this tidegate reads; the latest format is 2",
         ),
         (
             "format = 0\nabout = \"x\"\npublishers = []",
@@ -204,7 +242,7 @@ fn the_head_of_a_file_is_checked() {
         ),
         (
             "format = 1\nabout = \"x\"",
-            "f.toml:1: publishers: is missing; it must be a list; each item is a table",
+            "f.toml:1: publishers: is missing; add a `[[publishers]]` section",
         ),
         (
             "format = 1\nabout = \"x\"\npublishers = []",
@@ -420,7 +458,7 @@ fn keys_that_contradict_each_other_are_refused() {
             "client = \"jetstream-extra-atomic\"\ncommit = \"message\"\nmessages = 1001\n[stream]\n\
              allow_atomic = true\n[server]\natomic_batch_messages = 5000",
             "publishers[0].messages: 1001 is out of range for client = \"jetstream-extra-atomic\"; allowed \
-             are 1 to 1000, the most that the crate puts into one batch",
+             are 1 to 1000, the client's atomic batch limit",
         ),
         (
             "client = \"jetstream-extra-atomic\"\nmessages = 10\n[stream]\nallow_atomic = true",
@@ -890,7 +928,7 @@ fn a_wrong_set_is_one_clear_error_and_changes_nothing() {
         ),
         (
             "publishers.7.flow=1",
-            "--set publishers.7.flow=1: publishers[7].flow: no such key: `publishers` has one item; allowed is [0]",
+            "--set publishers.7.flow=1: publishers[7].flow: no such key: `publishers` has one item; use index 0",
         ),
         (
             "publishers.flow=1",
@@ -929,7 +967,7 @@ fn a_wrong_set_is_one_clear_error_and_changes_nothing() {
             "publishers.0.rate_per_second=5",
             "f.toml with --set publishers.0.rate_per_second=5: publishers[0].rate_per_second: needs an open loop",
         ),
-        ("format=2", "f.toml with --set format=2: format: 2 is newer"),
+        ("format=3", "f.toml with --set format=3: format: 3 is newer"),
     ];
     for (change, expected) in table {
         let before = Scenario::parse("f.toml", SMALL).unwrap();
@@ -953,7 +991,7 @@ fn files_that_cannot_be_read_say_so() {
     std::fs::write(path("bytes.toml"), b"about = 1\n\xff").unwrap();
     assert!(error("bytes.toml").ends_with("bytes.toml:2: is not UTF-8 text"));
     std::fs::write(path("large.toml"), vec![b'#'; 1 << 20]).unwrap();
-    assert!(error("large.toml").contains("format: is missing"));
+    assert!(error("large.toml").contains("publishers: is missing"));
     std::fs::write(path("larger.toml"), vec![b'#'; (1 << 20) + 1]).unwrap();
     assert!(error("larger.toml").ends_with("is larger than 1 MiB, the largest file allowed"));
     std::fs::write(path("good.toml"), SMALL).unwrap();

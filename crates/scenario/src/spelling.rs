@@ -1,0 +1,127 @@
+//! Rewrites common spellings into the canonical form that the schema describes.
+//!
+//! For example, `1e6` and `"10k"` become integers and `"File"` becomes `"file"`. Anything
+//! unrecognized is left as written, for `shape` to report.
+
+use serde_json::Value;
+
+use super::schema::{definition_name, settings_schema};
+use super::shape::{fitting, resolved, words};
+use tidegate_core::units::Count;
+
+/// Stream limits, which `-1` removes as it does in NATS.
+const LIMITS: [&str; 4] = [
+    "max_messages",
+    "max_bytes",
+    "max_message_size",
+    "max_messages_per_subject",
+];
+/// An `f64` represents every integer below this exactly.
+const EXACT: f64 = (1_u64 << 53) as f64;
+
+/// Normalizes a whole document.
+pub(super) fn normalize(document: &mut Value) {
+    for name in LIMITS {
+        if let Some(limit) = document
+            .get_mut("stream")
+            .and_then(|stream| stream.get_mut(name))
+            && (*limit == -1
+                || *limit == "-1"
+                || limit
+                    .as_str()
+                    .is_some_and(|text| keyword(text) == "unlimited"))
+        {
+            *limit = Value::Null;
+        }
+    }
+    if let Some(slo) = document.pointer_mut("/expect/slo")
+        && let Some(items) = slo.as_array()
+        && let Some(objectives) = items.iter().map(Value::as_str).collect::<Option<Vec<_>>>()
+    {
+        *slo = (!objectives.is_empty())
+            .then(|| objectives.join(","))
+            .into();
+    }
+    for list in ["/expect/warnings", "/expect/judges"] {
+        for item in document
+            .pointer_mut(list)
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten()
+        {
+            if let Value::String(text) = item {
+                *text = keyword(text);
+            }
+        }
+    }
+    walk(document, settings_schema());
+}
+
+fn walk(value: &mut Value, schema: &Value) {
+    let definition = resolved(schema);
+    if let Some(choices) = definition["anyOf"].as_array() {
+        if let Some(word) = choices
+            .iter()
+            .find_map(|choice| matching_word(value, resolved(choice)))
+        {
+            *value = word;
+        } else if let Some(choice) = fitting(value, choices) {
+            walk(value, choice);
+        }
+        return;
+    }
+    match value {
+        Value::Object(table) => {
+            for (key, value) in table {
+                walk(value, &definition["properties"][key]);
+            }
+        }
+        Value::Array(items) => {
+            for item in items {
+                walk(item, &definition["items"]);
+            }
+        }
+        _ => {
+            if let Some(canonical) = canonical(value, schema) {
+                *value = canonical;
+            }
+        }
+    }
+}
+
+fn canonical(value: &Value, schema: &Value) -> Option<Value> {
+    let number = || {
+        value
+            .as_f64()
+            .or_else(|| value.as_str()?.parse().ok().map(Count::get))
+    };
+    let integer = || {
+        number()
+            .filter(|n| n.fract() == 0.0 && n.abs() < EXACT)
+            .map(|n| n as i64)
+    };
+    match definition_name(&schema["$ref"]).or_else(|| schema["type"].as_str())? {
+        "integer" => integer().map(Value::from),
+        "number" if value.is_string() => number().map(Value::from),
+        "boolean" => keyword(value.as_str()?).parse().ok().map(Value::Bool),
+        "Bytes" => integer().map(|bytes| bytes.to_string().into()),
+        // Zero is the only duration that needs no unit.
+        "Span" => (integer()? == 0).then(|| "0s".into()),
+        _ => matching_word(value, resolved(schema)),
+    }
+}
+
+fn matching_word(value: &Value, schema: &Value) -> Option<Value> {
+    let written = keyword(value.as_str()?);
+    words(schema)?
+        .into_iter()
+        .find(|word| **word == written)
+        .cloned()
+}
+
+fn keyword(text: &str) -> String {
+    text.trim()
+        .to_lowercase()
+        .replace(['_', ' '], "-")
+        .replace(['µ', 'μ'], "u")
+}
