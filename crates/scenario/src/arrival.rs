@@ -1,80 +1,79 @@
-//! When the messages of a group arrive: the keys about rates, bursts and recorded moments.
+//! Arrival processes: rates, rate schedules and replay files.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use tidegate_core::units::Span;
 
-/// When messages are offered.
+/// The arrival process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Arrival {
-    /// Closed loop: the next message as soon as the publisher takes one.
+    /// Closed loop: publish as fast as the client accepts messages.
     Closed,
-    /// Open loop at an even rate.
+    /// Open loop at a constant rate.
     Constant,
-    /// Open loop with exponential distances.
+    /// Open loop with exponential inter-arrival times.
     Poisson,
-    /// Open loop at the moments of a file.
+    /// Open loop at the timestamps in a replay file.
     Replay,
 }
 
-/// A change of the rate of an open loop.
+/// An entry in a rate schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RateChange {
-    /// When the rate is reached, since the start of the publisher; later than the change before.
+    /// When the rate is reached, relative to the publisher's start. Must be after the previous
+    /// entry.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "24h"))]
     pub at: Span,
-    /// Messages per second of each publisher from then on, to a thousandth; 0: none.
+    /// Messages per second per publisher, with a resolution of 0.001. May be 0.
     #[schemars(range(min = 0, max = 10_000_000))]
     pub per_second: f64,
-    /// The rate goes there in a straight line, from the change before, rather than in a step.
+    /// Ramp linearly from the previous entry instead of stepping.
     #[serde(default)]
     pub ramp: bool,
 }
 
-/// A file of moments at which messages arrive.
+/// A replay file: one timestamp per line, or CSV or TSV with a `timestamp` and an optional `size`
+/// column.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(
-    untagged,
-    expecting = "the name of a file, or { file = \"…\" } with what its moments mean"
-)]
+#[serde(untagged, expecting = "a file name, or { file = \"…\" } with options")]
 pub enum Timestamps {
-    /// Its name, beside the scenario file.
+    /// Path, relative to the scenario file.
     File(#[schemars(length(min = 1, max = 1000))] String),
-    /// Its name, and what its moments mean.
+    /// Path and options.
     Read(TimestampsFile),
 }
 
-/// How a file of moments is read.
+/// A replay file and its options.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TimestampsFile {
-    /// Its name, beside the scenario file.
+    /// Path, relative to the scenario file.
     #[schemars(length(min = 1, max = 1000))]
     pub file: String,
-    /// What a number without a unit counts.
+    /// Unit of plain numbers. A column name such as `time_ms` takes precedence over the default,
+    /// `"s"`.
     #[serde(default)]
     pub unit: MomentUnit,
-    /// What moments count from.
+    /// Time origin. Dates and epoch times always count from the earliest one.
     #[serde(default)]
     pub origin: MomentOrigin,
-    /// Which moments each publisher of the group has.
+    /// How timestamps are distributed among the group's publishers.
     #[serde(default)]
     pub share: MomentShare,
-    /// The file begins anew every so often; absent: it is played once, and the publisher is done.
+    /// Repeat the file with this period. By default it is played once.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1us", "x-maximum" = "24h"))]
     pub repeat_every: Option<Span>,
-    /// Sixteen hexadecimal digits over the contents of the file, which must have them; results tell
-    /// them.
+    /// Required digest of the file's contents: 16 hexadecimal digits, as shown in results.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 16, max = 16))]
     pub digest: Option<String>,
 }
 
-/// What a number without a unit counts.
+/// The unit of plain numbers in a replay file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum MomentUnit {
@@ -90,7 +89,7 @@ pub enum MomentUnit {
 }
 
 impl MomentUnit {
-    /// How many nanoseconds one is.
+    /// Nanoseconds per unit.
     pub(super) const fn nanoseconds(self) -> u64 {
         match self {
             Self::S => 1_000_000_000,
@@ -101,30 +100,30 @@ impl MomentUnit {
     }
 }
 
-/// What moments count from.
+/// The time origin of a replay file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum MomentOrigin {
-    /// The start of the publisher is 0.
+    /// Timestamps are offsets from the publisher's start.
     #[default]
     Start,
-    /// The first moment of the file is the start of the publisher.
+    /// The earliest timestamp is the publisher's start.
     First,
 }
 
-/// Which moments each publisher of a group has.
+/// How timestamps are distributed among a group's publishers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum MomentShare {
-    /// All of them.
+    /// Every publisher replays all timestamps.
     #[default]
     Copy,
-    /// Its part: they are dealt to the publishers of the group in turn.
+    /// Timestamps are assigned round-robin.
     Deal,
 }
 
 impl Timestamps {
-    /// How the file is read, defaults filled in.
+    /// The replay options, with defaults filled in.
     pub fn read(&self) -> TimestampsFile {
         match self {
             Self::Read(read) => read.clone(),

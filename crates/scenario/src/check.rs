@@ -1,6 +1,6 @@
-//! Agreement: what each key allows by itself and several keys together contradict.
+//! Validates constraints between keys.
 //!
-//! Ranges are checked before, by `shape`.
+//! `shape` has already checked individual ranges.
 
 use serde_json::Value;
 
@@ -22,11 +22,11 @@ use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_model::nats::header::MESSAGE_ID;
 use tidegate_observe::judge::Judges;
 
-/// Most publishers of a run, all groups together.
-const MOST_PUBLISHERS: u64 = 100_000;
-/// So long a name may be that a number follows.
-const LONGEST_NAME_OF_SEVERAL: usize = 250;
-/// Bare statuses that a publisher may see in place of an error code.
+/// Maximum number of publishers across all groups.
+const MAX_PUBLISHERS: u64 = 100_000;
+/// Maximum stream name length that leaves room for a numeric suffix.
+const MAX_INDEXED_NAME: usize = 250;
+/// Status codes that a publisher may receive instead of an error code.
 const STATUSES: &[u16] = &[429, 503];
 /// The codes that `expect.warnings` may list.
 const WARNING_CODES: [&str; 8] = [
@@ -47,8 +47,7 @@ pub(super) fn refuse(path: KeyPath, message: impl Into<String>) -> Checked {
 }
 
 impl Settings {
-    /// The same with the sections that only the simulator understands filled in, so that a result
-    /// shows the model that it comes from.
+    /// Fills in the simulator-only sections, so that a result records the whole model.
     pub fn with_modelled_defaults(&self) -> Self {
         Self {
             server: Some(self.server.clone().unwrap_or_default()),
@@ -59,8 +58,7 @@ impl Settings {
         }
     }
 
-    /// The same with the digests of the files that were read in place of what they hold, so that a result
-    /// shows what was played.
+    /// Replaces loaded replay data with its digest, so that a result identifies its input.
     pub fn with_digests(mut self) -> Self {
         for group in &mut self.publishers {
             if let (Some(timestamps), Some(moments)) = (&mut group.timestamps, group.moments.take())
@@ -73,7 +71,7 @@ impl Settings {
         self
     }
 
-    /// Publishers of all groups together.
+    /// The number of publishers across all groups.
     pub fn publisher_count(&self) -> u64 {
         self.publishers
             .iter()
@@ -82,7 +80,7 @@ impl Settings {
     }
 }
 
-/// Keys that may not even be written beside others, whatever they say.
+/// Rejects keys whose presence is a conflict, whatever their value.
 pub(super) fn check_keys_written(file: &Value) -> Checked {
     let groups = file["publishers"].as_array();
     for (index, group) in groups.into_iter().flatten().enumerate() {
@@ -91,26 +89,26 @@ pub(super) fn check_keys_written(file: &Value) -> Checked {
         client_checks::check_keys(group, &path)?;
         if group["client"] == "jetstream-extra" {
             if written("gate") {
-                let message = "goes with client = \"core\" only; jetstream-extra has its own gate";
+                let message = "requires client = \"core\"; jetstream-extra has its own gate";
                 return refuse(path.key("gate"), message);
             }
             if written("profile") {
-                return refuse(path.key("profile"), "goes with client = \"core\" only");
+                return refuse(path.key("profile"), "requires client = \"core\"");
             }
         }
         if group["profile"] == "jetstream-extra" && written("gate") {
             let message =
-                "goes with profile = \"adr-50\" only; that of jetstream-extra has its gate";
+                "requires profile = \"adr-50\"; the jetstream-extra profile sets its own gate";
             return refuse(path.key("gate"), message);
         }
     }
     Ok(())
 }
 
-/// Everything that settings in range can still get wrong.
+/// Checks all constraints between keys.
 pub(super) fn check_settings(settings: &Settings) -> Checked {
     if settings.about.contains(['\n', '\r']) {
-        return refuse(key("about"), "has several lines; allowed is one");
+        return refuse(key("about"), "must be a single line");
     }
     check_warm_up(settings)?;
     check_stream(&settings.stream)?;
@@ -122,8 +120,8 @@ pub(super) fn check_settings(settings: &Settings) -> Checked {
         first += u64::from(group.count);
     }
     let publishers = settings.publisher_count();
-    if publishers > MOST_PUBLISHERS {
-        let message = format!("count {publishers} in all; allowed are {MOST_PUBLISHERS}");
+    if publishers > MAX_PUBLISHERS {
+        let message = format!("the total count is {publishers}; the maximum is {MAX_PUBLISHERS}");
         return refuse(key("publishers"), message);
     }
     for (index, fault) in settings.faults.iter().enumerate() {
@@ -150,8 +148,8 @@ fn check_warm_up(settings: &Settings) -> Checked {
             refuse(key("warm_up"), message)
         }
         WarmUp::Found(_) if !settings.faults.is_empty() => {
-            let message = "\"auto\" finds where a run is steady, and faults are what disturbs it; say \
-                           how long the warm-up is";
+            let message = "\"auto\" cannot detect a steady state in a run with faults; set a \
+                           duration such as \"2s\"";
             refuse(key("warm_up"), message)
         }
         WarmUp::Known(_) | WarmUp::Found(_) => Ok(()),
@@ -175,16 +173,16 @@ fn check_stream(stream: &StreamSettings) -> Checked {
     let forbidden = |c: char| c.is_whitespace() || c.is_control() || ".*>/\\".contains(c);
     if let Some(c) = stream.name.chars().find(|&c| forbidden(c)) {
         let message = format!(
-            "\"{}\" contains {c:?}; a stream name has no white space and none of . * > / \\",
+            "\"{}\" contains {c:?}; a stream name must not contain whitespace or any of . * > / \\",
             shown(&stream.name)
         );
         return refuse(path.key("name"), message);
     }
     check_stream_subjects(stream, &path.key("subjects"))?;
-    if stream.count > 1 && stream.name.len() > LONGEST_NAME_OF_SEVERAL {
+    if stream.count > 1 && stream.name.len() > MAX_INDEXED_NAME {
         let message = format!(
-            "{} characters are too many for {} streams, which have their numbers behind it; allowed are \
-             {LONGEST_NAME_OF_SEVERAL}",
+            "{} characters leave no room for the index suffix of {} streams; the maximum is \
+             {MAX_INDEXED_NAME}",
             stream.name.len(),
             stream.count
         );
@@ -202,7 +200,10 @@ fn check_stream(stream: &StreamSettings) -> Checked {
             );
         }
         if stream.allow_atomic {
-            return refuse(path, "\"async\" and allow_atomic = true exclude each other");
+            return refuse(
+                path,
+                "\"async\" and allow_atomic = true are mutually exclusive",
+            );
         }
     }
     if stream.discard_new_per_subject {
@@ -211,10 +212,7 @@ fn check_stream(stream: &StreamSettings) -> Checked {
             return refuse(path, "needs discard = \"new\"");
         }
         if stream.max_messages_per_subject.is_none() {
-            return refuse(
-                path,
-                "needs max_messages_per_subject, the limit that it is about",
-            );
+            return refuse(path, "needs max_messages_per_subject to be set");
         }
     }
     Ok(())
@@ -222,11 +220,12 @@ fn check_stream(stream: &StreamSettings) -> Checked {
 
 fn check_group(group: &Publishers, settings: &Settings, path: &KeyPath) -> Checked {
     if group.client == ClientKind::JetstreamExtra && group.gate == Gate::BeforePublish {
-        let message = "goes with client = \"core\" only; jetstream-extra has its own gate";
+        let message = "requires client = \"core\"; jetstream-extra has its own gate";
         return refuse(path.key("gate"), message);
     }
     if group.profile == ProfileName::JetstreamExtra && group.gate == Gate::BeforePublish {
-        let message = "goes with profile = \"adr-50\" only; that of jetstream-extra has its gate";
+        let message =
+            "requires profile = \"adr-50\"; the jetstream-extra profile sets its own gate";
         return refuse(path.key("gate"), message);
     }
     let core_only = [
@@ -238,7 +237,7 @@ fn check_group(group: &Publishers, settings: &Settings, path: &KeyPath) -> Check
     if group.client == ClientKind::JetstreamExtra
         && let Some((name, _)) = core_only.iter().find(|(_, written)| *written)
     {
-        return refuse(path.key(name), "goes with client = \"core\" only");
+        return refuse(path.key(name), "requires client = \"core\"");
     }
     client_checks::check_atomic(group, settings, path)?;
     if let Some(interval) = group.ping_interval
@@ -263,14 +262,14 @@ fn check_pauses(group: &Publishers, path: &KeyPath) -> Checked {
         let path = path.key("pauses").index(index).key("after");
         if pause.after <= earlier {
             let message = format!(
-                "{} is not above {earlier}, where the pause before it is; pauses go up",
+                "{} is not above {earlier}; list pauses in message order",
                 pause.after
             );
             return refuse(path, message);
         }
         if pause.after > group.messages {
             let message = format!(
-                "{} is out of range; allowed are 1 to {}, the messages of a batch",
+                "{} is out of range; expected 1 to {}, the number of messages per batch",
                 pause.after, group.messages
             );
             return refuse(path, message);
@@ -289,13 +288,13 @@ fn check_headers(group: &Publishers, path: &KeyPath) -> Checked {
         }
         if rule.to > group.messages {
             let message = format!(
-                "{} is out of range; allowed are up to {}, the messages of a batch",
+                "{} is out of range; expected up to {}, the number of messages per batch",
                 rule.to, group.messages
             );
             return refuse(path.key("to"), message);
         }
         if !rule.name.chars().all(|c| c.is_ascii_graphic() && c != ':') {
-            let message = "is no header name; allowed are visible ASCII characters but `:`";
+            let message = "is not a valid header name; use printable ASCII characters except `:`";
             return refuse(path.key("name"), message);
         }
         if group.message_ids && rule.name == MESSAGE_ID {
@@ -303,7 +302,7 @@ fn check_headers(group: &Publishers, path: &KeyPath) -> Checked {
             return refuse(path.key("name"), message);
         }
         if rule.value.contains(['\r', '\n']) {
-            return refuse(path.key("value"), "has several lines; allowed is one");
+            return refuse(path.key("value"), "must be a single line");
         }
     }
     Ok(())
@@ -331,10 +330,10 @@ fn check_raft(raft: &RaftSettings) -> Checked {
         ("election_timeout_min", raft.election_timeout_min),
         ("lost_quorum", raft.lost_quorum),
     ] {
-        // One is left out if anything was stored since the last.
+        // A heartbeat is skipped if anything was stored since the previous one.
         if raft.heartbeat.0 + raft.heartbeat.0 > timeout.0 {
             let fault = format!(
-                "{} is more than half of {what}, {timeout}: an idle leader would not last",
+                "{} is more than half of {what}, {timeout}: an idle leader would lose leadership",
                 raft.heartbeat
             );
             return refuse(key("raft").key("heartbeat"), fault);
@@ -353,13 +352,10 @@ fn check_defects(settings: &Settings) -> Checked {
         let path = key("server").key("defects").index(index);
         match defect.bug_of() {
             BugOf::Publisher if !core => {
-                return refuse(
-                    path,
-                    "is a bug of the core client, and no group uses that client",
-                );
+                return refuse(path, "is a core client bug, but no group uses that client");
             }
             BugOf::Raft(_) if settings.stream.replicas == 1 => {
-                return refuse(path, "is a bug of RAFT, and the stream has replicas = 1");
+                return refuse(path, "is a Raft bug, but the stream has replicas = 1");
             }
             BugOf::Server(_) | BugOf::Raft(_) | BugOf::Publisher | BugOf::Simulator => {}
         }
@@ -367,15 +363,18 @@ fn check_defects(settings: &Settings) -> Checked {
     settings.server.as_ref().map_or(Ok(()), check_repaired)
 }
 
-/// What is repaired must be there, and stay so.
+/// A repaired bug must exist in this version and must not also be enabled.
 fn check_repaired(server: &ServerSettings) -> Checked {
     for (index, defect) in server.repaired.iter().enumerate() {
         let path = key("server").key("repaired").index(index);
         if !defect.is_in(server.version) {
-            return refuse(path, format!("is no bug of nats-server {}", server.version));
+            return refuse(
+                path,
+                format!("is not a known bug in nats-server {}", server.version),
+            );
         }
         if server.defects.contains(defect) {
-            return refuse(path, "is switched on by server.defects");
+            return refuse(path, "is also listed in server.defects; remove one of them");
         }
     }
     Ok(())
@@ -411,7 +410,7 @@ fn check_expect(expect: &Expect) -> Checked {
     let known = |code: u16| ErrorCode::from_number(code).is_some() || STATUSES.contains(&code);
     if let Some(index) = expect.errors.iter().position(|&code| !known(code)) {
         let message = format!(
-            "{} is no error that a publisher can see; allowed are {}",
+            "{} is not a known error code; expected one of {}",
             expect.errors[index],
             known_codes()
         );
@@ -420,14 +419,14 @@ fn check_expect(expect: &Expect) -> Checked {
     let unknown = |judge: &String| !Judges::NAMES.contains(&judge.as_str());
     if let Some(index) = expect.judges.iter().position(unknown) {
         let message = format!(
-            "\"{}\" is no judge; allowed are {}",
+            "\"{}\" is not a judge; expected one of {}",
             shown(&expect.judges[index]),
             Judges::NAMES.join(", ")
         );
         return refuse(path.key("judges").index(index), message);
     }
     if !expect.judges.is_empty() && expect.verdict != ExpectedVerdict::Violation {
-        let message = "names judges that must object, so verdict must be \"violation\"";
+        let message = "lists expected violations, so verdict must be \"violation\"";
         return refuse(path.key("judges"), message);
     }
     if expect.stalls.is_some_and(|stalls| stalls > 0) && expect.verdict == ExpectedVerdict::Pass {
@@ -441,7 +440,7 @@ fn known_codes() -> String {
     let codes = ErrorCode::ALL.iter().map(|code| code.number());
     let mut codes: Vec<u16> = STATUSES.iter().copied().chain(codes).collect();
     codes.sort_unstable();
-    // A number may stand for several texts.
+    // Several errors can share a code.
     codes.dedup();
     let codes: Vec<String> = codes.iter().map(ToString::to_string).collect();
     codes.join(", ")

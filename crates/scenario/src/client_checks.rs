@@ -1,4 +1,4 @@
-//! Which keys of a group go with which client.
+//! Validates a group's keys against its client.
 
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -7,8 +7,8 @@ use super::check::{Checked, refuse};
 use super::path::KeyPath;
 use super::{ClientKind, Commit, Publishers, ServerSettings, Settings};
 
-/// Keys about fast ingest.
-const OF_FAST_INGEST: [&str; 8] = [
+/// Keys that apply only to fast ingest.
+const FAST_INGEST_KEYS: [&str; 8] = [
     "flow",
     "outstanding_acks",
     "gap",
@@ -19,38 +19,36 @@ const OF_FAST_INGEST: [&str; 8] = [
     "errors_count_as_acks",
 ];
 
-/// Messages that the crate jetstream-extra puts into an atomic batch at the most.
+/// The atomic batch limit of jetstream-extra.
 const EXTRA_MESSAGES_MAX: u32 = 1_000;
 
-/// Keys that may not even be written beside this client. A word that is no client is refused
-/// elsewhere.
+/// Rejects keys that do not apply to the group's client. `shape` reports unknown clients.
 pub(super) fn check_keys(group: &Value, path: &KeyPath) -> Checked {
     let client = group.get("client").unwrap_or(&Value::Null);
     let client = ClientKind::deserialize(client).unwrap_or(ClientKind::Core);
     let written = |key: &&str| group.get(*key).is_some();
     let word = client.word();
     if !client.is_fast_ingest()
-        && let Some(key) = OF_FAST_INGEST.iter().find(|key| written(key))
+        && let Some(key) = FAST_INGEST_KEYS.iter().find(|key| written(key))
     {
         let message = format!(
-            "is about fast ingest, and client = \"{word}\" does none; it goes with \"core\" and, \
-             as far as that has it, \"jetstream-extra\""
+            "applies to fast ingest, which client = \"{word}\" does not use; remove it, or set client = \"core\""
         );
         return refuse(path.key(key), message);
     }
     if client != ClientKind::JetstreamAsync && written(&"in_flight") {
-        let message = "goes with client = \"jetstream-async\" only";
+        let message = "requires client = \"jetstream-async\"";
         return refuse(path.key("in_flight"), message);
     }
     if !client.commits() && written(&"commit") {
         let message = format!(
-            "says how a batch ends, and client = \"{word}\" sends none; it goes with \"core\", \
+            "applies to batches, but client = \"{word}\" sends none; it is valid for \"core\", \
              \"jetstream-extra\", \"atomic\" and \"jetstream-extra-atomic\""
         );
         return refuse(path.key("commit"), message);
     }
     if client == ClientKind::Publish && written(&"ack_timeout") {
-        let message = "client = \"publish\" waits for no ack";
+        let message = "client = \"publish\" does not wait for acks";
         return refuse(path.key("ack_timeout"), message);
     }
     Ok(())
@@ -70,7 +68,7 @@ pub(super) fn atomic_batch_limit(
     }
 }
 
-/// What the server would refuse each atomic batch for.
+/// Rejects settings under which every atomic batch would fail.
 pub(super) fn check_atomic(group: &Publishers, settings: &Settings, path: &KeyPath) -> Checked {
     if !group.client.is_atomic() {
         return Ok(());
@@ -83,20 +81,19 @@ pub(super) fn check_atomic(group: &Publishers, settings: &Settings, path: &KeyPa
     let (most, whose) = atomic_batch_limit(group.client, settings.server.as_ref());
     if group.messages > most {
         let message = format!(
-            "{} is out of range for client = \"{word}\"; allowed are 1 to {most}, the {whose}'s \
+            "{} is out of range for client = \"{word}\"; expected 1 to {most}, the {whose}'s \
              atomic batch limit",
             group.messages
         );
         return refuse(path.key("messages"), message);
     }
     if group.client == ClientKind::JetstreamExtraAtomic && group.commit == Commit::Eob {
-        let message = format!(
-            "\"eob\" is nothing that client = \"{word}\" can send; allowed are \"message\" and \"none\""
-        );
+        let message =
+            format!("\"eob\" is not supported by client = \"{word}\"; use \"message\" or \"none\"");
         return refuse(path.key("commit"), message);
     }
     if group.client == ClientKind::JetstreamExtraAtomic && group.message_ids {
-        let message = format!("client = \"{word}\" takes no message with an id into a batch");
+        let message = format!("client = \"{word}\" does not support message IDs");
         return refuse(path.key("message_ids"), message);
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The words of `server.defects` and `server.repaired`: bugs made up, and bugs of real servers.
+//! The values of `server.defects` and `server.repaired`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,7 @@ use tidegate_model::nats::version::ServerVersion;
 use tidegate_model::raft::RaftDefect;
 use tidegate_model::server::ServerDefect;
 
-/// A bug that can be switched on: made up, or one that a nats-server has or had.
+/// A bug that can be enabled: either synthetic, or present in some nats-server version.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -18,108 +18,112 @@ pub enum Defect {
     AckBeforeStore,
     /// The PubAck counts one message too many.
     PubAckCountsOneMore,
-    /// The stream stores each hundredth message twice.
+    /// The stream stores every hundredth message twice.
     StoreTwice,
-    /// The server sends every second flow ack only.
+    /// The server sends only every second flow ack.
     AckHalfAsOften,
-    /// A ping with sequence 1 opens a batch, and is a gap in it. In 2.14.
+    /// A ping with sequence 1 opens a batch that starts with a gap. In 2.14.
     #[serde(rename = "ping1-creates-batch")]
     Ping1CreatesBatch,
-    /// A repeated or lower sequence ends the batch without a gap being told. In 2.14.
+    /// A repeated or lower sequence ends the batch without a gap report. In 2.14.
     BackwardSilent,
-    /// A plain message is held to the size limit of its stream after its headers. In 2.14.
+    /// A plain message's size limit is checked after its headers. In 2.14.
     PlainSizeLate,
-    /// In gap mode ok a commit that is refused or a duplicate never gets its PubAck. In 2.14.0.
+    /// In gap mode ok, a rejected or duplicate commit never gets a PubAck. In 2.14.0.
     GapOkCommitErrStrands,
-    /// In gap mode ok a repeated or lower sequence sets the batch back. Before 2.14.0.
+    /// In gap mode ok, a repeated or lower sequence rewinds the batch. Before 2.14.0.
     GapOkBackwardRewinds,
     /// A gap names the last sequence received as the expected one. Before 2.14.0.
     GapLastSeqOffByOne,
-    /// A new batch does not count itself: the second on a stream opens with the whole flow. Before
-    /// 2.14.0.
+    /// A new batch is left out of the batch count, so a stream's second batch opens with the full
+    /// flow. Before 2.14.0.
     FlowInitOffByOne,
-    /// An advisory tells of fast batches that were idle for too long. Before 2.14.0.
+    /// An advisory is published when a fast batch times out. Before 2.14.0.
     TimeoutAdvisoryFast,
-    /// The sequence of an atomic batch that is no number is taken for the largest one. In 2.14.0.
+    /// A non-numeric atomic batch sequence is read as the maximum value. In 2.14.0.
     AtomicSeqLenient,
-    /// The sequence of a fast batch wraps around in 64 bits, signed. In 2.14.0.
+    /// A fast batch sequence wraps around as a signed 64-bit integer. In 2.14.0.
     FastSeqWraps,
-    /// The end of an atomic batch counts as a message against the largest batch. In 2.14.0.
+    /// The end-of-batch message counts towards the atomic batch limit. In 2.14.0.
     AtomicEobMaxSize,
-    /// No advisory tells of an atomic batch whose required API level is not met. Before 2.14.0.
+    /// No advisory is published when an atomic batch requires an unsupported API level. Before
+    /// 2.14.0.
     UnsupportedAdvisoryMissing,
     /// An atomic batch that fails its checks shifts the last sequence that messages of fast batches
     /// expect. In every version.
     #[serde(rename = "r1-failed-atomic-shifts-last")]
     R1FailedAtomicShiftsLast,
-    /// The header that the end of an atomic batch adds can leave half a batch in the stream. In every
-    /// version.
+    /// The header added at the end of an atomic batch can cause a partial batch to be stored. In
+    /// every version.
     AtomicEobStoreRefused,
-    /// Ids of messages that nobody is interested in are forgotten before their window ends. On one
-    /// server. In every version.
+    /// On a single server, IDs of messages without interest expire before the duplicate window
+    /// ends. In every version.
     InterestIdsUndated,
-    /// In gap mode ok refused messages move no flow ack: a window of them gets none. In every version.
+    /// In gap mode ok, rejected messages do not advance flow acks, so a fully rejected window
+    /// stalls. In every version.
     ErrWindowStall,
-    /// A message whose expected last message id is wrong is refused, and stays pending in its batch. On
-    /// one server. In every version.
+    /// On a single server, a message rejected for a wrong expected last message ID stays pending in
+    /// its batch. In every version.
     #[serde(rename = "last-msg-id-leak-r1")]
     LastMsgIdLeakR1,
-    /// A batch that is over without a stored commit comes back with a new leader. In every version.
+    /// A batch that ended without a stored commit reappears on a new leader. In every version.
     GhostBatch,
-    /// A new leader sees a gap behind duplicates and refusals at the end of a batch. In every version.
+    /// A new leader reports a false gap when a batch's latest messages were duplicates or rejected.
+    /// In every version.
     TailDupFalseGap,
-    /// A commit that is stored over a change of leaders may get no PubAck. In every version.
+    /// A commit stored during a leader change may get no PubAck. In every version.
     CommitLostPuback,
-    /// A ping behind an end of batch may count as a message. In every version.
+    /// A ping after an end of batch may count as a message. In every version.
     PingAfterEobOvercount,
     /// A stream with `no_ack` does not send the first ack of a batch. In every version.
     NoAckNoStartAck,
-    /// What a leader refuses or drops as it steps down is answered by nobody. In every version.
+    /// Proposals that a leader rejects or drops while stepping down get no reply. In every version.
     RefusedProposeSilent,
-    /// A leader that stood still answers its clients before it hears of its successor. In every version.
+    /// A leader resuming from a freeze replies to clients before it learns of its successor. In
+    /// every version.
     DeposedLeaderSpeaks,
-    /// A new leader knows nothing of the batches before it. Before 2.14.0.
+    /// A new leader has no record of open batches. Before 2.14.0.
     NoCleanLeaderChange,
-    /// Message ids in flight at a step-down are refused until their window ends. In 2.14.0, by a race:
-    /// only if it is switched on.
+    /// Message IDs in flight at a step-down are rejected until the duplicate window ends. A race in
+    /// 2.14.0, modelled only when enabled.
     DedupCleanupRace,
     /// Acks for entries of an earlier term count towards a commit. Before 2.14.0.
     CommitsPreviousTerm,
-    /// Leadership is told before the first entry of its term is applied. Before 2.14.
+    /// Leadership is announced before the term's first entry is applied. Before 2.14.
     LeaderBeforeNoop,
     /// A step-down makes replicas forget whom they voted for. Before 2.14.0.
     RepeatVoteSameTerm,
-    /// An entry of another term makes a follower take back what it has committed. Before 2.14.0.
+    /// An entry from another term makes a follower roll back committed entries. Before 2.14.0.
     CommitRegression,
-    /// What a catch-up sends that is no longer current truncates what was acked since. Before 2.14.0.
+    /// Entries from a stale catch-up truncate entries acknowledged since. Before 2.14.0.
     ParallelCatchupTruncates,
-    /// A leader goes on however far commits or applies are behind. Before 2.14.0.
+    /// A leader never steps down, however far commits or applies lag. Before 2.14.0.
     NoOverrunStepdown,
-    /// A follower that takes no more entries keeps asking for a catch-up. Before 2.14.0.
+    /// An overrun follower keeps requesting catch-up. Before 2.14.0.
     OverrunKeepsCatchup,
-    /// A proposal that was checked in an earlier term is taken. In 2.14.0.
+    /// A proposal validated in an earlier term is accepted. In 2.14.0.
     StaleTermProposal,
-    /// A catch-up that replaces another is told of no progress. In 2.14.0.
+    /// A catch-up that replaces another receives no progress updates. In 2.14.0.
     CatchupQueueDeleted,
     /// An append entry is full at 512 entries. In 2.14.
     #[serde(rename = "small-batches-512")]
     SmallBatches512,
-    /// The publisher sends on when its gate is shut.
+    /// The publisher keeps sending when its window is full.
     PublisherIgnoresGate,
     /// The publisher waits without pings and without a deadline.
     PublisherWaitsForEver,
-    /// The simulator starts publishers by numbers drawn from the system, not from the seed.
+    /// The simulator starts publishers using system randomness instead of the seed.
     UnseededDraw,
     /// The simulator starts publishers in the order of a hash map.
     HashOrder,
 }
 
-/// Whose bug it is.
+/// The component that has a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BugOf {
     /// The modelled server.
     Server(ServerDefect),
-    /// Its replicas: the stream must have some.
+    /// Raft; requires a replicated stream.
     Raft(RaftDefect),
     /// The core client.
     Publisher,
@@ -128,7 +132,7 @@ pub enum BugOf {
 }
 
 impl Defect {
-    /// Whose bug it is.
+    /// The component that has this bug.
     pub const fn bug_of(self) -> BugOf {
         match self {
             Self::AckBeforeStore => BugOf::Server(ServerDefect::AckBeforeStore),

@@ -1,4 +1,4 @@
-//! `[server]`, `[disk]`, `[network]`: what the simulator models around the publishers.
+//! `[server]`, `[disk]`, `[network]` and `[raft]`: the simulated environment.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,63 +8,64 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::{BitRate, Bytes, Span};
 use tidegate_model::nats::version::ServerVersion;
 
-/// The modelled server. Costs are measured once on one machine and uncalibrated.
+/// The simulated server. Default costs come from one measurement on one machine and are
+/// uncalibrated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ServerSettings {
-    /// Which nats-server is modelled.
+    /// The nats-server version to model.
     pub version: ServerVersion,
     /// Flow shared by the fast batches of a stream, 1..=65535.
     #[schemars(range(min = 1, max = 65_535))]
     pub flow_total: u16,
-    /// How it is shared. All but the first are experiments.
+    /// How the flow is divided. All policies except `"even-share"` are experimental.
     pub flow_policy: FlowPolicy,
-    /// A batch of either kind without messages for this long is forgotten.
+    /// Idle time after which a fast or atomic batch expires.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "24h"))]
     pub batch_idle_timeout: Span,
-    /// Most fast batches in flight on a stream, 1 or more. Other than the default it holds for atomic
-    /// batches too, as the option of nats-server does; they are 50 otherwise.
+    /// Maximum open fast batches per stream. As in nats-server, a non-default value also applies to
+    /// atomic batches, whose limit is otherwise 50.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub batches_per_stream: u32,
-    /// Most fast batches in flight on the server, 1 or more. Other than the default it holds for
-    /// atomic batches too; they are 1,000 otherwise.
+    /// Maximum open fast batches per server. A non-default value also applies to atomic batches,
+    /// whose limit is otherwise 1,000.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub batches_per_server: u32,
-    /// Most messages of an atomic batch, 1 or more.
+    /// Maximum messages per atomic batch.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub atomic_batch_messages: u32,
-    /// Most messages in the ingest queue of a stream, 1 or more.
+    /// Capacity of a stream's ingest queue, in messages.
     #[schemars(range(min = 1, max = 100_000_000))]
     pub ingest_messages: u32,
-    /// Most bytes in the ingest queue of a stream.
+    /// Capacity of a stream's ingest queue, in bytes.
     #[schemars(extend("x-minimum" = "1KiB", "x-maximum" = "1024GiB"))]
     pub ingest_bytes: Bytes,
-    /// Server time for each message taken from the ingest queue.
+    /// Processing time per message taken from the ingest queue.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub message_cost: Span,
-    /// Server time for each KiB of such a message.
+    /// Additional processing time per KiB.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub kibibyte_cost: Span,
-    /// Time that a worker of the API is busy with a call.
+    /// Processing time per API request.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub api_cost: Span,
-    /// Requests of the API that are worked on at a time. nats-server takes as many as there are
-    /// processors, 16 at most.
+    /// Number of API workers. nats-server uses one per CPU, up to 16.
     #[schemars(range(min = 1, max = 16))]
     pub api_workers: u8,
-    /// Requests of the API that wait: with so many, all of them are dropped (`request_queue_limit`).
+    /// API queue length at which all queued requests are dropped (`request_queue_limit`).
     #[schemars(range(min = 1, max = 1_000_000))]
     pub api_queue: u32,
-    /// A client for which more bytes than this wait, unwritten, is closed. The greeting of a server has to fit.
+    /// Maximum bytes buffered for a client before it is disconnected. Must fit the server's INFO
+    /// message.
     #[schemars(extend("x-minimum" = "1KiB", "x-maximum" = "1GiB"))]
     pub max_pending: Bytes,
-    /// A client whose socket has not taken all of one write so long after it began is closed.
+    /// A client is disconnected if one write to it takes longer than this.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub write_deadline: Span,
-    /// Bugs switched on in the model or the core client, for the judges to find.
+    /// Bugs to enable in the model or the core client, for the judges to detect.
     #[schemars(length(min = 0, max = 100))]
     pub defects: Vec<Defect>,
-    /// Bugs of the version that this server does not have.
+    /// Known bugs of this version to disable.
     #[schemars(length(min = 0, max = 100))]
     pub repaired: Vec<Defect>,
 }
@@ -94,35 +95,35 @@ impl Default for ServerSettings {
     }
 }
 
-/// A rule by which a server grants flow.
+/// How the server grants flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum FlowPolicy {
-    /// Evenly among the batches of a stream: what nats-server does.
+    /// An even share per batch, as in nats-server.
     #[default]
     EvenShare,
-    /// Of that, as much as there is room for in the ingest queue.
+    /// The even share, scaled by the free space in the ingest queue.
     IngestQueue,
-    /// Of that, the less the more messages are proposed and not applied: nothing at 10,000.
+    /// The even share, reduced as unapplied proposals accumulate and exhausted at 10,000.
     RaftBacklog,
-    /// The less of the two.
+    /// The lower of `ingest-queue` and `raft-backlog`.
     Both,
 }
 
-/// Each direction of each connection.
+/// Network properties, per connection and direction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct NetworkSettings {
     /// One-way latency.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub latency: Span,
-    /// Largest extra latency, drawn evenly for each frame; order is kept.
+    /// Maximum extra latency, sampled uniformly per frame. Frames stay in order.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub jitter: Span,
     /// Bandwidth.
     #[schemars(extend("x-minimum" = "1kbit/s", "x-maximum" = "1000Gbit/s"))]
     pub bandwidth: BitRate,
-    /// Most bytes under way, unacknowledged by the far end.
+    /// TCP window: the maximum unacknowledged bytes in flight.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1GiB"))]
     pub window: Bytes,
     /// One-way latency between two servers of a cluster.
@@ -131,8 +132,7 @@ pub struct NetworkSettings {
     /// Bandwidth between two servers.
     #[schemars(extend("x-minimum" = "1kbit/s", "x-maximum" = "1000Gbit/s"))]
     pub route_bandwidth: BitRate,
-    /// How long a client whose server went down needs to be connected to another one; in the event
-    /// lane.
+    /// Time for a client to reconnect after its server goes down; event lane only.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub reconnect: Span,
 }
@@ -151,29 +151,30 @@ impl Default for NetworkSettings {
     }
 }
 
-/// RAFT, where the stream has replicas.
+/// Raft settings for replicated streams.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RaftSettings {
-    /// Shortest silence of the leader after which a follower campaigns.
+    /// Minimum election timeout.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "1h"))]
     pub election_timeout_min: Span,
-    /// Longest such silence; each is drawn evenly between the two.
+    /// Maximum election timeout. Each timeout is sampled uniformly from the range.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "1h"))]
     pub election_timeout_max: Span,
-    /// Shortest wait of a replica that has just refused a vote for a log behind its own.
+    /// Minimum delay before a replica campaigns after denying a vote to a candidate with an older
+    /// log.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub campaign_timeout_min: Span,
-    /// Longest such wait; each is drawn evenly between the two.
+    /// Maximum campaign delay. Each delay is sampled uniformly from the range.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub campaign_timeout_max: Span,
-    /// How long the replica that a leader hands over to waits before it campaigns.
+    /// Delay before the target of a leadership transfer campaigns.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub transfer_delay: Span,
-    /// Interval of heartbeats.
+    /// Heartbeat interval.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub heartbeat: Span,
-    /// A leader that has not heard a quorum for this long steps down; it looks as often.
+    /// Time without a quorum after which a leader steps down; also the interval of that check.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "1h"))]
     pub lost_quorum: Span,
     /// Bytes of proposals at which an append entry is full.
@@ -182,31 +183,31 @@ pub struct RaftSettings {
     /// Proposals at which an append entry is full.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub batch_entries: u32,
-    /// Append entries not committed or not applied above which a leader steps down.
+    /// A leader steps down when more append entries than this are uncommitted or unapplied.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub overrun: u64,
-    /// Append entries not applied down to which a follower has to come before it takes more.
+    /// An overrun follower resumes when its unapplied append entries fall to this number.
     #[schemars(range(min = 0, max = 1_000_000_000))]
     pub overrun_resume: u64,
-    /// Bytes on their way in a catch-up beyond which no more are sent.
+    /// Maximum bytes in flight during catch-up.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1GiB"))]
     pub catchup_bytes: Bytes,
-    /// Time without progress after which either side gives a catch-up up.
+    /// Time without progress after which either side aborts a catch-up.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub catchup_stall: Span,
-    /// Time of the leader's RAFT loop for each proposal, besides the disk.
+    /// Leader processing time per proposal, excluding disk time.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub propose_cost: Span,
-    /// The same for each KiB of it.
+    /// Additional processing time per KiB proposed.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub propose_kibibyte_cost: Span,
-    /// Time that a replica needs to apply a message.
+    /// Time for a replica to apply a message.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub apply_cost: Span,
-    /// Applied append entries in the log at which a replica takes a snapshot and lets them go.
+    /// Number of applied append entries that triggers a snapshot and log compaction.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub snapshot_entries: u64,
-    /// Bytes of applied append entries in the log above which it does so, too.
+    /// Size of applied append entries above which a snapshot is also taken.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1024GiB"))]
     pub snapshot_bytes: Bytes,
 }
@@ -240,22 +241,22 @@ impl Default for RaftSettings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct DiskSettings {
-    /// Time of one write call, without its bytes.
+    /// Fixed latency per write call, excluding transfer time.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub write_latency: Span,
-    /// Bytes per second.
+    /// Write throughput in bytes per second.
     #[schemars(extend("x-minimum" = "1kB", "x-maximum" = "1000GB"))]
     pub bytes_per_second: Bytes,
     /// When written data is synced.
     pub sync: SyncPolicy,
-    /// Time between syncs in the background.
+    /// Interval between background syncs.
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "24h"))]
     pub sync_interval: Span,
-    /// Time of one sync.
+    /// Latency of one sync.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub sync_latency: Span,
-    /// Time to write a small file anew and sync it, whatever `sync` says: a replica's term and vote, and
-    /// snapshots that it takes over.
+    /// Time to rewrite and sync a small file, regardless of `sync`. Applies to a replica's term and
+    /// vote, and to installed snapshots.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub file_latency: Span,
 }
@@ -273,7 +274,7 @@ impl Default for DiskSettings {
     }
 }
 
-/// When written data reaches the disk for good.
+/// When written data becomes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum SyncPolicy {

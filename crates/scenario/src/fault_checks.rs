@@ -1,11 +1,11 @@
-//! What the keys of a fault may say together.
+//! Validates the keys of a fault against its action.
 
 use super::check::{Checked, refuse};
 use super::path::KeyPath;
 use super::{Fault, FaultAction, FaultPlace, PersistMode, RouteWay, Storage, StreamSettings};
 use tidegate_core::machine::Time;
 
-/// Which keys an action takes, beside `action` itself.
+/// The keys that an action accepts, besides `action`.
 fn keys_of(action: FaultAction) -> &'static [&'static str] {
     match action {
         FaultAction::Drop => &["place", "frame", "publisher", "nth", "count"],
@@ -39,7 +39,7 @@ fn keys_of(action: FaultAction) -> &'static [&'static str] {
     }
 }
 
-/// Whether it has to say when it ends: it could do no good, or nothing else, for ever.
+/// Whether the action requires `until`, because a permanent one would be useless or redundant.
 const fn needs_end(action: FaultAction) -> bool {
     matches!(
         action,
@@ -51,7 +51,7 @@ const fn needs_end(action: FaultAction) -> bool {
     )
 }
 
-/// Holds a fault of a file with so many publishers and this stream to its rules.
+/// Validates a fault for the given publisher count and stream.
 pub(super) fn check_fault(
     fault: &Fault,
     publishers: u64,
@@ -60,7 +60,7 @@ pub(super) fn check_fault(
 ) -> Checked {
     if let Some(publisher) = fault.publisher.filter(|&one| u64::from(one) >= publishers) {
         let message = format!(
-            "{publisher} is out of range; allowed are 0 to {}, the publishers of this file",
+            "{publisher} is out of range; expected 0 to {}, a publisher index",
             publishers - 1
         );
         return refuse(path.key("publisher"), message);
@@ -83,7 +83,7 @@ pub(super) fn check_fault(
     }
 }
 
-/// No key is written that the action does not take.
+/// Rejects keys that the action does not accept.
 fn check_keys(fault: &Fault, path: &KeyPath) -> Checked {
     let written = [
         ("place", fault.place != FaultPlace::Output),
@@ -102,14 +102,14 @@ fn check_keys(fault: &Fault, path: &KeyPath) -> Checked {
         ("way", fault.way != RouteWay::Both),
     ];
     let taken = keys_of(fault.action);
-    let strange = written
+    let unexpected = written
         .iter()
         .find(|(name, written)| *written && !taken.contains(name));
-    match strange {
+    match unexpected {
         None => Ok(()),
         Some((name, _)) => {
             let message = format!(
-                "does not go with action \"{}\", which takes {}",
+                "is not valid for action \"{}\", which takes {}",
                 fault.action.word(),
                 taken.join(", ")
             );
@@ -122,32 +122,32 @@ fn check_span(fault: &Fault, path: &KeyPath) -> Checked {
     let word = fault.action.word();
     match (fault.from, fault.until) {
         (None, _) => {
-            let message = format!("is missing; action \"{word}\" needs its time");
+            let message = format!("is missing; action \"{word}\" needs a start time");
             refuse(path.key("from"), message)
         }
         (Some(_), None) if needs_end(fault.action) => {
-            let message = format!("is missing; action \"{word}\" needs its end");
+            let message = format!("is missing; action \"{word}\" needs an end time");
             refuse(path.key("until"), message)
         }
         (Some(from), Some(until)) if from >= until => refuse(
             path.key("until"),
-            format!("{until} is not after from, {from}; allowed are later times, up to 24h"),
+            format!("{until} is not after from, {from}; use a later time, up to 24h"),
         ),
         (Some(_), Some(_) | None) => Ok(()),
     }
 }
 
-/// What a stream in memory loses with its server is not modelled.
+/// Validates faults that stop servers. Data loss in memory streams is not modelled.
 fn check_ends_servers(fault: &Fault, stream: &StreamSettings, path: &KeyPath) -> Checked {
     let word = fault.action.word();
     if fault.action.ends_servers() && stream.storage == Storage::Memory {
         let message = format!(
-            "\"{word}\" needs storage = \"file\": what a stream in memory loses with its server is not modelled"
+            "\"{word}\" needs storage = \"file\": data loss in memory streams is not modelled"
         );
         return refuse(path.key("action"), message);
     }
     if fault.action == FaultAction::RollingRestart && fault.down_for.is_none() {
-        let message = "is missing; say how long each server is down";
+        let message = "is missing; set the downtime of each server";
         return refuse(path.key("down_for"), message);
     }
     Ok(())
@@ -156,22 +156,22 @@ fn check_ends_servers(fault: &Fault, stream: &StreamSettings, path: &KeyPath) ->
 fn check_server_fault(fault: &Fault, stream: &StreamSettings, path: &KeyPath) -> Checked {
     let word = fault.action.word();
     if fault.role.is_some() && fault.server.is_some() {
-        return refuse(path.key("server"), "does not go with role: say one of them");
+        return refuse(path.key("server"), "conflicts with role; keep one of them");
     }
     let alone = stream.replicas == 1;
     if alone && (fault.action.is_of_routes() || fault.action == FaultAction::PowerLoss) {
-        let message = format!("\"{word}\" needs a stream with replicas; this one has replicas = 1");
+        let message = format!("\"{word}\" needs a replicated stream; this one has replicas = 1");
         return refuse(path.key("action"), message);
     }
     if fault.action == FaultAction::Kill && stream.persist_mode == PersistMode::Async {
-        let message = "\"kill\" needs stream.persist_mode = \"default\": of \"async\" a killed server loses what it \
-                       has acked and not written, and nobody can say how much is too much";
+        let message = "\"kill\" needs stream.persist_mode = \"default\": with \"async\", a killed \
+                       server may lose any number of acknowledged messages, so loss cannot be checked";
         return refuse(path.key("action"), message);
     }
     if alone && fault.role == Some(super::ServerRole::Follower) {
         return refuse(
             path.key("role"),
-            "\"follower\" needs a stream with replicas; this one has replicas = 1",
+            "\"follower\" needs a replicated stream; this one has replicas = 1",
         );
     }
     let is_of_disk = matches!(fault.action, FaultAction::SlowDisk | FaultAction::HoldDisk);
@@ -182,41 +182,38 @@ fn check_server_fault(fault: &Fault, stream: &StreamSettings, path: &KeyPath) ->
     for (name, number) in [("server", fault.server), ("peer", fault.peer)] {
         if let Some(number) = number.filter(|&number| number >= stream.replicas) {
             let message = format!(
-                "{number} is out of range; allowed are 0 to {}, a server for each replica",
+                "{number} is out of range; expected 0 to {}, one server per replica",
                 stream.replicas - 1
             );
             return refuse(path.key(name), message);
         }
     }
     if fault.server.is_some() && fault.server == fault.peer {
-        return refuse(
-            path.key("peer"),
-            "is the server itself: it has no route there",
-        );
+        return refuse(path.key("peer"), "must differ from server");
     }
     Ok(())
 }
 
-/// What makes something slow says by how much.
+/// Latency faults require a non-zero `delay`.
 fn check_slowness(fault: &Fault, path: &KeyPath) -> Checked {
     let slows = matches!(
         fault.action,
         FaultAction::Slow | FaultAction::SlowRoutes | FaultAction::SlowDisk
     );
     match fault.delay {
-        None if slows => refuse(path.key("delay"), "is missing; say how slow it is"),
+        None if slows => refuse(path.key("delay"), "is missing; set the latency to add"),
         Some(delay) if delay.0 == Time::ZERO => {
-            refuse(path.key("delay"), "0 delays nothing; allowed are 1ns to 1h")
+            refuse(path.key("delay"), "0 has no effect; expected 1ns to 1h")
         }
         None | Some(_) => Ok(()),
     }
 }
 
-/// What limits something says to what.
+/// Throttling faults require `bandwidth`.
 fn check_limit(fault: &Fault, path: &KeyPath) -> Checked {
     let limits = matches!(fault.action, FaultAction::Limit | FaultAction::LimitRoutes);
     if limits && fault.bandwidth.is_none() {
-        let message = "is missing; say how much it carries";
+        let message = "is missing; set the bandwidth limit";
         return refuse(path.key("bandwidth"), message);
     }
     Ok(())
@@ -226,15 +223,16 @@ fn check_frame_fault(fault: &Fault, path: &KeyPath) -> Checked {
     if fault.frame.is_none() {
         return refuse(
             path.key("frame"),
-            "is missing; say which kind of frame is meant",
+            "is missing; set the kind of frame to affect, such as \"flow-ack\"",
         );
     }
     match (fault.action, fault.delay) {
-        (FaultAction::Delay, None) => {
-            refuse(path.key("delay"), "is missing; say how late the frame is")
-        }
+        (FaultAction::Delay, None) => refuse(
+            path.key("delay"),
+            "is missing; set how long to delay the frame",
+        ),
         (FaultAction::Delay, Some(delay)) if delay.0 == Time::ZERO => {
-            refuse(path.key("delay"), "0 delays nothing; allowed are 1ns to 1h")
+            refuse(path.key("delay"), "0 has no effect; expected 1ns to 1h")
         }
         _ => Ok(()),
     }

@@ -1,63 +1,60 @@
-//! `[[faults]]`: what goes wrong, where and when. `worlds` says which of it a live run can do.
+//! `[[faults]]`: fault injection. `worlds` decides which faults a live run supports.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use tidegate_core::units::{BitRate, Span};
 
-/// One fault. `action` decides which other keys it takes.
+/// A fault. Its `action` determines which other keys apply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Fault {
-    /// What happens.
+    /// The kind of fault.
     pub action: FaultAction,
-    /// Where it happens; not for faults that have `from`.
+    /// Where the fault is injected; frame faults only.
     #[serde(default)]
     pub place: FaultPlace,
-    /// Which frames are meant; not for faults that have `from`.
+    /// The kind of frame to affect; frame faults only.
     pub frame: Option<FrameKind>,
-    /// The publisher whose frames are meant, from 0; absent: each publisher, counted apart.
+    /// 0-based index of the affected publisher. Defaults to all, with frames counted per publisher.
     #[schemars(range(min = 0, max = 99_999))]
     pub publisher: Option<u32>,
-    /// The n-th such frame, from 1; absent: the first. Not for faults that have
-    /// `from`.
+    /// 1-based index of the first affected frame, by default 1; frame faults only.
     #[schemars(range(min = 1, max = 9_223_372_036_854_775_807_u64))]
     pub nth: Option<u64>,
-    /// So many frames from the n-th on; not for faults that have `from`.
+    /// Number of consecutive frames to affect; frame faults only.
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = 9_223_372_036_854_775_807_u64))]
     pub count: u64,
-    /// How much later a delayed frame (and with it the lane behind it) arrives; for a duplicate,
-    /// how much later the copy does; for `slow`, `slow-routes` and `slow-disk`, how much longer each message
-    /// or write takes.
+    /// For `delay`, the delay of the frame and those behind it. For `duplicate`, the delay of the
+    /// copy. For `slow`, `slow-routes` and `slow-disk`, the latency added to each message or write.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub delay: Option<Span>,
-    /// Most that a link or a route carries, each way; for `limit` and `limit-routes`, which need it.
+    /// Bandwidth in each direction; required for `limit` and `limit-routes`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1kbit/s", "x-maximum" = "1000Gbit/s"))]
     pub bandwidth: Option<BitRate>,
-    /// When it begins; for faults of links and servers, which need this, and for nothing else.
+    /// Start time; required for link and server faults, and not valid for frame faults.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "24h"))]
     pub from: Option<Span>,
-    /// When it ends, after `from`; for faults of links and servers that last. `hold`, `freeze`,
-    /// `restart`, `hold-routes` and `hold-disk` need this; for the others absent means never.
+    /// End time, after `from`. Required for `hold`, `freeze`, `restart`, `hold-routes` and
+    /// `hold-disk`; other lasting faults are permanent without it.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "24h"))]
     pub until: Option<Span>,
-    /// How long each server is down; for `rolling-restart`, which needs it.
+    /// Downtime of each server; required for `rolling-restart`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub down_for: Option<Span>,
-    /// Which server, by what it is when the fault begins; for faults of servers. Absent, and without
-    /// `server`: the leader.
+    /// Selects the server by its role when the fault starts. Defaults to the leader unless `server`
+    /// is set.
     pub role: Option<ServerRole>,
-    /// Which server, by number from 0; for faults of servers.
+    /// Selects the server by 0-based index.
     #[schemars(range(min = 0, max = 63))]
     pub server: Option<u8>,
-    /// The server at the other end of the route, by number from 0; for faults of routes. Absent: all
-    /// others.
+    /// 0-based index of the server at the other end of the route. Defaults to all peers.
     #[schemars(range(min = 0, max = 63))]
     pub peer: Option<u8>,
-    /// Which way; for faults of routes.
+    /// Direction of a route fault.
     #[serde(default)]
     pub way: RouteWay,
 }
@@ -72,51 +69,49 @@ const fn one() -> u64 {
 pub enum FaultAction {
     /// The frame is lost.
     Drop,
-    /// The frame is late, and everything behind it on the same connection.
+    /// The frame is delayed, along with everything behind it on the connection.
     Delay,
     /// The frame arrives twice.
     Duplicate,
-    /// Nothing passes the link between a publisher and the server, in either direction, from
-    /// `from` until `until`: what is sent then, or is under way, is lost.
+    /// Partitions a publisher from the server between `from` and `until`. Traffic in both
+    /// directions is lost, including data in flight.
     Cut,
-    /// As a cut, but what is sent, or is under way, waits until the end: a living TCP connection
-    /// over a route that is down.
+    /// Like `cut`, but traffic is buffered until the end, as when a TCP connection survives an
+    /// outage.
     Hold,
-    /// What is sent on the link between a publisher and the server takes `delay` longer, each way.
+    /// Adds `delay` to a publisher's link in each direction.
     Slow,
-    /// The link between a publisher and the server carries no more than `bandwidth`, each way.
+    /// Throttles a publisher's link to `bandwidth` in each direction.
     Limit,
-    /// The leader of the stream steps down at `from` and hands over, as an operator asks it to.
+    /// The stream leader transfers leadership at `from`, as on an operator's request.
     StepDown,
-    /// The process of a server ends at once, and starts again at `until`.
+    /// Kills a server process, and restarts it at `until`.
     Kill,
-    /// The process of a server is asked to end: it hands over what it leads, ends, and starts again
-    /// at `until`.
+    /// Shuts a server down gracefully, transferring leadership, and restarts it at `until`.
     Restart,
-    /// Each server in turn, by number, is restarted as by `restart`, is down for `down_for`, and the
-    /// next one follows when all are up and every replica has caught up.
+    /// Gracefully restarts each server in index order, with `down_for` of downtime. The next
+    /// follows once all are up and every replica has caught up.
     RollingRestart,
-    /// The machine of a server loses power: what its disk had not synced is gone when it starts
-    /// again at `until`.
+    /// Cuts a server's power, losing unsynced data, and restarts it at `until`.
     PowerLoss,
-    /// A server stands still, its connections open.
+    /// Suspends a server while its connections stay open.
     Freeze,
-    /// The routes of a server are down: what is under way on them or sent then is lost.
+    /// Partitions a server from its peers. Route traffic is lost, including data in flight.
     CutRoutes,
-    /// The same, but it waits until the end.
+    /// Like `cut-routes`, but traffic is buffered until the end.
     HoldRoutes,
-    /// What travels on the routes of a server is late by `delay`.
+    /// Adds `delay` to a server's routes.
     SlowRoutes,
-    /// Each route of a server carries no more than `bandwidth`, each way.
+    /// Throttles each of a server's routes to `bandwidth` in each direction.
     LimitRoutes,
-    /// Each write of a server's disk takes `delay` longer.
+    /// Adds `delay` to each disk write on a server.
     SlowDisk,
-    /// No write of a server's disk ends before the end.
+    /// Blocks a server's disk writes until the end.
     HoldDisk,
 }
 
 impl FaultAction {
-    /// Whether it befalls a server, its disk or its routes.
+    /// Whether it targets a server, its disk or its routes.
     pub const fn is_of_server(self) -> bool {
         match self {
             Self::Drop
@@ -141,7 +136,7 @@ impl FaultAction {
         }
     }
 
-    /// Whether it ends processes of servers, or what is in the memory of their machines.
+    /// Whether it terminates server processes.
     pub const fn ends_servers(self) -> bool {
         matches!(
             self,
@@ -149,12 +144,12 @@ impl FaultAction {
         )
     }
 
-    /// Whether it befalls links between publishers and servers.
+    /// Whether it targets links between publishers and servers.
     pub const fn is_of_links(self) -> bool {
         matches!(self, Self::Cut | Self::Hold | Self::Slow | Self::Limit)
     }
 
-    /// Whether a live run makes it, at least on servers of its own.
+    /// Whether live runs support it, at least on local servers.
     pub const fn is_made_live(self) -> bool {
         match self {
             Self::Cut
@@ -179,7 +174,7 @@ impl FaultAction {
         }
     }
 
-    /// Whether it befalls routes between servers.
+    /// Whether it targets routes between servers.
     pub const fn is_of_routes(self) -> bool {
         matches!(
             self,
@@ -187,7 +182,7 @@ impl FaultAction {
         )
     }
 
-    /// Its word in a file.
+    /// The name used in scenario files.
     pub fn word(self) -> &'static str {
         match self {
             Self::Drop => "drop",
@@ -213,31 +208,31 @@ impl FaultAction {
     }
 }
 
-/// A server by what it is at a moment.
+/// A server's current role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ServerRole {
-    /// The one that leads the stream; nothing happens while none does.
+    /// The stream leader. The fault has no effect if there is none.
     Leader,
-    /// The first that does not.
+    /// The first server that is not the leader.
     Follower,
 }
 
-/// A direction of the routes of a server.
+/// A traffic direction on a server's routes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RouteWay {
     /// In both directions.
     #[default]
     Both,
-    /// What goes to the server.
+    /// Inbound traffic.
     In,
-    /// What comes from it.
+    /// Outbound traffic.
     Out,
 }
 
-/// Where a fault acts. A frame lost at the server's output or on the route is *synthetic*: a living
-/// TCP connection loses nothing. A cut is *realistic*.
+/// Where a frame fault is injected. Dropping a single frame is *synthetic*, since a healthy TCP
+/// connection loses nothing; a cut is *realistic*.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultPlace {
@@ -264,6 +259,6 @@ pub enum FrameKind {
     Gap,
     /// A flow error.
     FlowError,
-    /// A PubAck, error or not.
+    /// A PubAck, with or without an error.
     PubAck,
 }

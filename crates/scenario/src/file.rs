@@ -1,6 +1,6 @@
-//! The whole file as a value: what a parsed file says, and what must come out of its run.
+//! The top level of a scenario file, and its `[expect]` section.
 //!
-//! Ranges stand at the fields; `shape` reads them there.
+//! Ranges are declared as schema attributes and enforced by `shape`.
 
 use std::sync::Arc;
 
@@ -21,9 +21,9 @@ use tidegate_core::units::Span;
 /// A parsed and checked file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scenario {
-    /// Where it came from, as given by the user.
+    /// The file name, as given by the user.
     pub file: String,
-    /// What it says, with defaults filled in.
+    /// The settings, with defaults filled in.
     pub settings: Settings,
     pub(super) source: Arc<Source>,
     pub(super) runs_in: RunsIn,
@@ -38,53 +38,54 @@ pub struct Scenario {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
-    /// Version of the format: 1.
+    /// Format version, 1 or 2. The versions differ only in their defaults.
     #[schemars(range(min = 1, max = 2))]
     #[serde(default = "latest_format")]
     pub format: u32,
-    /// What the file is about, in one line.
+    /// Optional one-line description.
     #[serde(default)]
     #[schemars(length(min = 0, max = 200))]
     pub about: String,
-    /// The seed when none is given on the command line.
+    /// Random seed, unless the command line gives one.
     #[serde(default = "one")]
     #[schemars(range(min = 0, max = 9_223_372_036_854_775_807_u64))]
     pub seed: u64,
-    /// The run ends at the latest then, and who has not ended is interrupted. At most 24h.
+    /// Maximum run time, up to 24h; publishers still running are interrupted. In format 2 the
+    /// default grows to cover `stop` or a replay file.
     #[serde(default = "time_limit")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "24h"))]
     pub time_limit: Span,
-    /// Measures leave out this much of the start; shorter than `time_limit`. `"auto"`: until the run is
-    /// steady.
+    /// Initial period excluded from measurements; must be shorter than `time_limit`. `"auto"`
+    /// detects the start of the steady state.
     #[serde(default)]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "24h"))]
     pub warm_up: WarmUp,
-    /// The stream.
+    /// Stream configuration.
     #[serde(default)]
     pub stream: StreamSettings,
-    /// Who publishes; at least one group.
+    /// Publisher groups; at least one is required.
     #[schemars(length(min = 1, max = 1000))]
     pub publishers: Vec<Publishers>,
-    /// What is asked of the API meanwhile.
+    /// JetStream API requests to time during the run.
     #[serde(default)]
     #[schemars(length(min = 0, max = 100))]
     pub probes: Vec<Probe>,
-    /// The modelled server; scenarios only.
+    /// Simulated server; scenarios only.
     pub server: Option<ServerSettings>,
-    /// The modelled disk; scenarios only.
+    /// Simulated disk; scenarios only.
     pub disk: Option<DiskSettings>,
-    /// The modelled network; scenarios only.
+    /// Simulated network; scenarios only.
     pub network: Option<NetworkSettings>,
-    /// The modelled RAFT; scenarios only.
+    /// Simulated Raft settings; scenarios only.
     pub raft: Option<RaftSettings>,
-    /// How a live run is done.
+    /// Options for live runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub live: Option<LiveSettings>,
-    /// What goes wrong.
+    /// Faults to inject.
     #[serde(default)]
     #[schemars(length(min = 0, max = 1000))]
     pub faults: Vec<Fault>,
-    /// What must come out.
+    /// Expected results.
     #[serde(default)]
     pub expect: Expect,
 }
@@ -101,21 +102,21 @@ const fn time_limit() -> Span {
     Span(Time::from_secs(600))
 }
 
-/// The part of the start that measures leave out.
+/// The initial period excluded from measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(untagged, expecting = "a span of time such as \"10s\", or \"auto\"")]
+#[serde(untagged, expecting = "a duration such as \"10s\", or \"auto\"")]
 pub enum WarmUp {
-    /// Until the run is steady, which is found when it is over.
+    /// Until the steady state, which is detected after the run.
     Found(Auto),
-    /// So long.
+    /// A fixed duration.
     Known(Span),
 }
 
-/// The word for what is found by itself.
+/// The keyword `"auto"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Auto {
-    /// Found by itself.
+    /// Detect automatically.
     Auto,
 }
 
@@ -126,7 +127,7 @@ impl Default for WarmUp {
 }
 
 impl WarmUp {
-    /// Its length, where the file says it.
+    /// The duration, if it is fixed.
     pub const fn known(self) -> Option<Time> {
         match self {
             Self::Known(span) => Some(span.0),
@@ -135,7 +136,7 @@ impl WarmUp {
     }
 }
 
-/// What the run must give; the exit code says whether it did.
+/// Expected results. The exit code reports whether they were met.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Expect {
@@ -150,32 +151,32 @@ pub struct Expect {
     /// Gaps seen by publishers.
     #[schemars(range(min = 0, max = 9_223_372_036_854_775_807_u64))]
     pub gaps: Option<u64>,
-    /// Gaps: at least so many.
+    /// Minimum number of gaps.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 9_223_372_036_854_775_807_u64))]
     pub gaps_min: Option<u64>,
-    /// Gaps: at most so many.
+    /// Maximum number of gaps.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 9_223_372_036_854_775_807_u64))]
     pub gaps_max: Option<u64>,
     /// Publishers that stalled.
     #[schemars(range(min = 0, max = 100_000))]
     pub stalls: Option<u64>,
-    /// Pings: at least so many.
+    /// Minimum number of pings.
     #[schemars(range(min = 0, max = 9_223_372_036_854_775_807_u64))]
     pub pings_min: Option<u64>,
-    /// Pings: at most so many.
+    /// Maximum number of pings.
     #[schemars(range(min = 0, max = 9_223_372_036_854_775_807_u64))]
     pub pings_max: Option<u64>,
-    /// Every request of a probe, whenever it was sent, is answered within this, and none is refused but
-    /// with a code of `errors`.
+    /// Maximum latency of every probe request, including during warm-up. Requests may fail only
+    /// with a code listed in `errors`.
     #[schemars(extend("x-minimum" = "1us", "x-maximum" = "1h"))]
     pub api_latency: Option<Span>,
-    /// Error codes that publishers and probes may see; any other that a publisher sees makes the verdict
-    /// `failed`.
+    /// Error codes that publishers and probes may receive. Any other publisher error makes the
+    /// verdict `failed`.
     #[schemars(length(min = 0, max = 100))]
     pub errors: Vec<u16>,
-    /// Judges that must object, by name, with `verdict = "violation"`.
+    /// Judges that must report a violation. Requires `verdict = "violation"`.
     #[schemars(length(min = 0, max = 100))]
     pub judges: Vec<String>,
     /// Service level objectives that the run must meet, such as `"p99<50ms,loss=0"`.
@@ -192,13 +193,13 @@ pub struct Expect {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ExpectedVerdict {
-    /// No judge objects, no publisher stalls or fails.
+    /// No judge reports a violation, and no publisher stalls or fails.
     #[default]
     Pass,
-    /// A judge objects.
+    /// A judge reports a violation.
     Violation,
     /// A publisher stalls.
     Stall,
-    /// A publisher ends with an error that is not expected.
+    /// A publisher ends with an unexpected error.
     Failed,
 }

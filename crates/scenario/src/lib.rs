@@ -1,8 +1,8 @@
-//! The scenario language: one file says what a run does, in the simulator or on a live cluster.
+//! The scenario language: one TOML file describes a run, simulated or live.
 //!
-//! A *scenario* (`sims/`) may describe the modelled surroundings too; a *workload* (`workloads/`)
-//! is the same file without them. Everything here is a valid value once parsed: `parse` reports
-//! bad input with file, line, key and what is allowed.
+//! A *scenario* (`sims/`) may also configure the simulated environment; a *workload* (`workloads/`)
+//! does not. [`Scenario::load`] returns validated settings, or an error with the file, line, key
+//! and fix.
 
 mod arrival;
 mod check;

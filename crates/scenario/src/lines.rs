@@ -1,4 +1,4 @@
-//! What a TOML text says, and the line on which each key of it stands.
+//! Converts TOML to JSON and records the line of each key.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,27 +9,27 @@ use toml_edit::{Item, Table, TableLike};
 use super::error::Problem;
 use super::path::KeyPath;
 
-/// The line on which each key of a file stands.
+/// The line number of each key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lines(BTreeMap<String, usize>);
 
 impl Lines {
-    /// Whether `path`, as text, is written.
+    /// Whether the file contains `path`.
     pub(super) fn has(&self, path: &str) -> bool {
         self.0.contains_key(path)
     }
 
-    /// The line, from 1, of `path`; the line of what is around it where it is not written itself.
+    /// The 1-based line of `path`, or of its nearest ancestor in the file.
     pub(super) fn of(&self, path: &KeyPath) -> Option<usize> {
-        path.upwards()
-            .find_map(|around| self.0.get(&around.to_string()).copied())
+        path.ancestors()
+            .find_map(|ancestor| self.0.get(&ancestor.to_string()).copied())
     }
 }
 
-/// What a TOML document says, as a JSON value, and where it says it.
+/// Converts a TOML document to JSON, with line numbers.
 ///
 /// # Errors
-/// Dates, and numbers that are not finite: no key takes them.
+/// The document contains a date or a non-finite number, which no key accepts.
 pub(super) fn value_and_lines(
     text: &str,
     root: &Table,
@@ -43,7 +43,7 @@ pub(super) fn value_and_lines(
     Ok((value, walk.lines))
 }
 
-/// The line, from 1, of the byte at `offset`.
+/// The 1-based line of the byte at `offset`.
 pub(super) fn line_at(text: &str, offset: usize) -> usize {
     let before = text.as_bytes().get(..offset).unwrap_or(text.as_bytes());
     1 + before.iter().filter(|&&byte| byte == b'\n').count()
@@ -112,7 +112,7 @@ impl Walk {
             toml_edit::Value::Datetime(_) => {
                 return Err(self.refuse(
                     path,
-                    "a date or time of day is not allowed; a span of time is text such as \"10s\"",
+                    "a date or time of day is not allowed; write a duration such as \"10s\"",
                 ));
             }
             toml_edit::Value::InlineTable(table) => self.table(table, path)?,
@@ -138,7 +138,8 @@ impl Walk {
 mod tests {
     use super::*;
 
-    const TEXT: &str = "about = \"x\"\n[stream]\nname = \"S\"\n[[publishers]]\nflow = 1\n[[publishers]]\npayload = { min = \"1B\",\n max = \"2B\" }\npauses = [\n {after = 1},\n {after = 2},\n]\n";
+    const TEXT: &str = "about = \"x\"\n[stream]\nname = \"S\"\n[[publishers]]\nflow = \
+                        1\n[[publishers]]\npayload = { min = \"1B\",\n max = \"2B\" }\npauses = [\n {after = 1},\n {after = 2},\n]\n";
 
     fn line(path: &str) -> usize {
         let document = toml_edit::Document::parse(TEXT).unwrap();

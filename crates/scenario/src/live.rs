@@ -1,5 +1,4 @@
-//! `[live]`: how a live run is done, what it may do to servers that it did not start, and what it asks
-//! servers meanwhile.
+//! `[live]`: connections, permissions and monitoring for live runs.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,15 +10,15 @@ use super::shown::shown;
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 
-/// The connections by which publishers with `client = "core"` send.
+/// The connection implementation for `client = "core"`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Driver {
-    /// Ours, which take half the processor time; where the servers want TLS, or know us by an nkey or a
-    /// credentials file, those of async-nats all the same.
+    /// The built-in driver, which uses half the CPU time. Falls back to async-nats for TLS, NKeys
+    /// and credentials files.
     #[default]
     Own,
-    /// Those of the crate async-nats.
+    /// The async-nats crate.
     AsyncNats,
 }
 
@@ -29,26 +28,26 @@ impl Driver {
     }
 }
 
-/// How a live run is done.
+/// Options for live runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct LiveSettings {
-    /// The faults of the file may make the stream change its leader on servers that are not ours.
+    /// Allow faults to force leader changes on external servers.
     pub allow_leader_changes: bool,
-    /// The run may remove messages from streams that were there before it.
+    /// Allow the run to remove messages from existing streams.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_destructive: bool,
-    /// Connections that the publishers share in turn; absent: each has its own.
+    /// Number of connections, shared round-robin. Defaults to one per publisher.
     #[schemars(range(min = 1, max = 100_000))]
     pub connections: Option<u32>,
-    /// The connections by which publishers with `client = "core"` send.
+    /// The connection implementation for `client = "core"`.
     #[serde(skip_serializing_if = "Driver::is_own")]
     pub driver: Driver,
-    /// Monitoring ports of servers that are not ours, as `http://HOST:PORT`; up to 64. Servers of our own
-    /// have theirs.
+    /// Up to 64 monitoring endpoints of external servers, as `http://HOST:PORT`. Local servers are
+    /// monitored automatically.
     #[schemars(length(max = 64), inner(length(min = 1, max = 255)))]
     pub monitor: Vec<String>,
-    /// Time between two looks at what servers say of themselves.
+    /// Polling interval for monitoring endpoints.
     #[schemars(extend("x-minimum" = "50ms", "x-maximum" = "1h"))]
     pub monitor_every: Span,
 }
@@ -67,19 +66,18 @@ impl Default for LiveSettings {
 }
 
 impl LiveSettings {
-    /// Each monitoring port is one.
+    /// Validates the monitoring URLs.
     pub(super) fn check(&self) -> Checked {
         for (index, url) in self.monitor.iter().enumerate() {
             if !is_monitor(url) {
                 let path = KeyPath::root().key("live").key("monitor").index(index);
-                // It may hold a password.
+                // The URL may contain a password.
                 let what = match url.contains('@') {
                     true => "an address with credentials".to_owned(),
                     false => format!("{:?}", shown(url)),
                 };
                 let message = format!(
-                    "{what} is not allowed; allowed is http://HOST:PORT, and a path behind it; monitoring \
-                     ports know no credentials"
+                    "{what} is not valid; expected http://HOST:PORT with an optional path and no credentials"
                 );
                 return refuse(path, message);
             }
@@ -89,8 +87,8 @@ impl LiveSettings {
 }
 
 impl Settings {
-    /// Connections that the publishers of a live run have in all: those of the file, but never more than
-    /// there are publishers.
+    /// The number of publisher connections in a live run: `live.connections`, capped at one per
+    /// publisher.
     pub fn connections(&self) -> u64 {
         let publishers = self.publisher_count();
         let shared = self.live.as_ref().and_then(|live| live.connections);

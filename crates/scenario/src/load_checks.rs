@@ -1,6 +1,6 @@
-//! What a group may say about its load: when messages arrive, how large they are, who is there when.
+//! Validates a group's arrivals, payload sizes and schedule.
 //!
-//! Ranges are checked before, by `shape`.
+//! `shape` has already checked individual ranges.
 
 use super::check::{Checked, refuse};
 use super::format::scheduled_end;
@@ -9,10 +9,10 @@ use super::{Arrival, IDENTIFIED, PayloadSize, Publishers, Settings, SizeSpread, 
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
 
-/// The finest rate that changes over time: rates are told apart to a thousandth.
+/// The resolution of scheduled rates, in messages per second.
 const FINEST_RATE: f64 = 0.001;
 
-/// When messages arrive.
+/// Validates the arrival process.
 pub(super) fn check_arrivals(group: &Publishers, path: &KeyPath) -> Checked {
     check_rate(group, path)?;
     check_rates(group, path)?;
@@ -20,7 +20,7 @@ pub(super) fn check_arrivals(group: &Publishers, path: &KeyPath) -> Checked {
     check_timestamps(group, path)
 }
 
-/// An open loop by rate has one rate, and nobody else has any.
+/// Rate-driven arrivals need exactly one source for their rate; the others must have none.
 fn check_rate(group: &Publishers, path: &KeyPath) -> Checked {
     let by_rate = matches!(group.arrival, Arrival::Constant | Arrival::Poisson);
     let written = [
@@ -34,7 +34,7 @@ fn check_rate(group: &Publishers, path: &KeyPath) -> Checked {
     ];
     if !by_rate && let Some((key, _)) = written.iter().find(|(_, written)| *written) {
         let why = match group.arrival {
-            Arrival::Replay => "\"replay\" has its moments from timestamps",
+            Arrival::Replay => "\"replay\" takes its timing from timestamps",
             Arrival::Closed | Arrival::Constant | Arrival::Poisson => {
                 "\"closed\" publishes as fast as acks allow"
             }
@@ -45,11 +45,11 @@ fn check_rate(group: &Publishers, path: &KeyPath) -> Checked {
     }
     match (by_rate, group.rate_per_second, group.rates.is_empty()) {
         (true, None, true) => {
-            let message = "an open loop needs rate_per_second, or rates with at least one change";
+            let message = "an open loop needs rate_per_second, or rates with at least one entry";
             refuse(path.key("arrival"), message)
         }
         (_, Some(_), false) => {
-            let message = "says what rate_per_second says, too; keep one of them";
+            let message = "conflicts with rate_per_second; keep one of them";
             refuse(path.key("rates"), message)
         }
         _ => Ok(()),
@@ -64,25 +64,25 @@ fn check_rates(group: &Publishers, path: &KeyPath) -> Checked {
             && change.at <= before
         {
             let message = format!(
-                "{} is not after {before}, where the change before it is; changes go up, to 24h at the most",
+                "{} is not after {before}; list rate changes in time order, up to 24h",
                 change.at
             );
             return refuse(path.key("at"), message);
         }
         if change.ramp && change.at.0 == Time::ZERO {
-            let message = "a ramp takes time, and none is before 0s; let it end later";
+            let message = "a ramp cannot end at 0s; set a later `at`";
             return refuse(path.key("ramp"), message);
         }
         if change.per_second > 0.0 && change.per_second < FINEST_RATE {
             let message = format!(
-                "{} is out of range; allowed are 0, and {FINEST_RATE} to 10000000",
+                "{} is out of range; expected 0, or {FINEST_RATE} to 10000000",
                 change.per_second
             );
             return refuse(path.key("per_second"), message);
         }
     }
     if !group.rates.is_empty() && highest_rate(group) <= 0.0 {
-        let message = "are all 0, and nothing would ever arrive; one must be above";
+        let message = "are all 0; at least one rate must be positive";
         return refuse(path.key("rates"), message);
     }
     Ok(())
@@ -97,14 +97,12 @@ fn check_bursts(group: &Publishers, path: &KeyPath) -> Checked {
     if let Some(within) = group.burst_rate_per_second {
         let path = path.key("burst_rate_per_second");
         if group.burst == 1 {
-            return refuse(path, "needs burst, the messages that arrive together");
+            return refuse(path, "needs burst, the number of messages per burst");
         }
         let highest = highest_rate(group);
         if within <= highest {
-            let message = format!(
-                "{within} is not above the rate, {highest}: a burst would not be over when the next \
-                 one begins"
-            );
+            let message =
+                format!("{within} is not above the rate, {highest}, so bursts would overlap");
             return refuse(path, message);
         }
     }
@@ -120,11 +118,11 @@ fn check_bursts(group: &Publishers, path: &KeyPath) -> Checked {
 fn check_timestamps(group: &Publishers, path: &KeyPath) -> Checked {
     match (group.arrival, &group.timestamps) {
         (Arrival::Replay, None) => {
-            let message = "\"replay\" needs timestamps, the file of its moments";
+            let message = "\"replay\" needs timestamps, the path of a replay file";
             refuse(path.key("arrival"), message)
         }
         (Arrival::Closed | Arrival::Constant | Arrival::Poisson, Some(_)) => {
-            let message = "goes with arrival = \"replay\" only";
+            let message = "requires arrival = \"replay\"";
             refuse(path.key("timestamps"), message)
         }
         (Arrival::Replay, Some(timestamps)) => check_names(timestamps, &path.key("timestamps")),
@@ -139,20 +137,20 @@ fn check_names(timestamps: &Timestamps, path: &KeyPath) -> Checked {
         Timestamps::Read(_) => path.key("file"),
     };
     if read.file.contains(char::is_control) {
-        return refuse(file, "has control characters, and names no file");
+        return refuse(file, "must not contain control characters");
     }
     let is_digit = |c: char| matches!(c, '0'..='9' | 'a'..='f');
     match read.digest {
         Some(digest) if !digest.chars().all(is_digit) => {
             let message =
-                "is no digest; allowed are 16 characters of 0 to 9 and a to f, as results write it";
+                "is not a digest; expected 16 lowercase hexadecimal digits, as shown in results";
             refuse(path.key("digest"), message)
         }
         Some(_) | None => Ok(()),
     }
 }
 
-/// How sizes are drawn; headers are checked before.
+/// Validates the size distribution. Headers must already be valid.
 pub(super) fn check_payload(group: &Publishers, path: &KeyPath) -> Checked {
     let path = &path.key("payload");
     match &group.payload {
@@ -165,14 +163,14 @@ pub(super) fn check_payload(group: &Publishers, path: &KeyPath) -> Checked {
     }
 }
 
-/// The ends may not change what the quantiles say.
+/// The bounds must not clip the median or p99.
 fn check_spread(spread: &SizeSpread, largest: Bytes, path: &KeyPath) -> Checked {
     let SizeSpread {
         median, p99, min, ..
     } = *spread;
     if min > median && min == IDENTIFIED {
-        // the file may not have the key min
-        let message = format!("{median} is below min, {min}, its default; write a smaller min");
+        // Report `median`, because `min` may not be in the file.
+        let message = format!("{median} is below the default min of {min}; set a smaller min");
         return refuse(path.key("median"), message);
     }
     if min > median {
@@ -192,7 +190,7 @@ fn check_spread(spread: &SizeSpread, largest: Bytes, path: &KeyPath) -> Checked 
 
 pub(super) fn check_times(group: &Publishers, settings: &Settings, path: &KeyPath) -> Checked {
     if group.batches == 0 && scheduled_end(group).is_none() {
-        let message = "0 means \"until stop\", and there is no stop; set stop, or 1 to 1000000";
+        let message = "0 means \"until stop\"; set stop, or a batch count from 1 to 1000000";
         return refuse(path.key("batches"), message);
     }
     let last_start = {
@@ -215,23 +213,29 @@ pub(super) fn check_times(group: &Publishers, settings: &Settings, path: &KeyPat
     }
     check_stop(group, last_start, path)?;
     match (group.on_for, group.off_for) {
-        (Some(_), None) => refuse(path.key("on_for"), "needs off_for, how long it is away"),
-        (None, Some(_)) => refuse(path.key("off_for"), "needs on_for, how long it is there"),
+        (Some(_), None) => refuse(
+            path.key("on_for"),
+            "needs off_for, the length of the inactive period",
+        ),
+        (None, Some(_)) => refuse(
+            path.key("off_for"),
+            "needs on_for, the length of the active period",
+        ),
         (Some(_), Some(_)) if group.batches == 1 => {
-            // the file may not have the key batches
-            let message = "ends a batch, and with batches = 1, the default, no publisher comes back; write \
-                           more batches, or 0 with stop";
+            // Report `on_for`, because `batches` may not be in the file.
+            let message = "ends the batch, so with batches = 1 the publisher never resumes; raise \
+                           batches, or set batches = 0 and stop";
             refuse(path.key("on_for"), message)
         }
         (Some(_), Some(_)) | (None, None) => Ok(()),
     }
 }
 
-/// Each publisher stops after its start: the first and the last, and so all between them.
+/// Every publisher must stop after it starts. Staggering is linear, so the first and last suffice.
 fn check_stop(group: &Publishers, last_start: Time, path: &KeyPath) -> Checked {
     let Some(stop) = group.stop else {
         if group.stop_stagger.0 > Time::ZERO {
-            let message = "needs stop, when the first publisher stops";
+            let message = "needs stop, the stop time of the first publisher";
             return refuse(path.key("stop_stagger"), message);
         }
         return Ok(());
@@ -241,15 +245,14 @@ fn check_stop(group: &Publishers, last_start: Time, path: &KeyPath) -> Checked {
     let last_stop = stop.0 + Time::from_nanos(later);
     if stop <= group.start {
         let message = format!(
-            "{stop} is not after the start of the first publisher, {}; allowed are later times, up to 24h",
+            "{stop} is not after the start of the first publisher, {}; use a later time, up to 24h",
             group.start
         );
         return refuse(path.key("stop"), message);
     }
     if last_stop <= last_start {
         let message = format!(
-            "the last publisher would stop at {}, which is not after its start, {}; let stop be later, or \
-             stop_stagger longer",
+            "the last publisher would stop at {}, which is not after its start, {}; increase stop or stop_stagger",
             Span(last_stop),
             Span(last_start)
         );
@@ -272,7 +275,7 @@ mod tests {
         };
         assert_eq!(
             refused("").unwrap(),
-            "f.toml:4: publishers[0].payload.median: 8B is below min, 16B, its default; write a smaller min"
+            "f.toml:4: publishers[0].payload.median: 8B is below the default min of 16B; set a smaller min"
         );
         assert_eq!(
             refused(", min = \"9B\"").unwrap(),

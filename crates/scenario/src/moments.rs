@@ -1,7 +1,6 @@
-//! The file of moments that a group replays: read, checked, and what of it results keep.
+//! A loaded replay file: timestamps, optional sizes, and the digest stored in results.
 //!
-//! A text file with a moment on each line. It comes from outside, so its size, its length and each line
-//! are checked; an error names the file and the line.
+//! The file is untrusted, so its size, row count and every row are validated.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -15,66 +14,66 @@ use super::payload::{PayloadSize, SizeRange};
 use super::shown::shown;
 use tidegate_core::units::{Bytes, Span};
 
-/// Largest file that is read: 64 MiB.
-const LARGEST_BYTES: u64 = 64 << 20;
+/// Maximum file size: 64 MiB.
+const MAX_FILE_BYTES: u64 = 64 << 20;
 
-/// The moments of a file.
+/// The contents of a replay file. Cloning is cheap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Moments {
-    /// Nanoseconds since the start of the publisher, going up; at least one.
+    /// Nanoseconds since the publisher's start; sorted and never empty.
     pub ns: Arc<[u64]>,
-    /// A digest of the contents of the file: XXH3.
+    /// XXH3 of the file's contents.
     digest: u64,
     /// The size column, parallel to `ns`, and its range.
     sizes: Option<(Arc<[u32]>, SizeRange)>,
 }
 
-/// What is wrong with a file of moments.
+/// An error in a replay file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MomentsError {
-    /// The file as a whole, in a sentence about it.
+    /// An error about the whole file.
     File(String),
-    /// A line of it, from 1.
+    /// An error on a 1-based line.
     Line(usize, String),
 }
 
 impl Moments {
-    /// Reads the file that `how` names, in `folder` unless it says where it is from the root on.
+    /// Reads the file that `how` names, relative to `folder`.
     ///
     /// # Errors
-    /// The file is missing, no regular one, unreadable or above 64 MiB, or [`Moments::parse`] refuses it.
+    /// The path is not a readable regular file, or [`Moments::parse`] fails.
     pub(super) fn read(folder: &Path, how: &TimestampsFile) -> Result<Self, MomentsError> {
         let unreadable = |error: std::io::Error| {
             MomentsError::File(format!("\"{}\" cannot be read: {error}", shown(&how.file)))
         };
         let path = folder.join(&how.file);
-        // Before it is opened: a pipe would wait for somebody who writes.
+        // Check before opening, because opening a FIFO blocks until it has a writer.
         if !fs::metadata(&path).map_err(unreadable)?.is_file() {
             return Err(MomentsError::File(format!(
-                "\"{}\" is no regular file, and only those are read, up to 64 MiB",
+                "\"{}\" is not a regular file; save the data to a file of up to 64 MiB",
                 shown(&how.file)
             )));
         }
         let mut bytes = Vec::new();
         File::open(path)
-            .and_then(|file| file.take(LARGEST_BYTES + 1).read_to_end(&mut bytes))
+            .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
             .map_err(unreadable)?;
         Self::parse(&bytes, how)
     }
 
-    /// The moments of a file with these contents.
+    /// Parses a replay file: one timestamp per line, or CSV or TSV with a header.
     ///
-    /// A line is a number, which counts what `how.unit` says, or a span of time with a unit of its own.
-    /// White space around it, empty lines, what follows `#`, and a byte order mark of UTF-8 mean nothing.
+    /// A timestamp is a number in `how.unit`, a duration or an ISO 8601 date. Surrounding
+    /// whitespace, blank lines, `#` comments and a byte order mark are ignored, and rows are sorted
+    /// by time.
     ///
     /// # Errors
-    /// The file is above 64 MiB, has no moment or more than 4,000,000, is not UTF-8 text, a line is no
-    /// moment or before the one above it or later than 24 h, the file does not have its digest, or it
-    /// begins anew before it has ended.
+    /// The file is empty or exceeds 64 MiB, 4,000,000 rows or 24 h; a row is invalid or far out of
+    /// order; the digest differs; or `repeat_every` is not longer than the recording.
     pub fn parse(bytes: &[u8], how: &TimestampsFile) -> Result<Self, MomentsError> {
         let refuse = |message: String| Err(MomentsError::File(message));
         let file = shown(&how.file);
-        if bytes.len() as u64 > LARGEST_BYTES {
+        if bytes.len() as u64 > MAX_FILE_BYTES {
             return refuse(format!(
                 "\"{file}\" is larger than 64 MiB, the largest allowed"
             ));
@@ -88,14 +87,16 @@ impl Moments {
             max: Bytes(max.into()),
         });
         let Some(last) = ns.last() else {
-            return refuse(format!("\"{file}\" has no moment; at least one is needed"));
+            return refuse(format!(
+                "\"{file}\" has no timestamps; at least one is needed"
+            ));
         };
         if let Some(every) = how.repeat_every
             && every.0.as_nanos() <= *last
         {
             let last = Span(tidegate_core::machine::Time::from_nanos(*last));
             return refuse(format!(
-                "repeat_every, {every}, is not after the last moment of \"{file}\", {last}"
+                "repeat_every ({every}) must exceed the last timestamp in \"{file}\" ({last})"
             ));
         }
         let moments = Self {
@@ -105,7 +106,7 @@ impl Moments {
         };
         match &how.digest {
             Some(digest) if *digest != moments.digest() => refuse(format!(
-                "\"{file}\" has the digest {}, and not {}",
+                "\"{file}\" has digest {} instead of {}; restore the file or update `digest`",
                 moments.digest(),
                 shown(digest)
             )),
@@ -128,7 +129,7 @@ impl Moments {
         self.sizes = None;
     }
 
-    /// Sixteen hexadecimal digits over the contents of the file.
+    /// The digest of the file's contents, as 16 hexadecimal digits.
     pub fn digest(&self) -> String {
         format!("{:016x}", self.digest)
     }
@@ -182,7 +183,7 @@ mod tests {
                 panic!("{error:?}");
             };
             assert!(
-                message.starts_with(&format!("\"{name}\" is no regular file")),
+                message.starts_with(&format!("\"{name}\" is not a regular file")),
                 "{message}"
             );
         }
@@ -236,7 +237,9 @@ mod tests {
             assert!(message.contains(words), "{message}");
         }
         let empty = Moments::parse(b"# nothing\n", &how()).unwrap_err();
-        assert!(matches!(empty, MomentsError::File(message) if message.contains("has no moment")));
+        assert!(
+            matches!(empty, MomentsError::File(message) if message.contains("has no timestamps"))
+        );
         let again = TimestampsFile {
             repeat_every: Some(Span(Time::from_secs(1))),
             ..how()
@@ -244,7 +247,7 @@ mod tests {
         assert!(Moments::parse(b"0\n0.9\n", &again).is_ok());
         let error = Moments::parse(b"0\n1\n", &again).unwrap_err();
         assert!(
-            matches!(error, MomentsError::File(message) if message.contains("repeat_every, 1s"))
+            matches!(error, MomentsError::File(message) if message.contains("repeat_every (1s)"))
         );
     }
 

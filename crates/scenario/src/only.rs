@@ -1,7 +1,6 @@
-//! `[only.sim]` and `[only.live]`: what a file says for one of the two worlds alone.
+//! `[only.sim]` and `[only.live]`: settings that apply to one world.
 //!
-//! Such a table is laid over the file in its world: tables key by key, everything else in place of what
-//! the file says otherwise.
+//! Tables are merged into the rest of the file key by key; other values replace it.
 
 use serde_json::{Map, Value};
 
@@ -9,25 +8,25 @@ use super::error::Problem;
 use super::path::KeyPath;
 use super::shape::{not_a_table, unknown};
 
-/// The key of the tables.
+/// The top-level key.
 pub(super) const ONLY: &str = "only";
-/// What is the same in both worlds.
-pub(super) const OF_BOTH: [&str; 2] = ["format", "about"];
+/// Keys that cannot differ between worlds.
+pub(super) const SHARED_KEYS: [&str; 2] = ["format", "about"];
 
-/// A world that a file runs in.
+/// Where a scenario runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RunsIn {
-    /// The simulator, and a served model.
+    /// The simulator, including `tidegate serve`.
     Sim,
     /// Real servers.
     Live,
 }
 
 impl RunsIn {
-    /// Both.
+    /// Both worlds.
     pub const ALL: [Self; 2] = [Self::Sim, Self::Live];
 
-    /// Its word in a file.
+    /// The name used in scenario files.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Sim => "sim",
@@ -35,23 +34,23 @@ impl RunsIn {
         }
     }
 
-    /// Where a file says what is for this world alone.
+    /// The path of this world's table.
     pub(super) fn path(self) -> KeyPath {
         KeyPath::root().key(ONLY).key(self.word())
     }
 }
 
-/// A file as one world reads it.
+/// A document with one world's table merged in.
 pub(super) struct Merged {
     pub(super) value: Value,
-    /// The keys that come from the table of this world.
+    /// The keys taken from that table.
     pub(super) keys: Vec<KeyPath>,
 }
 
-/// The file `base`, from which `only` was taken, as it is read in `world`.
+/// Merges the table for `world` from `only` into `base`.
 ///
 /// # Errors
-/// `only` is no table, has another key than the worlds, or says what is the same in both.
+/// `only` is not a table, names an unknown world, or sets a key that both worlds share.
 pub(super) fn merged(base: &Value, only: Option<&Value>, world: RunsIn) -> Result<Merged, Problem> {
     let mut merged = Merged {
         value: base.clone(),
@@ -71,21 +70,24 @@ pub(super) fn merged(base: &Value, only: Option<&Value>, world: RunsIn) -> Resul
         return Ok(merged);
     };
     let path = world.path();
-    let said = over.as_object().ok_or_else(|| not_a_table(over, &path))?;
-    if let Some(name) = OF_BOTH.into_iter().find(|name| said.contains_key(*name)) {
-        let message = "is the same in both worlds; say it at the top of the file";
+    let configured = over.as_object().ok_or_else(|| not_a_table(over, &path))?;
+    if let Some(name) = SHARED_KEYS
+        .into_iter()
+        .find(|name| configured.contains_key(*name))
+    {
+        let message = "cannot differ between sim and live; move it to the top of the file";
         return Err(Problem::new(path.key(name), message));
     }
-    lay_over(&mut merged.value, over, &KeyPath::root(), &mut merged.keys);
+    overlay(&mut merged.value, over, &KeyPath::root(), &mut merged.keys);
     Ok(merged)
 }
 
-fn lay_over(base: &mut Value, over: &Value, path: &KeyPath, keys: &mut Vec<KeyPath>) {
+fn overlay(base: &mut Value, over: &Value, path: &KeyPath, keys: &mut Vec<KeyPath>) {
     match (base, over) {
         (Value::Object(base), Value::Object(over)) => {
             for (name, over) in over {
                 let base = base.entry(name.clone()).or_insert(Value::Null);
-                lay_over(base, over, &path.key(name), keys);
+                overlay(base, over, &path.key(name), keys);
             }
         }
         (base, over) => {
@@ -96,9 +98,9 @@ fn lay_over(base: &mut Value, over: &Value, path: &KeyPath, keys: &mut Vec<KeyPa
 }
 
 impl Merged {
-    /// Where the file says what is wrong, if a table of `world` says it.
+    /// Moves `problem` under `only.<world>` if its key came from there.
     pub(super) fn in_file(keys: &[KeyPath], world: RunsIn, problem: Problem) -> Problem {
-        let says = |key: &KeyPath| key.is_around(&problem.path);
+        let says = |key: &KeyPath| key.is_prefix_of(&problem.path);
         if !keys.iter().any(says) {
             return problem;
         }

@@ -6,16 +6,16 @@ use serde_json::Value;
 
 use super::shown::shown;
 
-/// The way from the top of a file to a value.
+/// The path from the document root to a value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct KeyPath(Vec<Step>);
 
-/// One step down.
+/// One path segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Into a table.
+    /// A table key.
     Key(String),
-    /// Into an array, from 0.
+    /// A 0-based array index.
     Index(usize),
 }
 
@@ -51,31 +51,31 @@ impl KeyPath {
         &self.0
     }
 
-    /// This path, then what is around it, up to the top of the file.
-    pub(super) fn upwards(&self) -> impl Iterator<Item = Self> {
+    /// This path and its ancestors, ending with the root.
+    pub(super) fn ancestors(&self) -> impl Iterator<Item = Self> {
         let lengths = (0..=self.0.len()).rev();
         lengths.map(|length| Self(self.0[..length].to_vec()))
     }
 
-    /// Whether one of the two is the other, or around it.
-    pub(super) fn meets(&self, other: &Self) -> bool {
+    /// Whether either path is a prefix of the other.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
         self.0
             .iter()
             .zip(&other.0)
             .all(|(mine, theirs)| mine == theirs)
     }
 
-    /// Whether it is `other`, or around it.
-    pub(super) fn is_around(&self, other: &Self) -> bool {
-        self.0.len() <= other.0.len() && self.meets(other)
+    /// Whether this path is a prefix of `other`.
+    pub(super) fn is_prefix_of(&self, other: &Self) -> bool {
+        self.0.len() <= other.0.len() && self.overlaps(other)
     }
 
-    /// The path of `below`, seen from this one.
+    /// Appends `below` to this path.
     pub(super) fn join(&self, below: &Self) -> Self {
         Self(self.0.iter().chain(&below.0).cloned().collect())
     }
 
-    /// As `--set` takes it: `publishers.0.flow`.
+    /// The `--set` form: `publishers.0.flow`.
     pub(super) fn dotted(&self) -> String {
         let steps: Vec<String> = self.0.iter().map(Step::dotted).collect();
         steps.join(".")

@@ -1,4 +1,4 @@
-//! How large payloads are: one size, a range, a list with weights, or a spread around a median.
+//! Payload size distributions: fixed, uniform, weighted or lognormal.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,62 +13,62 @@ use tidegate_core::units::Bytes;
                  \"16KiB\" }, or a list such as [{ size = \"128B\", weight = 9 }]"
 )]
 pub enum PayloadSize {
-    /// Always this size.
+    /// A fixed size.
     Fixed(Bytes),
-    /// Drawn evenly from this range.
+    /// A uniform distribution.
     Range(SizeRange),
-    /// Drawn from a lognormal distribution.
+    /// A lognormal distribution.
     Spread(SizeSpread),
-    /// Drawn from a list.
+    /// A weighted list of sizes.
     Weighted(#[schemars(length(min = 1, max = 100))] Vec<WeightedSize>),
 }
 
-/// A range of sizes, both ends included.
+/// An inclusive range of sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SizeRange {
-    /// Smallest.
+    /// Minimum size.
     #[schemars(extend("x-minimum" = "0B", "x-maximum" = "1MiB"))]
     pub min: Bytes,
-    /// Largest.
+    /// Maximum size.
     #[schemars(extend("x-minimum" = "0B", "x-maximum" = "1MiB"))]
     pub max: Bytes,
 }
 
-/// Sizes whose logarithms are normally distributed: most are small, a few are very large.
+/// A lognormal size distribution: mostly small, with a long tail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SizeSpread {
-    /// Half are at most this large.
+    /// Median size.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1MiB"))]
     pub median: Bytes,
-    /// 99 % are at most this large.
+    /// 99th percentile size.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1MiB"))]
     pub p99: Bytes,
-    /// What would be smaller has this size.
+    /// Smaller samples are clamped to this size.
     #[serde(default = "identified")]
     #[schemars(extend("x-minimum" = "0B", "x-maximum" = "1MiB"))]
     pub min: Bytes,
-    /// What would be larger has this size; absent: the largest that a message may have.
+    /// Larger samples are clamped to this size. Defaults to the maximum that fits in a message.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1MiB"))]
     pub max: Option<Bytes>,
 }
 
-/// One size of a list.
+/// An entry in a weighted list of sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WeightedSize {
     /// The size.
     #[schemars(extend("x-minimum" = "0B", "x-maximum" = "1MiB"))]
     pub size: Bytes,
-    /// How often, compared with the others of the list.
+    /// Relative frequency.
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub weight: u32,
 }
 
-/// The smallest payload that names its message, so that a stream can be read back exactly.
+/// The smallest payload that can identify its message, as exact read-back requires.
 pub const IDENTIFIED: Bytes = Bytes(16);
 
 const fn identified() -> Bytes {
@@ -93,7 +93,7 @@ impl PayloadSize {
         }
     }
 
-    /// The largest payload; of a spread without an end, `most`.
+    /// The largest payload, or `most` if the distribution is unbounded.
     pub fn largest(&self, most: Bytes) -> Bytes {
         match self {
             Self::Fixed(bytes) => *bytes,

@@ -1,4 +1,4 @@
-//! What probes contradict: times, the stream's own settings, and what is expected of them.
+//! Validates probes against the schedule, the stream and `[expect]`.
 
 use super::check::{Checked, refuse};
 use super::path::KeyPath;
@@ -6,10 +6,10 @@ use super::shown::shown;
 use super::{Probe, Settings};
 use tidegate_model::nats::subject::overlap;
 
-/// Most requests of one probe that may be under way: files are untrusted.
-const MOST_UNDER_WAY: u64 = 100_000;
+/// Maximum in-flight requests per probe, which bounds memory for untrusted files.
+const MAX_IN_FLIGHT: u64 = 100_000;
 
-/// Checks `[[probes]]`, and `expect.api_latency`, which is about them.
+/// Checks `[[probes]]` and `expect.api_latency`.
 pub(super) fn check_probes(settings: &Settings) -> Checked {
     let root = KeyPath::root();
     for (index, probe) in settings.probes.iter().enumerate() {
@@ -21,7 +21,7 @@ pub(super) fn check_probes(settings: &Settings) -> Checked {
     }
     if settings.expect.api_latency.is_some() && settings.probes.is_empty() {
         let path = root.key("expect").key("api_latency");
-        return refuse(path, "is about [[probes]], and the file has none");
+        return refuse(path, "requires at least one [[probes]] section");
     }
     Ok(())
 }
@@ -36,15 +36,15 @@ fn check_times(probe: &Probe, settings: &Settings, path: &KeyPath) -> Checked {
     }
     if let Some(stop) = probe.stop.filter(|stop| *stop <= probe.start) {
         let message = format!(
-            "{stop} is not after start, {}; allowed are later times, up to 24h",
+            "{stop} is not after start, {}; use a later time, up to 24h",
             probe.start
         );
         return refuse(path.key("stop"), message);
     }
-    let under_way = probe.timeout.0.as_nanos() / probe.every.0.as_nanos().max(1);
-    if under_way > MOST_UNDER_WAY {
+    let in_flight = probe.timeout.0.as_nanos() / probe.every.0.as_nanos().max(1);
+    if in_flight > MAX_IN_FLIGHT {
         let message = format!(
-            "{} lets {under_way} requests be under way; allowed are {MOST_UNDER_WAY}, timeout over every",
+            "{} allows {in_flight} requests in flight; timeout / every must not exceed {MAX_IN_FLIGHT}",
             probe.every
         );
         return refuse(path.key("every"), message);
@@ -52,11 +52,11 @@ fn check_times(probe: &Probe, settings: &Settings, path: &KeyPath) -> Checked {
     Ok(())
 }
 
-/// Whether the stream can take what a probe publishes, and answers it.
+/// Checks that the stream can store and acknowledge a probe's messages.
 fn check_stream(settings: &Settings, path: &KeyPath) -> Checked {
     let stream = &settings.stream;
     if stream.no_ack {
-        let message = "waits for PubAcks, and stream.no_ack = true leaves them out";
+        let message = "waits for PubAcks, which stream.no_ack = true disables";
         return refuse(path.key("operation"), message);
     }
     let own = settings.probe_filter();
@@ -65,7 +65,7 @@ fn check_stream(settings: &Settings, path: &KeyPath) -> Checked {
         None => Ok(()),
         Some(filter) => {
             let message = format!(
-                "publishes under {own}, which must be apart from what publishers use; \
+                "publishes under {own}, which must not overlap the publishers' subjects; \
                  stream.subjects has \"{}\"",
                 shown(filter)
             );

@@ -1,4 +1,4 @@
-//! `[[probes]]`: API requests that are timed while publishers are at work.
+//! `[[probes]]`: API requests that are timed under load.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,16 +7,16 @@ use super::{Settings, StreamSettings};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 
-/// One kind of request, sent at a steady rate over a connection of its own.
+/// One kind of request, sent at a fixed rate on its own connection.
 ///
-/// An open loop: a request leaves at its intended start, whether earlier ones are answered or not, and
-/// its latency counts from there.
+/// Probes are open-loop: each request is sent on schedule without waiting for earlier replies, and
+/// its latency is measured from the scheduled time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Probe {
-    /// What is asked.
+    /// The request to send.
     pub operation: ProbeOperation,
-    /// Time between two requests.
+    /// Interval between requests.
     #[serde(default = "every")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub every: Span,
@@ -24,11 +24,11 @@ pub struct Probe {
     #[serde(default)]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "24h"))]
     pub start: Span,
-    /// No request is sent from then on; absent: when all publishers are done.
+    /// When to stop sending. Defaults to when all publishers have finished.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "24h"))]
     pub stop: Option<Span>,
-    /// A request without an answer after this long is counted as unanswered. The default is that of
-    /// most NATS clients for calls of the API, so that answers beyond the 2 s of ADR-50 are timed still.
+    /// Request timeout. The default matches most NATS clients, so replies slower than ADR-50's 2 s
+    /// are still measured.
     #[serde(default = "timeout")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub timeout: Span,
@@ -42,29 +42,29 @@ const fn timeout() -> Span {
     Span(Time::from_secs(5))
 }
 
-/// What a probe asks.
+/// The request that a probe sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ProbeOperation {
-    /// Information on the stream.
+    /// Gets stream info.
     Info,
-    /// One message of the stream, by its sequence: the probe's own first one.
+    /// Gets the probe's own first message by sequence.
     MessageGet,
-    /// Deletes a message of the stream that the probe published before.
+    /// Deletes a message that the probe published earlier.
     MessageDelete,
     /// Purges the probe's own subject in the stream, where it keeps a message.
     Purge,
-    /// Purges another stream, in memory and on one server, made for it: what of a purge's latency is
-    /// not the stream's.
+    /// Purges a separate R1 memory stream, to isolate the latency that is independent of the loaded
+    /// stream.
     PurgeOther,
-    /// Updates the stream: another description.
+    /// Updates the stream's description.
     Update,
     /// Publishes a message to the stream and waits for its PubAck.
     Publish,
 }
 
 impl ProbeOperation {
-    /// Whether it needs messages of its own in the stream, or sends them.
+    /// Whether the probe publishes to the stream.
     pub const fn publishes(self) -> bool {
         match self {
             Self::MessageGet | Self::MessageDelete | Self::Purge | Self::Publish => true,
@@ -74,17 +74,17 @@ impl ProbeOperation {
 }
 
 impl Settings {
-    /// Where the messages of probes go, in the stream and apart from those of publishers.
+    /// The subject filter for probe messages, which is disjoint from publishers' subjects.
     pub(super) fn probe_filter(&self) -> String {
         format!("PROBES.{}.>", self.stream.name)
     }
 
-    /// The subject of one probe, by its number in the file.
+    /// The subject of the probe with this index.
     pub fn probe_subject(&self, probe: u32) -> String {
         format!("PROBES.{}.{probe}", self.stream.name)
     }
 
-    /// Whether a message of the stream is one of a probe, by its subject.
+    /// Whether `subject` belongs to a probe.
     pub fn is_of_probe(&self, subject: &str) -> bool {
         let rest = subject.strip_prefix("PROBES.");
         let rest = rest.and_then(|rest| rest.strip_prefix(self.stream.name.as_str()));
@@ -98,7 +98,7 @@ impl Settings {
         needs_it.then(|| format!("{}_PROBES", self.stream.name))
     }
 
-    /// The stream of a run: that of the file, which takes what probes publish, too.
+    /// The first stream, with the probes' subjects added if needed.
     pub fn stream_of_run(&self) -> StreamSettings {
         let mut stream = self.stream.numbered(0);
         let mut probes = self.probes.iter();
@@ -108,7 +108,7 @@ impl Settings {
         stream
     }
 
-    /// The streams of a run; probes ask the first of them.
+    /// All streams of the run. Probes target the first.
     pub fn streams_of_run(&self) -> Vec<StreamSettings> {
         let others = self.stream.each().skip(1);
         std::iter::once(self.stream_of_run())

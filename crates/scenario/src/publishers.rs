@@ -1,4 +1,4 @@
-//! `[[publishers]]`: who publishes, how much, how fast and with which settings.
+//! `[[publishers]]`: publisher groups, their client settings and their load.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,118 +17,121 @@ pub struct Publishers {
     /// Name of the group, shown in results.
     #[schemars(length(min = 1, max = 100))]
     pub name: String,
-    /// How many publishers, 1..=100000. Each has a connection of its own.
+    /// Number of publishers, 1..=100000. Each has its own connection.
     #[schemars(range(min = 1, max = 100_000))]
     pub count: u32,
-    /// Which client code publishes.
+    /// Client implementation.
     pub client: ClientKind,
-    /// Initial and highest flow: an ack every this many messages, 1..=65535.
+    /// Initial and maximum flow, in messages per ack, 1..=65535.
     #[schemars(range(min = 1, max = 65_535))]
     pub flow: u16,
-    /// Flow acks that may be outstanding before the gate shuts, 1..=3 (ADR-50, "Flow Control").
+    /// Flow acks that may be outstanding before the window is full, 1..=3 (ADR-50, "Flow Control").
     #[schemars(range(min = 1, max = 3))]
     pub outstanding_acks: u8,
-    /// Messages without a PubAck that client `"jetstream-async"` has under way at most, 1..=4096;
-    /// that client only. Absent: 256.
+    /// Maximum unacknowledged messages, 1..=4096; `"jetstream-async"` only. Default: 256.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_096))]
     pub in_flight: Option<u16>,
-    /// What a gap does: `"fail"` ends the batch, `"ok"` goes on.
+    /// Gap mode: `"fail"` ends the batch, `"ok"` continues it.
     pub gap: GapSetting,
-    /// Longest wait for an ack; a ping goes out every third of it. 1ms..=1h.
+    /// Maximum wait for an ack, 1ms..=1h.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub ack_timeout: Span,
-    /// Time between pings while the publisher waits for an ack; by default a third of `ack_timeout`. Core
-    /// client only.
+    /// Time between pings while waiting for an ack. Must be shorter than `ack_timeout`, and
+    /// defaults to a third of it. Core client only.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub ping_interval: Option<Span>,
-    /// Where the gate is tested. ADR-50 publishes first; `"before-publish"` is the gate of the
-    /// Rust client 0.3.0. Core client only.
+    /// When the window is checked. ADR-50 publishes first; the Rust client 0.3.0 uses
+    /// `"before-publish"`. Core client only.
     pub gate: Gate,
-    /// Whose behaviour the core client has: that of ADR-50, or that of another client, with its gate.
-    /// Core client only.
+    /// Whether to follow ADR-50 or emulate another client, including its `gate`. Core client only.
     pub profile: ProfileName,
-    /// Ping when nothing was sent for this long, so that the server keeps an idle batch; absent:
-    /// no such pings. Core client only.
+    /// Ping after this much idle time to keep the batch alive. Off by default. Core client only.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub idle_ping: Option<Span>,
-    /// Count a refused message (gap mode ok) as acked, so that a window of refused messages does
-    /// not shut the gate for good. ADR-50 does not say so. Core client only.
+    /// In gap mode ok, count rejected messages as acked so that a fully rejected window cannot
+    /// stall the publisher. Not part of ADR-50. Core client only.
     pub errors_count_as_acks: bool,
-    /// The client's own time for each message; simulator only.
+    /// Client CPU time per message; simulator only.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub publish_cost: Span,
-    /// Messages per batch, 1..=4294967295; a commit that stores a message counts.
+    /// Messages per batch, 1..=4294967295, including a commit that stores a message. If omitted in
+    /// format 2, `stop` or a replay file sets the length of the run.
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub messages: u32,
-    /// Batches that each publisher sends, one after the other, 1..=1000000; 0: until `stop`.
+    /// Consecutive batches per publisher, 1..=1000000, or 0 to continue until `stop` or the end of
+    /// the replay file.
     #[schemars(range(min = 0, max = 1_000_000))]
     pub batches: u32,
     /// How a batch ends.
     pub commit: Commit,
-    /// Payload: a size, or how sizes are drawn. 0B..=1MiB.
+    /// Payload size or size distribution, 0B..=1MiB. Takes precedence over a replay file's size
+    /// column.
     #[schemars(extend("x-minimum" = "0B", "x-maximum" = "1MiB"))]
     pub payload: PayloadSize,
-    /// Subject; `{publisher}` becomes the publisher's number, `{stream}` its stream's. Must match the stream's subjects.
+    /// Subject template; `{publisher}` and `{stream}` expand to their indexes. Must match the
+    /// stream's subjects.
     #[schemars(length(min = 1, max = 255))]
     pub subject: String,
-    /// Spread over this many subjects: `.0`, `.1`, … is appended. 1..=1000000.
+    /// Number of subjects, 1..=1000000, formed by appending `.0`, `.1` and so on.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub subjects: u32,
-    /// Which of them a message goes to.
+    /// How each message's subject is chosen.
     #[serde(skip_serializing_if = "SubjectChoice::is_in_turn")]
     pub subject_choice: SubjectChoice,
-    /// The stream takes none of these subjects, and nobody else listens there: each publish is
-    /// answered with status 503. Otherwise it must take all of them.
+    /// Publish to subjects with no stream or subscriber, so that every publish gets status 503.
+    /// Otherwise all subjects must match the stream.
     pub outside_stream: bool,
-    /// When messages are offered.
+    /// Arrival process.
     pub arrival: Arrival,
-    /// Messages per second of each publisher, for `constant` and `poisson` arrivals only. Above 0,
-    /// at most 10000000.
+    /// Messages per second per publisher, above 0 and up to 10000000. For `constant` and `poisson`
+    /// arrivals.
     #[schemars(range(max = 10_000_000), extend("exclusiveMinimum" = 0))]
     pub rate_per_second: Option<f64>,
-    /// A rate that changes over time, in place of `rate_per_second`. Before the first change: 0.
+    /// Rate schedule, instead of `rate_per_second`. The rate is 0 before the first entry.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 0, max = 1000))]
     pub rates: Vec<RateChange>,
-    /// Messages that arrive together; the rate stays what it is. For `constant` and `poisson` arrivals.
+    /// Messages per burst; the mean rate is unchanged. For `constant` and `poisson` arrivals.
     #[serde(skip_serializing_if = "is_one")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub burst: u32,
-    /// Messages per second within a burst, above the rate; absent: all at once.
+    /// Messages per second within a burst; must exceed the mean rate. By default a burst arrives at
+    /// once.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 10_000_000), extend("exclusiveMinimum" = 0))]
     pub burst_rate_per_second: Option<f64>,
-    /// The moments of `replay` arrivals.
+    /// Replay file for `replay` arrivals.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timestamps: Option<Timestamps>,
-    /// What that file holds, where it was read.
+    /// The contents of the replay file, once loaded.
     #[serde(skip)]
     pub moments: Option<Moments>,
-    /// When the first publisher of the group starts, before `time_limit`.
+    /// Start time of the group's first publisher; must be before `time_limit`.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "24h"))]
     pub start: Span,
-    /// Time between the starts of two publishers of the group.
+    /// Delay between the starts of consecutive publishers.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub stagger: Span,
-    /// When the group stops offering messages and ends its batches as `commit` says; absent: when
-    /// all its batches are sent.
+    /// When the group stops offering messages and ends its batches according to `commit`. By
+    /// default it runs until all batches are sent.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "24h"))]
     pub stop: Option<Span>,
-    /// Time between the stops of two publishers of the group.
-    #[serde(skip_serializing_if = "is_nothing")]
+    /// Delay between the stops of consecutive publishers.
+    #[serde(skip_serializing_if = "is_zero")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub stop_stagger: Span,
-    /// Each publisher is there for so long, since its start, and then away for `off_for`, and so on.
+    /// Length of each active period. From its start, a publisher alternates between `on_for` and
+    /// `off_for`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "24h"))]
     pub on_for: Option<Span>,
-    /// How long it is away each time: its batch is over, and nothing arrives.
+    /// Length of each inactive period, with no open batch and no arrivals.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "24h"))]
     pub off_for: Option<Span>,
-    /// Idle times of the application in each batch, in the order of messages.
+    /// Application pauses within each batch, in message order.
     #[schemars(length(min = 0, max = 1000))]
     pub pauses: Vec<Pause>,
     /// Give each message a `Nats-Msg-Id`.
@@ -183,28 +186,30 @@ impl Default for Publishers {
     }
 }
 
-/// The code that publishes.
+/// A client implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClientKind {
-    /// tidegate's own publisher, by the rule of ADR-50.
+    /// The built-in ADR-50 fast ingest publisher.
     Core,
-    /// The unmodified `FastPublisher` of the crate `jetstream-extra`.
+    /// The unmodified `FastPublisher` from `jetstream-extra`.
     JetstreamExtra,
-    /// Core NATS of the crate async-nats: no message is answered.
+    /// Fire-and-forget core NATS publishing with async-nats.
     Publish,
-    /// `JetStream` of the crate async-nats: each message waits for the PubAck of the one before.
+    /// Synchronous `JetStream` publishing with async-nats: each message waits for the previous
+    /// PubAck.
     JetstreamSync,
-    /// `JetStream` of the crate async-nats, with up to `in_flight` messages without their PubAcks.
+    /// Asynchronous `JetStream` publishing with async-nats, with up to `in_flight` PubAcks
+    /// outstanding.
     JetstreamAsync,
-    /// tidegate's own publisher of atomic batches, by the rule of ADR-50.
+    /// The built-in ADR-50 atomic batch publisher.
     Atomic,
-    /// The unmodified `BatchPublish` of the crate `jetstream-extra`: atomic batches.
+    /// The unmodified atomic `BatchPublish` from `jetstream-extra`.
     JetstreamExtraAtomic,
 }
 
 impl ClientKind {
-    /// The word in files.
+    /// The name used in scenario files.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Core => "core",
@@ -217,7 +222,7 @@ impl ClientKind {
         }
     }
 
-    /// Whether it publishes by fast ingest, with all that belongs to it: flow, gaps, a gate.
+    /// Whether it uses fast ingest, and so has a flow, a gap mode and a window.
     pub const fn is_fast_ingest(self) -> bool {
         match self {
             Self::Core | Self::JetstreamExtra => true,
@@ -226,7 +231,7 @@ impl ClientKind {
         }
     }
 
-    /// Whether its batches are batches on the wire, too, which end as the file says.
+    /// Whether it sends protocol-level batches, to which `commit` applies.
     pub const fn commits(self) -> bool {
         self.is_fast_ingest() || self.is_atomic()
     }
@@ -237,17 +242,17 @@ impl ClientKind {
     }
 }
 
-/// Gap mode as files write it.
+/// Gap mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum GapSetting {
-    /// A gap is reported and the batch goes on.
+    /// A gap is reported and the batch continues.
     Ok,
     /// A gap ends the batch.
     Fail,
 }
 
-/// Where the window is tested.
+/// When the window is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Gate {
@@ -257,14 +262,14 @@ pub enum Gate {
     BeforePublish,
 }
 
-/// Whose behaviour the core client has.
+/// The behaviour that the core client follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ProfileName {
-    /// That of ADR-50.
+    /// ADR-50 as specified.
     #[serde(rename = "adr-50")]
     Adr,
-    /// That of `jetstream-extra` 0.3.0, frame for frame.
+    /// `jetstream-extra` 0.3.0, frame for frame.
     JetstreamExtra,
 }
 
@@ -276,18 +281,18 @@ pub enum Commit {
     Eob,
     /// The last message commits and is stored (operation 2).
     Message,
-    /// Never: the publisher leaves, and the server forgets the batch after its idle timeout.
+    /// No commit: the publisher abandons the batch, which expires after the server's idle timeout.
     None,
 }
 
-/// A pause of the application, in each batch.
+/// An application pause in each batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Pause {
-    /// After this many messages of the batch, 1 or more.
+    /// Number of messages before the pause, 1 or more.
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub after: u32,
-    /// For this long.
+    /// Duration of the pause.
     #[serde(rename = "for")]
     #[schemars(extend("x-minimum" = "1us", "x-maximum" = "24h"))]
     pub span: Span,
@@ -311,15 +316,15 @@ pub struct HeaderRule {
     pub value: String,
 }
 
-/// Which of its subjects a message goes to.
+/// How each message's subject is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum SubjectChoice {
-    /// One after the other.
+    /// Round-robin.
     InTurn,
-    /// Each as likely as any other.
+    /// Uniformly at random.
     Random,
-    /// The k-th is k times less likely than the first.
+    /// Zipf distribution: the k-th subject is 1/k as likely as the first.
     Zipf,
 }
 
@@ -333,7 +338,7 @@ const fn is_one(count: &u32) -> bool {
     *count == 1
 }
 
-fn is_nothing(span: &Span) -> bool {
+fn is_zero(span: &Span) -> bool {
     *span == Span::default()
 }
 
@@ -345,8 +350,8 @@ pub struct Subjects {
 }
 
 impl Publishers {
-    /// When the rates of the group begin to change, and have changed for all of it, in order; the rate that each
-    /// publisher starts with is no change.
+    /// For each rate change in order, when it begins and when it is complete for the whole group.
+    /// The initial rate is not a change.
     pub fn rate_changes(&self) -> Vec<(Time, Time)> {
         let others = u64::from(self.count.saturating_sub(1));
         let last_of = |first: Span, apart: Span| {
@@ -371,7 +376,7 @@ impl Publishers {
         changes
     }
 
-    /// The subjects that publisher number `publisher` of a run with so many streams uses.
+    /// The subjects of the given publisher in a run with `streams` streams.
     pub fn subjects_of(&self, publisher: u32, streams: u32) -> Subjects {
         let base = self.subject.replace("{publisher}", &publisher.to_string());
         let base = base.replace(STREAM, &(publisher % streams).to_string());

@@ -283,7 +283,7 @@ impl Scenario {
     /// Attributes `problem` to the override or the line that set its key.
     pub(super) fn refuse(&self, problem: Problem) -> InputError {
         let mut overridden = self.draft.overridden.iter().rev();
-        match overridden.find(|(path, _)| path.meets(&problem.path)) {
+        match overridden.find(|(path, _)| path.overlaps(&problem.path)) {
             Some((_, set)) => problem.into_error(&format!("{} with {set}", self.file), None),
             None => {
                 let problem = Merged::in_file(&self.only, self.runs_in, problem);
@@ -427,7 +427,7 @@ mod tests {
         assert_eq!(before, hash(&Scenario::read(&file).unwrap()));
         std::fs::write(folder.path().join("moments.txt"), "0\n2us\n").unwrap();
         assert_ne!(before, hash(&Scenario::read(&file).unwrap()));
-        // what a result keeps is valid without the file
+        // Stored settings are valid without the replay file.
         let kept = scenario.settings.with_digests();
         let again = Scenario::from_settings("x", &kept).unwrap();
         assert_eq!(again.settings, kept);

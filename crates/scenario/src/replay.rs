@@ -313,9 +313,11 @@ fn not_a_timestamp(text: &str) -> String {
         return "is not UTF-8 text".to_owned();
     }
     let advice = if text.contains(DELIMITERS) {
-        "columns need a header line such as `timestamp,size`, and numbers need a decimal point and no thousands separator"
+        "columns need a header line such as `timestamp,size`, and numbers need a decimal point \
+         and no thousands separator"
     } else {
-        "expected a number, a duration such as 250us, a date such as 2026-01-31T10:00:00Z, or the header `timestamp`"
+        "expected a number, a duration such as 250us, a date such as 2026-01-31T10:00:00Z, or the \
+         header `timestamp`"
     };
     format!("\"{}\" is not a timestamp; {advice}", shown(text))
 }

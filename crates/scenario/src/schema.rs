@@ -1,8 +1,8 @@
-//! The JSON Schema of scenario and workload files, made from the structs and their docs.
+//! The JSON Schema of scenario and workload files, derived from the structs and their docs.
 //!
-//! It is the one list of keys, types and ranges: editors complete from it, `shape` checks files by
-//! it. Spans, bytes and bit rates keep their range in `x-minimum` and `x-maximum`, since JSON Schema
-//! cannot compare text.
+//! It is the single definition of keys, types and ranges, used by editors and by `shape`.
+//! Durations, sizes and bit rates use `x-minimum` and `x-maximum`, since JSON Schema cannot compare
+//! strings.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -10,9 +10,9 @@ use std::sync::OnceLock;
 use serde_json::{Map, Value};
 
 use super::Settings;
-use super::only::{OF_BOTH, ONLY, RunsIn};
+use super::only::{ONLY, RunsIn, SHARED_KEYS};
 
-/// Sections that only the simulator understands: a workload has none of them.
+/// Simulator-only sections, which workloads omit.
 pub(super) const SIMULATOR_SECTIONS: &[&str] = &["server", "disk", "network", "raft"];
 
 /// The JSON Schema of a scenario file (`docs/scenario.schema.json`).
@@ -26,7 +26,7 @@ pub fn scenario_schema() -> &'static Value {
         slo["items"] = serde_json::json!({ "type": "string" });
         let mut properties = schema["properties"].clone();
         if let Some(properties) = properties.as_object_mut() {
-            properties.retain(|name, _| !OF_BOTH.contains(&name.as_str()));
+            properties.retain(|name, _| !SHARED_KEYS.contains(&name.as_str()));
         }
         let table = |description: &str, properties: Value| {
             serde_json::json!({
@@ -35,22 +35,19 @@ pub fn scenario_schema() -> &'static Value {
             })
         };
         let worlds = RunsIn::ALL.map(|world| {
-            let (word, said) = (world.word(), properties.clone());
+            let (word, configured) = (world.word(), properties.clone());
             (
                 word.to_owned(),
-                table("What is said for this world alone.", said),
+                table("Settings that apply only to this kind of run.", configured),
             )
         });
         let worlds = Value::from(Map::from_iter(worlds));
-        schema["properties"][ONLY] = table(
-            "What is said for one world alone, laid over the rest of the file there.",
-            worlds,
-        );
+        schema["properties"][ONLY] = table("Overrides for simulated or live runs only.", worlds);
         schema
     })
 }
 
-/// The schema of what a file says in one of the worlds.
+/// The schema of a document after `[only.*]` is merged.
 pub(super) fn settings_schema() -> &'static Value {
     static SCHEMA: OnceLock<Value> = OnceLock::new();
     SCHEMA.get_or_init(|| {
@@ -78,7 +75,7 @@ pub fn workload_schema() -> Value {
     schema
 }
 
-/// Takes out `null`: TOML has none, and an absent key stands for it.
+/// Removes `null`, which TOML expresses by omitting the key.
 fn without_null(value: &mut Value) {
     match value {
         Value::Object(object) => {
@@ -101,7 +98,7 @@ fn without_null(value: &mut Value) {
     }
 }
 
-/// Makes `anyOf: [something, null]` that something.
+/// Collapses `anyOf: [T, null]` to `T`.
 fn merge_single_choice(object: &mut Map<String, Value>) {
     let Some(Value::Array(choices)) = object.get_mut("anyOf") else {
         return;

@@ -1,4 +1,4 @@
-//! `--set key=value`: one change to a file that is already parsed.
+//! Applies a `--set key=value` override to a parsed document.
 
 use serde_json::{Map, Value, json};
 
@@ -9,7 +9,7 @@ use super::schema::settings_schema;
 use super::shape::{resolved, unknown};
 use super::shown::shown;
 
-/// Makes the change `key=value` in `file`; gives the key.
+/// Applies `key=value` to `file` and returns the paths assigned.
 pub(super) fn change(file: &mut Value, change: &str) -> Result<Vec<KeyPath>, Problem> {
     let parts = change
         .split_once('=')
@@ -21,17 +21,14 @@ pub(super) fn change(file: &mut Value, change: &str) -> Result<Vec<KeyPath>, Pro
     if let [Step::Key(first), ..] = path.steps()
         && first == "only"
     {
-        let message = "--set changes what this world reads: name the key itself, without only.sim or only.live";
+        let message = "--set applies to the current run; remove the only.sim or only.live prefix";
         return Err(Problem::new(path, message));
     }
     let new = value_of(text).map_err(|problem| Problem::new(path.clone(), problem))?;
     assign(file, settings_schema(), KeyPath::root(), &path, &new)
 }
 
-/// TOML if it is, else the bare text.
-///
-/// # Errors
-/// It is TOML, and of a kind that no key has; in words.
+/// Parses a TOML value, falling back to a bare string. Fails on a nested date or non-finite number.
 fn value_of(text: &str) -> Result<Value, String> {
     let text = text.trim();
     let document = format!("value = {text}");
@@ -42,7 +39,7 @@ fn value_of(text: &str) -> Result<Value, String> {
             let read = value_and_lines(&document, parsed.as_table());
             match read {
                 Ok((value, _)) => Ok(value.get("value").cloned().unwrap_or_default()),
-                // By itself it is held to what its key takes.
+                // Validation reports this against the key's own type.
                 Err((problem, _)) if problem.path == KeyPath::root().key("value") => {
                     Ok(Value::from(text))
                 }
@@ -105,9 +102,9 @@ fn assign(
     Ok(assigned)
 }
 
-/// A list was asked for a key.
+/// The error for a path that addresses a list by key.
 fn missing_index(here: &KeyPath, path: &KeyPath, position: usize) -> Problem {
-    // A key goes behind the number; what was meant as a number, in its place.
+    // Insert the index before a real key, or in place of a malformed index.
     let is_key = |step: &Step| match step {
         Step::Key(name) => name.starts_with(|c: char| c.is_ascii_lowercase()) && name.len() > 1,
         Step::Index(_) => false,
@@ -120,7 +117,7 @@ fn missing_index(here: &KeyPath, path: &KeyPath, position: usize) -> Problem {
         Step::Index(index) => path.index(*index),
     });
     let why = format!(
-        "is a list; its items are counted from 0, as in `{}`",
+        "is a list; add a 0-based index or *, as in `{}`",
         example.dotted()
     );
     no_such_key(here, path, &why)
@@ -131,14 +128,14 @@ fn no_such_key(here: &KeyPath, path: &KeyPath, why: &str) -> Problem {
     Problem::new(path.clone(), message)
 }
 
-/// What the items of a list are, or of the list among several forms.
+/// The item schema of a list, or of the list alternative of a union.
 fn items_of(schema: &'static Value) -> Option<&'static Value> {
     let schema = resolved(schema);
     let mut choices = schema["anyOf"].as_array().into_iter().flatten();
     schema.get("items").or_else(|| choices.find_map(items_of))
 }
 
-/// The keys of a table; among several forms, of the first that knows `name`, or else of the first.
+/// The keys of a table. For a union, prefers the first alternative that has `name`.
 fn table_of(schema: &'static Value, name: &str) -> Option<&'static Map<String, Value>> {
     let schema = resolved(schema);
     if let Some(choices) = schema["anyOf"].as_array() {

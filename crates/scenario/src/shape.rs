@@ -1,7 +1,6 @@
-//! The shape of a file: known keys, types, words, ranges, lengths, all taken from the JSON Schema.
+//! Validates keys, types, enumerations, ranges and lengths against the JSON Schema.
 //!
-//! What passes here turns into `Settings` without an error. What only several keys together can
-//! get wrong is left to `check`.
+//! A document that passes deserializes into `Settings`. Constraints between keys are in `check`.
 
 use serde_json::{Map, Value};
 
@@ -20,7 +19,7 @@ pub(super) fn check_shape(file: &Value) -> Result<(), Problem> {
     walk(file, schema, schema, &KeyPath::root())
 }
 
-/// A newer format may know keys that we do not: say that first.
+/// Reports a newer format first, since it would explain any unknown keys.
 fn check_format(file: &Value) -> Result<(), Problem> {
     match file["format"].as_i64() {
         Some(format) if format > i64::from(LATEST) => Err(Problem::new(
@@ -31,8 +30,8 @@ fn check_format(file: &Value) -> Result<(), Problem> {
     }
 }
 
-/// Checks `value` by `schema`; `bounds` is the schema at the key, which holds the range when
-/// `schema` is what it refers to.
+/// Validates `value` against `schema`. `bounds` is the key's own schema, which holds the range when
+/// `schema` is a referenced definition.
 fn walk(value: &Value, schema: &Value, bounds: &Value, path: &KeyPath) -> Result<(), Problem> {
     if let Some(name) = schema.get("$ref").and_then(definition_name) {
         if let Some(quantity) = Quantity::named(name) {
@@ -41,12 +40,12 @@ fn walk(value: &Value, schema: &Value, bounds: &Value, path: &KeyPath) -> Result
         return walk(value, &settings_schema()["$defs"][name], bounds, path);
     }
     if let Some(choices) = schema["anyOf"].as_array() {
-        return match fitting(value, choices) {
+        return match best_alternative(value, choices) {
             Some(choice) => walk(value, choice, bounds, path).map_err(|problem| Problem {
                 message: problem.message + &or_words(choices),
                 ..problem
             }),
-            None => Err(unfit(value, schema, path)),
+            None => Err(mismatch(value, schema, path)),
         };
     }
     if let Some(words) = words(schema) {
@@ -75,7 +74,7 @@ fn walk(value: &Value, schema: &Value, bounds: &Value, path: &KeyPath) -> Result
             check_number(value, schema, path)
         }
         (Some("number"), Value::Number(_)) => check_number(value, schema, path),
-        _ => Err(unfit(value, schema, path)),
+        _ => Err(mismatch(value, schema, path)),
     }
 }
 
@@ -89,7 +88,7 @@ fn check_object(
     };
     for (name, value) in object {
         match known.get(name) {
-            // An absent key, when the file comes from a parsed one.
+            // Serialized settings represent an omitted key as null.
             Some(_) if value.is_null() => {}
             Some(schema) => walk(value, schema, schema, &path.key(name))?,
             None if path.is_root() => return Err(unknown(name, &with_only(known), path)),
@@ -110,26 +109,26 @@ fn check_object(
     Ok(())
 }
 
-/// The keys of a file with that of the tables for one world, which are laid over it before it is checked.
+/// The top-level keys plus `only`, which is merged away before validation.
 fn with_only(known: &Map<String, Value>) -> Map<String, Value> {
     let mut known = known.clone();
     known.insert(ONLY.to_owned(), Value::Null);
     known
 }
 
-/// The problem of a key that nobody knows, with the nearest one that somebody does.
+/// The error for an unknown key, with a suggestion if one is close.
 pub(super) fn unknown(name: &str, known: &Map<String, Value>, path: &KeyPath) -> Problem {
     let message = match nearest(name, known.keys().map(String::as_str)) {
         Some(key) => format!("unknown key; did you mean `{key}`?"),
         None => {
             let known: Vec<&str> = known.keys().map(String::as_str).collect();
-            format!("unknown key; known here are {}", known.join(", "))
+            format!("unknown key; expected one of {}", known.join(", "))
         }
     };
     Problem::new(path.key(name), message)
 }
 
-/// The one of `known` that is so much like `written` that it may be meant.
+/// The closest of `known`, if `written` is a plausible typo for it.
 fn nearest<'a>(written: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     const ALIKE: f64 = 0.8;
     let written: String = written
@@ -143,9 +142,8 @@ fn nearest<'a>(written: &str, known: impl Iterator<Item = &'a str>) -> Option<&'
     nearest.map(|(_, word)| word)
 }
 
-/// The choice that `value` is meant as: of its kind, and of several tables the one that knows most of
-/// its keys.
-pub(super) fn fitting<'a>(value: &Value, choices: &'a [Value]) -> Option<&'a Value> {
+/// The union alternative that `value` most likely means: same type, fewest unknown keys.
+pub(super) fn best_alternative<'a>(value: &Value, choices: &'a [Value]) -> Option<&'a Value> {
     let kind = match value {
         Value::Object(_) => "object",
         Value::Array(_) => "array",
@@ -164,7 +162,7 @@ pub(super) fn fitting<'a>(value: &Value, choices: &'a [Value]) -> Option<&'a Val
     })
 }
 
-/// How many keys of `value` a table of this schema does not know.
+/// Counts the keys of `value` that `schema` lacks.
 fn unknown_keys(value: &Value, schema: &Value) -> usize {
     let known = schema["properties"].as_object();
     let written = value.as_object().into_iter().flat_map(Map::keys);
@@ -172,7 +170,7 @@ fn unknown_keys(value: &Value, schema: &Value) -> usize {
     written.filter(is_unknown).count()
 }
 
-/// The words that stand beside a quantity.
+/// The keywords accepted instead of a quantity, as a message suffix.
 fn or_words(choices: &[Value]) -> String {
     let words = choices.iter().filter_map(|choice| words(resolved(choice)));
     words
@@ -180,13 +178,13 @@ fn or_words(choices: &[Value]) -> String {
         .collect()
 }
 
-/// The schema, or what it refers to.
+/// Follows a `$ref`, if there is one.
 pub(super) fn resolved(schema: &Value) -> &Value {
     let name = schema.get("$ref").and_then(definition_name);
     name.map_or(schema, |name| &settings_schema()["$defs"][name])
 }
 
-/// The words or numbers of an enumeration.
+/// The values of an enumeration.
 pub(super) fn words(schema: &Value) -> Option<Vec<&Value>> {
     if let Some(words) = schema["enum"].as_array() {
         return Some(words.iter().collect());
@@ -217,16 +215,16 @@ fn check_word(
             let meant = nearest(written, known);
             let meant = meant.map_or_else(String::new, |word| format!("did you mean \"{word}\"? "));
             format!(
-                "{found} is not allowed; {meant}{page} lists the {} words",
+                "{found} is not valid; {meant}{page} lists all {} values",
                 words.len()
             )
         }
-        None => format!("{found} is not allowed; allowed are {}", listed(words)),
+        None => format!("{found} is not valid; expected one of {}", listed(words)),
     };
     Err(Problem::new(path.clone(), message))
 }
 
-/// The key of a schema that names the page which lists its words: they are too many for a line.
+/// Schema keyword naming the page that lists an enumeration too long for a message.
 const LISTED_IN: &str = "x-listed-in";
 
 fn listed(words: &[&Value]) -> String {
@@ -251,12 +249,12 @@ fn check_length(
     } else {
         format!("{least} to {most}")
     };
-    let message = format!("has {length} {what}; allowed are {allowed}");
+    let message = format!("has {length} {what}; expected {allowed}");
     Err(Problem::new(path.clone(), message))
 }
 
 fn check_number(value: &Value, schema: &Value, path: &KeyPath) -> Result<(), Problem> {
-    let fits = match (value.as_i64(), whole_range(schema)) {
+    let fits = match (value.as_i64(), integer_range(schema)) {
         (Some(whole), Some((least, most))) => (least..=most).contains(&i128::from(whole)),
         _ => value.as_f64().is_some_and(|number| {
             let above = schema["exclusiveMinimum"].as_f64();
@@ -270,12 +268,12 @@ fn check_number(value: &Value, schema: &Value, path: &KeyPath) -> Result<(), Pro
     if fits {
         return Ok(());
     }
-    let message = format!("{value} is out of range; allowed are {}", range(schema));
+    let message = format!("{value} is out of range; expected {}", range(schema));
     Err(Problem::new(path.clone(), message))
 }
 
-/// The range of a whole number, both ends included.
-fn whole_range(schema: &Value) -> Option<(i128, i128)> {
+/// The inclusive range of an integer.
+fn integer_range(schema: &Value) -> Option<(i128, i128)> {
     if schema["type"] != "integer" {
         return None;
     }
@@ -299,13 +297,13 @@ fn whole_range(schema: &Value) -> Option<(i128, i128)> {
 }
 
 fn range(schema: &Value) -> String {
-    match whole_range(schema) {
+    match integer_range(schema) {
         Some((least, most)) if least == most => least.to_string(),
         Some((least, most)) => format!("{least} to {most}"),
         None => match schema["exclusiveMinimum"].as_f64() {
-            Some(above) => format!("numbers above {above} up to {}", schema["maximum"]),
+            Some(above) => format!("a number above {above} up to {}", schema["maximum"]),
             None => format!(
-                "numbers from {} to {}",
+                "a number from {} to {}",
                 schema["minimum"], schema["maximum"]
             ),
         },
@@ -332,8 +330,8 @@ impl Quantity {
 
     const fn words(self) -> &'static str {
         match self {
-            Self::Span => "a span of time in quotes, such as \"250us\", \"10s\" or \"2m\"",
-            Self::Bytes => "a number of bytes in quotes, such as \"128B\", \"1KiB\" or \"64MiB\"",
+            Self::Span => "a duration in quotes, such as \"250us\", \"10s\" or \"2m\"",
+            Self::Bytes => "a size such as \"128B\", \"1KiB\" or \"64MiB\"",
             Self::BitRate => "a bit rate in quotes, such as \"10Gbit/s\"",
         }
     }
@@ -355,7 +353,7 @@ fn check_quantity(
     path: &KeyPath,
 ) -> Result<(), Problem> {
     let refuse = |message: String| Err(Problem::new(path.clone(), message));
-    let unfit = || format!("{} is not {}", found(value), quantity.words());
+    let mismatch = || format!("{} is not {}", found(value), quantity.words());
     if let (Quantity::Span, Some(number)) = (
         quantity,
         value.as_u64().or_else(|| value.as_str()?.parse().ok()),
@@ -365,10 +363,10 @@ fn check_quantity(
         ));
     }
     let Some(text) = value.as_str() else {
-        return refuse(unfit());
+        return refuse(mismatch());
     };
     let Ok(amount) = quantity.amount(text) else {
-        return refuse(unfit());
+        return refuse(mismatch());
     };
     let end = |name: &str| {
         let text = bounds[name].as_str()?;
@@ -377,7 +375,7 @@ fn check_quantity(
     match (end("x-minimum"), end("x-maximum")) {
         (Some((least, from)), Some((most, to))) if !(from..=to).contains(&amount) => {
             refuse(format!(
-                "{} is out of range; allowed are {least} to {most}",
+                "{} is out of range; expected {least} to {most}",
                 shown(text)
             ))
         }
@@ -385,12 +383,12 @@ fn check_quantity(
     }
 }
 
-/// The problem of a value that ought to be a table.
+/// The error for a value that should be a table.
 pub(super) fn not_a_table(value: &Value, path: &KeyPath) -> Problem {
     Problem::new(path.clone(), format!("{} is not a table", found(value)))
 }
 
-fn unfit(value: &Value, schema: &Value, path: &KeyPath) -> Problem {
+fn mismatch(value: &Value, schema: &Value, path: &KeyPath) -> Problem {
     let is_top_level = path.steps().len() == 1;
     let message = match (value, schema["type"].as_str()) {
         (Value::Object(_), Some("array")) if is_top_level => {
@@ -404,7 +402,7 @@ fn unfit(value: &Value, schema: &Value, path: &KeyPath) -> Problem {
     Problem::new(path.clone(), message)
 }
 
-/// What stands in the file, in short.
+/// Describes a value briefly.
 fn found(value: &Value) -> String {
     match value {
         Value::Null => "nothing".to_owned(),
@@ -415,7 +413,7 @@ fn found(value: &Value) -> String {
     }
 }
 
-/// What a schema takes, in words.
+/// Describes the values that a schema accepts.
 fn expected(schema: &Value) -> String {
     if let Some(name) = schema.get("$ref").and_then(definition_name) {
         return match Quantity::named(name) {
@@ -428,17 +426,20 @@ fn expected(schema: &Value) -> String {
         return choices.join(" or ");
     }
     if let Some(page) = schema[LISTED_IN].as_str() {
-        return format!("one of the words that {page} lists");
+        return format!("one of the values that {page} lists");
     }
     if let Some(words) = words(schema) {
         return format!("one of {}", listed(&words));
     }
     match schema["type"].as_str() {
-        Some("integer") => format!("a whole number, {}", range(schema)),
-        Some("number") => format!("a number; allowed are {}", range(schema)),
-        Some("string") => "text in quotes".to_owned(),
+        Some("integer") => format!("an integer from {}", range(schema)),
+        Some("number") => range(schema),
+        Some("string") => "a quoted string".to_owned(),
         Some("boolean") => "true or false".to_owned(),
-        Some("array") => format!("a list; each item is {}", expected(&schema["items"])),
+        Some("array") => format!(
+            "a list in square brackets, where each item is {}",
+            expected(&schema["items"])
+        ),
         _ => "a table".to_owned(),
     }
 }

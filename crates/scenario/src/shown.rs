@@ -1,6 +1,6 @@
-//! Foreign text in messages.
+//! Makes untrusted text safe for error messages.
 
-/// Text of the user's, safe to print: control characters escaped, and cut at 60 characters.
+/// Escapes control characters and truncates to 60 characters.
 pub(super) fn shown(text: &str) -> String {
     const LONGEST: usize = 60;
     let mut shown: String = text

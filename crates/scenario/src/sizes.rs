@@ -1,6 +1,6 @@
-//! How large the messages of a group get: no connection takes one above its server's `max_payload`.
+//! Checks message sizes against the server's `max_payload`.
 //!
-//! Payload ranges are checked before, by `shape`.
+//! `shape` has already checked payload ranges.
 
 use super::error::Problem;
 use super::path::KeyPath;
@@ -9,11 +9,11 @@ use tidegate_core::units::Bytes;
 use tidegate_model::nats::MAX_PAYLOAD_BYTES;
 use tidegate_model::nats::header::{Headers, MESSAGE_ID};
 
-/// Bytes of the longest message id: the run in 16 hexadecimal digits, then publisher, batch and
-/// sequence, of which none has more than ten digits.
+/// Maximum message ID length: 16 hexadecimal digits for the run, then the publisher, batch and
+/// sequence with up to ten digits each.
 const MESSAGE_ID_BYTES: usize = 16 + 3 * (1 + 10);
 
-/// Checks that each message of the group, headers included, is one that servers take by default.
+/// Checks that every message, including headers, fits the default `max_payload`.
 pub(super) fn check_sizes(group: &Publishers, path: &KeyPath) -> Result<(), Problem> {
     let (payload, headers) = (group.largest_payload(), group.largest_header_block());
     let most = Bytes(MAX_PAYLOAD_BYTES as u64);
@@ -30,19 +30,18 @@ pub(super) fn check_sizes(group: &Publishers, path: &KeyPath) -> Result<(), Prob
         }
     };
     let message = format!(
-        "{payload} and {headers} bytes of headers are more than the {most} of a message that servers \
-         take (max_payload)"
+        "{payload} and {headers} bytes of headers exceed the {most} message size limit (max_payload)"
     );
     Err(Problem::new(path, message))
 }
 
 impl Publishers {
-    /// Most bytes of header block and payload of one message.
+    /// The maximum size of a message, including headers.
     pub fn largest_message(&self) -> Bytes {
         Bytes(self.largest_payload().0 + self.largest_header_block())
     }
 
-    /// The largest payload; where nothing bounds it, the largest that goes with its headers.
+    /// The maximum payload size. An unbounded distribution is capped to leave room for headers.
     pub fn largest_payload(&self) -> Bytes {
         let most = (MAX_PAYLOAD_BYTES as u64).saturating_sub(self.largest_header_block());
         let replayed = self.moments.as_ref().and_then(Moments::payload_range);
@@ -52,7 +51,7 @@ impl Publishers {
             .largest(Bytes(most))
     }
 
-    /// Most bytes of headers on one message; 0 without any.
+    /// The maximum size of a header block, or 0 without headers.
     fn largest_header_block(&self) -> u64 {
         let own = match self.message_ids {
             true => Headers::line_bytes(MESSAGE_ID, MESSAGE_ID_BYTES),
@@ -64,8 +63,7 @@ impl Publishers {
         }
     }
 
-    /// Most bytes that rules put on one message: lines are added where a rule begins and taken away
-    /// behind its end.
+    /// The maximum bytes that header rules add to one message, found by sweeping over their ranges.
     fn largest_lines(&self) -> usize {
         let mut steps = Vec::with_capacity(2 * self.headers.len());
         for rule in &self.headers {

@@ -6,7 +6,7 @@
 use serde_json::Value;
 
 use super::schema::{definition_name, settings_schema};
-use super::shape::{fitting, resolved, words};
+use super::shape::{best_alternative, resolved, words};
 use tidegate_core::units::Count;
 
 /// Stream limits, which `-1` removes as it does in NATS.
@@ -65,7 +65,7 @@ fn walk(value: &mut Value, schema: &Value) {
             .find_map(|choice| matching_word(value, resolved(choice)))
         {
             *value = word;
-        } else if let Some(choice) = fitting(value, choices) {
+        } else if let Some(choice) = best_alternative(value, choices) {
             walk(value, choice);
         }
         return;

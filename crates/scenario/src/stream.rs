@@ -1,4 +1,4 @@
-//! `[stream]`: the stream that takes the messages.
+//! `[stream]`: the stream configuration.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,53 +6,53 @@ use serde::{Deserialize, Serialize};
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
 
-/// Stands for the number of a stream in its subjects and those of its publishers.
+/// Placeholder for the stream index in subjects.
 pub(super) const STREAM: &str = "{stream}";
 
-/// The stream of the run. Absent limits are unlimited.
+/// Stream configuration. A limit that is omitted or -1 is unlimited.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct StreamSettings {
-    /// Name; where there are several streams, `_` and the number of each follow.
+    /// Stream name. With several streams, `_` and the index are appended.
     #[schemars(length(min = 1, max = 255))]
     pub name: String,
-    /// Streams that the publishers are spread over in turn, publisher by publisher. The simulator has one.
+    /// Number of streams; publishers are assigned round-robin. The simulator supports one.
     #[schemars(range(min = 1, max = 1000))]
     pub count: u32,
-    /// Subjects, with wildcards; `{stream}` becomes the stream's number.
+    /// Subject filters; `{stream}` expands to the stream index.
     #[schemars(length(min = 1, max = 1000))]
     pub subjects: Vec<String>,
-    /// Where messages are kept.
+    /// Storage backend.
     pub storage: Storage,
     /// When a message is written to its file.
     pub persist_mode: PersistMode,
     /// Replicas, 1, 3 or 5.
     #[schemars(extend("enum" = [1, 3, 5]))]
     pub replicas: u8,
-    /// What happens at a limit.
+    /// Discard policy when a limit is reached.
     pub discard: Discard,
-    /// Most messages kept.
+    /// Maximum number of messages retained.
     #[schemars(range(min = 1, max = 9_223_372_036_854_775_807_u64))]
     pub max_messages: Option<u64>,
-    /// Most bytes kept.
+    /// Maximum bytes retained.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1048576GiB"))]
     pub max_bytes: Option<Bytes>,
-    /// Largest message: headers and payload.
+    /// Maximum message size, including headers.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "64MiB"))]
     pub max_message_size: Option<Bytes>,
-    /// Most messages kept of one subject.
+    /// Maximum messages retained per subject.
     #[schemars(range(min = 1, max = 9_223_372_036_854_775_807_u64))]
     pub max_messages_per_subject: Option<u64>,
-    /// With `discard = "new"`: refuse at the limit of a subject, too.
+    /// With `discard = "new"`, also reject messages at the per-subject limit.
     pub discard_new_per_subject: bool,
-    /// How long message ids are remembered.
+    /// Deduplication window for message IDs.
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "24h"))]
     pub duplicate_window: Span,
-    /// Whether the stream takes fast batches.
+    /// Allow fast ingest batches.
     pub allow_batched: bool,
-    /// Whether the stream takes atomic batches.
+    /// Allow atomic batches.
     pub allow_atomic: bool,
-    /// No answers to publishes (a batch loses its first ack by it).
+    /// Disable publish acks. This also suppresses the first ack of a batch.
     pub no_ack: bool,
 }
 
@@ -80,12 +80,13 @@ impl Default for StreamSettings {
 }
 
 impl StreamSettings {
-    /// All streams of a run, one by one.
+    /// The settings of each stream in the run.
     pub fn each(&self) -> impl Iterator<Item = Self> + '_ {
         (0..self.count).map(|number| self.numbered(number))
     }
 
-    /// Stream `number` of a run, from 0, as the only one: its name and subjects have its number.
+    /// The settings of the single stream with this 0-based index, with its name and subjects
+    /// expanded.
     pub fn numbered(&self, number: u32) -> Self {
         Self {
             name: match self.count {
@@ -98,7 +99,7 @@ impl StreamSettings {
         }
     }
 
-    /// What stream `number` takes.
+    /// The subject filters of stream `number`.
     pub fn subjects_of(&self, number: u32) -> Vec<String> {
         let number = number.to_string();
         let subjects = self.subjects.iter();
@@ -108,13 +109,13 @@ impl StreamSettings {
     }
 }
 
-/// Where a stream keeps its messages.
+/// A storage backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Storage {
-    /// In files.
+    /// File storage.
     File,
-    /// In memory.
+    /// Memory storage.
     Memory,
 }
 
@@ -124,16 +125,16 @@ pub enum Storage {
 pub enum PersistMode {
     /// Before it is acknowledged.
     Default,
-    /// In the background, whatever the disk's `sync` says.
+    /// In the background, regardless of `disk.sync`.
     Async,
 }
 
-/// What a stream does at a limit.
+/// A discard policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Discard {
     /// Drops the oldest messages.
     Old,
-    /// Refuses new messages.
+    /// Rejects new messages.
     New,
 }

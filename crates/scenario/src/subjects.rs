@@ -1,4 +1,4 @@
-//! Subjects of a file: well formed, and the publishers' within the stream's.
+//! Checks that subjects are well formed and that publishers' subjects match the stream.
 
 use std::ops::Range;
 
@@ -9,16 +9,16 @@ use super::stream::STREAM;
 use super::{Publishers, StreamSettings};
 use tidegate_model::nats::subject::OfServer;
 
-/// Most comparisons for one group that finding uncovered subjects one by one may take: files are
-/// untrusted, and a thousand groups of them must not take long.
-const MOST_COMPARISONS: u64 = 100_000;
-/// Where replies to publishers go.
+/// Comparison budget per group for enumerating subjects, so that an untrusted file with a thousand
+/// groups still validates quickly.
+const MAX_COMPARISONS: u64 = 100_000;
+/// The prefix of reply subjects.
 const INBOX: &str = "_INBOX.";
-/// Stands for the publisher's number.
+/// Placeholder for the publisher index.
 const PUBLISHER: &str = "{publisher}";
-/// Where several streams are meant, their subjects are apart by this.
-const SEVERAL: &str =
-    "of several streams each needs subjects of its own: say {stream}, which becomes its number";
+/// Advice for streams whose subjects would overlap.
+const DISTINCT_SUBJECTS: &str =
+    "each stream needs distinct subjects, so add {stream}, which expands to its index";
 
 /// Checks `stream.subjects`.
 pub(super) fn check_stream_subjects(
@@ -28,26 +28,29 @@ pub(super) fn check_stream_subjects(
     for (index, filter) in stream.subjects.iter().enumerate() {
         let path = path.index(index);
         if stream.count > 1 && !filter.split('.').any(|token| token == STREAM) {
-            let message = format!("\"{}\" has no token {{stream}}; {SEVERAL}", shown(filter));
+            let message = format!(
+                "\"{}\" has no token {{stream}}; {DISTINCT_SUBJECTS}",
+                shown(filter)
+            );
             return Err(Problem::new(path, message));
         }
         if let Some(why) = malformed(filter, true) {
-            let message = format!("\"{}\" is no subject: {why}", shown(filter));
+            let message = format!("\"{}\" is not a valid subject: {why}", shown(filter));
             return Err(Problem::new(path, message));
         }
         if let Some(own) = OfServer::in_filter(filter).filter(|_| !stream.no_ack) {
             let what = match own {
                 OfServer::Everything => "everything".to_owned(),
-                own => format!("what belongs to {}", words_for(own)),
+                own => format!("subjects reserved for {}", describe_reserved(own)),
             };
             let message = format!(
-                "\"{}\" takes {what}, which servers allow with no_ack = true only",
+                "\"{}\" captures {what}, which servers allow only with no_ack = true",
                 shown(filter)
             );
             return Err(Problem::new(path, message));
         }
         if filter.starts_with(INBOX) {
-            let message = format!("\"{}\" takes the replies to publishers", shown(filter));
+            let message = format!("\"{}\" captures the replies to publishers", shown(filter));
             return Err(Problem::new(path, message));
         }
         if stream.subjects[..index].contains(filter) {
@@ -58,8 +61,8 @@ pub(super) fn check_stream_subjects(
     Ok(())
 }
 
-/// Checks that each subject of `group`, whose publishers are numbered from `first`, is well formed
-/// and goes into its stream; or that none goes into any, where the group says so.
+/// Checks that every subject of `group` is well formed and matches its stream, or with
+/// `outside_stream` matches none. The group's publishers are numbered from `first`.
 pub(super) fn check_group_subjects(
     group: &Publishers,
     first: u64,
@@ -70,7 +73,7 @@ pub(super) fn check_group_subjects(
     let plain = group.subject.replace(PUBLISHER, "0").replace(STREAM, "0");
     if let Some(why) = malformed(&plain, false) {
         let message = format!(
-            "\"{}\" is no subject to publish to: {why}",
+            "\"{}\" is not a valid publish subject: {why}",
             shown(&group.subject)
         );
         return Err(Problem::new(path, message));
@@ -80,12 +83,12 @@ pub(super) fn check_group_subjects(
         _ => format!("{plain}.0"),
     };
     let whose = match OfServer::in_filter(&first_subject) {
-        Some(own) => Some(words_for(own)),
+        Some(own) => Some(describe_reserved(own)),
         None => first_subject.starts_with(INBOX).then_some("replies"),
     };
     if let Some(whose) = whose {
         let message = format!(
-            "\"{}\" is no subject to publish to: it belongs to {whose}",
+            "\"{}\" is not a valid publish subject: it is reserved for {whose}",
             shown(&group.subject)
         );
         return Err(Problem::new(path, message));
@@ -97,10 +100,10 @@ pub(super) fn check_group_subjects(
         (true, _) => u64::from(group.count),
         (false, true) => u64::from(group.count.min(stream.count)),
         (false, false) if group.outside_stream => 1,
-        // The streams of two publishers differ even if their subjects do not.
+        // Publishers with the same subject can still belong to different streams.
         (false, false) => u64::from(group.count.min(stream.count)),
     };
-    let Some(odd) = first_on_the_other_side(group, first..first + distinct, stream) else {
+    let Some(odd) = first_misplaced(group, first..first + distinct, stream) else {
         return Ok(());
     };
     let filters = stream.subjects.iter().take(5);
@@ -108,33 +111,31 @@ pub(super) fn check_group_subjects(
     let filters = filters.join(", ");
     let message = match group.outside_stream {
         false => format!(
-            "\"{}\" does not go into the stream; stream.subjects takes {filters}",
+            "\"{}\" does not match the stream; stream.subjects is {filters}",
             shown(&odd)
         ),
         true => format!(
-            "\"{}\" may go into the stream, which takes {filters}; with outside_stream = true no \
-             subject of the group does",
+            "\"{}\" may match the stream ({filters}), which outside_stream = true forbids",
             shown(&odd)
         ),
     };
     Err(Problem::new(path, message))
 }
 
-/// A subject of the group that is in the stream where it should be outside, or outside where it
-/// should be in.
-fn first_on_the_other_side(
+/// The first subject that contradicts the group's `outside_stream` setting.
+fn first_misplaced(
     group: &Publishers,
     numbers: Range<u64>,
     stream: &StreamSettings,
 ) -> Option<String> {
-    // Outside means outside of all streams.
+    // An outside subject must match none of the streams.
     let anywhere = stream.subjects.iter().map(|one| one.replace(STREAM, "*"));
     let anywhere: Vec<String> = match group.outside_stream {
         true => anywhere.collect(),
         false => stream.subjects.clone(),
     };
     let covered = |subject: &str| anywhere.iter().any(|filter| covers(filter, subject));
-    // Placeholders match wildcards only: if that is enough, it is enough for every number.
+    // A placeholder matches only wildcards, so a match here holds for every index.
     let any = match group.subjects {
         1 => group.subject.clone(),
         _ => format!("{}.{{index}}", group.subject),
@@ -143,7 +144,7 @@ fn first_on_the_other_side(
         return group.outside_stream.then_some(any);
     }
     let count = numbers.end - numbers.start;
-    if count * u64::from(group.subjects) * stream.subjects.len() as u64 > MOST_COMPARISONS {
+    if count * u64::from(group.subjects) * stream.subjects.len() as u64 > MAX_COMPARISONS {
         return Some(any);
     }
     numbers
@@ -159,11 +160,11 @@ fn first_on_the_other_side(
         })
 }
 
-/// What of a server's own it is, for people.
-const fn words_for(own: OfServer) -> &'static str {
+/// Describes a reserved subject space.
+const fn describe_reserved(own: OfServer) -> &'static str {
     match own {
-        OfServer::Everything => "everybody",
-        OfServer::JetStream => "JetStream itself ($JS.>, $JSC.>, $NRG.>)",
+        OfServer::Everything => "the server",
+        OfServer::JetStream => "JetStream ($JS.>, $JSC.>, $NRG.>)",
         OfServer::System => "the system ($SYS.>)",
     }
 }
@@ -171,7 +172,7 @@ const fn words_for(own: OfServer) -> &'static str {
 /// Whether a subject is malformed, and why.
 fn malformed(subject: &str, wildcards: bool) -> Option<&'static str> {
     if subject.chars().any(|c| c.is_whitespace() || c.is_control()) {
-        return Some("it contains white space or control characters");
+        return Some("it contains whitespace or control characters");
     }
     let tokens: Vec<&str> = subject.split('.').collect();
     if tokens.iter().any(|token| token.is_empty()) {
@@ -179,13 +180,13 @@ fn malformed(subject: &str, wildcards: bool) -> Option<&'static str> {
     }
     let is_wildcard = |token: &&str| matches!(*token, "*" | ">");
     if !wildcards && tokens.iter().any(is_wildcard) {
-        return Some("wildcards are for stream.subjects");
+        return Some("wildcards are valid only in stream.subjects");
     }
     let early = tokens.iter().rev().skip(1).any(|token| *token == ">");
     early.then_some("`>` must be the last token")
 }
 
-/// Whether `filter` takes `subject`, token by token.
+/// Whether `filter` matches `subject`.
 fn covers(filter: &str, subject: &str) -> bool {
     let mut tokens = subject.split('.');
     for wanted in filter.split('.') {
@@ -291,7 +292,7 @@ mod tests {
             covered("t.{publisher}", 3, 1, &["t.*"]).unwrap(),
             "t.{publisher}"
         );
-        // more than is looked at one by one
+        // Too many to enumerate.
         assert_eq!(covered("t", 1, 1_000_000, &["u"]).unwrap(), "t.{index}");
     }
 
@@ -304,7 +305,7 @@ mod tests {
             None
         );
         assert_eq!(odd(false, "t.{stream}", &["t.{stream}"]), None);
-        // Publisher 1 is one of stream 1.
+        // Publisher 1 belongs to stream 1.
         assert_eq!(odd(false, "t.0", &["t.{stream}"]).unwrap(), "t.0");
         assert_eq!(odd(false, "t.{publisher}", &["t.{stream}"]).unwrap(), "t.3");
         assert_eq!(odd(true, "u.{stream}", &["t.{stream}"]), None);

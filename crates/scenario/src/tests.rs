@@ -1,4 +1,4 @@
-//! Tests of the whole way from text to settings: what is taken, what is refused, and the words.
+//! End-to-end tests from text to settings, including error messages.
 
 use serde_json::{Value, json};
 
@@ -80,19 +80,19 @@ fn errors_name_file_line_key_fault_and_remedy() {
     let table: &[(&str, &str)] = &[
         (
             "flow = 0",
-            "f.toml:4: publishers[0].flow: 0 is out of range; allowed are 1 to 65535",
+            "f.toml:4: publishers[0].flow: 0 is out of range; expected 1 to 65535",
         ),
         (
             "\nflow = 70000",
-            "f.toml:5: publishers[0].flow: 70000 is out of range; allowed are 1 to 65535",
+            "f.toml:5: publishers[0].flow: 70000 is out of range; expected 1 to 65535",
         ),
         (
             "flow = \"ten\"",
-            "f.toml:4: publishers[0].flow: \"ten\" is not a whole number, 1 to 65535",
+            "f.toml:4: publishers[0].flow: \"ten\" is not an integer from 1 to 65535",
         ),
         (
             "flow = 1.5",
-            "f.toml:4: publishers[0].flow: 1.5 is not a whole number, 1 to 65535",
+            "f.toml:4: publishers[0].flow: 1.5 is not an integer from 1 to 65535",
         ),
         (
             "fow = 1",
@@ -104,7 +104,7 @@ fn errors_name_file_line_key_fault_and_remedy() {
         ),
         (
             "gap = \"fial\"",
-            "f.toml:4: publishers[0].gap: \"fial\" is not allowed; allowed are \"ok\", \"fail\"",
+            "f.toml:4: publishers[0].gap: \"fial\" is not valid; expected one of \"ok\", \"fail\"",
         ),
         (
             "message_ids = 1",
@@ -112,7 +112,7 @@ fn errors_name_file_line_key_fault_and_remedy() {
         ),
         (
             "messages = 4294967296",
-            "f.toml:4: publishers[0].messages: 4294967296 is out of range; allowed are 1 to 4294967295",
+            "f.toml:4: publishers[0].messages: 4294967296 is out of range; expected 1 to 4294967295",
         ),
         (
             "ack_timeout = \"10\"",
@@ -124,23 +124,23 @@ fn errors_name_file_line_key_fault_and_remedy() {
         ),
         (
             "ack_timeout = \"2h\"",
-            "f.toml:4: publishers[0].ack_timeout: 2h is out of range; allowed are 1ms to 1h",
+            "f.toml:4: publishers[0].ack_timeout: 2h is out of range; expected 1ms to 1h",
         ),
         (
             "payload = \"1GiB\"",
-            "f.toml:4: publishers[0].payload: 1GiB is out of range; allowed are 0B to 1MiB",
+            "f.toml:4: publishers[0].payload: 1GiB is out of range; expected 0B to 1MiB",
         ),
         (
             "payload = 1.5",
-            "f.toml:4: publishers[0].payload: 1.5 is not a number of bytes in quotes, such as \"128B\", \"1KiB\" or \"64MiB\"",
+            "f.toml:4: publishers[0].payload: 1.5 is not a size such as \"128B\", \"1KiB\" or \"64MiB\"",
         ),
         (
             "payload = { min = \"1B\" }",
-            "f.toml:4: publishers[0].payload.max: is missing; it must be a number of bytes in quotes, such as \"128B\", \"1KiB\" or \"64MiB\"",
+            "f.toml:4: publishers[0].payload.max: is missing; it must be a size such as \"128B\", \"1KiB\" or \"64MiB\"",
         ),
         (
             "rate_per_second = 0\narrival = \"poisson\"",
-            "f.toml:4: publishers[0].rate_per_second: 0 is out of range; allowed are numbers above 0 up to 10000000",
+            "f.toml:4: publishers[0].rate_per_second: 0 is out of range; expected a number above 0 up to 10000000",
         ),
         (
             "rate_per_second = nan",
@@ -148,41 +148,41 @@ fn errors_name_file_line_key_fault_and_remedy() {
         ),
         (
             "pauses = [\n{ after = 1 },\n]",
-            "f.toml:5: publishers[0].pauses[0].for: is missing; it must be a span of time in quotes, such as \"250us\", \"10s\" or \"2m\"",
+            "f.toml:5: publishers[0].pauses[0].for: is missing; it must be a duration in quotes, such as \"250us\", \"10s\" or \"2m\"",
         ),
         (
             "[stream]\nreplicas = 2",
-            "f.toml:5: stream.replicas: 2 is not allowed; allowed are 1, 3, 5",
+            "f.toml:5: stream.replicas: 2 is not valid; expected one of 1, 3, 5",
         ),
         (
             "[stream]\nsubjects = []",
-            "f.toml:5: stream.subjects: has 0 items; allowed are 1 to 1000",
+            "f.toml:5: stream.subjects: has 0 items; expected 1 to 1000",
         ),
         (
             "[stream]\nsubjects = \"a\"",
-            "f.toml:5: stream.subjects: \"a\" is not a list; each item is text in quotes",
+            "f.toml:5: stream.subjects: \"a\" is not a list in square brackets, where each item is a quoted string",
         ),
         (
             "[server]\nversion = \"3.0.0\"",
-            "f.toml:5: server.version: \"3.0.0\" is not allowed; allowed are \"2.14.0\", \"2.14.1\", \
+            "f.toml:5: server.version: \"3.0.0\" is not valid; expected one of \"2.14.0\", \"2.14.1\", \
              \"2.14.2\", \"2.14.3\", \"2.14.4\", \"2.14.5\", \"2.14.6\", \"2.15.0\", \"2.15.1\"",
         ),
         (
             "[expect]\nverdict = \"passed\"",
-            "f.toml:5: expect.verdict: \"passed\" is not allowed; allowed are \"pass\", \"violation\", \"stall\", \"failed\"",
+            "f.toml:5: expect.verdict: \"passed\" is not valid; expected one of \"pass\", \"violation\", \"stall\", \"failed\"",
         ),
         (
             "[server]\nrepaired = [\"ghostbatch\"]",
-            "f.toml:5: server.repaired[0]: \"ghostbatch\" is not allowed; did you mean \"ghost-batch\"? \
-             docs/scenarios.md lists the 44 words",
+            "f.toml:5: server.repaired[0]: \"ghostbatch\" is not valid; did you mean \"ghost-batch\"? \
+             docs/scenarios.md lists all 44 values",
         ),
         (
             "[server]\ndefects = [\"zzz\"]",
-            "f.toml:5: server.defects[0]: \"zzz\" is not allowed; docs/scenarios.md lists the 44 words",
+            "f.toml:5: server.defects[0]: \"zzz\" is not valid; docs/scenarios.md lists all 44 values",
         ),
         (
             "[server]\ndefects = \"store-twice\"",
-            "f.toml:5: server.defects: \"store-twice\" is not a list; each item is one of the words that \
+            "f.toml:5: server.defects: \"store-twice\" is not a list in square brackets, where each item is one of the values that \
              docs/scenarios.md lists",
         ),
         (
@@ -203,11 +203,11 @@ fn errors_name_file_line_key_fault_and_remedy() {
         ),
         (
             "ping_interval = '1s'\nclient = 'jetstream-extra'",
-            "f.toml:4: publishers[0].ping_interval: goes with client",
+            "f.toml:4: publishers[0].ping_interval: requires client",
         ),
         (
             "ping_interval = '1s'\nclient = 'Publish'",
-            "f.toml:4: publishers[0].ping_interval: is about fast ingest",
+            "f.toml:4: publishers[0].ping_interval: applies to fast ingest",
         ),
         (
             "[expect]\nslo = ['p99<5']",
@@ -238,7 +238,7 @@ fn the_head_of_a_file_is_checked() {
         ),
         (
             "format = 0\nabout = \"x\"\npublishers = []",
-            "f.toml:1: format: 0 is out of range; allowed are 1",
+            "f.toml:1: format: 0 is out of range; expected 1",
         ),
         (
             "format = 1\nabout = \"x\"",
@@ -246,16 +246,16 @@ fn the_head_of_a_file_is_checked() {
         ),
         (
             "format = 1\nabout = \"x\"\npublishers = []",
-            "f.toml:3: publishers: has 0 items; allowed are 1 to 1000",
+            "f.toml:3: publishers: has 0 items; expected 1 to 1000",
         ),
         ("format = 1\nformat = 1", "f.toml:2: is not valid TOML: "),
         (
             "format = 1\nabout = \"a\\nb\"\n[[publishers]]",
-            "f.toml:2: about: has several lines; allowed is one",
+            "f.toml:2: about: must be a single line",
         ),
         (
             "\"\\u001b[2J\" = 1",
-            "f.toml:1: \\u{1b}[2J: unknown key; known here are about, ",
+            "f.toml:1: \\u{1b}[2J: unknown key; expected one of about, ",
         ),
         (
             "onyl = 1",
@@ -291,31 +291,31 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             "arrival = \"constant\"\nrate_per_second = 1\nrates = [{ at = \"0s\", per_second = 1 }]",
-            "publishers[0].rates: says what rate_per_second says",
+            "publishers[0].rates: conflicts with rate_per_second",
         ),
         (
             "arrival = \"constant\"\nrates = [{ at = \"1s\", per_second = 1 }, { at = \"1s\", per_second = 2 }]",
-            "publishers[0].rates[1].at: 1s is not after 1s, where the change before it is; changes go up, to 24h",
+            "publishers[0].rates[1].at: 1s is not after 1s; list rate changes in time order, up to 24h",
         ),
         (
             "arrival = \"constant\"\nrates = []",
-            "publishers[0].arrival: an open loop needs rate_per_second, or rates with at least one change",
+            "publishers[0].arrival: an open loop needs rate_per_second, or rates with at least one entry",
         ),
         (
             "arrival = \"replay\"\ntimestamps = { file = \"x\", digest = \"abc\" }",
-            "publishers[0].timestamps.digest: has 3 characters; allowed are exactly 16",
+            "publishers[0].timestamps.digest: has 3 characters; expected exactly 16",
         ),
         (
             "on_for = \"1s\"\noff_for = \"1s\"",
-            "publishers[0].on_for: ends a batch, and with batches = 1, the default, no publisher comes back",
+            "publishers[0].on_for: ends the batch, so with batches = 1 the publisher never resumes",
         ),
         (
             "arrival = \"constant\"\nrates = [{ at = \"0s\", per_second = 1, ramp = true }]",
-            "publishers[0].rates[0].ramp: a ramp takes time",
+            "publishers[0].rates[0].ramp: a ramp cannot end at 0s",
         ),
         (
             "arrival = \"constant\"\nrates = [{ at = \"0s\", per_second = 0.0001 }]",
-            "publishers[0].rates[0].per_second: 0.0001 is out of range; allowed are 0, and 0.001 to",
+            "publishers[0].rates[0].per_second: 0.0001 is out of range; expected 0, or 0.001 to",
         ),
         (
             "arrival = \"constant\"\nrates = [{ at = \"0s\", per_second = 0 }]",
@@ -335,7 +335,7 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             "[stream]\npersist_mode = \"async\"\nallow_atomic = true",
-            "stream.persist_mode: \"async\" and allow_atomic = true exclude each other",
+            "stream.persist_mode: \"async\" and allow_atomic = true are mutually exclusive",
         ),
         ("burst = 2", "publishers[0].burst: needs an open loop"),
         (
@@ -366,16 +366,16 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             "timestamps = \"x.txt\"",
-            "publishers[0].timestamps: goes with arrival = \"replay\" only",
+            "publishers[0].timestamps: requires arrival = \"replay\"",
         ),
         (
             "arrival = \"replay\"\ntimestamps = \"x.txt\"\nrate_per_second = 1",
             "publishers[0].rate_per_second: needs an open loop with a rate: arrival = \"constant\" or \
-             \"poisson\"; \"replay\" has its moments",
+             \"poisson\"; \"replay\" takes its timing",
         ),
         (
             "arrival = \"replay\"\ntimestamps = { file = \"x\", digest = \"0123456789ABCDEF\" }",
-            "publishers[0].timestamps.digest: is no digest; allowed are 16 characters of 0 to 9 and a to f",
+            "publishers[0].timestamps.digest: is not a digest; expected 16 lowercase hexadecimal digits",
         ),
         (
             "arrival = \"replay\"\ntimestamps = { file = \"x\", shared = \"deal\" }",
@@ -404,7 +404,7 @@ fn keys_that_contradict_each_other_are_refused() {
         ("payload = []", "publishers[0].payload: has 0 items"),
         (
             "payload = [{ size = \"128B\", weight = 0 }]",
-            "publishers[0].payload[0].weight: 0 is out of range; allowed are 1 to 1000000",
+            "publishers[0].payload[0].weight: 0 is out of range; expected 1 to 1000000",
         ),
         (
             "payload = [{ size = \"1KiB\" }, { size = \"1MiB\" }]\nmessage_ids = true",
@@ -412,35 +412,35 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             "client = \"jetstream-extra\"\ngate = \"before-publish\"",
-            "publishers[0].gate: goes with client",
+            "publishers[0].gate: requires client",
         ),
         (
             "client = \"jetstream-extra\"\nprofile = \"adr-50\"",
-            "publishers[0].profile: goes with client",
+            "publishers[0].profile: requires client",
         ),
         (
             "profile = \"jetstream-extra\"\ngate = \"after-publish\"",
-            "publishers[0].gate: goes with profile",
+            "publishers[0].gate: requires profile",
         ),
         (
             "client = \"publish\"\nflow = 100",
-            "publishers[0].flow: is about fast ingest, and client = \"publish\" does none",
+            "publishers[0].flow: applies to fast ingest, which client = \"publish\" does not use",
         ),
         (
             "client = \"atomic\"\ngap = \"ok\"",
-            "publishers[0].gap: is about fast ingest, and client = \"atomic\" does none",
+            "publishers[0].gap: applies to fast ingest, which client = \"atomic\" does not use",
         ),
         (
             "client = \"jetstream-sync\"\nin_flight = 2",
-            "publishers[0].in_flight: goes with client = \"jetstream-async\" only",
+            "publishers[0].in_flight: requires client = \"jetstream-async\"",
         ),
         (
             "client = \"jetstream-async\"\ncommit = \"eob\"",
-            "publishers[0].commit: says how a batch ends, and client = \"jetstream-async\" sends none",
+            "publishers[0].commit: applies to batches, but client = \"jetstream-async\" sends none",
         ),
         (
             "client = \"publish\"\nack_timeout = \"1s\"",
-            "publishers[0].ack_timeout: client = \"publish\" waits for no ack",
+            "publishers[0].ack_timeout: client = \"publish\" does not wait for acks",
         ),
         (
             "client = \"atomic\"",
@@ -448,47 +448,45 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             "client = \"atomic\"\nmessages = 1001\n[stream]\nallow_atomic = true",
-            "publishers[0].messages: 1001 is out of range for client = \"atomic\"; allowed are 1 to 1000",
+            "publishers[0].messages: 1001 is out of range for client = \"atomic\"; expected 1 to 1000",
         ),
         (
             "client = \"atomic\"\nmessages = 3\n[stream]\nallow_atomic = true\n[server]\natomic_batch_messages = 2",
-            "publishers[0].messages: 3 is out of range for client = \"atomic\"; allowed are 1 to 2",
+            "publishers[0].messages: 3 is out of range for client = \"atomic\"; expected 1 to 2",
         ),
         (
             "client = \"jetstream-extra-atomic\"\ncommit = \"message\"\nmessages = 1001\n[stream]\n\
              allow_atomic = true\n[server]\natomic_batch_messages = 5000",
-            "publishers[0].messages: 1001 is out of range for client = \"jetstream-extra-atomic\"; allowed \
-             are 1 to 1000, the client's atomic batch limit",
+            "publishers[0].messages: 1001 is out of range for client = \"jetstream-extra-atomic\"; expected 1 to 1000, the client's atomic batch limit",
         ),
         (
             "client = \"jetstream-extra-atomic\"\nmessages = 10\n[stream]\nallow_atomic = true",
-            "publishers[0].commit: \"eob\" is nothing that client = \"jetstream-extra-atomic\" can send; \
-             allowed are \"message\" and \"none\"",
+            "publishers[0].commit: \"eob\" is not supported by client = \"jetstream-extra-atomic\"; use \"message\" or \"none\"",
         ),
         (
             "client = \"jetstream-extra-atomic\"\ncommit = \"message\"\nmessages = 10\nmessage_ids = true\n\
              [stream]\nallow_atomic = true",
-            "publishers[0].message_ids: client = \"jetstream-extra-atomic\" takes no message with an id",
+            "publishers[0].message_ids: client = \"jetstream-extra-atomic\" does not support message IDs",
         ),
         (
             "outside_stream = true",
-            "publishers[0].subject: \"tidegate.{publisher}\" may go into the stream",
+            "publishers[0].subject: \"tidegate.{publisher}\" may match the stream",
         ),
         (
             "client = \"jetstream-extra\"\ngate = \"after-publish\"",
-            "publishers[0].gate: goes with client",
+            "publishers[0].gate: requires client",
         ),
         (
             "subject = \"orders.1\"",
-            "publishers[0].subject: \"orders.1\" does not go into the stream; stream.subjects takes tidegate.>",
+            "publishers[0].subject: \"orders.1\" does not match the stream; stream.subjects is tidegate.>",
         ),
         (
             "subject = \"tidegate.>\"",
-            "publishers[0].subject: \"tidegate.>\" is no subject to publish to",
+            "publishers[0].subject: \"tidegate.>\" is not a valid publish subject",
         ),
         (
             "subject = \"tidegate..a\"",
-            "publishers[0].subject: \"tidegate..a\" is no subject",
+            "publishers[0].subject: \"tidegate..a\" is not a valid publish subject",
         ),
         (
             "batches = 0",
@@ -496,7 +494,7 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             "stop = \"1s\"\nstart = \"1s\"",
-            "publishers[0].stop: 1s is not after the start of the first publisher, 1s; allowed are later times, up to 24h",
+            "publishers[0].stop: 1s is not after the start of the first publisher, 1s; use a later time, up to 24h",
         ),
         (
             "start = \"10m\"",
@@ -516,7 +514,7 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             "messages = 5\npauses = [{ after = 6, for = \"1s\" }]",
-            "publishers[0].pauses[0].after: 6 is out of range; allowed are 1 to 5",
+            "publishers[0].pauses[0].after: 6 is out of range; expected 1 to 5",
         ),
         (
             "headers = [{ from = 2, to = 1, name = \"A\", value = \"\" }]",
@@ -528,15 +526,15 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             "headers = [{ from = 1, to = 1, name = \"A:\", value = \"\" }]",
-            "publishers[0].headers[0].name: is no header name",
+            "publishers[0].headers[0].name: is not a valid header name",
         ),
         (
             "headers = [{ from = 1, to = 1, name = \"A\", value = \"a\\r\\nB: c\" }]",
-            "publishers[0].headers[0].value: has several lines",
+            "publishers[0].headers[0].value: must be a single line",
         ),
         (
             "payload = \"1MiB\"\nheaders = [{ from = 1, to = 1, name = \"A\", value = \"b\" }]",
-            "publishers[0].payload: 1MiB and 18 bytes of headers are more than the 1MiB",
+            "publishers[0].payload: 1MiB and 18 bytes of headers exceed the 1MiB",
         ),
         (
             "message_ids = true\nheaders = [{ from = 1, to = 1, name = \"Nats-Msg-Id\", value = \"\" }]",
@@ -544,7 +542,7 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             "count = 60000\n[[publishers]]\ncount = 60000",
-            "publishers: count 120000 in all; allowed are 100000",
+            "publishers: the total count is 120000; the maximum is 100000",
         ),
         (
             "[stream]\nname = \"A.B\"",
@@ -556,31 +554,31 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             "[stream]\nsubjects = [\">\"]",
-            "stream.subjects[0]: \">\" takes everything",
+            "stream.subjects[0]: \">\" captures everything",
         ),
         (
             "[stream]\nsubjects = [\"$JS.API.>\", \"tidegate.>\"]",
-            "stream.subjects[0]: \"$JS.API.>\" takes what belongs to JetStream itself ($JS.>, $JSC.>, $NRG.>), which servers allow with no_ack = true only",
+            "stream.subjects[0]: \"$JS.API.>\" captures subjects reserved for JetStream ($JS.>, $JSC.>, $NRG.>), which servers allow only with no_ack = true",
         ),
         (
             "[stream]\nsubjects = [\"tidegate.>\", \"$SYS.x\"]",
-            "stream.subjects[1]: \"$SYS.x\" takes what belongs to the system ($SYS.>), which",
+            "stream.subjects[1]: \"$SYS.x\" captures subjects reserved for the system ($SYS.>), which",
         ),
         (
             "[stream]\nsubjects = [\"_INBOX.>\"]",
-            "stream.subjects[0]: \"_INBOX.>\" takes the replies to publishers",
+            "stream.subjects[0]: \"_INBOX.>\" captures the replies to publishers",
         ),
         (
             "subject = \"$JS\"\nsubjects = 2\n[stream]\nsubjects = [\">\"]\nno_ack = true",
-            "publishers[0].subject: \"$JS\" is no subject to publish to: it belongs to JetStream itself",
+            "publishers[0].subject: \"$JS\" is not a valid publish subject: it is reserved for JetStream",
         ),
         (
             "subject = \"$JS.API.{publisher}\"\noutside_stream = true",
-            "publishers[0].subject: \"$JS.API.{publisher}\" is no subject to publish to: it belongs to",
+            "publishers[0].subject: \"$JS.API.{publisher}\" is not a valid publish subject: it is reserved for",
         ),
         (
             "subject = \"_INBOX.a\"\noutside_stream = true",
-            "publishers[0].subject: \"_INBOX.a\" is no subject to publish to: it belongs to replies",
+            "publishers[0].subject: \"_INBOX.a\" is not a valid publish subject: it is reserved for replies",
         ),
         (
             "[stream]\ndiscard_new_per_subject = true",
@@ -592,33 +590,33 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             &format!("{cut}until = \"1s\""),
-            "faults[0].until: 1s is not after from, 1s; allowed are later times, up to 24h",
+            "faults[0].until: 1s is not after from, 1s; use a later time, up to 24h",
         ),
         ("[[faults]]\naction = \"cut\"", "faults[0].from: is missing"),
         (
             &format!("{cut}frame = \"ping\""),
-            "faults[0].frame: does not go with action \"cut\", which takes publisher, from, until",
+            "faults[0].frame: is not valid for action \"cut\", which takes publisher, from, until",
         ),
-        (&format!("{cut}nth = 1"), "faults[0].nth: does not go with"),
+        (&format!("{cut}nth = 1"), "faults[0].nth: is not valid for"),
         (
             &format!("{cut}count = 2"),
-            "faults[0].count: does not go with",
+            "faults[0].count: is not valid for",
         ),
         (
             &format!("{cut}place = \"route\""),
-            "faults[0].place: does not go with",
+            "faults[0].place: is not valid for",
         ),
         (
             &format!("{cut}publisher = 1"),
-            "faults[0].publisher: 1 is out of range; allowed are 0 to 0",
+            "faults[0].publisher: 1 is out of range; expected 0 to 0",
         ),
         (
             &format!("{drop}delay = \"1s\""),
-            "faults[0].delay: does not go with action \"drop\"",
+            "faults[0].delay: is not valid for action \"drop\"",
         ),
         (
             &format!("{drop}from = \"1s\""),
-            "faults[0].from: does not go with action \"drop\"",
+            "faults[0].from: is not valid for action \"drop\"",
         ),
         (
             "[[faults]]\naction = \"drop\"",
@@ -630,63 +628,63 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             "[[faults]]\naction = \"delay\"\nframe = \"ping\"\ndelay = \"0s\"",
-            "faults[0].delay: 0 delays nothing",
+            "faults[0].delay: 0 has no effect",
         ),
         (
             "client = \"jetstream-extra\"\n[server]\ndefects = [\"publisher-ignores-gate\"]",
-            "server.defects[0]: is a bug of the core client",
+            "server.defects[0]: is a core client bug",
         ),
         (
             "[[faults]]\naction = \"step-down\"",
-            "faults[0].from: is missing; action \"step-down\" needs its time",
+            "faults[0].from: is missing; action \"step-down\" needs a start time",
         ),
         (
             "[[faults]]\naction = \"step-down\"\nfrom = \"1s\"\nuntil = \"2s\"",
-            "faults[0].until: does not go with action \"step-down\"",
+            "faults[0].until: is not valid for action \"step-down\"",
         ),
         (
             &format!("{kill}role = \"leader\"\nserver = 0"),
-            "faults[0].server: does not go with role",
+            "faults[0].server: conflicts with role",
         ),
         (
             &format!("{kill}server = 1"),
-            "faults[0].server: 1 is out of range; allowed are 0 to 0, a server for each replica",
+            "faults[0].server: 1 is out of range; expected 0 to 0, one server per replica",
         ),
         (
             &format!("{kill}role = \"follower\""),
-            "faults[0].role: \"follower\" needs a stream with replicas",
+            "faults[0].role: \"follower\" needs a replicated stream",
         ),
         (
             &format!("{kill}peer = 0"),
-            "faults[0].peer: does not go with action \"kill\"",
+            "faults[0].peer: is not valid for action \"kill\"",
         ),
         (
             "[[faults]]\naction = \"freeze\"\nfrom = \"1s\"",
-            "faults[0].until: is missing; action \"freeze\" needs its end",
+            "faults[0].until: is missing; action \"freeze\" needs an end time",
         ),
         (
             "[[faults]]\naction = \"rolling-restart\"\nfrom = \"1s\"",
-            "faults[0].down_for: is missing; say how long each server is down",
+            "faults[0].down_for: is missing; set the downtime of each server",
         ),
         (
             "[[faults]]\naction = \"restart\"\nfrom = \"1s\"",
-            "faults[0].until: is missing; action \"restart\" needs its end",
+            "faults[0].until: is missing; action \"restart\" needs an end time",
         ),
         (
             "[[faults]]\naction = \"cut-routes\"\nfrom = \"1s\"",
-            "faults[0].action: \"cut-routes\" needs a stream with replicas",
+            "faults[0].action: \"cut-routes\" needs a replicated stream",
         ),
         (
             "[[faults]]\naction = \"slow-disk\"\nfrom = \"1s\"",
-            "faults[0].delay: is missing; say how slow it is",
+            "faults[0].delay: is missing; set the latency to add",
         ),
         (
             "[[faults]]\naction = \"limit\"\nfrom = \"1s\"",
-            "faults[0].bandwidth: is missing; say how much it carries",
+            "faults[0].bandwidth: is missing; set the bandwidth limit",
         ),
         (
             "[[faults]]\naction = \"limit\"\nfrom = \"1s\"\nbandwidth = \"999bit/s\"",
-            "faults[0].bandwidth: 999bit/s is out of range; allowed are 1kbit/s to 1000Gbit/s",
+            "faults[0].bandwidth: 999bit/s is out of range; expected 1kbit/s to 1000Gbit/s",
         ),
         (
             "[[faults]]\naction = \"limit\"\nfrom = \"1s\"\nbandwidth = \"1MB/s\"",
@@ -702,19 +700,19 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             "[[faults]]\naction = \"limit\"\nfrom = \"1s\"\nbandwidth = \"1Mbit/s\"\ndelay = \"1s\"",
-            "faults[0].delay: does not go with action \"limit\", which takes publisher, from, until, bandwidth",
+            "faults[0].delay: is not valid for action \"limit\", which takes publisher, from, until, bandwidth",
         ),
         (
             "[[faults]]\naction = \"slow\"\nfrom = \"1s\"\nbandwidth = \"1Mbit/s\"\ndelay = \"1s\"",
-            "faults[0].bandwidth: does not go with action \"slow\"",
+            "faults[0].bandwidth: is not valid for action \"slow\"",
         ),
         (
             "[[faults]]\naction = \"limit-routes\"\nfrom = \"1s\"\nbandwidth = \"1Mbit/s\"",
-            "faults[0].action: \"limit-routes\" needs a stream with replicas",
+            "faults[0].action: \"limit-routes\" needs a replicated stream",
         ),
         (
             "[stream]\nreplicas = 3\n[[faults]]\naction = \"limit-routes\"\nfrom = \"1s\"",
-            "faults[0].bandwidth: is missing; say how much it carries",
+            "faults[0].bandwidth: is missing; set the bandwidth limit",
         ),
         (
             "[stream]\nstorage = \"memory\"\n[[faults]]\naction = \"slow-disk\"\nfrom = \"1s\"\ndelay = \"1ms\"",
@@ -722,11 +720,11 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             "[stream]\nreplicas = 3\n[[faults]]\naction = \"cut-routes\"\nserver = 1\npeer = 1\nfrom = \"1s\"",
-            "faults[0].peer: is the server itself",
+            "faults[0].peer: must differ from server",
         ),
         (
             "[raft]\nheartbeat = \"10s\"",
-            "raft.heartbeat: 10s is more than half of election_timeout_min, 4s: an idle leader would not last",
+            "raft.heartbeat: 10s is more than half of election_timeout_min, 4s: an idle leader would lose leadership",
         ),
         (
             "[raft]\nelection_timeout_max = \"1s\"",
@@ -746,15 +744,15 @@ fn keys_that_contradict_each_other_are_refused() {
         ),
         (
             "[expect]\nerrors = [10208, 10209, 1]",
-            "expect.errors[2]: 1 is no error that a publisher can see",
+            "expect.errors[2]: 1 is not a known error code",
         ),
         (
             "[expect]\njudges = [\"every-publisher-ends\"]",
-            "expect.judges: names judges that must object",
+            "expect.judges: lists expected violations",
         ),
         (
             "[expect]\nverdict = \"violation\"\njudges = [\"order\"]",
-            "expect.judges[0]: \"order\" is no judge; allowed are acks-cover-what-they-claim, ",
+            "expect.judges[0]: \"order\" is not a judge; expected one of acks-cover-what-they-claim, ",
         ),
         ("[expect]\nstalls = 1", "expect.stalls: expects stalls"),
     ];
@@ -769,10 +767,10 @@ fn keys_that_contradict_each_other_are_refused() {
     }
     for (warm_up, expected) in [
         ("10m", "f.toml:1: warm_up: 10m leaves nothing"),
-        ("none", "f.toml:1: warm_up: \"none\" is not a span of time"),
+        ("none", "f.toml:1: warm_up: \"none\" is not a duration"),
         (
             "25h",
-            "f.toml:1: warm_up: 25h is out of range; allowed are 0s to 24h or \"auto\"",
+            "f.toml:1: warm_up: 25h is out of range; expected 0s to 24h or \"auto\"",
         ),
     ] {
         let error = error(&format!("warm_up = \"{warm_up}\"\n{SMALL}"));
@@ -781,7 +779,7 @@ fn keys_that_contradict_each_other_are_refused() {
     let cut = "[[faults]]\naction = \"cut\"\nfrom = \"1s\"\nuntil = \"2s\"\n";
     let error = error(&format!("warm_up = \"auto\"\n{SMALL}{cut}"));
     assert!(
-        error.starts_with("f.toml:1: warm_up: \"auto\" finds"),
+        error.starts_with("f.toml:1: warm_up: \"auto\" cannot detect"),
         "{error}"
     );
     let auto = Scenario::parse("f.toml", &format!("warm_up = \"auto\"\n{SMALL}")).unwrap();
@@ -844,7 +842,7 @@ fn every_number_of_the_schema_is_held_to_its_range() {
                 .unwrap_err();
             // A number beyond 64 bits is no TOML number, and so it is text.
             let wanted = if most == i128::from(i64::MAX) && outside > 0 {
-                "is not a whole"
+                "is not an integer"
             } else {
                 "is out of range"
             };
@@ -932,7 +930,7 @@ fn a_wrong_set_is_one_clear_error_and_changes_nothing() {
         ),
         (
             "publishers.flow=1",
-            "--set publishers.flow=1: publishers.flow: no such key: `publishers` is a list; its items are counted from 0, as in `publishers.0.flow`",
+            "--set publishers.flow=1: publishers.flow: no such key: `publishers` is a list; add a 0-based index or *, as in `publishers.0.flow`",
         ),
         (
             "faults.0.nth=1",
@@ -953,15 +951,15 @@ fn a_wrong_set_is_one_clear_error_and_changes_nothing() {
         ("=1", "--set =1: is not key=value"),
         (
             "publishers.0.flow=0",
-            "f.toml with --set publishers.0.flow=0: publishers[0].flow: 0 is out of range; allowed are 1 to 65535",
+            "f.toml with --set publishers.0.flow=0: publishers[0].flow: 0 is out of range; expected 1 to 65535",
         ),
         (
             "publishers.0.flow=",
-            "f.toml with --set publishers.0.flow=: publishers[0].flow: \"\" is not a whole number",
+            "f.toml with --set publishers.0.flow=: publishers[0].flow: \"\" is not an integer",
         ),
         (
             "publishers.0.rate_per_second=nan",
-            "f.toml with --set publishers.0.rate_per_second=nan: publishers[0].rate_per_second: \"nan\" is not a number; allowed are numbers above 0 up to 10000000",
+            "f.toml with --set publishers.0.rate_per_second=nan: publishers[0].rate_per_second: \"nan\" is not a number above 0 up to 10000000",
         ),
         (
             "publishers.0.rate_per_second=5",
@@ -1039,7 +1037,7 @@ fn each_world_refuses_what_it_cannot_do() {
         ),
         (
             "[[faults]]\naction = \"limit\"\nbandwidth = \"1Mbit/s\"\nfrom = \"0s\"",
-            "faults[0].action: links of turmoil have no bandwidth; use --substrate event",
+            "faults[0].action: turmoil does not model bandwidth; use --substrate event",
         ),
     ] {
         let error = parse(more).check_simulatable(turmoil).unwrap_err();
@@ -1054,14 +1052,14 @@ fn each_world_refuses_what_it_cannot_do() {
     );
     assert_eq!(parse("").settings.not_simulated(Lane::Event), None);
     let monitored = parse("[live]\nmonitor = [\"http://127.0.0.1:1\"]");
-    let passed_over = "names ports of servers that are not ours, and is passed over";
+    let ignored = "is ignored with local servers";
     let notes = monitored.check_live(one, false).unwrap();
     assert!(
-        notes.len() == 1 && notes[0].starts_with(&format!("live.monitor {passed_over}")),
+        notes.len() == 1 && notes[0].starts_with(&format!("live.monitor {ignored}")),
         "{notes:?}"
     );
     let error = monitored.check_live(one, true).unwrap_err().to_string();
-    let place = format!("f.toml:5: live.monitor: {passed_over}");
+    let place = format!("f.toml:5: live.monitor: {ignored}");
     assert!(error.starts_with(&place), "{error}");
     assert_eq!(
         monitored.check_live(LiveServers::Given, true),
@@ -1074,13 +1072,13 @@ fn each_world_refuses_what_it_cannot_do() {
         ),
         (
             "[server]\ndefects = [\"store-twice\"]",
-            "f.toml:5: server.defects: is for the simulator only; say it under [only.sim.server]",
+            "f.toml:5: server.defects: is for the simulator only; move it to [only.sim.server]",
         ),
         (
             "[server]\nbatches_per_stream = 2\napi_cost = \"1ms\"",
             "f.toml:6: server.api_cost: is for the simulator only; ",
         ),
-        // Written is written, be it the default.
+        // An explicit key counts even if it has the default value.
         (
             "[network]\nlatency = \"100us\"",
             "f.toml:5: network.latency: is for the simulator only; ",
@@ -1128,10 +1126,7 @@ fn faults_of_servers_links_and_routes_are_made_live_where_that_is_allowed() {
         let file = parse(&format!("[[faults]]\nfrom = \"1s\"\n{fault}"));
         assert_eq!(file.check_live(own, true), Ok(Vec::new()));
         let error = file.check_live(LiveServers::Given, true).unwrap_err();
-        assert!(
-            error.message.contains("needs servers of our own"),
-            "{error}"
-        );
+        assert!(error.message.contains("requires local servers"), "{error}");
     }
     let fault = "[[faults]]\naction = \"step-down\"\nfrom = \"1s\"\n";
     assert!(parse(fault).check_live(own, true).is_ok());
@@ -1161,7 +1156,7 @@ fn faults_of_servers_links_and_routes_are_made_live_where_that_is_allowed() {
     assert!(allowed.check_live(LiveServers::Given, true).is_ok());
 }
 
-/// With less nobody could be greeted over a narrow link.
+/// A smaller limit could not hold the INFO message on a slow link.
 #[test]
 fn what_may_be_pending_holds_a_greeting() {
     let with = |pending: &str| {
@@ -1170,7 +1165,7 @@ fn what_may_be_pending_holds_a_greeting() {
     };
     assert!(with("1KiB").is_ok());
     let error = with("1023B").unwrap_err();
-    assert!(error.message.contains("allowed are 1KiB to"), "{error}");
+    assert!(error.message.contains("expected 1KiB to"), "{error}");
 }
 
 #[test]
@@ -1183,8 +1178,8 @@ fn a_live_run_takes_no_max_pending_that_no_server_takes() {
     assert_eq!(with("1MiB").check_live(own, true), Ok(Vec::new()));
     let error = with("1048575B").check_live(own, false).unwrap_err();
     assert_eq!(error.key.as_deref(), Some("server.max_pending"));
-    assert!(error.message.contains("allowed are \"1MiB\""), "{error}");
-    // Theirs is what it is.
+    assert!(error.message.contains("expected \"1MiB\""), "{error}");
+    // External servers keep their own limit.
     let notes = with("1KiB").check_live(LiveServers::Given, false).unwrap();
     assert_eq!(notes.len(), 1, "{notes:?}");
 }
@@ -1233,11 +1228,11 @@ fn what_is_wrong_for_one_world_is_named_there() {
         ("[only]\nlive = 1", "f.toml:5: only.live: 1 is not a table"),
         (
             "[only.live]\nabout = \"y\"",
-            "f.toml:5: only.live.about: is the same in both worlds; say it at the top of the file",
+            "f.toml:5: only.live.about: cannot differ between sim and live; move it to the top of the file",
         ),
         (
             "[only.live.stream]\nreplicas = 2",
-            "f.toml:5: only.live.stream.replicas: 2 is not allowed",
+            "f.toml:5: only.live.stream.replicas: 2 is not valid",
         ),
         (
             "[only.live]\nflow = 1",
@@ -1278,9 +1273,9 @@ fn servers_of_our_own_take_what_is_a_setting_of_theirs() {
     let own = limits.check_live(LiveServers::Own(1), true);
     assert_eq!(own, Ok(Vec::new()));
     let given = limits.check_live(LiveServers::Given, false).unwrap();
-    let passed_over = "is a setting of servers, and is passed over";
+    let ignored = "is ignored with external servers";
     for (note, key) in given.iter().zip(["server.batches_per_stream", "disk.sync"]) {
-        assert!(note.starts_with(&format!("{key} {passed_over}")), "{note}");
+        assert!(note.starts_with(&format!("{key} {ignored}")), "{note}");
     }
     assert_eq!(given.len(), 2);
     let error = limits.check_live(LiveServers::Given, true).unwrap_err();
@@ -1310,7 +1305,7 @@ fn what_a_set_leads_to_names_the_set_and_no_line() {
     assert!(
         error.starts_with(
             "f.toml with --set publishers.0.count=10001: publishers: 10001 publishers are too many \
-             for the wire lane; allowed are 10000 in all"
+             for the wire lane; the maximum is 10000"
         ),
         "{error}"
     );
@@ -1348,7 +1343,7 @@ fn a_set_into_a_list_says_how_items_are_named() {
         ("publishers.0.headers.from=5", "publishers.0.headers.0.from"),
     ] {
         let error = scenario.apply_set(&[change]).unwrap_err().to_string();
-        let end = format!("is a list; its items are counted from 0, as in `{example}`");
+        let end = format!("is a list; add a 0-based index or *, as in `{example}`");
         assert!(error.contains(&end), "{change}: {error}");
         assert!(error.starts_with(&format!("--set {change}: ")), "{error}");
     }
@@ -1358,7 +1353,7 @@ fn a_set_into_a_list_says_how_items_are_named() {
 fn each_error_code_is_listed_once() {
     let error = Scenario::parse("f.toml", &format!("{SMALL}[expect]\nerrors = [1]\n"));
     let error = error.unwrap_err().to_string();
-    let (_, list) = error.split_once("allowed are ").unwrap();
+    let (_, list) = error.split_once("expected one of ").unwrap();
     let codes: Vec<u16> = list.split(", ").map(|code| code.parse().unwrap()).collect();
     assert!(
         codes.len() > 20 && codes.is_sorted_by(|a, b| a < b),
@@ -1418,9 +1413,12 @@ fn resolved_settings_read_back_as_themselves() {
 fn a_change_writes_nothing_that_does_not_go_with_the_client() {
     let text = "about = \"x\"\nformat = 1\n[[publishers]]\nclient = \"jetstream-sync\"\n";
     for (change, part) in [
-        ("publishers.0.flow=10", "is about fast ingest"),
-        ("publishers.0.in_flight=10", "\"jetstream-async\" only"),
-        ("publishers.0.commit=none", "says how a batch ends"),
+        ("publishers.0.flow=10", "applies to fast ingest"),
+        (
+            "publishers.0.in_flight=10",
+            "requires client = \"jetstream-async\"",
+        ),
+        ("publishers.0.commit=none", "applies to batches"),
     ] {
         let mut scenario = Scenario::parse("x.toml", text).unwrap();
         let error = scenario.apply_set(&[change]).unwrap_err().to_string();
