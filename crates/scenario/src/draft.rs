@@ -101,6 +101,7 @@ impl Draft {
             }
         }
         upgrade(&mut settings, &self.written);
+        settings.add_probe_for_slo();
         check_settings(&settings)?;
         Ok(settings)
     }
@@ -139,7 +140,9 @@ fn copy_difference(written: &mut Value, before: &Value, after: &Value) {
                 }
             }
         }
-        (Value::Array(written), Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
+        (Value::Array(written), Value::Array(old), Value::Array(new))
+            if old.len() == new.len() && written.len() == new.len() =>
+        {
             for ((slot, old), new) in written.iter_mut().zip(old).zip(new) {
                 if old != new {
                     copy_difference(slot, old, new);

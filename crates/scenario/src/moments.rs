@@ -119,6 +119,17 @@ impl Moments {
         self.sizes.as_ref()?.0.get(index).copied()
     }
 
+    /// The same recording played `factor` times as fast, with the same sizes and digest. The caller
+    /// scales [`TimestampsFile::repeat_every`].
+    pub fn sped_up(&self, factor: f64) -> Self {
+        let ns = self
+            .ns
+            .iter()
+            .map(|&ns| (ns as f64 / factor) as u64)
+            .collect();
+        Self { ns, ..self.clone() }
+    }
+
     pub(super) fn payload_range(&self) -> Option<PayloadSize> {
         self.sizes
             .as_ref()

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Settings, StreamSettings};
+use super::{Settings, Slo, SloMetric, StreamSettings};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 
@@ -74,6 +74,23 @@ impl ProbeOperation {
 }
 
 impl Settings {
+    /// Adds a stream info probe if `expect.slo` bounds API latency and nothing would measure it.
+    pub(super) fn add_probe_for_slo(&mut self) {
+        let slo = self.expect.slo.iter().flat_map(|text| text.parse::<Slo>());
+        let mut objectives = slo.flat_map(|slo| slo.objectives);
+        if self.probes.is_empty()
+            && objectives.any(|it| matches!(it.metric, SloMetric::ApiLatency(_)))
+        {
+            self.probes.push(Probe {
+                operation: ProbeOperation::Info,
+                every: every(),
+                start: Span::default(),
+                stop: None,
+                timeout: timeout(),
+            });
+        }
+    }
+
     /// The subject filter for probe messages, which is disjoint from publishers' subjects.
     pub(super) fn probe_filter(&self) -> String {
         format!("PROBES.{}.>", self.stream.name)

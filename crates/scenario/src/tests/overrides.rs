@@ -113,6 +113,30 @@ fn a_replay_file_sets_length_and_sizes_and_is_read_once() {
     assert!(error.message.contains("max_payload"), "{error}");
     scenario.apply_set(&["publishers.0.payload=64"]).unwrap();
     assert_eq!(size(&scenario), None);
+    let replay = scenario.settings.publishers[0].moments.as_mut().unwrap();
+    *replay = replay.sped_up(2.0);
+    scenario.apply_set(&["seed=3"]).unwrap();
+    assert_eq!(scenario.settings.time_limit.to_string(), "2105s");
+}
+
+#[test]
+fn an_api_objective_adds_a_probe_if_there_is_none() {
+    for (more, slo, expected) in [
+        ("", "p99<2s", vec![]),
+        ("", "api_p99<2s", vec![ProbeOperation::Info]),
+        (
+            "[[probes]]\noperation = 'purge'",
+            "api_p99<2s",
+            vec![ProbeOperation::Purge],
+        ),
+    ] {
+        let probes = load(more, &[&format!("expect.slo={slo}")])
+            .unwrap()
+            .settings
+            .probes;
+        let operations: Vec<_> = probes.iter().map(|probe| probe.operation).collect();
+        assert_eq!(operations, expected);
+    }
 }
 
 #[test]
