@@ -380,7 +380,15 @@ fn date_time(text: &str) -> Option<(u64, Clock)> {
 
 fn payload_size(text: &str, unit: &str) -> Result<u32, String> {
     let text = format!("{text}{unit}");
-    match text.parse() {
+    // Spreadsheets write 1,500 or 1.5E+03. A byte count has no decimals, so both are unambiguous.
+    let groups = text.split(|c: char| c.is_whitespace() || matches!(c, ',' | '\''));
+    let is_group = |group: &str| group.len() == 3 && group.parse::<u16>().is_ok();
+    let plain = match text.parse::<f64>() {
+        Ok(number) => number.to_string(),
+        Err(_) if groups.clone().skip(1).all(is_group) => groups.collect(),
+        Err(_) => text.clone(),
+    };
+    match plain.parse() {
         // 1.000 is more likely a thousand bytes than one.
         Ok(Bytes(bytes)) if bytes <= MAX_PAYLOAD_BYTES as u64 && !text.ends_with(".000") => {
             Ok(bytes as u32)
@@ -407,6 +415,7 @@ mod tests {
     fn exports_of_one_recording_agree() {
         for text in [
             "timestamp,size\n0,200\n0.3,1024\n",
+            "time,size\n0,2.00E+02\n0.3,\"1,024\"\n",
             "Time (ms)\tBytes\r0\t200\r300\t1KiB",
             "Orders by time\n\n\"time\";\"payloadSize\"\r\n0,0;200\r\n;\r\n0,3;1024.0\r\n",
             "size,response_time,ts\n1024,9,1767261600.4\n200,7,1767261600.1\n",
