@@ -20,6 +20,7 @@ const EPOCH_SECONDS: std::ops::Range<u64> = 1_000_000_000..4_000_000_000;
 const MAX_DISORDER_SECONDS: u64 = 10;
 /// How many lines, such as titles, are searched for the header.
 const HEADER_SEARCH_LINES: usize = 20;
+const SPREADSHEET_ERRORS: [&str; 6] = ["#DIV/0!", "#N/A", "#NAME?", "#NUM!", "#REF!", "#VALUE!"];
 const DELIMITERS: [char; 4] = [',', '\t', ';', '|'];
 /// Column names, from the most to the least specific.
 const TIME_NAMES: [&[&str]; 3] = [
@@ -183,6 +184,14 @@ impl Recording {
     }
 
     fn read_table(&mut self, text: &str, start: usize, delimiter: char) -> Result<(), Located> {
+        // A row that starts with a spreadsheet error would otherwise be skipped as a comment.
+        for error in SPREADSHEET_ERRORS {
+            if let Some(newline) = text.find(&format!("\n{error}")) {
+                let why =
+                    format!("starts with the spreadsheet error {error}; fix or remove the row");
+                return Err((newline + 1, why));
+            }
+        }
         let in_header = |why: String| (start, why);
         let mut reader = csv::ReaderBuilder::new()
             .delimiter(delimiter as u8)
@@ -439,6 +448,7 @@ mod tests {
             ("sent_at,acked_at\n1,2", 1, "columns 1 and 2"),
             ("time\n01/02/2026 10:00:00", 2, "2026-01-31T10:00:00Z"),
             ("1767261600100000", 1, "unit = \"us\""),
+            ("time,size\n0,1\n#N/A,2", 3, "spreadsheet error"),
             ("1.76726E+09", 1, "is not a timestamp"),
             ("time,size\n0,1.000", 2, "payload size"),
             ("time,size\n0,2MiB", 2, "payload size"),
