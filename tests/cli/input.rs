@@ -89,7 +89,7 @@ fn stop_sets_the_length() {
             1_490,
         ),
         (
-            "rate_per_second = 1_000\n[[faults]]\naction = 'drop'\nframe = 'message'\nnth = 9\n[expect]\nerrors = [10208]",
+            "rate_per_second = 1_000\n[[faults]]\naction = 'drop'\nframe = 'message'\nnth = 9\n[expect]\nverdict = 'failed'",
             990,
         ),
     ] {
