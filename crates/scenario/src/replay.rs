@@ -485,7 +485,7 @@ mod tests {
             match read(&text) {
                 Ok(rows) => assert!(rows.is_sorted_by_key(|row| row.0), "{text:?}"),
                 Err(MomentsError::Line(_, why) | MomentsError::File(why)) => {
-                    assert!(!why.contains(char::is_control), "{text:?}")
+                    assert!(!why.contains(char::is_control), "{text:?}");
                 }
             }
         }
