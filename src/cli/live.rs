@@ -20,7 +20,7 @@ use crate::{Cancel, Cluster, Error, RunOptions, Target};
 const EXAMPLES: &str = "\
 Examples:
   tidegate live --publishers 16 --size 1KiB --duration 10s --local 3
-  tidegate live --rate 10k --duration 5s --rtt 8ms --slo 'p99<50ms' --progress plain
+  tidegate live --rate 5k --duration 5s --rtt 8ms --slo 'p99<50ms' --progress plain
   tidegate live example:leader-kill-gap-ok --local 3
   tidegate live --clients 4 --msgs 100k --batch 500 --servers nats://127.0.0.1:4222
 

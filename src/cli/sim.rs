@@ -199,7 +199,8 @@ pub(super) fn sim(arguments: &SimArguments) -> Result<(), Failure> {
             }
         }))
     };
-    let taken = worker_pool::in_order(runs, threads(arguments).min(runs), work, |result| {
+    let threads = worker_pool::threads(arguments.jobs).min(runs);
+    let taken = worker_pool::in_order(runs, threads, work, |result| {
         done += 1;
         output.add(result?)
     });
@@ -211,11 +212,6 @@ pub(super) fn sim(arguments: &SimArguments) -> Result<(), Failure> {
     let written = written?;
     traced?;
     written.outcome(interrupt.signal())
-}
-
-fn threads(arguments: &SimArguments) -> usize {
-    let cores = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    arguments.jobs.map_or_else(cores, |jobs| jobs as usize)
 }
 
 fn run_one(

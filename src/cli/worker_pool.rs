@@ -6,6 +6,12 @@ use std::sync::{Condvar, Mutex, PoisonError, mpsc};
 /// How far workers may run ahead of the oldest unfinished job. This bounds the buffered results.
 const AHEAD: usize = 1_024;
 
+/// The number of workers for `--jobs`: one per core by default.
+pub(super) fn threads(jobs: Option<u32>) -> usize {
+    let cores = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    jobs.map_or_else(cores, |jobs| jobs as usize)
+}
+
 /// Runs jobs `0..count` on `threads` threads. `work` returns `None` to skip a job; `take` receives
 /// the results in job order, on the calling thread.
 ///

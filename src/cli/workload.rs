@@ -224,6 +224,12 @@ impl WorkloadArguments {
         }?;
         if let Some(servers) = servers {
             if let Some(delay) = latency.filter(|delay| delay.0 > Time::ZERO) {
+                if let (Some(flag), None) = (self.flag("--rtt"), scenario.settings.warm_up.known())
+                {
+                    return Err(
+                        flag.error("needs a fixed warm-up on local servers; add --set warm_up=2s")
+                    );
+                }
                 scenario.apply_set(&[proxy_delay(&scenario.settings, delay)])?;
             }
             scenario.check_live(servers, false)?;
@@ -237,7 +243,7 @@ impl WorkloadArguments {
         for flag in self.flags() {
             overrides.push(match flag.name {
                 "--publishers" => format!("publishers.*.count={}", flag.integer()?),
-                "--size" => format!("publishers.*.payload={}B", flag.parse::<Bytes>()?.0),
+                "--size" => format!("publishers.*.payload={}", flag.parse::<Bytes>()?),
                 "--duration" => format!("publishers.*.stop={}", flag.parse::<Span>()?),
                 "--replicas" => format!("stream.replicas={}", flag.integer()?),
                 "--slo" => format!(
@@ -350,6 +356,9 @@ impl WorkloadArguments {
         };
         if self.flags().next().is_some() && !self.set.iter().any(|set| set == cited) {
             let key = error.key.as_deref().and_then(|key| key.rsplit('.').next());
+            // If --set names the key too, either may be at fault.
+            let key =
+                key.filter(|key| !self.set.iter().any(|set| set.contains(&format!("{key}="))));
             let flag = self
                 .flags()
                 .find(|flag| key.is_some_and(|key| flag.keys.contains(&key)));

@@ -92,12 +92,15 @@ fn errors_name_the_flag_as_typed() {
         ("sim", "--rtt 1h"),
         ("sim", "--slo p99"),
         ("live --local 1", "--replicas 3"),
+        ("live --set warm_up=auto", "--rtt 2ms"),
     ] {
         let error = shell(&sandbox, &format!("tidegate {command} {flag}"))
             .expect(2)
             .err;
         assert!(error.starts_with(&format!("tidegate: {flag}: ")), "{error}");
     }
+    let both = shell(&sandbox, "tidegate sim --flow 5 --set publishers.0.flow=0");
+    assert!(both.expect(2).err.contains("--set publishers.0.flow=0"));
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let line = format!(
         "tidegate live --rtt 8ms --servers {}",
