@@ -45,7 +45,7 @@ pub(crate) struct Links {
 #[derive(Debug)]
 struct ClientProxies {
     /// For clients other than publishers. Link faults never affect it.
-    aside: FaultProxy,
+    control: FaultProxy,
     publishers: FaultProxy,
     /// For publishers that a fault selects individually.
     named: BTreeMap<u32, FaultProxy>,
@@ -76,7 +76,7 @@ impl Links {
                 .map(|number| Ok((*number, open(*port, Wires::Own)?)));
             clients.push(ClientProxies {
                 named: named.collect::<Result<_, LiveError>>()?,
-                aside: open(*port, Wires::Own)?,
+                control: open(*port, Wires::Own)?,
                 publishers: open(*port, Wires::Own)?,
             });
         }
@@ -104,8 +104,8 @@ impl Links {
     }
 
     /// A server's address for clients other than publishers.
-    pub(crate) fn aside(&self, server: usize) -> Option<SocketAddr> {
-        Some(self.clients.get(server)?.aside.address())
+    pub(crate) fn control(&self, server: usize) -> Option<SocketAddr> {
+        Some(self.clients.get(server)?.control.address())
     }
 
     /// The server addresses, in order, for this publisher or (`None`) for publishers without
@@ -128,7 +128,7 @@ impl Links {
     }
 
     /// The address that a server should advertise to its peers.
-    pub(crate) fn told_of(&self, server: usize) -> Option<SocketAddr> {
+    pub(crate) fn advertised(&self, server: usize) -> Option<SocketAddr> {
         Some(self.unreachable.get(server)?.1)
     }
 

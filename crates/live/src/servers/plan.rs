@@ -102,7 +102,7 @@ impl Plan {
 
     /// The address for control connections to a server.
     fn address(&self, index: usize) -> SocketAddr {
-        let proxy = self.links.as_ref().and_then(|links| links.aside(index));
+        let proxy = self.links.as_ref().and_then(|links| links.control(index));
         proxy.unwrap_or_else(|| local(self.client_ports[index]))
     }
 
@@ -136,7 +136,7 @@ impl Plan {
     /// with proxies each advertises an address where nothing listens.
     fn routes(&self, index: usize) -> String {
         let (routes, advertised) = match &self.links {
-            Some(links) => (links.routes_of(index), links.told_of(index)),
+            Some(links) => (links.routes_of(index), links.advertised(index)),
             None => (
                 self.route_ports.iter().map(|port| local(*port)).collect(),
                 None,

@@ -26,11 +26,11 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs the server until the simulation ends.
 pub(super) async fn server(shared: Rc<Shared>) {
-    let hub = Rc::clone(&shared.hub);
+    let endpoint = Rc::clone(&shared.endpoint);
     let clock = Rc::new(ServerClock(Rc::clone(&shared.clock)));
     if let Ok(listener) = TcpListener::bind((SERVER, PORT)).await {
         // Cancelled when the simulation ends.
-        let _ = serve(listener, hub, clock, std::future::pending()).await;
+        let _ = serve(listener, endpoint, clock, std::future::pending()).await;
     }
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Publisher {
     pub(super) maker: MessageMaker,
     pub(super) time_limit: Time,
     /// The number of publishers and probes. The run starts when all have connected.
-    pub(super) crew: usize,
+    pub(super) clients: usize,
 }
 
 /// Runs a publisher from connect to disconnect.
@@ -51,7 +51,7 @@ pub(super) async fn publisher(context: PublisherContext, publisher: Publisher) {
     let client = connect().await;
     context.connect(Some(client.clone()));
     let shared = &context.shared;
-    begin(shared, publisher.crew).await;
+    begin(shared, publisher.clients).await;
     let runner = Runner::new(
         &context,
         Transport::Nats(Box::new(jetstream::new(client.clone())), publisher.client),
@@ -80,21 +80,21 @@ pub(super) async fn publisher(context: PublisherContext, publisher: Publisher) {
 }
 
 /// Registers a connected client and waits for the run to start.
-async fn begin(shared: &Shared, crew: usize) {
+async fn begin(shared: &Shared, clients: usize) {
     shared.connected.set(shared.connected.get() + 1);
-    if shared.connected.get() == crew {
+    if shared.connected.get() == clients {
         shared.clock.start();
     }
     shared.clock.started().await;
 }
 
-/// Runs probe `id`, one of `crew` clients in total.
-pub(super) async fn probe(context: PublisherContext, settings: Rc<Settings>, id: u32, crew: usize) {
+/// Runs probe `id`, one of `clients` clients in total.
+pub(super) async fn probe(context: PublisherContext, settings: Rc<Settings>, id: u32, clients: usize) {
     let _done = Done(Rc::clone(&context.shared));
     let client = connect().await;
     let shared = &context.shared;
     let prober = Prober::prepare(client.clone(), API, &settings, id).await;
-    begin(shared, crew).await;
+    begin(shared, clients).await;
     // Preparation should succeed, since the modelled stream always exists.
     if let Ok(prober) = prober {
         prober.run(&context, shared.all_published()).await;

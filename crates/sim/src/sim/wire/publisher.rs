@@ -13,7 +13,7 @@ use async_nats::connection::State;
 use tokio::sync::Notify;
 
 use super::clock::RunClock;
-use super::quiescence::Ways;
+use super::quiescence::Quiescence;
 use crate::serve::ServerEndpoint;
 use crate::sim::substrate::LinkSettings;
 use tidegate_core::machine::Time;
@@ -33,21 +33,21 @@ pub(super) struct Log(Rc<Events>);
 struct Events {
     unseen: RefCell<Vec<(Time, Event)>>,
     last_at: Cell<Time>,
-    ways: RefCell<Ways>,
+    quiescence: RefCell<Quiescence>,
 }
 
 impl Log {
     /// Creates an empty log for `publishers` publishers, each connected by `link`.
     pub(super) fn new(publishers: u32, link: LinkSettings) -> Self {
         Self(Rc::new(Events {
-            ways: RefCell::new(Ways::new(publishers, link)),
+            quiescence: RefCell::new(Quiescence::new(publishers, link)),
             ..Events::default()
         }))
     }
 
     /// The frames in flight between publishers and the server.
-    pub(super) fn ways(&self) -> RefMut<'_, Ways> {
-        self.0.ways.borrow_mut()
+    pub(super) fn quiescence(&self) -> RefMut<'_, Quiescence> {
+        self.0.quiescence.borrow_mut()
     }
 
     /// The time of the latest event.
@@ -68,7 +68,7 @@ impl Log {
 
     pub(super) fn push(&self, at: Time, event: Event) {
         self.0.last_at.set(at);
-        self.ways().see(at, &event);
+        self.quiescence().see(at, &event);
         self.0.unseen.borrow_mut().push((at, event));
     }
 }
@@ -127,7 +127,7 @@ pub(super) struct Shared {
     pub(super) log: Log,
     pub(super) batches: Rc<RefCell<Batches>>,
     pub(super) made: Rc<RefCell<Made>>,
-    pub(super) hub: Rc<RefCell<ServerEndpoint>>,
+    pub(super) endpoint: Rc<RefCell<ServerEndpoint>>,
     /// The number of active publishers. `published` is notified as they finish.
     pub(super) publishing: Cell<usize>,
     pub(super) published: Notify,
@@ -180,7 +180,7 @@ impl PublisherContext {
 
     /// Waits until the server has processed everything this publisher sent, or until the time limit.
     pub(super) async fn all_dealt_with(&self, time_limit: Time) {
-        self.shared.log.ways().released(self.now(), self.publisher);
+        self.shared.log.quiescence().released(self.now(), self.publisher);
         while let Some(at) = self.busy_until().filter(|_| self.now() < time_limit) {
             self.shared.clock.until(at.min(time_limit)).await;
         }
@@ -188,13 +188,13 @@ impl PublisherContext {
 
     /// When to check again, if this publisher still has data on its link or in the server.
     fn busy_until(&self) -> Option<Time> {
-        let (now, hub) = (self.now(), self.shared.hub.borrow());
-        let there = self.shared.log.ways().there_at(self.publisher);
+        let (now, endpoint) = (self.now(), self.shared.endpoint.borrow());
+        let there = self.shared.log.quiescence().last_arrival(self.publisher);
         if now <= there {
             return Some(there + MIN_POLL_INTERVAL);
         }
-        let is_busy = hub.has_work_of(self.publisher);
-        is_busy.then(|| hub.due().max(now + MIN_POLL_INTERVAL))
+        let is_busy = endpoint.has_work_of(self.publisher);
+        is_busy.then(|| endpoint.due().max(now + MIN_POLL_INTERVAL))
     }
 
     /// Whether nothing on the link or in the server could unblock this publisher.
@@ -209,9 +209,9 @@ impl PublisherContext {
         let on_link = !self
             .shared
             .log
-            .ways()
-            .is_nothing(self.now(), self.publisher);
-        connected && !held && !on_link && !self.shared.hub.borrow().has_work_of(self.publisher)
+            .quiescence()
+            .is_quiescent(self.now(), self.publisher);
+        connected && !held && !on_link && !self.shared.endpoint.borrow().has_work_of(self.publisher)
     }
 }
 

@@ -18,13 +18,13 @@ const HANDSHAKE_LATENCIES: u64 = 3;
 
 /// The in-flight estimates for all publishers.
 #[derive(Debug, Default)]
-pub(super) struct Ways {
+pub(super) struct Quiescence {
     publishers: Vec<InFlight>,
     /// The owner of each open batch.
     open: BatchTable<PublisherId>,
 }
 
-impl Ways {
+impl Quiescence {
     /// Starts with one idle link per publisher.
     pub(super) fn new(publishers: u32, link: LinkSettings) -> Self {
         Self {
@@ -77,15 +77,15 @@ impl Ways {
     }
 
     /// Whether the link carries nothing that could unblock this publisher.
-    pub(super) fn is_nothing(&self, now: Time, publisher: PublisherId) -> bool {
+    pub(super) fn is_quiescent(&self, now: Time, publisher: PublisherId) -> bool {
         let way = self.publishers.get(publisher.0 as usize);
-        way.is_none_or(|way| way.is_nothing(now))
+        way.is_none_or(|way| way.is_quiescent(now))
     }
 
     /// When the last relevant frame arrives.
-    pub(super) fn there_at(&self, publisher: PublisherId) -> Time {
+    pub(super) fn last_arrival(&self, publisher: PublisherId) -> Time {
         let way = self.publishers.get(publisher.0 as usize);
-        way.map_or(Time::ZERO, |way| way.there_at)
+        way.map_or(Time::ZERO, |way| way.last_arrival)
     }
 
     fn way(&mut self, publisher: PublisherId) -> Option<&mut InFlight> {
@@ -105,7 +105,7 @@ struct InFlight {
     /// When each direction finishes transmitting, and when the last relevant frame arrives.
     up_busy_until: Time,
     down_busy_until: Time,
-    there_at: Time,
+    last_arrival: Time,
     /// When the last relevant frame departs, and the worst-case latency after that.
     leaves_at: Time,
     longest: Time,
@@ -121,7 +121,7 @@ impl InFlight {
             open_bytes: 0,
             up_busy_until: Time::ZERO,
             down_busy_until: Time::ZERO,
-            there_at: Time::ZERO,
+            last_arrival: Time::ZERO,
             leaves_at: Time::ZERO,
             longest: Time::ZERO,
         }
@@ -152,7 +152,7 @@ impl InFlight {
         self.down_busy_until = rescale(self.down_busy_until);
         if self.leaves_at > at {
             self.leaves_at = rescale(self.leaves_at);
-            self.there_at = self.leaves_at + self.longest;
+            self.last_arrival = self.leaves_at + self.longest;
         }
     }
 
@@ -167,7 +167,7 @@ impl InFlight {
         let latency = self.latency_max();
         self.longest = self.longest.max(latency);
         self.leaves_at = self.leaves_at.max(at);
-        self.there_at = self.there_at.max(at + latency);
+        self.last_arrival = self.last_arrival.max(at + latency);
     }
 
     fn see(&mut self, at: Time, event: &Event) {
@@ -208,8 +208,8 @@ impl InFlight {
     }
 
     /// Whether nothing is in flight. A frame that arrives exactly at `now` is still in flight.
-    fn is_nothing(&self, now: Time) -> bool {
-        now > self.there_at
+    fn is_quiescent(&self, now: Time) -> bool {
+        now > self.last_arrival
     }
 
     fn reply(&mut self, at: Time, makes_progress: bool) {
@@ -251,14 +251,14 @@ mod tests {
     const MS: fn(u64) -> Time = Time::from_millis;
 
     /// A publisher 10 ms away, whose batch has started.
-    fn ways(gap: GapMode) -> Ways {
+    fn quiescence(gap: GapMode) -> Quiescence {
         let link = LinkSettings {
             latency: MS(10),
             jitter: Time::ZERO,
             bits_per_second: 1_000_000_000,
             window_bytes: 4 << 20,
         };
-        let mut ways = Ways::new(1, link);
+        let mut quiescence = Quiescence::new(1, link);
         let started = Event::BatchStarted {
             publisher: PUBLISHER,
             batch: BATCH,
@@ -266,8 +266,8 @@ mod tests {
             outstanding_acks: 2,
             gap,
         };
-        ways.see(Time::ZERO, &started);
-        ways
+        quiescence.see(Time::ZERO, &started);
+        quiescence
     }
 
     fn published(operation: Operation) -> Event {
@@ -289,21 +289,21 @@ mod tests {
     }
 
     /// Whether the link is quiescent at each of these times.
-    fn nothing_at(ways: &Ways, times: [Time; 3]) -> [bool; 3] {
-        times.map(|at| ways.is_nothing(at, PUBLISHER))
+    fn nothing_at(quiescence: &Quiescence, times: [Time; 3]) -> [bool; 3] {
+        times.map(|at| quiescence.is_quiescent(at, PUBLISHER))
     }
 
     /// A frame of 640 bytes takes 5,120 ms at 1 kbit/s, and 2,560 at twice that.
     #[test]
     fn what_has_not_left_follows_the_bandwidth() {
-        let mut up = ways(GapMode::Ok);
+        let mut up = quiescence(GapMode::Ok);
         up.set_bandwidth(MS(1), PUBLISHER, 1_000);
         up.see(MS(1), &published(Operation::Append));
-        assert_eq!(up.there_at(PUBLISHER), MS(5_131));
+        assert_eq!(up.last_arrival(PUBLISHER), MS(5_131));
         up.set_bandwidth(MS(2_561), PUBLISHER, 2_000);
-        assert_eq!(up.there_at(PUBLISHER), MS(3_851));
+        assert_eq!(up.last_arrival(PUBLISHER), MS(3_851));
         up.set_bandwidth(MS(3_845), PUBLISHER, 1_000);
-        assert_eq!(up.there_at(PUBLISHER), MS(3_851), "it has left");
+        assert_eq!(up.last_arrival(PUBLISHER), MS(3_851), "it has left");
     }
 
     /// Latency counts once, even if it has changed. Only the remaining transmission time is
@@ -316,37 +316,37 @@ mod tests {
             bits_per_second: 1_000_000_000,
             window_bytes: 4 << 20,
         };
-        let mut up = ways(GapMode::Ok);
+        let mut up = quiescence(GapMode::Ok);
         let near = up.publishers[0].link;
         up.publishers[0].link = far;
         up.see(MS(1), &published(Operation::Append));
         up.publishers[0].link = near;
         up.set_bandwidth(MS(100), PUBLISHER, 1_000);
-        let left = up.there_at(PUBLISHER);
+        let left = up.last_arrival(PUBLISHER);
         assert!(left < MS(1_002), "it has left: {left:?}");
-        let mut idle = ways(GapMode::Ok);
+        let mut idle = quiescence(GapMode::Ok);
         idle.set_bandwidth(MS(100), PUBLISHER, 1_000);
-        assert_eq!(idle.there_at(PUBLISHER), Time::ZERO);
-        let mut slowed = ways(GapMode::Ok);
+        assert_eq!(idle.last_arrival(PUBLISHER), Time::ZERO);
+        let mut slowed = quiescence(GapMode::Ok);
         slowed.set_bandwidth(MS(1), PUBLISHER, 10_000);
         slowed.see(MS(1), &published(Operation::Append));
         slowed.publishers[0].link.latency = MS(5_000);
         // 256 of the 512 ms remain.
         slowed.set_bandwidth(MS(257), PUBLISHER, 1_000);
-        assert_eq!(slowed.there_at(PUBLISHER), MS(257 + 2_560 + 10));
+        assert_eq!(slowed.last_arrival(PUBLISHER), MS(257 + 2_560 + 10));
     }
 
     #[test]
     fn what_was_sent_is_on_the_way_for_the_time_that_the_link_takes() {
-        let mut up = ways(GapMode::Ok);
+        let mut up = quiescence(GapMode::Ok);
         up.see(MS(1), &published(Operation::Append));
         assert_eq!(
             nothing_at(&up, [MS(1), MS(11), MS(12)]),
             [false, false, true]
         );
         up.see(MS(20), &published(Operation::Ping));
-        assert!(up.is_nothing(MS(20), PUBLISHER), "a ping moves nothing");
-        let mut down = ways(GapMode::Ok);
+        assert!(up.is_quiescent(MS(20), PUBLISHER), "a ping moves nothing");
+        let mut down = quiescence(GapMode::Ok);
         down.see(MS(1), &ack(0));
         assert_eq!(
             nothing_at(&down, [MS(1), MS(11), MS(12)]),
@@ -356,38 +356,38 @@ mod tests {
 
     #[test]
     fn a_reply_that_says_nothing_new_does_not_count() {
-        let mut ways = ways(GapMode::Ok);
+        let mut quiescence = quiescence(GapMode::Ok);
         let seen = Event::AckSeen {
             batch: BATCH,
             flow: 10,
             sequence: BatchSequence(10),
         };
-        ways.see(MS(1), &seen);
-        ways.see(MS(1), &ack(10));
+        quiescence.see(MS(1), &seen);
+        quiescence.see(MS(1), &ack(10));
         let gap = Event::GapSent {
             batch: BATCH,
             expected: BatchSequence(11),
             received: BatchSequence(12),
         };
-        ways.see(MS(1), &gap);
-        assert!(ways.is_nothing(MS(2), PUBLISHER));
-        ways.see(MS(2), &ack(20));
-        assert!(!ways.is_nothing(MS(2), PUBLISHER));
-        let mut fail = self::ways(GapMode::Fail);
+        quiescence.see(MS(1), &gap);
+        assert!(quiescence.is_quiescent(MS(2), PUBLISHER));
+        quiescence.see(MS(2), &ack(20));
+        assert!(!quiescence.is_quiescent(MS(2), PUBLISHER));
+        let mut fail = self::quiescence(GapMode::Fail);
         fail.see(MS(1), &gap);
-        assert!(!fail.is_nothing(MS(2), PUBLISHER));
+        assert!(!fail.is_quiescent(MS(2), PUBLISHER));
     }
 
     #[test]
     fn what_waited_for_the_link_leaves_when_it_carries_again() {
-        let mut held = ways(GapMode::Ok);
+        let mut held = quiescence(GapMode::Ok);
         held.see(MS(1), &published(Operation::Append));
         held.released(MS(100), PUBLISHER);
         assert_eq!(
             nothing_at(&held, [MS(99), MS(110), MS(111)]),
             [false, false, true]
         );
-        let mut made = ways(GapMode::Ok);
+        let mut made = quiescence(GapMode::Ok);
         made.connected(MS(100), PUBLISHER);
         assert_eq!(
             nothing_at(&made, [MS(130), MS(140), MS(141)]),
@@ -397,14 +397,14 @@ mod tests {
 
     #[test]
     fn bytes_take_their_time() {
-        let mut ways = ways(GapMode::Ok);
-        ways.publishers[0].link.bits_per_second = 8_000;
+        let mut quiescence = quiescence(GapMode::Ok);
+        quiescence.publishers[0].link.bits_per_second = 8_000;
         for _ in 0..10 {
-            ways.see(Time::ZERO, &published(Operation::Append));
+            quiescence.see(Time::ZERO, &published(Operation::Append));
         }
         // Ten 640-byte frames at one byte per millisecond.
         assert_eq!(
-            nothing_at(&ways, [MS(6_400), MS(6_410), MS(6_411)]),
+            nothing_at(&quiescence, [MS(6_400), MS(6_410), MS(6_411)]),
             [false, false, true]
         );
     }

@@ -103,7 +103,7 @@ impl<'s, S: Substrate> World<'s, S> {
                 plan,
                 maker,
                 time_limit: settings.time_limit.0,
-                crew: clients,
+                clients,
             };
             let context = PublisherContext::new(Rc::clone(&shared), publisher)
                 .noting_messages(!group.client.is_fast_ingest());
@@ -202,7 +202,7 @@ impl<'s, S: Substrate> World<'s, S> {
 
     /// Whether all clients are done and the stream has processed everything they sent.
     fn is_done(&self) -> bool {
-        let endpoint = self.shared.hub.borrow();
+        let endpoint = self.shared.endpoint.borrow();
         self.shared.done.get() == self.clients
             && endpoint.front().connections() == 0
             && endpoint.is_at_rest()
@@ -303,15 +303,15 @@ impl<'s, S: Substrate> World<'s, S> {
         shared.stopped_links.borrow_mut().insert(publisher, stopped);
         match fault {
             LinkFault::Cut if starts => {
-                shared.hub.borrow_mut().lose(now, publisher);
+                shared.endpoint.borrow_mut().lose(now, publisher);
                 substrate.reset(host, SERVER)?;
             }
             LinkFault::Hold if starts => {}
-            LinkFault::Cut | LinkFault::Hold => shared.log.ways().released(now, publisher),
-            LinkFault::Slow(_) => shared.log.ways().set_latency(publisher, latency),
+            LinkFault::Cut | LinkFault::Hold => shared.log.quiescence().released(now, publisher),
+            LinkFault::Slow(_) => shared.log.quiescence().set_latency(publisher, latency),
             LinkFault::Limit(_) => {
                 let rate = base.bits_per_second.min(state.rate.unwrap_or(u64::MAX));
-                shared.log.ways().set_bandwidth(now, publisher, rate);
+                shared.log.quiescence().set_bandwidth(now, publisher, rate);
             }
         }
         for (from, to) in [(host, SERVER), (SERVER, host)] {

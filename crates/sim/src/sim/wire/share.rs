@@ -83,7 +83,7 @@ pub(super) fn share(
     endpoint.name_publishers(Box::new(move |ip| {
         // Only the run's own clients connect.
         let publisher = publisher_on(ip).unwrap_or(PublisherId(u32::MAX));
-        connected.ways().connected(at.now(), publisher);
+        connected.quiescence().connected(at.now(), publisher);
         publisher
     }));
     Ok(Shared {
@@ -91,7 +91,7 @@ pub(super) fn share(
         log,
         batches,
         made,
-        hub: Rc::new(RefCell::new(endpoint)),
+        endpoint: Rc::new(RefCell::new(endpoint)),
         publishing: Cell::new(publishers as usize),
         published: Default::default(),
         connected: Cell::new(0),
