@@ -57,7 +57,7 @@ pub use payload::{IDENTIFIED, PayloadSize, SizeRange, SizeSpread, WeightedSize};
 pub use probes::{Probe, ProbeOperation};
 pub use publishers::{
     ClientKind, Commit, GapSetting, Gate, HeaderRule, Pause, ProfileName, Publishers,
-    SubjectChoice, Subjects,
+    SubjectChoice, SubjectTemplate, Subjects,
 };
 pub use read::config_hash;
 pub use schema::{scenario_schema, workload_schema};

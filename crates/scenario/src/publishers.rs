@@ -10,6 +10,9 @@ use super::stream::STREAM;
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
 
+/// Placeholder for the subject index.
+pub(super) const SUBJECT: &str = "{subject}";
+
 /// A group of publishers with the same settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -70,11 +73,12 @@ pub struct Publishers {
     /// column.
     #[schemars(extend("x-minimum" = "0B", "x-maximum" = "1MiB"))]
     pub payload: PayloadSize,
-    /// Subject template; `{publisher}` and `{stream}` expand to their indexes. Must match the
-    /// stream's subjects.
+    /// Subject template; `{publisher}`, `{stream}` and `{subject}` expand to their indexes. Must
+    /// match the stream's subjects.
     #[schemars(length(min = 1, max = 255))]
     pub subject: String,
-    /// Number of subjects, 1..=1000000, formed by appending `.0`, `.1` and so on.
+    /// Number of subjects, 1..=1000000. Unless `subject` contains `{subject}`, several subjects
+    /// are formed by appending `.0`, `.1` and so on.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub subjects: u32,
     /// How each message's subject is chosen.
@@ -349,6 +353,26 @@ pub struct Subjects {
     pub names: Vec<String>,
 }
 
+/// Formats the subjects of one publisher on demand.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SubjectTemplate {
+    /// The text around each occurrence of the index.
+    parts: Vec<String>,
+    count: u32,
+}
+
+impl SubjectTemplate {
+    /// The subject with this zero-based index.
+    pub fn name(&self, index: u32) -> String {
+        self.parts.join(index.to_string().as_str())
+    }
+
+    /// All subjects, in index order.
+    pub fn names(&self) -> impl Iterator<Item = String> + '_ {
+        (0..self.count).map(move |index| self.name(index))
+    }
+}
+
 impl Publishers {
     /// For each rate change in order, when it begins and when it is complete for the whole group.
     /// The initial rate is not a change.
@@ -378,13 +402,28 @@ impl Publishers {
 
     /// The subjects of the given publisher in a run with `streams` streams.
     pub fn subjects_of(&self, publisher: u32, streams: u32) -> Subjects {
-        let base = self.subject.replace("{publisher}", &publisher.to_string());
-        let base = base.replace(STREAM, &(publisher % streams).to_string());
-        let names = match self.subjects {
-            1 => vec![base],
-            count => (0..count).map(|index| format!("{base}.{index}")).collect(),
-        };
+        let names = self.subject_template(publisher, streams).names().collect();
         Subjects { names }
+    }
+
+    /// Like [`Self::subjects_of`], but at a cost independent of the number of subjects.
+    pub fn subject_template(&self, publisher: u32, streams: u32) -> SubjectTemplate {
+        let text = self
+            .subject_pattern()
+            .replace("{publisher}", &publisher.to_string())
+            .replace(STREAM, &(publisher % streams).to_string());
+        SubjectTemplate {
+            parts: text.split(SUBJECT).map(str::to_owned).collect(),
+            count: self.subjects,
+        }
+    }
+
+    /// `subject`, with `{subject}` appended where it is implied.
+    pub(super) fn subject_pattern(&self) -> String {
+        match self.subjects == 1 || self.subject.contains(SUBJECT) {
+            true => self.subject.clone(),
+            false => format!("{}.{SUBJECT}", self.subject),
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::error::Problem;
 use super::path::KeyPath;
+use super::publishers::SUBJECT;
 use super::shown::shown;
 use super::stream::STREAM;
 use super::{Publishers, StreamSettings};
@@ -70,18 +71,14 @@ pub(super) fn check_group_subjects(
     path: &KeyPath,
 ) -> Result<(), Problem> {
     let path = path.key("subject");
-    let plain = group.subject.replace(PUBLISHER, "0").replace(STREAM, "0");
-    if let Some(why) = malformed(&plain, false) {
+    let first_subject = group.subject_template(0, 1).name(0);
+    if let Some(why) = malformed(&first_subject, false) {
         let message = format!(
             "\"{}\" is not a valid publish subject: {why}",
             shown(&group.subject)
         );
         return Err(Problem::new(path, message));
     }
-    let first_subject = match group.subjects {
-        1 => plain,
-        _ => format!("{plain}.0"),
-    };
     let whose = match OfServer::in_filter(&first_subject) {
         Some(own) => Some(describe_reserved(own)),
         None => first_subject.starts_with(INBOX).then_some("replies"),
@@ -136,11 +133,12 @@ fn first_misplaced(
     };
     let covered = |subject: &str| anywhere.iter().any(|filter| covers(filter, subject));
     // A placeholder matches only wildcards, so a match here holds for every index.
-    let any = match group.subjects {
-        1 => group.subject.clone(),
-        _ => format!("{}.{{index}}", group.subject),
+    let any = match group.subject.contains(SUBJECT) {
+        true => group.subject.clone(),
+        false => group.subject_pattern().replace(SUBJECT, "{index}"),
     };
-    if covered(&any) {
+    // Filters do not expand `{subject}`, so the same text in a filter must not match it.
+    if covered(&any.replace(SUBJECT, "{any subject}")) {
         return group.outside_stream.then_some(any);
     }
     let count = numbers.end - numbers.start;
@@ -155,7 +153,8 @@ fn first_misplaced(
                 true => covered(subject),
                 false => own.iter().any(|filter| covers(filter, subject)),
             };
-            let mut names = group.subjects_of(number, stream.count).names.into_iter();
+            let template = group.subject_template(number, stream.count);
+            let mut names = template.names();
             names.find(|subject| covered(subject) == group.outside_stream)
         })
 }

@@ -15,25 +15,33 @@ const FIRST_WEIGHT: u64 = 1 << 40;
 pub(super) enum ChoiceOfGroup {
     InTurn,
     Random,
-    /// Cumulative weights of the subjects.
+    /// Cumulative weights of the subjects, possibly followed by unused ones.
     Zipf(Arc<[u64]>),
 }
 
+/// Cumulative Zipf weights for the largest group that needs them. Smaller groups use a prefix.
+pub(super) fn zipf_weights<'g>(groups: impl IntoIterator<Item = &'g Publishers>) -> Arc<[u64]> {
+    let subjects = groups
+        .into_iter()
+        .filter(|group| matches!(group.subject_choice, SubjectChoice::Zipf))
+        .map(|group| u64::from(group.subjects))
+        .max();
+    let mut up_to = 0;
+    let weights = (1..=subjects.unwrap_or(0)).map(|rank| {
+        up_to += FIRST_WEIGHT / rank;
+        up_to
+    });
+    weights.collect()
+}
+
 impl ChoiceOfGroup {
-    pub(super) fn of(group: &Publishers) -> Self {
+    pub(super) fn of(group: &Publishers, zipf: &Arc<[u64]>) -> Self {
         match group.subject_choice {
             // A single subject needs no sampling.
             _ if group.subjects <= 1 => Self::InTurn,
             SubjectChoice::InTurn => Self::InTurn,
             SubjectChoice::Random => Self::Random,
-            SubjectChoice::Zipf => {
-                let mut up_to = 0;
-                let weights = (1..=u64::from(group.subjects)).map(|rank| {
-                    up_to += FIRST_WEIGHT / rank;
-                    up_to
-                });
-                Self::Zipf(weights.collect())
-            }
+            SubjectChoice::Zipf => Self::Zipf(Arc::clone(zipf)),
         }
     }
 }
@@ -70,6 +78,7 @@ impl Choice {
         match (&self.group, &mut self.generator) {
             (ChoiceOfGroup::Random, Some(generator)) => generator.random_range(0..self.subjects),
             (ChoiceOfGroup::Zipf(weights), Some(generator)) => {
+                let weights = &weights[..self.subjects as usize];
                 let drawn = generator.random_range(0..weights.last().copied().unwrap_or(1));
                 weights.partition_point(|up_to| *up_to <= drawn) as u32
             }
@@ -97,7 +106,11 @@ mod tests {
             ..Publishers::default()
         };
         let generator = || Seed(1).generator("subject", 0);
-        let mut choice = Choice::new(ChoiceOfGroup::of(&group), subjects, generator);
+        let mut choice = Choice::new(
+            ChoiceOfGroup::of(&group, &zipf_weights([&group])),
+            subjects,
+            generator,
+        );
         (0..count).map(|_| choice.next()).collect()
     }
 

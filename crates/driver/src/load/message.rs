@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use async_nats::header::HeaderMap;
 use async_nats::{HeaderName, HeaderValue, Subject};
@@ -12,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use super::{Identity, PayloadContent, Planned};
 use crate::client::Message;
 use tidegate_model::nats::header::MESSAGE_ID;
-use tidegate_scenario::{Publishers, Settings};
+use tidegate_scenario::{HeaderRule, Publishers, Settings, SubjectTemplate};
 
 /// Total size of the active payload buffers of all publishers, chosen to fit in the CPU cache. Each
 /// buffer is clamped to [`BUFFER_BYTES`]; a larger payload gets its own buffer.
@@ -26,6 +27,17 @@ const BYTES_KEPT: usize = 8 << 20;
 /// is in flight. The maximum exceeds the largest window of small messages.
 const BUFFERS_KEPT: RangeInclusive<usize> = 2..=64;
 
+/// How many subjects each publisher formats before the run. The rest are formatted per message, so
+/// that setup does not grow with the number of subjects.
+pub fn prepared_subjects(publishers: usize) -> usize {
+    const PER_RUN: usize = 1 << 15;
+    const MIN_PER_PUBLISHER: usize = 8;
+    (PER_RUN / publishers.max(1)).max(MIN_PER_PUBLISHER)
+}
+
+/// The header rules of a group, and their parsed form.
+type GroupHeaders = (Vec<HeaderRule>, Arc<[HeaderLine]>);
+
 /// Message settings shared by all publishers of a run.
 #[derive(Clone)]
 pub struct MessagesOfRun {
@@ -36,6 +48,8 @@ pub struct MessagesOfRun {
     buffer_bytes: usize,
     /// Per publisher.
     bytes_kept: usize,
+    prepared_subjects: usize,
+    headers: Arc<[GroupHeaders]>,
 }
 
 impl MessagesOfRun {
@@ -44,12 +58,19 @@ impl MessagesOfRun {
         let publishers = usize::try_from(settings.publisher_count()).unwrap_or(usize::MAX);
         let publishers = publishers.max(1);
         let (least, most) = BUFFER_BYTES.into_inner();
+        // `MessageMaker::new` reports invalid rules.
+        let headers = settings
+            .publishers
+            .iter()
+            .filter_map(|group| Some((group.headers.clone(), parse_headers(&group.headers).ok()?)));
         Self {
             run,
             content: PayloadContent::new(run),
             streams: settings.stream.count,
             buffer_bytes: (BUFFERS_BYTES / publishers).clamp(least, most),
             bytes_kept: BYTES_KEPT / publishers,
+            prepared_subjects: prepared_subjects(publishers),
+            headers: headers.collect(),
         }
     }
 }
@@ -58,9 +79,11 @@ impl MessagesOfRun {
 pub struct MessageMaker {
     publisher: u32,
     common: MessagesOfRun,
+    /// The first subjects; `template` formats the rest.
     subjects: Vec<Subject>,
+    template: SubjectTemplate,
     message_ids: bool,
-    headers: Vec<HeaderLine>,
+    headers: Arc<[HeaderLine]>,
     buffer: BytesMut,
     /// Exhausted buffers, oldest first.
     spent: VecDeque<BytesMut>,
@@ -73,40 +96,50 @@ struct HeaderLine {
     value: HeaderValue,
 }
 
+fn parse_headers(rules: &[HeaderRule]) -> Result<Arc<[HeaderLine]>, String> {
+    let parse = |rule: &HeaderRule| -> Result<HeaderLine, String> {
+        Ok(HeaderLine {
+            from: u64::from(rule.from),
+            to: u64::from(rule.to),
+            name: rule
+                .name
+                .parse()
+                .map_err(|_| format!("`{}` is not a valid header name", rule.name))?,
+            value: rule
+                .value
+                .parse()
+                .map_err(|_| format!("header `{}` has an invalid value", rule.name))?,
+        })
+    };
+    rules.iter().map(parse).collect()
+}
+
 impl MessageMaker {
     /// Creates the message builder for `publisher`.
     ///
     /// # Errors
     /// Fails if a header rule has an invalid name or value.
     pub fn new(group: &Publishers, publisher: u32, common: MessagesOfRun) -> Result<Self, String> {
-        let headers = group
+        let headers = match common
             .headers
             .iter()
-            .map(|rule| {
-                Ok(HeaderLine {
-                    from: u64::from(rule.from),
-                    to: u64::from(rule.to),
-                    name: rule
-                        .name
-                        .parse()
-                        .map_err(|_| format!("`{}` is not a valid header name", rule.name))?,
-                    value: rule
-                        .value
-                        .parse()
-                        .map_err(|_| format!("header `{}` has an invalid value", rule.name))?,
-                })
-            })
-            .collect::<Result<_, String>>()?;
+            .find(|(rules, _)| *rules == group.headers)
+        {
+            Some((_, lines)) => Arc::clone(lines),
+            None => parse_headers(&group.headers)?,
+        };
+        let template = group.subject_template(publisher, common.streams);
         // The names are leaked because cloning a static subject needs no reference counting.
-        let names = group
-            .subjects_of(publisher, common.streams)
-            .names
-            .into_iter();
-        let subjects = names.map(|name| Subject::from_static(Box::leak(name.into_boxed_str())));
+        let subjects = template
+            .names()
+            .take(common.prepared_subjects)
+            .map(|name| Subject::from_static(Box::leak(name.into_boxed_str())))
+            .collect();
         Ok(Self {
             publisher,
             common,
-            subjects: subjects.collect(),
+            subjects,
+            template,
             message_ids: group.message_ids,
             headers,
             buffer: BytesMut::new(),
@@ -117,7 +150,10 @@ impl MessageMaker {
     /// Builds the message that `planned` describes.
     pub fn make(&mut self, planned: &Planned) -> Message {
         Message {
-            subject: self.subjects[planned.subject as usize].clone(),
+            subject: match self.subjects.get(planned.subject as usize) {
+                Some(subject) => subject.clone(),
+                None => Subject::from(self.template.name(planned.subject)),
+            },
             payload: self.payload(planned),
             headers: self.headers(planned),
         }
@@ -185,7 +221,6 @@ mod tests {
     use std::collections::BTreeSet;
     use tidegate_core::machine::Time;
     use tidegate_model::nats::BatchSequence;
-    use tidegate_scenario::HeaderRule;
 
     fn planned(sequence: u64, bytes: u32) -> Planned {
         Planned {
@@ -209,6 +244,8 @@ mod tests {
             streams: 1,
             buffer_bytes: *BUFFER_BYTES.end(),
             bytes_kept: BYTES_KEPT,
+            prepared_subjects: 1,
+            headers: Vec::new().into(),
         }
     }
 

@@ -19,7 +19,7 @@ mod shaped;
 mod sizes;
 
 pub use arrival::Arrivals;
-pub use message::{MessageMaker, MessagesOfRun};
+pub use message::{MessageMaker, MessagesOfRun, prepared_subjects};
 pub use payload::{IDENTIFIED_BYTES, Identity, PayloadContent};
 pub use plan::{Plan, Planned, Step};
 pub use probe::{PROBE_PAYLOAD_BYTES, Probe, ProbeAction, ProbeInput, ProbeRequest};

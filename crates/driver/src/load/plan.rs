@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::Arrivals;
 use super::backlog::Backlog;
-use super::choice::{Choice, ChoiceOfGroup};
+use super::choice::{Choice, ChoiceOfGroup, zipf_weights};
 use super::rates::Rates;
 use super::sizes::{SizeDistribution, Sizes};
 use tidegate_core::machine::Time;
@@ -62,11 +62,11 @@ struct Shared {
 }
 
 impl Shared {
-    fn of(group: &Publishers) -> Self {
+    fn of(group: &Publishers, zipf: &Arc<[u64]>) -> Self {
         Self {
             rates: Rates::of(group).map(Arc::new),
             sizes: SizeDistribution::of(group),
-            choice: ChoiceOfGroup::of(group),
+            choice: ChoiceOfGroup::of(group, zipf),
         }
     }
 }
@@ -129,8 +129,9 @@ impl DutyCycle {
 impl Plan {
     /// Returns the plan and group of every publisher, in publisher ID order.
     pub fn all(settings: &Settings, seed: Seed) -> impl Iterator<Item = (Self, &Publishers)> {
-        let places = settings.publishers.iter().flat_map(|group| {
-            let shared = Shared::of(group);
+        let zipf = zipf_weights(&settings.publishers);
+        let places = settings.publishers.iter().flat_map(move |group| {
+            let shared = Shared::of(group, &zipf);
             (0..group.count).map(move |index| (group, shared.clone(), index))
         });
         (0..)
@@ -400,7 +401,13 @@ mod tests {
     use tidegate_scenario::{Arrival, RateChange};
 
     fn plan(group: &Publishers) -> Plan {
-        Plan::new(group, Shared::of(group), PublisherId(0), 0, Seed(1))
+        Plan::new(
+            group,
+            Shared::of(group, &zipf_weights([group])),
+            PublisherId(0),
+            0,
+            Seed(1),
+        )
     }
 
     /// Runs the plan with a publisher that never blocks.
@@ -882,7 +889,7 @@ mod tests {
             ..Publishers::default()
         };
         for index in 0..3 {
-            let shared = Shared::of(&group);
+            let shared = Shared::of(&group, &zipf_weights([&group]));
             let mut plan = Plan::new(&group, shared, PublisherId(index), index, Seed(1));
             let stop = Time::from_secs(5 + 2 * u64::from(index));
             assert!(matches!(

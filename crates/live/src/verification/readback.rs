@@ -2,6 +2,7 @@
 //!
 //! Everything after the last pre-run sequence is read, with at most a few thousand messages in memory.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::verification::missing::{Drops, Group, Terms};
 use crate::verification::reading::{Reading, Stored};
 use crate::verification::verify::{ReadBack, Reader};
 use tidegate_driver::client::ClientContext;
-use tidegate_driver::load::{IDENTIFIED_BYTES, PayloadContent};
+use tidegate_driver::load::{IDENTIFIED_BYTES, PayloadContent, prepared_subjects};
 use tidegate_model::event::Event;
 use tidegate_model::nats::header::{MESSAGE_ID, ROLLUP, SCHEDULE, SCHEDULE_NEXT, TTL};
 use tidegate_model::nats::{BatchSequence, StreamSequence};
@@ -139,7 +140,7 @@ fn take(
 ) {
     let Some(identity) = content.read(&message.payload) else {
         let is_short = message.payload.len() < IDENTIFIED_BYTES as usize;
-        let bucket = shorts.subjects.get(message.subject.as_str());
+        let bucket = shorts.subjects.get(&*shorts.key(message.subject.as_str()));
         return match bucket.filter(|_| is_short) {
             Some(bucket) => reader.short(*bucket),
             None => reader.foreign(),
@@ -166,7 +167,9 @@ fn take(
 /// Publishers whose payloads may be too short to identify, bucketed by shared subjects.
 #[derive(Default)]
 struct UntaggedPublishers {
-    /// Subject to bucket.
+    /// Positions of the tokens that vary in groups with too many subjects to list.
+    varying: BTreeSet<usize>,
+    /// Subject key to bucket.
     subjects: BTreeMap<String, u32>,
     /// Publisher to bucket.
     publishers: BTreeMap<u32, u32>,
@@ -175,15 +178,45 @@ struct UntaggedPublishers {
 impl UntaggedPublishers {
     fn new(groups: &[Publishers], streams: u32) -> Self {
         let mut shorts = Self::default();
+        let is_short =
+            |group: &Publishers| group.payload.smallest().0 < u64::from(IDENTIFIED_BYTES);
+        let listed = prepared_subjects(groups.iter().map(|group| group.count as usize).sum());
+        for group in groups {
+            if is_short(group) && group.subjects as usize > listed {
+                let template = group.subject_template(0, streams);
+                let (first, second) = (template.name(0), template.name(1));
+                let tokens = first.split('.').zip(second.split('.')).enumerate();
+                shorts
+                    .varying
+                    .extend(tokens.filter_map(|(position, (a, b))| (a != b).then_some(position)));
+            }
+        }
         let members = groups
             .iter()
             .flat_map(|group| std::iter::repeat_n(group, group.count as usize));
         for (publisher, group) in (0..).zip(members) {
-            if group.payload.smallest().0 < u64::from(IDENTIFIED_BYTES) {
-                shorts.add(publisher, group.subjects_of(publisher, streams).names);
+            if is_short(group) {
+                let template = group.subject_template(publisher, streams);
+                let names = template.names().take(listed);
+                let keys = names.map(|name| shorts.key(&name).into_owned()).collect();
+                shorts.add(publisher, keys);
             }
         }
         shorts
+    }
+
+    /// The subject without the digits of its varying tokens. A publisher's unlisted subjects have
+    /// the same key as its listed ones.
+    fn key<'s>(&self, subject: &'s str) -> Cow<'s, str> {
+        if self.varying.is_empty() {
+            return Cow::Borrowed(subject);
+        }
+        let mut position = 0_usize;
+        let kept = subject.chars().filter(|character| {
+            position += usize::from(*character == '.');
+            !(character.is_ascii_digit() && self.varying.contains(&position))
+        });
+        Cow::Owned(kept.collect::<String>())
     }
 
     /// Adds a publisher and merges all buckets that share a subject with it.
@@ -287,6 +320,8 @@ mod tests {
             shorts.publishers.into_values().collect::<Vec<_>>()
         };
         assert_eq!(buckets(&[("a", 1), ("b", 1), ("a", 1)]), [0, 1, 0]);
+        let wide = ("a.{subject}.{publisher}", 1_000_000);
+        assert_eq!(buckets(&[wide, wide, ("a.999999.1", 1)]), [0, 1, 1]);
         assert_eq!(
             buckets(&[("a.0", 1), ("a.1", 1), ("b", 1), ("a", 2)]),
             [0, 0, 2, 0]

@@ -1,16 +1,19 @@
 //! A publisher in the event lane: its plan and state machine. `frames` builds its network frames.
 
 mod frames;
+mod subjects;
 
 use std::sync::Arc;
 
 use self::frames::HostSink;
+pub(super) use self::subjects::HostSubjects;
 use super::fabric::{Fabric, UpFrame, Wake};
 use tidegate_core::machine::{Machine, Sink, Time};
 use tidegate_driver::load::{PayloadContent, Plan, Planned, Step};
 use tidegate_model::batch::fast::publisher::{self, Action, ControlFrame, End, Outcome, Publisher};
 use tidegate_model::event::{BatchNumber, Event, PublisherId};
 use tidegate_model::nats::{BatchSequence, GapMode};
+use tidegate_model::server::Server;
 use tidegate_model::server::message::{
     BatchHandle, ConnectionId, Control, Publish, ReplyTo, SubjectId,
 };
@@ -29,7 +32,7 @@ pub(super) struct Host {
     pub(super) id: PublisherId,
     pub(super) group: Arc<Group>,
     pub(super) plan: Plan,
-    pub(super) subjects: Vec<(SubjectId, u32)>,
+    pub(super) subjects: HostSubjects,
     pub(super) done: bool,
     /// The open batch.
     open: Option<Open>,
@@ -68,6 +71,8 @@ impl Waiting {
 /// The simulation state that hosts share.
 pub(super) struct Shared<'w, 'o> {
     pub(super) fabric: &'w mut Fabric<'o>,
+    /// Used only to intern subjects.
+    pub(super) server: &'w mut Server,
     pub(super) content: &'w PayloadContent,
     pub(super) next_batch: &'w mut u32,
     pub(super) publishers: usize,
@@ -80,7 +85,7 @@ impl Host {
         id: PublisherId,
         group: Arc<Group>,
         plan: Plan,
-        subjects: Vec<(SubjectId, u32)>,
+        subjects: HostSubjects,
     ) -> Self {
         Self {
             id,
@@ -215,7 +220,7 @@ impl Host {
             outstanding_acks: u16::from(settings.outstanding_acks),
             gap: settings.gap,
         });
-        let home = self.subjects[planned.subject as usize];
+        let home = self.subjects.get(planned.subject, shared.server);
         self.open = Some(Open {
             number,
             core: Publisher::new(Arc::clone(settings))

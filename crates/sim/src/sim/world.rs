@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::SimError;
 use super::fabric::{Fabric, Frame, UpFrame, Wake};
-use super::host::{Group, Host, Shared};
+use super::host::{Group, Host, HostSubjects, Shared};
 use super::model;
 use super::probes::ProbeHost;
 use super::queue::Next;
@@ -85,16 +85,14 @@ impl<'a> World<'a> {
             .map(|group| Arc::new(model::group(group, settings)))
             .collect();
         let mut hosts = Vec::with_capacity(publishers as usize);
+        let prepared = HostSubjects::prepared_for(settings);
         let mut plans = Plan::all(settings, seed);
         for (group, shared) in settings.publishers.iter().zip(&groups) {
             for _ in 0..group.count {
                 let Some((plan, _)) = plans.next() else { break };
                 let id = plan.publisher();
-                let names = group.subjects_of(id.0, settings.stream.count).names;
-                let subjects = names
-                    .iter()
-                    .map(|name| (server.intern(name), name.len() as u32))
-                    .collect();
+                let template = group.subject_template(id.0, settings.stream.count);
+                let subjects = HostSubjects::new(template, prepared, &mut server);
                 hosts.push(Host::new(id, Arc::<Group>::clone(shared), plan, subjects));
             }
         }
@@ -241,6 +239,7 @@ impl<'a> World<'a> {
         let publishers = self.clients;
         let mut shared = Shared {
             fabric: &mut self.fabric,
+            server: &mut self.server,
             content: &self.content,
             next_batch: &mut self.next_batch,
             publishers,

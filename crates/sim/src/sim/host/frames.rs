@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Group, Shared};
+use super::{Group, HostSubjects, Shared};
 use crate::sim::fabric::UpFrame;
 use tidegate_core::machine::Sink;
 use tidegate_driver::load::{Identity, Planned};
@@ -17,7 +17,7 @@ use tidegate_scenario::HeaderRule;
 pub(super) struct HostSink<'h, 'w, 'o> {
     pub(super) id: PublisherId,
     pub(super) group: &'h Group,
-    pub(super) subjects: &'h [(SubjectId, u32)],
+    pub(super) subjects: &'h HostSubjects,
     pub(super) batch: BatchNumber,
     pub(super) batch_of_publisher: u32,
     pub(super) planned: Option<Planned>,
@@ -47,8 +47,10 @@ impl HostSink<'_, '_, '_> {
     fn publish(&mut self, operation: Operation, sequence: BatchSequence) {
         let now = self.shared.fabric.now;
         let planned = self.planned.filter(|_| operation.stores());
-        let (subject, subject_bytes) =
-            planned.map_or(self.home, |planned| self.subjects[planned.subject as usize]);
+        let (subject, subject_bytes) = match planned {
+            Some(planned) => self.subjects.get(planned.subject, self.shared.server),
+            None => self.home,
+        };
         let bytes = planned.map_or(0, |planned| planned.bytes);
         let intended = planned.map_or(now, |planned| planned.intended);
         let headers = planned.and_then(|_| self.headers(sequence));

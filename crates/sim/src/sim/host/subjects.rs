@@ -1,0 +1,58 @@
+//! Maps a publisher's subject indexes to the server's subject IDs.
+
+use tidegate_driver::load::prepared_subjects;
+use tidegate_model::server::Server;
+use tidegate_model::server::message::SubjectId;
+use tidegate_scenario::{Settings, SubjectTemplate};
+
+/// A replicated run with up to this many subjects interns them all in advance. Snapshot timing
+/// depends on the highest stored subject ID (`Stream::parts`), so ID order affects its trace.
+const MAX_REPLICATED: u64 = 1_000_000;
+
+/// The subjects of one publisher.
+pub(in crate::sim) struct HostSubjects {
+    prepared: Vec<(SubjectId, u32)>,
+    template: SubjectTemplate,
+}
+
+impl HostSubjects {
+    /// How many subjects each publisher interns before the run.
+    pub(in crate::sim) fn prepared_for(settings: &Settings) -> usize {
+        let groups = settings.publishers.iter();
+        let total: u64 = groups
+            .map(|group| u64::from(group.count) * u64::from(group.subjects))
+            .sum();
+        match settings.stream.replicas > 1 && total <= MAX_REPLICATED {
+            true => usize::MAX,
+            false => prepared_subjects(settings.publisher_count() as usize),
+        }
+    }
+
+    /// Interns the first `prepared` subjects. The rest are interned on use.
+    pub(in crate::sim) fn new(
+        template: SubjectTemplate,
+        prepared: usize,
+        server: &mut Server,
+    ) -> Self {
+        let prepared = template
+            .names()
+            .take(prepared)
+            .map(|name| intern(&name, server))
+            .collect();
+        Self { prepared, template }
+    }
+
+    /// The ID and length in bytes of a subject.
+    #[inline]
+    pub(super) fn get(&self, index: u32, server: &mut Server) -> (SubjectId, u32) {
+        match self.prepared.get(index as usize) {
+            Some(subject) => *subject,
+            None => intern(&self.template.name(index), server),
+        }
+    }
+}
+
+#[cold]
+fn intern(name: &str, server: &mut Server) -> (SubjectId, u32) {
+    (server.intern(name), name.len() as u32)
+}
