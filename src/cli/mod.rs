@@ -27,6 +27,7 @@ mod serve;
 mod server;
 mod sim;
 mod source;
+mod study;
 mod target;
 mod trace;
 mod worker_pool;
@@ -84,6 +85,12 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Recommend flow and outstanding-ack settings for a workload
+    Tune(study::TuneArguments),
+    /// Find the range of rates that meets an SLO, and what limits it
+    Capacity(study::CapacityArguments),
+    /// Run every combination of some settings and chart the results
+    Sweep(study::SweepArguments),
     /// Run a scenario in the deterministic simulator
     Sim(sim::SimArguments),
     /// Run a scenario against real NATS servers
@@ -133,6 +140,9 @@ pub fn main() -> ExitCode {
 
 fn run(command: &Command) -> Result<(), Failure> {
     match command {
+        Command::Tune(arguments) => study::tune(arguments),
+        Command::Capacity(arguments) => study::capacity(arguments),
+        Command::Sweep(arguments) => study::sweep(arguments),
         Command::Sim(arguments) => sim::sim(arguments),
         Command::Live(arguments) => live::live(arguments),
         Command::Init(arguments) => init::init(arguments),

@@ -4,7 +4,6 @@ use crate::common;
 
 use tidegate::event::{Event, Observer, Outcome};
 use tidegate::machine::Time;
-use tidegate::report::Verdict;
 use tidegate::scenario::{Lane, Scenario, Substrate};
 
 const LANES: [Lane; 2] = [Lane::Event, Lane::Wire(Substrate::Event)];
@@ -43,10 +42,7 @@ fn scenario(text: &str) -> Scenario {
 fn trace(scenario: &Scenario, lane: Lane) -> Trace {
     let mut trace = Trace::default();
     let outcome = common::run_in(scenario, 1, lane, Some(&mut trace));
-    assert_ne!(
-        common::result(scenario, 1, outcome).verdict,
-        Verdict::Violation
-    );
+    assert!(outcome.seen.findings.violations.is_empty());
     trace.outcomes.dedup();
     assert_eq!(trace.outcomes, [Outcome::Committed], "{lane:?}");
     trace

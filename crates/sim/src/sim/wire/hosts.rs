@@ -89,7 +89,12 @@ async fn begin(shared: &Shared, clients: usize) {
 }
 
 /// Runs probe `id`, one of `clients` clients in total.
-pub(super) async fn probe(context: PublisherContext, settings: Rc<Settings>, id: u32, clients: usize) {
+pub(super) async fn probe(
+    context: PublisherContext,
+    settings: Rc<Settings>,
+    id: u32,
+    clients: usize,
+) {
     let _done = Done(Rc::clone(&context.shared));
     let client = connect().await;
     let shared = &context.shared;

@@ -180,7 +180,10 @@ impl PublisherContext {
 
     /// Waits until the server has processed everything this publisher sent, or until the time limit.
     pub(super) async fn all_dealt_with(&self, time_limit: Time) {
-        self.shared.log.quiescence().released(self.now(), self.publisher);
+        self.shared
+            .log
+            .quiescence()
+            .released(self.now(), self.publisher);
         while let Some(at) = self.busy_until().filter(|_| self.now() < time_limit) {
             self.shared.clock.until(at.min(time_limit)).await;
         }

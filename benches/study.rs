@@ -1,0 +1,159 @@
+//! Accuracy and speed of `tune` and `capacity`, against brute force by `sweep`. Fails if an answer is off.
+
+use std::process::Command;
+use std::time::Instant;
+
+use serde_json::Value;
+
+const FORTY: &str = "--publishers 40 --replicas 3 --rtt 8ms --size 2KiB";
+const POISSON: &str = "--set publishers.0.arrival=poisson";
+
+/// The JSON of a command, and its wall time in seconds.
+fn tidegate(command: &str) -> (Value, f64) {
+    #[expect(clippy::disallowed_methods, reason = "wall time is what is measured")]
+    let started = Instant::now();
+    let mut binary = Command::new(env!("CARGO_BIN_EXE_tidegate"));
+    let output = binary
+        .args(command.split_whitespace())
+        .arg("--json")
+        .output()
+        .expect("tidegate starts");
+    let document = serde_json::from_slice(&output.stdout)
+        .unwrap_or_else(|_| panic!("{command}: {}", String::from_utf8_lossy(&output.stderr)));
+    (document, started.elapsed().as_secs_f64())
+}
+
+fn points(arguments: &str) -> Vec<Value> {
+    let (mut sweep, _) = tidegate(&format!("sweep {arguments} --repeats 1"));
+    serde_json::from_value(sweep["points"].take()).expect("a sweep has points")
+}
+
+fn number(value: &Value) -> f64 {
+    value.as_f64().unwrap_or(f64::NAN)
+}
+
+/// Compares with every flow up to `max_flow` at 1, 2 and 3 outstanding acks. `rate` makes it an open loop.
+fn check_tune(workload: &str, rate: Option<f64>, max_flow: u32) -> bool {
+    let at = |factor: f64| {
+        rate.map_or_else(
+            || workload.to_owned(),
+            |rate| format!("{workload} --rate {}", rate * factor),
+        )
+    };
+    let grid = |factor| {
+        points(&format!(
+            "{} --vary flow=1..{max_flow} --vary outstanding-acks=1..3",
+            at(factor)
+        ))
+    };
+    let (all, heavier) = (grid(1.0), rate.map(|_| grid(1.2)));
+    let throughput = |point: &Value| number(&point["throughput_per_second"]["mean"]);
+    let ok = || {
+        all.iter()
+            .enumerate()
+            .filter(|(_, point)| point["status"] == "ok")
+    };
+    let bar = 0.95 * ok().map(|(_, point)| throughput(point)).fold(0.0, f64::max);
+    let accepted = ok().filter(|(index, point)| {
+        heavier.as_ref().map_or_else(
+            || throughput(point) >= bar,
+            |grid| grid[*index]["status"] == "ok",
+        )
+    });
+    let best = accepted
+        .map(|(_, point)| number(&point["p99_ns"]["mean"]))
+        .fold(f64::NAN, f64::min);
+    let (tuned, seconds) = tidegate(&format!("tune {}", at(1.0)));
+    let found = &tuned["recommended"];
+    let error = number(&found["p99_ns"]["mean"]) / best - 1.0;
+    println!(
+        "tune      p99 {:+5.1} %  {}/{}  {} runs  {seconds:.1} s  {}",
+        error * 100.0,
+        found["flow"],
+        found["outstanding_acks"],
+        tuned["runs"],
+        at(1.0)
+    );
+    error <= 0.05 && throughput(found) >= 0.99 * bar
+}
+
+/// Compares each end with a scan in steps of 0.5 % from 10 % below it to 10 % above.
+fn check_capacity(workload: &str, publishers: f64) -> bool {
+    let workload = format!("{workload} --rate 1000 --duration 3s --set warm_up=500ms");
+    let (found, seconds) = tidegate(&format!("capacity {workload}"));
+    let error = |field: &str, pick: fn(f64, f64) -> f64| {
+        let key = "publishers.0.rate_per_second";
+        let rate = number(&found[field]) / publishers;
+        let scan = points(&format!(
+            "{workload} --vary {key}={}..{}:x1.005",
+            rate * 0.9,
+            rate * 1.1
+        ));
+        let met = scan.iter().filter(|point| point["status"] == "ok");
+        rate / met
+            .map(|point| number(&point["values"][key]))
+            .fold(f64::NAN, pick)
+            - 1.0
+    };
+    let (min, max) = (
+        error("min_rate_per_second", f64::min),
+        error("max_rate_per_second", f64::max),
+    );
+    let probes = found["probes"].as_array().map_or(0, Vec::len);
+    println!(
+        "capacity  min {:+5.1} %  max {:+5.1} %  {probes} probes  {}  {seconds:.1} s  {workload}",
+        min * 100.0,
+        max * 100.0,
+        found["limited_by"]
+    );
+    min.abs() <= 0.03 && max.abs() <= 0.03 && probes < 16
+}
+
+fn main() {
+    let checks = [
+        check_tune(FORTY, None, 16),
+        check_tune(
+            &format!("{FORTY} {POISSON} --duration 3s --set warm_up=500ms"),
+            Some(40e3),
+            16,
+        ),
+        check_tune("--rtt 1ms", None, 500),
+        check_tune(
+            "--rtt 20ms --size 64 --duration 4s --set warm_up=1s",
+            Some(2e3),
+            100,
+        ),
+        check_tune(
+            "--publishers 4 --size 16KiB --rtt 2ms --messages 12k --set network.bandwidth=1Gbit/s",
+            None,
+            125,
+        ),
+        check_tune(
+            "--publishers 8 --replicas 3 --messages 24k --set publishers.0.profile=jetstream-extra",
+            None,
+            62,
+        ),
+        check_capacity(&format!("{FORTY} {POISSON} --slo p99<50ms"), 40.0),
+        check_capacity("--flow 20 --rtt 20ms --size 64 --slo max<120ms", 1.0),
+        check_capacity(
+            &format!("--publishers 16 {POISSON} --slo p99<20ms,loss=0"),
+            16.0,
+        ),
+        check_capacity(
+            "--publishers 4 --size 16KiB --set network.bandwidth=100Mbit/s --flow 10 --slo p99<100ms",
+            4.0,
+        ),
+        check_capacity(
+            &format!("--publishers 2 {POISSON} --flow 8 --set disk.sync=always --slo p90<25ms"),
+            2.0,
+        ),
+        check_capacity(
+            "--publishers 100 --replicas 5 --rtt 40ms --size 256 --slo p99.9<200ms",
+            100.0,
+        ),
+    ];
+    assert!(
+        checks.iter().all(|ok| *ok),
+        "an answer is too far from brute force: {checks:?}"
+    );
+}

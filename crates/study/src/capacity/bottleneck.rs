@@ -1,0 +1,218 @@
+//! Finds the resource that limits throughput.
+
+use serde::Serialize;
+use tidegate_core::machine::Time;
+use tidegate_core::units::Span;
+use tidegate_report::Warning;
+use tidegate_scenario::{ClientKind, FaultAction, Scenario, Settings};
+
+use super::search::Search;
+use crate::document::{change, nanoseconds};
+use crate::{Lab, Sample, StudyError, Trial};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Resource {
+    Window,
+    Server,
+    Disk,
+    Network,
+    Generator,
+}
+
+impl Resource {
+    pub(super) const ALL: [Self; 5] = [
+        Self::Window,
+        Self::Server,
+        Self::Disk,
+        Self::Network,
+        Self::Generator,
+    ];
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Window => "window",
+            Self::Server => "server",
+            Self::Disk => "disk",
+            Self::Network => "network",
+            Self::Generator => "generator",
+        }
+    }
+
+    pub(super) const fn upgrade(self) -> &'static str {
+        match self {
+            Self::Window => "twice the messages in flight",
+            Self::Server => "server CPUs twice as fast",
+            Self::Disk => "disks twice as fast",
+            Self::Network => "twice the bandwidth and TCP window",
+            Self::Generator => "publishers twice as fast",
+        }
+    }
+
+    fn double(self, settings: &mut Settings) {
+        let halve = |spans: &mut [&mut Span]| {
+            for span in spans {
+                span.0 = Time::from_nanos(span.0.as_nanos() / 2);
+            }
+        };
+        let server = settings.server.get_or_insert_default();
+        match self {
+            Self::Window => {
+                server.flow_total = server.flow_total.saturating_mul(2);
+                for group in &mut settings.publishers {
+                    match group.client {
+                        client if client.is_fast_ingest() => {
+                            group.flow = group.flow.saturating_mul(2);
+                        }
+                        ClientKind::JetstreamAsync => {
+                            group.in_flight = Some(group.in_flight.unwrap_or(256) * 2);
+                        }
+                        // These have no window setting.
+                        _ => group.count *= 2,
+                    }
+                }
+            }
+            Self::Server => {
+                let raft = settings.raft.get_or_insert_default();
+                halve(&mut [&mut server.message_cost, &mut server.kibibyte_cost]);
+                halve(&mut [
+                    &mut raft.propose_cost,
+                    &mut raft.propose_kibibyte_cost,
+                    &mut raft.apply_cost,
+                ]);
+            }
+            Self::Disk => {
+                let disk = settings.disk.get_or_insert_default();
+                halve(&mut [&mut disk.write_latency, &mut disk.sync_latency]);
+                disk.bytes_per_second.0 *= 2;
+                let slow_disks = settings
+                    .faults
+                    .iter_mut()
+                    .filter(|fault| fault.action == FaultAction::SlowDisk);
+                halve(
+                    &mut slow_disks
+                        .filter_map(|fault| fault.delay.as_mut())
+                        .collect::<Vec<_>>(),
+                );
+            }
+            Self::Network => {
+                let network = settings.network.get_or_insert_default();
+                network.window.0 *= 2;
+                let limits = settings
+                    .faults
+                    .iter_mut()
+                    .filter_map(|fault| fault.bandwidth.as_mut());
+                for bandwidth in
+                    limits.chain([&mut network.bandwidth, &mut network.route_bandwidth])
+                {
+                    bandwidth.0 *= 2;
+                }
+            }
+            Self::Generator => {
+                halve(
+                    &mut settings
+                        .publishers
+                        .iter_mut()
+                        .map(|group| &mut group.publish_cost)
+                        .collect::<Vec<_>>(),
+                );
+            }
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct Bottleneck {
+    pub(super) limited_by: Option<Resource>,
+    pub(super) evidence: Option<String>,
+    /// Simulator only, largest gain first.
+    pub(super) upgrades: Vec<Upgrade>,
+}
+
+/// The relative gain in closed-loop throughput from doubling one resource.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct Upgrade {
+    pub(super) resource: Resource,
+    pub(super) gain: f64,
+}
+
+/// In the simulator: doubles each resource in turn, and names the one that helps most.
+pub(super) fn by_experiment(
+    lab: &mut Lab<'_>,
+    saturated: &Scenario,
+    baseline: &Sample,
+) -> Result<Bottleneck, StudyError> {
+    let trial = |index: usize| {
+        let mut scenario = saturated.clone();
+        Resource::ALL[index].double(&mut scenario.settings);
+        Trial::new(scenario, 0)
+    };
+    let mut upgrades = Vec::new();
+    lab.run(Resource::ALL.len(), trial, |index, sample| {
+        let gain = sample.throughput_per_second / baseline.throughput_per_second.max(1.0) - 1.0;
+        upgrades.push(Upgrade {
+            resource: Resource::ALL[index],
+            gain,
+        });
+    })?;
+    upgrades.sort_by(|a, b| b.gain.total_cmp(&a.gain));
+    let best = upgrades.first();
+    Ok(Bottleneck {
+        limited_by: best.map(|best| best.resource),
+        evidence: best.map(|best| {
+            format!(
+                "with {}, closed-loop throughput is {}",
+                best.resource.upgrade(),
+                change(best.gain)
+            )
+        }),
+        upgrades,
+    })
+}
+
+/// On real servers: if acks take little longer at saturation than at best, nothing queues, so the window is the limit.
+pub(super) fn by_observation(saturated: &Sample, searches: &[Search]) -> Bottleneck {
+    let overloads = searches.iter().filter_map(|search| search.upper()?.outside);
+    let starved = overloads.filter(|probe| {
+        probe
+            .sample
+            .warnings
+            .iter()
+            .any(|code| code == Warning::GENERATOR_SATURATED)
+    });
+    let probes = searches.iter().flat_map(|search| &search.probes);
+    let unloaded = probes
+        .filter_map(|probe| probe.sample.min_ack_latency_ns)
+        .reduce(f64::min);
+    let Some((loaded, unloaded)) = saturated.p50_ns.zip(unloaded) else {
+        return Bottleneck::default();
+    };
+    let latencies = format!(
+        "acks take {} at saturation and {} at best",
+        nanoseconds(loaded),
+        nanoseconds(unloaded)
+    );
+    let (resource, evidence) = if 2 * starved.count() > searches.len() {
+        (
+            Resource::Generator,
+            "tidegate itself ran out of CPU, so the servers may sustain more".to_owned(),
+        )
+    } else if loaded < 2.0 * unloaded {
+        (
+            Resource::Window,
+            format!("{latencies}, so publishers mostly wait for the round trip"),
+        )
+    } else {
+        (
+            Resource::Server,
+            format!(
+                "{latencies}, so messages queue; a client cannot tell whether for CPU, disk or network"
+            ),
+        )
+    };
+    Bottleneck {
+        limited_by: Some(resource),
+        evidence: Some(evidence),
+        upgrades: Vec::new(),
+    }
+}

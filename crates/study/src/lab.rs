@@ -1,0 +1,219 @@
+//! How a study gets its runs executed.
+
+use serde::Serialize;
+use tidegate_report::World;
+use tidegate_scenario::{InputError, LiveServers, Scenario, Slo};
+
+use crate::{Sample, workload};
+
+/// Version of the JSON documents of studies, and of the sweep journal.
+const FORMAT: u32 = 1;
+
+/// Why a study could not start or finish.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StudyError {
+    /// The scenario, or a variant of it, is invalid.
+    #[error(transparent)]
+    Input(#[from] InputError),
+    /// The study does not apply to this scenario or target.
+    #[error("{0}")]
+    Usage(String),
+    /// A server or the operating system failed.
+    #[error("{0}")]
+    Environment(String),
+    /// The user interrupted the study.
+    #[error("interrupted")]
+    Cancelled,
+}
+
+/// One run to execute.
+#[non_exhaustive]
+pub struct Trial {
+    /// What to run.
+    pub scenario: Scenario,
+    /// The seed.
+    pub seed: u64,
+}
+
+impl Trial {
+    /// Repeat `n` has the same seed in every variant, so variants see the same arrivals and elections.
+    pub(crate) fn new(scenario: Scenario, repeat: usize) -> Self {
+        let seed = scenario.settings.seed.wrapping_add(repeat as u64);
+        Self { scenario, seed }
+    }
+}
+
+/// What a study expects to cost on real servers.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Forecast {
+    /// Runs.
+    pub runs: usize,
+    /// Seconds of load in all runs.
+    pub seconds: f64,
+    /// Payload bytes in all runs, before replication.
+    pub bytes: f64,
+    /// The messages per second assumed for load that runs as fast as the servers allow.
+    pub assumed_rate: Option<f64>,
+}
+
+impl Forecast {
+    pub(crate) fn add(&mut self, scenario: &Scenario, runs: usize) {
+        let one = workload::forecast(&scenario.settings);
+        self.runs += runs;
+        self.seconds += one.seconds * runs as f64;
+        self.bytes += one.bytes * runs as f64;
+        self.assumed_rate = self.assumed_rate.or(one.assumed_rate);
+    }
+}
+
+/// Executes runs.
+pub trait Runner {
+    /// The real servers under test, or `None` for the simulator.
+    fn servers(&self) -> Option<LiveServers>;
+
+    /// Called once, after all input is validated and before the first run.
+    fn begin(&mut self, forecast: Forecast);
+
+    /// Executes trials `0..count`, possibly in parallel, and passes their samples to `take` in order.
+    ///
+    /// # Errors
+    /// The first error of a run or a callback. An interrupted run yields no sample.
+    fn run(
+        &mut self,
+        count: usize,
+        slo: &Slo,
+        trial: &(dyn Fn(usize) -> Result<Trial, StudyError> + Sync),
+        take: &mut dyn FnMut(usize, Sample) -> Result<(), StudyError>,
+    ) -> Result<(), StudyError>;
+}
+
+/// What every study starts from.
+#[non_exhaustive]
+pub struct Lab<'a> {
+    pub(crate) scenario: &'a Scenario,
+    pub(crate) runner: &'a mut dyn Runner,
+    pub(crate) slo: Slo,
+    pub(crate) repeats: Option<usize>,
+    pub(crate) header: Header,
+    stopped_by: Option<StudyError>,
+}
+
+/// The fields that the documents of all studies share.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Header {
+    format: u32,
+    tool_version: &'static str,
+    pub(crate) world: World,
+    pub(crate) file: String,
+    pub(crate) workload: String,
+    pub(crate) seed: u64,
+    pub(crate) config_hash: String,
+    pub(crate) slo: Option<String>,
+    pub(crate) replay: String,
+    pub(crate) runs: usize,
+    pub(crate) partial: bool,
+    pub(crate) notes: Vec<String>,
+}
+
+impl<'a> Lab<'a> {
+    /// Prepares a study of `scenario` against its `expect.slo`. `replay` is the command that repeats it.
+    ///
+    /// # Errors
+    /// The runner's target cannot run the scenario, or the scenario does not measure what its SLO bounds.
+    pub fn new(
+        scenario: &'a Scenario,
+        runner: &'a mut dyn Runner,
+        repeats: Option<usize>,
+        replay: String,
+    ) -> Result<Self, StudyError> {
+        let settings = &scenario.settings;
+        let slo = settings.expect.slo.as_deref().map(str::parse::<Slo>);
+        let slo = slo.transpose().map_err(StudyError::Usage)?;
+        let world = runner.servers().map_or(World::Sim, |_| World::Live);
+        let resolved = tidegate_report::resolved(world, settings.clone());
+        let header = Header {
+            format: FORMAT,
+            tool_version: env!("CARGO_PKG_VERSION"),
+            world,
+            file: scenario.file.clone(),
+            workload: workload::describe(&resolved),
+            seed: settings.seed,
+            config_hash: format!("{:016x}", tidegate_scenario::config_hash(&resolved)),
+            slo: slo.as_ref().map(Slo::to_string),
+            replay,
+            runs: 0,
+            partial: false,
+            notes: Vec::new(),
+        };
+        let lab = Self {
+            scenario,
+            runner,
+            slo: slo.unwrap_or_default(),
+            repeats,
+            header,
+            stopped_by: None,
+        };
+        lab.check(scenario)?;
+        Ok(lab)
+    }
+
+    /// What ended the study early, if its document is partial.
+    pub fn into_error(self) -> Option<StudyError> {
+        self.stopped_by
+    }
+
+    pub(crate) fn is_live(&self) -> bool {
+        self.header.world == World::Live
+    }
+
+    pub(crate) fn check(&self, scenario: &Scenario) -> Result<(), InputError> {
+        match self.runner.servers() {
+            Some(servers) => scenario.check_live(servers, false).map(drop),
+            None => scenario.check_simulatable(scenario.settings.lane()),
+        }
+    }
+
+    pub(crate) fn run(
+        &mut self,
+        count: usize,
+        trial: impl Fn(usize) -> Trial + Sync,
+        mut take: impl FnMut(usize, Sample),
+    ) -> Result<(), StudyError> {
+        self.runner.run(
+            count,
+            &self.slo,
+            &|index| Ok(trial(index)),
+            &mut |index, sample| {
+                self.header.runs += 1;
+                take(index, sample);
+                Ok(())
+            },
+        )
+    }
+
+    pub(crate) fn run_one(
+        &mut self,
+        scenario: &Scenario,
+        repeat: usize,
+    ) -> Result<Sample, StudyError> {
+        let mut taken = None;
+        self.run(
+            1,
+            |_| Trial::new(scenario.clone(), repeat),
+            |_, sample| taken = Some(sample),
+        )?;
+        taken.ok_or(StudyError::Cancelled)
+    }
+
+    /// Ends the study. An error after the first run makes it partial, so that finished runs are kept.
+    pub(crate) fn finish(&mut self, outcome: Result<(), StudyError>) -> Result<Header, StudyError> {
+        match outcome {
+            Err(error) if self.header.runs == 0 => return Err(error),
+            outcome => self.stopped_by = outcome.err(),
+        }
+        self.header.partial = self.stopped_by.is_some();
+        Ok(self.header.clone())
+    }
+}

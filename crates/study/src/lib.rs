@@ -1,0 +1,19 @@
+//! Studies made of many runs: [`sweep`], [`tune`] and [`capacity`].
+//!
+//! A study decides what to run next and draws the conclusion. A [`Runner`] executes the runs, so this crate
+//! depends on neither the simulator nor the live client.
+
+pub mod capacity;
+mod document;
+mod estimate;
+mod lab;
+mod sample;
+pub mod sweep;
+pub mod tune;
+mod vary;
+mod workload;
+
+pub use document::{Document, Study};
+pub use lab::{Forecast, Lab, Runner, StudyError, Trial};
+pub use sample::Sample;
+pub use vary::Vary;

@@ -1,0 +1,314 @@
+//! The few figures that a study keeps of each run, and their summary over repeats.
+
+use serde::{Deserialize, Serialize};
+use tidegate_observe::measure::BatchOutcome;
+use tidegate_report::text::short;
+use tidegate_report::{Column, RunResult, Verdict, Warning};
+use tidegate_scenario::{Slo, SloMetric};
+
+use crate::document::rate;
+use crate::estimate::Estimate;
+
+/// How a run went, from best to worst.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Status {
+    #[default]
+    Ok,
+    MissesSlo,
+    Overloaded,
+    Failed,
+    Stall,
+    Violation,
+}
+
+impl Status {
+    pub(crate) const fn label(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::MissesSlo => "misses SLO",
+            Self::Overloaded => "overloaded",
+            Self::Failed => "fails",
+            Self::Stall => "stalls",
+            Self::Violation => "violation",
+        }
+    }
+}
+
+/// The figures of one run. Latency is response time for open-loop load, otherwise ack latency.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Sample {
+    pub(crate) status: Status,
+    /// Why the status is not `ok`.
+    pub(crate) problem: Option<String>,
+    pub(crate) throughput_per_second: f64,
+    pub(crate) bytes_per_second: f64,
+    pub(crate) p50_ns: Option<f64>,
+    pub(crate) p99_ns: Option<f64>,
+    pub(crate) p999_ns: Option<f64>,
+    pub(crate) min_ack_latency_ns: Option<f64>,
+    pub(crate) longest_wait_ns: f64,
+    pub(crate) lost: Option<u64>,
+    pub(crate) gap_rate: f64,
+    pub(crate) granted_flow: Option<f64>,
+    /// The measured value of each objective.
+    pub(crate) slo_values: Vec<Option<f64>>,
+    /// The worst objective's value relative to its bound; above 1 it is missed.
+    pub(crate) slo_ratio: f64,
+    /// Warning codes.
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Sample {
+    /// Reduces a result. The counts in its `[expect]` are ignored, since they hold for one setting only.
+    pub fn of(result: &RunResult, slo: &Slo) -> Self {
+        let checks = result.check_slo(slo);
+        let objectives = || slo.objectives.iter().zip(&checks);
+        let missed = checks
+            .iter()
+            .find(|check| !check.met)
+            .map(|check| (Status::MissesSlo, check.to_string()));
+        let ratios =
+            objectives().map(
+                |(objective, check)| match (check.measured, objective.metric) {
+                    (None, _) => f64::from(f32::MAX),
+                    (Some(value), SloMetric::Throughput) => objective.limit / value.max(1.0),
+                    (Some(value), _) if objective.limit > 0.0 => value / objective.limit,
+                    (Some(value), _) if value > 0.0 => 1.0 + value,
+                    (Some(_), _) => 0.0,
+                },
+            );
+        let (status, problem) = failure(result).or(missed).unzip();
+        let latency = result.latency();
+        let measured = |nanoseconds: u64| (latency.count > 0).then_some(nanoseconds as f64);
+        Self {
+            status: status.unwrap_or_default(),
+            problem,
+            throughput_per_second: result.throughput.messages_per_second,
+            bytes_per_second: result.throughput.bytes_per_second,
+            p50_ns: measured(latency.p50),
+            p99_ns: measured(latency.p99),
+            p999_ns: measured(latency.p999),
+            min_ack_latency_ns: measured(result.ack_latency_ns.min),
+            longest_wait_ns: result.stall_time_ns.waits.max as f64,
+            lost: result.totals.lost,
+            gap_rate: result.gap_rate,
+            granted_flow: result.granted_flow(),
+            slo_values: checks.iter().map(|check| check.measured).collect(),
+            slo_ratio: ratios.fold(0.0, f64::max),
+            warnings: result
+                .warnings
+                .iter()
+                .map(|warning| warning.code.clone())
+                .collect(),
+        }
+    }
+}
+
+/// What is wrong with a run regardless of the SLO.
+fn failure(result: &RunResult) -> Option<(Status, String)> {
+    if let Some(violation) = result.violations.first() {
+        return Some((Status::Violation, violation.message.clone()));
+    }
+    if let Some(stall) = result.stalls.first() {
+        return Some((
+            Status::Stall,
+            format!(
+                "publisher {} stalls waiting for {}",
+                stall.publisher, stall.release
+            ),
+        ));
+    }
+    let mut outcomes = result
+        .totals
+        .batches
+        .endings
+        .iter()
+        .map(|ending| ending.outcome);
+    if let Some(outcome) = outcomes
+        .find(|outcome| matches!(outcome, BatchOutcome::TimedOut | BatchOutcome::ClientError))
+    {
+        return Some((
+            Status::Failed,
+            format!("a publisher gave up its batch ({})", outcome.as_str()),
+        ));
+    }
+    // Errors and gaps are how an injected fault shows; they count through their effect on the metrics.
+    if result.verdict == Verdict::Failed && result.config.faults.is_empty() {
+        let why = result
+            .unmet
+            .first()
+            .map_or("a publisher failed", String::as_str);
+        return Some((Status::Failed, why.to_owned()));
+    }
+    let warned = |code: &str, status| {
+        let warning = result
+            .warnings
+            .iter()
+            .find(|warning| warning.code == code)?;
+        Some((status, warning.message.clone()))
+    };
+    let loss_expected = result
+        .config
+        .expect
+        .warnings
+        .iter()
+        .any(|code| code == Warning::ACKNOWLEDGED_LOSS);
+    warned(Warning::ACKNOWLEDGED_LOSS, Status::Failed)
+        .filter(|_| !loss_expected)
+        .or_else(|| overload(result))
+        .or_else(|| warned(Warning::NOTHING_MEASURED, Status::Failed))
+        .or_else(|| {
+            result.partial.then(|| {
+                (
+                    Status::Overloaded,
+                    "the run reached its time limit".to_owned(),
+                )
+            })
+        })
+}
+
+/// A run's own warning tolerates a final backlog of a few round trips, which is several percent of a short
+/// probe. If the windows were full throughout, that backlog was growing.
+fn overload(result: &RunResult) -> Option<(Status, String)> {
+    let (offered, achieved) = (result.offered_per_second()?, result.achieved_per_second()?);
+    let falls_behind = result.stall_time_ns.share > 0.9
+        && (result.totals.published as f64) < 0.99 * result.totals.offered as f64;
+    (falls_behind || result.has_warning(Warning::LOAD_NOT_CARRIED)).then(|| {
+        (
+            Status::Overloaded,
+            format!(
+                "publishers fall behind, achieving {} of {}",
+                short(achieved),
+                rate(offered)
+            ),
+        )
+    })
+}
+
+/// The repeats of one setting. Its status is that of the worst repeat.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct Summary {
+    pub(crate) runs: usize,
+    pub(crate) status: Status,
+    pub(crate) problem: Option<String>,
+    pub(crate) throughput_per_second: Option<Estimate>,
+    pub(crate) bytes_per_second: Option<Estimate>,
+    pub(crate) p50_ns: Option<Estimate>,
+    pub(crate) p99_ns: Option<Estimate>,
+    pub(crate) p999_ns: Option<Estimate>,
+    pub(crate) longest_wait_ns: Option<Estimate>,
+    pub(crate) lost: Option<Estimate>,
+    pub(crate) gap_rate: Option<Estimate>,
+    pub(crate) granted_flow: Option<f64>,
+    pub(crate) slo_ratio: f64,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Summary {
+    pub(crate) fn of(samples: &[Sample]) -> Self {
+        let estimate =
+            |metric: fn(&Sample) -> Option<f64>| Estimate::of(samples.iter().map(metric));
+        let worst = samples.iter().max_by_key(|sample| sample.status);
+        Self {
+            runs: samples.len(),
+            status: worst.map_or(Status::Failed, |sample| sample.status),
+            problem: worst.and_then(|sample| sample.problem.clone()),
+            throughput_per_second: estimate(|sample| Some(sample.throughput_per_second)),
+            bytes_per_second: estimate(|sample| Some(sample.bytes_per_second)),
+            p50_ns: estimate(|sample| sample.p50_ns),
+            p99_ns: estimate(|sample| sample.p99_ns),
+            p999_ns: estimate(|sample| sample.p999_ns),
+            longest_wait_ns: estimate(|sample| Some(sample.longest_wait_ns)),
+            lost: estimate(|sample| Some(sample.lost? as f64)),
+            gap_rate: estimate(|sample| Some(sample.gap_rate)),
+            granted_flow: estimate(|sample| sample.granted_flow).map(|flow| flow.mean),
+            slo_ratio: samples
+                .iter()
+                .map(|sample| sample.slo_ratio)
+                .fold(0.0, f64::max),
+            warnings: distinct(samples.iter().flat_map(|sample| &sample.warnings)),
+        }
+    }
+
+    pub(crate) fn throughput(&self) -> f64 {
+        self.throughput_per_second
+            .map_or(0.0, |estimate| estimate.mean)
+    }
+
+    pub(crate) fn p99(&self) -> f64 {
+        self.p99_ns.map_or(f64::INFINITY, |estimate| estimate.mean)
+    }
+
+    /// Orders settings by how far they are from being acceptable.
+    pub(crate) fn cmp_shortfall(&self, other: &Self) -> std::cmp::Ordering {
+        let key = |summary: &Self| match summary.status {
+            Status::MissesSlo => summary.slo_ratio,
+            _ => -summary.throughput(),
+        };
+        self.status
+            .cmp(&other.status)
+            .then(key(self).total_cmp(&key(other)))
+    }
+}
+
+pub(crate) fn distinct<'a>(codes: impl Iterator<Item = &'a String>) -> Vec<String> {
+    let codes: std::collections::BTreeSet<_> = codes.collect();
+    codes.into_iter().cloned().collect()
+}
+
+/// The export columns of some summaries: each metric's mean and the ends of its interval.
+pub(crate) fn columns(rows: &[&Summary]) -> Vec<Column> {
+    let mut columns = vec![
+        Column::texts(
+            "status",
+            rows.iter()
+                .map(|row| Some(row.status.label().to_owned()))
+                .collect(),
+        ),
+        Column::texts(
+            "warnings",
+            rows.iter()
+                .map(|row| Some(row.warnings.join(" ")))
+                .collect(),
+        ),
+        Column::numbers(
+            "runs",
+            rows.iter().map(|row| Some(row.runs as f64)).collect(),
+        ),
+        Column::numbers(
+            "granted_flow",
+            rows.iter().map(|row| row.granted_flow).collect(),
+        ),
+    ];
+    let mut add = |name: &str, metric: Metric| {
+        let estimates = || rows.iter().map(|row| metric(row));
+        columns.extend([
+            Column::numbers(
+                name,
+                estimates().map(|estimate| Some(estimate?.mean)).collect(),
+            ),
+            Column::numbers(
+                &format!("{name}_low"),
+                estimates().map(|estimate| estimate?.low).collect(),
+            ),
+            Column::numbers(
+                &format!("{name}_high"),
+                estimates().map(|estimate| estimate?.high).collect(),
+            ),
+        ]);
+    };
+    add("throughput_per_second", |row| row.throughput_per_second);
+    add("bytes_per_second", |row| row.bytes_per_second);
+    add("p50_ns", |row| row.p50_ns);
+    add("p99_ns", |row| row.p99_ns);
+    add("p999_ns", |row| row.p999_ns);
+    add("longest_wait_ns", |row| row.longest_wait_ns);
+    add("lost", |row| row.lost);
+    add("gap_rate", |row| row.gap_rate);
+    columns
+}
+
+/// Selects one metric of a summary.
+pub(crate) type Metric = fn(&Summary) -> Option<Estimate>;

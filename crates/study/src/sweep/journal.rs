@@ -1,0 +1,102 @@
+//! The finished runs of a sweep in progress, one JSON line each, in the order of execution.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{Sample, StudyError};
+
+pub(super) struct Journal {
+    path: PathBuf,
+    /// Opened by the first use, so that a sweep that never runs leaves nothing.
+    file: Option<File>,
+}
+
+impl Journal {
+    /// The name depends on `identity`, so only the same sweep by the same version finds the file.
+    pub(super) fn new(folder: &Path, identity: &Value) -> Self {
+        let hash = xxh3_64(identity.to_string().as_bytes());
+        Self {
+            path: folder.join(format!("resume-{hash:016x}.jsonl")),
+            file: None,
+        }
+    }
+
+    /// Reads up to `limit` samples, and drops a last line that a crash left incomplete.
+    pub(super) fn replay(
+        &mut self,
+        limit: usize,
+        mut take: impl FnMut(Sample),
+    ) -> Result<(), StudyError> {
+        if !self.path.exists() {
+            return Ok(());
+        }
+        self.with_file(|file| {
+            let (mut reader, mut length) = (BufReader::new(file), 0);
+            for _ in 0..limit {
+                let mut line = Vec::new();
+                reader.read_until(b'\n', &mut line)?;
+                match serde_json::from_slice(&line) {
+                    Ok(sample) if line.ends_with(b"\n") => take(sample),
+                    _ => break,
+                }
+                length += line.len() as u64;
+            }
+            file.set_len(length)
+        })
+    }
+
+    pub(super) fn append(&mut self, sample: &Sample) -> Result<(), StudyError> {
+        self.with_file(|mut file| {
+            file.write_all((serde_json::to_string(sample)? + "\n").as_bytes())
+        })
+    }
+
+    pub(super) fn remove(self) {
+        // A journal that stays behind is complete, and harmless.
+        let _ = std::fs::remove_file(&self.path);
+    }
+
+    fn with_file(&mut self, work: impl FnOnce(&File) -> io::Result<()>) -> Result<(), StudyError> {
+        let open = || {
+            let file = File::options()
+                .read(true)
+                .append(true)
+                .create(true)
+                .open(&self.path)?;
+            match file.try_lock() {
+                Err(std::fs::TryLockError::WouldBlock) => {
+                    Err(io::Error::other("the same sweep is already running"))
+                }
+                _ => Ok(file),
+            }
+        };
+        let file = self.file.take().map_or_else(open, Ok);
+        file.and_then(|file| work(self.file.insert(file)))
+            .map_err(|error| StudyError::Environment(format!("{}: {error}", self.path.display())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_torn_line_is_dropped_and_another_sweep_starts_afresh() {
+        let folder = tempfile::tempdir().unwrap();
+        let resume = |identity: &str| {
+            let mut journal = Journal::new(folder.path(), &identity.into());
+            let mut samples = 0;
+            journal.replay(10, |_| samples += 1).unwrap();
+            journal.append(&Sample::default()).unwrap();
+            journal
+                .with_file(|mut file| file.write_all(b"{\"sta"))
+                .unwrap();
+            samples
+        };
+        assert_eq!(["a", "a", "b", "a"].map(resume), [0, 1, 0, 2]);
+    }
+}

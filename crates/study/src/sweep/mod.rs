@@ -1,0 +1,168 @@
+//! Runs every combination of the values of some keys.
+
+mod journal;
+mod report;
+
+use std::path::Path;
+
+use serde::ser::SerializeSeq as _;
+use serde::{Serialize, Serializer};
+use serde_json::{Map, Value, json};
+
+use self::journal::Journal;
+use crate::lab::Header;
+use crate::sample::Summary;
+use crate::vary::{MAX_VALUES, variant};
+use crate::{Forecast, Lab, Sample, Study, StudyError, Trial, Vary, workload};
+
+const DEFAULT_REPEATS: usize = 3;
+const MAX_RUNS: usize = MAX_VALUES;
+
+#[derive(Serialize)]
+struct Sweep {
+    #[serde(flatten)]
+    header: Header,
+    keys: Vec<String>,
+    repeats: usize,
+    latency: &'static str,
+    points: Grid,
+}
+
+struct Grid {
+    dimensions: Vec<Vary>,
+    /// The last dimension varies fastest. An interrupted sweep lacks the end.
+    summaries: Vec<Summary>,
+}
+
+/// Runs the grid. With a `journal` folder, finished runs are saved there, and the same sweep resumes from them.
+///
+/// # Errors
+/// A point is invalid, the grid is too large, or the first run failed.
+pub fn run(
+    lab: &mut Lab<'_>,
+    dimensions: &[Vary],
+    journal: Option<&Path>,
+) -> Result<Box<dyn Study>, StudyError> {
+    let repeats = lab.repeats.unwrap_or(DEFAULT_REPEATS);
+    let points = count_points(dimensions, repeats)?;
+    let base = lab.scenario;
+    let scenario = |point| variant(base, dimensions, &indices(dimensions, point));
+    // The extremes are the likeliest to be invalid, so a large grid fails quickly.
+    scenario(points - 1)?;
+
+    // Each round runs every point once, so drift of a live cluster affects all points alike.
+    let mut samples: Vec<Vec<Sample>> = (0..points).map(|_| Vec::with_capacity(repeats)).collect();
+    let mut journal = journal.map(|folder| Journal::new(folder, &json!(lab.header)));
+    let mut resumed = 0;
+    if let Some(journal) = &mut journal {
+        journal.replay(points * repeats, |sample| {
+            samples[resumed % points].push(sample);
+            resumed += 1;
+        })?;
+    }
+    let mut forecast = Forecast::default();
+    for (point, finished) in samples.iter().enumerate() {
+        let scenario = scenario(point)?;
+        lab.check(&scenario)?;
+        forecast.add(&scenario, repeats - finished.len());
+    }
+    lab.header.runs = resumed;
+    lab.runner.begin(forecast);
+    let trial = |index| {
+        Ok(Trial::new(
+            scenario((resumed + index) % points)?,
+            (resumed + index) / points,
+        ))
+    };
+    let outcome = lab
+        .runner
+        .run(forecast.runs, &lab.slo, &trial, &mut |index, sample| {
+            journal
+                .as_mut()
+                .map_or(Ok(()), |journal| journal.append(&sample))?;
+            samples[(resumed + index) % points].push(sample);
+            lab.header.runs += 1;
+            Ok(())
+        });
+
+    let mut header = lab.finish(outcome)?;
+    header.notes.extend(
+        (resumed > 0).then(|| format!("Resumed after {resumed} runs of an interrupted sweep.")),
+    );
+    header.notes.push(format!("Runs per point: {repeats}. Figures are means, ± their 95 % confidence interval; the status is that of the worst run."));
+    match journal {
+        Some(_) if header.partial => header
+            .notes
+            .push("Run the same command again to resume.".to_owned()),
+        Some(journal) => journal.remove(),
+        None => {}
+    }
+    let finished = samples
+        .into_iter()
+        .take_while(|samples| !samples.is_empty());
+    Ok(Box::new(Sweep {
+        header,
+        keys: dimensions.iter().map(|vary| vary.key.clone()).collect(),
+        repeats,
+        latency: workload::latency_name(&scenario(0)?.settings),
+        points: Grid {
+            dimensions: dimensions.to_vec(),
+            summaries: finished.map(|samples| Summary::of(&samples)).collect(),
+        },
+    }))
+}
+
+fn count_points(dimensions: &[Vary], repeats: usize) -> Result<usize, StudyError> {
+    for (index, vary) in dimensions.iter().enumerate() {
+        if dimensions[..index]
+            .iter()
+            .any(|earlier| earlier.path() == vary.path())
+        {
+            return Err(StudyError::Usage(format!(
+                "--vary {} is given twice; list all its values in one option",
+                vary.key
+            )));
+        }
+    }
+    let points = dimensions
+        .iter()
+        .map(|vary| vary.values.len())
+        .fold(1, usize::saturating_mul);
+    if points.saturating_mul(repeats) > MAX_RUNS {
+        return Err(StudyError::Usage(format!(
+            "{points} points with {repeats} repeats exceed the limit of {MAX_RUNS} runs; use fewer values or --repeats"
+        )));
+    }
+    Ok(points)
+}
+
+/// Which value of each dimension a point has.
+fn indices(dimensions: &[Vary], mut point: usize) -> Vec<usize> {
+    let mut indices = vec![0; dimensions.len()];
+    for (index, vary) in indices.iter_mut().zip(dimensions).rev() {
+        *index = point % vary.values.len();
+        point /= vary.values.len();
+    }
+    indices
+}
+
+/// Point by point, so that the keys and values of a large grid are never all in memory.
+impl Serialize for Grid {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Point<'a> {
+            values: Map<String, Value>,
+            #[serde(flatten)]
+            summary: &'a Summary,
+        }
+        let mut points = serializer.serialize_seq(Some(self.summaries.len()))?;
+        for (point, summary) in self.summaries.iter().enumerate() {
+            let chosen = self.dimensions.iter().zip(indices(&self.dimensions, point));
+            let values = chosen
+                .map(|(vary, index)| (vary.key.clone(), vary.json(index)))
+                .collect();
+            points.serialize_element(&Point { values, summary })?;
+        }
+        points.end()
+    }
+}

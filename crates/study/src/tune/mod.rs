@@ -1,0 +1,176 @@
+//! Recommends flow and outstanding acks and, for a scenario with faults, ack timeout and ping interval.
+
+mod ranking;
+mod reason;
+mod report;
+mod search;
+mod setting;
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use tidegate_scenario::Scenario;
+
+use self::ranking::{Candidate, HEADROOM, THROUGHPUT_SLACK};
+use self::search::{FINALISTS, Search};
+use self::setting::{OUTSTANDING_ACKS, Setting};
+use crate::lab::Header;
+use crate::sample::Status;
+use crate::{Forecast, Lab, Study, StudyError, workload};
+
+/// The flow and outstanding acks that most clients default to.
+const CLIENT_DEFAULT: (u16, u8) = (100, 2);
+
+#[derive(Serialize)]
+struct Tuning {
+    #[serde(flatten)]
+    header: Header,
+    objective: String,
+    latency: &'static str,
+    recommended: Option<Candidate>,
+    reason: Option<String>,
+    /// Set if no setting meets the objective.
+    closest: Option<Candidate>,
+    current: Option<Baseline>,
+    default: Option<Baseline>,
+    tied: Vec<Setting>,
+    pareto_front: Vec<Setting>,
+    candidates: Vec<Candidate>,
+    #[serde(skip)]
+    search: Search,
+}
+
+/// A setting to compare with, and the relative change from it to the recommendation.
+#[derive(Serialize)]
+struct Baseline {
+    #[serde(flatten)]
+    candidate: Candidate,
+    throughput_change: Option<f64>,
+    p99_change: Option<f64>,
+}
+
+/// Searches the settings of the scenario's fast-ingest publishers.
+///
+/// # Errors
+/// The scenario has no such publisher, or the first run failed.
+pub fn run(lab: &mut Lab<'_>) -> Result<Box<dyn Study>, StudyError> {
+    let scenario = shortened(lab.scenario, lab.is_live());
+    let settings = &scenario.settings;
+    let current = Setting::current(settings).ok_or_else(|| {
+        StudyError::Usage(format!(
+            "{}: no publisher uses fast ingest, so there is no flow to tune; set client = \"core\", or use \
+             `tidegate sweep` for other keys",
+            scenario.file
+        ))
+    })?;
+    let disrupted = workload::has_disruptions(settings);
+    let default_repeats = if disrupted || lab.is_live() { 5 } else { 3 };
+    let mut search = Search {
+        baselines: [
+            current,
+            current.with_window(CLIENT_DEFAULT.0, CLIENT_DEFAULT.1),
+        ],
+        template: if disrupted {
+            current.with_safe_timers(settings)
+        } else {
+            current
+        },
+        flows: setting::coarse_flows(settings, lab.is_live()),
+        repeats: lab.repeats.unwrap_or(default_repeats),
+        candidates: BTreeMap::new(),
+        scenario,
+    };
+    lab.runner.begin(forecast(&search));
+    let outcome = search.run(lab);
+    Ok(Box::new(Tuning::conclude(lab.finish(outcome)?, search)))
+}
+
+/// A steady load gets the length that suits a study. In the simulator, one that ends soon anyway runs as written.
+fn shortened(scenario: &Scenario, live: bool) -> Scenario {
+    let is_short =
+        workload::forecast(&scenario.settings).seconds <= workload::MAX_SIM_LENGTH.as_secs_f64();
+    match workload::is_steady(&scenario.settings) && (live || !is_short) {
+        true => workload::timed(scenario, live),
+        false => scenario.clone(),
+    }
+}
+
+fn forecast(search: &Search) -> Forecast {
+    let windows = search.flows.len() * OUTSTANDING_ACKS.len() * 3 / 2;
+    let timers = match search.is_disrupted() {
+        true => search
+            .template
+            .timer_variants(search.baselines[0], &search.scenario.settings)
+            .len(),
+        false => 0,
+    };
+    let mut forecast = Forecast::default();
+    forecast.add(
+        &search.scenario,
+        windows + (FINALISTS + 1 + timers) * search.repeats,
+    );
+    if search.is_open_loop() {
+        forecast.add(&workload::saturated(&search.scenario), windows);
+    }
+    forecast
+}
+
+impl Tuning {
+    fn conclude(mut header: Header, search: Search) -> Self {
+        let settings = &search.scenario.settings;
+        let goal = match search.is_open_loop() {
+            true => format!(
+                "the lowest response time p99 that carries the load with {:.0} % headroom",
+                HEADROOM * 100.0
+            ),
+            false => format!(
+                "the lowest ack latency p99 within {:.0} % of the best throughput",
+                THROUGHPUT_SLACK * 100.0
+            ),
+        };
+        let objective = goal
+            + &header
+                .slo
+                .as_ref()
+                .map_or_else(String::new, |slo| format!(", subject to {slo}"));
+        header.notes.push(format!("Objective: {objective}."));
+        header.notes.push(format!(
+            "{} settings were measured. Runs per finalist: {}; ± is the 95 % confidence interval.",
+            search.candidates.len(),
+            search.repeats
+        ));
+        header.notes.extend(workload::describe_length(settings));
+        let ranking = search.ranking();
+        let best = search.best().filter(|_| !header.partial);
+        let [current, default] = search.baselines.map(|setting| {
+            let candidate = search.candidates.get(&setting)?.clone();
+            // The figures of a run that stalled or failed cover only the part that worked.
+            let best = best.filter(|_| candidate.summary.status < Status::Failed);
+            Some(Baseline {
+                throughput_change: best
+                    .map(|best| best.summary.throughput() / candidate.summary.throughput() - 1.0),
+                p99_change: best.map(|best| best.summary.p99() / candidate.summary.p99() - 1.0),
+                candidate,
+            })
+        });
+        Self {
+            objective,
+            latency: workload::latency_name(settings),
+            recommended: best.cloned(),
+            reason: best.map(|best| reason::explain(&search, best)),
+            closest: ranking
+                .order
+                .first()
+                .copied()
+                .filter(|_| best.is_none() && !header.partial)
+                .cloned(),
+            current,
+            default,
+            tied: best.map_or_else(Vec::new, |best| ranking.tied_with(best)),
+            pareto_front: ranking.pareto_front(),
+            candidates: search.candidates.values().cloned().collect(),
+            header,
+            search,
+        }
+    }
+}

@@ -1,0 +1,378 @@
+//! The report of a tuning.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+
+use tidegate_report::Column;
+use tidegate_report::chart::{Chart, HeatMap, Plot, Scale, Unit};
+use tidegate_report::text::short;
+
+use super::ranking::{Candidate, HEADROOM};
+use super::setting::{OUTSTANDING_ACKS, Setting};
+use super::{Baseline, Tuning};
+use crate::document::{Table, change, nanoseconds, or_dash, rate};
+use crate::estimate::show;
+use crate::sample::{self, Status};
+use crate::{Document, Study};
+
+/// Longer lists of settings are abridged; the JSON has them in full.
+const MAX_LISTED: usize = 8;
+
+impl Study for Tuning {
+    fn document(&self) -> Document {
+        let mut document = Document::new(&self.header, "Publisher settings");
+        if let Some(best) = &self.recommended {
+            self.recommend(best, &mut document);
+        } else if let Some(closest) = &self.closest {
+            document.answer = "No setting meets the objective".to_owned();
+            let problem = closest.summary.problem.clone();
+            let problem = problem.unwrap_or_else(|| {
+                format!(
+                    "it carries the load, but not {:.0} % more",
+                    HEADROOM * 100.0
+                )
+            });
+            document.details.push(format!(
+                "Closest: {} ({problem}).",
+                self.describe(closest.setting)
+            ));
+            document.details.push(
+                "`tidegate capacity` shows which rates are possible, and what limits them."
+                    .to_owned(),
+            );
+        }
+        document
+            .tables
+            .push(self.table("Comparison", self.roles().map(|(_, candidate)| candidate)));
+        let step = self.pareto_front.len().div_ceil(MAX_LISTED);
+        if step > 0 {
+            let front = self
+                .pareto_front
+                .iter()
+                .rev()
+                .step_by(step)
+                .rev()
+                .map(|setting| &self.search.candidates[setting]);
+            document.tables.push(self.table(
+                if step > 1 {
+                    "Pareto front (abridged)"
+                } else {
+                    "Pareto front"
+                },
+                front,
+            ));
+        }
+        document
+            .appendix
+            .push(self.table("All settings", self.candidates.iter()));
+        document.charts = vec![
+            self.heat_map(
+                "latency-map",
+                &format!("p99 {}", self.latency),
+                Unit::Nanoseconds,
+                |one| one.summary.p99(),
+            ),
+            self.heat_map(
+                "throughput-map",
+                self.throughput_label(),
+                Unit::Count,
+                Candidate::peak,
+            ),
+            self.pareto_plot(),
+        ];
+        document
+    }
+
+    fn columns(&self) -> Vec<Column> {
+        let column = |name, value: fn(&Candidate) -> Option<f64>| {
+            Column::numbers(name, self.candidates.iter().map(value).collect())
+        };
+        let mut columns = vec![
+            column("flow", |one| Some(one.setting.flow.into())),
+            column("outstanding_acks", |one| {
+                Some(one.setting.outstanding_acks.into())
+            }),
+            column("ack_timeout_ns", |one| {
+                Some(one.setting.ack_timeout.0.as_nanos() as f64)
+            }),
+            column("ping_interval_ns", |one| {
+                Some(one.setting.ping_interval?.0.as_nanos() as f64)
+            }),
+            column("has_headroom", |one| one.has_headroom.map(f64::from)),
+            column("peak_per_second", |one| one.peak_per_second),
+        ];
+        columns.extend(sample::columns(
+            &self
+                .candidates
+                .iter()
+                .map(|one| &one.summary)
+                .collect::<Vec<_>>(),
+        ));
+        columns
+    }
+
+    fn write_json(&self, out: &mut dyn Write) -> io::Result<()> {
+        Ok(serde_json::to_writer_pretty(out, self)?)
+    }
+}
+
+impl Tuning {
+    fn recommend(&self, best: &Candidate, document: &mut Document) {
+        let [current, default] = self.search.baselines;
+        let verb = if best.setting == current {
+            "Keep"
+        } else {
+            "Use"
+        };
+        document.answer = format!("{verb} {}", self.describe(best.setting));
+        document.success = true;
+        document.warnings.clone_from(&best.summary.warnings);
+        document
+            .details
+            .extend(self.reason.iter().map(|reason| format!("Why: {reason}.")));
+        let baselines = [
+            ("current", self.current.as_ref()),
+            (
+                "default",
+                self.default.as_ref().filter(|_| default != current),
+            ),
+        ];
+        for (role, baseline) in baselines {
+            let baseline = baseline.filter(|baseline| baseline.candidate.setting != best.setting);
+            document
+                .details
+                .extend(baseline.map(|baseline| self.gain(role, baseline)));
+        }
+        if !self.tied.is_empty() {
+            let names: Vec<String> = self
+                .tied
+                .iter()
+                .take(MAX_LISTED)
+                .map(|setting| self.name(*setting))
+                .collect();
+            let more = if self.tied.len() > MAX_LISTED {
+                " and more"
+            } else {
+                ""
+            };
+            document
+                .details
+                .push(format!("Statistically tied: {}{more}.", names.join(", ")));
+        }
+        document.tiles = vec![
+            (best.setting.flow.to_string(), "flow".to_owned()),
+            (
+                best.setting.outstanding_acks.to_string(),
+                "outstanding acks".to_owned(),
+            ),
+            (
+                show(best.summary.throughput_per_second, rate),
+                "throughput".to_owned(),
+            ),
+            (
+                show(best.summary.p99_ns, nanoseconds),
+                format!("{} p99", self.latency),
+            ),
+        ];
+    }
+
+    fn gain(&self, role: &str, baseline: &Baseline) -> String {
+        let name = self.name(baseline.candidate.setting);
+        match baseline.p99_change.zip(baseline.throughput_change) {
+            Some((p99, throughput)) => format!(
+                "Against the {role} {name}: p99 {}, throughput {}.",
+                change(p99),
+                change(throughput)
+            ),
+            None => format!(
+                "With the {role} {name}, {}.",
+                baseline
+                    .candidate
+                    .summary
+                    .problem
+                    .as_deref()
+                    .unwrap_or_default()
+            ),
+        }
+    }
+
+    /// As a scenario file writes it.
+    fn describe(&self, setting: Setting) -> String {
+        let mut text = format!(
+            "flow = {}, outstanding_acks = {}",
+            setting.flow, setting.outstanding_acks
+        );
+        if self.search.is_disrupted() {
+            text += &format!(", ack_timeout = \"{}\"", setting.ack_timeout);
+            text.extend(
+                setting
+                    .ping_interval
+                    .map(|ping| format!(", ping_interval = \"{ping}\"")),
+            );
+        }
+        text
+    }
+
+    fn name(&self, setting: Setting) -> String {
+        match (self.search.is_disrupted(), setting.ping_interval) {
+            (false, _) => setting.to_string(),
+            (true, None) => format!("{setting} (timeout {})", setting.ack_timeout),
+            (true, Some(ping)) => {
+                format!("{setting} (timeout {}, ping {ping})", setting.ack_timeout)
+            }
+        }
+    }
+
+    /// The settings that the report singles out, each once.
+    fn roles(&self) -> impl Iterator<Item = (&'static str, &Candidate)> {
+        let [current, default] =
+            [&self.current, &self.default].map(|baseline| Some(&baseline.as_ref()?.candidate));
+        let roles = [
+            ("recommended", self.recommended.as_ref()),
+            ("closest", self.closest.as_ref()),
+            ("current", current),
+            ("default", default),
+        ];
+        let mut seen = BTreeSet::new();
+        roles
+            .into_iter()
+            .filter_map(|(role, candidate)| Some((role, candidate?)))
+            .filter(move |(_, one)| seen.insert(one.setting))
+    }
+
+    fn table<'a>(&self, title: &str, candidates: impl Iterator<Item = &'a Candidate>) -> Table {
+        let (open_loop, disrupted) = (self.search.is_open_loop(), self.search.is_disrupted());
+        let latency = format!("{} p99", self.latency);
+        let mut headings = vec!["flow/acks", "granted flow", &latency, "throughput"];
+        headings.extend(open_loop.then_some("peak"));
+        headings.extend(
+            disrupted
+                .then_some(["longest wait", "lost"])
+                .into_iter()
+                .flatten(),
+        );
+        headings.push("");
+        let rows = candidates.map(|one| {
+            let summary = &one.summary;
+            let mut row = vec![
+                self.name(one.setting),
+                or_dash(summary.granted_flow, short),
+                show(summary.p99_ns, nanoseconds),
+                show(summary.throughput_per_second, rate),
+            ];
+            row.extend(open_loop.then(|| or_dash(one.peak_per_second, rate)));
+            if disrupted {
+                row.extend([
+                    show(summary.longest_wait_ns, nanoseconds),
+                    show(summary.lost, short),
+                ]);
+            }
+            let remarks = [
+                self.roles()
+                    .find(|(_, other)| other.setting == one.setting)
+                    .map(|(role, _)| role),
+                (summary.status != Status::Ok).then(|| summary.status.label()),
+                (one.has_headroom == Some(false)).then_some("no headroom"),
+            ];
+            row.push(remarks.into_iter().flatten().collect::<Vec<_>>().join(", "));
+            row
+        });
+        Table::new(title, &headings, rows)
+    }
+
+    fn throughput_label(&self) -> &'static str {
+        if self.search.is_open_loop() {
+            "Peak throughput (msg/s)"
+        } else {
+            "Throughput (msg/s)"
+        }
+    }
+
+    /// The coarse grid, and a column for the recommended flow.
+    fn heat_map(
+        &self,
+        name: &'static str,
+        label: &str,
+        unit: Unit,
+        value: fn(&Candidate) -> f64,
+    ) -> Chart {
+        let best = self.recommended.as_ref();
+        let flows: BTreeSet<u16> = self
+            .search
+            .flows
+            .iter()
+            .copied()
+            .chain(best.map(|best| best.setting.flow))
+            .collect();
+        let mut map = HeatMap::new(
+            self.header
+                .caption(name, &format!("{label} by flow and outstanding acks")),
+            ("flow", flows.iter().map(u16::to_string).collect()),
+            (
+                "outstanding acks",
+                OUTSTANDING_ACKS.iter().map(u8::to_string).collect(),
+            ),
+            unit,
+            matches!(unit, Unit::Count),
+        );
+        for (column, flow) in flows.into_iter().enumerate() {
+            for (row, acks) in OUTSTANDING_ACKS.into_iter().enumerate() {
+                let best = best.filter(|best| {
+                    (best.setting.flow, best.setting.outstanding_acks) == (flow, acks)
+                });
+                match self
+                    .search
+                    .candidates
+                    .get(&self.search.template.with_window(flow, acks))
+                    .or(best)
+                {
+                    Some(one) if one.summary.status >= Status::Failed => {
+                        map.note(column, row, one.summary.status.label());
+                    }
+                    Some(one) => map.cell(column, row, value(one)),
+                    None => {}
+                }
+                if best.is_some() {
+                    map.outline(column, row);
+                }
+            }
+        }
+        map.chart()
+    }
+
+    fn pareto_plot(&self) -> Chart {
+        let mut plot = Plot::new(
+            self.header.caption(
+                "pareto",
+                "Latency against throughput, for each flow/acks setting",
+            ),
+            Scale::linear(&self.throughput_label().to_lowercase(), Unit::Count),
+            Scale::new(&format!("{} p99", self.latency), Unit::Nanoseconds),
+        );
+        let point = |one: &Candidate| (one.peak(), one.summary.p99());
+        let working = self
+            .candidates
+            .iter()
+            .filter(|one| one.summary.status <= Status::MissesSlo);
+        plot.scatter(
+            "settings that carry the load",
+            &working.map(point).collect::<Vec<_>>(),
+        );
+        let front = self
+            .pareto_front
+            .iter()
+            .map(|setting| point(&self.search.candidates[setting]));
+        plot.line("Pareto front", &front.collect::<Vec<_>>());
+        for (role, one) in self
+            .roles()
+            .filter(|(_, one)| one.summary.status < Status::Failed)
+        {
+            plot.highlight(
+                &format!("{role} {}", one.setting),
+                one.peak(),
+                one.summary.p99(),
+            );
+        }
+        plot.chart()
+    }
+}

@@ -1,0 +1,184 @@
+//! The publisher settings that `tune` varies, and the values that it starts from.
+
+use std::fmt;
+
+use serde::Serialize;
+use tidegate_core::machine::Time;
+use tidegate_core::units::Span;
+use tidegate_scenario::{ClientKind, Publishers, Scenario, Settings};
+
+use crate::workload;
+
+/// ADR-50, "Flow Control", allows no other values.
+pub(super) const OUTSTANDING_ACKS: [u8; 3] = [1, 2, 3];
+const SIM_FLOWS: [u16; 20] = [
+    1, 2, 3, 4, 6, 8, 12, 16, 24, 35, 50, 70, 100, 150, 220, 330, 500, 1_500, 5_000, 15_000,
+];
+const LIVE_FLOWS: [u16; 6] = [1, 4, 12, 35, 100, 250];
+/// An election takes 4 to 9 s, and twice that after a split vote.
+const ACK_TIMEOUTS: [Time; 3] = [
+    Time::from_secs(10),
+    Time::from_secs(20),
+    Time::from_secs(30),
+];
+const PING_INTERVALS: [Time; 2] = [Time::from_millis(250), Time::from_secs(1)];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(super) struct Setting {
+    pub(super) flow: u16,
+    pub(super) outstanding_acks: u8,
+    pub(super) ack_timeout: Span,
+    /// Null: a third of the ack timeout.
+    pub(super) ping_interval: Option<Span>,
+    /// The scenario as written, if its groups differ. The other fields are those of the first group.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) per_group: bool,
+}
+
+fn tunable(settings: &Settings) -> impl Iterator<Item = &Publishers> {
+    settings
+        .publishers
+        .iter()
+        .filter(|group| group.client.is_fast_ingest())
+}
+
+impl Setting {
+    /// What the scenario says, if it has a fast-ingest publisher.
+    pub(super) fn current(settings: &Settings) -> Option<Self> {
+        let mut groups = tunable(settings).map(|group| Self {
+            flow: group.flow,
+            outstanding_acks: group.outstanding_acks,
+            ack_timeout: group.ack_timeout,
+            ping_interval: group.ping_interval,
+            per_group: false,
+        });
+        let first = groups.next()?;
+        Some(Self {
+            per_group: groups.any(|other| other != first),
+            ..first
+        })
+    }
+
+    pub(super) const fn with_window(self, flow: u16, outstanding_acks: u8) -> Self {
+        Self {
+            flow,
+            outstanding_acks,
+            per_group: false,
+            ..self
+        }
+    }
+
+    pub(super) fn has_timers_of(self, other: Self) -> bool {
+        self == other.with_window(self.flow, self.outstanding_acks)
+    }
+
+    /// Timers that outlast an election and notice its end quickly.
+    pub(super) fn with_safe_timers(self, settings: &Settings) -> Self {
+        Self {
+            ack_timeout: self.ack_timeout.max(Span(ACK_TIMEOUTS[2])),
+            ping_interval: ping_intervals(settings).next(),
+            ..self
+        }
+    }
+
+    /// This window with each combination of timers, including those of `current`.
+    pub(super) fn timer_variants(self, current: Self, settings: &Settings) -> Vec<Self> {
+        let timeouts = ACK_TIMEOUTS
+            .map(Span)
+            .into_iter()
+            .chain([current.ack_timeout]);
+        let variants = timeouts.flat_map(|ack_timeout| {
+            let pings = ping_intervals(settings)
+                .map(Some)
+                .chain([current.ping_interval]);
+            pings.map(move |ping_interval| Self {
+                ack_timeout,
+                ping_interval,
+                ..self
+            })
+        });
+        variants
+            .filter(|variant| variant.ping_interval < Some(variant.ack_timeout))
+            .collect()
+    }
+
+    pub(super) fn apply(self, scenario: &Scenario) -> Scenario {
+        let mut scenario = scenario.clone();
+        for group in &mut scenario.settings.publishers {
+            if group.client.is_fast_ingest() && !self.per_group {
+                group.flow = self.flow;
+                group.outstanding_acks = self.outstanding_acks;
+                group.ack_timeout = self.ack_timeout;
+                group.ping_interval = self
+                    .ping_interval
+                    .filter(|_| group.client == ClientKind::Core);
+            }
+        }
+        scenario
+    }
+}
+
+impl fmt::Display for Setting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.per_group {
+            true => f.write_str("per group"),
+            false => write!(f, "{}/{}", self.flow, self.outstanding_acks),
+        }
+    }
+}
+
+/// Only tidegate's own client can set its ping interval.
+fn ping_intervals(settings: &Settings) -> impl Iterator<Item = Span> {
+    let settable = tunable(settings).all(|group| group.client == ClientKind::Core);
+    PING_INTERVALS
+        .map(Span)
+        .into_iter()
+        .filter(move |_| settable)
+}
+
+/// How the server shares its flow budget when all publishers are active.
+#[derive(Clone, Copy)]
+pub(super) struct FlowBudget {
+    pub(super) total: u16,
+    pub(super) publishers: u32,
+    pub(super) share: u16,
+}
+
+impl FlowBudget {
+    pub(super) fn of(settings: &Settings) -> Self {
+        let total = settings.server.clone().unwrap_or_default().flow_total;
+        let publishers = (tunable(settings).map(|group| group.count).sum::<u32>()
+            / settings.stream.count)
+            .max(1);
+        Self {
+            total,
+            publishers,
+            share: (u32::from(total) / publishers).max(1) as u16,
+        }
+    }
+}
+
+/// The flows of the first, coarse pass. None is higher than the server would grant.
+pub(super) fn coarse_flows(settings: &Settings, live: bool) -> Vec<u16> {
+    let budget = FlowBudget::of(settings);
+    // While only some publishers have a batch open, each is granted more.
+    let always_active = workload::is_steady(settings) && settings.publishers.len() == 1;
+    let highest = if always_active {
+        budget.share
+    } else {
+        budget.total
+    };
+    let ladder: &[u16] = if live { &LIVE_FLOWS } else { &SIM_FLOWS };
+    let mut flows: Vec<u16> = ladder
+        .iter()
+        .copied()
+        .filter(|flow| *flow < budget.share)
+        .collect();
+    flows.extend([
+        budget.share,
+        budget.share.saturating_mul(2).min(highest),
+        highest,
+    ]);
+    flows.dedup();
+    flows
+}

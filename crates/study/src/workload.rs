@@ -1,0 +1,307 @@
+//! Variants of a scenario's load: another length, another rate, or as fast as possible.
+
+use tidegate_core::machine::Time;
+use tidegate_core::units::Span;
+use tidegate_scenario::{
+    Arrival, PayloadSize, Publishers, Scenario, Settings, Timestamps, TimestampsFile, WarmUp,
+};
+
+use crate::Forecast;
+use crate::document::{nanoseconds, rate};
+
+/// Length of a run on real servers, unless the user or the shape of the load sets it.
+const LIVE_LENGTH: Time = Time::from_secs(2);
+/// Length of a simulated run whose scenario has none.
+const SIM_LENGTH: Time = Time::from_secs(4);
+/// A longer simulation of a steady load does not change the answer.
+pub(crate) const MAX_SIM_LENGTH: Time = Time::from_secs(10);
+/// Time after the last fault for an election and the backlog that it causes.
+const RECOVERY: Time = Time::from_secs(15);
+
+pub(crate) fn is_open_loop(settings: &Settings) -> bool {
+    settings
+        .publishers
+        .iter()
+        .any(|group| group.arrival != Arrival::Closed)
+}
+
+pub(crate) fn latency_name(settings: &Settings) -> &'static str {
+    if is_open_loop(settings) {
+        "response time"
+    } else {
+        "ack latency"
+    }
+}
+
+/// Whether every part of the run is like any other, so that it can be shortened.
+pub(crate) fn is_steady(settings: &Settings) -> bool {
+    let is_steady = |group: &Publishers| {
+        let offsets = [group.start, group.stagger, group.stop_stagger];
+        offsets == [Span::default(); 3]
+            && group.rates.is_empty()
+            && group.pauses.is_empty()
+            && group.on_for.is_none()
+            && group.arrival != Arrival::Replay
+            && group.stop == settings.publishers[0].stop
+    };
+    !has_disruptions(settings) && settings.publishers.iter().all(is_steady)
+}
+
+/// Whether the scenario has faults other than a permanently slow or narrow link or disk.
+pub(crate) fn has_disruptions(settings: &Settings) -> bool {
+    !settings.faults.iter().all(is_permanent)
+}
+
+fn is_permanent(fault: &tidegate_scenario::Fault) -> bool {
+    let degrades = fault.delay.is_some() || fault.bandwidth.is_some();
+    degrades && fault.from == Some(Span::default()) && fault.until.is_none()
+}
+
+/// When the last group stops, if any has a `stop`.
+pub(crate) fn length(settings: &Settings) -> Option<Time> {
+    settings
+        .publishers
+        .iter()
+        .filter_map(|group| Some(group.stop?.0))
+        .max()
+}
+
+/// The scenario with a length in time rather than in messages, short enough to be run dozens of times.
+pub(crate) fn timed(scenario: &Scenario, live: bool) -> Scenario {
+    let mut timed = scenario.clone();
+    let settings = &mut timed.settings;
+    let sets_stop = |set: &String| {
+        set.split('=')
+            .next()
+            .is_some_and(|key| key.trim().ends_with(".stop"))
+    };
+    let may_shorten = is_steady(settings) && !scenario.overrides().iter().any(sets_stop);
+    let warm_up = settings.warm_up.known().unwrap_or(Time::ZERO);
+    match (length(settings), may_shorten) {
+        (_, true) if live => set_length(settings, LIVE_LENGTH),
+        (None, true) => set_length(settings, SIM_LENGTH),
+        (Some(length), true) if length > warm_up + MAX_SIM_LENGTH => {
+            set_length(settings, MAX_SIM_LENGTH);
+        }
+        (Some(length), _) => run_until(settings, length),
+        (None, false) => {
+            let margin = if has_disruptions(settings) {
+                RECOVERY
+            } else {
+                SIM_LENGTH
+            };
+            run_until(settings, last_change(settings).max(warm_up) + margin);
+        }
+    }
+    timed
+}
+
+fn last_change(settings: &Settings) -> Time {
+    let faults = settings
+        .faults
+        .iter()
+        .filter_map(|fault| Some(fault.until.or(fault.from)?.0));
+    let groups = settings.publishers.iter().map(|group| {
+        let stagger = Time::from_nanos(
+            group
+                .stagger
+                .0
+                .as_nanos()
+                .saturating_mul(group.count.into()),
+        );
+        group.start.0 + stagger + group.rates.last().map_or(Time::ZERO, |change| change.at.0)
+    });
+    faults.chain(groups).max().unwrap_or(Time::ZERO)
+}
+
+/// The first quarter is warm-up: batches open, and the granted flow ramps up.
+fn set_length(settings: &mut Settings, length: Time) {
+    settings.warm_up = WarmUp::Known(Span(Time::from_nanos(length.as_nanos() / 4)));
+    for group in &mut settings.publishers {
+        group.stop = None;
+    }
+    run_until(settings, length);
+}
+
+fn run_until(settings: &mut Settings, stop: Time) {
+    for group in &mut settings.publishers {
+        group.stop.get_or_insert(Span(stop));
+        // With one batch, `messages` was the length of the run. Otherwise it is the batch size.
+        if group.batches == 1 && !group.client.is_atomic() {
+            group.messages = u32::MAX;
+        }
+        group.batches = 0;
+    }
+    settings.time_limit = settings.time_limit.max(Span(stop + Time::from_secs(60)));
+}
+
+/// All publishers at once and as fast as acks allow, briefly and without disruptions.
+pub(crate) fn saturated(scenario: &Scenario) -> Scenario {
+    let mut saturated = scenario.clone();
+    let settings = &mut saturated.settings;
+    settings.faults.retain(is_permanent);
+    for group in &mut settings.publishers {
+        set_arrival(group, Arrival::Closed, None);
+        (group.start, group.stagger, group.stop_stagger) = Default::default();
+        (group.on_for, group.off_for) = (None, None);
+    }
+    let network = settings
+        .network
+        .iter()
+        .map(|network| network.latency.0 + network.route_latency.0);
+    let delays = settings
+        .faults
+        .iter()
+        .filter_map(|fault| Some(fault.delay?.0));
+    let one_way: u64 = network.chain(delays).map(Time::as_nanos).sum();
+    // At least fifty round trips.
+    set_length(
+        settings,
+        Time::from_nanos(one_way * 100).max(Time::from_secs(1)),
+    );
+    saturated
+}
+
+fn set_arrival(group: &mut Publishers, arrival: Arrival, rate: Option<f64>) {
+    group.arrival = arrival;
+    group.rate_per_second = rate;
+    group.rates.clear();
+    (group.burst, group.burst_rate_per_second) = (1, None);
+    (group.timestamps, group.moments) = (None, None);
+}
+
+/// The peak rate of a whole group, if it has a rate.
+fn group_rate(group: &Publishers) -> Option<f64> {
+    let rates = group
+        .rates
+        .iter()
+        .map(|change| change.per_second)
+        .chain(group.rate_per_second);
+    Some(rates.reduce(f64::max)? * f64::from(group.count))
+}
+
+/// The total peak rate, if every group has a rate.
+pub(crate) fn total_rate(settings: &Settings) -> Option<f64> {
+    settings.publishers.iter().map(group_rate).sum()
+}
+
+/// The scenario with its open-loop groups `factor` times as fast.
+pub(crate) fn scaled(scenario: &Scenario, factor: f64) -> Scenario {
+    let mut scaled = scenario.clone();
+    for group in &mut scaled.settings.publishers {
+        let changes = group.rates.iter_mut().map(|change| &mut change.per_second);
+        for rate in changes
+            .chain(&mut group.rate_per_second)
+            .chain(&mut group.burst_rate_per_second)
+        {
+            *rate *= factor;
+        }
+        if let Some(Timestamps::Read(TimestampsFile {
+            repeat_every: Some(period),
+            ..
+        })) = &mut group.timestamps
+        {
+            period.0 = Time::from_nanos((period.0.as_nanos() as f64 / factor).ceil() as u64);
+        }
+        group.moments = group
+            .moments
+            .as_ref()
+            .map(|moments| moments.sped_up(factor));
+    }
+    scaled
+}
+
+/// The scenario at a total offered rate. Unless every group has a rate to scale, all publishers get equal
+/// shares as Poisson arrivals.
+pub(crate) fn at_rate(scenario: &Scenario, total: f64) -> Scenario {
+    if let Some(written) = total_rate(&scenario.settings) {
+        return scaled(scenario, total / written);
+    }
+    let mut open = scenario.clone();
+    let share = total / scenario.settings.publisher_count() as f64;
+    for group in &mut open.settings.publishers {
+        set_arrival(group, Arrival::Poisson, Some(share));
+    }
+    open
+}
+
+fn typical_payload(group: &Publishers) -> f64 {
+    match &group.payload {
+        PayloadSize::Fixed(size) => size.0 as f64,
+        PayloadSize::Range(range) => f64::midpoint(range.min.0 as f64, range.max.0 as f64),
+        PayloadSize::Spread(spread) => spread.median.0 as f64,
+        PayloadSize::Weighted(sizes) => {
+            let bytes: f64 = sizes
+                .iter()
+                .map(|one| one.size.0 as f64 * f64::from(one.weight))
+                .sum();
+            bytes / sizes.iter().map(|one| f64::from(one.weight)).sum::<f64>()
+        }
+    }
+}
+
+/// The cost of one run. Load without a rate is assumed to reach 100,000 messages or 500 MB per second.
+pub(crate) fn forecast(settings: &Settings) -> Forecast {
+    let mut forecast = Forecast {
+        runs: 1,
+        ..Forecast::default()
+    };
+    for group in &settings.publishers {
+        let (count, payload) = (f64::from(group.count), typical_payload(group));
+        let rate = group_rate(group).unwrap_or_else(|| {
+            *forecast.assumed_rate.insert((5e8 / payload).min(1e5)) * count
+                / settings.publisher_count() as f64
+        });
+        let messages = match group.batches {
+            0 => f64::INFINITY,
+            batches => count * f64::from(batches) * f64::from(group.messages),
+        };
+        let seconds =
+            (messages / rate).min(group.stop.unwrap_or(settings.time_limit).0.as_secs_f64());
+        forecast.seconds = forecast.seconds.max(seconds);
+        forecast.bytes += seconds * rate * payload;
+    }
+    forecast
+}
+
+/// `40 publishers, 2KiB, R3, 8 ms round trip, 40k msg/s offered`.
+pub(crate) fn describe(settings: &Settings) -> String {
+    let first = &settings.publishers[0];
+    let uniform = settings
+        .publishers
+        .iter()
+        .all(|group| group.payload == first.payload);
+    let mut parts = vec![
+        match settings.publisher_count() {
+            1 => "1 publisher".to_owned(),
+            count => format!("{count} publishers"),
+        },
+        match first.payload {
+            PayloadSize::Fixed(size) if uniform => format!("{size} messages"),
+            _ => "mixed sizes".to_owned(),
+        },
+        format!("R{}", settings.stream.replicas),
+    ];
+    let round_trip = settings
+        .network
+        .as_ref()
+        .map(|network| 2.0 * network.latency.0.as_nanos() as f64);
+    parts.extend(round_trip.map(|round_trip| format!("{} round trip", nanoseconds(round_trip))));
+    parts.extend(total_rate(settings).map(|total| format!("{} offered", rate(total))));
+    parts.extend(has_disruptions(settings).then(|| "with faults".to_owned()));
+    parts.join(", ")
+}
+
+/// How long each run lasts, for the notes of a report.
+pub(crate) fn describe_length(settings: &Settings) -> Option<String> {
+    let warm_up = settings
+        .warm_up
+        .known()
+        .filter(|warm_up| *warm_up > Time::ZERO);
+    let warm_up = warm_up.map(|warm_up| format!(", including {} of warm-up", Span(warm_up)));
+    Some(format!(
+        "Each run lasts up to {}{}; --duration changes that.",
+        Span(length(settings)?),
+        warm_up.unwrap_or_default()
+    ))
+}

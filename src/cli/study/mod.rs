@@ -1,0 +1,203 @@
+//! `tidegate sweep`, `tune` and `capacity`.
+
+mod output;
+mod runner;
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueHint};
+use tidegate_study::{Lab, Study, StudyError, Vary};
+
+use self::output::Output;
+use self::runner::StudyRunner;
+use super::interrupt::Interrupt;
+use super::target::TargetArguments;
+use super::workload::WorkloadArguments;
+use super::{Failure, worker_pool};
+use crate::Cluster;
+use crate::report::shell_word;
+
+const TUNE_HELP: &str = "\
+Examples:
+  tidegate tune --publishers 40 --rtt 8ms
+  tidegate tune --publishers 4 --rate 20k --rtt 2ms --slo 'p99<10ms'
+  tidegate tune --publishers 4 --local 3
+
+With a rate, the best setting has the lowest response time p99 among those that also carry 20 % more
+load. Without one, it has the lowest ack latency p99 within 5 % of the best throughput. If the scenario
+has faults, the ack timeout and ping interval are tuned too. A setting that stalls is never recommended.
+
+Runs in the simulator unless --local, --servers or --context is given.
+Exits with 1, and shows the closest setting, if none meets the objective.";
+
+const CAPACITY_HELP: &str = "\
+Examples:
+  tidegate capacity --publishers 40 --replicas 3 --rtt 8ms --slo 'p99<50ms'
+  tidegate capacity --rtt 5ms --slo 'p99<100ms,loss=0' --vary publishers=1..16:x2
+  tidegate capacity --publishers 16 --slo 'p99<50ms' --local 3
+
+An SLO can bound any percentile (p50, p99.9, max), api_p99, throughput, loss, gap_rate and longest_wait.
+Without one, capacity is the highest rate that is carried. A latency SLO also has a minimum rate, because
+at low rates a message waits for the next flow ack.
+
+Runs in the simulator unless --local, --servers or --context is given. The search overloads its target.
+Exits with 1, and shows the closest rate, if none meets the SLO.";
+
+const SWEEP_HELP: &str = "\
+Examples:
+  tidegate sweep --vary flow=10,50,200 --vary network.latency=1ms,5ms
+  tidegate sweep --publishers 4 --duration 2s --vary size=128..8KiB:x4 --local 1
+
+KEY is a scenario key as for --set, or one of publishers, size, replicas, rate, rtt, flow, outstanding-acks.
+VALUES lists values and ranges: 1..3, 10..100:10 (a step) or 1ms..16ms:x2 (a factor). A sweep has at most
+100,000 runs. After Ctrl-C, the same command resumes from its results folder.
+
+Runs in the simulator unless --local, --servers or --context is given.
+Exits with 1 if every point fails, is overloaded or misses the SLO.";
+
+#[derive(Args, Debug)]
+#[command(after_help = TUNE_HELP)]
+pub(super) struct TuneArguments {
+    #[command(flatten)]
+    study: StudyArguments,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = CAPACITY_HELP)]
+pub(super) struct CapacityArguments {
+    /// Also find the capacity for each value of a key, such as publishers=1..64:x2, size=128,1KiB or replicas=1,3
+    #[arg(long, value_name = "KEY=VALUES")]
+    vary: Option<Vary>,
+    #[command(flatten)]
+    study: StudyArguments,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = SWEEP_HELP)]
+pub(super) struct SweepArguments {
+    /// A key and its values, such as publishers.0.flow=10,50,200; repeat it to run every combination
+    #[arg(long, value_name = "KEY=VALUES", required = true)]
+    vary: Vec<Vary>,
+    #[command(flatten)]
+    study: StudyArguments,
+}
+
+#[derive(Args, Debug)]
+struct StudyArguments {
+    /// Scenario file, example:NAME, or - for stdin; without it, the workload flags describe the load
+    #[arg(value_hint = ValueHint::FilePath)]
+    file: Option<PathBuf>,
+    /// Repeats of each measurement, with consecutive seeds [default: 1 to 5, as the report states]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    repeats: Option<u32>,
+    /// Seed of the first repeat [default: the scenario's, or 1]
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
+    /// Simulations to run in parallel [default: the number of cores]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
+    jobs: Option<u32>,
+    /// Folder for the report, charts and data [default: results/NAME-COMMAND-sim or -live; none with --json]
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    out: Option<PathBuf>,
+    /// Print one JSON document instead of the summary
+    #[arg(long)]
+    json: bool,
+    /// Treat warnings as errors, and refuse existing streams
+    #[arg(long)]
+    strict: bool,
+    #[command(flatten)]
+    workload: WorkloadArguments,
+    #[command(flatten)]
+    target: TargetArguments,
+}
+
+pub(super) fn tune(TuneArguments { study }: &TuneArguments) -> Result<(), Failure> {
+    study.execute("tune", &[], &|lab, _| tidegate_study::tune::run(lab))
+}
+
+pub(super) fn capacity(
+    CapacityArguments { vary, study }: &CapacityArguments,
+) -> Result<(), Failure> {
+    study.execute("capacity", vary.as_slice(), &|lab, _| {
+        tidegate_study::capacity::run(lab, vary.as_ref())
+    })
+}
+
+pub(super) fn sweep(SweepArguments { vary, study }: &SweepArguments) -> Result<(), Failure> {
+    let is_given = |flag| study.workload.options().any(|(name, _)| name == flag);
+    let fix_totals = |vary: &Vary| {
+        vary.clone()
+            .with_fixed_totals(is_given("--rate"), is_given("--messages"))
+    };
+    let vary = &vary.iter().map(fix_totals).collect::<Vec<_>>();
+    study.execute("sweep", vary, &|lab, folder| {
+        tidegate_study::sweep::run(lab, vary, folder)
+    })
+}
+
+/// Runs a study, given its results folder.
+type Conduct<'a> = &'a dyn Fn(&mut Lab<'_>, Option<&Path>) -> Result<Box<dyn Study>, StudyError>;
+
+impl StudyArguments {
+    fn execute(&self, command: &str, vary: &[Vary], conduct: Conduct<'_>) -> Result<(), Failure> {
+        let cluster = self.target.cluster()?;
+        let mut scenario = self
+            .workload
+            .load(self.file.as_deref(), cluster.as_ref().map(Cluster::kind))?;
+        scenario.apply_set(self.seed.map(|seed| format!("seed={seed}")).as_slice())?;
+        let interrupt = Interrupt::catch()?;
+        let output = Output::open(self, command, &scenario, cluster.is_some())?;
+        let mut runner = StudyRunner::new(
+            cluster,
+            worker_pool::threads(self.jobs),
+            self.strict,
+            &interrupt.cancel,
+        );
+        let failure = |error, left| match (error, interrupt.signal()) {
+            (StudyError::Cancelled, Some(number)) => Failure::Signal { number, left },
+            (StudyError::Input(error), _) => self.workload.attribute(error),
+            (StudyError::Usage(message), _) => Failure::Usage(message),
+            (error, _) => Failure::Surroundings(error.to_string()),
+        };
+        let repeats = self.repeats.map(|repeats| repeats as usize);
+        let conducted = Lab::new(&scenario, &mut runner, repeats, self.replay(command, vary))
+            .and_then(|mut lab| Ok((conduct(&mut lab, output.folder())?, lab.into_error())));
+        let stopped = runner.finish();
+        let (study, ended_by) = conducted.map_err(|error| failure(error, None))?;
+        let document = study.document();
+        output.write(&*study, &document)?;
+        if let Some(error) = ended_by {
+            return Err(failure(
+                error,
+                Some("the finished runs are kept, marked partial".to_owned()),
+            ));
+        }
+        stopped?;
+        let expected = &scenario.settings.expect.warnings;
+        match document
+            .warnings
+            .iter()
+            .find(|code| self.strict && !expected.contains(code))
+        {
+            _ if !document.success => Err(Failure::Unexpected(document.answer)),
+            Some(code) => Err(Failure::Unexpected(format!(
+                "--strict: the result has the warning {code}"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn replay(&self, command: &str, vary: &[Vary]) -> String {
+        let mut replay = format!(
+            "tidegate {command}{}",
+            self.workload.replay(self.file.as_deref())
+        );
+        replay.extend(
+            vary.iter()
+                .map(|vary| format!(" --vary {}", shell_word(&vary.to_string()))),
+        );
+        replay.extend(self.repeats.map(|repeats| format!(" --repeats {repeats}")));
+        replay.extend(self.seed.map(|seed| format!(" --seed {seed}")));
+        replay + &self.target.replay()
+    }
+}

@@ -1,0 +1,130 @@
+//! What a study prints, and the files that it writes.
+
+use std::error::Error;
+use std::io::{self, BufWriter, Write};
+use std::path::Path;
+
+use tidegate_study::{Document, Study};
+
+use super::StudyArguments;
+use crate::Scenario;
+use crate::cli::folder::{self, Folder};
+use crate::cli::{Failure, print};
+use crate::report::{AtomicFile, csv, parquet, write_atomically};
+
+pub(super) struct Output<'a> {
+    command: &'a str,
+    json: bool,
+    folder: Option<Folder>,
+}
+
+impl<'a> Output<'a> {
+    /// Checks before the first run that the folder is writable.
+    pub(super) fn open(
+        arguments: &StudyArguments,
+        command: &'a str,
+        scenario: &Scenario,
+        live: bool,
+    ) -> Result<Self, Failure> {
+        let name = format!(
+            "{}-{command}-{}",
+            folder::stem(&scenario.file),
+            if live { "live" } else { "sim" }
+        );
+        let default = (!arguments.json).then(|| Path::new("results").join(name));
+        let folder = arguments
+            .out
+            .clone()
+            .or(default)
+            .map(|path| Folder::open(&path))
+            .transpose()?;
+        Ok(Self {
+            command,
+            json: arguments.json,
+            folder,
+        })
+    }
+
+    pub(super) fn folder(&self) -> Option<&Path> {
+        self.folder.as_ref().map(|folder| folder.path.as_path())
+    }
+
+    /// Prints the result even if its files cannot be written.
+    pub(super) fn write(&self, study: &dyn Study, document: &Document) -> Result<(), Failure> {
+        let saved = self.folder().map_or(Ok(String::new()), |folder| {
+            self.save(folder, study, document).map_err(|error| {
+                Failure::Surroundings(format!(
+                    "{}: cannot write the results: {error}",
+                    folder.display()
+                ))
+            })?;
+            Ok(format!(
+                "\nreport in {}\n",
+                folder.join(self.command).with_extension("html").display()
+            ))
+        });
+        let printed = match self.json {
+            true => print::written(write_json(study, &mut io::stdout().lock())),
+            false => print::out(&(document.text() + saved.as_deref().unwrap_or_default())),
+        };
+        saved.and(printed)
+    }
+
+    fn save(
+        &self,
+        folder: &Path,
+        study: &dyn Study,
+        document: &Document,
+    ) -> Result<(), Box<dyn Error>> {
+        let path = |suffix: &str| folder.join(format!("{}{suffix}", self.command));
+        self.move_previous_aside(folder)?;
+        let mut json = AtomicFile::create(&path(".json"))?;
+        write_json(study, &mut json)?;
+        json.commit()?;
+        let columns = study.columns();
+        write_atomically(&path(".csv"), csv(&columns).as_bytes())?;
+        write_atomically(&path(".parquet"), &parquet(&columns)?)?;
+        write_atomically(&path(".html"), document.html()?.as_bytes())?;
+        for chart in &document.charts {
+            write_atomically(
+                &path(&format!("-{}.svg", chart.name)),
+                chart.svg()?.as_bytes(),
+            )?;
+            chart.write_png(&path(&format!("-{}.png", chart.name)))?;
+        }
+        Ok(())
+    }
+
+    /// Moves the files of an earlier study into `COMMAND.N/`. Other files in the folder stay.
+    fn move_previous_aside(&self, folder: &Path) -> io::Result<()> {
+        let is_output = |name: &str| match name
+            .strip_prefix(self.command)
+            .and_then(|rest| rest.rsplit_once('.'))
+        {
+            Some(("", "json" | "csv" | "parquet" | "html")) => true,
+            Some((chart, "svg" | "png")) => chart.starts_with('-'),
+            _ => false,
+        };
+        let mut previous = folder.read_dir()?.collect::<io::Result<Vec<_>>>()?;
+        previous.retain(|entry| entry.file_name().to_str().is_some_and(is_output));
+        if previous.is_empty() {
+            return Ok(());
+        }
+        let aside = folder::free_name(|number| folder.join(format!("{}.{number}", self.command)));
+        std::fs::create_dir(&aside)?;
+        print::note(&format!(
+            "moving the previous result to {}",
+            aside.display()
+        ));
+        previous
+            .iter()
+            .try_for_each(|entry| std::fs::rename(entry.path(), aside.join(entry.file_name())))
+    }
+}
+
+fn write_json(study: &dyn Study, out: &mut dyn Write) -> io::Result<()> {
+    let mut out = BufWriter::new(out);
+    study.write_json(&mut out)?;
+    writeln!(out)?;
+    out.flush()
+}
