@@ -74,7 +74,7 @@ soak: release soak-timing ## Run the randomised tests and fuzz targets at length
 	$(TIDEGATE) sim sims/nats/*.toml --seeds $(SEEDS)
 	TIDEGATE_RAFT_SEEDS=$(RAFT_SEEDS) TIDEGATE_CLUSTER_SEEDS=$(CLUSTER_SEEDS) \
 	  TIDEGATE_SCENARIO_SEEDS=$(SCENARIO_SEEDS) TIDEGATE_LANE_SEEDS=$(LANE_SEEDS) \
-	  $(CARGO) test --locked --release --test sim --test wire
+	  TIDEGATE_TURMOIL_STEPS=1000000000 $(CARGO) test --locked --release --test sim --test wire
 	TIDEGATE_RANDOM_OPERATIONS=$(RANDOM_OPERATIONS) TIDEGATE_RANDOM_CLUSTER_OPERATIONS=$(RANDOM_CLUSTER_OPERATIONS) \
 	  $(CARGO) test --locked --release --test live random::
 	for version in $(RELEASES); do for replicas in 1 3; do \

@@ -168,11 +168,11 @@ fn a_server_that_is_killed_ends_the_run_and_the_stream_is_named() {
     servers.stop().unwrap();
     let done = wait(child).expect(3);
     assert!(
-        done.err.contains("stream CLI may still be there"),
+        done.err.contains("stream CLI may still exist"),
         "{}",
         done.err
     );
-    assert!(done.err.contains("the connection is lost"), "{}", done.err);
+    assert!(done.err.contains("the connection was lost"), "{}", done.err);
     let result = done.document();
     assert_eq!(result["partial"], true);
     assert_eq!(result["expected"], false);
@@ -189,11 +189,11 @@ fn a_stream_that_cannot_be_made_is_for_the_file_to_change() {
     for (set, why) in [
         (
             "seed=1",
-            "stream CLI cannot be made: its subjects overlap those of stream OTHER; choose others",
+            "overlap those of stream OTHER; change stream.subjects",
         ),
         (
             "stream.replicas=3",
-            "stream CLI cannot be made: replicas > 1 not supported in non-clustered mode; set \
+            "cannot create stream CLI: replicas > 1 not supported in non-clustered mode; set \
              stream.replicas to 1",
         ),
     ] {
@@ -327,7 +327,7 @@ fn a_signal_ends_a_live_run_though_the_server_stands_still() {
     signal_process(servers.pids()[0], "CONT");
     let done = done.expect(130);
     assert!(
-        done.err.contains("nobody waited for the server"),
+        done.err.contains("stopped waiting for the server"),
         "{}",
         done.err
     );
@@ -462,9 +462,14 @@ fn a_failing_second_file_does_not_cost_the_first() {
         "o",
     ];
     let done = sandbox.run(&arguments).expect(2);
-    let why = "big.toml: publishers[0].payload: messages have up to 131072 bytes with their headers; \
-               this server takes 65536 (max_payload)";
-    assert!(done.err.contains(why), "{}", done.err);
+    for part in [
+        "big.toml: publishers[0].payload: ",
+        "131072",
+        "65536",
+        "max_payload",
+    ] {
+        assert!(done.err.contains(part), "{}", done.err);
+    }
     let set = sandbox.json("o/result.json");
     assert_eq!(set["summary"]["runs"], 1);
     assert_eq!(set["summary"]["partial"], true);

@@ -26,7 +26,7 @@ fn bad_input_is_one_clear_line() {
             "extra.toml",
             &SMALL.replace("payload", "client = \"jetstream-extra\"\npayload"),
         ),
-        ("newer.toml", "format = 2\n"),
+        ("newer.toml", "format = 99\n"),
         ("newer.json", "{\"format\": 2}"),
         (
             "fault.toml",
@@ -39,11 +39,10 @@ fn bad_input_is_one_clear_line() {
         ("three.toml", &format!("{SMALL}[stream]\nreplicas = 3\n")),
     ]);
     sandbox.run(&["sim", "fits.toml", "--json"]).expect(0);
-    let flow = "publishers[0].flow: \"99999999999999999999\" is not a whole number, 1 to 65535";
     let table: &[(&[&str], &[&str])] = &[
         (&["sim", "absent.toml"], &["absent.toml: "]),
         (&["sim", "."], &[".: "]),
-        (&["sim", "empty.toml"], &["empty.toml:1: format: "]),
+        (&["sim", "empty.toml"], &["empty.toml:1: publishers: "]),
         (&["sim", "big.toml"], &["big.toml: ", "1 MiB"]),
         (
             &["sim", "typo.toml"],
@@ -58,7 +57,7 @@ fn bad_input_is_one_clear_line() {
         ),
         (
             &["sim", "newer.toml"],
-            &["newer.toml:1: format: 2 is newer"],
+            &["newer.toml:1: format: 99 is newer"],
         ),
         (
             &["sim", "extra.toml", "--lane", "event"],
@@ -75,11 +74,11 @@ fn bad_input_is_one_clear_line() {
                 "--set",
                 "publishers.0.flow=99999999999999999999",
             ],
-            &[flow],
+            &["publishers[0].flow: ", "an integer from 1 to 65535"],
         ),
         (
             &["sim", "small.toml", "--set", "publishers.0.flow=1e999"],
-            &["is not a whole number"],
+            &["an integer"],
         ),
         (
             &["sim", "small.toml", "--set", "nothing"],

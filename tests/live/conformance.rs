@@ -342,13 +342,7 @@ fn the_command_line_names_the_place_of_an_error() {
     let (code, stdout, stderr) = tidegate(&["conform", &file]);
     assert_eq!((code, stdout.as_str()), (Some(2), ""));
     assert_eq!(stderr.lines().count(), 1, "{stderr}");
-    for part in [
-        file.as_str(),
-        "fi-small",
-        "step 1",
-        "wait_ms",
-        "whole number",
-    ] {
+    for part in [file.as_str(), "fi-small", "step 1", "wait_ms", "integer"] {
         assert!(stderr.contains(part), "`{part}` in {stderr}");
     }
     let (code, _, stderr) = tidegate(&["conform", "no-such-file.json"]);

@@ -364,10 +364,7 @@ fn a_publisher_whose_link_is_cut_connects_anew_and_goes_on() {
         }
         assert_eq!(result["totals"]["batches"]["started"], 4);
         let notes = result["notes"].to_string();
-        assert!(
-            notes.contains("connection of a publisher was lost"),
-            "{notes}"
-        );
+        assert!(notes.contains("publisher connection"), "{notes}");
         true
     });
 }

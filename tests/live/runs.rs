@@ -228,7 +228,7 @@ fn a_server_that_does_not_start_shows_its_log() {
         (Options::new("/no/such/binary"), "/no/such/binary"),
     ] {
         let error = LocalServers::start(1, &options).unwrap_err().to_string();
-        assert!(error.contains("ended with code"), "{error}");
+        assert!(error.contains("exited with code"), "{error}");
         assert!(error.contains(expected), "{error}");
     }
 }

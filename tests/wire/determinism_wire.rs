@@ -151,14 +151,21 @@ fn equal_in_two_processes() {
 
 #[test]
 fn every_file_of_the_project_is_deterministic() {
+    // Turmoil steps every host once per millisecond, so long scenarios are left to `make soak`.
+    let max_steps = common::env_or("TIDEGATE_TURMOIL_STEPS", 20_000);
     for file in common::files("sims/nats") {
         let scenario = Scenario::read(&file).unwrap();
-        for (substrate, _) in SUBSTRATES {
-            if scenario.check_simulatable(Lane::Wire(substrate)).is_err() {
-                continue;
-            }
-            let [one, other] = [1, 1].map(|seed| trace_hash(&scenario, seed, substrate));
-            assert_eq!(one, other, "{file} on {substrate:?}");
+        let first = common::run_in(&scenario, 1, Lane::Wire(Substrate::Event), None);
+        let second = trace_hash(&scenario, 1, Substrate::Event);
+        assert_eq!(first.seen.trace_hash, Some(second), "{file}");
+
+        let groups = scenario.settings.publishers.iter();
+        let hosts: u64 = groups.map(|group| u64::from(group.count)).sum();
+        let steps = first.end.as_nanos() / 1_000_000 * hosts;
+        let turmoil = Substrate::Turmoil;
+        if steps <= max_steps && scenario.check_simulatable(Lane::Wire(turmoil)).is_ok() {
+            let [one, other] = [1, 1].map(|seed| trace_hash(&scenario, seed, turmoil));
+            assert_eq!(one, other, "{file} on turmoil");
         }
     }
 }
