@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn every_column_is_explained_and_those_of_every_run_come_first() {
-        let page = include_str!("../../../../results/README.md");
+        let page = include_str!("../../../../docs/results.md");
         let result = crate::synthetic::trouble();
         let all = columns(&result);
         for column in &all {
