@@ -1,29 +1,34 @@
-//! `docs/scenarios.md` documents every key of the schema, and its examples parse.
+//! The scenario reference documents every key of the schema, and its examples parse.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use tidegate::scenario::{Scenario, scenario_schema};
 
-fn document(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("docs")
-        .join(name)
+use crate::common::tree::{files, read};
+
+/// The overview followed by the topic pages. Each page's title ends the preceding section.
+fn reference() -> String {
+    let mut text = read("docs/scenarios.md");
+    for page in files("docs/scenarios", "md") {
+        text.push_str(&read(&page));
+    }
+    text
 }
 
-/// Sections of the document, by the name of the struct that they explain.
+/// The sections that document each struct.
 const SECTIONS: &[(&str, &str)] = &[
-    ("tidegate scenario", "## Top of the file"),
+    ("tidegate scenario", "## Top-level keys"),
     ("StreamSettings", "## `[stream]`"),
     ("Publishers", "## `[[publishers]]`"),
-    ("RateChange", "### `rates`"),
-    ("TimestampsFile", "### `timestamps`"),
-    ("SizeRange", "### `payload`"),
-    ("WeightedSize", "#### A list with weights"),
-    ("SizeSpread", "#### Around a median"),
-    ("Pause", "### `pauses`"),
-    ("HeaderRule", "### `headers`"),
+    ("Publishers", "## Arrivals and schedules"),
+    ("RateChange", "## `rates`"),
+    ("TimestampsFile", "## `timestamps`"),
+    ("SizeRange", "### Uniform sizes"),
+    ("WeightedSize", "### Weighted sizes"),
+    ("SizeSpread", "### Log-normal sizes"),
+    ("Pause", "## `pauses`"),
+    ("HeaderRule", "## `headers`"),
     ("ServerSettings", "## `[server]`"),
     ("DiskSettings", "## `[disk]`"),
     ("NetworkSettings", "## `[network]`"),
@@ -41,7 +46,7 @@ const BOUNDED_BY_OTHERS: &[&str] = &["after", "from", "to", "publisher"];
 fn section<'a>(document: &'a str, heading: &str) -> &'a str {
     let start = document
         .find(&format!("\n{heading}\n"))
-        .unwrap_or_else(|| panic!("docs/scenarios.md has no heading `{heading}`"));
+        .unwrap_or_else(|| panic!("the scenario reference has no heading `{heading}`"));
     let body = &document[start + heading.len() + 2..];
     let level = heading.bytes().take_while(|&byte| byte == b'#').count();
     let end = (1..=level)
@@ -60,19 +65,24 @@ fn unexplained(document: &str, schema: &Value) -> Vec<String> {
         .map(|(name, schema)| (name.as_str(), schema));
     let tables = tables.filter(|(_, schema)| schema["type"] == "object");
     for (name, table) in std::iter::once(top).chain(tables) {
-        let heading = SECTIONS.iter().find(|(section, _)| *section == name);
-        let Some((_, heading)) = heading else {
+        let sections = SECTIONS.iter().filter(|(section, _)| *section == name);
+        let headings: Vec<&str> = sections.map(|(_, heading)| *heading).collect();
+        if headings.is_empty() {
             missing.push(format!("a section for {name}"));
             continue;
-        };
-        let text = section(document, heading);
+        }
+        let text: String = headings
+            .iter()
+            .map(|heading| section(document, heading))
+            .collect();
+        let heading = headings.join(" or ");
         for (key, schema) in table["properties"].as_object().unwrap() {
             let row = format!("\n| `{key}` | ");
             match text
                 .split_once(&row)
                 .and_then(|(_, row)| row.lines().next())
             {
-                Some(row) => missing.extend(untold(key, row, schema, heading)),
+                Some(row) => missing.extend(mismatches(key, row, schema, &heading)),
                 None => missing.push(format!("`{key}` under {heading}")),
             }
         }
@@ -92,19 +102,19 @@ fn unexplained(document: &str, schema: &Value) -> Vec<String> {
 }
 
 /// Differences between the row of `key` (default, allowed values, meaning) and its schema.
-fn untold(key: &str, row: &str, schema: &Value, heading: &str) -> Vec<String> {
+fn mismatches(key: &str, row: &str, schema: &Value, heading: &str) -> Vec<String> {
     let cells: Vec<&str> = row.split(" | ").collect();
     let mut missing = Vec::new();
     let mut look_for = |cell: &str, what: &Value| {
         // Zero prints in its smallest unit; people write seconds.
         let wanted = what.to_string().replace("\"0ns\"", "\"0s\"");
-        let told = match what {
+        let documented = match what {
             Value::Number(_) => cell
                 .split(|c: char| !c.is_ascii_digit())
                 .any(|word| word == wanted),
             _ => cell.contains(&wanted),
         };
-        if !what.is_null() && !told {
+        if !what.is_null() && !documented {
             missing.push(format!("{what} in the row of `{key}` under {heading}"));
         }
     };
@@ -123,8 +133,7 @@ fn untold(key: &str, row: &str, schema: &Value, heading: &str) -> Vec<String> {
 
 #[test]
 fn every_example_of_the_documents_is_a_good_file() {
-    let documents = ["scenarios.md", "../README.md"];
-    let documents = documents.map(|name| std::fs::read_to_string(document(name)).unwrap());
+    let documents = [reference(), read("README.md")];
     let mut examples = 0;
     for example in documents
         .iter()
@@ -154,6 +163,6 @@ fn every_example_of_the_documents_is_a_good_file() {
 
 #[test]
 fn the_document_explains_every_key_and_word() {
-    let document = std::fs::read_to_string(document("scenarios.md")).unwrap();
+    let document = reference();
     assert_eq!(unexplained(&document, scenario_schema()), [""; 0]);
 }
