@@ -29,4 +29,5 @@ mod served;
 mod signals;
 mod sim;
 mod study;
+mod subjects;
 mod usage;

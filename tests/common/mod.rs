@@ -11,7 +11,6 @@ pub(crate) mod tree;
 use std::sync::atomic::AtomicBool;
 
 use tidegate::event::Observer;
-use tidegate::report::{Cost, RunLane, RunRecord, World};
 use tidegate::scenario::{Lane, Scenario};
 use tidegate::seed::Seed;
 use tidegate::sim::{RunControl, SimOutcome, run as run_world};
@@ -60,28 +59,4 @@ pub(crate) fn simulate(scenario: &Scenario, seed: u64, lane: Lane) -> RunResult 
 /// A number that `make soak` overrides through the environment variable `name`.
 pub(crate) fn env_or(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
-}
-
-/// The result of a run, with its verdict.
-pub(crate) fn result(scenario: &Scenario, seed: u64, outcome: SimOutcome) -> RunResult {
-    let findings = outcome.seen.findings;
-    RunResult::new(RunRecord {
-        world: World::Sim,
-        lane: Some(RunLane::Event),
-        file: scenario.file.clone(),
-        seed,
-        trace_hash: outcome.seen.trace_hash,
-        partial: outcome.partial,
-        unfinished: outcome.unfinished,
-        summary: outcome.seen.summary,
-        violations: findings.violations.into_iter().map(Into::into).collect(),
-        stalls: findings.stalls.into_iter().map(Into::into).collect(),
-        cost: Cost::default(),
-        generator: None,
-        servers: Vec::new(),
-        objections: Vec::new(),
-        settings: scenario.settings.clone(),
-        notes: Vec::new(),
-        replay: String::new(),
-    })
 }
