@@ -72,6 +72,7 @@ impl Tournament {
     }
 
     /// The earliest leaf and its timestamp. If that is [`Time::NEVER`], the leaf is arbitrary.
+    #[inline]
     pub fn winner(&self) -> (Time, usize) {
         let winner = decide(&self.matches[0]);
         (

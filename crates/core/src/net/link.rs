@@ -136,6 +136,7 @@ impl Link {
 
     /// Sends a frame of `bytes` with `extra` latency (jitter or a fault) and returns its arrival
     /// time. Arrival times never decrease.
+    #[inline]
     pub fn pass(&mut self, now: Time, bytes: u64, extra: Time) -> Time {
         self.passage(now, bytes, extra).arrival
     }

@@ -51,6 +51,7 @@ impl PayloadContent {
     }
 
     /// Computes a digest from the run, identity and size, without hashing the content.
+    #[inline]
     pub fn digest(&self, identity: Identity, bytes: u32) -> u32 {
         let mut name = [0; 16];
         name[..12].copy_from_slice(&identity.encode());

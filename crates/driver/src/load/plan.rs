@@ -206,6 +206,7 @@ impl Plan {
     }
 
     /// Returns the next step at `now`. Each message is offered only once.
+    #[inline]
     pub fn step(&mut self, now: Time) -> Step {
         loop {
             if self.over || self.batches != 0 && self.batch >= self.batches {

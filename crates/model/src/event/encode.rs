@@ -19,6 +19,7 @@ const fn head(tag: u64, small: u64, middle: u64, number: u32) -> u64 {
 
 impl Event {
     /// The canonical encoding of this event at `at`.
+    #[inline]
     pub fn encode(&self, at: Time) -> EncodedEvent {
         let at = at.as_nanos();
         match *self {

@@ -6,6 +6,7 @@ use crate::batch::message::{BatchHandle, Fact, Loss, Publish, Reply};
 
 impl ControlFrame {
     /// Converts a reply, or returns `None` if fast publishers never receive its type.
+    #[inline]
     pub fn of(reply: &Reply) -> Option<Self> {
         Some(match reply {
             Reply::Empty => return None,
@@ -79,6 +80,7 @@ impl Event {
     }
 
     /// The event for a server fact, if it has one. `number` maps batch handles to batch numbers.
+    #[inline]
     pub fn of_fact(fact: &Fact, number: impl FnOnce(BatchHandle) -> BatchNumber) -> Option<Self> {
         Some(match *fact {
             Fact::BatchOpened { batch, open, flow } => Self::BatchOpened {

@@ -463,6 +463,7 @@ impl Machine for Server {
         }
     }
 
+    #[inline]
     fn due(&self) -> Time {
         self.next().0
     }

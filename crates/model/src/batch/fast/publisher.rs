@@ -429,6 +429,7 @@ impl Machine for Publisher {
         }
     }
 
+    #[inline]
     fn due(&self) -> Time {
         match &self.state {
             State::Opening(wait)
