@@ -249,3 +249,11 @@ pub(crate) fn change(fraction: f64) -> String {
         percent => format!("{percent:+.0} %"),
     }
 }
+
+/// At most `limit` evenly spaced indices below `count`, with both ends.
+pub(crate) fn spaced(count: usize, limit: usize) -> Vec<usize> {
+    let shown = count.min(limit);
+    (0..shown)
+        .map(|index| index * (count - 1) / (shown - 1).max(1))
+        .collect()
+}

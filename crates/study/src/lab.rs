@@ -138,7 +138,7 @@ impl<'a> Lab<'a> {
             tool_version: env!("CARGO_PKG_VERSION"),
             world,
             file: scenario.file.clone(),
-            workload: workload::describe(&resolved),
+            workload: workload::describe(world, [scenario]),
             seed: settings.seed,
             config_hash: format!("{:016x}", tidegate_scenario::config_hash(&resolved)),
             slo: slo.as_ref().map(Slo::to_string),

@@ -179,7 +179,7 @@ fn overload(result: &RunResult) -> Option<(Status, String)> {
         (
             Status::Overloaded,
             format!(
-                "publishers fall behind, achieving {} of {}",
+                "publishers fall behind ({} of {} acknowledged)",
                 short(achieved),
                 rate(offered)
             ),

@@ -2,6 +2,7 @@
 
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
+use tidegate_report::{World, resolved};
 use tidegate_scenario::{
     Arrival, PayloadSize, Publishers, Scenario, Settings, Timestamps, TimestampsFile, WarmUp,
 };
@@ -265,7 +266,22 @@ pub(crate) fn forecast(settings: &Settings) -> Forecast {
 }
 
 /// `40 publishers, 2KiB, R3, 8 ms round trip, 40k msg/s offered`.
-pub(crate) fn describe(settings: &Settings) -> String {
+/// Only what all `variants` have in common is named.
+pub(crate) fn describe<'a>(
+    world: World,
+    variants: impl IntoIterator<Item = &'a Scenario>,
+) -> String {
+    let each = variants
+        .into_iter()
+        .map(|scenario| traits(&resolved(world, scenario.settings.clone())));
+    let common = each.reduce(|mut common, other| {
+        common.retain(|part| other.contains(part));
+        common
+    });
+    common.unwrap_or_default().join(", ")
+}
+
+fn traits(settings: &Settings) -> Vec<String> {
     let first = &settings.publishers[0];
     let uniform = settings
         .publishers
@@ -289,7 +305,7 @@ pub(crate) fn describe(settings: &Settings) -> String {
     parts.extend(round_trip.map(|round_trip| format!("{} round trip", nanoseconds(round_trip))));
     parts.extend(total_rate(settings).map(|total| format!("{} offered", rate(total))));
     parts.extend(has_disruptions(settings).then(|| "with faults".to_owned()));
-    parts.join(", ")
+    parts
 }
 
 /// How long each run lasts, for the notes of a report.

@@ -44,6 +44,8 @@ struct Capacity {
     slo: Slo,
     #[serde(skip)]
     vary: Option<Vary>,
+    #[serde(skip)]
+    curve_workload: String,
 }
 
 #[derive(Default, Serialize)]
@@ -97,6 +99,12 @@ struct Point {
 pub fn run(lab: &mut Lab<'_>, vary: Option<&Vary>) -> Result<Box<dyn Study>, StudyError> {
     let base = prepare(lab, lab.scenario)?;
     let variants = vary.map_or_else(|| Ok(Vec::new()), |vary| variants(lab, vary))?;
+    let at_any_rate = |scenario| [1.0, 2.0].map(|rate| workload::at_rate(scenario, rate));
+    lab.header.workload = workload::describe(lab.header.world, &at_any_rate(&base));
+    let curve_workload = workload::describe(
+        lab.header.world,
+        &variants.iter().flat_map(at_any_rate).collect::<Vec<_>>(),
+    );
     let degraded = with_a_server_down(&base, lab.runner.servers());
     let repeats = lab
         .repeats
@@ -165,6 +173,7 @@ pub fn run(lab: &mut Lab<'_>, vary: Option<&Vary>) -> Result<Box<dyn Study>, Stu
         findings,
         slo: lab.slo.clone(),
         vary: vary.cloned(),
+        curve_workload,
     }))
 }
 

@@ -11,9 +11,11 @@ use super::bottleneck::Resource;
 use super::search::{Probe, by_rate};
 use super::{Capacity, Range};
 use crate::document::{Table, change, nanoseconds, or_dash, rate};
-use crate::sample::{self, Summary};
+use crate::sample::{self, Status, Summary};
 use crate::{Document, Sample, Study, Vary};
 
+/// Goodput under overload is pointed out if it is below this share of the capacity.
+const COLLAPSE: f64 = 0.95;
 const OFFERED: &str = "offered rate (msg/s)";
 
 impl Study for Capacity {
@@ -157,16 +159,23 @@ impl Capacity {
         let above = failed()
             .filter(|probe| probe.rate_per_second > max)
             .min_by(by_rate);
-        details.extend(above.map(|probe| format!("Above that: {}.", failure(probe))));
+        details.extend(above.map(|probe| format!("Upper limit: {}.", failure(probe))));
+        let overloaded = failed().filter(|probe| probe.sample.status == Status::Overloaded);
+        let collapsed = overloaded
+            .max_by(by_rate)
+            .map(|probe| probe.sample.throughput_per_second);
+        let at_least = range.max_rate_interval.map_or(max, |[low, _]| low);
+        details.extend(collapsed.filter(|goodput| *goodput < COLLAPSE * at_least).map(|goodput| {
+            format!("Under overload, goodput falls to {}; a backlog clears only below that rate.", rate(goodput))
+        }));
         let below = failed()
             .filter(|probe| probe.rate_per_second < min)
             .max_by(by_rate);
         details.push(match below.zip(range.min_rate_interval) {
             Some((probe, interval)) => {
                 format!(
-                    "Minimum rate: {}; {}.{}",
+                    "Minimum rate: {}. {}",
                     with_interval(min, interval),
-                    failure(probe),
                     self.explain_minimum(probe)
                 )
             }
@@ -215,10 +224,10 @@ impl Capacity {
         match probe.sample.granted_flow {
             Some(flow) if too_slow && flow > 1.0 => {
                 format!(
-                    " At low rates a message waits for the next flow ack, one per {flow:.0} messages; a smaller flow shortens that."
+                    "Below it, messages wait too long for the next flow ack (one per {flow:.0})."
                 )
             }
-            _ => String::new(),
+            _ => format!("Below it: {}.", failure(probe)),
         }
     }
 
@@ -302,6 +311,8 @@ impl Capacity {
             rows,
         ));
 
+        let mut header = self.header.clone();
+        header.workload.clone_from(&self.curve_workload);
         let (axis, positions) = vary.axis();
         let mut points: Vec<(f64, &Range)> = positions.into_iter().zip(ranges()).collect();
         points.sort_by(|a, b| a.0.total_cmp(&b.0));
@@ -312,7 +323,7 @@ impl Capacity {
                 .collect()
         };
         let mut plot = Plot::new(
-            self.header.caption("capacity", &title),
+            header.caption("capacity", &title),
             axis.clone(),
             Scale::new("maximum rate (msg/s)", Unit::Count),
         );
@@ -333,15 +344,14 @@ impl Capacity {
                 |peak| format!("peak at {peak:.0} publishers"),
             );
             document.details.push(format!(
-                "Universal Scalability Law: contention {:.3}, coherency {:.5}, {peak}; largest error of the fit {}.",
+                "Universal Scalability Law: contention {:.3}, coherency {:.5}, {peak}; fit within {}.",
                 usl.alpha, usl.beta, percent(usl.max_error)
             ));
         }
         document.charts.push(plot.chart());
         if vary.path().contains(".payload") {
-            let caption = self
-                .header
-                .caption("bandwidth", &format!("Payload bandwidth by {}", vary.key));
+            let caption =
+                header.caption("bandwidth", &format!("Payload bandwidth by {}", vary.key));
             let mut plot = Plot::new(caption, axis, Scale::new("payload per second", Unit::Bytes));
             plot.line("", &line(|range| range.max_bytes_per_second));
             document.charts.push(plot.chart());

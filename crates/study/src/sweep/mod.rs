@@ -48,7 +48,8 @@ pub fn run(
     let base = lab.scenario;
     let scenario = |point| variant(base, dimensions, &indices(dimensions, point));
     // The extremes are the likeliest to be invalid, so a large grid fails quickly.
-    scenario(points - 1)?;
+    lab.header.workload =
+        workload::describe(lab.header.world, &[scenario(0)?, scenario(points - 1)?]);
 
     // Each round runs every point once, so drift of a live cluster affects all points alike.
     let mut samples: Vec<Vec<Sample>> = (0..points).map(|_| Vec::with_capacity(repeats)).collect();

@@ -7,7 +7,7 @@ use tidegate_report::chart::{Chart, HeatMap, Plot, Scale, Unit};
 use tidegate_report::text::short;
 
 use super::{Sweep, indices};
-use crate::document::{Table, nanoseconds, or_dash, rate};
+use crate::document::{Table, nanoseconds, or_dash, rate, spaced};
 use crate::estimate::show;
 use crate::sample::{self, Metric, Status, Summary};
 use crate::{Document, Study};
@@ -221,12 +221,4 @@ impl Sweep {
         }
         vec![plot.chart(), map.chart()]
     }
-}
-
-/// At most `limit` evenly spaced indices below `count`, with both ends.
-fn spaced(count: usize, limit: usize) -> Vec<usize> {
-    let shown = count.min(limit);
-    (0..shown)
-        .map(|index| index * (count - 1) / (shown - 1).max(1))
-        .collect()
 }

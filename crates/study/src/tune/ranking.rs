@@ -15,8 +15,9 @@ pub(super) const THROUGHPUT_SLACK: f64 = 0.05;
 pub(super) const HEADROOM: f64 = 0.2;
 /// Smaller relative differences decide nothing.
 pub(super) const NEGLIGIBLE: f64 = 0.01;
-/// An ack timeout should exceed the longest wait seen by this factor, since elections vary.
-const TIMEOUT_MARGIN: f64 = 1.5;
+/// An ack timeout should exceed the longest wait seen by this factor: a few repeats may see only
+/// elections of 4 s, and one with a split vote takes 12 s.
+const TIMEOUT_MARGIN: f64 = 3.0;
 
 /// A setting and its measurements.
 #[derive(Clone, Debug, Serialize)]

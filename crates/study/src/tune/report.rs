@@ -10,13 +10,14 @@ use tidegate_report::text::short;
 use super::ranking::{Candidate, HEADROOM};
 use super::setting::{OUTSTANDING_ACKS, Setting};
 use super::{Baseline, Tuning};
-use crate::document::{Table, change, nanoseconds, or_dash, rate};
+use crate::document::{Table, change, nanoseconds, or_dash, rate, spaced};
 use crate::estimate::show;
 use crate::sample::{self, Status};
 use crate::{Document, Study};
 
 /// Longer lists of settings are abridged; the JSON has them in full.
 const MAX_LISTED: usize = 8;
+const MAX_COLUMNS: usize = 10;
 
 impl Study for Tuning {
     fn document(&self) -> Document {
@@ -44,23 +45,17 @@ impl Study for Tuning {
         document
             .tables
             .push(self.table("Comparison", self.roles().map(|(_, candidate)| candidate)));
-        let step = self.pareto_front.len().div_ceil(MAX_LISTED);
-        if step > 0 {
-            let front = self
-                .pareto_front
-                .iter()
-                .rev()
-                .step_by(step)
-                .rev()
-                .map(|setting| &self.search.candidates[setting]);
-            document.tables.push(self.table(
-                if step > 1 {
-                    "Pareto front (abridged)"
-                } else {
-                    "Pareto front"
-                },
-                front,
-            ));
+        let front = &self.pareto_front;
+        if !front.is_empty() {
+            let title = if front.len() > MAX_LISTED {
+                "Pareto front (abridged)"
+            } else {
+                "Pareto front"
+            };
+            let shown = spaced(front.len(), MAX_LISTED)
+                .into_iter()
+                .map(|index| &self.search.candidates[&front[index]]);
+            document.tables.push(self.table(title, shown));
         }
         document
             .appendix
@@ -297,13 +292,11 @@ impl Tuning {
         value: fn(&Candidate) -> f64,
     ) -> Chart {
         let best = self.recommended.as_ref();
-        let flows: BTreeSet<u16> = self
-            .search
-            .flows
-            .iter()
-            .copied()
-            .chain(best.map(|best| best.setting.flow))
-            .collect();
+        let grid = &self.search.flows;
+        let shown = spaced(grid.len(), MAX_COLUMNS)
+            .into_iter()
+            .map(|index| grid[index]);
+        let flows: BTreeSet<u16> = shown.chain(best.map(|best| best.setting.flow)).collect();
         let mut map = HeatMap::new(
             self.header
                 .caption(name, &format!("{label} by flow and outstanding acks")),
@@ -328,6 +321,13 @@ impl Tuning {
                 {
                     Some(one) if one.summary.status >= Status::Failed => {
                         map.note(column, row, one.summary.status.label());
+                    }
+                    // Its latency only reflects the length of the run.
+                    Some(one)
+                        if one.summary.status == Status::Overloaded
+                            && matches!(unit, Unit::Nanoseconds) =>
+                    {
+                        map.note(column, row, "overload");
                     }
                     Some(one) => map.cell(column, row, value(one)),
                     None => {}

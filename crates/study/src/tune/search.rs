@@ -77,6 +77,13 @@ impl Search {
                 .timer_variants(self.baselines[0], &self.scenario.settings);
             self.confirm(lab, &variants.into_iter().collect())?;
         }
+        if let Some(best) = self.best() {
+            // Completes the heat map's column, and shows what the other ack counts cost.
+            let column =
+                OUTSTANDING_ACKS.map(|acks| self.template.with_window(best.setting.flow, acks));
+            self.measure(lab, &column.into(), 1)?;
+            while self.test_headroom(lab, &self.leaders())? {}
+        }
         self.measure_peaks(lab)
     }
 
