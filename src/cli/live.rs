@@ -66,7 +66,7 @@ pub(super) struct LiveArguments {
     /// Always measure the load generator's maximum rate [default: only if it was busy]
     #[arg(long)]
     ceiling: bool,
-    /// Skip reading the stream back; message loss is then unknown
+    /// Skip reading the stream back; loss and other clients' messages then go unnoticed
     #[arg(long)]
     no_verify: bool,
     /// How to show progress on stderr

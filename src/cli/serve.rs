@@ -363,7 +363,7 @@ impl Served {
             line(
                 "stream",
                 &[
-                    (&stream.name, stream.messages),
+                    (&format!("messages in {}", stream.name), stream.messages),
                     ("bytes", stream.bytes),
                     ("last sequence", stream.last_sequence),
                 ],

@@ -119,7 +119,14 @@ fn scenarios_without_faults_do_live_what_they_expect() {
             .check_live(LiveServers::Own(1), true)
             .unwrap();
     }
-    let arguments = ["live", "--json"].map(str::to_owned);
+    // Whether an open loop keeps up depends on the machine.
+    let arguments = [
+        "live",
+        "--json",
+        "--set",
+        "expect.warnings=['load-not-carried']",
+    ]
+    .map(str::to_owned);
     let mut command = sandbox.command(&[&arguments[..], &files].concat());
     let done = wait(command.env("NATS_SERVER", server_binary()).spawn().unwrap()).expect(0);
     let document = done.document();
@@ -152,7 +159,7 @@ fn a_stream_that_is_another_one_is_bad_input() {
     assert!(made["error"].is_null(), "{made}");
     let arguments = ["live", "live.toml", "--servers", &url];
     let done = sandbox.run(&arguments).expect(2);
-    assert!(done.err.contains("stream CLI exists and"), "{}", done.err);
+    assert!(done.err.contains("stream CLI exists but"), "{}", done.err);
     servers.stop().unwrap();
 }
 

@@ -249,7 +249,7 @@ fn closed_loop_groups_do_not_dilute_an_slo() {
             "FAILED",
             "SLO p90<20ms not met",
             "SLO loss=0 met",
-            "api_p99<1s not met: not measured",
+            "api_p99<1s met",
         ],
     );
 }

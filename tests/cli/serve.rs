@@ -175,7 +175,11 @@ fn a_fault_of_the_file_hits_the_frame_that_it_names() {
             assert_eq!(results, [Ok(6), second], "{more}");
             let (code, text) = served.stop(rustix::process::Signal::INT);
             assert_eq!(code, Some(0));
-            let faults = format!("{} fired, {} frames lost", u8::from(lost), u8::from(lost));
+            let faults = format!(
+                "{} injected, {} frames lost",
+                u8::from(lost),
+                u8::from(lost)
+            );
             assert!(
                 text.contains(&faults) && text.contains("12 stored"),
                 "{text}"
@@ -210,7 +214,7 @@ fn a_cut_ends_connections_and_lets_nobody_in() {
             context.set_timeout(SECOND);
             while context.get_stream("S").await.is_err() {}
             let (_, text) = served.stop(rustix::process::Signal::TERM);
-            assert!(text.contains("1 fired"), "{text}");
+            assert!(text.contains("1 injected"), "{text}");
             true
         })
     });
@@ -297,7 +301,7 @@ fn a_limit_makes_bytes_take_as_long_as_its_rate_has_them() {
         assert!(start.elapsed() >= Duration::from_millis(800));
     });
     let (_, text) = served.stop(rustix::process::Signal::TERM);
-    assert!(text.contains("1 fired"), "{text}");
+    assert!(text.contains("1 injected"), "{text}");
 }
 
 /// A cut discards data queued at a bandwidth limit instead of draining it.

@@ -134,7 +134,7 @@ fn every_worked_example_is_as_the_page_says() {
         assert_eq!(code, Some(0));
         // Every documented fault must fire.
         let faults = u32::from(example.more.contains("[[faults]]"));
-        let fired = format!("{faults} fired");
+        let fired = format!("{faults} injected");
         assert!(output.contains(&fired), "{}: {output}", example.name);
         true
     };

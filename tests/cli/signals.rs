@@ -24,7 +24,7 @@ fn a_signal_leaves_the_partial_result() {
             done.out
         );
         assert!(
-            done.err.contains(&format!("is in {name}, marked partial")),
+            done.err.contains(&format!("are in {name}, marked partial")),
             "{}",
             done.err
         );

@@ -138,7 +138,8 @@ fn tune_chooses_timers_that_outlast_an_election() {
 
 #[test]
 fn a_sweep_point_is_the_run_that_sim_gives() {
-    let sweep = "sweep --messages 500 --vary flow=10,50 --vary network.latency=1ms..2ms:1ms";
+    let sweep =
+        "sweep --messages 500 --vary flow=10,50 --vary network.latency=1ms..2ms:1ms --repeats 1";
     let found = study(sweep, 0);
     assert_eq!(found, study(&format!("{sweep} --jobs 1"), 0));
     let (point, alone) = (
@@ -199,24 +200,21 @@ fn an_interrupted_sweep_keeps_its_points_and_resumes() {
     let command = words(
         "sweep --duration 20h --vary publishers.0.stop=1ms,20h --repeats 1 --jobs 1 --out out --json",
     );
-    let interrupt_when = |lines: fn(&str) -> bool| {
-        let child = sandbox.command(&command).spawn().unwrap();
-        let mut journal = None;
-        until("the journal is written", || {
-            let mut paths = sandbox
-                .path("out")
-                .read_dir()
-                .unwrap()
-                .map(|entry| entry.unwrap().path());
-            journal = paths.find(|path| path.extension() == Some("jsonl".as_ref()));
-            journal
-                .as_ref()
-                .is_some_and(|path| lines(&std::fs::read_to_string(path).unwrap()))
-        });
-        signal(&child, "INT");
-        (wait(child).expect(130).document(), journal.unwrap())
-    };
-    let (partial, journal) = interrupt_when(|text| text.ends_with('\n'));
+    let child = sandbox.command(&command).spawn().unwrap();
+    let mut journal = None;
+    until("the journal is written", || {
+        let mut paths = sandbox
+            .path("out")
+            .read_dir()
+            .unwrap()
+            .map(|entry| entry.unwrap().path());
+        journal = paths.find(|path| path.extension() == Some("jsonl".as_ref()));
+        journal
+            .as_ref()
+            .is_some_and(|path| std::fs::read_to_string(path).unwrap().ends_with('\n'))
+    });
+    signal(&child, "INT");
+    let (partial, journal) = (wait(child).expect(130).document(), journal.unwrap());
     assert_eq!(
         (&partial["partial"], &partial["runs"]),
         (&json!(true), &json!(1))

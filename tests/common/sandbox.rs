@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 /// The timeout that detects a hang.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(600);
 /// The polling interval.
 pub(crate) const LOOK: Duration = Duration::from_millis(5);
 

@@ -145,7 +145,11 @@ fn passwords_come_from_the_environment_and_go_nowhere() {
     let refused = server
         .live("nats://", &user, &[("NATS_PASSWORD", "wrong")])
         .expect(3);
-    assert!(refused.err.contains("credentials"), "{}", refused.err);
+    assert!(
+        refused.err.contains("authentication failed"),
+        "{}",
+        refused.err
+    );
     server.live("nats://", &[], &[]).expect(3);
     let missing = server.live("nats://", &user, &[]).expect(2);
     assert!(missing.err.contains("NATS_PASSWORD"), "{}", missing.err);
