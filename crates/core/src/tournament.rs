@@ -108,6 +108,7 @@ impl Tournament {
     }
 }
 
+#[inline]
 fn decide(sides: &[u64; SIDES]) -> u64 {
     let [a, b, c, d, e, f, g, h] = *sides;
     a.min(b).min(c.min(d)).min(e.min(f).min(g.min(h)))

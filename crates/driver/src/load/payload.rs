@@ -116,6 +116,7 @@ impl PayloadContent {
 }
 
 impl Identity {
+    #[inline]
     fn encode(self) -> [u8; 12] {
         let mut bytes = [0; 12];
         bytes[..4].copy_from_slice(&self.publisher.to_le_bytes());

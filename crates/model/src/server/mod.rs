@@ -391,6 +391,7 @@ impl Server {
     /// The next event and its time. Ties go to timers, then loops.
     ///
     /// Written as a plain loop because it runs several times per message.
+    #[inline]
     fn next(&self) -> (Time, Due) {
         let mut next = (self.api_due, Due::Call);
         for (index, place) in self.places.iter().enumerate().rev() {
