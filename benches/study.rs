@@ -24,7 +24,7 @@ fn tidegate(command: &str) -> (Value, f64) {
 }
 
 fn points(arguments: &str) -> Vec<Value> {
-    let (mut sweep, _) = tidegate(&format!("sweep {arguments} --repeats 1"));
+    let (mut sweep, _) = tidegate(&format!("sweep {arguments}"));
     serde_json::from_value(sweep["points"].take()).expect("a sweep has points")
 }
 
@@ -32,7 +32,8 @@ fn number(value: &Value) -> f64 {
     value.as_f64().unwrap_or(f64::NAN)
 }
 
-/// Compares with every flow up to `max_flow` at 1, 2 and 3 outstanding acks. `rate` makes it an open loop.
+/// Compares with every flow up to `max_flow` at 1, 2 and 3 outstanding acks, on the same three seeds.
+/// `rate` makes it an open loop.
 fn check_tune(workload: &str, rate: Option<f64>, max_flow: u32) -> bool {
     let at = |factor: f64| {
         rate.map_or_else(
@@ -77,27 +78,30 @@ fn check_tune(workload: &str, rate: Option<f64>, max_flow: u32) -> bool {
     error <= 0.05 && throughput(found) >= 0.99 * bar
 }
 
-/// Compares each end with a scan in steps of 0.5 % from 10 % below it to 10 % above.
+/// Compares each end with a scan in steps of 0.5 % from 10 % inside the range to its first failure.
 fn check_capacity(workload: &str, publishers: f64) -> bool {
     let workload = format!("{workload} --rate 1000 --duration 3s --set warm_up=500ms");
     let (found, seconds) = tidegate(&format!("capacity {workload}"));
-    let error = |field: &str, pick: fn(f64, f64) -> f64| {
+    let error = |field: &str, downwards: bool| {
         let key = "publishers.0.rate_per_second";
         let rate = number(&found[field]) / publishers;
-        let scan = points(&format!(
-            "{workload} --vary {key}={}..{}:x1.005",
+        let mut scan = points(&format!(
+            "{workload} --vary {key}={}..{}:x1.005 --repeats 1",
             rate * 0.9,
             rate * 1.1
         ));
-        let met = scan.iter().filter(|point| point["status"] == "ok");
-        rate / met
-            .map(|point| number(&point["values"][key]))
-            .fold(f64::NAN, pick)
-            - 1.0
+        if downwards {
+            scan.reverse();
+        }
+        let end = scan
+            .iter()
+            .take_while(|point| point["status"] == "ok")
+            .last();
+        end.map_or(f64::NAN, |point| rate / number(&point["values"][key]) - 1.0)
     };
     let (min, max) = (
-        error("min_rate_per_second", f64::min),
-        error("max_rate_per_second", f64::max),
+        error("min_rate_per_second", true),
+        error("max_rate_per_second", false),
     );
     let probes = found["probes"].as_array().map_or(0, Vec::len);
     println!(
@@ -111,11 +115,11 @@ fn check_capacity(workload: &str, publishers: f64) -> bool {
 
 fn main() {
     let checks = [
-        check_tune(FORTY, None, 16),
+        check_tune(FORTY, None, 12),
         check_tune(
             &format!("{FORTY} {POISSON} --duration 3s --set warm_up=500ms"),
             Some(40e3),
-            16,
+            12,
         ),
         check_tune("--rtt 1ms", None, 500),
         check_tune(

@@ -27,6 +27,7 @@ const SIM_PLAN: Plan = Plan {
     resolution: 1.02,
     max_probes: 15,
     lower_end: LowerEnd::Find,
+    recheck: true,
 };
 /// Live runs scatter by more than this, so repeats are a better use of time than finer steps.
 const LIVE_RESOLUTION: f64 = 1.06;
@@ -306,6 +307,7 @@ impl Range {
                 SIM_PLAN.resolution
             },
             lower_end,
+            recheck: !lab.is_live(),
             ..SIM_PLAN
         };
         let mut searches = Vec::new();

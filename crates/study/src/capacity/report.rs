@@ -8,14 +8,12 @@ use tidegate_report::text::{byte_rate, percent, short};
 use tidegate_scenario::SloMetric;
 
 use super::bottleneck::Resource;
-use super::search::{Probe, by_rate};
+use super::search::{COLLAPSE, Probe, by_rate};
 use super::{Capacity, Range};
 use crate::document::{Table, change, nanoseconds, or_dash, rate};
 use crate::sample::{self, Status, Summary};
 use crate::{Document, Sample, Study, Vary};
 
-/// Goodput under overload is pointed out if it is below this share of the capacity.
-const COLLAPSE: f64 = 0.95;
 const OFFERED: &str = "offered rate (msg/s)";
 
 impl Study for Capacity {

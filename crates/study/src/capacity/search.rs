@@ -8,6 +8,9 @@ use serde::Serialize;
 use crate::Sample;
 use crate::sample::Status;
 
+/// Goodput under overload has collapsed if it is below this share of the capacity.
+pub(super) const COLLAPSE: f64 = 0.95;
+
 /// One run at a total offered rate.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Probe {
@@ -41,6 +44,8 @@ pub(super) struct Plan {
     pub(super) resolution: f64,
     pub(super) max_probes: usize,
     pub(super) lower_end: LowerEnd,
+    /// Whether to spend spare probes on an unstable upper end.
+    pub(super) recheck: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -73,21 +78,23 @@ impl Search {
         match self.upper().zip(self.lower()) {
             Some((upper, lower)) => self
                 .refine_upper(upper)
-                .or_else(|| self.refine_lower(lower)),
+                .or_else(|| self.refine_lower(lower))
+                .or_else(|| self.recheck(upper)),
             None => self.descend(),
         }
     }
 
+    /// The range ends at the first failure, even if a higher rate happened to pass.
     pub(super) fn upper(&self) -> Option<Edge<'_>> {
+        let lowest = self.lower()?.inside.rate_per_second;
+        let outside = self
+            .above(lowest)
+            .filter(|probe| !probe.meets_slo())
+            .min_by(by_rate);
         let inside = self
-            .probes
-            .iter()
-            .filter(|probe| probe.meets_slo())
+            .below(outside.map_or(f64::INFINITY, |probe| probe.rate_per_second))
             .max_by(by_rate)?;
-        Some(Edge {
-            inside,
-            outside: self.above(inside.rate_per_second).min_by(by_rate),
-        })
+        Some(Edge { inside, outside })
     }
 
     pub(super) fn lower(&self) -> Option<Edge<'_>> {
@@ -166,6 +173,28 @@ impl Search {
             Some(outside) => self.midpoint(inside, outside.rate_per_second),
             None => Some(self.step_up(inside)),
         }
+    }
+
+    /// Where goodput collapses under overload, a chance burst decides whether a rate near the limit passes.
+    /// Spare probes then look for a failure among the rates just below it.
+    fn recheck(&self, edge: Edge<'_>) -> Option<f64> {
+        let top = edge.inside.rate_per_second;
+        let collapses = |probe: &Probe| {
+            probe.sample.status == Status::Overloaded
+                && probe.sample.throughput_per_second < COLLAPSE * top
+        };
+        if !(self.plan.recheck && self.above(top).any(collapses)) {
+            return None;
+        }
+        let is_new = |rate: &f64| {
+            self.probes
+                .iter()
+                .all(|probe| (probe.rate_per_second / rate - 1.0).abs() > 0.004)
+        };
+        [0.97, 0.95, 0.96, 0.93, 0.98]
+            .map(|share| share * top)
+            .into_iter()
+            .find(is_new)
     }
 
     fn refine_lower(&self, edge: Edge<'_>) -> Option<f64> {

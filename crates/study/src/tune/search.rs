@@ -14,6 +14,12 @@ const SIM_RESOLUTION: f64 = 1.02;
 const LIVE_RESOLUTION: f64 = 1.8;
 /// A leader whose p99 is worse than the best by more than this factor is not refined.
 const CONTENDER_FACTOR: f64 = 1.6;
+/// Simulated throughput is jagged in the flow. So the neighbours of a setting with a lower p99 than the best are
+/// measured too, if it reaches this share of the best's throughput, up to a total number of settings.
+const NEAR_MISS: f64 = 0.88;
+const MAX_SETTINGS: usize = 150;
+/// Simulations are cheap enough to confirm several sets of finalists.
+const SIM_FINAL_ROUNDS: usize = 3;
 pub(super) const FINALISTS: usize = 3;
 
 pub(super) struct Search {
@@ -64,11 +70,10 @@ impl Search {
         while !next.is_empty() {
             self.measure(lab, &next, 1)?;
             while self.test_headroom(lab, &self.leaders())? {}
-            next = self.refinements(if lab.is_live() {
-                LIVE_RESOLUTION
-            } else {
-                SIM_RESOLUTION
-            });
+            next = match lab.is_live() {
+                true => self.refinements(self.leaders(), LIVE_RESOLUTION),
+                false => self.refinements(&self.leaders() | &self.near_misses(), SIM_RESOLUTION),
+            };
         }
         self.confirm_finalists(lab)?;
         if let Some(best) = self.best().filter(|_| self.is_disrupted()) {
@@ -108,11 +113,30 @@ impl Search {
             .collect()
     }
 
+    fn near_misses(&self) -> BTreeSet<Setting> {
+        let ranking = self.ranking();
+        let best = ranking
+            .accepted()
+            .next()
+            .filter(|_| !self.is_open_loop() && self.candidates.len() < MAX_SETTINGS);
+        let is_near = |one: &Candidate| {
+            best.is_some_and(|best| {
+                one.summary.p99() < best.summary.p99() && one.peak() >= NEAR_MISS * best.peak()
+            })
+        };
+        ranking
+            .order
+            .iter()
+            .filter(|one| is_near(one))
+            .map(|one| one.setting)
+            .collect()
+    }
+
     /// The midpoints between each leader and its measured neighbours.
-    fn refinements(&self, resolution: f64) -> BTreeSet<Setting> {
+    fn refinements(&self, leaders: BTreeSet<Setting>, resolution: f64) -> BTreeSet<Setting> {
         let highest = self.flows.last().copied().unwrap_or(1);
         let mut next = BTreeSet::new();
-        for leader in self.leaders() {
+        for leader in leaders {
             let at = |flow| self.template.with_window(flow, leader.outstanding_acks);
             let measured = |flow: &u16| self.candidates.contains_key(&at(*flow));
             let flow = leader.flow.min(highest);
@@ -135,7 +159,8 @@ impl Search {
 
     /// Repeats the most promising settings, until one holds up or none is left.
     fn confirm_finalists(&mut self, lab: &mut Lab<'_>) -> Result<(), StudyError> {
-        loop {
+        let min_rounds = if lab.is_live() { 1 } else { SIM_FINAL_ROUNDS };
+        for round in 1.. {
             let ranking = self.ranking();
             let promising: Vec<Setting> = ranking
                 .accepted()
@@ -158,10 +183,11 @@ impl Search {
                 let candidate = &self.candidates[setting];
                 candidate.summary.status == Status::Ok && candidate.has_headroom != Some(false)
             };
-            if promising.is_empty() || promising.iter().any(holds) {
-                return Ok(());
+            if promising.is_empty() || (round >= min_rounds && promising.iter().any(holds)) {
+                break;
             }
         }
+        Ok(())
     }
 
     fn confirm(
