@@ -200,6 +200,6 @@ fn peak(file: &str) {
                 .parse::<f64>()
                 .ok()
         });
-    let mib = peak.expect("the system tells the peak memory of a process") / 1_024.0;
+    let mib = peak.expect("the OS reports the peak memory of a process") / 1_024.0;
     println!("{messages} {mib}");
 }

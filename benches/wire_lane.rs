@@ -197,7 +197,7 @@ fn measure() -> Result<(), Failure> {
     let rates = [
         ("10 publishers, flow 100", messages[0], best[0], 300e3),
         ("900 publishers, flow 1", messages[1], best[2], 60e3),
-        ("R3, 100 of our own publishers", messages[2], best[4], 100e3),
+        ("R3, 100 built-in publishers", messages[2], best[4], 100e3),
     ];
     for (name, messages, seconds, target) in rates {
         let rate = messages as f64 / seconds;

@@ -106,7 +106,7 @@ fn a_server_of_our_own_that_dies_is_named_with_its_last_words() {
     );
     let unmet = result["unmet"].to_string();
     assert!(
-        unmet.contains("interrupted") && !notes.contains("a signal ended"),
+        unmet.contains("ended early") && !notes.contains("a signal ended"),
         "{unmet}"
     );
 }

@@ -112,7 +112,7 @@ fn a_server_without_the_bug_that_a_scenario_shows_gives_something_else() {
 /// What would have let each stalled publisher go on.
 #[test]
 fn stalls_of_the_rust_client_say_what_would_release_them() {
-    let refused = "one more message that the server accepts: refused ones up to 14 moved no ack";
+    let refused = "another accepted message: rejected messages up to 14 triggered no ack";
     for (name, release) in [
         (
             "rust-window-of-one",
@@ -157,7 +157,7 @@ fn a_stall_without_a_leader_says_so() {
     let stalls = common::run(text, 1).seen.findings.stalls;
     let found = stalls.first().map_or("no stall", |stall| &stall.release);
     assert!(
-        found.starts_with("a leader of the stream: it has none"),
+        found.starts_with("the election of a stream leader"),
         "{found}"
     );
 }

@@ -608,7 +608,7 @@ pub(crate) mod tests {
             ..record()
         });
         assert!(by_signal.partial && !by_signal.expected);
-        assert_eq!(by_signal.unmet, ["the run was interrupted"]);
+        assert_eq!(by_signal.unmet, ["the run ended early"]);
     }
 
     #[test]

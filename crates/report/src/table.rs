@@ -474,7 +474,7 @@ mod tests {
         let first = text.lines().next().unwrap();
         assert!(first.starts_with("PARTIAL  sim "), "{first}");
         assert!(first.ends_with("ended early, no failures until then"));
-        assert!(text.contains("unmet  the run was interrupted"), "{text}");
+        assert!(text.contains("unmet  the run ended early"), "{text}");
         let set = RunSet::new(vec![result, trouble()]).unwrap();
         let text = set_table(&set, false);
         assert!(

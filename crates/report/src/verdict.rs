@@ -78,7 +78,7 @@ pub fn judge(
             unmet.push("the time limit was reached before the publishers finished".to_owned());
         }
         Some(Cut::Interrupted) => {
-            unmet.push("the run was interrupted".to_owned());
+            unmet.push("the run ended early".to_owned());
             return Judgement { verdict, unmet };
         }
         Some(Cut::TimeLimit) | None => {}
@@ -330,7 +330,7 @@ mod tests {
     fn an_interrupted_run_is_never_what_a_file_expects() {
         let totals = ended(BatchOutcome::Interrupted, 0);
         let interrupted = Some(Cut::Interrupted);
-        let only = ["the run was interrupted"];
+        let only = ["the run ended early"];
         for verdict in [
             Verdict::Pass,
             Verdict::Violation,

@@ -1,8 +1,8 @@
-//! `getrandom`, `syscall` and `clock_gettime` in the place of the C library's.
+//! Interposes libc's `getrandom`, `syscall` and `clock_gettime`.
 //!
-//! A definition in the executable goes before those in shared libraries, so these are what the rest
-//! of the program calls; the C library's own are found with `dlsym` and called for all threads that
-//! are not armed. `syscall` is among them because crates ask for random bytes that way too.
+//! Symbols in the executable take precedence over those in shared libraries. Unarmed threads are
+//! forwarded to the originals, found with `dlsym`. `syscall` is included because some crates use it
+//! to request random bytes.
 
 use std::ffi::{CStr, c_int, c_long, c_uint, c_void};
 use std::ptr;
@@ -48,7 +48,7 @@ impl Next {
     }
 }
 
-/// Says that the system has no such function.
+/// Reports that libc lacks the function.
 fn not_there() -> c_int {
     // SAFETY: glibc gives each thread an `errno` of its own, valid while the thread runs.
     let errno = unsafe { libc::__errno_location() };
@@ -159,7 +159,7 @@ unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_i
     unsafe { next(clock, time) }
 }
 
-/// What a clock shows on an armed thread; none for those that count processor time.
+/// A clock's value on an armed thread; `None` for CPU-time clocks.
 #[cold]
 fn simulated(clock: clockid_t) -> Option<timespec> {
     let start = match clock {

@@ -1,13 +1,12 @@
-//! Seeded randomness and simulated time, for the threads that ask for it and for no other.
+//! Seeded randomness and simulated time, enabled per thread.
 //!
-//! Code of others takes random bytes and the time from the C library: hash keys of the standard
-//! library, names of inboxes, shuffles of server lists, `Instant::now`. In a deterministic
-//! simulation both must follow from the seed. On Linux with glibc (x86-64 and aarch64) this crate
-//! defines `getrandom`, `syscall` and `clock_gettime` anew, and the linker prefers them. On a
-//! thread that is armed they answer from the seed and from the simulated time; on every other
-//! thread they pass the call on, and randomness stays random.
+//! Third-party code gets randomness and time from libc: hash keys, inbox names, server list
+//! shuffles, `Instant::now`. A deterministic simulation must control both. On Linux with glibc
+//! (x86-64 and aarch64) this crate interposes `getrandom`, `syscall` and `clock_gettime`. An
+//! *armed* thread gets seeded bytes and simulated time; calls on other threads are forwarded to
+//! libc.
 //!
-//! Elsewhere nothing is defined, and arming is refused.
+//! On other platforms nothing is interposed and arming fails.
 //!
 //! This is the one crate of the project with unsafe code.
 
@@ -25,7 +24,7 @@ use std::marker::PhantomData;
 ))]
 mod interpose;
 
-/// What this binary can do: the same condition as for the module that does it.
+/// Platform support. Must match the `cfg` of the `interpose` module.
 const SUPPORTED: bool = cfg!(all(
     target_os = "linux",
     target_env = "gnu",
@@ -35,8 +34,7 @@ const SUPPORTED: bool = cfg!(all(
     not(miri)
 ));
 
-/// What the clocks of an armed thread show when nothing has elapsed, in seconds: those that count
-/// from the start of the machine, and those that show the date.
+/// Initial values of an armed thread's monotonic and wall clocks, in seconds.
 #[cfg_attr(not(test), allow(dead_code, reason = "not used without support"))]
 const MONOTONIC_SECONDS: u64 = 1_000_000;
 #[cfg_attr(not(test), allow(dead_code, reason = "not used without support"))]
@@ -50,11 +48,11 @@ pub const fn is_supported() -> bool {
 /// Why a thread was not armed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// The platform has no support: Linux with glibc on x86-64 or aarch64, linked dynamically, has.
+    /// Requires dynamically linked glibc on Linux, x86-64 or aarch64.
     Unsupported,
     /// The thread is armed already.
     ArmedAlready,
-    /// The thread has hash keys that were drawn before, so its maps would not follow the seed.
+    /// The thread's hash keys are already initialized, so its maps would ignore the seed.
     DrawnAlready,
 }
 
@@ -62,17 +60,17 @@ impl fmt::Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Unsupported => {
-                "client code of others can be simulated on Linux with glibc on x86-64 or aarch64 only"
+                "third-party clients can be simulated on Linux with glibc on x86-64 or aarch64 only"
             }
-            Self::ArmedAlready => "the thread is armed already",
-            Self::DrawnAlready => "the thread has drawn random keys before it was armed",
+            Self::ArmedAlready => "the thread is already armed",
+            Self::DrawnAlready => "the thread initialized its hash keys before it was armed",
         })
     }
 }
 
 impl std::error::Error for Refused {}
 
-/// What an armed thread knows.
+/// The state of an armed thread.
 #[derive(Clone, Copy)]
 struct State {
     generator: u64,
@@ -90,8 +88,8 @@ thread_local! {
 #[must_use = "dropping it disarms the thread"]
 pub struct Armed(PhantomData<*const ()>);
 
-/// Arms this thread: from now on its randomness follows from `seed`, and its clocks stand still but
-/// for [`set_elapsed_ns`].
+/// Arms this thread: randomness derives from `seed`, and only [`set_elapsed_ns`] advances its
+/// clocks.
 ///
 /// A thread that is armed must not wait with a timeout for another: its clocks do not move.
 ///
@@ -124,10 +122,9 @@ impl Drop for Armed {
     }
 }
 
-/// Runs `action` on a new thread that is armed with `seed`, and waits for it. A panic goes on in the
-/// caller.
+/// Runs `action` on a new thread armed with `seed` and joins it, propagating any panic.
 ///
-/// A new thread, because a thread keeps what it has drawn: hash keys, generators of crates.
+/// A new thread is needed because hash keys and RNGs are cached in thread-locals.
 ///
 /// # Errors
 /// See [`Refused`]; `action` did not run.
@@ -151,8 +148,7 @@ pub fn is_armed() -> bool {
     STATE.get().is_some()
 }
 
-/// Sets the clocks of this thread to so many nanoseconds after it was armed. Without effect on a
-/// thread that is not.
+/// Sets the nanoseconds elapsed since this thread was armed. No effect on an unarmed thread.
 #[inline]
 pub fn set_elapsed_ns(elapsed_ns: u64) {
     if let Some(state) = STATE.get() {

@@ -1,8 +1,7 @@
-//! The seam: what a simulated network answers, and how a thread gets one.
+//! The traits that a simulated network implements, and how to install one.
 //!
-//! A network is installed on a thread, and counts for that thread only; every other thread keeps
-//! the operating system's. Simulated code stays on its thread: a current-thread runtime. Hosts are
-//! named by their address.
+//! A network is installed per thread, so simulated code must use a current-thread runtime. Other
+//! threads use the OS network. Hosts are identified by address.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -20,13 +19,13 @@ use crate::io::ReadBuf;
 #[cfg(feature = "rt")]
 pub use crate::host::{OnHost, crash, current_host, on_host, polls, take_panics, tasks, within};
 
-/// A connection that is being made.
+/// A pending connection attempt.
 pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Arc<dyn Stream>>> + Send>>;
 
-/// What an accept gives: the connection and the address of its far end.
+/// An accepted connection and its peer address.
 pub type Accepted = (Arc<dyn Stream>, SocketAddr);
 
-/// A network in the place of the operating system's.
+/// A replacement for the OS network.
 ///
 /// Called on the thread on which it is installed, and there only. Where an address is unspecified
 /// (`0.0.0.0`, or none), the network takes that of the current host (`current_host`).
@@ -41,7 +40,7 @@ pub trait Network {
     /// accepted.
     ///
     /// # Errors
-    /// As `bind` and `listen` have them: address in use, address not available.
+    /// The address is in use or unavailable.
     fn listen(&self, local: SocketAddr, backlog: u32) -> io::Result<Arc<dyn Listener>>;
 
     /// The addresses of a name. Called for names only, never for addresses in text form.
@@ -50,7 +49,7 @@ pub trait Network {
     /// If there is no such name.
     fn resolve(&self, name: &str, port: u16) -> io::Result<Vec<SocketAddr>>;
 
-    /// A draw from `0..options`; `options` is 1 or more. For the fairness of `select!`.
+    /// Samples `0..options` for `select!` fairness; `options` is at least 1.
     fn choose(&self, options: u32) -> u32;
 }
 
@@ -59,33 +58,33 @@ pub trait Network {
 /// Methods take `&self`, as those of a socket do: the halves of a stream share it. At most one task
 /// waits in each direction; the newest waker counts.
 pub trait Stream: Send + Sync + fmt::Debug {
-    /// The address of this end.
+    /// The local address.
     ///
     /// # Errors
     /// If the network is gone.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 
-    /// The address of the far end.
+    /// The peer address.
     ///
     /// # Errors
     /// If the network is gone.
     fn peer_addr(&self) -> io::Result<SocketAddr>;
 
-    /// Reads into `buffer`; nothing read and ready is the end of the stream.
+    /// Reads into `buffer`. Ready with no bytes means EOF.
     fn poll_read(
         &self,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>>;
 
-    /// Reads without taking; how many bytes were copied.
+    /// Peeks at received data and returns the number of bytes copied.
     fn poll_peek(
         &self,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<usize>>;
 
-    /// Ready when a read would not wait.
+    /// Ready when a read would not block.
     fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>>;
 
     /// Writes from the front of `buffers`; how many bytes were taken.
@@ -95,13 +94,13 @@ pub trait Stream: Send + Sync + fmt::Debug {
         buffers: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>>;
 
-    /// Ready when a write would not wait.
+    /// Ready when a write would not block.
     fn poll_write_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>>;
 
-    /// Ends the direction towards the far end, which reads what is under way and then the end.
+    /// Shuts down the write side. The peer reads the data in flight, then EOF.
     fn poll_shutdown(&self, context: &mut Context<'_>) -> Poll<io::Result<()>>;
 
-    /// Whether closing sends a reset, and drops what is under way, as `SO_LINGER` of zero does.
+    /// Sets whether closing sends a reset and discards data in flight, like a zero `SO_LINGER`.
     ///
     /// # Errors
     /// If the network has no resets.
@@ -124,7 +123,7 @@ thread_local! {
     static NETWORK: RefCell<Option<Rc<dyn Network>>> = const { RefCell::new(None) };
 }
 
-/// Puts a network on this thread until the guard is dropped; the one before it is then back.
+/// Installs a network on this thread. Dropping the guard restores the previous one.
 pub fn install(network: Rc<dyn Network>) -> Installed {
     let before = NETWORK.replace(Some(network));
     Installed {
@@ -133,7 +132,7 @@ pub fn install(network: Rc<dyn Network>) -> Installed {
     }
 }
 
-/// Keeps a network installed. Guards are dropped in the opposite order of their making.
+/// Keeps a network installed. Drop guards in reverse order of creation.
 #[must_use = "dropping it takes the network away again"]
 pub struct Installed {
     before: Option<Rc<dyn Network>>,
@@ -154,7 +153,7 @@ impl fmt::Debug for Installed {
     }
 }
 
-/// The network of this thread; none where the operating system's counts.
+/// This thread's simulated network, if any.
 pub fn network() -> Option<Rc<dyn Network>> {
     NETWORK
         .try_with(|network| network.borrow().clone())
@@ -162,7 +161,7 @@ pub fn network() -> Option<Rc<dyn Network>> {
         .flatten()
 }
 
-/// A draw by the network of this thread, if it has one.
+/// A random sample from this thread's network, if any.
 #[cfg_attr(not(feature = "macros"), expect(dead_code, reason = "for `select!`"))]
 pub(crate) fn choose(options: u32) -> Option<u32> {
     network().map(|network| network.choose(options))

@@ -1,7 +1,6 @@
-//! Which simulated host a task belongs to, so that a crash ends the hidden tasks of client crates.
+//! Tracks each task's simulated host, so that a crash also aborts a client's background tasks.
 //!
-//! A task that is spawned belongs to the host of the task that spawns it. Tasks without a host,
-//! all those of a live run, are not counted anywhere.
+//! A task inherits its spawner's host. Tasks without a host, as in live runs, are not tracked.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -56,10 +55,9 @@ pub fn on_host<F: Future>(host: IpAddr, future: F) -> OnHost<F> {
     }
 }
 
-/// Ends every task of `host`, and says how many there were.
+/// Aborts every task of `host` and returns their count.
 ///
-/// They end as aborted tasks do, when the runtime comes round to them; their connections close
-/// then. Called from outside of tasks.
+/// Their connections close when the runtime drops them. Call this from outside any task.
 pub fn crash(host: IpAddr) -> usize {
     let of_host = |tasks: &RefCell<Tasks>| -> Vec<AbortHandle> {
         let tasks = tasks.borrow();
@@ -82,7 +80,7 @@ pub fn tasks(host: IpAddr) -> usize {
     TASKS.try_with(count).unwrap_or_default()
 }
 
-/// How often tasks of hosts were polled on this thread: when this stands still, nothing happens.
+/// The number of host task polls on this thread, used to detect quiescence.
 pub fn polls() -> u64 {
     POLLS.try_with(Cell::get).unwrap_or_default()
 }
@@ -94,7 +92,7 @@ pub fn take_panics() -> Vec<IpAddr> {
     TASKS.try_with(take).unwrap_or_default()
 }
 
-/// Sets the current host, and what was before when dropped.
+/// Sets the current host and restores the previous one on drop.
 struct Entered {
     host: IpAddr,
     before: Option<IpAddr>,
@@ -112,7 +110,7 @@ impl Entered {
 
 impl Drop for Entered {
     fn drop(&mut self) {
-        // An error is the end of the thread: then nobody asks any more.
+        // Fails only during thread teardown, when the value is no longer needed.
         let _ = CURRENT.try_with(|current| current.set(self.before));
         if std::thread::panicking() {
             let _ = TASKS.try_with(|tasks| tasks.borrow_mut().panicked.push(self.host));
@@ -141,7 +139,7 @@ impl<F: Future> Future for OnHost<F> {
     }
 }
 
-/// A task's place in the register; leaves it when the task ends.
+/// A task's registry entry, removed when the task ends.
 #[derive(Debug)]
 struct Place {
     host: IpAddr,
@@ -193,7 +191,7 @@ impl<F> Hosted<F> {
         Self { inner, place }
     }
 
-    /// Where the task stands in the register: what [`register`] wants.
+    /// The registry key to pass to [`register`].
     #[inline]
     pub(crate) fn key(&self) -> Option<(IpAddr, u64)> {
         let place = self.place.as_ref();

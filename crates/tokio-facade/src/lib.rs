@@ -1,6 +1,6 @@
 //! The crate tokio, with a network that can be replaced at run time.
 //!
-//! Everything is re-exported from the real crate, which is pinned exactly, but for:
+//! Re-exports an exactly pinned tokio, except for:
 //!
 //! - [`net`]: TCP and name resolution go through a [`hook::Network`] where one is installed on the
 //!   thread, and to the operating system everywhere else;
@@ -8,9 +8,9 @@
 //!   task that spawned it;
 //! - [`select!`]: on a thread with a network, the branch that goes first is drawn by that network.
 //!
-//! The workspace puts this crate in the place of tokio with `[patch.crates-io]`, so that client
-//! crates that nobody changed run in the simulator and on real sockets, in one binary. Without an
-//! installed network all this costs a branch for each call.
+//! The workspace substitutes this crate for tokio with `[patch.crates-io]`, so that one binary runs
+//! unmodified clients both in the simulator and on real sockets. Without an installed network the
+//! overhead is one branch per call.
 //!
 //! The real crate is renamed `real`. Simulators plug in through [`hook`].
 

@@ -1,7 +1,7 @@
-//! `tokio::task`, with spawns that hand on the simulated host.
+//! `tokio::task`, with spawn functions that propagate the simulated host.
 //!
-//! [`spawn`] and [`spawn_local`] differ from those of the real crate; the rest, `JoinSet` and
-//! `LocalSet::spawn_local` among it, is the real crate's and hands nothing on.
+//! Only [`spawn`] and [`spawn_local`] propagate it. Everything else, including `JoinSet` and
+//! `LocalSet::spawn_local`, is re-exported unchanged.
 
 use std::future::Future;
 

@@ -85,7 +85,7 @@ impl EveryPublisherEnds {
         Some(match wait {
             _ if self.pub_ack_sent => "none: the PubAck was sent once, and is lost".to_owned(),
             _ if self.forgotten => "none: no server knows the batch any more".to_owned(),
-            _ if self.leaderless => "a leader of the stream: it has none".to_owned(),
+            _ if self.leaderless => "the election of a stream leader".to_owned(),
             _ if !self.opened => "the start of the batch arriving at the server".to_owned(),
             Wait::FirstReply => "a ping: the first flow ack is lost or was never sent".to_owned(),
             Wait::PubAck if self.lost.is_none() && self.dealt_with < self.published.0 => {
@@ -106,7 +106,7 @@ impl EveryPublisherEnds {
                     None if due > self.published.0 => format!("message {due}"),
                     None if self.refused => {
                         format!(
-                            "one more message that the server accepts: refused ones up to {} moved no ack",
+                            "another accepted message: rejected messages up to {} triggered no ack",
                             self.published
                         )
                     }
@@ -134,7 +134,7 @@ impl EveryPublisherEnds {
         let release = match sent_when_due {
             0 => format!("message {due}"),
             _ => format!(
-                "one more message that the server accepts: refused ones up to {} moved no ack",
+                "another accepted message: rejected messages up to {} triggered no ack",
                 self.published
             ),
         };
@@ -513,8 +513,7 @@ mod tests {
         };
         judges.see(Time::NEVER, &ended);
         let stalls = judges.finish(Time::NEVER).stalls;
-        let release =
-            "one more message that the server accepts: refused ones up to 12 moved no ack";
+        let release = "another accepted message: rejected messages up to 12 triggered no ack";
         assert!(stalls[0].release.starts_with(release), "{stalls:?}");
     }
 
@@ -568,8 +567,7 @@ mod tests {
     #[test]
     fn a_client_need_not_tell_which_messages_were_refused() {
         let stalls = findings(9).stalls;
-        let release =
-            "one more message that the server accepts: refused ones up to 14 moved no ack";
+        let release = "another accepted message: rejected messages up to 14 triggered no ack";
         assert!(stalls[0].release.starts_with(release), "{stalls:?}");
         // One of them may have been accepted, with its ack still in flight.
         assert_eq!(findings(8).stalls, []);

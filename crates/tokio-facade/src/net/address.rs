@@ -1,7 +1,7 @@
 //! Addresses and their resolution.
 //!
-//! The real trait keeps its work to itself, so a name could not be got out of it: this is one of
-//! our own, for the same types.
+//! Tokio's trait is sealed and hides the host name, so this module defines an equivalent for the
+//! same types.
 
 use std::future::Future;
 use std::io;
@@ -17,7 +17,7 @@ impl<T: private::Resolve + ?Sized> ToSocketAddrs for T {}
 /// The addresses of `host`.
 ///
 /// # Errors
-/// If the name is not known, or the text is no name and port.
+/// The name does not resolve, or the text is not `host:port`.
 pub async fn lookup_host<T: ToSocketAddrs>(
     host: T,
 ) -> io::Result<impl Iterator<Item = SocketAddr>> {

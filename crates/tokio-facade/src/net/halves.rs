@@ -1,6 +1,6 @@
-//! The halves of a TCP stream, lent or owned: real ones or simulated ones.
+//! Borrowed and owned halves of a real or simulated TCP stream.
 //!
-//! Lent and owned halves have the same methods; a macro writes them for both.
+//! A macro generates the methods they share.
 
 use std::error::Error;
 use std::fmt;
@@ -18,19 +18,19 @@ use super::stream::{Inner, TcpStream};
 use crate::hook::Stream;
 use crate::io::{AsyncRead, AsyncWrite, Interest, ReadBuf, Ready};
 
-/// The reading half of a stream that lends its directions.
+/// The borrowed read half of a stream.
 #[derive(Debug)]
 pub struct ReadHalf<'a>(Half<system::ReadHalf<'a>, &'a Arc<dyn Stream>>);
 
-/// The writing half of a stream that lends its directions.
+/// The borrowed write half of a stream.
 #[derive(Debug)]
 pub struct WriteHalf<'a>(Half<system::WriteHalf<'a>, &'a Arc<dyn Stream>>);
 
-/// The reading half of a stream that was parted.
+/// The owned read half of a stream.
 #[derive(Debug)]
 pub struct OwnedReadHalf(Half<system::OwnedReadHalf, Arc<dyn Stream>>);
 
-/// The writing half of a stream that was parted. Dropping it ends its direction.
+/// The owned write half of a stream. Dropping it shuts down the write side.
 #[derive(Debug)]
 pub struct OwnedWriteHalf(Option<Half<system::OwnedWriteHalf, Arc<dyn Stream>>>);
 
@@ -76,10 +76,10 @@ pub(super) fn part(inner: Inner) -> (OwnedReadHalf, OwnedWriteHalf) {
 /// Methods of both kinds of halves. `$half` gives the [`Half`] of `self`.
 macro_rules! common {
     ($self:ident => $half:expr) => {
-        /// Waits until one of `interest` would not wait.
+        /// Waits until one of `interest` would not block.
         ///
         /// # Errors
-        /// As the system has them.
+        /// Any OS error.
         pub async fn ready(&$self, interest: Interest) -> io::Result<Ready> {
             match $half {
                 Half::System(half) => half.ready(interest).await,
@@ -87,10 +87,10 @@ macro_rules! common {
             }
         }
 
-        /// The address of the far end.
+        /// The peer address.
         ///
         /// # Errors
-        /// As the system has them.
+        /// Any OS error.
         pub fn peer_addr(&$self) -> io::Result<SocketAddr> {
             match $half {
                 Half::System(half) => half.peer_addr(),
@@ -98,10 +98,10 @@ macro_rules! common {
             }
         }
 
-        /// The address of this end.
+        /// The local address.
         ///
         /// # Errors
-        /// As the system has them.
+        /// Any OS error.
         pub fn local_addr(&$self) -> io::Result<SocketAddr> {
             match $half {
                 Half::System(half) => half.local_addr(),
@@ -116,10 +116,10 @@ macro_rules! reading {
         impl $type {
             common!(self => &self.0);
 
-            /// Reads without taking.
+            /// Reads data without consuming it.
             ///
             /// # Errors
-            /// As a read has them.
+            /// Any read error.
             pub async fn peek(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
                 match &mut self.0 {
                     Half::System(half) => half.peek(buffer).await,
@@ -127,7 +127,7 @@ macro_rules! reading {
                 }
             }
 
-            /// Polls for bytes without taking them.
+            /// Polls for bytes without consuming them.
             pub fn poll_peek(
                 &mut self,
                 context: &mut Context<'_>,
@@ -139,18 +139,18 @@ macro_rules! reading {
                 }
             }
 
-            /// Waits until a read would not wait.
+            /// Waits until a read would not block.
             ///
             /// # Errors
-            /// As the system has them.
+            /// Any OS error.
             pub async fn readable(&self) -> io::Result<()> {
                 self.ready(Interest::READABLE).await.map(drop)
             }
 
-            /// Reads what is there.
+            /// Reads available data.
             ///
             /// # Errors
-            /// `WouldBlock` if nothing is; else as a read has them.
+            /// `WouldBlock` if no data is available, or any read error.
             pub fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
                 match &self.0 {
                     Half::System(half) => half.try_read(buffer),
@@ -158,10 +158,10 @@ macro_rules! reading {
                 }
             }
 
-            /// Reads what is there into several buffers; a simulated stream fills one.
+            /// Reads available data into several buffers; a simulated stream fills one.
             ///
             /// # Errors
-            /// `WouldBlock` if nothing is; else as a read has them.
+            /// `WouldBlock` if no data is available, or any read error.
             pub fn try_read_vectored(&self, buffers: &mut [IoSliceMut<'_>]) -> io::Result<usize> {
                 match &self.0 {
                     Half::System(half) => half.try_read_vectored(buffers),
@@ -171,10 +171,10 @@ macro_rules! reading {
                 }
             }
 
-            /// Reads what is there and appends it.
+            /// Reads available data and appends it.
             ///
             /// # Errors
-            /// `WouldBlock` if nothing is; else as a read has them.
+            /// `WouldBlock` if no data is available, or any read error.
             pub fn try_read_buf<B: BufMut>(&self, buffer: &mut B) -> io::Result<usize> {
                 match &self.0 {
                     Half::System(half) => half.try_read_buf(buffer),
@@ -204,26 +204,26 @@ macro_rules! writing {
         impl $type {
             common!($self => $half);
 
-            /// Waits until a write would not wait.
+            /// Waits until a write would not block.
             ///
             /// # Errors
-            /// As the system has them.
+            /// Any OS error.
             pub async fn writable(&self) -> io::Result<()> {
                 self.ready(Interest::WRITABLE).await.map(drop)
             }
 
-            /// Writes what there is room for.
+            /// Writes without blocking.
             ///
             /// # Errors
-            /// `WouldBlock` if there is none; else as a write has them.
+            /// `WouldBlock` if the send buffer is full, or any write error.
             pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
                 self.try_write_vectored(&[IoSlice::new(bytes)])
             }
 
-            /// Writes what there is room for, from several buffers.
+            /// Writes without blocking, from several buffers.
             ///
             /// # Errors
-            /// `WouldBlock` if there is none; else as a write has them.
+            /// `WouldBlock` if the send buffer is full, or any write error.
             pub fn try_write_vectored(&$self, buffers: &[IoSlice<'_>]) -> io::Result<usize> {
                 match $half {
                     Half::System(half) => half.try_write_vectored(buffers),
@@ -328,7 +328,7 @@ impl OwnedWriteHalf {
         other.reunite(self)
     }
 
-    /// Drops it without ending its direction.
+    /// Drops this half without shutting down the write side.
     pub fn forget(mut self) {
         if let Some(Half::System(half)) = self.0.take() {
             half.forget();

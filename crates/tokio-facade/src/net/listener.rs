@@ -10,7 +10,7 @@ use super::simulated::{self, no_address, unsupported};
 use super::{TcpStream, ToSocketAddrs};
 use crate::hook::{self, Listener};
 
-/// Connections that wait to be accepted, where nobody said how many.
+/// The default accept backlog.
 const BACKLOG: u32 = 1_024;
 
 /// Accepts TCP connections.
@@ -52,10 +52,10 @@ impl TcpListener {
         Self(Inner::System(listener))
     }
 
-    /// Waits for the next connection: it, and the address of its far end.
+    /// Waits for the next connection: the stream and its peer address.
     ///
     /// # Errors
-    /// As `accept` of the system has them.
+    /// Any accept error.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         match &self.0 {
             Inner::System(listener) => {
@@ -91,7 +91,7 @@ impl TcpListener {
         real::net::TcpListener::from_std(listener).map(Self::system)
     }
 
-    /// Gives it to the standard library.
+    /// Converts to the `std` type.
     ///
     /// # Errors
     /// If it is simulated.
@@ -105,7 +105,7 @@ impl TcpListener {
     /// The address that it listens on.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match &self.0 {
             Inner::System(listener) => listener.local_addr(),
@@ -116,7 +116,7 @@ impl TcpListener {
     /// The `IP_TTL` option; 64 where it is simulated.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn ttl(&self) -> io::Result<u32> {
         match &self.0 {
             Inner::System(listener) => listener.ttl(),
@@ -127,7 +127,7 @@ impl TcpListener {
     /// Sets the `IP_TTL` option; without effect where it is simulated.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn set_ttl(&self, ttl: u32) -> io::Result<()> {
         match &self.0 {
             Inner::System(listener) => listener.set_ttl(ttl),

@@ -1,4 +1,4 @@
-//! What a socket does with polls alone, for a simulated [`Stream`].
+//! Socket operations built on the poll methods of a simulated [`Stream`].
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -9,7 +9,7 @@ use bytes::BufMut;
 use crate::hook::Stream;
 use crate::io::{Interest, ReadBuf, Ready};
 
-/// The time to live that simulated sockets tell.
+/// The TTL that simulated sockets report.
 pub(super) const TIME_TO_LIVE: u32 = 64;
 
 /// Most bytes that one read into a growing buffer takes.
@@ -20,7 +20,7 @@ pub(super) async fn peek(stream: &dyn Stream, buffer: &mut [u8]) -> io::Result<u
     poll_fn(|context| stream.poll_peek(context, &mut buffer)).await
 }
 
-/// Waits until one of `interest` would not wait.
+/// Waits until one of `interest` would not block.
 pub(super) async fn ready(stream: &dyn Stream, interest: Interest) -> io::Result<Ready> {
     poll_fn(|context| {
         let mut ready = Ready::EMPTY;

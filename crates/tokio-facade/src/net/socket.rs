@@ -42,7 +42,7 @@ macro_rules! options {
         $(#[$docs])*
         ///
         /// # Errors
-        /// As the system has them.
+        /// Any OS error.
         pub fn $set(&self, value: $type) -> io::Result<()> {
             match &self.0 {
                 Inner::System(socket) => socket.$set(value),
@@ -56,7 +56,7 @@ macro_rules! options {
         /// What the option of this name is set to.
         ///
         /// # Errors
-        /// As the system has them.
+        /// Any OS error.
         pub fn $get(&self) -> io::Result<$type> {
             match &self.0 {
                 Inner::System(socket) => socket.$get(),
@@ -70,7 +70,7 @@ impl TcpSocket {
     /// A socket for IPv4.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn new_v4() -> io::Result<Self> {
         Self::new(Ipv4Addr::UNSPECIFIED.into(), real::net::TcpSocket::new_v4)
     }
@@ -78,7 +78,7 @@ impl TcpSocket {
     /// A socket for IPv6.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn new_v6() -> io::Result<Self> {
         Self::new(Ipv6Addr::UNSPECIFIED.into(), real::net::TcpSocket::new_v6)
     }
@@ -118,7 +118,7 @@ impl TcpSocket {
     /// Sets `SO_LINGER` to close at once, with a reset.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn set_zero_linger(&self) -> io::Result<()> {
         match &self.0 {
             Inner::System(socket) => socket.set_zero_linger(),
@@ -132,7 +132,7 @@ impl TcpSocket {
     /// What `SO_LINGER` is set to.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn linger(&self) -> io::Result<Option<Duration>> {
         match &self.0 {
             Inner::System(socket) => socket.linger(),
@@ -143,7 +143,7 @@ impl TcpSocket {
     /// The address that it is bound to.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match &self.0 {
             Inner::System(socket) => socket.local_addr(),
@@ -151,10 +151,10 @@ impl TcpSocket {
         }
     }
 
-    /// Takes the error that the socket has come to, if any.
+    /// Takes the pending socket error, if any.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn take_error(&self) -> io::Result<Option<io::Error>> {
         match &self.0 {
             Inner::System(socket) => socket.take_error(),
@@ -165,7 +165,7 @@ impl TcpSocket {
     /// Binds it. In a simulated network the address says which host connects.
     ///
     /// # Errors
-    /// As the system has them; in a simulated network the connect or listen tells.
+    /// Any OS error. A simulated socket defers errors to `connect` or `listen`.
     pub fn bind(&self, address: SocketAddr) -> io::Result<()> {
         match &self.0 {
             Inner::System(socket) => socket.bind(address),
@@ -179,7 +179,7 @@ impl TcpSocket {
     /// Connects it.
     ///
     /// # Errors
-    /// As a connect has them.
+    /// Any connect error.
     pub async fn connect(self, address: SocketAddr) -> io::Result<TcpStream> {
         match self.0 {
             Inner::System(socket) => Ok(TcpStream::system(socket.connect(address).await?)),
@@ -197,7 +197,7 @@ impl TcpSocket {
     /// Turns it into a listener with a queue of `backlog` connections.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn listen(self, backlog: u32) -> io::Result<TcpListener> {
         match self.0 {
             Inner::System(socket) => Ok(TcpListener::system(socket.listen(backlog)?)),

@@ -74,7 +74,7 @@ impl TcpStream {
         real::net::TcpStream::from_std(stream).map(Self::system)
     }
 
-    /// Gives it to the standard library.
+    /// Converts to the `std` type.
     ///
     /// # Errors
     /// If it is simulated.
@@ -85,10 +85,10 @@ impl TcpStream {
         }
     }
 
-    /// The address of this end.
+    /// The local address.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match &self.0 {
             Inner::System(stream) => stream.local_addr(),
@@ -96,10 +96,10 @@ impl TcpStream {
         }
     }
 
-    /// The address of the far end.
+    /// The peer address.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         match &self.0 {
             Inner::System(stream) => stream.peer_addr(),
@@ -107,11 +107,11 @@ impl TcpStream {
         }
     }
 
-    /// Takes the error that the socket has come to, if any. A simulated one tells its errors by its
-    /// reads and writes.
+    /// Takes the pending socket error, if any. A simulated stream reports errors on reads and
+    /// writes.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn take_error(&self) -> io::Result<Option<io::Error>> {
         match &self.0 {
             Inner::System(stream) => stream.take_error(),
@@ -119,10 +119,10 @@ impl TcpStream {
         }
     }
 
-    /// Reads without taking.
+    /// Reads data without consuming it.
     ///
     /// # Errors
-    /// As a read has them.
+    /// Any read error.
     pub async fn peek(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match &self.0 {
             Inner::System(stream) => stream.peek(buffer).await,
@@ -130,7 +130,7 @@ impl TcpStream {
         }
     }
 
-    /// Polls for bytes without taking them.
+    /// Polls for bytes without consuming them.
     pub fn poll_peek(
         &self,
         context: &mut Context<'_>,
@@ -142,10 +142,10 @@ impl TcpStream {
         }
     }
 
-    /// Waits until one of `interest` would not wait.
+    /// Waits until one of `interest` would not block.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub async fn ready(&self, interest: Interest) -> io::Result<Ready> {
         match &self.0 {
             Inner::System(stream) => stream.ready(interest).await,
@@ -153,23 +153,23 @@ impl TcpStream {
         }
     }
 
-    /// Waits until a read would not wait.
+    /// Waits until a read would not block.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub async fn readable(&self) -> io::Result<()> {
         self.ready(Interest::READABLE).await.map(drop)
     }
 
-    /// Waits until a write would not wait.
+    /// Waits until a write would not block.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub async fn writable(&self) -> io::Result<()> {
         self.ready(Interest::WRITABLE).await.map(drop)
     }
 
-    /// Ready when a read would not wait.
+    /// Ready when a read would not block.
     pub fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &self.0 {
             Inner::System(stream) => stream.poll_read_ready(context),
@@ -177,7 +177,7 @@ impl TcpStream {
         }
     }
 
-    /// Ready when a write would not wait.
+    /// Ready when a write would not block.
     pub fn poll_write_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &self.0 {
             Inner::System(stream) => stream.poll_write_ready(context),
@@ -185,10 +185,10 @@ impl TcpStream {
         }
     }
 
-    /// Reads what is there.
+    /// Reads available data.
     ///
     /// # Errors
-    /// `WouldBlock` if nothing is; else as a read has them.
+    /// `WouldBlock` if no data is available, or any read error.
     pub fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match &self.0 {
             Inner::System(stream) => stream.try_read(buffer),
@@ -196,7 +196,7 @@ impl TcpStream {
         }
     }
 
-    /// Reads what is there into the first of `buffers` that has room; a system's stream fills all.
+    /// Reads available data into the first of `buffers` that has room; a system's stream fills all.
     ///
     /// # Errors
     /// As [`TcpStream::try_read`].
@@ -207,7 +207,7 @@ impl TcpStream {
         }
     }
 
-    /// Reads what is there and appends it.
+    /// Reads available data and appends it.
     ///
     /// # Errors
     /// As [`TcpStream::try_read`].
@@ -218,10 +218,10 @@ impl TcpStream {
         }
     }
 
-    /// Writes what there is room for.
+    /// Writes without blocking.
     ///
     /// # Errors
-    /// `WouldBlock` if there is none; else as a write has them.
+    /// `WouldBlock` if the send buffer is full, or any write error.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match &self.0 {
             Inner::System(stream) => stream.try_write(bytes),
@@ -229,7 +229,7 @@ impl TcpStream {
         }
     }
 
-    /// Writes what there is room for, from several buffers.
+    /// Writes without blocking, from several buffers.
     ///
     /// # Errors
     /// As [`TcpStream::try_write`].
@@ -243,7 +243,7 @@ impl TcpStream {
     /// The `TCP_NODELAY` option; simulated streams never delay.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn nodelay(&self) -> io::Result<bool> {
         match &self.0 {
             Inner::System(stream) => stream.nodelay(),
@@ -254,7 +254,7 @@ impl TcpStream {
     /// Sets the `TCP_NODELAY` option; without effect where it is simulated.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn set_nodelay(&self, no_delay: bool) -> io::Result<()> {
         match &self.0 {
             Inner::System(stream) => stream.set_nodelay(no_delay),
@@ -265,7 +265,7 @@ impl TcpStream {
     /// What `SO_LINGER` is set to; simulated streams do not wait when they close.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn linger(&self) -> io::Result<Option<Duration>> {
         match &self.0 {
             Inner::System(stream) => stream.linger(),
@@ -276,7 +276,7 @@ impl TcpStream {
     /// Sets `SO_LINGER` to close at once, with a reset.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn set_zero_linger(&self) -> io::Result<()> {
         match &self.0 {
             Inner::System(stream) => stream.set_zero_linger(),
@@ -287,7 +287,7 @@ impl TcpStream {
     /// The `IP_TTL` option; 64 where it is simulated.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn ttl(&self) -> io::Result<u32> {
         match &self.0 {
             Inner::System(stream) => stream.ttl(),
@@ -298,7 +298,7 @@ impl TcpStream {
     /// Sets the `IP_TTL` option; without effect where it is simulated.
     ///
     /// # Errors
-    /// As the system has them.
+    /// Any OS error.
     pub fn set_ttl(&self, ttl: u32) -> io::Result<()> {
         match &self.0 {
             Inner::System(stream) => stream.set_ttl(ttl),
@@ -306,12 +306,12 @@ impl TcpStream {
         }
     }
 
-    /// Lends the two directions.
+    /// Splits the stream into borrowed read and write halves.
     pub fn split(&mut self) -> (ReadHalf<'_>, WriteHalf<'_>) {
         halves::lend(&mut self.0)
     }
 
-    /// Parts the two directions, each with an owner.
+    /// Splits the stream into owned read and write halves.
     pub fn into_split(self) -> (OwnedReadHalf, OwnedWriteHalf) {
         halves::part(self.0)
     }
