@@ -143,10 +143,7 @@ fn scenarios_without_faults_do_live_what_they_expect() {
     let stalled = run("reject-the-window");
     assert_eq!(stalled["verdict"], "stall");
     let release = stalled["stalls"][0]["release"].as_str().unwrap();
-    assert!(
-        release.starts_with("one more message that the server accepts"),
-        "{release}"
-    );
+    assert!(release.starts_with("another accepted message"), "{release}");
 }
 
 #[test]

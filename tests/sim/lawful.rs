@@ -159,7 +159,7 @@ fn a_stall_is_seen_whatever_pings_are_under_way() {
         let found = releases(&text);
         assert_eq!(found.len(), 1, "{latency}");
         assert!(
-            found[0].contains("one more message that the server accepts"),
+            found[0].contains("another accepted message"),
             "{}",
             found[0]
         );
@@ -203,7 +203,7 @@ fn the_release_of_a_stall_names_its_cause() {
         let found = releases(&stalled(faults));
         assert_eq!(found.len(), 1, "{faults}");
         assert!(
-            found[0].contains("refused ones up to"),
+            found[0].contains("rejected messages up to"),
             "{faults}: {}",
             found[0]
         );
