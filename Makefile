@@ -54,7 +54,7 @@ dist: STAGE = $(TARGET_DIR)/dist/$(NAME)
 dist: release ## Archive the binary, completions, man pages and licences in target/dist
 	rm -rf "$(STAGE)"
 	mkdir -p "$(STAGE)/completions" "$(STAGE)/man"
-	cp $(TIDEGATE) README.md CHANGELOG.md LICENSE NOTICE THIRD-PARTY.md \
+	cp -R $(TIDEGATE) docs README.md CHANGELOG.md LICENSE NOTICE THIRD-PARTY.md \
 	  crates/report/assets/Roboto-LICENSE.txt "$(STAGE)"
 	$(TIDEGATE) completions bash > "$(STAGE)/completions/tidegate.bash"
 	$(TIDEGATE) completions fish > "$(STAGE)/completions/tidegate.fish"
@@ -93,7 +93,7 @@ soak-live: release ## Run each fault workload REPEATS times on three local serve
 	  --local 3 --out results/soak-live
 
 live-tables: ## Measure workloads/ on local servers and write docs/live-figures.md (90 minutes)
-	$(CARGO) run --locked --release --bin xtask -- live-figures
+	$(CARGO) run --locked --release --example xtask -- live-figures
 
 tables: ## Regenerate docs/leader-changes.md
 	$(CARGO) xtask leader-changes
