@@ -95,6 +95,11 @@ impl Cluster {
         }
     }
 
+    /// The command-line option that selects this cluster, without credentials.
+    pub(crate) fn option(&self) -> String {
+        self.servers.option()
+    }
+
     fn of(servers: Servers) -> Self {
         Self {
             servers,

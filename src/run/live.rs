@@ -126,6 +126,13 @@ impl LiveRun<'_, '_> {
                  --set stream.name=NAME"
             )));
         }
+        let live = self.scenario.settings.live.as_ref();
+        if self.options.repeated && !live.is_some_and(|live| live.allow_destructive) {
+            return Err(Error::Refused(format!(
+                "{exists}, and would keep the messages of every run; choose another name with \
+                 --set stream.name=NAME, or accept that with --set live.allow_destructive=true"
+            )));
+        }
         (self.options.log)(&format!(
             "{exists}; existing streams are used and not deleted"
         ));

@@ -14,6 +14,7 @@ pub struct RunOptions<'a> {
     pub(super) lane: Option<Lane>,
     pub(super) strict: bool,
     pub(super) keep_streams: bool,
+    pub(super) repeated: bool,
     pub(super) verify: bool,
     pub(super) ceiling: Option<bool>,
     pub(super) cancel: Cancel,
@@ -30,6 +31,7 @@ impl Default for RunOptions<'_> {
             lane: None,
             strict: false,
             keep_streams: false,
+            repeated: false,
             verify: true,
             ceiling: None,
             cancel: Cancel::default(),
@@ -102,6 +104,12 @@ impl<'a> RunOptions<'a> {
     #[doc(hidden)]
     pub fn observer(mut self, observer: &'a mut (dyn Observer + Send)) -> Self {
         self.observer = Some(observer);
+        self
+    }
+
+    /// Marks the run as one of many, whose messages would pile up in an existing stream.
+    pub(crate) fn repeated(mut self) -> Self {
+        self.repeated = true;
         self
     }
 

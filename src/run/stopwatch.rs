@@ -1,4 +1,4 @@
-//! What a run costs this machine: the one place of the command line that reads a clock.
+//! What a run costs this machine: wall time and peak memory.
 
 use std::time::Instant;
 
@@ -18,7 +18,7 @@ impl Stopwatch {
         }
     }
 
-    /// The cost of a run that published so many messages in `duration_ns` of its own time.
+    /// The cost of a run that published `published` messages in `duration_ns` of its own time.
     pub(super) fn stop(&self, published: u64, duration_ns: u64) -> Cost {
         let wall_ns = u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX);
         Cost::new(wall_ns, published, duration_ns, peak_rss_bytes())

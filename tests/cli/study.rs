@@ -1,6 +1,7 @@
 //! `sweep`, `tune` and `capacity`. `benches/study.rs` checks their accuracy on larger cases.
 
 use serde_json::{Value, json};
+use tidegate::live::{LocalServers, Options, SearchPaths, find_server};
 
 use crate::sandbox::{Done, Sandbox, signal, until, wait};
 
@@ -237,6 +238,38 @@ fn a_live_sweep_states_its_cost_and_verifies_each_run() {
     assert_eq!(
         (&point["runs"], &point["lost"]["mean"]),
         (&json!(2), &json!(0.0))
+    );
+}
+
+#[test]
+fn tune_keeps_per_group_settings_that_nothing_beats() {
+    let group = |name, rate, flow| {
+        format!(
+            "[[publishers]]\nname = '{name}'\narrival = 'constant'\nrate_per_second = {rate}\nflow = {flow}\nstop = '1s'\n"
+        )
+    };
+    let sandbox = Sandbox::with(&[(
+        "two.toml",
+        &(group("slow", 50, 1) + &group("bulk", 2_000, 20)),
+    )]);
+    let found = sandbox
+        .run(&words("tune two.toml --rtt 10ms --json"))
+        .expect(0)
+        .document();
+    assert_eq!(found["recommended"]["per_group"], true);
+}
+
+#[test]
+fn a_study_refuses_to_fill_an_existing_stream() {
+    let binary = find_server(None, &SearchPaths::of_process(), &mut |_| {}).unwrap();
+    let servers = LocalServers::start(1, &Options::new(binary.path)).unwrap();
+    let target = format!("--messages 10 --servers {}", servers.urls()[0]);
+    study(&format!("live {target} --keep"), 0);
+    let refused = run(&format!("capacity {target}")).expect(2);
+    assert!(
+        refused.err.contains("live.allow_destructive"),
+        "{}",
+        refused.err
     );
 }
 

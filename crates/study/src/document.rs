@@ -24,6 +24,9 @@ pub trait Study {
     /// # Errors
     /// Those of `out`.
     fn write_json(&self, out: &mut dyn Write) -> io::Result<()>;
+
+    /// Called once the results are on disk.
+    fn saved(&self) {}
 }
 
 /// A report: the answer, then the evidence.

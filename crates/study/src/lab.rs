@@ -73,6 +73,9 @@ pub trait Runner {
     /// The real servers under test, or `None` for the simulator.
     fn servers(&self) -> Option<LiveServers>;
 
+    /// Distinguishes this target from others. It contains no secret.
+    fn target(&self) -> String;
+
     /// Called once, after all input is validated and before the first run.
     fn begin(&mut self, forecast: Forecast);
 

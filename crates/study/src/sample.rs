@@ -8,6 +8,7 @@ use tidegate_scenario::{Slo, SloMetric};
 
 use crate::document::rate;
 use crate::estimate::Estimate;
+use crate::workload::has_disruptions;
 
 /// How a run went, from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -135,7 +136,7 @@ fn failure(result: &RunResult) -> Option<(Status, String)> {
         ));
     }
     // Errors and gaps are how an injected fault shows; they count through their effect on the metrics.
-    if result.verdict == Verdict::Failed && result.config.faults.is_empty() {
+    if result.verdict == Verdict::Failed && !has_disruptions(&result.config) {
         let why = result
             .unmet
             .first()

@@ -16,6 +16,8 @@ const LIVE_LENGTH: Time = Time::from_secs(2);
 const SIM_LENGTH: Time = Time::from_secs(4);
 /// A longer simulation of a steady load does not change the answer.
 pub(crate) const MAX_SIM_LENGTH: Time = Time::from_secs(10);
+const MIN_ROUND_TRIPS: u64 = 50;
+const MIN_BURSTS: f64 = 8.0;
 /// Time after the last fault for an election and the backlog that it causes.
 const RECOVERY: Time = Time::from_secs(15);
 
@@ -84,19 +86,23 @@ pub(crate) fn timed(scenario: &Scenario, live: bool) -> Scenario {
         (Some(length), true) if length > warm_up + MAX_SIM_LENGTH => {
             set_length(settings, MAX_SIM_LENGTH);
         }
-        (Some(length), _) => run_until(settings, length),
-        (None, false) => {
+        (length, _) => {
             let margin = if has_disruptions(settings) {
                 RECOVERY
             } else {
                 SIM_LENGTH
             };
-            run_until(settings, last_change(settings).max(warm_up) + margin);
+            let settled = last_change(settings).max(warm_up) + margin;
+            run_until(
+                settings,
+                length.map_or(settled, |length| length.max(settled)),
+            );
         }
     }
     timed
 }
 
+/// When the last fault ends, the last publisher starts or the rate last changes.
 fn last_change(settings: &Settings) -> Time {
     let faults = settings
         .faults
@@ -115,15 +121,35 @@ fn last_change(settings: &Settings) -> Time {
     faults.chain(groups).max().unwrap_or(Time::ZERO)
 }
 
-/// The first quarter is warm-up: batches open, and the granted flow ramps up.
+/// Runs for `length`, or longer if that is too few round trips or bursts to measure. Unless the scenario has
+/// its own warm-up, the first quarter is one: batches open, and the granted flow ramps up.
 fn set_length(settings: &mut Settings, length: Time) {
-    settings.warm_up = WarmUp::Known(Span(Time::from_nanos(length.as_nanos() / 4)));
+    let network = settings
+        .network
+        .iter()
+        .map(|network| network.latency.0 + network.route_latency.0);
+    let delays = settings
+        .faults
+        .iter()
+        .filter_map(|fault| Some(fault.delay?.0));
+    let round_trip = 2 * network.chain(delays).map(Time::as_nanos).sum::<u64>();
+    let periods = settings
+        .publishers
+        .iter()
+        .filter_map(|group| Some(f64::from(group.burst - 1) / group.rate_per_second? * 1e9));
+    let bursts = (MIN_BURSTS * periods.fold(0.0, f64::max)) as u64;
+    let mut length = length.max(Time::from_nanos(bursts.max(MIN_ROUND_TRIPS * round_trip)));
+    match settings.warm_up.known() {
+        Some(warm_up) if warm_up > Time::ZERO => length += warm_up,
+        _ => settings.warm_up = WarmUp::Known(Span(Time::from_nanos(length.as_nanos() / 4))),
+    }
     for group in &mut settings.publishers {
         group.stop = None;
     }
     run_until(settings, length);
 }
 
+/// Lets every group run until its own `stop`, or else until this one.
 fn run_until(settings: &mut Settings, stop: Time) {
     for group in &mut settings.publishers {
         group.stop.get_or_insert(Span(stop));
@@ -146,20 +172,8 @@ pub(crate) fn saturated(scenario: &Scenario) -> Scenario {
         (group.start, group.stagger, group.stop_stagger) = Default::default();
         (group.on_for, group.off_for) = (None, None);
     }
-    let network = settings
-        .network
-        .iter()
-        .map(|network| network.latency.0 + network.route_latency.0);
-    let delays = settings
-        .faults
-        .iter()
-        .filter_map(|fault| Some(fault.delay?.0));
-    let one_way: u64 = network.chain(delays).map(Time::as_nanos).sum();
-    // At least fifty round trips.
-    set_length(
-        settings,
-        Time::from_nanos(one_way * 100).max(Time::from_secs(1)),
-    );
+    settings.warm_up = WarmUp::default();
+    set_length(settings, Time::from_secs(1));
     saturated
 }
 
@@ -181,9 +195,40 @@ fn group_rate(group: &Publishers) -> Option<f64> {
     Some(rates.reduce(f64::max)? * f64::from(group.count))
 }
 
-/// The total peak rate, if every group has a rate.
+/// The rate of a whole group at `at`, ignoring staggered starts.
+fn rate_at(group: &Publishers, at: Time) -> f64 {
+    if at < group.start.0 || group.stop.is_some_and(|stop| at >= stop.0) {
+        return 0.0;
+    }
+    let at = at.since(group.start.0);
+    let (mut since, mut rate) = (Time::ZERO, group.rate_per_second.unwrap_or(0.0));
+    for change in &group.rates {
+        if change.at.0 > at {
+            if change.ramp {
+                rate += (change.per_second - rate) * at.since(since).as_secs_f64()
+                    / change.at.0.since(since).as_secs_f64();
+            }
+            break;
+        }
+        (since, rate) = (change.at.0, change.per_second);
+    }
+    rate * f64::from(group.count)
+}
+
+/// The highest rate that the groups offer together, if every group has a rate.
 pub(crate) fn total_rate(settings: &Settings) -> Option<f64> {
-    settings.publishers.iter().map(group_rate).sum()
+    let groups = || settings.publishers.iter();
+    let changes = groups().flat_map(|group| {
+        let rates = group.rates.iter().map(|change| group.start.0 + change.at.0);
+        rates
+            .chain([group.start.0])
+            .chain(group.stop.map(|stop| stop.0))
+    });
+    let around = changes.flat_map(|at| [at, Time::from_nanos(at.as_nanos().saturating_sub(1))]);
+    let peak = around
+        .map(|at| groups().map(|group| rate_at(group, at)).sum())
+        .fold(0.0, f64::max);
+    (peak > 0.0 && groups().all(|group| group_rate(group).is_some())).then_some(peak)
 }
 
 /// The scenario with its open-loop groups `factor` times as fast.
@@ -320,4 +365,42 @@ pub(crate) fn describe_length(settings: &Settings) -> Option<String> {
         Span(length(settings)?),
         warm_up.unwrap_or_default()
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GROUP: &str = "[[publishers]]\narrival = 'constant'\nrate_per_second = 100\n";
+
+    fn prepared(text: &str) -> Settings {
+        timed(&Scenario::parse("test.toml", text).unwrap(), false).settings
+    }
+
+    #[test]
+    fn groups_that_take_turns_all_run_and_do_not_add_up() {
+        let settings = prepared(&format!(
+            "{GROUP}stop = '1s'\n{GROUP}name = 'late'\ncount = 2\nstart = '5s'"
+        ));
+        assert_eq!(total_rate(&settings), Some(200.0));
+        assert_eq!(length(&settings), Some(Time::from_secs(9)));
+    }
+
+    #[test]
+    fn a_run_covers_its_warm_up_round_trips_and_bursts() {
+        for (before, after, seconds) in [
+            ("warm_up = '30s'", "stop = '5m'", 40),
+            (
+                "network = { latency = '300ms', route_latency = '0s' }",
+                "",
+                30,
+            ),
+            ("", "burst = 1001", 80),
+        ] {
+            assert_eq!(
+                length(&prepared(&format!("{before}\n{GROUP}{after}"))),
+                Some(Time::from_secs(seconds))
+            );
+        }
+    }
 }

@@ -102,7 +102,7 @@ struct StudyArguments {
     /// Print one JSON document instead of the summary
     #[arg(long)]
     json: bool,
-    /// Treat warnings as errors, and refuse existing streams
+    /// Treat warnings as errors
     #[arg(long)]
     strict: bool,
     #[command(flatten)]

@@ -81,6 +81,7 @@ impl<'a> Output<'a> {
         let mut json = AtomicFile::create(&path(".json"))?;
         write_json(study, &mut json)?;
         json.commit()?;
+        study.saved();
         let columns = study.columns();
         write_atomically(&path(".csv"), csv(&columns).as_bytes())?;
         write_atomically(&path(".parquet"), &parquet(&columns)?)?;

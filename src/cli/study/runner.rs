@@ -54,17 +54,29 @@ impl Runner for StudyRunner {
         self.cluster.as_ref().map(Cluster::kind)
     }
 
+    fn target(&self) -> String {
+        self.cluster
+            .as_ref()
+            .map(Cluster::option)
+            .unwrap_or_default()
+    }
+
     fn begin(&mut self, forecast: Forecast) {
         if self.cluster.is_some() {
             let seconds = forecast.seconds * (1.0 + READ_BACK_SHARE)
                 + forecast.runs as f64 * SECONDS_PER_LIVE_RUN;
+            let rounded_up = if seconds > 60.0 {
+                (seconds / 60.0).ceil() * 60.0
+            } else {
+                seconds.ceil()
+            };
             let assumption = forecast
                 .assumed_rate
                 .map(|rate| format!(" if the servers sustain {} msg/s", short(rate)));
             print::note(&format!(
                 "expect about {} runs in {}, publishing {} ({} per run){}; each run deletes the stream that it creates",
                 forecast.runs,
-                duration((seconds.ceil() * 1e9) as u64),
+                duration((rounded_up * 1e9) as u64),
                 byte_size(forecast.bytes as u64),
                 byte_size(forecast.bytes as u64 / forecast.runs.max(1) as u64),
                 assumption.unwrap_or_default(),
@@ -91,6 +103,7 @@ impl Runner for StudyRunner {
             let options = RunOptions::default()
                 .seed(trial.seed)
                 .strict(strict)
+                .repeated()
                 .measure_ceiling(false)
                 .cancel(cancel)
                 .log(note_once);

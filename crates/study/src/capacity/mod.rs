@@ -215,6 +215,9 @@ fn variants(lab: &Lab<'_>, vary: &Vary) -> Result<Vec<Scenario>, StudyError> {
 fn method(scenario: &Scenario, repeats: usize) -> impl Iterator<Item = String> {
     let arrivals = match workload::total_rate(&scenario.settings) {
         Some(_) => "Rates are totals over all publishers, scaled from the scenario's peak rate.",
+        None if workload::is_open_loop(&scenario.settings) => {
+            "Not every group has a rate to scale, so all publishers get equal Poisson arrivals; the scenario's bursts and proportions are not kept."
+        }
         None => "Rates are totals, shared equally by the publishers as Poisson arrivals.",
     };
     let intervals = match repeats {

@@ -2,9 +2,9 @@
 
 use std::io::{self, Write};
 
-use tidegate_report::Column;
 use tidegate_report::chart::{Chart, Plot, Scale, Unit};
 use tidegate_report::text::{byte_rate, percent, short};
+use tidegate_report::{Column, World};
 use tidegate_scenario::SloMetric;
 
 use super::bottleneck::Resource;
@@ -21,6 +21,9 @@ impl Study for Capacity {
         let mut document = Document::new(&self.header, "Capacity");
         if !self.header.partial {
             self.conclude(&mut document);
+        } else if self.findings.range.max_rate_per_second.is_some() {
+            self.conclude(&mut document);
+            document.answer.insert_str(0, "PARTIAL: ");
         }
         if let Some(vary) = &self.vary {
             self.curve(vary, &mut document);
@@ -127,14 +130,27 @@ impl Capacity {
         let ranges =
             || std::iter::once(range).chain(self.findings.points.iter().map(|point| &point.range));
         document.success = ranges().any(|range| range.max_rate_per_second.is_some());
-        document.warnings = sample::distinct(ranges().flat_map(|range| &range.warnings));
+        document.warnings = sample::distinct(
+            ranges()
+                .chain(&self.findings.one_server_down)
+                .flat_map(|range| &range.warnings),
+        );
         let details = &mut document.details;
         if (1..range.searches).contains(&range.searches_without_result) {
-            document.warnings.push("unstable".to_owned());
             details.push(format!(
                 "{} of {} searches found no rate that meets the SLO.",
                 range.searches_without_result, range.searches
             ));
+        }
+        let mut headroom = self.findings.headroom.iter().map(|row| &row.probe);
+        let inside = headroom.find(|probe| {
+            !probe.meets_slo() && Some(probe.rate_per_second) > range.min_rate_per_second
+        });
+        details.extend(
+            inside.map(|probe| format!("A run inside the range failed: {}.", failure(probe))),
+        );
+        if !details.is_empty() {
+            document.warnings.push("unstable".to_owned());
         }
         let Some((min, max)) = range.min_rate_per_second.zip(range.max_rate_per_second) else {
             document.answer = slo.map_or_else(
@@ -147,12 +163,15 @@ impl Capacity {
                     .iter()
                     .map(|probe| format!("Closest: {}.", failure(probe))),
             );
+            if document.success {
+                document.answer.push_str(" as written, but a variant does");
+            }
             details.push("`tidegate tune` shows whether another flow helps.".to_owned());
             return;
         };
         let condition =
             slo.map_or_else(|| "without overload".to_owned(), |slo| format!("at {slo}"));
-        document.answer = format!("Capacity: {} {condition}", range.maximum());
+        document.answer = format!("Capacity: {} {condition}", self.maximum(range));
         let failed = || range.probes.iter().filter(|probe| !probe.meets_slo());
         let above = failed()
             .filter(|probe| probe.rate_per_second > max)
@@ -164,7 +183,7 @@ impl Capacity {
             .map(|probe| probe.sample.throughput_per_second);
         let at_least = range.max_rate_interval.map_or(max, |[low, _]| low);
         details.extend(collapsed.filter(|goodput| *goodput < COLLAPSE * at_least).map(|goodput| {
-            format!("Under overload, goodput falls to {}; a backlog clears only below that rate.", rate(goodput))
+            format!("Under overload, goodput falls to {}; above that rate, one burst can start a backlog that never clears.", rate(goodput))
         }));
         let below = failed()
             .filter(|probe| probe.rate_per_second < min)
@@ -191,7 +210,9 @@ impl Capacity {
                 .map(|evidence| format!("Limited by the {limited_by}: {evidence}.")),
         );
         let degraded = self.findings.one_server_down.as_ref();
-        details.extend(degraded.map(|range| format!("With one server down: {}.", range.maximum())));
+        details.extend(
+            degraded.map(|range| format!("With one server down: {}.", self.maximum(range))),
+        );
         let mut tiles = vec![
             (rate(max), "maximum rate"),
             (
@@ -229,6 +250,19 @@ impl Capacity {
         }
     }
 
+    /// A metric against the rate. Repeated searches scatter, so their probes are reduced to a median per 15 % of rate.
+    fn trend(&self, probes: &[&Probe], metric: impl Fn(&Sample) -> Option<f64>) -> Vec<(f64, f64)> {
+        let bin = |rate: f64| rate.log(1.15).floor();
+        let mut points = series(probes, metric);
+        let bins =
+            points.chunk_by_mut(|a, b| self.findings.range.searches > 1 && bin(a.0) == bin(b.0));
+        bins.map(|bin| {
+            bin.sort_by(|a, b| a.1.total_cmp(&b.1));
+            bin[bin.len() / 2]
+        })
+        .collect()
+    }
+
     fn shade(&self, plot: &mut Plot) {
         let range = &self.findings.range;
         if let Some((min, max)) = range.min_rate_per_second.zip(range.max_rate_per_second) {
@@ -246,14 +280,17 @@ impl Capacity {
             Scale::new("response time", Unit::Nanoseconds),
         );
         self.shade(&mut plot);
-        plot.line("p50", &series(probes, |sample| sample.p50_ns));
-        plot.line("p99", &series(probes, |sample| sample.p99_ns));
+        if self.findings.range.searches > 1 {
+            plot.scatter("p99 of each run", &series(probes, |sample| sample.p99_ns));
+        }
+        plot.line("p50", &self.trend(probes, |sample| sample.p50_ns));
+        plot.line("p99", &self.trend(probes, |sample| sample.p99_ns));
         for (index, objective) in self.slo.objectives.iter().enumerate() {
             if let SloMetric::Latency(quantile) = objective.metric {
                 if ![0.5, 0.99].contains(&quantile) {
                     plot.line(
                         &format!("p{}", (quantile * 100.0) as f32),
-                        &series(probes, |sample| sample.slo_values[index]),
+                        &self.trend(probes, |sample| sample.slo_values[index]),
                     );
                 }
                 plot.threshold(&format!("SLO {objective}"), objective.limit);
@@ -276,7 +313,7 @@ impl Capacity {
         plot.reference("offered", &[(0.0, 0.0), (highest, highest)]);
         plot.line(
             "goodput",
-            &series(probes, |sample| Some(sample.throughput_per_second)),
+            &self.trend(probes, |sample| Some(sample.throughput_per_second)),
         );
         plot.chart()
     }
@@ -287,7 +324,7 @@ impl Capacity {
         let rows = vary.values.iter().zip(ranges()).map(|(value, range)| {
             vec![
                 value.clone(),
-                range.maximum(),
+                self.maximum(range),
                 or_dash(range.max_bytes_per_second, byte_rate),
                 or_dash(range.min_rate_interval.and(range.min_rate_per_second), rate),
                 range
@@ -355,11 +392,13 @@ impl Capacity {
             document.charts.push(plot.chart());
         }
     }
-}
 
-impl Range {
-    fn maximum(&self) -> String {
-        match (self.max_rate_per_second, self.max_rate_interval) {
+    fn maximum(&self, range: &Range) -> String {
+        match (range.max_rate_per_second, range.max_rate_interval) {
+            // Its interval would leave out the scatter of real servers.
+            (Some(max), Some(_)) if self.header.world == World::Live && range.searches == 1 => {
+                format!("about {} (one search)", rate(max))
+            }
             (Some(max), Some(interval)) => with_interval(max, interval),
             (Some(max), None) => format!("at least {}", rate(max)),
             (None, _) => "no rate meets the SLO".to_owned(),

@@ -55,7 +55,7 @@ impl Journal {
         })
     }
 
-    pub(super) fn remove(self) {
+    pub(super) fn remove(&self) {
         // A journal that stays behind is complete, and harmless.
         let _ = std::fs::remove_file(&self.path);
     }

@@ -26,6 +26,9 @@ struct Sweep {
     repeats: usize,
     latency: &'static str,
     points: Grid,
+    /// The journal of a complete sweep, needed until the results are saved.
+    #[serde(skip)]
+    journal: Option<Journal>,
 }
 
 struct Grid {
@@ -53,7 +56,8 @@ pub fn run(
 
     // Each round runs every point once, so drift of a live cluster affects all points alike.
     let mut samples: Vec<Vec<Sample>> = (0..points).map(|_| Vec::with_capacity(repeats)).collect();
-    let mut journal = journal.map(|folder| Journal::new(folder, &json!(lab.header)));
+    let mut journal =
+        journal.map(|folder| Journal::new(folder, &json!([lab.header, lab.runner.target()])));
     let mut resumed = 0;
     if let Some(journal) = &mut journal {
         journal.replay(points * repeats, |sample| {
@@ -91,18 +95,17 @@ pub fn run(
         (resumed > 0).then(|| format!("Resumed after {resumed} runs of an interrupted sweep.")),
     );
     header.notes.push(format!("Runs per point: {repeats}. Figures are means, ± their 95 % confidence interval; the status is that of the worst run."));
-    match journal {
-        Some(_) if header.partial => header
+    if journal.take_if(|_| header.partial).is_some() {
+        header
             .notes
-            .push("Run the same command again to resume.".to_owned()),
-        Some(journal) => journal.remove(),
-        None => {}
+            .push("Run the same command again to resume.".to_owned());
     }
     let finished = samples
         .into_iter()
         .take_while(|samples| !samples.is_empty());
     Ok(Box::new(Sweep {
         header,
+        journal,
         keys: dimensions.iter().map(|vary| vary.key.clone()).collect(),
         repeats,
         latency: workload::latency_name(&scenario(0)?.settings),

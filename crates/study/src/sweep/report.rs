@@ -6,7 +6,7 @@ use tidegate_report::Column;
 use tidegate_report::chart::{Chart, HeatMap, Plot, Scale, Unit};
 use tidegate_report::text::short;
 
-use super::{Sweep, indices};
+use super::{Journal, Sweep, indices};
 use crate::document::{Table, nanoseconds, or_dash, rate, spaced};
 use crate::estimate::show;
 use crate::sample::{self, Metric, Status, Summary};
@@ -59,6 +59,10 @@ impl Study for Sweep {
         });
         keys.chain(sample::columns(&summaries.iter().collect::<Vec<_>>()))
             .collect()
+    }
+
+    fn saved(&self) {
+        self.journal.iter().for_each(Journal::remove);
     }
 
     fn write_json(&self, out: &mut dyn Write) -> io::Result<()> {

@@ -87,9 +87,19 @@ pub fn run(lab: &mut Lab<'_>) -> Result<Box<dyn Study>, StudyError> {
 
 /// A steady load gets the length that suits a study. In the simulator, one that ends soon anyway runs as written.
 fn shortened(scenario: &Scenario, live: bool) -> Scenario {
-    let is_short =
-        workload::forecast(&scenario.settings).seconds <= workload::MAX_SIM_LENGTH.as_secs_f64();
-    match workload::is_steady(&scenario.settings) && (live || !is_short) {
+    let settings = &scenario.settings;
+    let seconds = workload::forecast(settings).seconds;
+    let is_short = seconds <= workload::MAX_SIM_LENGTH.as_secs_f64();
+    // Otherwise the fastest settings would win by finishing before the fault.
+    let outruns_faults = settings
+        .faults
+        .iter()
+        .filter_map(|fault| fault.from)
+        .any(|from| seconds < 3.0 * from.0.as_secs_f64());
+    let ends_by_count = !workload::is_open_loop(settings) && workload::length(settings).is_none();
+    match (workload::is_steady(settings) && (live || !is_short))
+        || (outruns_faults && ends_by_count)
+    {
         true => workload::timed(scenario, live),
         false => scenario.clone(),
     }

@@ -68,7 +68,7 @@ pub(super) struct Ranking<'a> {
 
 impl<'a> Ranking<'a> {
     pub(super) fn new(candidates: impl Iterator<Item = &'a Candidate>, open_loop: bool) -> Self {
-        let order: Vec<&Candidate> = candidates.filter(|one| !one.setting.per_group).collect();
+        let order: Vec<&Candidate> = candidates.collect();
         let mut ranking = Self {
             order: order.clone(),
             min_throughput: 0.0,

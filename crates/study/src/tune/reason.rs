@@ -7,6 +7,9 @@ use crate::document::nanoseconds;
 use crate::sample::Status;
 
 pub(super) fn explain(search: &Search, best: &Candidate) -> String {
+    if best.setting.per_group {
+        return "no setting shared by all groups does better".to_owned();
+    }
     let budget = FlowBudget::of(&search.scenario.settings);
     let is_capped = |one: &Candidate| {
         one.setting.flow >= budget.share

@@ -17,6 +17,8 @@ use crate::{Document, Study};
 
 /// Longer lists of settings are abridged; the JSON has them in full.
 const MAX_LISTED: usize = 8;
+/// A wider relative confidence interval of the recommended p99 is a warning.
+const MAX_SCATTER: f64 = 0.5;
 const MAX_COLUMNS: usize = 10;
 
 impl Study for Tuning {
@@ -138,6 +140,17 @@ impl Tuning {
                 .details
                 .extend(baseline.map(|baseline| self.gain(role, baseline)));
         }
+        if best
+            .summary
+            .p99_ns
+            .is_some_and(|p99| p99.bounds().1 > (1.0 + MAX_SCATTER) * p99.mean)
+        {
+            document.warnings.push("unstable".to_owned());
+            document.details.push(
+                "The runs scatter too much to rank close settings; raise --repeats or --duration."
+                    .to_owned(),
+            );
+        }
         if !self.tied.is_empty() {
             let names: Vec<String> = self
                 .tied
@@ -169,6 +182,9 @@ impl Tuning {
                 format!("{} p99", self.latency),
             ),
         ];
+        if best.setting.per_group {
+            document.tiles.drain(..2);
+        }
     }
 
     fn gain(&self, role: &str, baseline: &Baseline) -> String {
@@ -193,6 +209,9 @@ impl Tuning {
 
     /// As a scenario file writes it.
     fn describe(&self, setting: Setting) -> String {
+        if setting.per_group {
+            return "the settings of each group".to_owned();
+        }
         let mut text = format!(
             "flow = {}, outstanding_acks = {}",
             setting.flow, setting.outstanding_acks
@@ -291,7 +310,10 @@ impl Tuning {
         unit: Unit,
         value: fn(&Candidate) -> f64,
     ) -> Chart {
-        let best = self.recommended.as_ref();
+        let best = self
+            .recommended
+            .as_ref()
+            .filter(|best| !best.setting.per_group);
         let grid = &self.search.flows;
         let shown = spaced(grid.len(), MAX_COLUMNS)
             .into_iter()

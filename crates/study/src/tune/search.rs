@@ -43,7 +43,12 @@ impl Search {
     }
 
     pub(super) fn ranking(&self) -> Ranking<'_> {
-        Ranking::new(self.candidates.values(), self.is_open_loop())
+        Ranking::new(
+            self.candidates
+                .values()
+                .filter(|one| !one.setting.per_group),
+            self.is_open_loop(),
+        )
     }
 
     /// Only settings with all their repeats, which a lucky single run cannot outrank.
@@ -76,7 +81,10 @@ impl Search {
             };
         }
         self.confirm_finalists(lab)?;
-        if let Some(best) = self.best().filter(|_| self.is_disrupted()) {
+        if let Some(best) = self
+            .best()
+            .filter(|best| self.is_disrupted() && !best.setting.per_group)
+        {
             let variants = best
                 .setting
                 .timer_variants(self.baselines[0], &self.scenario.settings);
@@ -89,7 +97,12 @@ impl Search {
             self.measure(lab, &column.into(), 1)?;
             while self.test_headroom(lab, &self.leaders())? {}
         }
-        self.measure_peaks(lab)
+        let best = self.best().map(|best| best.setting);
+        self.measure_peaks(lab)?;
+        match best.is_some_and(|best| self.candidates[&best].summary.status != Status::Ok) {
+            true => self.confirm_finalists(lab),
+            false => Ok(()),
+        }
     }
 
     /// The best setting for each number of outstanding acks and, in a closed loop, the one that sets the bar.
@@ -255,6 +268,11 @@ impl Search {
             |candidate, sample| {
                 candidate.peak_per_second =
                     Some(candidate.peak().max(sample.throughput_per_second));
+                // A client that stalls with a full window will stall in the first burst.
+                if sample.status >= Status::Stall {
+                    (candidate.summary.status, candidate.summary.problem) =
+                        (sample.status, sample.problem);
+                }
             },
         )
     }

@@ -104,10 +104,12 @@ impl Setting {
 
     pub(super) fn apply(self, scenario: &Scenario) -> Scenario {
         let mut scenario = scenario.clone();
-        for group in &mut scenario.settings.publishers {
-            if group.client.is_fast_ingest() && !self.per_group {
-                group.flow = self.flow;
-                group.outstanding_acks = self.outstanding_acks;
+        let tunes_timers = workload::has_disruptions(&scenario.settings);
+        let groups = scenario.settings.publishers.iter_mut();
+        for group in groups.filter(|group| group.client.is_fast_ingest() && !self.per_group) {
+            group.flow = self.flow;
+            group.outstanding_acks = self.outstanding_acks;
+            if tunes_timers {
                 group.ack_timeout = self.ack_timeout;
                 group.ping_interval = self
                     .ping_interval
