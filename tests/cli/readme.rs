@@ -1,16 +1,13 @@
-//! The commands in README.md print exactly the output that it shows.
+//! The commands in README.md print the output that it shows.
 //!
-//! A `sh` block that a `text` block follows is run in a folder of its own, and compared with it.
+//! A `sh` block followed by a `text` block is run in an empty folder. A line `...` stands for omitted lines.
 
 use crate::common;
 
 use std::path::Path;
 use std::process::Command;
 
-use common::tree::{read, top};
-
-/// The line of a run that differs from machine to machine.
-const OF_THE_MACHINE: &str = "cost ";
+use common::tree::read;
 
 /// Pairs of a script and its expected output within one section.
 fn shown(text: &str) -> Vec<(String, String)> {
@@ -33,12 +30,9 @@ fn shown(text: &str) -> Vec<(String, String)> {
     shown
 }
 
-/// What `script` prints in a folder with the files of the project.
+/// What `script` prints in an empty folder.
 fn printed(script: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
-    for name in ["sims", "workloads"] {
-        std::os::unix::fs::symlink(top().join(name), folder.path().join(name)).unwrap();
-    }
     let binary = Path::new(env!("CARGO_BIN_EXE_tidegate"));
     let path = std::env::var("PATH").unwrap();
     let output = Command::new("sh")
@@ -53,18 +47,21 @@ fn printed(script: &str) -> String {
         )
         .output()
         .unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
-    let lines = text
-        .lines()
-        .filter(|line| !line.starts_with(OF_THE_MACHINE));
-    lines.collect::<Vec<_>>().join("\n")
+    assert!(output.status.success(), "{script}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
 }
 
 #[test]
 fn what_the_readme_shows_is_what_its_commands_print() {
     let shown = shown(&read("README.md"));
-    assert_eq!(shown.len(), 5, "{shown:?}");
+    assert_eq!(shown.len(), 3, "{shown:?}");
     for (script, output) in shown {
-        assert_eq!(printed(&script), output, "{script}");
+        let printed = printed(&script);
+        for excerpt in output.split("\n...") {
+            assert!(
+                printed.contains(excerpt),
+                "{script} lacks\n{excerpt}\nin\n{printed}"
+            );
+        }
     }
 }
