@@ -79,7 +79,9 @@ pub(super) fn init(arguments: &InitArguments) -> Result<(), Failure> {
     if arguments.list {
         return list();
     }
-    let Example { name, text } = example(&arguments.example)?;
+    let Example { name, text } = example(&arguments.example).map_err(|unknown| {
+        Failure::Usage(format!("{unknown}; to name the file, use --out FILE"))
+    })?;
     let default = PathBuf::from(format!("{name}.toml"));
     let path = arguments.out.as_deref().unwrap_or(&default);
     // Comments name the file by its path in the repository.

@@ -18,6 +18,12 @@ pub(super) fn for_each_run(
     mut each: impl FnMut(RunResult) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     for mut path in files.iter().cloned() {
+        if let Some(study) = study_in(&path).filter(|_| !path.join(RESULT_FILE).exists()) {
+            return Err(Failure::Usage(format!(
+                "{}: {study}; name a result of `sim` or `live`",
+                path.display()
+            )));
+        }
         if path.is_dir() {
             path.push(RESULT_FILE);
         }
@@ -31,6 +37,15 @@ pub(super) fn for_each_run(
         ResultFile::for_each_run(&name, file, &mut each)?;
     }
     Ok(())
+}
+
+/// Describes the study whose results are in `folder`, if there is one.
+fn study_in(folder: &Path) -> Option<String> {
+    let mut studies = ["tune", "capacity", "sweep"].into_iter();
+    let study = studies.find(|study| folder.join(study).with_extension("json").is_file())?;
+    Some(format!(
+        "it holds a `{study}` result, whose report is {study}.html"
+    ))
 }
 
 /// `path` itself or, for a folder without a result, the result files of its subfolders in name
@@ -49,8 +64,11 @@ pub(super) fn files(path: &Path) -> Result<Vec<PathBuf>, Failure> {
         } else if folder.is_dir() {
             // A run that produced no result must not go unnoticed.
             print::note(&format!(
-                "skipping {}: it contains no result",
-                folder.display()
+                "skipping {}: {}",
+                folder.display(),
+                study_in(&folder)
+                    .as_deref()
+                    .unwrap_or("it contains no result")
             ));
         }
     }

@@ -31,6 +31,14 @@ impl<'a> Source<'a> {
             Some(path) => match path.split_once(':').filter(|_| !Path::new(path).exists()) {
                 Some(("example", name)) => (name, init::example(name)?.text.into()),
                 Some(("toml", text)) => ("inline", unescape(text).into()),
+                _ if !path.contains('.')
+                    && !Path::new(path).exists()
+                    && init::example(path).is_ok() =>
+                {
+                    return Err(Failure::Usage(format!(
+                        "{path}: no such file; for the built-in example, write example:{path}"
+                    )));
+                }
                 _ => return Ok(Self::File(path)),
             },
         };

@@ -78,6 +78,14 @@ fn capacity_covers_a_lost_server_and_a_growing_fleet() {
 }
 
 #[test]
+fn a_client_that_stalls_has_no_capacity() {
+    assert_eq!(
+        study("capacity example:window-of-one", 1)["closest"]["status"],
+        "stall"
+    );
+}
+
+#[test]
 fn an_impossible_slo_exits_with_the_closest_point() {
     for (command, answer) in [("capacity", "max_rate_per_second"), ("tune", "recommended")] {
         let found = study(

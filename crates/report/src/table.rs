@@ -106,7 +106,7 @@ impl SetTable {
         };
         let _ = writeln!(
             text,
-            "{}{wanted} runs{}: {} as expected, {} not; pass {}, violation {}, stall {}, failed {}",
+            "{}{wanted} runs{}: {} as expected, {} not; protocol verdicts, apart from SLOs and warnings: pass {}, violation {}, stall {}, failed {}",
             count(summary.runs),
             if summary.partial {
                 self.paint.notable(" (partial: ended early)")

@@ -118,7 +118,15 @@ fn with_only(known: &Map<String, Value>) -> Map<String, Value> {
 
 /// The error for an unknown key, with a suggestion if one is close.
 pub(super) fn unknown(name: &str, known: &Map<String, Value>, path: &KeyPath) -> Problem {
-    let message = match nearest(name, known.keys().map(String::as_str)) {
+    // The names of command-line flags, which spelling distance does not relate to their keys.
+    let synonym = match name {
+        "rate" => Some("rate_per_second"),
+        "size" => Some("payload"),
+        "duration" => Some("stop"),
+        _ => None,
+    };
+    let synonym = synonym.filter(|key| known.contains_key(*key));
+    let message = match synonym.or_else(|| nearest(name, known.keys().map(String::as_str))) {
         Some(key) => format!("unknown key; did you mean `{key}`?"),
         None => {
             let known: Vec<&str> = known.keys().map(String::as_str).collect();

@@ -6,7 +6,7 @@ use tidegate_report::text::short;
 use tidegate_report::{Column, RunResult, Verdict, Warning};
 use tidegate_scenario::{Slo, SloMetric};
 
-use crate::document::rate;
+use crate::document::{nanoseconds, rate};
 use crate::estimate::Estimate;
 use crate::workload::has_disruptions;
 
@@ -66,10 +66,12 @@ impl Sample {
     pub fn of(result: &RunResult, slo: &Slo) -> Self {
         let checks = result.check_slo(slo);
         let objectives = || slo.objectives.iter().zip(&checks);
-        let missed = checks
+        let missed: Vec<String> = checks
             .iter()
-            .find(|check| !check.met)
-            .map(|check| (Status::MissesSlo, check.to_string()));
+            .filter(|check| !check.met)
+            .map(ToString::to_string)
+            .collect();
+        let missed = (!missed.is_empty()).then(|| (Status::MissesSlo, missed.join("; ")));
         let ratios =
             objectives().map(
                 |(objective, check)| match (check.measured, objective.metric) {
@@ -105,6 +107,25 @@ impl Sample {
                 .collect(),
         }
     }
+}
+
+/// Explains a latency objective that is below even the fastest ack, which no rate or flow can change.
+pub(crate) fn below_round_trip<'a>(
+    slo: &Slo,
+    samples: impl Iterator<Item = &'a Sample>,
+) -> Option<String> {
+    let fastest = samples
+        .filter_map(|sample| sample.min_ack_latency_ns)
+        .reduce(f64::min)?;
+    let mut latencies = slo
+        .objectives
+        .iter()
+        .filter(|objective| matches!(objective.metric, SloMetric::Latency(_)));
+    let objective = latencies.find(|objective| objective.limit < fastest)?;
+    Some(format!(
+        "Even the fastest ack took {}, so {objective} is out of reach.",
+        nanoseconds(fastest)
+    ))
 }
 
 /// What is wrong with a run regardless of the SLO.

@@ -12,10 +12,11 @@ use crate::document::{nanoseconds, rate};
 
 /// Length of a run on real servers, unless the user or the shape of the load sets it.
 const LIVE_LENGTH: Time = Time::from_secs(2);
-/// Length of a simulated run whose scenario has none.
+/// Minimum length of a simulated run whose scenario has none.
 const SIM_LENGTH: Time = Time::from_secs(4);
 /// A longer simulation of a steady load does not change the answer.
 pub(crate) const MAX_SIM_LENGTH: Time = Time::from_secs(10);
+const SETTLING_MESSAGES: f64 = 128_000.0;
 const MIN_ROUND_TRIPS: u64 = 50;
 const MIN_BURSTS: f64 = 8.0;
 /// Time after the last fault for an election and the backlog that it causes.
@@ -82,7 +83,7 @@ pub(crate) fn timed(scenario: &Scenario, live: bool) -> Scenario {
     let warm_up = settings.warm_up.known().unwrap_or(Time::ZERO);
     match (length(settings), may_shorten) {
         (_, true) if live => set_length(settings, LIVE_LENGTH),
-        (None, true) => set_length(settings, SIM_LENGTH),
+        (None, true) => set_length(settings, sim_length(settings)),
         (Some(length), true) if length > warm_up + MAX_SIM_LENGTH => {
             set_length(settings, MAX_SIM_LENGTH);
         }
@@ -100,6 +101,24 @@ pub(crate) fn timed(scenario: &Scenario, live: bool) -> Scenario {
         }
     }
     timed
+}
+
+/// Near its limit a queue needs many messages to settle, so a load whose windows allow few per second runs longer.
+fn sim_length(settings: &Settings) -> Time {
+    let window = |group: &Publishers| {
+        f64::from(group.count) * f64::from(group.flow) * f64::from(group.outstanding_acks)
+    };
+    let in_flight: f64 = settings.publishers.iter().map(window).sum();
+    let round_trip = 2.0
+        * settings
+            .network
+            .clone()
+            .unwrap_or_default()
+            .latency
+            .0
+            .as_secs_f64();
+    let seconds = (SETTLING_MESSAGES / in_flight * round_trip) as u64;
+    Time::from_secs(seconds.min(60)).max(SIM_LENGTH)
 }
 
 /// When the last fault ends, the last publisher starts or the rate last changes.
@@ -391,9 +410,9 @@ mod tests {
         for (before, after, seconds) in [
             ("warm_up = '30s'", "stop = '5m'", 40),
             (
-                "network = { latency = '300ms', route_latency = '0s' }",
+                "network = { latency = '1s', route_latency = '0s' }",
                 "",
-                30,
+                100,
             ),
             ("", "burst = 1001", 80),
         ] {

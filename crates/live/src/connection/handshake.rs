@@ -182,7 +182,10 @@ mod tests {
                 b"INFO {}\r\nMSG _INBOX.probe 1 99999999999\r\n",
                 "invalid response size",
             ),
-            (b"INFO {}\r\nMSG _INBOX.probe 1 2\r\nxx\r\n", "no JSON"),
+            (
+                b"INFO {}\r\nMSG _INBOX.probe 1 2\r\nxx\r\n",
+                "not valid JSON",
+            ),
             (
                 b"INFO {}\r\nHMSG _INBOX.probe 1 16 16\r\nNATS/1.0 503\r\n\r\n\r\n",
                 "no responders",

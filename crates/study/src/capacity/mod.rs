@@ -16,6 +16,7 @@ use self::search::{Edge, LowerEnd, Plan, Probe, Search};
 use self::usl::Usl;
 use crate::estimate::Estimate;
 use crate::lab::Header;
+use crate::sample::Status;
 use crate::vary::variant;
 use crate::{Forecast, Lab, Study, StudyError, Trial, Vary, sample, workload};
 
@@ -47,6 +48,9 @@ struct Capacity {
     vary: Option<Vary>,
     #[serde(skip)]
     curve_workload: String,
+    /// The total rate that the scenario itself offers.
+    #[serde(skip)]
+    own_rate: Option<f64>,
 }
 
 #[derive(Default, Serialize)]
@@ -175,6 +179,7 @@ pub fn run(lab: &mut Lab<'_>, vary: Option<&Vary>) -> Result<Box<dyn Study>, Stu
         slo: lab.slo.clone(),
         vary: vary.cloned(),
         curve_workload,
+        own_rate: workload::total_rate(&base.settings),
     }))
 }
 
@@ -214,7 +219,9 @@ fn variants(lab: &Lab<'_>, vary: &Vary) -> Result<Vec<Scenario>, StudyError> {
 
 fn method(scenario: &Scenario, repeats: usize) -> impl Iterator<Item = String> {
     let arrivals = match workload::total_rate(&scenario.settings) {
-        Some(_) => "Rates are totals over all publishers, scaled from the scenario's peak rate.",
+        Some(_) => {
+            "Rates are totals over all publishers, with the workload's own arrival pattern (evenly spaced for --rate)."
+        }
         None if workload::is_open_loop(&scenario.settings) => {
             "Not every group has a rate to scale, so all publishers get equal Poisson arrivals; the scenario's bursts and proportions are not kept."
         }
@@ -297,6 +304,14 @@ impl Range {
         // the best open-loop rate.
         let saturated = workload::saturated(scenario);
         let baseline = lab.run_one(&saturated, 0)?;
+        if baseline.status >= Status::Stall {
+            // A slow probe would pass only by ending before its window fills.
+            self.closest = Some(Probe {
+                rate_per_second: baseline.throughput_per_second,
+                sample: baseline,
+            });
+            return Ok(());
+        }
         let seconds = workload::length(&scenario.settings).map_or(1.0, Time::as_secs_f64);
         let publishers = scenario.settings.publisher_count() as f64;
         let start = (0.85 * baseline.throughput_per_second).max(publishers);

@@ -166,12 +166,30 @@ impl Capacity {
             if document.success {
                 document.answer.push_str(" as written, but a variant does");
             }
-            details.push("`tidegate tune` shows whether another flow helps.".to_owned());
+            let hopeless =
+                sample::below_round_trip(&self.slo, range.probes.iter().map(|probe| &probe.sample));
+            details.push(
+                hopeless.unwrap_or_else(|| {
+                    "`tidegate tune` shows whether another flow helps.".to_owned()
+                }),
+            );
             return;
         };
         let condition =
             slo.map_or_else(|| "without overload".to_owned(), |slo| format!("at {slo}"));
         document.answer = format!("Capacity: {} {condition}", self.maximum(range));
+        details.extend(self.own_rate.map(|own| {
+            let place = if (min..=max).contains(&own) {
+                "inside"
+            } else {
+                "outside"
+            };
+            format!(
+                "The workload's {} is {} of that, {place} the range found.",
+                rate(own),
+                percent(own / max)
+            )
+        }));
         let failed = || range.probes.iter().filter(|probe| !probe.meets_slo());
         let above = failed()
             .filter(|probe| probe.rate_per_second > max)
@@ -411,6 +429,9 @@ fn with_interval(value: f64, [low, high]: [f64; 2]) -> String {
 }
 
 fn failure(probe: &Probe) -> String {
+    if probe.sample.status == Status::Stall {
+        return probe.sample.problem.clone().unwrap_or_default();
+    }
     format!(
         "at {}, {}",
         rate(probe.rate_per_second),

@@ -9,7 +9,7 @@ mod setting;
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use tidegate_scenario::Scenario;
+use tidegate_scenario::{Scenario, Slo};
 
 use self::ranking::{Candidate, HEADROOM, THROUGHPUT_SLACK};
 use self::search::{FINALISTS, Search};
@@ -38,6 +38,8 @@ struct Tuning {
     candidates: Vec<Candidate>,
     #[serde(skip)]
     search: Search,
+    #[serde(skip)]
+    slo: Slo,
 }
 
 /// A setting to compare with, and the relative change from it to the recommendation.
@@ -82,7 +84,11 @@ pub fn run(lab: &mut Lab<'_>) -> Result<Box<dyn Study>, StudyError> {
     };
     lab.runner.begin(forecast(&search));
     let outcome = search.run(lab);
-    Ok(Box::new(Tuning::conclude(lab.finish(outcome)?, search)))
+    Ok(Box::new(Tuning::conclude(
+        lab.finish(outcome)?,
+        search,
+        lab.slo.clone(),
+    )))
 }
 
 /// A steady load gets the length that suits a study. In the simulator, one that ends soon anyway runs as written.
@@ -126,7 +132,7 @@ fn forecast(search: &Search) -> Forecast {
 }
 
 impl Tuning {
-    fn conclude(mut header: Header, search: Search) -> Self {
+    fn conclude(mut header: Header, search: Search, slo: Slo) -> Self {
         let settings = &search.scenario.settings;
         let goal = match search.is_open_loop() {
             true => format!(
@@ -145,7 +151,7 @@ impl Tuning {
                 .map_or_else(String::new, |slo| format!(", subject to {slo}"));
         header.notes.push(format!("Objective: {objective}."));
         header.notes.push(format!(
-            "{} settings were measured. Runs per finalist: {}; ± is the 95 % confidence interval.",
+            "{} settings were measured. Runs per finalist: {}; where they differ, ± gives the 95 % confidence interval.",
             search.candidates.len(),
             search.repeats
         ));
@@ -181,6 +187,7 @@ impl Tuning {
             candidates: search.candidates.values().cloned().collect(),
             header,
             search,
+            slo,
         }
     }
 }

@@ -19,6 +19,9 @@ pub(super) const NEGLIGIBLE: f64 = 0.01;
 /// elections of 4 s, and one with a split vote takes 12 s.
 const TIMEOUT_MARGIN: f64 = 3.0;
 
+/// A longer wait on a full window is an outage.
+const OUTAGE_NS: f64 = 1e9;
+
 /// A setting and its measurements.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Candidate {
@@ -130,7 +133,20 @@ impl<'a> Ranking<'a> {
         keep_lowest(&|one| one.summary.p99());
         if disrupted {
             keep_lowest(&|one| (one.longest_wait() * TIMEOUT_MARGIN / timeout(one)).max(1.0));
-            keep_lowest(&Candidate::longest_wait);
+            // Whether a publisher needs a ping after an outage depends on where in its window the fault
+            // struck, so runs that needed none are no reason to ping rarely.
+            keep_lowest(&|one| {
+                let ping = one
+                    .setting
+                    .ping_interval
+                    .map_or_else(|| timeout(one) / 3.0, |ping| ping.0.as_nanos() as f64);
+                one.longest_wait()
+                    + if one.longest_wait() > OUTAGE_NS {
+                        ping
+                    } else {
+                        0.0
+                    }
+            });
         }
         keep_lowest(&|one| f64::from(one.setting != current));
         keep_lowest(&|one| f64::from(!one.setting.has_timers_of(current)));

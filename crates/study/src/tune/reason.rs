@@ -80,7 +80,8 @@ fn drawback(search: &Search, best: &Candidate, other: &Candidate) -> String {
             .and_then(|sample| sample.p99_ns)
             .unwrap_or(0.0)
     };
-    let is_slower = first_p99(other) > first_p99(best) * (1.0 + NEGLIGIBLE / 2.0);
+    let is_tied = || search.ranking().tied_with(best).contains(&other.setting);
+    let is_slower = !is_tied() && first_p99(other) > first_p99(best) * (1.0 + NEGLIGIBLE / 2.0);
     match other.summary.status {
         Status::Stall => "stalls this client".to_owned(),
         Status::Failed | Status::Violation => "makes publishers fail".to_owned(),

@@ -39,10 +39,14 @@ impl Study for Tuning {
                 "Closest: {} ({problem}).",
                 self.describe(closest.setting)
             ));
-            document.details.push(
-                "`tidegate capacity` shows which rates are possible, and what limits them."
-                    .to_owned(),
+            let hopeless = sample::below_round_trip(
+                &self.slo,
+                self.candidates.iter().flat_map(|one| &one.samples),
             );
+            document.details.push(hopeless.unwrap_or_else(|| {
+                "`tidegate capacity` shows which rates are possible, and what limits them."
+                    .to_owned()
+            }));
         }
         document
             .tables
@@ -151,22 +155,29 @@ impl Tuning {
                     .to_owned(),
             );
         }
-        if !self.tied.is_empty() {
-            let names: Vec<String> = self
-                .tied
-                .iter()
-                .take(MAX_LISTED)
-                .map(|setting| self.name(*setting))
-                .collect();
-            let more = if self.tied.len() > MAX_LISTED {
-                " and more"
-            } else {
-                ""
-            };
-            document
-                .details
-                .push(format!("Statistically tied: {}{more}.", names.join(", ")));
-        }
+        let (same_window, others): (Vec<Setting>, Vec<Setting>) =
+            self.tied.iter().partition(|tied| {
+                (tied.flow, tied.outstanding_acks)
+                    == (best.setting.flow, best.setting.outstanding_acks)
+            });
+        let mut names: Vec<String> = others
+            .iter()
+            .take(MAX_LISTED)
+            .map(|setting| self.name(*setting))
+            .collect();
+        names.extend(
+            (others.len() > MAX_LISTED).then(|| format!("{} more", others.len() - MAX_LISTED)),
+        );
+        names.extend((!same_window.is_empty()).then(|| {
+            format!(
+                "{} with {} other timer settings",
+                best.setting,
+                same_window.len()
+            )
+        }));
+        document.details.extend(
+            (!names.is_empty()).then(|| format!("Statistically tied: {}.", names.join(", "))),
+        );
         document.tiles = vec![
             (best.setting.flow.to_string(), "flow".to_owned()),
             (
@@ -258,7 +269,7 @@ impl Tuning {
         let (open_loop, disrupted) = (self.search.is_open_loop(), self.search.is_disrupted());
         let latency = format!("{} p99", self.latency);
         let mut headings = vec!["flow/acks", "granted flow", &latency, "throughput"];
-        headings.extend(open_loop.then_some("peak"));
+        headings.extend(open_loop.then_some("throughput at saturation"));
         headings.extend(
             disrupted
                 .then_some(["longest wait", "lost"])
