@@ -30,11 +30,13 @@ impl Live {
     /// The same with some keys changed.
     fn start_with(gap: &str, stop: &str, faults: &str, changes: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
+        // Split votes can prolong an election, so publishers keep pinging instead of timing out.
         let text = format!(
             "format = 1\nabout = \"Faults.\"\ntime_limit = \"6m\"\n[stream]\nreplicas = 3\n\
              [[publishers]]\ncount = 4\ngap = \"{gap}\"\nmessages = 1_000_000\nbatches = 0\n\
              payload = \"64B\"\nstop = \"{stop}\"\narrival = \"constant\"\nrate_per_second = 200\n\
-             ack_timeout = \"20s\"\n{faults}\n[expect]\nerrors = [503, 10208]\ngaps_max = 100\n"
+             ack_timeout = \"2m\"\nping_interval = \"6667ms\"\n\
+             {faults}\n[expect]\nerrors = [503, 10208]\ngaps_max = 100\n"
         );
         std::fs::write(folder.path().join("live.toml"), text).unwrap();
         std::fs::create_dir(folder.path().join("tmp")).unwrap();
@@ -68,7 +70,9 @@ impl Live {
         assert_eq!(
             (code, verdict),
             (Some(0), &"pass".into()),
-            "{stderr}{violations:#}"
+            "{stderr}{violations:#}{:#}{:#}",
+            result["unmet"],
+            result["notes"]
         );
         result
     }
