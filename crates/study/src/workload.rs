@@ -379,10 +379,14 @@ pub(crate) fn describe_length(settings: &Settings) -> Option<String> {
         .known()
         .filter(|warm_up| *warm_up > Time::ZERO);
     let warm_up = warm_up.map(|warm_up| format!(", including {} of warm-up", Span(warm_up)));
+    let without = match settings.warm_up.known() {
+        Some(_) => ", and its slow start is measured unless you add --set warm_up=TIME",
+        None => "",
+    };
     Some(format!(
-        "Each run lasts up to {}{}; --duration changes that.",
+        "Each run lasts up to {}{}; --duration changes the length.",
         Span(length(settings)?),
-        warm_up.unwrap_or_default()
+        warm_up.as_deref().unwrap_or(without)
     ))
 }
 
