@@ -24,19 +24,22 @@ struct Live {
 impl Live {
     /// Starts four publishers that run until `stop`.
     fn start(gap: &str, stop: &str, faults: &str) -> Self {
-        Self::start_with(gap, stop, faults, &[])
+        // Split votes can prolong an election, so publishers keep pinging instead of timing out.
+        let timers = [
+            "publishers.0.ack_timeout=2m",
+            "publishers.0.ping_interval=6667ms",
+        ];
+        Self::start_with(gap, stop, faults, &timers)
     }
 
     /// The same with some keys changed.
     fn start_with(gap: &str, stop: &str, faults: &str, changes: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        // Split votes can prolong an election, so publishers keep pinging instead of timing out.
         let text = format!(
             "format = 1\nabout = \"Faults.\"\ntime_limit = \"6m\"\n[stream]\nreplicas = 3\n\
              [[publishers]]\ncount = 4\ngap = \"{gap}\"\nmessages = 1_000_000\nbatches = 0\n\
              payload = \"64B\"\nstop = \"{stop}\"\narrival = \"constant\"\nrate_per_second = 200\n\
-             ack_timeout = \"2m\"\nping_interval = \"6667ms\"\n\
-             {faults}\n[expect]\nerrors = [503, 10208]\ngaps_max = 100\n"
+             ack_timeout = \"20s\"\n{faults}\n[expect]\nerrors = [503, 10208]\ngaps_max = 100\n"
         );
         std::fs::write(folder.path().join("live.toml"), text).unwrap();
         std::fs::create_dir(folder.path().join("tmp")).unwrap();
