@@ -1,0 +1,176 @@
+//! The result of a hunt, as data and as text.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Tally;
+
+/// The result of a hunt. `Display` renders it for a terminal or a failed test.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// The number of seeds checked.
+    pub seeds: u64,
+    /// The first and last seed, if any was checked.
+    pub seed_range: Option<(u64, u64)>,
+    /// The number of seeds with at least one problem.
+    pub failing_seeds: u64,
+    /// The search was interrupted.
+    pub partial: bool,
+    /// For a clean hunt, the upper 95% confidence bound on the probability that a seed fails.
+    pub failure_rate_below: Option<f64>,
+    /// One finding per cause, smallest first.
+    pub findings: Vec<Finding>,
+    /// How often each protocol state was reached.
+    pub coverage: Vec<Coverage>,
+}
+
+/// One cause of failure, with a shrunk scenario that reproduces it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Finding {
+    /// The class of failure, such as `stall` or `violation`.
+    pub kind: String,
+    /// Identifies the cause.
+    pub id: String,
+    /// The cause in one sentence.
+    pub cause: String,
+    /// The path of the scenario, once it is saved.
+    pub file: Option<String>,
+    /// The number of faults in the scenario.
+    pub faults: u64,
+    /// The number of messages in the scenario.
+    pub messages: u64,
+    /// The seed whose case was shrunk.
+    pub seed: u64,
+    /// The number of seeds that failed with this cause.
+    pub occurrences: u64,
+    /// Shrinking finished within its time limit.
+    pub minimal: bool,
+    /// Further explanation, such as a change that removes the problem.
+    pub notes: Vec<String>,
+    /// The trace hash of a replay.
+    pub trace_hash: Option<String>,
+    /// The text of the scenario file. It is empty if the replay failed, and a note says why.
+    pub scenario: String,
+    /// An HTML report of the replay.
+    #[serde(skip)]
+    pub page: Option<String>,
+}
+
+/// How often a protocol state was reached.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Coverage {
+    /// The name of the state.
+    pub state: String,
+    /// The number of seeds that reached it.
+    pub seeds: u64,
+}
+
+impl Report {
+    pub(crate) fn new(states: &[&str], tally: &Tally, mut findings: Vec<Finding>) -> Self {
+        findings
+            .sort_by_cached_key(|one| (one.faults, one.messages, one.kind.clone(), one.id.clone()));
+        let counts = tally.reached.iter().copied().chain(std::iter::repeat(0));
+        let coverage = states.iter().zip(counts).map(|(&state, seeds)| Coverage {
+            state: state.to_owned(),
+            seeds,
+        });
+        let is_clean = tally.seeds > 0 && tally.failing_seeds == 0;
+        Self {
+            seeds: tally.seeds,
+            seed_range: tally.range,
+            failing_seeds: tally.failing_seeds,
+            partial: tally.partial,
+            // The Clopper-Pearson bound for zero failures, about 3 / seeds.
+            failure_rate_below: is_clean.then(|| 1.0 - 0.05_f64.powf(1.0 / tally.seeds as f64)),
+            findings,
+            coverage: coverage.collect(),
+        }
+    }
+
+    fn write_coverage(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (reached, missed): (Vec<_>, Vec<_>) =
+            self.coverage.iter().partition(|state| state.seeds > 0);
+        writeln!(
+            f,
+            "\nReached {} of {} protocol states.",
+            reached.len(),
+            self.coverage.len()
+        )?;
+        if self.findings.is_empty() {
+            for Coverage { state, seeds } in reached {
+                writeln!(f, "{:>16}  {state}", counted(*seeds, "seed"))?;
+            }
+        }
+        if !missed.is_empty() {
+            let names: Vec<_> = missed.iter().map(|missed| missed.state.as_str()).collect();
+            writeln!(f, "Not reached: {}.", names.join(", "))?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.findings.len() {
+            0 => write!(f, "No findings")?,
+            count => write!(f, "{}", counted(count as u64, "finding"))?,
+        }
+        write!(f, " in {}", counted(self.seeds, "seed"))?;
+        if let Some((first, last)) = self.seed_range {
+            write!(f, " ({first}..{last})")?;
+        }
+        writeln!(f, "{}.", if self.partial { "; interrupted" } else { "" })?;
+        if let Some(rate) = self.failure_rate_below.filter(|rate| *rate <= 0.5) {
+            let runs = counted((1.0 / rate) as u64, "generated run");
+            writeln!(
+                f,
+                "This rules out a failure rate above 1 in {runs}, with 95% confidence."
+            )?;
+        }
+        for finding in &self.findings {
+            write!(f, "\n{finding}")?;
+        }
+        self.write_coverage(f)
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}: {}\n  {}", self.kind, self.id, self.cause)?;
+        for note in &self.notes {
+            writeln!(f, "  {note}")?;
+        }
+        writeln!(
+            f,
+            "  Seen in {}; {} to {} and {}.",
+            counted(self.occurrences, "seed"),
+            if self.minimal {
+                "shrunk"
+            } else {
+                "partly shrunk"
+            },
+            counted(self.faults, "fault"),
+            counted(self.messages, "message"),
+        )?;
+        match &self.file {
+            Some(file) => writeln!(f, "  {file}"),
+            None => self
+                .scenario
+                .lines()
+                .try_for_each(|line| writeln!(f, "    {line}")),
+        }
+    }
+}
+
+/// Formats `1 seed` or `12,000 seeds`.
+fn counted(count: u64, noun: &str) -> String {
+    let mut digits = count.to_string();
+    for position in (1..digits.len().saturating_sub(2)).rev().step_by(3) {
+        digits.insert(position, ',');
+    }
+    format!("{digits} {noun}{}", if count == 1 { "" } else { "s" })
+}

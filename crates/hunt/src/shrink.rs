@@ -1,0 +1,84 @@
+//! Shrinks the examples of each cause into a finding.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::limits::now;
+use crate::space::catch;
+use crate::tally::{Example, Group};
+use crate::{Finding, Limits, Problem, Report, Reproduction, Space, Tally, Trial};
+
+/// A backstop for very slow cases. A finding that reaches it is not marked as minimal.
+const SHRINK_TIME: Duration = Duration::from_secs(25);
+
+/// Values from `floor` up to `value - 1`, halving the distance to `value` at each step.
+pub fn smaller(value: u64, floor: u64) -> impl Iterator<Item = u64> {
+    std::iter::successors(Some(value.saturating_sub(floor)), |step| Some(step / 2))
+        .take_while(|step| *step > 0)
+        .map(move |step| value - step)
+}
+
+/// Shrinks each cause in `tally`, which must come from a search of the same space.
+pub fn conclude<S: Space>(space: &S, tally: &Tally, limits: &Limits) -> Report {
+    let groups: Vec<&Group> = tally.groups.values().collect();
+    let taken = AtomicUsize::new(0);
+    let findings = limits.in_parallel(|| {
+        std::iter::from_fn(|| groups.get(taken.fetch_add(1, Ordering::Relaxed)))
+            .filter_map(|group| finding(space, group))
+            .collect::<Vec<_>>()
+    });
+    Report::new(space.states(), tally, findings.concat())
+}
+
+fn finding<S: Space>(space: &S, group: &Group) -> Option<Finding> {
+    let deadline = now() + SHRINK_TIME;
+    let (seed, (case, problem)) = group
+        .examples
+        .iter()
+        .map(|example| (example.seed, shrink(space, example, deadline)))
+        // Among cases of equal size, the one with the least left to simplify is the shortest.
+        .min_by_key(|(_, (case, _))| (space.size(case), space.simplify(case).len()))?;
+    let minimal = now() < deadline;
+    let size = space.size(&case);
+    let reproduction = catch(|| space.reproduce(&case, &problem))
+        .flatten()
+        .unwrap_or_else(|why| Reproduction::default().note(format!("Cannot be replayed: {why}")));
+    Some(Finding {
+        kind: problem.kind,
+        id: problem.id,
+        cause: problem.cause,
+        file: None,
+        faults: size.faults,
+        messages: size.messages,
+        seed,
+        occurrences: group.occurrences,
+        minimal,
+        notes: reproduction.notes,
+        trace_hash: reproduction.trace_hash,
+        scenario: reproduction.scenario,
+        page: reproduction.page,
+    })
+}
+
+/// Applies simplifications that keep the cause, until none does.
+fn shrink<S: Space>(space: &S, example: &Example, deadline: Instant) -> (S::Case, Problem) {
+    let (mut case, mut problem) = (space.generate(example.seed), example.problem.clone());
+    // Candidates before the last accepted one have just been rejected, so they are retried last.
+    let mut position = 0;
+    loop {
+        let mut candidates: Vec<_> = space.simplify(&case).into_iter().enumerate().collect();
+        let rejected = candidates.len().min(position);
+        candidates.rotate_left(rejected);
+        let accepted = candidates
+            .into_iter()
+            .take_while(|_| now() < deadline)
+            .find_map(|(index, candidate)| {
+                let same = Trial::run(space, &candidate).find(&problem)?.clone();
+                Some((index, candidate, same))
+            });
+        match accepted {
+            Some(next) => (position, case, problem) = next,
+            None => return (case, problem),
+        }
+    }
+}

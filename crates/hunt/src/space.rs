@@ -1,0 +1,178 @@
+//! The interface between the search and a protocol.
+
+use std::any::Any;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use serde::{Deserialize, Serialize};
+
+/// The simulations that a hunt can choose from. Every method must be deterministic.
+pub trait Space: Sync {
+    /// Everything that determines one run, including its seed.
+    type Case: Send;
+
+    /// The names of the protocol states that coverage is reported for; at most 64.
+    fn states(&self) -> &[&'static str];
+
+    /// The case for a seed.
+    fn generate(&self, seed: u64) -> Self::Case;
+
+    /// Runs a case. A panic is reported as a problem of kind [`Problem::PANIC`].
+    fn check(&self, case: &Self::Case) -> Trial;
+
+    /// Strictly simpler variants of a case, with the largest reductions first.
+    fn simplify(&self, case: &Self::Case) -> Vec<Self::Case>;
+
+    /// The size of a case.
+    fn size(&self, case: &Self::Case) -> Size;
+
+    /// Turns a shrunk case into a scenario file that expects `problem`.
+    ///
+    /// # Errors
+    /// The file does not reproduce the problem.
+    fn reproduce(&self, case: &Self::Case, problem: &Problem) -> Result<Reproduction, String>;
+}
+
+/// The outcome of one case.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Trial {
+    pub(crate) problems: Vec<Problem>,
+    pub(crate) reached: u64,
+}
+
+impl Trial {
+    /// Records that the run reached the state with this index in [`Space::states`].
+    pub const fn reach(&mut self, state: usize) {
+        self.reached |= 1 << state;
+    }
+
+    /// Records a problem, unless one with the same kind and ID is already recorded.
+    pub fn report(&mut self, problem: Problem) {
+        if self.find(&problem).is_none() {
+            self.problems.push(problem);
+        }
+    }
+
+    /// The recorded problems.
+    pub fn problems(&self) -> &[Problem] {
+        &self.problems
+    }
+
+    /// The recorded problem with the same kind and ID as `like`.
+    pub fn find(&self, like: &Problem) -> Option<&Problem> {
+        self.problems
+            .iter()
+            .find(|problem| problem.kind == like.kind && problem.id == like.id)
+    }
+
+    /// Checks a case, turning a panic into a problem.
+    pub(crate) fn run<S: Space>(space: &S, case: &S::Case) -> Self {
+        catch(|| space.check(case)).unwrap_or_else(|message| Self {
+            problems: vec![Problem::from_message(Problem::PANIC, &message)],
+            reached: 0,
+        })
+    }
+}
+
+/// Runs `work` and returns the message of its panic as an error.
+pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(work)).map_err(|payload: Box<dyn Any + Send>| {
+        let formatted = payload.downcast_ref::<String>().map(String::as_str);
+        let message = formatted.or_else(|| payload.downcast_ref::<&str>().copied());
+        message.unwrap_or("panic without a message").to_owned()
+    })
+}
+
+/// A failure in one run. Problems with the same kind and ID form one finding.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Problem {
+    /// The class of failure, such as `stall` or `violation`.
+    pub kind: String,
+    /// Identifies the cause, whatever the counts and times in this run.
+    pub id: String,
+    /// The cause in one sentence.
+    pub cause: String,
+}
+
+impl Problem {
+    /// The kind of a run that panicked.
+    pub const PANIC: &str = "panic";
+
+    /// Creates a problem.
+    pub fn new(kind: impl Into<String>, id: impl Into<String>, cause: impl Into<String>) -> Self {
+        Self {
+            kind: kind.into(),
+            id: id.into(),
+            cause: cause.into(),
+        }
+    }
+
+    /// Creates a problem whose ID is the first words of `message`, without those that have digits.
+    pub fn from_message(kind: &str, message: &str) -> Self {
+        let words = message.split(|c: char| !c.is_ascii_alphanumeric());
+        let words = words.filter(|word| !word.is_empty() && !word.contains(char::is_numeric));
+        let id = words.take(8).collect::<Vec<_>>().join("-").to_lowercase();
+        Self::new(
+            kind,
+            id,
+            message.split_whitespace().collect::<Vec<_>>().join(" "),
+        )
+    }
+}
+
+/// The size of a case. Fewer faults matter more than fewer messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Size {
+    /// The number of injected faults.
+    pub faults: u64,
+    /// The number of messages in the workload.
+    pub messages: u64,
+}
+
+impl Size {
+    /// Creates a size.
+    pub const fn new(faults: u64, messages: u64) -> Self {
+        Self { faults, messages }
+    }
+}
+
+/// A scenario that reproduces a problem.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+#[non_exhaustive]
+pub struct Reproduction {
+    pub(crate) scenario: String,
+    pub(crate) page: Option<String>,
+    pub(crate) trace_hash: Option<String>,
+    pub(crate) notes: Vec<String>,
+}
+
+impl Reproduction {
+    /// Wraps the text of a scenario file.
+    pub fn new(scenario: impl Into<String>) -> Self {
+        Self {
+            scenario: scenario.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds an HTML report of the run.
+    pub fn page(mut self, html: impl Into<String>) -> Self {
+        self.page = Some(html.into());
+        self
+    }
+
+    /// Adds the trace hash that a replay produces.
+    pub fn trace_hash(mut self, hash: impl Into<String>) -> Self {
+        self.trace_hash = Some(hash.into());
+        self
+    }
+
+    /// Adds a line of explanation, such as a change that removes the problem.
+    pub fn note(mut self, note: impl Into<String>) -> Self {
+        self.notes.push(note.into());
+        self
+    }
+}
