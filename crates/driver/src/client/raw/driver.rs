@@ -4,13 +4,14 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io::{self, Cursor};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{BufMut as _, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::handshake::{Dial, Established, READ_BYTES};
+use super::handshake::{Dial, Dialer, READ_BYTES, ServerInfo, Session};
 use super::{RawConnection, State};
 use tidegate_model::nats::wire::{ClientFrame, Decoder, Limits, ServerFrame};
 
@@ -35,8 +36,9 @@ pub enum ConnectionEvent<'a> {
 /// The I/O half of a raw connection. Its owner must poll [`ConnectionDriver::keep`].
 pub struct ConnectionDriver {
     raw: RawConnection,
-    dial: Dial,
-    established: Established,
+    dialer: Dialer,
+    on_event: Box<dyn Fn(ConnectionEvent<'_>)>,
+    session: Session,
 }
 
 impl ConnectionDriver {
@@ -44,12 +46,26 @@ impl ConnectionDriver {
     ///
     /// # Errors
     /// Returns the last server's error if no server accepts the connection.
-    pub async fn open(mut dial: Dial, inbox_prefix: String) -> io::Result<Self> {
-        let established = dial.first().await?;
+    pub async fn open(dial: Dial, inbox_prefix: String) -> io::Result<Self> {
+        let dialer = Dialer::new(dial.servers, dial.patience, Arc::new(dial.introduction));
+        Self::connect(dialer, inbox_prefix, dial.hear).await
+    }
+
+    /// Like [`ConnectionDriver::open`], with the TLS and authentication of `dialer`.
+    ///
+    /// # Errors
+    /// See [`Dialer::connect`].
+    pub async fn connect(
+        mut dialer: Dialer,
+        inbox_prefix: String,
+        on_event: Box<dyn Fn(ConnectionEvent<'_>)>,
+    ) -> io::Result<Self> {
+        let session = dialer.connect().await?;
         Ok(Self {
-            raw: RawConnection::new(inbox_prefix, established.info.max_payload),
-            dial,
-            established,
+            raw: RawConnection::new(inbox_prefix, session.info.max_payload),
+            dialer,
+            on_event,
+            session,
         })
     }
 
@@ -66,30 +82,31 @@ impl ConnectionDriver {
 
     /// The version that the server reports.
     pub fn server_version(&self) -> &str {
-        &self.established.info.version
+        &self.session.info.version
     }
 
     /// Drives the connection, reconnecting as needed, until the future is dropped.
     pub async fn keep(self) -> Infallible {
         let Self {
             raw,
-            mut dial,
-            mut established,
+            mut dialer,
+            on_event,
+            mut session,
         } = self;
         let state = &*raw.0;
         loop {
             let mut chunk = Cursor::default();
             // This closes the socket before redialling, which matters with thousands of connections.
-            let Err(_) = serve(state, established, &mut chunk, &dial).await;
+            let Err(_) = serve(state, session, &mut chunk, &mut dialer, &*on_event).await;
             state.is_up.set(false);
             state.is_writing.set(false);
             state.written.notify_waiters();
-            (dial.hear)(ConnectionEvent::Lost);
-            established = dial.again().await;
-            state.max_payload.set(established.info.max_payload);
+            on_event(ConnectionEvent::Lost);
+            session = dialer.reconnect().await;
+            state.max_payload.set(session.info.max_payload);
             state.resubscribe(untouched(chunk));
             state.is_up.set(true);
-            (dial.hear)(ConnectionEvent::Up);
+            on_event(ConnectionEvent::Up);
         }
     }
 }
@@ -115,16 +132,17 @@ fn untouched(chunk: Cursor<BytesMut>) -> BytesMut {
 /// Serves one connection until it fails, leaving the interrupted write in `chunk`.
 async fn serve(
     state: &State,
-    established: Established,
+    session: Session,
     chunk: &mut Cursor<BytesMut>,
-    dial: &Dial,
+    dialer: &mut Dialer,
+    on_event: &dyn Fn(ConnectionEvent<'_>),
 ) -> io::Result<Infallible> {
-    let Established {
-        mut socket,
+    let Session {
+        socket,
         mut decoder,
         ..
-    } = established;
-    let (mut reader, mut writer) = socket.split();
+    } = session;
+    let (mut reader, mut writer) = tokio::io::split(socket);
     let unanswered = Cell::new(0);
     let reading = async {
         loop {
@@ -136,9 +154,15 @@ async fn serve(
                     ServerFrame::Ping => state.put(|out| out.put_slice(b"PONG\r\n")),
                     ServerFrame::Pong => unanswered.set(0),
                     ServerFrame::Error(text) => {
-                        (dial.hear)(ConnectionEvent::Complaint(text.as_str()));
+                        on_event(ConnectionEvent::Complaint(text.as_str()));
                     }
-                    ServerFrame::Info(_) | ServerFrame::Ok => {}
+                    ServerFrame::Info(json) => {
+                        if let Ok(info) = serde_json::from_str::<ServerInfo>(json.as_str()) {
+                            state.max_payload.set(info.max_payload);
+                            dialer.discover(&info);
+                        }
+                    }
+                    ServerFrame::Ok => {}
                 }
             }
             let buffer = decoder.buffer();
@@ -152,6 +176,7 @@ async fn serve(
         loop {
             poll_fn(|context| state.poll_out(context, chunk.get_mut())).await;
             writer.write_all_buf(chunk).await?;
+            writer.flush().await?;
             state.is_writing.set(false);
             state.written.notify_waiters();
             chunk.set_position(0);

@@ -1,12 +1,14 @@
-//! The handshake of a raw connection: `INFO`, `CONNECT` and the first `PONG`.
+//! The handshake of a raw connection: `INFO`, TLS, `CONNECT` and the first `PONG`.
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures_util::future::BoxFuture;
 use serde::Deserialize;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::driver::ConnectionEvent;
@@ -27,7 +29,7 @@ pub fn pause_before(attempt: usize) -> Duration {
     }
 }
 
-/// Parameters of a raw connection.
+/// Parameters of a raw connection without TLS or signed credentials. See [`Dialer`] for those.
 pub struct Dial {
     /// Host and port of each server, in the order to try them.
     pub servers: Vec<(String, u16)>,
@@ -41,29 +43,91 @@ pub struct Dial {
 
 /// The relevant fields of the server's `INFO`.
 #[derive(Clone, Debug, Deserialize)]
-pub(super) struct Info {
-    pub(super) version: String,
-    pub(super) max_payload: usize,
+#[non_exhaustive]
+pub struct ServerInfo {
+    /// The server's version.
+    pub version: String,
+    /// The largest message, including headers. An account's lower limit follows in a later `INFO`.
+    pub max_payload: usize,
+    /// Whether the client must start TLS.
     #[serde(default)]
-    tls_required: bool,
+    pub tls_required: bool,
+    /// The challenge that an NKey signs.
     #[serde(default)]
-    connect_urls: Vec<String>,
+    pub nonce: String,
+    /// The advertised servers of the cluster, as `HOST:PORT`.
+    #[serde(default)]
+    pub connect_urls: Vec<String>,
 }
 
-/// A connection that has completed its handshake.
-pub(super) struct Established {
-    pub(super) socket: TcpStream,
-    pub(super) decoder: Decoder<ServerFrame>,
-    pub(super) info: Info,
+/// A TCP or TLS stream.
+pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+/// The deployment-specific steps of a handshake: TLS and authentication.
+pub trait Handshake: Send + Sync {
+    /// Whether to start TLS now. Called before the server's `INFO` and, if false, again with it.
+    fn starts_tls(&self, info: Option<&ServerInfo>) -> bool {
+        info.is_some_and(|info| info.tls_required)
+    }
+
+    /// Starts TLS on a connection to `host`.
+    fn secure<'a>(
+        &'a self,
+        _socket: Box<dyn Socket>,
+        _host: &'a str,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Socket>>> {
+        Box::pin(async { Err(io::Error::other("the server requires TLS")) })
+    }
+
+    /// Returns the JSON body of `CONNECT`.
+    ///
+    /// # Errors
+    /// Fails if the credentials are malformed.
+    fn connect_body(&self, info: &ServerInfo) -> io::Result<Line>;
+
+    /// Receives each `-ERR` that a [`Session`] reads.
+    fn on_error(&self, _text: &str) {}
 }
 
-impl Dial {
+/// A fixed `CONNECT` over plain TCP.
+impl Handshake for Line {
+    fn connect_body(&self, _: &ServerInfo) -> io::Result<Line> {
+        Ok(self.clone())
+    }
+}
+
+/// Opens sessions with the configured servers and those that they advertise.
+pub struct Dialer {
+    servers: Vec<(String, u16)>,
+    timeout: Duration,
+    handshake: Arc<dyn Handshake>,
+}
+
+impl Dialer {
+    /// Creates a dialer that tries these hosts and ports in order, each for up to `timeout`.
+    pub fn new(
+        servers: Vec<(String, u16)>,
+        timeout: Duration,
+        handshake: Arc<dyn Handshake>,
+    ) -> Self {
+        Self {
+            servers,
+            timeout,
+            handshake,
+        }
+    }
+
     /// Tries each server once.
-    pub(super) async fn first(&mut self) -> io::Result<Established> {
+    ///
+    /// # Errors
+    /// Returns the last server's error if none accepts the connection.
+    pub async fn connect(&mut self) -> io::Result<Session> {
         let mut failure = io::Error::other("no server address was given");
-        for server in self.servers.clone() {
-            match self.call(&server).await {
-                Ok(established) => return Ok(established),
+        for index in 0..self.servers.len() {
+            match self.connect_to(index).await {
+                Ok(session) => return Ok(session),
                 Err(error) => failure = error,
             }
         }
@@ -71,34 +135,40 @@ impl Dial {
     }
 
     /// Tries the servers round-robin, with backoff, until one accepts the connection.
-    pub(super) async fn again(&mut self) -> Established {
-        for attempt in 0.. {
+    pub async fn reconnect(&mut self) -> Session {
+        for (attempt, index) in (0..self.servers.len()).cycle().enumerate() {
             tokio::time::sleep(pause_before(attempt)).await;
-            let server = self.servers[attempt % self.servers.len()].clone();
-            if let Ok(established) = self.call(&server).await {
-                return established;
+            if let Ok(session) = self.connect_to(index).await {
+                return session;
             }
         }
         std::future::pending().await
     }
 
-    async fn call(&mut self, server: &(String, u16)) -> io::Result<Established> {
-        let established = self.connect_any(server).await?;
-        for url in &established.info.connect_urls {
-            if let Some(found) = host_and_port(url).filter(|found| !self.servers.contains(found)) {
-                self.servers.push(found);
+    /// Adds the servers that `info` advertises.
+    pub fn discover(&mut self, info: &ServerInfo) {
+        for server in info
+            .connect_urls
+            .iter()
+            .filter_map(|url| host_and_port(url))
+        {
+            if !self.servers.contains(&server) {
+                self.servers.push(server);
             }
         }
-        Ok(established)
     }
 
-    /// Tries every address that the host name resolves to.
-    async fn connect_any(&self, (host, port): &(String, u16)) -> io::Result<Established> {
+    /// Tries every address that a server's host name resolves to.
+    async fn connect_to(&mut self, index: usize) -> io::Result<Session> {
+        let (host, port) = self.servers[index].clone();
         let mut failure = io::Error::other("the host name resolved to no addresses");
-        for address in tokio::net::lookup_host((host.as_str(), *port)).await? {
-            let greeting = handshake(address, &self.introduction);
-            match tokio::time::timeout(self.patience, greeting).await {
-                Ok(Ok(established)) => return Ok(established),
+        for address in tokio::net::lookup_host((host.clone(), port)).await? {
+            let opening = Session::open(address, &host, Arc::clone(&self.handshake));
+            match tokio::time::timeout(self.timeout, opening).await {
+                Ok(Ok(session)) => {
+                    self.discover(&session.info);
+                    return Ok(session);
+                }
                 Ok(Err(error)) => failure = error,
                 Err(late) => failure = late.into(),
             }
@@ -107,40 +177,102 @@ impl Dial {
     }
 }
 
-async fn handshake(address: SocketAddr, introduction: &Line) -> io::Result<Established> {
-    let mut socket = TcpStream::connect(address).await?;
-    socket.set_nodelay(true)?;
-    let mut decoder = Decoder::new(Limits::default());
-    let info = match next_frame(&mut socket, &mut decoder).await? {
-        ServerFrame::Info(json) => serde_json::from_str::<Info>(json.as_str())?,
-        other => return Err(io::Error::other(format!("expected INFO, got {other:?}"))),
-    };
-    if info.tls_required {
-        return Err(io::Error::other("the server requires TLS"));
-    }
-    let mut out = BytesMut::new();
-    ClientFrame::Connect(introduction.clone()).encode(&mut out);
-    ClientFrame::Ping.encode(&mut out);
-    socket.write_all(&out).await?;
-    loop {
-        match next_frame(&mut socket, &mut decoder).await? {
-            ServerFrame::Pong => break,
-            ServerFrame::Error(text) => return Err(io::Error::other(text.as_str().to_owned())),
-            ServerFrame::Info(_)
-            | ServerFrame::Ok
-            | ServerFrame::Ping
-            | ServerFrame::Message(_) => {}
+/// A socket that has completed its handshake.
+pub struct Session {
+    /// The socket. Writes must be flushed.
+    pub socket: Box<dyn Socket>,
+    /// Holds the input that has been read but not yet decoded.
+    pub decoder: Decoder<ServerFrame>,
+    /// The latest `INFO`.
+    pub info: ServerInfo,
+    handshake: Arc<dyn Handshake>,
+}
+
+impl Session {
+    async fn open(
+        address: SocketAddr,
+        host: &str,
+        handshake: Arc<dyn Handshake>,
+    ) -> io::Result<Self> {
+        let socket = TcpStream::connect(address).await?;
+        socket.set_nodelay(true)?;
+        let mut socket: Box<dyn Socket> = Box::new(socket);
+        let tls_first = handshake.starts_tls(None);
+        if tls_first {
+            socket = handshake.secure(socket, host).await?;
+        }
+        let mut decoder = Decoder::new(Limits::default());
+        let info = match next_frame(&mut socket, &mut decoder).await? {
+            ServerFrame::Info(json) => serde_json::from_str(json.as_str())?,
+            other => return Err(io::Error::other(format!("expected INFO, got {other:?}"))),
+        };
+        if !tls_first && handshake.starts_tls(Some(&info)) {
+            // Plaintext that followed INFO must not pass for protected input.
+            decoder.buffer().clear();
+            socket = handshake.secure(socket, host).await?;
+        }
+        let mut connect = BytesMut::new();
+        ClientFrame::Connect(handshake.connect_body(&info)?).encode(&mut connect);
+        let mut session = Self {
+            socket,
+            decoder,
+            info,
+            handshake,
+        };
+        match session.exchange(&connect).await? {
+            None => Ok(session),
+            Some(error) => Err(io::Error::other(error)),
         }
     }
-    Ok(Established {
-        socket,
-        decoder,
-        info,
-    })
+
+    /// Writes encoded frames.
+    ///
+    /// # Errors
+    /// Fails if the connection is lost.
+    pub async fn send(&mut self, frames: &[u8]) -> io::Result<()> {
+        self.socket.write_all(frames).await?;
+        self.socket.flush().await
+    }
+
+    /// Reads a frame. Before returning it, answers `PING`, applies `INFO` and reports `-ERR`.
+    ///
+    /// # Errors
+    /// Fails if the connection is lost or the server violates the protocol.
+    pub async fn next_frame(&mut self) -> io::Result<ServerFrame> {
+        let frame = next_frame(&mut self.socket, &mut self.decoder).await?;
+        match &frame {
+            ServerFrame::Ping => self.send(b"PONG\r\n").await?,
+            ServerFrame::Info(json) => {
+                if let Ok(info) = serde_json::from_str(json.as_str()) {
+                    self.info = info;
+                }
+            }
+            ServerFrame::Error(text) => self.handshake.on_error(text.as_str()),
+            ServerFrame::Message(_) | ServerFrame::Pong | ServerFrame::Ok => {}
+        }
+        Ok(frame)
+    }
+
+    /// Sends `frames` and waits until the server has processed them, or returns its first `-ERR`.
+    ///
+    /// # Errors
+    /// See [`Session::next_frame`].
+    pub async fn exchange(&mut self, frames: &[u8]) -> io::Result<Option<String>> {
+        self.send(&[frames, b"PING\r\n"].concat()).await?;
+        loop {
+            match self.next_frame().await? {
+                ServerFrame::Pong => return Ok(None),
+                ServerFrame::Error(text) => {
+                    return Ok(Some(text.as_str().trim_matches('\'').to_owned()));
+                }
+                _ => {}
+            }
+        }
+    }
 }
 
 async fn next_frame(
-    socket: &mut TcpStream,
+    socket: &mut Box<dyn Socket>,
     decoder: &mut Decoder<ServerFrame>,
 ) -> io::Result<ServerFrame> {
     loop {

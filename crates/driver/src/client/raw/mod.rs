@@ -2,8 +2,7 @@
 //!
 //! In async-nats every message crosses a channel to the connection task, which dominates a publisher's
 //! CPU cost (`cargo bench --bench live_cost`). Here publishers write directly into the socket's output
-//! buffer. TLS, NKeys and credentials files are not supported and require async-nats. Publishers on the
-//! same thread may share a connection.
+//! buffer. Publishers on the same thread may share a connection.
 //!
 //! `driver` handles socket I/O and reconnection; `handshake` establishes the connection.
 
@@ -23,7 +22,7 @@ use bytes::{BufMut as _, BytesMut};
 use tokio::sync::Notify;
 
 pub use driver::{ConnectionDriver, ConnectionEvent};
-pub use handshake::{Dial, pause_before};
+pub use handshake::{Dial, Dialer, Handshake, ServerInfo, Session, Socket, pause_before};
 
 use super::port::{Place, Port, control_frame};
 use super::{CONNECTION_CAPACITY, Message};
