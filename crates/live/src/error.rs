@@ -181,6 +181,11 @@ impl LiveError {
         }
     }
 
+    /// Wraps a server's permissions violation.
+    pub(crate) fn permission(violation: &str) -> Self {
+        Self::Permission(clean(violation) + advice(violation).unwrap_or_default())
+    }
+
     /// Wraps an operating system error from the operation `what`.
     pub(crate) fn system(what: impl Into<String>, reason: impl std::fmt::Display) -> Self {
         Self::System {
@@ -190,8 +195,8 @@ impl LiveError {
     }
 }
 
-/// Returns the hint for a recognised handshake failure.
-fn advice(reason: &str) -> Option<&'static str> {
+/// Returns the hint for a recognised handshake failure or `-ERR`.
+pub(crate) fn advice(reason: &str) -> Option<&'static str> {
     let hints = [
         (
             "UnknownIssuer",
@@ -205,7 +210,36 @@ fn advice(reason: &str) -> Option<&'static str> {
             "expected INFO, got nothing",
             "; if the server uses handshake_first, pass --tlsfirst",
         ),
-        ("maximum connections exceeded", ""),
+        (
+            "CaUsedAsEndEntity",
+            "; the server presents a CA certificate: issue it one with CA:FALSE",
+        ),
+        (
+            "not valid for name",
+            "; use a host name from the certificate in the server URL",
+        ),
+        ("invalid peer certificate", ""),
+        (
+            "connections exceeded",
+            "; share fewer connections with --set live.connections=N, or raise max_connections",
+        ),
+        (
+            "maximum subscriptions exceeded",
+            "; raise live.connections or the account's max_subscriptions",
+        ),
+        (
+            "Maximum Payload",
+            "; use a smaller payload or raise max_payload",
+        ),
+        (
+            "Violation for Subscription",
+            "; pass a prefix that the user may subscribe to with --inbox-prefix",
+        ),
+        (
+            "Violation for Publish",
+            "; grant the user this publish permission",
+        ),
+        ("Authentication Expired", "; renew the credentials"),
     ];
     let mut hints = hints.into_iter();
     hints
@@ -273,14 +307,39 @@ pub(crate) fn is_credential_fragment(servers: &[String], index: usize) -> bool {
     !servers[index].contains('@') && rest.any(|next| next.contains('@'))
 }
 
+/// Splits a URL at `://`, unless that may be part of a secret.
+pub(crate) fn split_scheme(url: &str) -> (&str, &str) {
+    const SCHEMES: [&str; 6] = ["nats", "tls", "ws", "wss", "http", "https"];
+    let is_known = |scheme: &str| {
+        SCHEMES
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(scheme.trim()))
+    };
+    url.split_once("://")
+        .filter(|(scheme, _)| is_known(scheme) || !url.contains('@'))
+        .unwrap_or(("", url))
+}
+
 /// Server URLs without the credentials in them, for messages and results.
 pub fn without_credentials(servers: &[String]) -> String {
     let shown: Vec<_> = (0..servers.len())
         .filter(|index| !is_credential_fragment(servers, *index))
         .map(|index| &servers[index])
         .map(|server| {
-            let (scheme, rest) = server.split_once("://").unwrap_or(("", server));
+            let (scheme, rest) = split_scheme(server);
             let host = rest.rsplit_once('@').map_or(rest, |(_, host)| host);
+            // Without its `@host`, a password stands where the port would.
+            let is_port = |text: &str| {
+                text.bytes()
+                    .take_while(|byte| *byte != b'/')
+                    .all(|byte| byte.is_ascii_digit())
+            };
+            let host = &match host.split_once(':') {
+                Some((name, port)) if !name.starts_with('[') && !is_port(port) => {
+                    format!("{name}:…")
+                }
+                _ => host.to_owned(),
+            };
             if scheme.is_empty() {
                 clean(host)
             } else {

@@ -14,8 +14,7 @@ use tidegate_core::units::Span;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Driver {
-    /// The built-in driver, which uses half the CPU time. Falls back to async-nats for TLS, NKeys
-    /// and credentials files.
+    /// The built-in driver, which uses half the CPU time. Falls back to async-nats for WebSocket.
     #[default]
     Own,
     /// The async-nats crate.

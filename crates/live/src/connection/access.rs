@@ -5,7 +5,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use async_nats::{ConnectOptions, ServerAddr};
+use async_nats::{Auth, ServerAddr};
+use nkeys::KeyPair;
 
 /// The default JetStream API prefix.
 const API: &str = "$JS.API";
@@ -42,7 +43,7 @@ pub enum Identity {
     Token(String),
     /// An NKey seed.
     Nkey(String),
-    /// The contents of a credentials file: a JWT and its NKey seed.
+    /// The contents of a credentials file: a JWT and, unless it is a bearer token, its NKey seed.
     Credentials(String),
 }
 
@@ -67,40 +68,55 @@ impl Access {
     /// Validates the settings.
     ///
     /// # Errors
-    /// Describes what is missing if the credentials file is invalid.
+    /// Describes what is wrong with a JWT, seed, certificate or key, without quoting it.
     pub fn check(&self) -> Result<(), String> {
-        self.options().map(drop).map_err(|why| why.to_string())
+        self.identity.authenticate(&[], b"")?;
+        super::tls::client_config(self, &[]).map(drop)
     }
+}
 
-    /// Builds connection options, excluding credentials in URLs.
-    ///
-    /// # Errors
-    /// Fails if the credentials file is invalid.
-    pub(crate) fn options(&self) -> std::io::Result<ConnectOptions> {
-        let options = ConnectOptions::new();
-        let mut options = match &self.identity {
-            Identity::Addresses => options,
-            Identity::User { name, password } => {
-                options.user_and_password(name.clone(), password.clone())
-            }
-            Identity::Token(token) => options.token(token.clone()),
-            Identity::Nkey(seed) => options.nkey(seed.clone()),
-            Identity::Credentials(text) => options.credentials(text)?,
+impl Identity {
+    /// Returns the credentials for `CONNECT`, signing `nonce` if there is a seed.
+    pub(super) fn authenticate(
+        &self,
+        addresses: &[ServerAddr],
+        nonce: &[u8],
+    ) -> Result<Auth, &'static str> {
+        let mut auth = Auth::new();
+        let login = match self {
+            Self::User { name, password } => Some((name.clone(), Some(password.clone()))),
+            Self::Token(token) => Some((token.clone(), None)),
+            // An auth callout service may need a login in addition to a JWT.
+            Self::Addresses | Self::Nkey(_) | Self::Credentials(_) => credentials_in(addresses),
         };
-        if let Some(path) = &self.root_certificates {
-            options = options
-                .add_root_certificates(path.clone())
-                .require_tls(true);
+        match login {
+            Some((token, None)) => auth.token = Some(token),
+            Some((user, password)) => (auth.username, auth.password) = (Some(user), password),
+            None => {}
         }
-        if let Some((certificate, key)) = &self.client_certificate {
-            options = options.add_client_certificate(certificate.clone(), key.clone());
-            options = options.require_tls(true);
+        let seed = match self {
+            Self::Nkey(seed) => Some(seed.as_str()),
+            Self::Credentials(text) => {
+                let line = |start| {
+                    text.lines()
+                        .map(str::trim)
+                        .find(|line| line.starts_with(start))
+                };
+                // A JWT starts with `{"` in base64.
+                let jwt = line("eyJ").ok_or("contains no credentials; expected a user JWT")?;
+                auth.jwt = Some(jwt.to_owned());
+                line("SU")
+            }
+            Self::Addresses | Self::User { .. } | Self::Token(_) => None,
+        };
+        if let Some(seed) = seed {
+            const MALFORMED: &str =
+                "the nkey seed is malformed; check that it was copied completely";
+            let pair = KeyPair::from_seed(seed).map_err(|_| MALFORMED)?;
+            auth.signature = Some(pair.sign(nonce).map_err(|_| MALFORMED)?);
+            auth.nkey = auth.jwt.is_none().then(|| pair.public_key());
         }
-        Ok(if self.tls_first {
-            options.tls_first()
-        } else {
-            options
-        })
+        Ok(auth)
     }
 }
 
@@ -116,20 +132,8 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// Adds credentials from the URLs to `options`, which async-nats does not do itself.
-pub(crate) fn with_credentials(
-    options: ConnectOptions,
-    addresses: &[ServerAddr],
-) -> ConnectOptions {
-    match credentials_in(addresses) {
-        None => options,
-        Some((user, Some(password))) => options.user_and_password(user, password),
-        Some((token, None)) => options.token(token),
-    }
-}
-
 /// The user and password, or the token alone, of the first URL that has any.
-pub(crate) fn credentials_in(addresses: &[ServerAddr]) -> Option<(String, Option<String>)> {
+fn credentials_in(addresses: &[ServerAddr]) -> Option<(String, Option<String>)> {
     addresses.iter().find_map(|address| {
         let user = address.username()?;
         let password = address.password().map(percent_decoded);
@@ -191,8 +195,8 @@ mod tests {
             identity: Identity::Credentials("nothing".to_owned()),
             ..Access::default()
         };
-        assert!(access.options().is_err());
-        assert!(Access::default().options().is_ok());
+        assert!(access.check().is_err());
+        assert!(Access::default().check().is_ok());
     }
 
     #[test]

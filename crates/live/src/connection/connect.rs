@@ -1,28 +1,35 @@
-//! Connects to the servers under test, makes API calls, and classifies their errors.
+//! Connects to the servers under test and classifies connection failures.
 
+mod api;
 mod publisher;
+mod security;
 
 pub(crate) use publisher::PublisherConnection;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use async_nats::jetstream::{self, Context};
-use async_nats::{
-    Client, ConnectError, ConnectErrorKind, ConnectOptions, RequestErrorKind, ServerAddr,
-};
-use serde_json::Value;
-use tokio::sync::Notify;
+use async_nats::{Client, ConnectError, ConnectErrorKind, ServerAddr};
+use tokio::sync::OnceCell;
 
-use crate::connection::access::{Access, Identity, with_credentials};
+use crate::connection::access::Access;
+use crate::connection::discovery::{Discovery, Task};
 use crate::connection::handshake::release;
-use crate::error::{LiveError, OLDEST_SERVER, clean, is_credential_fragment, without_credentials};
+use crate::connection::permissions::Permissions;
+use crate::connection::server_errors::ServerErrors;
+use crate::error::{
+    LiveError, OLDEST_SERVER, clean, is_credential_fragment, split_scheme, without_credentials,
+};
 use crate::faults::links::Links;
 use crate::generator::clock::Clock;
 use crate::verification::history::Losses;
-use tidegate_driver::client::{connection_of_a_publisher, pause_before};
+use security::Security;
+use tidegate_driver::client::{Dialer, Session, connection_of_a_publisher, pause_before};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,11 +41,6 @@ const READ_BUFFER_BYTES_OF_PUBLISHER: u16 = 8 << 10;
 const LOST_AFTER: Duration = Duration::from_secs(2);
 /// Polling interval for the connection state.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The error from a cluster without a leader. An election takes 4 to 9 seconds and may need a second
-/// round.
-const TEMPORARILY_UNAVAILABLE: u64 = 10_008;
-const UNAVAILABLE_RETRIES: u32 = 80;
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Opens connections to the same servers.
 #[derive(Clone)]
@@ -46,7 +48,11 @@ pub struct Connector {
     addresses: Vec<ServerAddr>,
     access: Access,
     shown: String,
-    errors: Arc<ServerErrors>,
+    token: Option<String>,
+    inbox_prefix: String,
+    /// Whether a stream may be created only if the user may also delete it.
+    pub(super) requires_cleanup: bool,
+    shared: Arc<Shared>,
     proxies: Option<Arc<ProxyAddresses>>,
 }
 
@@ -65,11 +71,15 @@ struct Link {
     losses: Losses,
 }
 
-/// The latest server error on any connection.
+/// What the connections of one run have in common.
 #[derive(Default)]
-struct ServerErrors {
-    last: Mutex<Option<String>>,
-    news: Notify,
+struct Shared {
+    errors: Arc<ServerErrors>,
+    security: OnceLock<Result<Arc<Security>, String>>,
+    discovery: OnceCell<Option<Discovery>>,
+    permissions: OnceCell<Permissions>,
+    /// An API call has succeeded.
+    has_jetstream: AtomicBool,
 }
 
 impl Connector {
@@ -93,7 +103,10 @@ impl Connector {
             addresses: addresses.collect::<Result<_, _>>()?,
             access: Access::default(),
             shown: without_credentials(servers),
-            errors: Arc::default(),
+            token: None,
+            inbox_prefix: "_INBOX".to_owned(),
+            requires_cleanup: false,
+            shared: Arc::default(),
             proxies: None,
         })
     }
@@ -132,20 +145,55 @@ impl Connector {
     /// Sets authentication, TLS and the API prefix.
     #[must_use]
     pub fn with_access(self, access: Access) -> Self {
-        Self { access, ..self }
+        Self {
+            access,
+            ..self.renewed()
+        }
     }
 
-    /// Returns a connector to the same servers that tracks server errors separately.
-    pub(crate) fn alike(&self) -> Self {
+    /// Sends a token in addition to the other credentials, as auth callout services may require.
+    #[must_use]
+    pub fn with_token(self, token: String) -> Self {
         Self {
-            errors: Arc::default(),
+            token: Some(token),
+            ..self.renewed()
+        }
+    }
+
+    /// Replaces `_INBOX` in reply subjects. The prefix must be a subject without wildcards.
+    #[must_use]
+    pub fn with_inbox_prefix(self, inbox_prefix: String) -> Self {
+        Self {
+            inbox_prefix,
+            ..self
+        }
+    }
+
+    /// Sets whether to refuse to create streams that the user has no permission to delete.
+    #[must_use]
+    pub fn requiring_cleanup(self, requires_cleanup: bool) -> Self {
+        Self {
+            requires_cleanup,
+            ..self
+        }
+    }
+
+    /// Returns a connector with the same settings, but no recorded errors, limits or discovered servers.
+    #[must_use]
+    pub fn renewed(&self) -> Self {
+        Self {
+            shared: Arc::default(),
             ..self.clone()
         }
     }
 
-    /// The latest permissions violation that a server reported.
-    pub(crate) fn complaint(&self) -> Option<String> {
-        self.errors.violation()
+    /// Describes the `-ERR` messages received on any connection so far.
+    pub fn server_errors(&self) -> Vec<String> {
+        self.shared.errors.notes()
+    }
+
+    pub(super) fn inbox_prefix(&self) -> &str {
+        &self.inbox_prefix
     }
 
     /// The servers, without credentials.
@@ -158,8 +206,46 @@ impl Connector {
     /// # Errors
     /// Fails if the server is unreachable, is not a NATS server, rejects the credentials or is too old.
     pub async fn connect(&self) -> Result<Connection, LiveError> {
-        self.connect_to(self.addresses.clone(), READ_BUFFER_BYTES)
-            .await
+        let mut connection = self.connect_to(self.pool(), READ_BUFFER_BYTES).await?;
+        let start = || async {
+            let starting =
+                Discovery::start(self.dialer(&self.addresses).ok()?, connection.is_clustered);
+            tokio::time::timeout(connect_timeout(&self.addresses), starting)
+                .await
+                .ok()?
+        };
+        if let Some(discovery) = self.shared.discovery.get_or_init(start).await {
+            connection.follow(discovery, self.addresses.clone());
+        }
+        Ok(connection)
+    }
+
+    /// Opens a socket for a caller that speaks the protocol itself.
+    pub(crate) async fn session(&self) -> io::Result<Session> {
+        self.dialer(&self.pool())?.connect().await
+    }
+
+    fn dialer(&self, addresses: &[ServerAddr]) -> io::Result<Dialer> {
+        if addresses.iter().any(ServerAddr::is_websocket) {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        let servers = addresses
+            .iter()
+            .map(|address| (address.host().to_owned(), address.port()));
+        let security = self.security().map_err(io::Error::other)?;
+        Ok(Dialer::new(servers.collect(), CONNECT_TIMEOUT, security))
+    }
+
+    fn discovery(&self) -> Option<&Discovery> {
+        self.shared.discovery.get()?.as_ref()
+    }
+
+    /// The configured servers, then the discovered ones.
+    fn pool(&self) -> Vec<ServerAddr> {
+        self.discovery().map_or_else(
+            || self.addresses.clone(),
+            |discovery| discovery.pool(&self.addresses),
+        )
     }
 
     /// Connects publisher `number`, through its proxy if it has one. Publishers are assigned to servers
@@ -169,8 +255,13 @@ impl Connector {
     /// See [`Connector::connect`].
     async fn connect_publisher(&self, number: u32) -> Result<Connection, LiveError> {
         let addresses = self.addresses_for(number);
-        self.connect_to(addresses, READ_BUFFER_BYTES_OF_PUBLISHER)
-            .await
+        let mut connection = self
+            .connect_to(addresses.clone(), READ_BUFFER_BYTES_OF_PUBLISHER)
+            .await?;
+        if let Some(discovery) = self.discovery().filter(|_| self.proxies.is_none()) {
+            connection.follow(discovery, addresses);
+        }
+        Ok(connection)
     }
 
     /// The servers in the order that publisher `number` tries them.
@@ -190,9 +281,10 @@ impl Connector {
         addresses: Vec<ServerAddr>,
         read_bytes: u16,
     ) -> Result<Connection, LiveError> {
-        let (errors, link) = (Arc::clone(&self.errors), Arc::<Link>::default());
+        let (errors, link) = (Arc::clone(&self.shared.errors), Arc::<Link>::default());
         let callback_link = Arc::clone(&link);
-        let options = connection_of_a_publisher(self.options()?)
+        let options = connection_of_a_publisher(self.security()?.options())
+            .custom_inbox_prefix(&self.inbox_prefix)
             .connection_timeout(CONNECT_TIMEOUT)
             .read_buffer_capacity(read_bytes)
             .reconnect_delay_callback(|attempts| pause_before(attempts.saturating_sub(1)))
@@ -201,13 +293,15 @@ impl Connector {
             .event_callback(move |event| {
                 let (errors, link) = (Arc::clone(&errors), Arc::clone(&callback_link));
                 async move {
-                    errors.on_event(&event);
+                    if let async_nats::Event::ServerError(error) = &event {
+                        errors.record(&error.to_string());
+                    }
                     link.on_event(&event);
                 }
             });
-        let all = CONNECT_TIMEOUT * u32::try_from(addresses.len()).unwrap_or(u32::MAX);
+        let timeout = connect_timeout(&addresses);
         let connecting = options.connect(addresses);
-        let client = match tokio::time::timeout(all + Duration::from_secs(1), connecting).await {
+        let client = match tokio::time::timeout(timeout, connecting).await {
             Ok(Ok(client)) => client,
             Ok(Err(error)) => return Err(self.classify(&error)),
             Err(_) => {
@@ -228,25 +322,21 @@ impl Connector {
             version: info.version,
             max_payload: info.max_payload,
             shown: self.shown.clone(),
-            errors: Arc::clone(&self.errors),
+            is_clustered: info.cluster.is_some(),
+            shared: Arc::clone(&self.shared),
+            _pool_updates: None,
             link,
         })
     }
 
-    fn options(&self) -> Result<ConnectOptions, LiveError> {
-        let options = self
-            .access
-            .options()
-            .map_err(|why| LiveError::Credentials {
-                servers: self.shown.clone(),
-                reason: clean(&why.to_string()),
-            })?;
-        Ok(match self.access.identity {
-            Identity::Addresses => with_credentials(options, &self.addresses),
-            Identity::User { .. }
-            | Identity::Token(_)
-            | Identity::Nkey(_)
-            | Identity::Credentials(_) => options,
+    fn security(&self) -> Result<Arc<Security>, LiveError> {
+        let security = self
+            .shared
+            .security
+            .get_or_init(|| Security::of(self).map(Arc::new));
+        security.clone().map_err(|reason| LiveError::Credentials {
+            servers: self.shown.clone(),
+            reason,
         })
     }
 
@@ -291,12 +381,14 @@ pub struct Connection {
     pub jetstream: Context,
     /// Version of the server.
     pub version: String,
-    /// The server's maximum payload size in bytes.
+    /// The largest message that this user may publish, in bytes.
     pub max_payload: usize,
     /// The JetStream API subject prefix.
     pub api_prefix: String,
     shown: String,
-    errors: Arc<ServerErrors>,
+    is_clustered: bool,
+    shared: Arc<Shared>,
+    _pool_updates: Option<Arc<Task>>,
     link: Arc<Link>,
 }
 
@@ -343,97 +435,30 @@ impl Connection {
         }
     }
 
-    /// Makes an API request and returns the response. `call` describes it in errors, and `subject`
-    /// excludes the API prefix.
-    ///
-    /// # Errors
-    /// Fails if JetStream is disabled, permission is denied, the request times out, the connection is
-    /// lost or the server returns an error.
-    pub async fn call(
-        &self,
-        call: &'static str,
-        subject: &str,
-        body: &Value,
-    ) -> Result<Value, LiveError> {
-        let mut attempt = 0;
-        loop {
-            let answer = self.call_once(call, subject, body).await;
-            attempt += 1;
-            match answer {
-                Err(LiveError::Api { code, .. })
-                    if code == TEMPORARILY_UNAVAILABLE && attempt < UNAVAILABLE_RETRIES =>
-                {
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                }
-                other => return other,
-            }
-        }
+    /// The user's publish permissions, requested once per run.
+    pub(super) async fn permissions(&self) -> &Permissions {
+        self.shared
+            .permissions
+            .get_or_init(|| Permissions::request(self))
+            .await
     }
 
-    async fn call_once(
-        &self,
-        call: &'static str,
-        subject: &str,
-        body: &Value,
-    ) -> Result<Value, LiveError> {
-        self.errors.forget();
-        let subject = format!("{}.{subject}", self.api_prefix);
-        let request = self.client.request(subject, body.to_string().into());
-        let answer = tokio::select! {
-            biased;
-            answer = request => answer,
-            reason = self.errors.next_violation() => return Err(LiveError::Permission(reason)),
-            lost = self.lost() => return Err(lost),
-        };
-        let message = answer.map_err(|error| match error.kind() {
-            RequestErrorKind::NoResponders => LiveError::JetStreamOff {
-                server: self.shown.clone(),
-                reason: format!("no responders while {call}"),
-            },
-            RequestErrorKind::TimedOut => LiveError::NoAnswer {
-                server: self.shown.clone(),
-                call,
-                seconds: CALL_TIMEOUT.as_secs(),
-            },
-            RequestErrorKind::InvalidSubject | RequestErrorKind::Other => LiveError::Api {
-                call,
-                code: 0,
-                description: clean(&error.to_string()),
-            },
-        })?;
-        let answer: Value =
-            serde_json::from_slice(&message.payload).map_err(|error| LiveError::Protocol {
-                server: self.shown.clone(),
-                reason: format!("received invalid JSON while {call} ({error})"),
-            })?;
-        match answer.get("error") {
-            Some(error) => Err(self.refused(call, error)),
-            None => Ok(answer),
-        }
-    }
-
-    fn refused(&self, call: &'static str, error: &Value) -> LiveError {
-        /// JetStream is not enabled, on the server or for the account.
-        const OFF: [u64; 2] = [10_039, 10_076];
-        let code = error["err_code"].as_u64().unwrap_or(0);
-        let description = clean(error["description"].as_str().unwrap_or("no reason given"));
-        if OFF.contains(&code) {
-            return LiveError::JetStreamOff {
-                server: self.shown.clone(),
-                reason: description,
-            };
-        }
-        LiveError::Api {
-            call,
-            code,
-            description,
-        }
+    /// Applies what later `INFO` messages say.
+    fn follow(&mut self, discovery: &Discovery, pool: Vec<ServerAddr>) {
+        self.max_payload = self.max_payload.min(discovery.max_payload);
+        self._pool_updates = discovery.update(&self.client, pool).map(Arc::new);
     }
 }
 
-/// Whether this version handles a ping before the first reply of a batch (2.15.1 and later).
+/// Enough time to try every server once.
+fn connect_timeout(addresses: &[ServerAddr]) -> Duration {
+    CONNECT_TIMEOUT * u32::try_from(addresses.len()).unwrap_or(u32::MAX) + Duration::from_secs(1)
+}
+
+/// Whether this version handles a ping before the first reply of a batch. The fix of 2.15.1 was
+/// backported to 2.14.8.
 fn takes_early_pings(version: &str) -> bool {
-    release(version).is_some_and(|version| version >= (2, 15, 1))
+    release(version).is_some_and(|version| version >= (2, 15, 1) || matches!(version, (2, 14, 8..)))
 }
 
 impl Link {
@@ -455,43 +480,23 @@ impl Link {
     }
 }
 
-impl ServerErrors {
-    fn on_event(&self, event: &async_nats::Event) {
-        if let async_nats::Event::ServerError(error) = event {
-            let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-            *last = Some(clean(&error.to_string()));
-            self.news.notify_waiters();
-        }
-    }
-
-    fn forget(&self) {
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = None;
-    }
-
-    fn violation(&self) -> Option<String> {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_violation =
-            |last: &&String| last.to_ascii_lowercase().contains("permissions violation");
-        last.as_ref().filter(is_violation).cloned()
-    }
-
-    /// Waits for a server to report a permissions violation.
-    async fn next_violation(&self) -> String {
-        loop {
-            let news = self.news.notified();
-            if let Some(violation) = self.violation() {
-                return violation;
-            }
-            news.await;
-        }
-    }
-}
-
 /// Parses a server URL.
 fn address(server: &str) -> Result<ServerAddr, LiveError> {
-    server.parse().map_err(|error| LiveError::Unreachable {
+    let invalid = |reason| LiveError::Unreachable {
         servers: without_credentials(&[server.to_owned()]),
-        reason: format!("invalid server URL ({error}); use the form nats://127.0.0.1:4222"),
+        reason,
+    };
+    // A URL parser would take the start of such a secret for the host, and look it up.
+    let credentials = split_scheme(server).1.rsplit_once('@');
+    if credentials.is_some_and(|(credentials, _)| credentials.contains(['/', '?', '#'])) {
+        return Err(invalid(
+            "invalid server URL; in credentials, write / as %2F, ? as %3F and # as %23".to_owned(),
+        ));
+    }
+    server.parse().map_err(|error| {
+        invalid(format!(
+            "invalid server URL ({error}); use the form nats://127.0.0.1:4222"
+        ))
     })
 }
 

@@ -2,18 +2,13 @@
 
 use std::sync::Arc;
 
-use async_nats::{Event, ServerAddr, ServerError};
-use serde_json::json;
+use async_nats::Event;
 
-use super::{
-    CONNECT_TIMEOUT, Connection, Connector, Link, OLDEST_SERVER, release, takes_early_pings,
-};
-use crate::connection::access::{Access, Identity, credentials_in};
+use super::{Connection, Connector, Link, OLDEST_SERVER, release, takes_early_pings};
 use crate::error::LiveError;
 use crate::verification::history::Losses;
-use tidegate_driver::client::{ConnectionDriver, ConnectionEvent, Dial, RawConnection};
+use tidegate_driver::client::{ConnectionDriver, ConnectionEvent, RawConnection};
 use tidegate_driver::load::{ClientCode, Transport};
-use tidegate_model::nats::wire::Line;
 
 /// A connection used by one or more publishers.
 pub(crate) struct PublisherConnection {
@@ -30,7 +25,7 @@ enum Backend {
 }
 
 impl PublisherConnection {
-    /// Connects publisher `number`. Given an `inbox_prefix`, tries a raw connection first and also
+    /// Connects publisher `number`. Given a unique `inbox_id`, tries a raw connection first and also
     /// returns its driver, which the caller must poll.
     ///
     /// # Errors
@@ -38,10 +33,10 @@ impl PublisherConnection {
     pub(crate) async fn open(
         connector: &Connector,
         number: u32,
-        inbox_prefix: Option<String>,
+        inbox_id: Option<String>,
     ) -> Result<(Self, Option<ConnectionDriver>), LiveError> {
-        if let Some(begin) = inbox_prefix
-            && let Some((driver, losses)) = connector.raw(number, begin).await
+        if let Some(id) = inbox_id
+            && let Some((driver, losses)) = connector.raw(number, &id).await
         {
             let opened = Self {
                 line: Backend::Own(driver.connection()),
@@ -73,76 +68,30 @@ impl PublisherConnection {
 impl Connector {
     /// Opens a raw connection for publisher `number`. Returns `None` if that is unsupported or fails;
     /// async-nats then either succeeds or gives a better error.
-    async fn raw(&self, number: u32, inbox_prefix: String) -> Option<(ConnectionDriver, Losses)> {
-        let introduction = introduction(&self.access, &self.addresses)?;
-        let addresses = self.addresses_for(number);
-        if addresses.iter().any(|address| address.scheme() != "nats") {
-            return None;
-        }
-        let servers = addresses.iter();
-        let servers = servers.map(|address| (address.host().to_owned(), address.port()));
-        let (errors, link) = (Arc::clone(&self.errors), Arc::<Link>::default());
+    async fn raw(&self, number: u32, inbox_id: &str) -> Option<(ConnectionDriver, Losses)> {
+        let dialer = self.dialer(&self.addresses_for(number)).ok()?;
+        let (errors, link) = (Arc::clone(&self.shared.errors), Link::default());
         let losses = link.losses.clone();
-        let dial = Dial {
-            servers: servers.collect(),
-            introduction,
-            patience: CONNECT_TIMEOUT,
-            hear: Box::new(move |notice| {
-                let event = match notice {
-                    ConnectionEvent::Up => Event::Connected,
-                    ConnectionEvent::Lost => Event::Disconnected,
-                    ConnectionEvent::Complaint(text) => {
-                        let text = text.trim_matches('\'').to_owned();
-                        Event::ServerError(ServerError::Other(text))
-                    }
-                };
-                errors.on_event(&event);
-                link.on_event(&event);
-            }),
-        };
-        let driver = ConnectionDriver::open(dial, inbox_prefix).await.ok()?;
+        let on_event = Box::new(move |event: ConnectionEvent<'_>| match event {
+            ConnectionEvent::Up => link.on_event(&Event::Connected),
+            ConnectionEvent::Lost => link.on_event(&Event::Disconnected),
+            ConnectionEvent::Complaint(text) => errors.record(text),
+        });
+        let inboxes = format!("{}.{inbox_id}", self.inbox_prefix);
+        let driver = ConnectionDriver::connect(dialer, inboxes, on_event)
+            .await
+            .ok()?;
         release(driver.server_version()).filter(|version| *version >= OLDEST_SERVER)?;
         Some((driver, losses))
     }
 }
 
-/// Builds `CONNECT` for a raw connection, or returns `None` if TLS or a signature is required.
-fn introduction(access: &Access, addresses: &[ServerAddr]) -> Option<Line> {
-    if access.tls_first || access.root_certificates.is_some() || access.client_certificate.is_some()
-    {
-        return None;
-    }
-    let (user, secret) = match &access.identity {
-        Identity::Addresses => credentials_in(addresses).unzip(),
-        Identity::User { name, password } => (Some(name.clone()), Some(Some(password.clone()))),
-        Identity::Token(token) => (Some(token.clone()), Some(None)),
-        Identity::Nkey(_) | Identity::Credentials(_) => return None,
-    };
-    let mut json = json!({
-        "name": "tidegate",
-        "lang": "rust",
-        "version": env!("CARGO_PKG_VERSION"),
-        "protocol": 1,
-        "verbose": false,
-        "pedantic": false,
-        "tls_required": false,
-        "headers": true,
-        "no_responders": true,
-    });
-    match (user, secret.flatten()) {
-        (Some(user), Some(password)) => {
-            json["user"] = user.into();
-            json["pass"] = password.into();
-        }
-        (Some(token), None) => json["auth_token"] = token.into(),
-        (None, _) => {}
-    }
-    Line::new(&json.to_string())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Access, Identity};
+    use serde_json::json;
+    use tidegate_driver::client::Handshake as _;
     use tokio::io::AsyncWriteExt as _;
     use tokio::net::TcpListener;
 
@@ -151,12 +100,17 @@ mod tests {
             identity,
             ..Access::default()
         };
-        let line = introduction(&access, &[address.parse().unwrap()])?;
+        let connector = Connector::new(&[address.to_owned()])
+            .unwrap()
+            .with_access(access);
+        let info =
+            serde_json::from_value(json!({ "version": "2.15.1", "max_payload": 1 })).unwrap();
+        let line = connector.security().ok()?.connect_body(&info).ok()?;
         Some(serde_json::from_str(line.as_str()).unwrap())
     }
 
     #[test]
-    fn a_cable_says_who_it_is_as_async_nats_would() {
+    fn connect_carries_the_credentials() {
         let plain = "nats://127.0.0.1";
         let nobody = sent(Identity::Addresses, plain).unwrap();
         assert!(nobody["user"].is_null() && nobody["auth_token"].is_null());
@@ -191,21 +145,9 @@ mod tests {
                 stream.write_all(greeting.as_bytes()).await.unwrap();
                 stream
             };
-            let opening = connector.raw(0, "_INBOX.x".to_owned());
+            let opening = connector.raw(0, "x");
             let (opened, _stream) = tokio::join!(opening, serving);
             assert_eq!(opened.is_some(), is_taken, "{version}");
         }
-    }
-
-    #[test]
-    fn where_it_takes_a_signature_or_tls_there_is_no_cable() {
-        let plain = "nats://127.0.0.1";
-        assert_eq!(sent(Identity::Nkey(String::new()), plain), None);
-        assert_eq!(sent(Identity::Credentials(String::new()), plain), None);
-        let access = Access {
-            root_certificates: Some("ca.pem".into()),
-            ..Access::default()
-        };
-        assert!(introduction(&access, &[plain.parse().unwrap()]).is_none());
     }
 }

@@ -1,0 +1,322 @@
+//! Checks permissions and account limits before the load starts.
+//!
+//! A check that the server gives no answer to is skipped. The run then reports the server's errors.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt as _;
+
+use super::server_errors::publish_denial;
+use crate::error::{LiveError, advice, clean};
+use crate::streams::target::Target;
+use tidegate_model::nats::header::{BATCH_COMMIT, BATCH_ID, BATCH_SEQUENCE, Headers};
+use tidegate_scenario::{Arrival, ClientKind, Commit, Publishers, Scenario, Settings};
+
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The length of the NUID that identifies an atomic batch.
+const BATCH_ID_BYTES: usize = 22;
+/// The header block of a message that every stream rejects, since no stream name contains a dot.
+const NEVER_STORED: &str = "NATS/1.0\r\nNats-Expected-Stream: tidegate.preflight\r\n\r\n";
+
+/// Checks publish permissions, subscriptions and storage. Warnings go to `warn`.
+pub(crate) async fn check_account(
+    scenario: &Scenario,
+    target: &Target,
+    warn: fn(&str),
+) -> Result<(), LiveError> {
+    check_inboxes(scenario, target).await?;
+    check_storage(scenario, target, warn).await?;
+    check_subjects(&scenario.settings, target).await
+}
+
+/// Checks that every message fits `max_payload`. An oversized one would close its connection.
+pub(crate) fn check_payloads(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
+    let limit = target.connection().max_payload as u64;
+    for (index, group) in scenario.settings.publishers.iter().enumerate() {
+        let largest = largest_message(group);
+        if largest > limit {
+            return Err(refuse(
+                scenario,
+                format!(
+                    "publishers[{index}].payload: messages are up to {largest} bytes including \
+                 headers, but the max_payload of the server or account is {limit}; use smaller \
+                 payloads or raise max_payload"
+                ),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the user could delete `stream`, which does not exist yet.
+pub(crate) async fn check_cleanup(target: &Target, stream: &str) -> Result<(), LiveError> {
+    if !target.connector().requires_cleanup {
+        return Ok(());
+    }
+    let connection = target.connection();
+    let subject = format!("{}.STREAM.DELETE.{stream}", connection.api_prefix);
+    let permissions = connection.permissions().await;
+    let is_denied = if permissions.are_hidden {
+        // The server rejects a deletion with a body, even if the stream has appeared meanwhile.
+        let response = connection
+            .optional_request(&subject, &json!({ "preflight": true }))
+            .await;
+        matches!(response, Some(Err(LiveError::Permission(_))))
+    } else {
+        permissions.deny(&subject)
+    };
+    if is_denied {
+        return Err(LiveError::Permission(format!(
+            "the run could not delete stream {stream} afterwards; allow publishing to {subject}, \
+             use an existing stream, or pass --keep"
+        )));
+    }
+    Ok(())
+}
+
+/// The remedy for a stream creation that failed on an account or server limit with this `err_code`.
+pub(crate) const fn limit_advice(code: u64) -> Option<&'static str> {
+    Some(match code {
+        10_113 => "set stream.max_bytes, for example with --set stream.max_bytes=1GiB",
+        10_122 => "lower stream.max_bytes",
+        10_002 | 10_023 | 10_028 | 10_047 => {
+            "lower stream.max_bytes or stream.replicas, or change stream.storage"
+        }
+        10_027 => "lower stream.count, or raise the account's max_streams",
+        10_120 => "set stream.replicas to a tier that the account has",
+        _ => return None,
+    })
+}
+
+/// The largest message on the wire, including the headers that the client adds.
+fn largest_message(group: &Publishers) -> u64 {
+    let message = group.largest_message().0;
+    if !group.client.is_atomic() {
+        return message;
+    }
+    let batch = |sequence: u64, commit: Option<&str>| {
+        (Headers::line_bytes(BATCH_ID, BATCH_ID_BYTES)
+            + Headers::line_bytes(BATCH_SEQUENCE, sequence.to_string().len())
+            + commit.map_or(0, |value| Headers::line_bytes(BATCH_COMMIT, value.len())))
+            as u64
+    };
+    let (last, block) = (u64::from(group.messages), Headers::EMPTY_BYTES as u64);
+    let message = message.max(group.largest_payload().0 + block);
+    match group.commit {
+        Commit::Message => message + batch(last, Some("1")),
+        Commit::Eob => (message + batch(last, None)).max(block + batch(last + 1, Some("eob"))),
+        Commit::None => message + batch(last, None),
+    }
+}
+
+/// Subscribes to as many batch inboxes as the busiest connection needs.
+async fn check_inboxes(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
+    let settings = &scenario.settings;
+    if target.connector().inbox_prefix().contains('.')
+        && let Some(index) = settings
+            .publishers
+            .iter()
+            .position(|group| group.client == ClientKind::JetstreamExtra)
+    {
+        return Err(refuse(
+            scenario,
+            format!(
+                "publishers[{index}].client: jetstream-extra does not support an inbox prefix with \
+             dots; use \"core\" or another --inbox-prefix"
+            ),
+        ));
+    }
+    let batching = settings
+        .publishers
+        .iter()
+        .filter(|group| group.client.commits());
+    let publishers: u64 = batching.map(|group| u64::from(group.count)).sum();
+    let needed = publishers.div_ceil(settings.connections().max(1));
+    let inbox = target.connection().client.new_inbox();
+    let frames = (0..needed).map(|id| format!("SUB {inbox}{id}.> {id}\r\n"));
+    match trial(target, &frames.collect::<String>()).await {
+        Some(error) if error.contains("Permissions") => Err(LiveError::permission(&error)),
+        Some(error) if error.contains("subscriptions") => Err(refuse(
+            scenario,
+            format!(
+                "live.connections: {needed} publishers share a connection and each needs a \
+             subscription, but the server reported: {}{}",
+                clean(&error),
+                advice(&error).unwrap_or_default()
+            ),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Checks the first and last subject of every publisher.
+async fn check_subjects(settings: &Settings, target: &Target) -> Result<(), LiveError> {
+    let permissions = target.connection().permissions().await;
+    let mut publishers = 0..;
+    for (index, group) in settings.publishers.iter().enumerate() {
+        let subjects: BTreeSet<_> = publishers
+            .by_ref()
+            .take(group.count as usize)
+            .flat_map(|publisher| {
+                let template = group.subject_template(publisher, settings.stream.count);
+                [0, group.subjects.saturating_sub(1)].map(|subject| template.name(subject))
+            })
+            .collect();
+        let denial = if permissions.are_hidden {
+            let bytes = NEVER_STORED.len();
+            let frames = subjects
+                .iter()
+                .map(|subject| format!("HPUB {subject} {bytes} {bytes}\r\n{NEVER_STORED}\r\n"));
+            trial(target, &frames.collect::<String>())
+                .await
+                .filter(|error| error.contains("Permissions"))
+        } else {
+            subjects
+                .iter()
+                .find(|subject| permissions.deny(subject))
+                .map(|subject| publish_denial(subject))
+        };
+        if let Some(denial) = denial {
+            return Err(LiveError::Permission(format!(
+                "{}; grant it, or change publishers[{index}].subject and stream.subjects",
+                clean(&denial)
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Sends `frames` on a temporary connection and returns the server's first `-ERR`.
+async fn trial(target: &Target, frames: &str) -> Option<String> {
+    let exchange = async {
+        let mut session = target.connector().session().await.ok()?;
+        let error = session.exchange(frames.as_bytes()).await.ok()?;
+        // Wait for the server to close its end: the publishers may need every permitted connection.
+        if error.is_none() && session.socket.shutdown().await.is_ok() {
+            while session.next_frame().await.is_ok() {}
+        }
+        error
+    };
+    tokio::time::timeout(TRIAL_TIMEOUT, exchange).await.ok()?
+}
+
+/// Refuses a load that would exhaust the account's storage, which stops all of its streams.
+async fn check_storage(
+    scenario: &Scenario,
+    target: &Target,
+    warn: fn(&str),
+) -> Result<(), LiveError> {
+    let settings = &scenario.settings;
+    let connection = target.connection();
+    let request = async |subject: &str| {
+        let subject = format!("{}.{subject}", connection.api_prefix);
+        connection
+            .optional_request(&subject, &json!({}))
+            .await
+            .and_then(Result::ok)
+            .unwrap_or_default()
+    };
+    let stream = request(&format!("STREAM.INFO.{}", target.first_stream())).await;
+    let config = &stream["config"];
+    // The server reserves max_bytes when it creates a stream.
+    if config["max_bytes"].as_i64() > Some(0) {
+        return Ok(());
+    }
+    let Some(free) = free_bytes(&request("INFO").await, config) else {
+        return Ok(());
+    };
+    let stored = settings
+        .publishers
+        .iter()
+        .filter(|group| !group.outside_stream);
+    let planned: Option<f64> = stored.map(planned_bytes).sum();
+    let keeps_everything = config["retention"] == "limits"
+        && ["max_msgs", "max_msgs_per_subject", "max_age"]
+            .iter()
+            .all(|limit| config[limit].as_i64() <= Some(0));
+    let is_allowed = settings
+        .live
+        .as_ref()
+        .is_some_and(|live| live.allow_destructive);
+    match planned {
+        Some(planned) if planned <= free as f64 => {}
+        Some(planned) if keeps_everything && !is_allowed => {
+            return Err(refuse(
+                scenario,
+                format!(
+                    "stream.max_bytes: the run would store about {planned:.0} bytes, but the account has \
+                 room for {free}; set stream.max_bytes, publish less, or set \
+                 live.allow_destructive to fill the account"
+                ),
+            ));
+        }
+        _ => warn(&format!(
+            "the account has room for {free} bytes, and this run may fill it; set \
+             stream.max_bytes to prevent that"
+        )),
+    }
+    Ok(())
+}
+
+/// The bytes per replica that the account's limit leaves for a stream, or `None` without a limit.
+fn free_bytes(account: &Value, config: &Value) -> Option<u64> {
+    let replicas = config["num_replicas"].as_u64()?.max(1);
+    let kind = if config["storage"] == "memory" {
+        "memory"
+    } else {
+        "storage"
+    };
+    // Usage counts every replica. So does an account-wide limit, but not that of a tier.
+    let (usage, scale) = account["tiers"]
+        .get(format!("R{replicas}"))
+        .map_or((account, 1), |tier| (tier, replicas));
+    let limit = usage["limits"][format!("max_{kind}")]
+        .as_u64()?
+        .saturating_mul(scale);
+    Some(limit.saturating_sub(usage[kind].as_u64()?) / replicas)
+}
+
+/// A low estimate of the bytes that a group stores, if its settings determine the message count.
+fn planned_bytes(group: &Publishers) -> Option<f64> {
+    /// What a memory store adds to each message. A file store adds more.
+    const OVERHEAD: u64 = 16;
+    let counted = (group.batches > 0).then(|| f64::from(group.messages) * f64::from(group.batches));
+    let is_steady =
+        group.arrival != Arrival::Closed && group.rates.is_empty() && group.on_for.is_none();
+    let messages = match group.stop {
+        _ if group.moments.is_some() => return None,
+        None => counted?,
+        Some(stop) => {
+            let seconds = stop.0.since(group.start.0).as_nanos() as f64 / 1e9;
+            (group.rate_per_second.filter(|_| is_steady)? * seconds)
+                .min(counted.unwrap_or(f64::MAX))
+        }
+    };
+    Some(f64::from(group.count) * messages * (group.payload.smallest().0 + OVERHEAD) as f64)
+}
+
+fn refuse(scenario: &Scenario, message: String) -> LiveError {
+    LiveError::Scenario {
+        file: scenario.file.clone(),
+        message,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replicas_share_an_account_limit_but_not_a_tier_limit() {
+        let usage = json!({ "storage": 300, "memory": 0, "limits": { "max_storage": 900, "max_memory": -1 } });
+        let config = |storage| json!({ "num_replicas": 3, "storage": storage });
+        assert_eq!(free_bytes(&usage, &config("file")), Some(200));
+        assert_eq!(free_bytes(&usage, &config("memory")), None);
+        assert_eq!(
+            free_bytes(&json!({ "tiers": { "R3": usage } }), &config("file")),
+            Some(800)
+        );
+    }
+}
