@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::MissedTickBehavior;
 
 use crate::generator::clock::Clock;
-use crate::monitoring::responses::{MonitorResponses, lags_of};
+use crate::monitoring::responses::{MonitorResponses, StreamIdentity, lags_of};
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
 use tidegate_observe::measure::{ServerFigures, ServerSeries};
@@ -64,7 +64,7 @@ impl Monitor {
     /// with timestamps from `clock`. Returns `None` if there are no servers or the thread cannot start.
     pub(crate) fn start(
         servers: Vec<Monitored>,
-        stream: String,
+        stream: StreamIdentity,
         every: Duration,
         clock: Clock,
     ) -> Option<Self> {
@@ -97,7 +97,7 @@ impl Monitor {
 
 async fn poll(
     servers: &[Monitored],
-    stream: &str,
+    stream: &StreamIdentity,
     every: Duration,
     clock: Clock,
     mut ended: oneshot::Receiver<()>,
@@ -255,7 +255,7 @@ impl<'a> Endpoint<'a> {
 async fn answers(
     endpoint: &Result<Endpoint<'_>, String>,
     timeout: Duration,
-    stream: &str,
+    stream: &StreamIdentity,
 ) -> Result<MonitorResponses, String> {
     let endpoint = endpoint.as_ref().map_err(Clone::clone)?;
     let all = PATHS.map(|path| async move {
@@ -271,7 +271,7 @@ async fn answers(
     let [varz, jsz, connz] = all;
     let (varz, jsz, connz) = tokio::join!(varz, jsz, connz);
     let (jsz, connz) = (jsz.ok(), connz.ok());
-    MonitorResponses::read(&varz?, jsz.as_deref(), connz.as_deref(), stream)
+    MonitorResponses::read_for(&varz?, jsz.as_deref(), connz.as_deref(), stream)
         .map_err(|error| error.to_string())
 }
 
@@ -348,7 +348,7 @@ mod tests {
         tokio::spawn(saying(other, b"INFO {}\r\n", polled));
         let clock = Clock::start();
         let every = Duration::from_secs(1);
-        let monitor = Monitor::start(servers, "S".to_owned(), every, clock).unwrap();
+        let monitor = Monitor::start(servers, StreamIdentity::named("S"), every, clock).unwrap();
         // Each poll makes three requests, so the seventh means that two polls have finished.
         for _ in 0..7 {
             questions.recv().await.unwrap();
@@ -396,8 +396,11 @@ mod tests {
             tokio::time::sleep(TIMEOUT / 2).await;
             end.send(()).unwrap();
         };
-        let (report, ()) =
-            tokio::join!(poll(&servers, "S", TIMEOUT, Clock::start(), ended), finish);
+        let stream = StreamIdentity::named("S");
+        let (report, ()) = tokio::join!(
+            poll(&servers, &stream, TIMEOUT, Clock::start(), ended),
+            finish
+        );
         assert!(report.series[0].at_ns.is_empty());
     }
 }

@@ -7,9 +7,11 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use serde_json::{Value, json};
 
-use crate::error::clean;
+use crate::error::{LiveError, clean};
 use crate::monitoring::lenient::{Kind, Maybe, objects};
+use crate::streams::target::Target;
 use tidegate_observe::measure::ServerFigures;
 
 /// The metrics of a server and one stream from a single poll.
@@ -19,6 +21,54 @@ pub struct MonitorResponses {
     figures: ServerFigures,
     /// On the leader, each follower's name and lag in append entries.
     followers: Option<Vec<(String, u64)>>,
+}
+
+/// Identifies a stream in `/jsz`, which lists the streams of all accounts. A restricted user cannot learn
+/// its account's name, but can read the stream's Raft group and creation time.
+#[derive(Default)]
+pub(crate) struct StreamIdentity {
+    name: String,
+    raft_group: Option<String>,
+    created: Option<String>,
+}
+
+impl StreamIdentity {
+    /// Identifies the first stream of `target`.
+    pub(crate) async fn of(target: &Target) -> Result<Self, LiveError> {
+        let name = target.first_stream().to_owned();
+        let subject = format!("STREAM.INFO.{name}");
+        let info = target
+            .connection()
+            .call("reading the stream", &subject, &json!({}))
+            .await?;
+        let text = |value: &Value| value.as_str().map(str::to_owned);
+        Ok(Self {
+            name,
+            raft_group: text(&info["cluster"]["raft_group"]),
+            created: text(&info["created"]),
+        })
+    }
+
+    /// Matches a stream of this name in any account.
+    pub(crate) fn named(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    fn matches(&self, stream: &Stream) -> bool {
+        let group = stream
+            .cluster
+            .0
+            .as_ref()
+            .and_then(|cluster| cluster.raft_group.0.as_ref());
+        stream.name.0.as_ref() == Some(&self.name)
+            && match &self.raft_group {
+                Some(own) => group == Some(own),
+                None => self.created.is_none() || self.created == stream.created.0,
+            }
+    }
 }
 
 /// Why there are no [`MonitorResponses`].
@@ -42,6 +92,15 @@ impl MonitorResponses {
         jsz: Option<&[u8]>,
         connz: Option<&[u8]>,
         stream: &str,
+    ) -> Result<Self, NoAnswers> {
+        Self::read_for(varz, jsz, connz, &StreamIdentity::named(stream))
+    }
+
+    pub(super) fn read_for(
+        varz: &[u8],
+        jsz: Option<&[u8]>,
+        connz: Option<&[u8]>,
+        stream: &StreamIdentity,
     ) -> Result<Self, NoAnswers> {
         let Maybe(varz) = serde_json::from_slice(body(varz)?).map_err(|_| NoAnswers::Nonsense)?;
         let varz: Varz = varz.ok_or(NoAnswers::Nonsense)?;
@@ -158,6 +217,7 @@ struct Account {
 #[serde(default)]
 struct Stream {
     name: Maybe<String>,
+    created: Maybe<String>,
     cluster: Maybe<Replicas>,
 }
 
@@ -165,6 +225,7 @@ struct Stream {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Replicas {
+    raft_group: Maybe<String>,
     leader: Maybe<String>,
     replicas: Maybe<Vec<Replica>>,
 }
@@ -193,11 +254,10 @@ objects!(
 );
 
 impl Jsz {
-    fn cluster_of(self, stream: &str) -> Option<Replicas> {
+    fn cluster_of(self, stream: &StreamIdentity) -> Option<Replicas> {
         let accounts = self.account_details.0?.into_iter();
         let streams = accounts.flat_map(|account| account.stream_detail.0.unwrap_or_default());
-        let mut found = streams.filter(|detail| detail.name.0.as_deref() == Some(stream));
-        // Another account may have an unreplicated stream of the same name.
+        let mut found = streams.filter(|detail| stream.matches(detail));
         found.find_map(|detail| detail.cluster.0)
     }
 }
