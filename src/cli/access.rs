@@ -2,21 +2,23 @@
 //!
 //! No option takes a secret as its value, because other processes can read arguments.
 
+mod layer;
+
 use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
-use serde::Deserialize;
 
-use super::address::named;
-use super::credential::{Credential, read_limited};
+use super::address::{ENVIRONMENT, named};
+use super::credential::{Environment, Setting};
 use super::exit::Failure;
 use crate::live::{Access, Connector, Identity, LiveError};
 use crate::scenario::InputError;
+use layer::Layer;
 
 #[derive(Args, Debug, Default)]
 #[command(next_help_heading = "Authentication and TLS")]
 pub(super) struct AccessArguments {
-    /// NATS CLI context to use for URLs, credentials, TLS and the JetStream domain
+    /// NATS CLI context, by name or .json path, for URLs, credentials, TLS and prefixes
     #[arg(long, value_name = "NAME", conflicts_with = "local")]
     context: Option<String>,
     /// User name; the password is read from NATS_PASSWORD
@@ -46,176 +48,113 @@ pub(super) struct AccessArguments {
     /// JetStream API subject prefix [default: $JS.API]
     #[arg(long, value_name = "SUBJECT", conflicts_with = "local")]
     js_api_prefix: Option<String>,
+    /// Prefix of reply subjects [default: _INBOX]
+    #[arg(long, value_name = "SUBJECT", conflicts_with = "local")]
+    inbox_prefix: Option<String>,
 }
 
 /// Alternatives to credentials in `NATS_URL`.
 const OTHER_CREDENTIALS: &str =
     ", or use NATS_TOKEN, --user with NATS_PASSWORD, --creds, --nkey or --context";
 
-/// The environment variables that affect a connection.
-pub(super) struct Environment {
-    /// `NATS_URL`.
-    pub(super) urls: Option<String>,
-    /// `NATS_PASSWORD`.
-    pub(super) password: Option<String>,
-    /// `NATS_TOKEN`.
-    pub(super) token: Option<String>,
-    /// The folder of NATS CLI contexts.
-    pub(super) contexts: Option<PathBuf>,
-    /// The home folder, which `~` stands for in a context.
-    pub(super) home: Option<PathBuf>,
-}
+/// The keys that identify a user. All come from the first source that has one of them.
+const IDENTITIES: [&str; 4] = ["creds", "nkey", "user_jwt", "user"];
 
-impl Environment {
-    /// Reads the environment of this process.
-    pub(super) fn of_process() -> Self {
-        let text = |name| std::env::var(name).ok().filter(|text| !text.is_empty());
-        let home = std::env::home_dir();
-        let config = text("XDG_CONFIG_HOME").map(PathBuf::from);
-        let config = config.or_else(|| Some(home.as_ref()?.join(".config")));
-        Self {
-            urls: text("NATS_URL"),
-            password: text("NATS_PASSWORD"),
-            token: text("NATS_TOKEN"),
-            contexts: config.map(|config| config.join("nats/context")),
-            home,
-        }
-    }
-}
-
-/// The relevant fields of a NATS CLI context. Unsupported fields that would change the connection
-/// must be empty.
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct Context {
-    url: String,
-    user: String,
-    password: String,
-    token: String,
-    creds: String,
-    nkey: String,
-    cert: String,
-    key: String,
-    ca: String,
-    tls_first: bool,
-    jetstream_domain: String,
-    jetstream_api_prefix: String,
-    nsc: String,
-    user_jwt: String,
-    inbox_prefix: String,
-    socks_proxy: String,
+/// The connection settings from all sources.
+struct Resolved {
+    urls: Vec<String>,
+    access: Access,
+    /// A token that accompanies another identity.
+    token: Option<String>,
+    inbox_prefix: Option<String>,
 }
 
 impl AccessArguments {
-    /// Returns the context's URLs and the connection settings. Options override the context, and both
-    /// override the environment.
+    /// Returns a connector for the servers that `--servers` or the context selects, if any.
     ///
     /// # Errors
-    /// A referenced file is unreadable or invalid.
-    pub(super) fn resolve(
+    /// A setting is invalid, or refers to something unreadable.
+    pub(super) fn connector(
         &self,
+        servers: &[String],
         environment: &Environment,
-    ) -> Result<(Vec<String>, Access), Failure> {
-        let (context, file) = match &self.context {
-            Some(name) => read_context(name, environment)?,
-            None => (Context::default(), String::new()),
-        };
-        let in_context = |key, text: &str| {
-            Credential::from_context(&file, key, text, environment.home.as_deref())
-        };
-        let pick = |option, path: &Option<PathBuf>, key, text: &str| {
-            Credential::from_option(option, path.as_deref()).or_else(|| in_context(key, text))
-        };
-        let root_certificates = pick("--tlsca", &self.tlsca, "ca", &context.ca);
-        let root_certificates = root_certificates.map(|ca| ca.pem_path()).transpose()?;
-        let certificate = pick("--tlscert", &self.tlscert, "cert", &context.cert);
-        let key = pick("--tlskey", &self.tlskey, "key", &context.key);
-        let client_certificate = match (certificate, key) {
-            (Some(certificate), Some(key)) => Some((certificate.pem_path()?, key.pem_path()?)),
-            (None, None) => None,
-            (Some(alone), None) | (None, Some(alone)) => {
-                let message = "a certificate needs its key; set both `cert` and `key`";
-                return Err(alone.error(message).into());
-            }
-        };
-        let api_prefix = match (&self.js_domain, &self.js_api_prefix) {
-            (Some(domain), _) => Access::prefix_of_domain(token(domain, "--js-domain")?),
-            (None, Some(prefix)) => prefix.trim_end_matches('.').to_owned(),
-            (None, None) if !context.jetstream_domain.is_empty() => {
-                Access::prefix_of_domain(&context.jetstream_domain)
-            }
-            (None, None) if !context.jetstream_api_prefix.is_empty() => context
-                .jetstream_api_prefix
-                .trim_end_matches('.')
-                .to_owned(),
-            (None, None) => Access::default().api_prefix,
-        };
-        let access = Access {
-            identity: self.identity(&context, environment, in_context)?,
-            root_certificates,
-            client_certificate,
-            tls_first: self.tlsfirst || context.tls_first,
-            api_prefix: subject(&api_prefix)?,
-        };
-        let urls = context
-            .url
-            .split(',')
-            .map(str::trim)
-            .filter(|url| !url.is_empty());
-        Ok((urls.map(str::to_owned).collect(), access))
+    ) -> Result<Option<Connector>, Failure> {
+        let words = self.words();
+        if servers.is_empty() && words.is_empty() {
+            return Ok(None);
+        }
+        let resolved = self.resolve(servers, environment)?;
+        if resolved.urls.is_empty() {
+            return Err(Failure::Usage(match words.first() {
+                Some((word, _)) if servers.is_empty() && self.context.is_none() => {
+                    format!("--{word} applies only to existing servers; add --servers")
+                }
+                _ => {
+                    "the context or NATS_URL has no URL; add one, or pass --servers URL".to_owned()
+                }
+            }));
+        }
+        let mut connector = parse_servers(&resolved.urls)?.with_access(resolved.access);
+        if let Some(token) = resolved.token {
+            connector = connector.with_token(token);
+        }
+        if let Some(prefix) = resolved.inbox_prefix {
+            connector = connector.with_inbox_prefix(prefix);
+        }
+        Ok(Some(connector))
     }
 
-    fn identity(
-        &self,
-        context: &Context,
-        environment: &Environment,
-        in_context: impl Fn(&'static str, &str) -> Option<Credential>,
-    ) -> Result<Identity, Failure> {
-        // Any identity option overrides all identities of the context.
-        let overridden = self.user.is_some() || self.creds.is_some() || self.nkey.is_some();
-        let pick = |option, path: &Option<PathBuf>, key, text: &str| match overridden {
-            true => Credential::from_option(option, path.as_deref()),
-            false => in_context(key, text),
+    /// Merges the options, `--context`, the variables and `NATS_CONTEXT`, in that order of precedence.
+    fn resolve(&self, servers: &[String], environment: &Environment) -> Result<Resolved, Failure> {
+        let uses_variables = servers == [ENVIRONMENT];
+        let selected = environment.get("NATS_CONTEXT").filter(|_| uses_variables);
+        let name = self.context.as_deref().or(selected);
+        let mut context = name
+            .map(|name| layer::from_context(name, environment))
+            .transpose()?
+            .unwrap_or_default();
+        let listed = context.get("url").map(|url| url.text.as_str());
+        let urls = if servers.is_empty() {
+            let urls = listed.unwrap_or_default().split(',').map(str::trim);
+            urls.filter(|url| !url.is_empty())
+                .map(str::to_owned)
+                .collect()
+        } else {
+            named(
+                "--servers",
+                servers,
+                environment.get("NATS_URL").or(listed),
+                OTHER_CREDENTIALS,
+            )?
         };
-        if let Some(creds) = pick("--creds", &self.creds, "creds", &context.creds) {
-            let access = Access {
-                identity: Identity::Credentials(creds.read()?),
-                ..Access::default()
-            };
-            // The parser's own message may quote its input.
-            let message = "contains no credentials; expected a user JWT and an nkey seed";
-            access.check().map_err(|_| creds.error(message))?;
-            return Ok(access.identity);
+        let options = layer::from_options(&self.words(), environment)?;
+        let mut variables = layer::from_variables(environment);
+        if !uses_variables {
+            // Variables that were set for another deployment must not change how this one is reached.
+            let is_anonymous = first_with(&[&options, &context], &IDENTITIES).is_none();
+            variables.retain(|key, _| *key == "password" || (*key == "token" && is_anonymous));
         }
-        if let Some(nkey) = pick("--nkey", &self.nkey, "nkey", &context.nkey) {
-            let text = nkey.read()?;
-            let mut lines = text.lines().map(str::trim);
-            let seed = lines.find(|line| line.starts_with("SU"));
-            let message = "contains no seed; expected a line that starts with SU";
-            let seed = seed.ok_or_else(|| nkey.error(message))?;
-            return Ok(Identity::Nkey(seed.to_owned()));
+        if urls.iter().any(|url| url.contains('@')) {
+            variables.retain(|key, _| !["user", "token"].contains(key));
         }
-        if let Some(name) = &self.user {
-            return match &environment.password {
-                Some(password) => Ok(Identity::User {
-                    name: name.clone(),
-                    password: password.clone(),
-                }),
-                None => Err(Failure::Usage(
+        if !variables.contains_key("password") {
+            if self.user.is_some() {
+                return Err(Failure::Usage(
                     "--user requires the environment variable NATS_PASSWORD".to_owned(),
-                )),
-            };
+                ));
+            }
+            // The NATS CLI treats NATS_USER without a password as a token.
+            if let Some(user) = variables.remove("user") {
+                variables.insert("token", user);
+            }
         }
-        Ok(match () {
-            () if !context.user.is_empty() && !context.password.is_empty() => Identity::User {
-                name: context.user.clone(),
-                password: context.password.clone(),
-            },
-            // The NATS CLI treats a user without a password as a token.
-            () if !context.user.is_empty() => Identity::Token(context.user.clone()),
-            () if !context.token.is_empty() => Identity::Token(context.token.clone()),
-            () => Identity::Addresses,
-        })
+        if first_with(&[&options], &IDENTITIES).is_some() {
+            context.retain(|key, _| !["password", "token"].contains(key));
+        }
+        Ok(match self.context {
+            Some(_) => merge(urls, &[&options, &context, &variables]),
+            None => merge(urls, &[&options, &variables, &context]),
+        }?)
     }
 
     /// The options for a command that reproduces the run. They contain no secret.
@@ -231,6 +170,7 @@ impl AccessArguments {
             ("tlskey", path(&self.tlskey)),
             ("js-domain", self.js_domain.clone()),
             ("js-api-prefix", self.js_api_prefix.clone()),
+            ("inbox-prefix", self.inbox_prefix.clone()),
         ];
         let present = words
             .into_iter()
@@ -240,129 +180,144 @@ impl AccessArguments {
     }
 }
 
-fn read_context(name: &str, environment: &Environment) -> Result<(Context, String), Failure> {
-    let plain = |c: char| c.is_alphanumeric() || "-_.".contains(c);
-    if name.is_empty() || name.starts_with('.') || !name.chars().all(plain) {
-        return Err(Failure::Usage(format!(
-            "--context {name}: invalid context name; use letters, digits, `-`, `_` and `.`"
-        )));
+/// The first source that sets one of `keys`.
+fn first_with<'a>(layers: &[&'a Layer<'a>], keys: &[&str]) -> Option<&'a Layer<'a>> {
+    layers
+        .iter()
+        .copied()
+        .find(|layer| keys.iter().any(|key| layer.contains_key(key)))
+}
+
+fn lookup<'a>(layers: &[&'a Layer<'a>], key: &str) -> Option<&'a Setting<'a>> {
+    layers.iter().find_map(|layer| layer.get(key))
+}
+
+fn merge(urls: Vec<String>, layers: &[&Layer<'_>]) -> Result<Resolved, InputError> {
+    let get = |key| lookup(layers, key);
+    if let Some(proxy) = get("socks_proxy") {
+        return Err(proxy
+            .error("is not supported; run tidegate on a host that reaches the servers directly"));
     }
-    let Some(folder) = &environment.contexts else {
-        return Err(Failure::Usage(
-            "--context: cannot locate contexts; set HOME or XDG_CONFIG_HOME".to_owned(),
-        ));
+    if let Some(store) = get("windows_cert_store") {
+        return Err(store.error("is not supported; set `cert` and `key` to PEM files"));
+    }
+    let mut access = Access {
+        tls_first: get("tls_first").is_some(),
+        ..Access::default()
     };
-    let path = folder.join(format!("{name}.json"));
-    let file = path.display().to_string();
-    let text = read_limited(&path).map_err(|why| bad(&file, "", &why))?;
-    let context: Context = serde_json::from_str(&text).map_err(|why| {
-        Failure::Input(InputError {
-            file: file.clone(),
-            line: Some(why.line()),
-            key: None,
-            // serde's message could quote a secret.
-            message: "not a valid NATS CLI context".to_owned(),
-        })
-    })?;
-    for (key, value) in [
-        ("nsc", &context.nsc),
-        ("user_jwt", &context.user_jwt),
-        ("inbox_prefix", &context.inbox_prefix),
-        ("socks_proxy", &context.socks_proxy),
-    ] {
-        if !value.is_empty() {
-            return Err(bad(
-                &file,
-                key,
-                "is not supported; remove it, or use options instead of the context",
-            ));
+    // Checking after each step attributes an error to the setting that caused it.
+    if let Some(ca) = get("ca") {
+        access.root_certificates = Some(ca.pem_path()?);
+        access.check().map_err(|why| ca.error(&why))?;
+    }
+    match (get("cert"), get("key")) {
+        (Some(certificate), Some(key)) => {
+            access.client_certificate = Some((certificate.pem_path()?, key.pem_path()?));
+            access.check().map_err(|why| key.error(&why))?;
         }
-    }
-    for (key, value) in [("creds", &context.creds), ("nkey", &context.nkey)] {
-        if value.starts_with("op://") || value.starts_with("nsc://") {
-            return Err(bad(&file, key, "must be the path of a file"));
+        (Some(alone), None) | (None, Some(alone)) => {
+            return Err(alone.error("a certificate needs its key; set both"));
         }
+        (None, None) => {}
     }
-    Ok((context, file))
-}
-
-/// Checks that `text` is a single subject token.
-fn token<'t>(text: &'t str, option: &str) -> Result<&'t str, Failure> {
-    let fits = !text.is_empty() && !text.chars().any(|c| c.is_whitespace() || ".*>".contains(c));
-    if fits {
-        Ok(text)
-    } else {
-        Err(Failure::Usage(format!(
-            "{option} {text:?}: invalid domain; expected a single subject token"
-        )))
+    let mut token = get("token").map(Setting::literal).transpose()?;
+    let chosen = layers
+        .iter()
+        .find_map(|layer| IDENTITIES.iter().find_map(|key| layer.get_key_value(key)));
+    if let Some((key, setting)) = chosen {
+        access.identity = identity(key, setting, layers)?;
+        access.check().map_err(|why| setting.error(&why))?;
+    } else if let Some(token) = token.take() {
+        access.identity = Identity::Token(token);
     }
-}
-
-/// Checks that `text` is a subject without wildcards.
-fn subject(text: &str) -> Result<String, Failure> {
-    let token = |token: &str| {
-        !token.is_empty() && token != "*" && token != ">" && !token.contains(char::is_whitespace)
-    };
-    if text.split('.').all(token) {
-        Ok(text.to_owned())
-    } else {
-        Err(Failure::Usage(format!(
-            "{text:?} is not a valid JetStream API prefix; expected a subject without wildcards"
-        )))
+    if let Some(layer) = first_with(layers, &["jetstream_domain", "jetstream_api_prefix"]) {
+        access.api_prefix = match layer.get("jetstream_domain") {
+            Some(domain) if is_token(&domain.text) => Access::prefix_of_domain(&domain.text),
+            Some(domain) => {
+                return Err(domain.error("invalid domain; expected a single subject token"));
+            }
+            None => prefix(&layer["jetstream_api_prefix"], "JetStream API")?,
+        };
     }
-}
-
-fn bad(file: &str, key: &str, message: &str) -> Failure {
-    Failure::Input(InputError {
-        file: file.to_owned(),
-        line: None,
-        key: (!key.is_empty()).then(|| key.to_owned()),
-        message: message.to_owned(),
+    let inbox_prefix = get("inbox_prefix")
+        .map(|setting| prefix(setting, "inbox"))
+        .transpose()?;
+    Ok(Resolved {
+        urls,
+        access,
+        token,
+        inbox_prefix,
     })
 }
 
-/// Resolves the server URLs and the connection settings.
-pub(super) fn access(
-    servers: &[String],
-    arguments: &AccessArguments,
-) -> Result<(Vec<String>, Access), Failure> {
-    let environment = Environment::of_process();
-    let servers = named(
-        "--servers",
-        servers,
-        environment.urls.as_deref(),
-        OTHER_CREDENTIALS,
-    )?;
-    check_servers(&servers)?;
-    let words = arguments.words();
-    let (mut urls, mut access) = arguments.resolve(&environment)?;
-    if !servers.is_empty() {
-        urls = servers;
-    }
-    if let (true, [(word, _), ..]) = (urls.is_empty(), &words[..]) {
-        return Err(Failure::Usage(format!(
-            "--{word} applies only to existing servers; add --servers"
-        )));
-    }
-    check_servers(&urls)?;
-    // Credentials in a URL take precedence over NATS_TOKEN.
-    let anonymous = urls.iter().all(|url| !url.contains('@'));
-    if let (Identity::Addresses, true, Some(token)) =
-        (&access.identity, anonymous, environment.token)
-    {
-        access.identity = Identity::Token(token);
-    }
-    Ok((urls, access))
+/// Resolves `setting`, whose `key` is one of [`IDENTITIES`].
+fn identity(
+    key: &str,
+    setting: &Setting<'_>,
+    layers: &[&Layer<'_>],
+) -> Result<Identity, InputError> {
+    // The JWT and seed fields hold either the value or its path.
+    let value_or_file = |setting: &Setting<'_>, start| {
+        if setting.text.lines().any(|line| line.starts_with(start)) {
+            setting.literal()
+        } else {
+            setting.read()
+        }
+    };
+    Ok(match key {
+        "creds" => Identity::Credentials(setting.read()?),
+        "nkey" => Identity::Nkey(seed_in(&setting.read()?, setting)?),
+        "user_jwt" => {
+            let seed =
+                lookup(layers, "user_seed").map(|seed| seed_in(&value_or_file(seed, "SU")?, seed));
+            Identity::Credentials(
+                value_or_file(setting, "eyJ")? + "\n" + &seed.transpose()?.unwrap_or_default(),
+            )
+        }
+        _ => Identity::User {
+            name: setting.text.clone(),
+            password: lookup(layers, "password")
+                .map(Setting::literal)
+                .transpose()?
+                .unwrap_or_default(),
+        },
+    })
 }
 
-fn check_servers(servers: &[String]) -> Result<(), Failure> {
+fn seed_in(text: &str, setting: &Setting<'_>) -> Result<String, InputError> {
+    let seed = text
+        .lines()
+        .map(str::trim)
+        .find(|line| line.starts_with("SU"));
+    seed.map(str::to_owned)
+        .ok_or_else(|| setting.error("contains no seed; expected a line that starts with SU"))
+}
+
+/// Whether `text` is a single subject token without wildcards.
+fn is_token(text: &str) -> bool {
+    !text.is_empty()
+        && !text.contains(|c: char| c.is_whitespace() || c.is_control() || ".*>".contains(c))
+}
+
+fn prefix(setting: &Setting<'_>, kind: &str) -> Result<String, InputError> {
+    let prefix = setting.text.trim_end_matches('.');
+    if prefix.split('.').all(is_token) {
+        Ok(prefix.to_owned())
+    } else {
+        Err(setting.error(&format!(
+            "not a valid {kind} prefix; expected a subject without wildcards"
+        )))
+    }
+}
+
+fn parse_servers(servers: &[String]) -> Result<Connector, Failure> {
     if servers.iter().any(|server| server.trim().is_empty()) {
         return Err(Failure::Usage(
             "--servers: an address is empty; write for example nats://127.0.0.1:4222".to_owned(),
         ));
     }
     match Connector::new(servers) {
-        Ok(_) => Ok(()),
+        Ok(connector) => Ok(connector),
         Err(LiveError::Unreachable { servers, reason }) => {
             Err(Failure::Usage(format!("--servers {servers}: {reason}")))
         }
@@ -380,24 +335,31 @@ mod tests {
 
     use super::*;
 
-    fn environment(folder: &Path) -> Environment {
-        Environment {
-            urls: None,
-            password: Some("secret".to_owned()),
-            token: None,
-            contexts: Some(folder.to_owned()),
-            home: Some(folder.to_owned()),
-        }
+    fn resolve(
+        arguments: &AccessArguments,
+        folder: &Path,
+    ) -> Result<(Vec<String>, Access), Failure> {
+        let folder = folder.to_str().unwrap();
+        let variables = [
+            ("NATS_PASSWORD", "secret"),
+            ("HOME", folder),
+            ("PATH", folder),
+        ];
+        let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let resolved = arguments.resolve(&[], &Environment(variables.into()))?;
+        Ok((resolved.urls, resolved.access))
     }
 
     fn with_context(text: &str) -> Result<(Vec<String>, Access), Failure> {
         let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join("lab.json"), text).unwrap();
+        let contexts = folder.path().join(".config/nats/context");
+        fs::create_dir_all(&contexts).unwrap();
+        fs::write(contexts.join("lab.json"), text).unwrap();
         let arguments = AccessArguments {
             context: Some("lab".to_owned()),
             ..AccessArguments::default()
         };
-        arguments.resolve(&environment(folder.path()))
+        resolve(&arguments, folder.path())
     }
 
     #[test]
@@ -425,17 +387,14 @@ mod tests {
             ("{", "lab.json:1: not a valid NATS CLI context"),
             (
                 r#"{ "password": 7 }"#,
-                "lab.json:1: not a valid NATS CLI context",
+                "lab.json: password: expected a string",
             ),
-            (
-                r#"{ "nsc": "nsc://o/a/u" }"#,
-                "lab.json: nsc: is not supported",
-            ),
+            (r#"{ "nsc": "nsc://o/a/u" }"#, "lab.json: nsc: needs `nsc`"),
             (
                 r#"{ "socks_proxy": "socks5://x" }"#,
                 "socks_proxy: is not supported",
             ),
-            (r#"{ "creds": "op://vault/x" }"#, "creds: must be the path"),
+            (r#"{ "creds": "op://vault/x" }"#, "creds: needs `op`"),
             (
                 r#"{ "creds": "~/absent" }"#,
                 "creds: the file cannot be read",
@@ -450,12 +409,12 @@ mod tests {
             assert!(matches!(error, Failure::Input(_) | Failure::Usage(_)));
             assert!(error.to_string().contains(part), "{error}");
         }
-        for name in ["", "../x", ".hidden", "a/b"] {
+        for name in ["", "../x", "a/b"] {
             let arguments = AccessArguments {
                 context: Some(name.to_owned()),
                 ..AccessArguments::default()
             };
-            let error = arguments.resolve(&environment(Path::new("."))).unwrap_err();
+            let error = resolve(&arguments, Path::new(".")).unwrap_err();
             assert!(
                 error.to_string().contains("invalid context name"),
                 "{error}"
@@ -502,7 +461,7 @@ mod tests {
                 nkey: Some(value.into()),
                 ..AccessArguments::default()
             };
-            errors.push(option.resolve(&environment(Path::new("."))).unwrap_err());
+            errors.push(resolve(&option, Path::new(".")).unwrap_err());
             for error in errors.iter().map(Failure::to_string) {
                 assert!(
                     !error.contains("MARKER") && !error.contains(&encoded),
@@ -520,9 +479,9 @@ mod tests {
         ] {
             let urls: Vec<String> = url.split(',').map(str::to_owned).collect();
             let inline = named("--servers", &urls, None, "").unwrap_err();
-            let from_environment = check_servers(&urls).map_or_else(
+            let from_environment = parse_servers(&urls).map_or_else(
                 |error| error.to_string(),
-                |()| Connector::new(&urls).unwrap().shown().to_owned(),
+                |connector| connector.shown().to_owned(),
             );
             assert!(!format!("{inline} {from_environment}").contains("MARKER"));
         }
@@ -537,8 +496,7 @@ mod tests {
             Some(path)
         };
         let resolved = |arguments: AccessArguments| {
-            let environment = environment(folder.path());
-            arguments.resolve(&environment).map(|(_, access)| access)
+            resolve(&arguments, folder.path()).map(|(_, access)| access)
         };
         let user = resolved(AccessArguments {
             user: Some("me".to_owned()),

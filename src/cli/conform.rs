@@ -7,8 +7,8 @@ use clap::{Args, ValueHint};
 use serde_json::json;
 
 use super::Failure;
-use super::access::Environment;
 use super::address::{ENVIRONMENT, named};
+use super::credential::Environment;
 use super::explore;
 use super::files;
 use super::interrupt::Interrupt;
@@ -97,8 +97,13 @@ fn against(text: &str) -> Result<Against, Failure> {
 }
 
 fn server(value: &str) -> Result<Address, Failure> {
-    let urls = Environment::of_process().urls;
-    let urls = named("--against", &[value.to_owned()], urls.as_deref(), "")?;
+    let environment = Environment::of_process();
+    let urls = named(
+        "--against",
+        &[value.to_owned()],
+        environment.get("NATS_URL"),
+        "",
+    )?;
     // A list of URLs fails to parse, as it should.
     Address::parse(&urls.join(",")).map_err(|error| {
         Failure::Usage(match value {

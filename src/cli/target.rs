@@ -3,7 +3,8 @@
 use clap::Args;
 
 use super::Failure;
-use super::access::{AccessArguments, access};
+use super::access::AccessArguments;
+use super::credential::Environment;
 use crate::Cluster;
 use crate::report::shell_word;
 
@@ -13,7 +14,7 @@ pub(super) struct TargetArguments {
     /// Start N local nats-server processes (1 or 3)
     #[arg(long, value_name = "N", value_parser = parse_local)]
     pub(super) local: Option<u8>,
-    /// Connect to existing servers; `env` reads the URLs, with any credentials, from NATS_URL
+    /// Connect to existing servers; `env` reads NATS_URL and the other NATS_* variables
     #[arg(
         long,
         value_name = "URL,…|env",
@@ -36,11 +37,15 @@ fn parse_local(text: &str) -> Result<u8, String> {
 impl TargetArguments {
     /// The cluster that the options select, if they select one.
     pub(super) fn cluster(&self) -> Result<Option<Cluster>, Failure> {
-        let (urls, access) = access(&self.servers, &self.access)?;
-        Ok(match urls.is_empty() {
-            true => self.local.map(Cluster::local).transpose()?,
-            false => Some(Cluster::existing(&urls, access)?),
-        })
+        Ok(
+            match self
+                .access
+                .connector(&self.servers, &Environment::of_process())?
+            {
+                None => self.local.map(Cluster::local).transpose()?,
+                Some(connector) => Some(Cluster::from_connector(connector)),
+            },
+        )
     }
 
     /// The options for a command that repeats the run, each after a space. They contain no secret:

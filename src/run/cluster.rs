@@ -22,10 +22,7 @@ pub struct Cluster {
 }
 
 pub(super) enum Servers {
-    Existing {
-        urls: Vec<String>,
-        access: Access,
-    },
+    Existing(Box<Connector>),
     Local {
         count: u8,
         running: Option<LocalServers>,
@@ -70,8 +67,13 @@ impl Cluster {
         if urls.is_empty() {
             return Err(Error::Refused("name at least one server URL".to_owned()));
         }
-        Connector::new(&urls).map_err(|error| Error::Refused(error.to_string()))?;
-        Ok(Self::of(Servers::Existing { urls, access }))
+        let connector = Connector::new(&urls).map_err(|error| Error::Refused(error.to_string()))?;
+        Ok(Self::from_connector(connector.with_access(access)))
+    }
+
+    /// An existing deployment that needs settings beyond [`Access`], such as an inbox prefix.
+    pub fn from_connector(connector: Connector) -> Self {
+        Self::of(Servers::Existing(Box::new(connector)))
     }
 
     /// Stops local servers. Unlike dropping the cluster, this reports a failure.
@@ -84,13 +86,13 @@ impl Cluster {
                 running: Some(servers),
                 ..
             } => Ok(servers.stop()?),
-            Servers::Local { running: None, .. } | Servers::Existing { .. } => Ok(()),
+            Servers::Local { running: None, .. } | Servers::Existing(_) => Ok(()),
         }
     }
 
     pub(crate) const fn kind(&self) -> LiveServers {
         match self.servers {
-            Servers::Existing { .. } => LiveServers::Given,
+            Servers::Existing(_) => LiveServers::Given,
             Servers::Local { count, .. } => LiveServers::Own(count),
         }
     }
@@ -113,8 +115,8 @@ impl Servers {
     pub(super) fn option(&self) -> String {
         match self {
             Self::Local { count, .. } => format!("--local {count}"),
-            Self::Existing { urls, .. } => {
-                let urls = crate::live::without_credentials(urls).replace(", ", ",");
+            Self::Existing(connector) => {
+                let urls = connector.shown().replace(", ", ",");
                 format!("--servers {}", shell_word(&urls))
             }
         }
@@ -134,8 +136,11 @@ impl Servers {
         options: &RunOptions<'_>,
     ) -> Result<(Connector, Option<&LocalServers>), Error> {
         let (count, running, provided) = match self {
-            Self::Existing { urls, access } => {
-                return Ok((Connector::new(urls)?.with_access(access.clone()), None));
+            Self::Existing(connector) => {
+                return Ok((
+                    connector.renewed().requiring_cleanup(!options.keep_streams),
+                    None,
+                ));
             }
             Self::Local {
                 count,
