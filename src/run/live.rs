@@ -173,7 +173,10 @@ impl LiveRun<'_, '_> {
                 );
                 RunRecord {
                     partial: true,
-                    ..self.record(observers.finish(end), vec![note])
+                    ..self.record(
+                        observers.finish(end),
+                        [vec![note], streams.connector().server_errors()].concat(),
+                    )
                 }
             }
         };

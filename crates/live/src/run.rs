@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::connection::preflight::{check_account, check_payloads};
 use crate::error::LiveError;
 use crate::faults::chaos::Chaos;
 use crate::faults::cluster::Cluster;
@@ -12,6 +13,7 @@ use crate::generator::fleet::{Ended, Fleet, LiveWorld, Published, PublisherFailu
 use crate::generator::probes::Probes;
 use crate::interrupt::Interrupts;
 use crate::monitoring::poll::{Monitor, MonitorReport, Monitored};
+use crate::monitoring::responses::StreamIdentity;
 use crate::servers::local::LocalServers;
 use crate::streams::guard::check_non_destructive;
 use crate::streams::target::Target;
@@ -33,7 +35,7 @@ const END_OF_PROBES: Duration = Duration::from_secs(2);
 
 /// The note for a run whose publishers fell back to async-nats.
 const FALLBACK_NOTE: &str = "publishers fell back to async-nats connections, which use more CPU; tidegate's built-in \
- connection does not support TLS, NKeys or credentials files";
+ connection does not support WebSocket";
 
 /// Options for a live run.
 #[derive(Clone, Debug)]
@@ -107,6 +109,13 @@ pub async fn run(
 ) -> Result<LiveOutcome, LiveError> {
     let settings = &scenario.settings;
     check_target(scenario, target)?;
+    if options.own_servers.is_none() {
+        tokio::select! {
+            biased;
+            signal = interrupts.next() => return Ok(cut_short(target, signal)),
+            checked = check_account(scenario, target, options.say) => checked?,
+        }
+    }
     // The stream may hold messages from other runs, even with the same seed.
     let run = xxh3_64(target.connection().client.new_inbox().as_bytes());
     let fleet = Fleet::connect(
@@ -170,6 +179,11 @@ async fn play(
     (options, interrupts): (&RunOptions<'_>, &mut Interrupts),
 ) -> Result<LiveOutcome, LiveError> {
     let settings = &scenario.settings;
+    let monitored_stream = tokio::select! {
+        biased;
+        signal = interrupts.next() => return Ok(cut_short(target, signal)),
+        identity = StreamIdentity::of(target) => identity?,
+    };
     let mut observers: Vec<&mut dyn Observer> = observers
         .iter_mut()
         .map(|observer| &mut **observer as _)
@@ -182,7 +196,7 @@ async fn play(
     let live = settings.live.clone().unwrap_or_default();
     let monitor = Monitor::start(
         monitored(&live, options.own_servers),
-        target.first_stream().to_owned(),
+        monitored_stream,
         Duration::from_nanos(live.monitor_every.0.as_nanos()),
         world.clock(),
     );
@@ -202,7 +216,6 @@ async fn play(
     let losses = world.history().lost_connections();
     let mut ended = published.ended;
     let published_until = world.now();
-    let complaint = target.connector().complaint();
     let monitoring = monitor.map_or_else(MonitorReport::default, Monitor::finish);
     let generator = Some(world.generator(published.spent));
     if let Some(chaos) = chaos.as_ref().filter(|_| !published.aborted) {
@@ -238,7 +251,7 @@ async fn play(
     }
     let mut notes = chaos.map_or_else(Vec::new, Chaos::into_notes);
     notes.extend(monitoring.notes);
-    notes.extend(complaint.map(|complaint| format!("a server reported: {complaint}")));
+    notes.extend(target.connector().server_errors());
     notes.extend((losses > 0).then(|| lost_connections(losses)));
     notes.extend(published.used_fallback.then(|| FALLBACK_NOTE.to_owned()));
     notes.extend(settings.publishers.iter().filter_map(only_counted));
@@ -362,26 +375,6 @@ fn cut_short(target: &Target, signal: u8) -> LiveOutcome {
 pub fn check_target(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
     check_payloads(scenario, target)?;
     check_non_destructive(scenario, target)
-}
-
-/// A server's `max_payload` may be lower than scenarios allow, and an oversized message would close the
-/// connection.
-fn check_payloads(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
-    let most = target.connection().max_payload as u64;
-    for (index, group) in scenario.settings.publishers.iter().enumerate() {
-        let largest = group.largest_message().0;
-        if largest > most {
-            return Err(LiveError::Scenario {
-                file: scenario.file.clone(),
-                message: format!(
-                    "publishers[{index}].payload: messages are up to {largest} bytes including \
-                     headers, but the server's max_payload is {most}; use smaller payloads or raise \
-                     max_payload"
-                ),
-            });
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

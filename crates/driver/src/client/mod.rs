@@ -18,7 +18,8 @@ mod raw;
 
 pub use self::core::CoreClient;
 pub use self::raw::{
-    ConnectionDriver, ConnectionEvent, Dial, RawConnection, RawPort, pause_before,
+    ConnectionDriver, ConnectionEvent, Dial, Dialer, Handshake, RawConnection, RawPort, ServerInfo,
+    Session, Socket, pause_before,
 };
 pub use async_nats::jetstream::message::OutboundMessage as Message;
 pub use atomic::AtomicClient;

@@ -61,7 +61,7 @@ impl<'a> Cluster<'a> {
                     clients.push(connector.connect().await?.client);
                 }
             }
-            None => clients.push(target.connector().alike().connect().await?.client),
+            None => clients.push(target.connection().client.clone()),
         }
         let names = own.map_or_else(Vec::new, |own| own.names().to_vec());
         let others = target.streams().iter().skip(1);

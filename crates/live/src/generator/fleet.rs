@@ -261,6 +261,8 @@ pub(crate) struct Fleet {
     members: Vec<Member>,
     /// Drivers of the raw connections.
     drivers: Vec<ConnectionDriver>,
+    /// Kept so that they learn of servers that join.
+    _connections: Vec<PublisherConnection>,
     /// Some raw connections fell back to async-nats.
     used_fallback: bool,
     time_limit: Time,
@@ -295,11 +297,7 @@ impl Fleet {
         let raw_connections = RawConnections::of(settings, connections);
         let opened: Vec<_> = stream::iter(0..connections as u32)
             .map(|number| {
-                PublisherConnection::open(
-                    connector,
-                    number,
-                    raw_connections.inbox_prefix(number, run),
-                )
+                PublisherConnection::open(connector, number, raw_connections.inbox_id(number, run))
             })
             .buffered(CONNECTING)
             .try_collect()
@@ -330,6 +328,7 @@ impl Fleet {
             members: members.collect::<Result<_, LiveError>>()?,
             used_fallback: raw_connections.are_missing_in(&drivers),
             drivers: drivers.into_iter().flatten().collect(),
+            _connections: connections,
             time_limit: settings.time_limit.0,
         })
     }
@@ -432,10 +431,10 @@ impl RawConnections {
         self.0.iter().filter(|own| **own).count() > drivers.iter().flatten().count()
     }
 
-    /// The inbox prefix of a raw connection, or `None` for an async-nats connection.
-    fn inbox_prefix(&self, number: u32, run: u64) -> Option<String> {
+    /// The inbox ID of a raw connection, or `None` for an async-nats connection.
+    fn inbox_id(&self, number: u32, run: u64) -> Option<String> {
         let is_own = self.0.get(number as usize).is_some_and(|own| *own);
-        is_own.then(|| format!("_INBOX.{run:016x}-{number}"))
+        is_own.then(|| format!("{run:016x}-{number}"))
     }
 }
 

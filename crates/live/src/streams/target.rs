@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::connection::connect::{Connection, Connector};
+use crate::connection::preflight::{check_cleanup, limit_advice};
 use crate::error::{LiveError, clean};
 use crate::interrupt::Interrupts;
 use crate::streams::guard::Removal;
@@ -159,6 +160,7 @@ impl Target {
         {
             Ok(answer) => (false, answer),
             Err(LiveError::Api { code, .. }) if is_not_found(code) => {
+                check_cleanup(self, name).await?;
                 let create = format!("STREAM.CREATE.{name}");
                 let mut wanted = config.clone();
                 // Enables read-back without consumers. Existing streams do not need it.
@@ -331,7 +333,10 @@ async fn explain(
             format!("{description}; set stream.replicas to 1, or point --servers at a cluster")
         }
         INVALID => description.clone(),
-        _ => return error,
+        code => match limit_advice(code) {
+            Some(advice) => format!("{description}; {advice}"),
+            None => return error,
+        },
     };
     LiveError::RefusedStream {
         stream: settings.name.clone(),
