@@ -133,6 +133,7 @@ impl Stream {
         asked: &HeaderDirectives<'_>,
         around: &StreamContext<'_>,
     ) {
+        debug_assert!(self.leads(), "only a leader proposes");
         self.add_in_flight(publish, asked, around);
         if let Some(own) = &mut self.replicated {
             own.outbox.push(Proposal::Message(Proposed {
@@ -273,7 +274,13 @@ impl Stream {
                         self.end_applied(slot, fast, around, out);
                     }
                 }
-                // The batch has been removed: store the message without replying.
+                // The batch ended or expired while this message was in flight. nats-server then
+                // registers it again, as a follower would (`fastBatchRegisterSequences`).
+                None if around.replica_defects.ends_are_untold
+                    && fast.operation != Operation::Commit =>
+                {
+                    self.follow(publish, fast, asked, around, out);
+                }
                 None => {
                     self.store_unregistered(publish, fast, asked, around, out);
                 }
