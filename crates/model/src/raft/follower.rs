@@ -167,6 +167,12 @@ impl<E: Entry, S: State> Node<E, S> {
     /// proves nothing about the log's end.
     fn handle_overlap(&mut self, append: &Append<E>, out: &mut dyn Sink<Action<E, S>>) -> bool {
         let (previous, last) = (append.previous, self.log.last());
+        if self.log.snapshot().is_some() && self.contradicts_commit(previous) {
+            // A snapshot cannot be partly undone, so rebuild from the leader (`resetWAL`).
+            self.truncate(Position::default(), out);
+            self.catchup = None;
+            return false;
+        }
         if previous.index < self.commit {
             return false;
         }
@@ -200,6 +206,20 @@ impl<E: Entry, S: State> Node<E, S> {
             self.catchup = None;
         }
         fits
+    }
+
+    /// Whether the leader's entry at `theirs` proves that it lacks an entry that is committed here.
+    /// This happens when a quorum loses unsynced entries in a power failure.
+    fn contradicts_commit(&self, theirs: Position) -> bool {
+        let differs = match self.log.term_at(theirs.index) {
+            Some(term) => term != theirs.term,
+            // Terms never decrease, so no compacted entry is newer than the snapshot.
+            None => self
+                .log
+                .snapshot()
+                .is_some_and(|snapshot| theirs.term > snapshot.last.term),
+        };
+        theirs.index <= self.commit && differs
     }
 
     /// Adds an append entry to the log (`storeToWAL`).

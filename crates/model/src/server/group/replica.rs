@@ -253,7 +253,8 @@ impl Group {
             }
             RaftAction::Fact(fact) => {
                 self.tell_fact(index, &fact, out);
-                if let raft::Fact::Truncated { last } = fact {
+                // A crash may have suppressed the report of a truncation.
+                if let raft::Fact::Truncated { last } | raft::Fact::Recovered { last } = fact {
                     self.take_back(now, index, last, context);
                 }
             }
