@@ -112,7 +112,9 @@ impl Server {
         out: &mut dyn Sink<Action>,
     ) -> HostedStream {
         if stream.config().num_replicas <= 1 {
-            return HostedStream::Alone(Box::new(Host::new(stream)));
+            let mut host = Host::new(stream);
+            host.begin_syncs(now, &self.model.disk);
+            return HostedStream::Alone(Box::new(host));
         }
         let context = ServerContext {
             model: &self.model,

@@ -147,7 +147,7 @@ impl Server {
         for index in 0..self.places.len() {
             match &mut self.places[index] {
                 Some(HostedStream::Alone(host)) if server == 0 => {
-                    host.inject(what, out);
+                    host.inject_standalone(now, what, &self.model.disk, out);
                 }
                 Some(HostedStream::Group(_)) => {
                     self.on_group(now, index as u32, out, |group, context, out| {

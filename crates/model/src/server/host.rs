@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use super::disturb::{ActiveFaults, NodeFault};
+use super::durability::Durability;
 use super::hosted::Coming;
 use super::message::{AtomicCommit, AtomicFact, Control, Fact, Loss, Publish, Reply, ReplyTo};
 use super::{Action, ServerModel, Source, lost};
@@ -60,6 +61,7 @@ const fn writes(publish: &Publish) -> u64 {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Host {
     pub(super) stream: Stream,
+    pub(super) durability: Durability,
     ingest: Slice,
     /// The slice being processed.
     turn: Slice,
@@ -93,6 +95,7 @@ impl Host {
     pub(super) fn new(stream: Stream) -> Self {
         Self {
             stream,
+            durability: Durability::UNSYNCED,
             ingest: Slice::default(),
             turn: Slice::default(),
             turn_end: Time::NEVER,

@@ -10,6 +10,7 @@ mod calls;
 mod cluster;
 mod context;
 pub mod disturb;
+mod durability;
 pub mod front;
 mod group;
 mod host;
@@ -333,6 +334,7 @@ impl Server {
             servers: &self.servers,
             elsewhere,
         };
+        host.sync(now, &self.model.disk);
         let surroundings = context.stream(now, host.ingest_permille(&self.model));
         if host.end_turn(now, &surroundings, &self.model, out) {
             self.choosing.push_back((index, 0));

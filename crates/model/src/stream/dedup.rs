@@ -70,6 +70,13 @@ impl DedupWindow {
         self.push(now, None, digest(id), sequence);
     }
 
+    /// Forgets the ids of the messages after `last`.
+    pub(super) fn truncate(&mut self, last: StreamSequence) {
+        self.sequences.retain(|_, sequence| *sequence <= last);
+        self.ages
+            .retain(|(_, key)| self.sequences.contains_key(key));
+    }
+
     /// The number of ids as of the last sweep.
     pub fn len(&self) -> usize {
         self.sequences.len()

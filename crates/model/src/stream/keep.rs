@@ -34,6 +34,17 @@ pub(super) enum Sender {
     Known(OriginId),
 }
 
+impl SubjectState {
+    fn add(&mut self, at: StreamSequence) {
+        debug_assert!(self.last < at.0, "a subject's sequences increase");
+        if self.count == 0 {
+            self.first = at.0;
+        }
+        self.count += 1;
+        self.last = at.0;
+    }
+}
+
 impl Stream {
     /// Stores a validated message, then applies limits and rollups.
     pub(super) fn store(
@@ -64,12 +75,7 @@ impl Stream {
             };
             insert(&mut self.dedup, now, id, at);
         }
-        let state = self.subject_mut(subject);
-        if state.count == 0 {
-            state.first = at.0;
-        }
-        state.count += 1;
-        state.last = at.0;
+        self.subject_mut(subject).add(at);
         if is_kept {
             self.enforce_subject_limit(subject);
             self.enforce_limits();
@@ -120,6 +126,23 @@ impl Stream {
     /// Removes all messages without resetting the sequence.
     pub(super) fn remove_all(&mut self) {
         self.log.clear();
+        self.clear_subjects();
+    }
+
+    /// Discards the messages after `last` and everything derived from them, as recovery from disk
+    /// does. Earlier removals are not undone.
+    pub(crate) fn truncate(&mut self, last: StreamSequence) {
+        self.log.truncate(last);
+        self.dedup.truncate(last);
+        self.last_headers = self.log.headers(last).cloned();
+        self.shifted_last = 0;
+        self.clear_subjects();
+        for (at, record) in self.log.from(StreamSequence(0)) {
+            self.subjects[record.subject.0 as usize].add(at);
+        }
+    }
+
+    fn clear_subjects(&mut self) {
         for state in &mut self.subjects {
             *state = SubjectState {
                 in_flight: state.in_flight,

@@ -197,6 +197,7 @@ impl Log {
         self.mix(u64::from(entry.origin) << 32 | u64::from(entry.sequence));
         self.mix(u64::from(payload.bytes) << 32 | u64::from(payload.digest));
         self.push(entry);
+        self.check_invariants();
         StreamSequence(self.last)
     }
 
@@ -258,6 +259,7 @@ impl Log {
         } else if sequence.0 == self.first {
             self.advance_first();
         }
+        self.check_invariants();
         Some(record)
     }
 
@@ -267,6 +269,54 @@ impl Log {
             self.mix(self.last);
             self.forget_all();
         }
+    }
+
+    /// Removes the messages after `last`, whose sequences will be assigned again.
+    pub(super) fn truncate(&mut self, last: StreamSequence) {
+        for sequence in self.first.max(last.0 + 1)..=self.last {
+            self.remove(StreamSequence(sequence));
+        }
+        self.last = last.0;
+        self.mix(self.last);
+        if self.messages == 0 {
+            self.forget_all();
+        }
+        if self.last == 0 {
+            self.first = 0;
+        }
+        while self.chunk_start(self.chunks.len()) > self.last
+            && let Some(chunk) = self.chunks.pop_back()
+        {
+            self.tail = Arc::unwrap_or_clone(chunk.entries);
+            self.tail_live = chunk.live;
+        }
+        let kept = self.last + 1 - self.chunk_start(self.chunks.len());
+        self.tail.truncate(kept as usize);
+        self.timestamps.retain(|(from, _)| *from <= last.0);
+        self.last_at = self.stored_at(last);
+        self.check_invariants();
+    }
+
+    /// Runs for every message, so only in debug builds.
+    fn check_invariants(&self) {
+        debug_assert_eq!(
+            self.chunk_start(self.chunks.len()) + self.tail.len() as u64,
+            self.last + 1,
+            "every sequence has a slot"
+        );
+        debug_assert!(
+            self.first + self.messages <= self.last + 1,
+            "every message has its own sequence"
+        );
+        debug_assert!(
+            self.messages == 0 || self.entry(self.first).is_some(),
+            "the first sequence holds a message"
+        );
+        debug_assert_eq!(
+            self.messages == 0,
+            self.bytes == 0,
+            "only messages take space"
+        );
     }
 
     /// Advances the next sequence to at least this value. Has no effect on a non-empty log.

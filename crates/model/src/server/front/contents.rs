@@ -318,16 +318,13 @@ impl Kept {
     fn store(&mut self, at: u64, content: Option<Bytes>) -> u64 {
         let next = self.base + self.entries.len() as u64;
         let mut freed = 0;
-        // A jump in the sequence: all before it was purged.
-        if self.entries.is_empty() || at > next + u64::from(SCAN_INTERVAL) {
+        // A jump in the sequence: all before it was purged, or all after it lost in a power loss.
+        if self.entries.is_empty() || at < self.base || at > next + u64::from(SCAN_INTERVAL) {
             freed = self.entries.drain(..).flatten().map(|own| cost(&own)).sum();
             self.count = 0;
             self.base = at;
         }
-        let Some(place) = at.checked_sub(self.base) else {
-            return freed + content.as_ref().map_or(0, cost);
-        };
-        let place = place as usize;
+        let place = (at - self.base) as usize;
         while self.entries.len() <= place {
             self.entries.push_back(None);
         }

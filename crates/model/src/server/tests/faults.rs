@@ -228,6 +228,77 @@ fn what_nobody_has_synced_is_gone_when_all_lose_power() {
     assert_eq!(ends(&lab), [1, 1, 1]);
 }
 
+#[test]
+fn a_single_server_recovers_the_state_of_its_last_sync() {
+    // The log's chunks hold 4,096 messages.
+    for synced in [0, 1, 4_095, 4_096, 4_097] {
+        let mut lab = Lab::new(|config| config.storage = crate::stream::config::Storage::File);
+        for _ in 0..synced {
+            lab.write("t.a", Control::Plain, 1, &[]);
+        }
+        lab.pass(Time::from_secs(61));
+        let id = ("Nats-Msg-Id", "unsynced");
+        lab.plain("t.b", 1, &[id]);
+        lab.plain("t.a", 1, &[]);
+        lab.inject(0, NodeFault::PowerLoss);
+        lab.inject(0, NodeFault::Start);
+        let last = StreamSequence(synced);
+        assert!(lab.facts.contains(&Fact::Rewound { last, lost: 2 }));
+        let last = synced.to_string();
+        let headers = [id, ("Nats-Expected-Last-Subject-Sequence", last.as_str())];
+        assert_eq!(
+            lab.plain("t.a", 1, &headers),
+            [format!("pub {}", synced + 1)]
+        );
+        let stream = lab.server.stream("S").unwrap();
+        assert_eq!(
+            (stream.log().messages(), stream.subject_count()),
+            (synced + 1, 1)
+        );
+    }
+}
+
+/// Server 0 commits with server 1, which loses that entry and continues with server 2.
+#[test]
+fn a_replica_rebuilds_when_the_group_has_lost_its_snapshot() {
+    let mut snapshots = 0;
+    for (before, after) in (1..8).flat_map(|before| [1, 2, 6].map(|after| (before, after))) {
+        let mut lab = lab_with(|cluster| cluster.snapshot_entries = 3);
+        lab.pass(Time::from_secs(130));
+        lab.inject(2, NodeFault::Kill);
+        for _ in 1..before {
+            lab.plain("t.a", 1, &[]);
+        }
+        // Too soon for server 1 to learn of the commit and take a snapshot of its own.
+        lab.write("t.a", Control::Plain, 1, &[]);
+        while ends(&lab)[0] < before {
+            lab.pass(Time::from_micros(10));
+        }
+        if let Some(HostedStream::Group(group)) = &lab.server.places[0] {
+            snapshots += u32::from(group.snapshots()[0] > group.snapshots()[1]);
+        }
+        lab.inject(1, NodeFault::PowerLoss);
+        lab.inject(0, NodeFault::PowerLoss);
+        lab.inject(1, NodeFault::Start);
+        lab.inject(2, NodeFault::Start);
+        lab.pass(Time::from_secs(30));
+        for _ in 0..after {
+            lab.plain("t.b", 2, &[]);
+        }
+        lab.inject(0, NodeFault::Start);
+        lab.pass(Time::from_secs(30));
+        let contents = |stream: &Stream| stream.log().from(StreamSequence(0)).collect::<Vec<_>>();
+        let streams = replicas(&lab);
+        assert!(contents(streams[1]).len() >= after);
+        assert_eq!(
+            contents(streams[0]),
+            contents(streams[1]),
+            "{before} {after}"
+        );
+    }
+    assert!(snapshots > 0, "no snapshot was ahead of the group");
+}
+
 /// Synced data survives. Each healthy server first syncs after one to two minutes.
 #[test]
 fn what_was_synced_in_the_background_survives_a_loss_of_power() {

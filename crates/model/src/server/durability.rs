@@ -1,0 +1,71 @@
+//! What a stream on a single server keeps after a power loss. Replicas recover from their Raft log
+//! instead.
+
+use super::Action;
+use super::disturb::NodeFault;
+use super::host::Host;
+use super::message::Fact;
+use crate::nats::StreamSequence;
+use crate::net::disk::Disk;
+use crate::stream::config::Storage;
+use tidegate_core::machine::{Sink, Time};
+
+/// The progress of a file store's background syncs (`server/filestore.go`, `syncBlocks`).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Durability {
+    synced: StreamSequence,
+    next_sync: Time,
+}
+
+impl Durability {
+    pub(super) const UNSYNCED: Self = Self {
+        synced: StreamSequence(0),
+        next_sync: Time::NEVER,
+    };
+}
+
+impl Host {
+    /// Starts the sync timer when the store opens.
+    pub(super) fn begin_syncs(&mut self, now: Time, disk: &Disk) {
+        self.durability.next_sync = disk.first_sync(now, 0, 1);
+    }
+
+    /// Performs an overdue sync. Syncs are evaluated lazily, before each write and each fault.
+    #[inline]
+    pub(super) fn sync(&mut self, now: Time, disk: &Disk) {
+        let due = self.durability.next_sync;
+        if due <= now && self.write_end(self.awake(now), 0) == now {
+            self.durability = Durability {
+                synced: self.stream.log().last(),
+                next_sync: disk.next_sync(due, now),
+            };
+        }
+    }
+
+    /// Injects a fault into the server of an unreplicated stream.
+    pub(super) fn inject_standalone(
+        &mut self,
+        now: Time,
+        fault: NodeFault,
+        disk: &Disk,
+        out: &mut dyn Sink<Action>,
+    ) {
+        self.sync(now, disk);
+        match fault {
+            NodeFault::Start => self.begin_syncs(now, disk),
+            NodeFault::PowerLoss => self.lose_unsynced(disk, out),
+            _ => {}
+        }
+        self.inject(fault, out);
+    }
+
+    fn lose_unsynced(&mut self, disk: &Disk, out: &mut dyn Sink<Action>) {
+        let syncs_each_write = disk.syncs() && self.stream.writes_files();
+        let last = self.durability.synced;
+        let lost = self.stream.log().last().0 - last.0;
+        if lost > 0 && !syncs_each_write && self.stream.config().storage == Storage::File {
+            self.stream.truncate(last);
+            out.emit(Action::Fact(Fact::Rewound { last, lost }));
+        }
+    }
+}
