@@ -201,6 +201,34 @@ impl<E: Entry, S: State> Node<E, S> {
         }
     }
 
+    /// Invariants of a single replica, which hold even with defects enabled. The Raft judges check
+    /// those of the group.
+    fn check_invariants(&self) {
+        let last = self.log.last_index();
+        let indexes = [self.applied, self.processed, self.commit, last];
+        debug_assert!(
+            indexes.is_sorted(),
+            "applied <= processed <= commit <= last: {indexes:?}"
+        );
+        debug_assert!(
+            self.log.snapshot_index() <= self.commit,
+            "a snapshot covers only committed entries"
+        );
+        debug_assert!(
+            self.log.synced_index() <= last,
+            "only existing entries are synced"
+        );
+        debug_assert!(
+            self.log.last().term <= self.term,
+            "no entry is from a future term"
+        );
+        debug_assert!(self.saved.0 <= self.term, "the term never decreases");
+        debug_assert!(
+            self.busy || self.held.is_empty(),
+            "actions wait only for a write"
+        );
+    }
+
     // Main loop.
 
     /// Whether a disk write is in progress, which defers all inputs except fast-path proposals.
@@ -464,6 +492,7 @@ impl<E: Entry, S: State> Machine for Node<E, S> {
         if !self.is_busy() {
             self.run(now, out);
         }
+        self.check_invariants();
     }
 
     fn due(&self) -> Time {
@@ -486,6 +515,7 @@ impl<E: Entry, S: State> Machine for Node<E, S> {
             self.watch_election(now, out);
         }
         self.run(now, out);
+        self.check_invariants();
     }
 }
 

@@ -143,6 +143,14 @@ impl Stream {
         let Some((ingest, _)) = self.batches.get_mut(slot) else {
             return;
         };
+        // With replicas, a batch that reuses an id also receives its predecessor's pending messages.
+        debug_assert!(
+            ingest.is_ordered()
+                || self.replicated.is_some()
+                || rules.defects.rewinds
+                || rules.defects.ack_before_store,
+            "acked <= persisted <= received: {ingest:?}"
+        );
         let was_committing = ingest.is_committing();
         let mut answers = Answers {
             to: publish.reply,

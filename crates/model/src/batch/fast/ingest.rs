@@ -399,6 +399,7 @@ impl Ingest {
     }
 
     fn pub_ack(&self, rules: Rules, out: &mut impl Sink<Answer>) {
+        debug_assert!(self.committing, "only a batch that is ending gets a PubAck");
         out.emit(Answer::PubAck(PubAck {
             sequence: self.stored,
             count: Some(self.counted(rules)),
@@ -411,6 +412,10 @@ impl Ingest {
     }
 
     fn repeat_ack(&self, sequence: BatchSequence, out: &mut impl Sink<Answer>) {
+        debug_assert!(
+            self.flow <= self.most.max(1),
+            "the flow never exceeds the client's maximum"
+        );
         out.emit(Answer::Ack(FlowAck {
             sequence,
             messages: self.flow,
@@ -438,7 +443,6 @@ impl Ingest {
     }
 
     /// Whether the invariant between the three sequences holds.
-    #[cfg(test)]
     pub(crate) fn is_ordered(&self) -> bool {
         self.acked <= self.persisted && self.persisted <= self.received
     }

@@ -81,6 +81,7 @@ impl<T> Table<T> {
 
     /// Registers a batch and starts its timer. The handle must not be registered yet.
     pub fn insert(&mut self, now: Time, handle: BatchHandle, ingest: Ingest, own: T) -> SlotId {
+        assert!(self.find(handle).is_none(), "a batch is registered once");
         let timer = now + self.timeout;
         let slot = Some(Slot {
             handle,
@@ -121,6 +122,15 @@ impl<T> Table<T> {
         self.slot_of[slot.handle.0 as usize] = 0;
         self.free.push(id.0);
         self.open -= 1;
+        assert_eq!(
+            self.open as usize + self.free.len(),
+            self.slots.len(),
+            "a slot is either open or free"
+        );
+        assert!(
+            self.timers.len() <= self.open as usize,
+            "only open batches have timers"
+        );
     }
 
     /// The batch in a slot and its associated data.
