@@ -1,11 +1,13 @@
 //! Fault injection, shared by the simulator, the served model and live runs.
 //!
 //! [`Faults`] decides what happens to individual frames. [`FaultSchedule`] starts and ends timed
-//! faults.
+//! faults, and [`Triggers`] sets the times of those that wait for an event.
 
 mod schedule;
+mod trigger;
 
 pub use schedule::{ClusterView, Effect, FaultSchedule, Transition};
+pub use trigger::{Triggers, kind_of};
 
 use tidegate_core::machine::Time;
 use tidegate_core::net::fault::LinkFault;
@@ -50,7 +52,7 @@ pub struct Timed {
     pub fault: u32,
     /// For link faults, the affected publisher; `None` selects every link.
     pub publisher: Option<PublisherId>,
-    /// The start time.
+    /// The start time, or [`Time::NEVER`] while the fault waits for its trigger.
     pub from: Time,
     /// The end time, or [`Time::NEVER`].
     pub until: Time,
@@ -59,6 +61,18 @@ pub struct Timed {
 }
 
 impl Timed {
+    /// Schedules a fault whose `from` and `until` count from `origin`.
+    fn of(number: u32, fault: &Fault, origin: Time) -> Self {
+        let until = fault.until.map_or(Time::NEVER, |span| origin + span.0);
+        Self {
+            fault: number,
+            publisher: fault.publisher.map(PublisherId),
+            from: fault.from.map_or(origin, |span| origin + span.0),
+            until,
+            kind: TimedKind::of(fault, until),
+        }
+    }
+
     /// For link faults, whether `publisher` is affected.
     pub fn hits(&self, publisher: PublisherId) -> bool {
         self.publisher.is_none_or(|selected| selected == publisher)
@@ -73,7 +87,7 @@ impl Timed {
 /// The effect of a timed fault.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum TimedKind {
-    /// Drops the publisher's frames in both directions.
+    /// Resets the publisher's connection and drops the frames in flight.
     Cut,
     /// Holds them until the fault ends.
     Hold,
@@ -254,6 +268,7 @@ impl Rolling {
 pub struct Faults {
     frames: Vec<FrameFault>,
     timed: Vec<Timed>,
+    triggers: Triggers,
 }
 
 /// A fault that selects frames by count.
@@ -271,35 +286,54 @@ struct FrameFault {
     seen: Vec<u64>,
 }
 
+impl FrameFault {
+    fn new(number: u32, fault: &Fault, publishers: u32) -> Self {
+        let first = fault.nth.unwrap_or(1).max(1);
+        Self {
+            fault: number,
+            action: fault.action,
+            place: fault.place,
+            frame: fault.frame.unwrap_or(FrameKind::Message),
+            publisher: fault.publisher,
+            first,
+            last: first.saturating_add(fault.count.saturating_sub(1)),
+            delay: fault.delay.map_or(Time::ZERO, |span| span.0),
+            seen: vec![0; publishers as usize],
+        }
+    }
+
+    /// Counts a frame, and returns whether the fault selects it.
+    fn count(&mut self, publisher: PublisherId, kind: FrameKind) -> bool {
+        if self.frame != kind || self.publisher.is_some_and(|only| only != publisher.0) {
+            return false;
+        }
+        let place = publisher.0 as usize;
+        if self.seen.len() <= place {
+            self.seen.resize(place + 1, 0);
+        }
+        self.seen[place] += 1;
+        (self.first..=self.last).contains(&self.seen[place])
+    }
+}
+
 impl Faults {
     /// Builds a scenario's faults. `publishers` is the initial count; more may connect later.
     pub fn new(faults: &[Fault], publishers: u32) -> Self {
-        let mut built = Self::default();
+        let mut built = Self {
+            triggers: Triggers::new(faults),
+            ..Self::default()
+        };
         for (number, fault) in (0..).zip(faults) {
             match fault.action {
+                FaultAction::Drop if fault.refused => {}
                 FaultAction::Drop | FaultAction::Delay | FaultAction::Duplicate => {
-                    let first = fault.nth.unwrap_or(1).max(1);
-                    built.frames.push(FrameFault {
-                        fault: number,
-                        action: fault.action,
-                        place: fault.place,
-                        frame: fault.frame.unwrap_or(FrameKind::Message),
-                        publisher: fault.publisher,
-                        first,
-                        last: first.saturating_add(fault.count.saturating_sub(1)),
-                        delay: fault.delay.map_or(Time::ZERO, |span| span.0),
-                        seen: vec![0; publishers as usize],
-                    });
+                    built
+                        .frames
+                        .push(FrameFault::new(number, fault, publishers));
                 }
                 _ => {
-                    let until = fault.until.map_or(Time::NEVER, |span| span.0);
-                    built.timed.push(Timed {
-                        fault: number,
-                        publisher: fault.publisher.map(PublisherId),
-                        from: fault.from.map_or(Time::ZERO, |span| span.0),
-                        until,
-                        kind: TimedKind::of(fault, until),
-                    });
+                    let origin = fault.after.map_or(Time::ZERO, |_| Time::NEVER);
+                    built.timed.push(Timed::of(number, fault, origin));
                 }
             }
         }
@@ -317,6 +351,11 @@ impl Faults {
         self
     }
 
+    /// Hands the triggers to the component that sees the events.
+    pub fn take_triggers(&mut self) -> Triggers {
+        std::mem::take(&mut self.triggers)
+    }
+
     /// The timed faults, in scenario order.
     pub fn timed(&self) -> &[Timed] {
         &self.timed
@@ -326,18 +365,7 @@ impl Faults {
     pub fn fate(&mut self, publisher: PublisherId, kind: FrameKind) -> FrameAction {
         let mut fate = FrameAction::Pass;
         for fault in &mut self.frames {
-            let matches =
-                fault.frame == kind && fault.publisher.is_none_or(|number| number == publisher.0);
-            if !matches {
-                continue;
-            }
-            let place = publisher.0 as usize;
-            if fault.seen.len() <= place {
-                fault.seen.resize(place + 1, 0);
-            }
-            let seen = &mut fault.seen[place];
-            *seen += 1;
-            if fate != FrameAction::Pass || *seen < fault.first || *seen > fault.last {
+            if !fault.count(publisher, kind) || fate != FrameAction::Pass {
                 continue;
             }
             fate = match (fault.action, fault.place) {
@@ -360,9 +388,9 @@ impl Faults {
         self.timed.iter().any(|fault| fault.cuts(publisher, now))
     }
 
-    /// The bandwidth limits on the link of `publisher`.
+    /// The bandwidth limits on the link of `publisher`, except those with a trigger.
     pub fn limits(&self, publisher: PublisherId) -> impl Iterator<Item = Limit> {
-        let timed = self.timed.iter();
+        let timed = self.timed.iter().filter(|fault| fault.from != Time::NEVER);
         timed.filter_map(move |fault| match fault.kind {
             TimedKind::Limit(bits_per_second) if fault.hits(publisher) => Some(Limit {
                 from: fault.from,

@@ -2,13 +2,17 @@
 
 use super::check::{Checked, refuse};
 use super::path::KeyPath;
-use super::{Fault, FaultAction, FaultPlace, PersistMode, RouteWay, Storage, StreamSettings};
+use super::{
+    ClientKind, Fault, FaultAction, FaultPlace, FrameKind, PersistMode, RouteWay, Settings,
+    Storage, StreamSettings, Trigger,
+};
 use tidegate_core::machine::Time;
+use tidegate_core::units::Span;
 
-/// The keys that an action accepts, besides `action`.
+/// The keys that an action accepts, besides `action` and those of a trigger.
 fn keys_of(action: FaultAction) -> &'static [&'static str] {
     match action {
-        FaultAction::Drop => &["place", "frame", "publisher", "nth", "count"],
+        FaultAction::Drop => &["place", "frame", "publisher", "nth", "count", "refused"],
         FaultAction::Delay | FaultAction::Duplicate => {
             &["place", "frame", "publisher", "nth", "count", "delay"]
         }
@@ -51,13 +55,9 @@ const fn needs_end(action: FaultAction) -> bool {
     )
 }
 
-/// Validates a fault for the given publisher count and stream.
-pub(super) fn check_fault(
-    fault: &Fault,
-    publishers: u64,
-    stream: &StreamSettings,
-    path: &KeyPath,
-) -> Checked {
+/// Validates a fault against the rest of its scenario.
+pub(super) fn check_fault(fault: &Fault, settings: &Settings, path: &KeyPath) -> Checked {
+    let (publishers, stream) = (settings.publisher_count(), &settings.stream);
     if let Some(publisher) = fault.publisher.filter(|&one| u64::from(one) >= publishers) {
         let message = format!(
             "{publisher} is out of range; expected 0 to {}, a publisher index",
@@ -68,10 +68,12 @@ pub(super) fn check_fault(
     check_keys(fault, path)?;
     match fault.action {
         FaultAction::Drop | FaultAction::Delay | FaultAction::Duplicate => {
-            check_frame_fault(fault, path)
+            check_frame_fault(fault, path)?;
+            check_refusal(fault, settings, path)
         }
         _ => {
             check_span(fault, path)?;
+            check_trigger(fault, stream, path)?;
             check_ends_servers(fault, stream, path)?;
             check_slowness(fault, path)?;
             check_limit(fault, path)?;
@@ -86,6 +88,8 @@ pub(super) fn check_fault(
 /// Rejects keys that the action does not accept.
 fn check_keys(fault: &Fault, path: &KeyPath) -> Checked {
     let written = [
+        ("after", fault.after.is_some()),
+        ("refused", fault.refused),
         ("place", fault.place != FaultPlace::Output),
         ("frame", fault.frame.is_some()),
         ("publisher", fault.publisher.is_some()),
@@ -101,7 +105,16 @@ fn check_keys(fault: &Fault, path: &KeyPath) -> Checked {
         ("peer", fault.peer.is_some()),
         ("way", fault.way != RouteWay::Both),
     ];
-    let taken = keys_of(fault.action);
+    let mut taken = keys_of(fault.action).to_vec();
+    if taken.contains(&"from") {
+        taken.push("after");
+        if let Some(trigger) = fault.after {
+            taken.push("nth");
+            if trigger.is_of_publisher() && !fault.action.is_of_links() {
+                taken.push("publisher");
+            }
+        }
+    }
     let unexpected = written
         .iter()
         .find(|(name, written)| *written && !taken.contains(name));
@@ -120,9 +133,12 @@ fn check_keys(fault: &Fault, path: &KeyPath) -> Checked {
 
 fn check_span(fault: &Fault, path: &KeyPath) -> Checked {
     let word = fault.action.word();
-    match (fault.from, fault.until) {
+    let implied = fault.after.map(|_| Span::default());
+    match (fault.from.or(implied), fault.until) {
         (None, _) => {
-            let message = format!("is missing; action \"{word}\" needs a start time");
+            let message = format!(
+                "is missing; action \"{word}\" needs a start time, or a trigger such as after = \"commit\""
+            );
             refuse(path.key("from"), message)
         }
         (Some(_), None) if needs_end(fault.action) => {
@@ -159,7 +175,7 @@ fn check_server_fault(fault: &Fault, stream: &StreamSettings, path: &KeyPath) ->
         return refuse(path.key("server"), "conflicts with role; keep one of them");
     }
     let alone = stream.replicas == 1;
-    if alone && (fault.action.is_of_routes() || fault.action == FaultAction::PowerLoss) {
+    if alone && fault.action.is_of_routes() {
         let message = format!("\"{word}\" needs a replicated stream; this one has replicas = 1");
         return refuse(path.key("action"), message);
     }
@@ -236,4 +252,45 @@ fn check_frame_fault(fault: &Fault, path: &KeyPath) -> Checked {
         }
         _ => Ok(()),
     }
+}
+
+fn check_trigger(fault: &Fault, stream: &StreamSettings, path: &KeyPath) -> Checked {
+    if fault.after == Some(Trigger::LeaderElected) && stream.replicas == 1 {
+        let message = "\"leader-elected\" needs a replicated stream; this one has replicas = 1";
+        return refuse(path.key("after"), message);
+    }
+    Ok(())
+}
+
+/// Only the core client's connection can be made to refuse a publish.
+fn check_refusal(fault: &Fault, settings: &Settings, path: &KeyPath) -> Checked {
+    if !fault.refused {
+        return Ok(());
+    }
+    if !matches!(
+        fault.frame,
+        Some(FrameKind::Message | FrameKind::Eob | FrameKind::Ping)
+    ) {
+        let message =
+            "is a reply, but only a publish can be refused; use \"message\", \"eob\" or \"ping\"";
+        return refuse(path.key("frame"), message);
+    }
+    if fault.place != FaultPlace::Output {
+        return refuse(
+            path.key("place"),
+            "conflicts with refused, which happens at the sender; remove it",
+        );
+    }
+    let groups = settings.publishers.iter();
+    let mut clients =
+        groups.flat_map(|group| std::iter::repeat_n(group.client, group.count as usize));
+    let applies = match fault.publisher {
+        Some(publisher) => clients.nth(publisher as usize) == Some(ClientKind::Core),
+        None => clients.any(|client| client == ClientKind::Core),
+    };
+    if !applies {
+        let message = "needs client = \"core\"; use its profile key to model another client";
+        return refuse(path.key("refused"), message);
+    }
+    Ok(())
 }

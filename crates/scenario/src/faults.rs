@@ -19,7 +19,7 @@ pub struct Fault {
     /// 0-based index of the affected publisher. Defaults to all, with frames counted per publisher.
     #[schemars(range(min = 0, max = 99_999))]
     pub publisher: Option<u32>,
-    /// 1-based index of the first affected frame, by default 1; frame faults only.
+    /// 1-based index of the first affected frame, or of the occurrence of `after`; by default 1.
     #[schemars(range(min = 1, max = 9_223_372_036_854_775_807_u64))]
     pub nth: Option<u64>,
     /// Number of consecutive frames to affect; frame faults only.
@@ -34,7 +34,13 @@ pub struct Fault {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1kbit/s", "x-maximum" = "1000Gbit/s"))]
     pub bandwidth: Option<BitRate>,
-    /// Start time; required for link and server faults, and not valid for frame faults.
+    /// Makes a `drop` visible to the publisher: its own connection refuses the publish.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refused: bool,
+    /// The event that triggers the fault, once. `from` and `until` then count from that event.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<Trigger>,
+    /// Start time; link and server faults need it or `after`. Not valid for frame faults.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "24h"))]
     pub from: Option<Span>,
     /// End time, after `from`. Required for `hold`, `freeze`, `restart`, `hold-routes` and
@@ -63,6 +69,102 @@ const fn one() -> u64 {
     1
 }
 
+impl Fault {
+    /// A fault with every other key at its default.
+    pub const fn new(action: FaultAction) -> Self {
+        Self {
+            action,
+            place: FaultPlace::Output,
+            frame: None,
+            publisher: None,
+            nth: None,
+            count: 1,
+            delay: None,
+            bandwidth: None,
+            refused: false,
+            after: None,
+            from: None,
+            until: None,
+            down_for: None,
+            role: None,
+            server: None,
+            peer: None,
+            way: RouteWay::Both,
+        }
+    }
+
+    /// Whether it tampers with single frames, which cannot happen on a TCP connection.
+    pub const fn is_synthetic(&self) -> bool {
+        self.frame.is_some() && !self.refused
+    }
+
+    /// Its name in messages.
+    pub fn word(&self) -> &'static str {
+        if self.refused {
+            "refused publish"
+        } else {
+            self.action.word()
+        }
+    }
+
+    /// When it starts, if that is known before the run.
+    pub fn start_time(&self) -> Option<Span> {
+        self.from.filter(|_| self.after.is_none())
+    }
+
+    /// When it ends, if that is known before the run.
+    pub fn end_time(&self) -> Option<Span> {
+        self.until.filter(|_| self.after.is_none())
+    }
+}
+
+/// An event that starts a fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Trigger {
+    /// A publisher sends a message: a start, append or commit.
+    Message,
+    /// A publisher sends a commit or an end of batch.
+    Commit,
+    /// A publisher sends a ping.
+    Ping,
+    /// A publisher receives a flow ack, including the first ack of a batch.
+    FlowAck,
+    /// A publisher receives a gap report.
+    Gap,
+    /// A publisher receives a flow error.
+    FlowError,
+    /// A publisher receives a PubAck without an error.
+    PubAck,
+    /// The stream stores a message. Not available in live runs.
+    Stored,
+    /// The stream gets a new leader.
+    LeaderElected,
+}
+
+impl Trigger {
+    /// Whether the event occurs at a publisher, so that `publisher` can select it.
+    pub const fn is_of_publisher(self) -> bool {
+        !matches!(self, Self::Stored | Self::LeaderElected)
+    }
+
+    /// The name used in scenario files.
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Message => "message",
+            Self::Commit => "commit",
+            Self::Ping => "ping",
+            Self::FlowAck => "flow-ack",
+            Self::Gap => "gap",
+            Self::FlowError => "flow-error",
+            Self::PubAck => "pub-ack",
+            Self::Stored => "stored",
+            Self::LeaderElected => "leader-elected",
+        }
+    }
+}
+
 /// What a fault does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -73,8 +175,8 @@ pub enum FaultAction {
     Delay,
     /// The frame arrives twice.
     Duplicate,
-    /// Partitions a publisher from the server between `from` and `until`. Traffic in both
-    /// directions is lost, including data in flight.
+    /// Resets a publisher's connection, which loses the data in flight, and prevents it from
+    /// reconnecting before `until`.
     Cut,
     /// Like `cut`, but traffic is buffered until the end, as when a TCP connection survives an
     /// outage.

@@ -94,6 +94,18 @@ impl FaultSchedule {
         }
     }
 
+    /// Sets the times of a fault whose trigger has fired. Returns its index, or `None` if it
+    /// belongs to another schedule.
+    pub fn arm(&mut self, fault: Timed) -> Option<usize> {
+        let index = self
+            .indices()
+            .find(|&index| self.fault(index).fault == fault.fault)?;
+        let entry = &mut self.entries[index];
+        debug_assert_eq!(entry.phase, Phase::Pending, "a trigger fires once");
+        entry.fault = fault;
+        Some(index)
+    }
+
     /// The indices of the faults. Methods that take an index panic outside this range.
     pub fn indices(&self) -> std::ops::Range<usize> {
         0..self.entries.len()
@@ -197,6 +209,14 @@ impl FaultSchedule {
         self.entries
             .iter()
             .any(|entry| entry.fault.cuts(publisher, now))
+    }
+
+    /// Like [`Self::is_cut`], but only for the instant at which a cut starts.
+    #[inline]
+    pub fn cut_starts(&self, publisher: PublisherId, now: Time) -> bool {
+        self.entries
+            .iter()
+            .any(|entry| entry.fault.from == now && entry.fault.cuts(publisher, now))
     }
 
     fn active_link_faults(&self) -> impl Iterator<Item = (Option<PublisherId>, LinkFault)> {

@@ -96,7 +96,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
             .schedule
             .borrow()
             .indices()
-            .map(|index| self.drive(index));
+            .map(|index| self.drive(index, false));
         let mut faults: FuturesUnordered<_> = faults.collect();
         loop {
             tokio::select! {
@@ -104,7 +104,10 @@ impl<'a, 'o> Chaos<'a, 'o> {
                 // If both are ready, report a step-down before the new leader.
                 Some(result) = faults.next() => result?,
                 Some(leader) = leaders.next() => self.emit(Event::LeaderChanged { leader }),
-                else => std::future::pending::<()>().await,
+                fault = self.world.triggers.next_fired() => {
+                    let index = self.schedule.borrow_mut().arm(fault);
+                    faults.extend(index.map(|index| self.drive(index, true)));
+                }
             }
         }
     }
@@ -180,7 +183,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
     }
 
     /// Applies each transition of one fault when it is due.
-    async fn drive(&self, index: usize) -> Result<(), LiveError> {
+    async fn drive(&self, index: usize, triggered: bool) -> Result<(), LiveError> {
         let fault = self.schedule.borrow().fault(index);
         let is_rolling = matches!(fault.kind, TimedKind::Rolling(_));
         let mut lag = Time::ZERO;
@@ -197,7 +200,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
             view.servers = self.frozen.borrow().len() as u8;
             view.healthy = is_rolling && self.cluster.is_healthy().await;
             if let Some(target) = target {
-                view.target = self.pick(target).await;
+                view.target = self.pick(target, triggered).await;
             }
             let now = self.world.now();
             let transition = self.schedule.borrow_mut().advance(index, now, view);
@@ -338,13 +341,20 @@ impl<'a, 'o> Chaos<'a, 'o> {
         Ok(())
     }
 
-    /// Resolves a target to a server by querying the cluster.
-    async fn pick(&self, target: FaultTarget) -> Option<u8> {
+    /// Resolves a target to a server. A triggered fault uses the last announced leader, because a
+    /// query would take about as long as the exchange that the fault is meant to interrupt.
+    async fn pick(&self, target: FaultTarget, triggered: bool) -> Option<u8> {
+        let leader = async {
+            match self.cluster.leader().filter(|_| triggered) {
+                None => self.cluster.query_leader().await,
+                known => known,
+            }
+        };
         match target {
             FaultTarget::Number(number) => Some(number),
-            FaultTarget::Leader => self.cluster.query_leader().await,
+            FaultTarget::Leader => leader.await,
             FaultTarget::Follower => {
-                let leader = self.cluster.query_leader().await;
+                let leader = leader.await;
                 let servers = 0..self.frozen.borrow().len() as u8;
                 let mut others = servers.filter(|server| Some(*server) != leader);
                 others.find(|server| {

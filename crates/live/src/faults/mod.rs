@@ -5,3 +5,4 @@ pub(crate) mod cluster;
 pub(crate) mod links;
 pub(crate) mod proxy;
 pub(crate) mod throttle;
+pub(crate) mod triggers;

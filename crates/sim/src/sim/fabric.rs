@@ -14,9 +14,10 @@ use super::probes::ProbeReply;
 use super::queue::Queue;
 use crate::serve::kinds::{kind_of, reply_kind, reply_sequence};
 use tidegate_core::machine::Time;
+use tidegate_core::net::limit::Limit;
 use tidegate_core::net::link::Link;
 use tidegate_core::seed::{Generator, Seed};
-use tidegate_driver::fault::{FaultSchedule, Faults, FrameAction};
+use tidegate_driver::fault::{FaultSchedule, Faults, FrameAction, TimedKind, Triggers};
 use tidegate_driver::load::ProbeRequest;
 use tidegate_driver::modelled::draw;
 use tidegate_model::batch::fast::publisher::ControlFrame;
@@ -96,6 +97,9 @@ pub(super) struct Fabric<'a> {
     inbound: u64,
     faults: Faults,
     pub(super) schedule: FaultSchedule,
+    triggers: Triggers,
+    /// Whether a cut resets the connection. In format 1, it only drops frames.
+    pub(super) cuts_reset: bool,
     pub(super) observer: &'a mut dyn Observer,
     up: Vec<Link>,
     down: Vec<Link>,
@@ -109,6 +113,8 @@ pub(super) struct Fabric<'a> {
     elections: Generator,
     /// The number of clients. Publishers are indexed first, then probes.
     clients: usize,
+    /// The number of publishers, whose links can be limited.
+    publishers: u32,
     /// The time at which each client reconnects. Empty until the first disconnect.
     disconnected_until: Vec<Time>,
     outbounds: Outbounds,
@@ -122,7 +128,7 @@ impl<'a> Fabric<'a> {
         clients: usize,
         network: &NetworkSettings,
         limits: SlowConsumerLimits,
-        faults: Faults,
+        mut faults: Faults,
         seed: Seed,
         observer: &'a mut dyn Observer,
     ) -> Self {
@@ -155,6 +161,8 @@ impl<'a> Fabric<'a> {
             lanes,
             inbound: 0,
             schedule: FaultSchedule::new(faults.timed()),
+            triggers: faults.take_triggers(),
+            cuts_reset: false,
             latency: network.latency.0,
             faults,
             observer,
@@ -166,6 +174,7 @@ impl<'a> Fabric<'a> {
             coin: seed.generator("coin", 0),
             elections: seed.generator("elections", 0),
             clients,
+            publishers: 0,
             disconnected_until: Vec::new(),
             reply_capacity: outbounds.frames(REPLY_FRAME_BYTES),
             answer_capacity: outbounds.frames(ANSWER_BYTES),
@@ -228,6 +237,34 @@ impl<'a> Fabric<'a> {
         }
     }
 
+    /// Schedules the faults whose triggers have fired.
+    #[cold]
+    fn arm_triggered(&mut self) {
+        while let Some(fault) = self.triggers.next_fired() {
+            if let Some(index) = self.schedule.arm(fault) {
+                self.arm_fault(index);
+            }
+            if let TimedKind::Limit(bits_per_second) = fault.kind {
+                let (now, from, until) = (self.now, fault.from, fault.until);
+                let limit = Limit {
+                    from,
+                    until,
+                    bits_per_second,
+                };
+                for publisher in (0..self.publishers).filter(|&id| fault.hits(PublisherId(id))) {
+                    self.each_direction(publisher as usize, |link| link.limit(now, limit, []));
+                }
+            }
+        }
+    }
+
+    /// Whether a fault makes the publisher's connection refuse this publish. Call it once per
+    /// attempt.
+    pub(super) fn refuses(&mut self, publisher: PublisherId, operation: Operation) -> bool {
+        let refusal = self.triggers.refusal(publisher, operation);
+        refusal.inspect(|event| self.tell(event)).is_some()
+    }
+
     /// Applies the schedule's current delay to a publisher's link.
     pub(super) fn update_latency(&mut self, publisher: usize) {
         let state = self.schedule.link(Some(PublisherId(publisher as u32)));
@@ -246,6 +283,7 @@ impl<'a> Fabric<'a> {
 
     /// Installs the bandwidth limits on publisher links. Call this before sending any frame.
     pub(super) fn limit_links(&mut self, publishers: u32) {
+        self.publishers = publishers;
         for publisher in (0..publishers).map(PublisherId) {
             for limit in self.faults.limits(publisher).collect::<Vec<_>>() {
                 let act = |link: &mut Link| link.limit(Time::ZERO, limit, []);
@@ -254,10 +292,14 @@ impl<'a> Fabric<'a> {
         }
     }
 
-    /// Handles the loss of a publisher's server: frames in flight are dropped, and the client
+    /// Handles the loss of a client's connection: frames in flight are dropped, and the client
     /// buffers new ones until it reconnects at `until`.
     pub(super) fn lose_server(&mut self, publisher: usize, until: Time) {
-        self.lose(publisher);
+        // A client that is already disconnected has nothing in flight, and keeps its buffer.
+        let reconnects = self.disconnected_until.get(publisher);
+        if !self.cuts_reset || reconnects.is_none_or(|at| *at <= self.now) {
+            self.lose(publisher);
+        }
         self.disconnect(publisher, until);
     }
 
@@ -277,6 +319,9 @@ impl<'a> Fabric<'a> {
     /// Emits an event at the current time.
     pub(super) fn tell(&mut self, event: &Event) {
         self.observer.see(self.now, event);
+        if self.triggers.see(self.now, event) {
+            self.arm_triggered();
+        }
     }
 
     /// Flips a fair coin.
@@ -397,7 +442,12 @@ impl<'a> Fabric<'a> {
             self.tell(&lost);
             return;
         }
-        if self.schedule.is_cut(publisher, self.now) {
+        let is_cut = if self.cuts_reset {
+            self.schedule.cut_starts(publisher, self.now)
+        } else {
+            self.schedule.is_cut(publisher, self.now)
+        };
+        if is_cut {
             self.tell(&cut);
             return;
         }

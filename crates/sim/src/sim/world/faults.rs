@@ -22,7 +22,11 @@ impl World<'_> {
         match transition.effect {
             Some(Effect::StartLink(LinkFault::Cut)) => {
                 for host in self.hosts_of(fault) {
-                    self.fabric.lose(host);
+                    if self.fabric.cuts_reset {
+                        self.fabric.lose_server(host, fault.until + self.reconnect);
+                    } else {
+                        self.fabric.lose(host);
+                    }
                 }
             }
             Some(Effect::StartLink(LinkFault::Hold)) => {
@@ -37,7 +41,7 @@ impl World<'_> {
                     self.fabric.update_latency(host);
                 }
             }
-            // Limits are installed before the run, holds expire, and cuts are checked per frame.
+            // Limits are installed in advance, and holds and cuts expire.
             Some(Effect::StartLink(LinkFault::Limit(_)) | Effect::EndLink(_)) | None => {}
             Some(Effect::StepDown) => self.step_down(),
             Some(Effect::Inject(server, fault)) => self.inject(index, server, fault),
