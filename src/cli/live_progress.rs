@@ -191,8 +191,10 @@ impl<'a> Status<'a> {
             .filter_map(|index| self.settings.faults.get(*index as usize));
         // A step-down is instantaneous and never heals, so it is shown briefly.
         let faults = faults.filter(|fault| {
-            fault.action != FaultAction::StepDown
-                || fault.from.is_some_and(|from| from.0 + SECOND > since)
+            (fault.action != FaultAction::StepDown && !fault.refused)
+                || fault
+                    .start_time()
+                    .is_some_and(|from| from.0 + SECOND > since)
         });
         let faults: Vec<_> = faults.map(|fault| fault.action.word()).collect();
         format!(

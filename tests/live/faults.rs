@@ -206,6 +206,17 @@ fn a_leader_steps_down_and_the_result_tells_who_follows() {
 }
 
 #[test]
+fn a_flow_ack_triggers_a_step_down() {
+    widen_until("a new leader", |scale| {
+        let faults = "[[faults]]\naction = 'step-down'\nafter = 'flow-ack'\nnth = 5\n\
+                      [[faults]]\naction = 'kill'\nafter = 'flow-error'\n";
+        let result = Live::start("ok", &seconds(scale), faults).passes();
+        assert!(result["faults"][1].is_null(), "there is no flow error");
+        result["faults"][0]["count"] == 1 && matches!(leaders(&result)[..], [.., Some(_)])
+    });
+}
+
+#[test]
 fn a_killed_leader_comes_back_and_what_was_acked_is_there() {
     widen_until("an election", |scale| {
         let fault = "[[faults]]\naction = \"kill\"\nfrom = \"1s\"\nuntil = \"3s\"\n";

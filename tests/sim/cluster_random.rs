@@ -53,10 +53,6 @@ fn world(seed: u64) -> String {
     if draw.random_ratio(1, 5) {
         power_of_all(&mut text, replicas, draw);
     }
-    if text.contains("power-loss") {
-        // Not modelled: a group whose log falls behind a replica's snapshot.
-        text = text.replace("snapshot_entries = 8\n", "snapshot_entries = 65536\n");
-    }
     text
 }
 

@@ -9,6 +9,7 @@ mod api_latency;
 mod cluster_random;
 mod determinism;
 mod disks;
+mod faults;
 mod flow_policies;
 mod judges;
 mod lawful;

@@ -128,7 +128,7 @@ fn raft_defects(settings: &Settings) -> RaftDefects {
     let server = settings.server.clone().unwrap_or_default();
     let version = server.version;
     let own = RaftDefect::ALL.into_iter();
-    let own = own.filter(|defect| defect.is_in(version));
+    let own = own.filter(|defect| defect.is_in(version) && !server.all_repaired);
     own.chain(of_raft(&server.defects))
         .filter(|defect| !of_raft(&server.repaired).any(|repaired| repaired == *defect))
         .fold(RaftDefects::default(), RaftDefects::with)
@@ -166,6 +166,9 @@ fn server_model(wanted: &ServerSettings, disk: &DiskSettings) -> ServerModel {
     let usual = ServerSettings::default();
     let model = ServerModel::of(wanted.version);
     let mut defects = model.defects;
+    if wanted.all_repaired {
+        defects.clear();
+    }
     defects.extend(of_server(&wanted.defects));
     for repaired in of_server(&wanted.repaired) {
         defects.remove(&repaired);

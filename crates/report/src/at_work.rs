@@ -20,7 +20,7 @@ pub(super) fn faults_at_work(result: &RunResult) -> Vec<AtWork<'_>> {
     let fired = result.faults.iter().filter_map(|times| {
         let fault = result.config.faults.get(times.fault as usize)?;
         let first = *times.at_ns.first()?;
-        let lasts = fault.from.is_some() && fault.action != FaultAction::StepDown;
+        let lasts = fault.frame.is_none() && fault.action != FaultAction::StepDown;
         let span = if lasts {
             Some((first, over(fault, times, result.duration_ns)))
         } else {
@@ -44,7 +44,7 @@ fn over(fault: &Fault, times: &FaultTimes, end: u64) -> u64 {
     let planned = match fault.down_for {
         // The time at which the last server came back up.
         Some(down_for) => Some(times.last_ns.saturating_add(down_for.0.as_nanos())),
-        None => fault.until.map(|until| until.0.as_nanos()),
+        None => fault.end_time().map(|until| until.0.as_nanos()),
     };
     times.over_ns.or(planned).map_or(end, |over| over.min(end))
 }

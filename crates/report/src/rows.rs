@@ -216,7 +216,7 @@ pub(super) fn timeline(result: &RunResult) -> Vec<(String, String)> {
 /// The first times at which a fault fired, or its schedule if it never did.
 fn when(fault: &Fault, fired: Option<&FaultTimes>) -> String {
     const SHOWN: usize = 5;
-    match (fired, fault.from, fault.until) {
+    match (fired, fault.start_time(), fault.end_time()) {
         (Some(times), ..) if times.count > 0 => {
             let first = times.at_ns.iter().take(SHOWN).map(|at| seconds(*at));
             let first: Vec<String> = first.collect();

@@ -200,7 +200,10 @@ fn fault_without_effect(run: &RunResult) -> Option<String> {
                     .faults
                     .iter()
                     .find(|times| times.fault as usize == index);
-                let what = match (times.and_then(|times| times.at_ns.first()), fault.from) {
+                let what = match (
+                    times.and_then(|times| times.at_ns.first()),
+                    fault.start_time(),
+                ) {
                     (None, Some(from)) if from.0.as_nanos() >= end => {
                         format!(
                             "never fired: it was due at {from}, but the load ended at {}",
@@ -213,7 +216,7 @@ fn fault_without_effect(run: &RunResult) -> Option<String> {
                     }
                     (Some(_), _) => return None,
                 };
-                Some(format!("fault {index} ({}) {what}", fault.action.word()))
+                Some(format!("fault {index} ({}) {what}", fault.word()))
             }),
     )
 }

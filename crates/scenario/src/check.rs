@@ -125,7 +125,7 @@ pub(super) fn check_settings(settings: &Settings) -> Checked {
         return refuse(key("publishers"), message);
     }
     for (index, fault) in settings.faults.iter().enumerate() {
-        check_fault(fault, publishers, &settings.stream, &fault_path(index))?;
+        check_fault(fault, settings, &fault_path(index))?;
     }
     check_probes(settings)?;
     check_defects(settings)?;

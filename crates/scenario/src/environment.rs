@@ -68,6 +68,9 @@ pub struct ServerSettings {
     /// Known bugs of this version to disable.
     #[schemars(length(min = 0, max = 100))]
     pub repaired: Vec<Defect>,
+    /// Disables every known bug of this version, except those listed in `defects`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub all_repaired: bool,
 }
 
 impl Default for ServerSettings {
@@ -91,6 +94,7 @@ impl Default for ServerSettings {
             write_deadline: Span(Time::from_secs(10)),
             defects: Vec::new(),
             repaired: Vec::new(),
+            all_repaired: false,
         }
     }
 }

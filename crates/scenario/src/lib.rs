@@ -48,7 +48,7 @@ pub use error::InputError;
 pub use environment::{
     DiskSettings, FlowPolicy, NetworkSettings, RaftSettings, ServerSettings, SyncPolicy,
 };
-pub use faults::{Fault, FaultAction, FaultPlace, FrameKind, RouteWay, ServerRole};
+pub use faults::{Fault, FaultAction, FaultPlace, FrameKind, RouteWay, ServerRole, Trigger};
 pub use file::{Auto, Expect, ExpectedVerdict, Scenario, Settings, WarmUp};
 pub use live::{Driver, LiveSettings};
 pub use moments::{Moments, MomentsError};

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::error::{InputError, Problem};
 use super::path::KeyPath;
-use super::{ClientKind, FaultAction, Publishers, Scenario, Settings};
+use super::{ClientKind, FaultAction, Publishers, Scenario, Settings, Trigger};
 use tidegate_model::nats::MAX_PAYLOAD_BYTES;
 
 /// The `[server]` and `[disk]` keys that map to nats-server options and are applied to local
@@ -298,7 +298,15 @@ impl Scenario {
         let allowed = allowed.is_some_and(|live| live.allow_leader_changes);
         let shares = self.settings.connections() < self.settings.publisher_count();
         for (index, fault) in self.settings.faults.iter().enumerate() {
-            if shares && fault.publisher.is_some() {
+            if fault.refused {
+                continue;
+            }
+            if fault.after == Some(Trigger::Stored) {
+                let message = "\"stored\" is not visible to a client; use \"flow-ack\", or run this file with `tidegate sim`";
+                let path = key("faults").index(index).key("after");
+                return Err(self.refuse(Problem::new(path, message)));
+            }
+            if shares && fault.publisher.is_some() && fault.action.is_of_links() {
                 let message = "cannot target one publisher when connections are shared; remove it \
                                or live.connections";
                 let path = key("faults").index(index).key("publisher");

@@ -58,7 +58,7 @@ pub(crate) fn has_disruptions(settings: &Settings) -> bool {
 
 fn is_permanent(fault: &tidegate_scenario::Fault) -> bool {
     let degrades = fault.delay.is_some() || fault.bandwidth.is_some();
-    degrades && fault.from == Some(Span::default()) && fault.until.is_none()
+    degrades && fault.start_time() == Some(Span::default()) && fault.until.is_none()
 }
 
 /// When the last group stops, if any has a `stop`.

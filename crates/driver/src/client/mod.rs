@@ -47,6 +47,11 @@ pub trait ClientContext {
     /// Emits an event. `at` must come from this clock and must not decrease.
     fn tell(&self, at: Time, event: Event);
 
+    /// Whether an injected fault makes the connection refuse this publish. Call it once per attempt.
+    fn refuses(&self, _batch: BatchNumber, _operation: Operation) -> bool {
+        false
+    }
+
     /// Registers the wire ID of a batch, before any of its messages is sent.
     fn named(&self, _batch: BatchNumber, _id: &str) {}
 

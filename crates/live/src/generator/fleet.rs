@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use crate::connection::connect::{Connector, PublisherConnection};
 use crate::error::LiveError;
+use crate::faults::triggers::SharedTriggers;
 use crate::generator::alarm::Alarms;
 use crate::generator::buffered::BufferedObservers;
 use crate::generator::clock::{Clock, Meter};
@@ -26,6 +27,7 @@ use tidegate_driver::load::{
     publisher_settings,
 };
 use tidegate_model::event::{BatchNumber, Event, Observer, PublisherId};
+use tidegate_model::nats::Operation;
 use tidegate_observe::measure::{
     CpuUsage, GeneratorStats, LateStarts, LatencyHistogram, latency_histogram,
 };
@@ -102,6 +104,7 @@ pub(crate) struct LiveWorld<'o> {
     stopped: Cell<Option<Time>>,
     stopping: Notify,
     alarms: Alarms,
+    pub(crate) triggers: SharedTriggers,
     /// Shows the user a status message during a wait.
     say: fn(&str),
 }
@@ -125,6 +128,7 @@ impl<'o> LiveWorld<'o> {
             stopped: Cell::new(None),
             stopping: Notify::new(),
             alarms: Alarms::default(),
+            triggers: SharedTriggers::new(&settings.faults),
             say: |_| {},
         }
     }
@@ -219,7 +223,15 @@ impl ClientContext for LiveWorld<'_> {
         Some(self.turn.get())
     }
 
+    fn refuses(&self, batch: BatchNumber, operation: Operation) -> bool {
+        let refusal = self.triggers.refusal(batch, operation);
+        refusal
+            .inspect(|event| self.tell(self.reading.get().0, *event))
+            .is_some()
+    }
+
     fn tell(&self, at: Time, event: Event) {
+        self.triggers.see(at, &event);
         self.history.borrow_mut().see(at, &event);
         if let Some(late) = &self.late_starts {
             late.borrow_mut().see(at, &event);

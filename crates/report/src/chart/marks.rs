@@ -143,6 +143,7 @@ fn instant(at: u64, label: &str, paint: Paint) -> Mark {
 /// A short label for a fault.
 pub(crate) fn name_of(fault: &Fault) -> String {
     let action = match fault.action {
+        FaultAction::Drop if fault.refused => "refuse",
         FaultAction::Drop => "drop",
         FaultAction::Delay => "delay",
         FaultAction::Duplicate => "duplicate",

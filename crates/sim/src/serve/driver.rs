@@ -45,7 +45,7 @@ struct Shared {
     endpoint: Rc<RefCell<ServerEndpoint>>,
     clock: Rc<dyn Clock>,
     /// Notifies the timer task of an earlier deadline.
-    earlier: Notify,
+    earlier: Rc<Notify>,
     /// The timer task's current deadline.
     armed: Cell<Time>,
     stopped: Cell<bool>,
@@ -64,10 +64,11 @@ pub async fn serve(
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {
     listener.local_addr()?;
+    let earlier = endpoint.borrow().rescheduled();
     let shared = Rc::new(Shared {
         endpoint,
         clock,
-        earlier: Notify::new(),
+        earlier,
         armed: Cell::new(Time::NEVER),
         stopped: Cell::new(false),
         stop: Notify::new(),

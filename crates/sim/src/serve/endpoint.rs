@@ -2,12 +2,15 @@
 
 mod events;
 mod faults;
+mod triggers;
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::task::Waker;
 
 use bytes::{Bytes, BytesMut};
 use rand::RngExt;
+use tokio::sync::Notify;
 
 use super::kinds::{Hosts, Messages, Numbering, kind_of, reply_kind, stored_event};
 use super::links::{Direction, InFlight, Links};
@@ -15,7 +18,7 @@ use super::ports::Ports;
 use super::tally::Tally;
 use tidegate_core::machine::{Machine as _, Sink, Time};
 use tidegate_core::seed::{Generator, Seed};
-use tidegate_driver::fault::{FaultSchedule, Faults, FrameAction};
+use tidegate_driver::fault::{FaultSchedule, Faults, FrameAction, Triggers};
 use tidegate_driver::modelled::{Modelled, draw};
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, DropCause, Event, Observer, PublisherId};
@@ -34,6 +37,10 @@ pub struct ServerEndpoint {
     front: Front,
     faults: Faults,
     schedule: FaultSchedule,
+    triggers: Triggers,
+    /// Replies that count towards triggers once they are written.
+    unwritten: BTreeMap<ConnectionId, Vec<Event>>,
+    rescheduled: Rc<Notify>,
     links: Links,
     coin: Generator,
     /// Samples election timeouts.
@@ -59,7 +66,7 @@ impl ServerEndpoint {
     pub fn new(
         modelled: Modelled,
         options: Options,
-        faults: Faults,
+        mut faults: Faults,
         seed: Seed,
         observer: Box<dyn Observer>,
     ) -> Self {
@@ -67,6 +74,9 @@ impl ServerEndpoint {
         let of_raft = |action: &Action| matches!(action, Action::Raft { .. });
         Self {
             schedule: FaultSchedule::new(faults.timed()),
+            triggers: faults.take_triggers(),
+            unwritten: BTreeMap::new(),
+            rescheduled: Rc::default(),
             front: Front::new(&server, options),
             server,
             faults,
@@ -166,6 +176,7 @@ impl ServerEndpoint {
         self.ports.broken.remove(&id);
         self.publishers.remove(&id);
         self.links.forget_replies(id);
+        self.unwritten.remove(&id);
     }
 
     /// The read buffer of a connection, or `None` if it is closing.
@@ -202,6 +213,7 @@ impl ServerEndpoint {
     /// Records that the socket accepted `bytes` of output.
     pub fn written(&mut self, now: Time, id: ConnectionId, bytes: usize) {
         self.front.written(self.now.max(now), id, bytes);
+        self.trigger_on_write(now, id);
     }
 
     /// Records that the socket is full. The remaining output counts towards the slow consumer
@@ -271,6 +283,9 @@ impl ServerEndpoint {
             let publisher = self.publisher(id);
             fate = self.fate(publisher, kind_of(operation));
         }
+        if self.triggers.in_use() && self.trigger_on_input(id, &input) {
+            return self.emit_lost(&InFlight::Up(id, input), DropCause::Cut);
+        }
         let late = InFlight::Up(id, input);
         self.apply_action(late, fate, (id, Direction::Up));
     }
@@ -339,6 +354,9 @@ impl ServerEndpoint {
                 self.answer();
             }
             InFlight::Down(to, reply) => {
+                if self.triggers.in_use() {
+                    self.trigger_on_reply(to, &reply);
+                }
                 self.front
                     .send(self.now, &self.server, to, &reply, &mut self.ports);
             }

@@ -1,8 +1,9 @@
 //! Classifies frames for fault matching, and identifies batches, messages and publishers.
 
+pub(crate) use tidegate_driver::fault::kind_of;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, Event, PublisherId};
-use tidegate_model::nats::{BatchSequence, Operation};
+use tidegate_model::nats::BatchSequence;
 use tidegate_model::server::message::{AtomicFact, BatchHandle, Fact, Payload};
 use tidegate_scenario::FrameKind;
 
@@ -15,15 +16,6 @@ pub type Messages = Box<dyn FnMut(Payload) -> Option<(BatchNumber, BatchSequence
 
 /// Identifies a publisher by its source address.
 pub type Hosts = Box<dyn FnMut(&str) -> PublisherId>;
-
-/// The kind of a publisher's frame.
-pub(crate) const fn kind_of(operation: Operation) -> FrameKind {
-    match operation {
-        Operation::Start | Operation::Append | Operation::Commit => FrameKind::Message,
-        Operation::CommitEob => FrameKind::Eob,
-        Operation::Ping => FrameKind::Ping,
-    }
-}
 
 /// The kind of a reply. Faults cannot select a bare status.
 pub(crate) const fn reply_kind(frame: ControlFrame) -> Option<FrameKind> {

@@ -74,6 +74,7 @@ impl<'a> World<'a> {
         let patience = server.model().patience;
         let mut fabric = Fabric::new(clients, &network, patience, faults, seed, observer);
         fabric.limit_links(publishers);
+        fabric.cuts_reset = settings.format >= 2;
         let horizon = fabric.queue.horizon();
         if settings.time_limit.0 >= horizon {
             let message = format!("must be less than {horizon} with {publishers} publishers");

@@ -36,6 +36,7 @@ impl ServerEndpoint {
     }
 
     pub(super) fn emit(&mut self, event: &Event) {
+        self.trigger_on_event(event);
         self.tally.see(self.now, event);
         self.observer.see(self.now, event);
     }

@@ -142,6 +142,27 @@ fn a_lost_reply_is_told_and_never_written() {
 }
 
 #[test]
+fn a_triggered_cut_loses_the_publish_but_delivers_the_reply() {
+    for (after, replies, stored) in [("message", "", 1), ("flow-ack", "ack 0 ack 1 ack 2", 2)] {
+        let fault =
+            format!("[[faults]]\naction = 'cut'\nafter = '{after}'\nnth = 2\nuntil = '5ms'");
+        let mut fixture = Fixture::new(&fault);
+        fixture.publish(1, 0, 1, 0);
+        fixture.publish(2, 0, 2, 1);
+        assert_eq!(fixture.receive(3, 0), replies);
+        let endpoint = &mut fixture.endpoint;
+        for (at_ms, accepted) in [(6, false), (9, true)] {
+            assert_eq!(
+                endpoint.connect(Time::from_millis(at_ms), ConnectionId(2), "127.0.0.1"),
+                accepted
+            );
+        }
+        assert!(endpoint.is_broken(ConnectionId(0)));
+        assert_eq!(endpoint.tally().stored, stored);
+    }
+}
+
+#[test]
 fn a_lost_message_leaves_a_gap() {
     let fault = "[[faults]]\naction = \"drop\"\nframe = \"message\"\nnth = 2\npublisher = 0\n";
     let mut fixture = Fixture::new(fault);

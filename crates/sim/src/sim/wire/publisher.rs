@@ -18,9 +18,10 @@ use crate::serve::ServerEndpoint;
 use crate::sim::substrate::LinkSettings;
 use tidegate_core::machine::Time;
 use tidegate_driver::client::ClientContext;
+use tidegate_driver::fault::Triggers;
 use tidegate_driver::load::{PayloadContent, Timed, World};
 use tidegate_model::event::{BatchNumber, Event, Observer, Outcome, PublisherId};
-use tidegate_model::nats::BatchSequence;
+use tidegate_model::nats::{BatchSequence, Operation};
 
 /// Minimum interval between checks for pending server work.
 const MIN_POLL_INTERVAL: Time = Time::from_micros(1);
@@ -29,8 +30,9 @@ const MIN_POLL_INTERVAL: Time = Time::from_micros(1);
 #[derive(Clone)]
 pub(super) struct Log(Rc<Events>);
 
-#[derive(Default)]
 struct Events {
+    triggers: RefCell<Triggers>,
+    clock: Rc<RunClock>,
     unseen: RefCell<Vec<(Time, Event)>>,
     last_at: Cell<Time>,
     quiescence: RefCell<Quiescence>,
@@ -38,16 +40,29 @@ struct Events {
 
 impl Log {
     /// Creates an empty log for `publishers` publishers, each connected by `link`.
-    pub(super) fn new(publishers: u32, link: LinkSettings) -> Self {
+    pub(super) fn new(
+        publishers: u32,
+        link: LinkSettings,
+        triggers: Triggers,
+        clock: Rc<RunClock>,
+    ) -> Self {
         Self(Rc::new(Events {
             quiescence: RefCell::new(Quiescence::new(publishers, link)),
-            ..Events::default()
+            unseen: RefCell::default(),
+            last_at: Cell::default(),
+            triggers: RefCell::new(triggers),
+            clock,
         }))
     }
 
     /// The frames in flight between publishers and the server.
     pub(super) fn quiescence(&self) -> RefMut<'_, Quiescence> {
         self.0.quiescence.borrow_mut()
+    }
+
+    /// The fault triggers. When one fires, the substrate's step ends so that `run` can schedule it.
+    pub(super) fn triggers(&self) -> RefMut<'_, Triggers> {
+        self.0.triggers.borrow_mut()
     }
 
     /// The time of the latest event.
@@ -70,6 +85,9 @@ impl Log {
         self.0.last_at.set(at);
         self.quiescence().see(at, &event);
         self.0.unseen.borrow_mut().push((at, event));
+        if self.triggers().see(at, &event) {
+            self.0.clock.pause();
+        }
     }
 }
 
@@ -235,6 +253,17 @@ impl ClientContext for PublisherContext {
             self.shared.log.push(at, Event::AtRest { batch });
         }
         self.shared.log.push(at, event);
+    }
+
+    fn refuses(&self, _: BatchNumber, operation: Operation) -> bool {
+        let refusal = self
+            .shared
+            .log
+            .triggers()
+            .refusal(self.publisher, operation);
+        refusal
+            .inspect(|event| self.tell(self.now(), *event))
+            .is_some()
     }
 
     fn named(&self, batch: BatchNumber, id: &str) {

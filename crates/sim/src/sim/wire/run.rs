@@ -143,6 +143,7 @@ impl<'s, S: Substrate> World<'s, S> {
         let mut observers = Observers::new(self.settings, true, observer);
         let mut steps = 0;
         let ended = loop {
+            self.arm_triggered();
             let step = self.substrate.step(self.step_limit());
             steps += self.shared.log.drain(&mut observers);
             if self.is_done() {
@@ -244,6 +245,15 @@ impl<'s, S: Substrate> World<'s, S> {
     /// The next fault transition or the time limit, whichever is earlier.
     fn next_boundary(&self) -> Time {
         self.schedule.due().min(self.settings.time_limit.0)
+    }
+
+    /// Schedules the faults whose triggers have fired: link faults here, the others in the endpoint.
+    fn arm_triggered(&mut self) {
+        while let Some(fault) = self.shared.log.triggers().next_fired() {
+            if self.schedule.arm(fault).is_none() {
+                self.shared.endpoint.borrow_mut().arm(fault);
+            }
+        }
     }
 
     /// Ends the link faults that have expired, then starts those that are due.

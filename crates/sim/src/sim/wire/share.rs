@@ -48,10 +48,11 @@ pub(super) fn share(
     };
     // The substrate applies link faults. The endpoint applies frame and server faults, which must
     // wait until all clients have connected and the run clock has started.
-    let faults = Faults::new(&settings.faults, publishers).without_links(FIRST_INSTANT);
+    let mut faults = Faults::new(&settings.faults, publishers).without_links(FIRST_INSTANT);
     let mut link = link(settings);
     link.latency += slack;
-    let log = Log::new(publishers, link);
+    let clock = Rc::new(RunClock::new(clock, slack));
+    let log = Log::new(publishers, link, faults.take_triggers(), Rc::clone(&clock));
     let options = Options {
         host: SERVER.to_string(),
         port: super::PORT,
@@ -78,7 +79,6 @@ pub(super) fn share(
     endpoint.name_messages(Box::new(move |payload| {
         named.borrow_mut().take(payload.digest)
     }));
-    let clock = Rc::new(RunClock::new(clock, slack));
     let (connected, at) = (log.clone(), Rc::clone(&clock));
     endpoint.name_publishers(Box::new(move |ip| {
         // Only the run's own clients connect.
