@@ -1,34 +1,63 @@
-//! The `--trace` file: one line per event, written under a temporary name until it is complete.
+//! The `--trace` file, written under a temporary name until it is complete.
 
 use std::io::{BufWriter, IntoInnerError};
 use std::path::{Path, PathBuf};
 
 use super::exit::Failure;
 use super::files::cannot_write;
-use crate::report::AtomicFile;
+use crate::event::{Event, Observer};
+use crate::machine::Time;
+use crate::report::{AtomicFile, PerfettoWriter};
+use crate::scenario::Settings;
 use crate::sim::determinism::TraceWriter;
 
 /// A trace file that is being written.
 pub(super) struct Trace {
-    pub(super) writer: TraceWriter<BufWriter<AtomicFile>>,
+    writer: Writer,
     path: PathBuf,
 }
 
+enum Writer {
+    Lines(TraceWriter<BufWriter<AtomicFile>>),
+    Perfetto(PerfettoWriter<BufWriter<AtomicFile>>),
+}
+
 impl Trace {
-    pub(super) fn create(path: &Path) -> Result<Self, Failure> {
+    /// Starts a Perfetto trace if `path` ends in `.json`, and otherwise one with a line per event.
+    pub(super) fn create(path: &Path, settings: &Settings) -> Result<Self, Failure> {
         let file = AtomicFile::create(path).map_err(|error| cannot_write(path, &error))?;
+        let out = BufWriter::new(file);
+        let is_json = path
+            .extension()
+            .is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
         Ok(Self {
-            writer: TraceWriter::new(BufWriter::new(file)),
+            writer: match is_json {
+                true => Writer::Perfetto(PerfettoWriter::new(out, &settings.faults)),
+                false => Writer::Lines(TraceWriter::new(out)),
+            },
             path: path.to_owned(),
         })
     }
 
     /// Renames the file into place, or returns the first write error.
     pub(super) fn finish(self) -> Result<(), Failure> {
-        let file = self.writer.finish().and_then(|buffer| {
+        let buffer = match self.writer {
+            Writer::Lines(writer) => writer.finish(),
+            Writer::Perfetto(writer) => writer.finish(),
+        };
+        let file = buffer.and_then(|buffer| {
             let file = buffer.into_inner().map_err(IntoInnerError::into_error)?;
             file.commit()
         });
         file.map_err(|error| cannot_write(&self.path, &error))
+    }
+}
+
+impl Observer for Trace {
+    fn see(&mut self, at: Time, event: &Event) {
+        match &mut self.writer {
+            Writer::Lines(writer) => writer.see(at, event),
+            Writer::Perfetto(writer) => writer.see(at, event),
+        }
     }
 }

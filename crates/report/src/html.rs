@@ -70,6 +70,7 @@ pub fn page(result: &RunResult) -> Result<String, ChartError> {
     open(&mut page, &title);
     head(&mut page, result);
     verdict(&mut page, result);
+    page.extend(result.diagram.as_ref().map(super::diagram::html));
     cards(&mut page, result);
     page.push_str("<h2>Charts</h2>\n");
     for chart in chart::all(result) {

@@ -1,0 +1,49 @@
+//! Renders a sequence diagram as text.
+
+use super::{Layout, omission};
+use crate::rows::seconds;
+use crate::text::printable;
+use tidegate_core::diagram::{Diagram, StepKind};
+
+/// The cause and the diagram, for a terminal.
+pub fn text(diagram: &Diagram) -> String {
+    let layout = Layout::new(diagram);
+    let mut text = format!("cause  {}\n\n", printable(&diagram.cause));
+    let mut line = |margin: &str, parts: &[(usize, &str)]| {
+        let mut cells = vec![' '; layout.width];
+        let lifelines = layout.columns.iter().map(|&column| (column, "|"));
+        for (column, part) in lifelines.chain(parts.iter().copied()) {
+            for (cell, character) in cells[column..].iter_mut().zip(part.chars()) {
+                *cell = character;
+            }
+        }
+        let cells = String::from_iter(cells);
+        text.push_str(&format!("{margin:>16}  {}\n", cells.trim_end()));
+    };
+    let names = layout.names.iter().map(String::as_str);
+    line(
+        "",
+        &Vec::from_iter(layout.columns.iter().copied().zip(names)),
+    );
+    for (step, label) in &layout.steps {
+        if let Some(omitted) = omission(step) {
+            line(&omitted, &[]);
+        }
+        let (from, to) = (layout.columns[step.from], layout.columns[step.to]);
+        let shaft = format!(
+            "{:-^1$}",
+            format!(" {label} "),
+            from.abs_diff(to).saturating_sub(3)
+        );
+        let drawn = match step.kind {
+            _ if from == to && step.is_notable() => format!("! {label} "),
+            _ if from == to => format!("| [{label}]"),
+            StepKind::Lost if from < to => format!("|{shaft}x "),
+            StepKind::Lost => format!("| x{shaft}"),
+            _ if from < to => format!("|{shaft}->"),
+            _ => format!("|<-{shaft}"),
+        };
+        line(&seconds(step.at_ns), &[(from.min(to), &drawn)]);
+    }
+    text
+}
