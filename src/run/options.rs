@@ -1,6 +1,7 @@
 //! Options of a run that are not part of its scenario.
 
 use super::Cancel;
+use crate::client::Publisher;
 use crate::event::Observer;
 use crate::machine::Time;
 use crate::scenario::{Lane, Scenario};
@@ -12,6 +13,8 @@ use crate::seed::Seed;
 pub struct RunOptions<'a> {
     seed: Option<u64>,
     pub(super) lane: Option<Lane>,
+    pub(super) publisher: Option<Publisher>,
+    pub(super) diagram: bool,
     pub(super) strict: bool,
     pub(super) keep_streams: bool,
     pub(super) repeated: bool,
@@ -29,6 +32,8 @@ impl Default for RunOptions<'_> {
         Self {
             seed: None,
             lane: None,
+            publisher: None,
+            diagram: false,
             strict: false,
             keep_streams: false,
             repeated: false,
@@ -53,6 +58,19 @@ impl<'a> RunOptions<'a> {
     /// Selects the simulator's lane. By default the scenario's clients decide.
     pub fn lane(mut self, lane: Lane) -> Self {
         self.lane = Some(lane);
+        self
+    }
+
+    /// Runs your own publisher in place of the scenario's fast publishers. This needs the simulator,
+    /// selects the wire lane and implies [`diagram`](Self::diagram).
+    pub fn publisher(mut self, publisher: Publisher) -> Self {
+        self.publisher = Some(publisher);
+        self.diagram()
+    }
+
+    /// Adds a sequence diagram to a simulated stall or violation, by repeating the run up to the finding.
+    pub fn diagram(mut self) -> Self {
+        self.diagram = true;
         self
     }
 

@@ -1,26 +1,38 @@
 //! A run in the simulator.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use super::notes::sim_notes;
 use super::record::record;
 use super::stopwatch::Stopwatch;
 use super::{Error, RunOptions};
+use crate::report::diagram::Explainer;
 use crate::report::{RunRecord, RunResult, World};
 use crate::scenario::{Lane, Scenario, Substrate};
 use crate::sim::RunControl;
 
 pub(super) fn run(scenario: &Scenario, options: RunOptions<'_>) -> Result<RunResult, Error> {
     let settings = &scenario.settings;
-    let lane = options.lane.unwrap_or_else(|| settings.lane());
+    let lane = match options.publisher {
+        Some(_) => Lane::Wire(Substrate::Event),
+        None => options.lane.unwrap_or_else(|| settings.lane()),
+    };
     scenario.check_simulatable(lane)?;
     let seed = options.seed_of(scenario);
+    let simulate = |control: RunControl<'_>| {
+        match &options.publisher {
+            Some(publisher) => crate::sim::run_publisher(settings, seed, publisher, control),
+            None => crate::sim::run(settings, seed, lane, control),
+        }
+        .map_err(|error| Error::Refused(format!("{}: {error}", scenario.file)))
+    };
     let stopwatch = Stopwatch::start();
     let control = RunControl {
         stop: options.cancel.flag(),
         progress: &mut |now| options.progress.map_or((), |progress| progress(now)),
         observer: options.observer.map(|observer| observer as _),
     };
-    let outcome = crate::sim::run(settings, seed, lane, control)
-        .map_err(|error| Error::Refused(format!("{}: {error}", scenario.file)))?;
+    let outcome = simulate(control)?;
     let cost = stopwatch.stop(
         outcome.seen.summary.totals.published,
         outcome.end.as_nanos(),
@@ -32,14 +44,36 @@ pub(super) fn run(scenario: &Scenario, options: RunOptions<'_>) -> Result<RunRes
         Some(Lane::Wire(Substrate::Event)) => " --lane wire",
         Some(Lane::Wire(Substrate::Turmoil)) => " --lane wire --substrate turmoil",
     };
-    Ok(RunResult::new(RunRecord {
+    let mut result = RunResult::new(RunRecord {
         lane: Some(lane.into()),
         partial: outcome.partial,
         unfinished: outcome.unfinished,
         cost,
-        replay: options
-            .replay
-            .unwrap_or_else(|| format!("{}{lane_option}", record.replay)),
+        replay: options.replay.unwrap_or_else(|| match options.publisher {
+            Some(_) => format!(
+                "tidegate::run with your publisher, this scenario and seed {}",
+                seed.0
+            ),
+            None => format!("{}{lane_option}", record.replay),
+        }),
         ..record
-    }))
+    });
+    if options.diagram
+        && let Some(mut explainer) = Explainer::new(settings, &result.violations, &result.stalls)
+    {
+        // The run is deterministic, so repeating it is cheaper than recording every run.
+        let (until, stop) = (explainer.until(), AtomicBool::new(false));
+        simulate(RunControl {
+            stop: &stop,
+            progress: &mut |now| {
+                stop.store(
+                    now > until || options.cancel.is_cancelled(),
+                    Ordering::Relaxed,
+                )
+            },
+            observer: Some(&mut explainer),
+        })?;
+        result.diagram = (!options.cancel.is_cancelled()).then(|| explainer.finish());
+    }
+    Ok(result)
 }

@@ -9,10 +9,11 @@ use tokio::net::TcpListener;
 
 use super::clock::ServerClock;
 use super::publisher::{PublisherContext, Shared};
+use super::tap::Tap;
 use super::{PORT, SERVER};
 use crate::serve::serve;
 use tidegate_core::machine::Time;
-use tidegate_driver::client::connection_of_a_publisher;
+use tidegate_driver::client::{CustomClient, connection_of_a_publisher};
 use tidegate_driver::load::{ClientCode, MessageMaker, Plan, Prober, Runner, Transport};
 use tidegate_model::batch::fast::publisher;
 use tidegate_scenario::Settings;
@@ -46,21 +47,44 @@ pub(super) struct Publisher {
     pub(super) clients: usize,
 }
 
+/// Runs a built-in publisher, or the user's own if there is a `tap`.
+pub(super) async fn publisher(context: PublisherContext, publisher: Publisher, tap: Option<Tap>) {
+    let Some(Tap { client, mut frames }) = tap else {
+        return publish(&context, publisher, None).await;
+    };
+    // Every frame must be recorded before the publisher reacts to it, whatever the task's budget.
+    let observe = tokio::task::coop::unconstrained(async {
+        while let Some(frame) = frames.recv().await {
+            client.observe(&frame, &context);
+        }
+    });
+    tokio::select! {
+        biased;
+        () = observe => {}
+        () = publish(&context, publisher, Some(Rc::clone(&client))) => {}
+    }
+}
+
 /// Runs a publisher from connect to disconnect.
-pub(super) async fn publisher(context: PublisherContext, publisher: Publisher) {
+async fn publish(
+    context: &PublisherContext,
+    publisher: Publisher,
+    custom: Option<Rc<CustomClient>>,
+) {
+    let is_custom = custom.is_some();
     let client = connect().await;
     context.connect(Some(client.clone()));
     let shared = &context.shared;
     begin(shared, publisher.clients).await;
     let runner = Runner::new(
-        &context,
+        context,
         Transport::Nats(Box::new(jetstream::new(client.clone())), publisher.client),
         publisher.settings,
         publisher.plan,
         publisher.maker,
     );
     let mut guard = RunnerGuard {
-        runner: runner.at_cost(publisher.cost),
+        runner: runner.at_cost(publisher.cost).with_custom(custom),
         shared,
         is_done: false,
     };
@@ -74,6 +98,10 @@ pub(super) async fn publisher(context: PublisherContext, publisher: Publisher) {
     // Messages delayed by a fault may still be in flight.
     context.all_dealt_with(publisher.time_limit).await;
     context.connect(None);
+    if is_custom {
+        // The user's background tasks may hold clones that would keep the connection open.
+        let _ = client.drain().await;
+    }
     drop(client);
     shared.done.set(shared.done.get() + 1);
     shared.clock.pause();

@@ -3,16 +3,20 @@
 //! The modelled server and each publisher run on separate hosts, connected by a substrate. `clock`
 //! starts the run once all clients are connected, `publisher` provides a publisher's context,
 //! `share` builds the shared state, `quiescence` tracks data in flight, `hosts` contains the host
-//! tasks, and `run` drives the simulation and applies link faults.
+//! tasks, and `run` drives the simulation and applies link faults. `tap` observes a user's own
+//! publisher, and `patch` checks that clients are linked to the simulated network.
 
 mod clock;
 mod hosts;
+mod patch;
 mod publisher;
 mod quiescence;
 mod run;
 mod share;
+mod tap;
 
 pub(super) use run::run;
+pub use run::run_publisher;
 
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -1,12 +1,14 @@
 //! Drives a wire-lane run and applies its link faults.
 
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use super::hosts;
 use super::publisher::{PublisherContext, Shared};
 use super::share::{link, share};
-use super::{SERVER, host_of};
+use super::tap::Taps;
+use super::{SERVER, host_of, patch, publisher_on};
 use crate::sim::run::{RunControl, SimOutcome};
 use crate::sim::substrate::{
     EventSubstrate, Links, Progress, Substrate, TurmoilSubstrate, isolated,
@@ -16,6 +18,7 @@ use tidegate_core::machine::Time;
 use tidegate_core::net::fault::LinkFault;
 use tidegate_core::net::limit::Limit;
 use tidegate_core::seed::Seed;
+use tidegate_driver::client::{CustomClient, Publisher};
 use tidegate_driver::fault::{ClusterView, Effect, FaultSchedule, Faults, Transition};
 use tidegate_driver::load::{ClientCode, MessageMaker, MessagesOfRun, Plan};
 use tidegate_driver::watch::Observers;
@@ -33,19 +36,39 @@ pub(in crate::sim) fn run(
     substrate: SubstrateName,
     control: RunControl<'_>,
 ) -> Result<SimOutcome, SimError> {
+    patch::require()?;
     let lane = Lane::Wire(substrate);
     isolated(seed, || {
         let links = Links::all(link(settings));
         match substrate {
             SubstrateName::Event => {
                 let substrate = EventSubstrate::new(links, seed.child("substrate", 0))?;
-                World::new(settings, seed, lane, substrate)?.run(control)
+                World::new(settings, seed, lane, substrate, None)?.run(control)
             }
             SubstrateName::Turmoil => {
                 let substrate = TurmoilSubstrate::new(links, seed.child("substrate", 0))?;
-                World::new(settings, seed, lane, substrate)?.run(control)
+                World::new(settings, seed, lane, substrate, None)?.run(control)
             }
         }
+    })?
+}
+
+/// Runs a scenario in the wire lane, with `publisher` in place of its fast publishers.
+///
+/// # Errors
+/// Fails if the wire lane cannot run the scenario in this build, or if the publisher ignores its options.
+pub fn run_publisher(
+    settings: &Settings,
+    seed: Seed,
+    publisher: &Publisher,
+    control: RunControl<'_>,
+) -> Result<SimOutcome, SimError> {
+    patch::require()?;
+    isolated(seed, || {
+        let substrate =
+            EventSubstrate::new(Links::all(link(settings)), seed.child("substrate", 0))?;
+        let lane = Lane::Wire(SubstrateName::Event);
+        World::new(settings, seed, lane, substrate, Some(publisher))?.run(control)
     })?
 }
 
@@ -58,6 +81,8 @@ const POLL_INTERVAL: Time = Time::from_micros(100);
 /// A running simulation.
 struct World<'s, S> {
     settings: &'s Settings,
+    /// Present for a user's own publisher. Dropped before the substrate, whose network it wraps.
+    taps: Option<Taps>,
     substrate: S,
     shared: Rc<Shared>,
     publishers: usize,
@@ -73,6 +98,8 @@ enum Ended {
     Done,
     TimeLimit,
     Stopped,
+    /// The user's publisher panicked.
+    Panicked(IpAddr),
 }
 
 impl<'s, S: Substrate> World<'s, S> {
@@ -81,7 +108,9 @@ impl<'s, S: Substrate> World<'s, S> {
         seed: Seed,
         lane: Lane,
         mut substrate: S,
+        custom: Option<&Publisher>,
     ) -> Result<Self, SimError> {
+        let mut taps = custom.map(Taps::install);
         let publishers: u32 = settings.publishers.iter().map(|group| group.count).sum();
         let shared = Rc::new(share(settings, seed, lane, substrate.clock(), publishers)?);
         substrate.host(SERVER, Box::pin(hosts::server(Rc::clone(&shared))));
@@ -107,7 +136,11 @@ impl<'s, S: Substrate> World<'s, S> {
             };
             let context = PublisherContext::new(Rc::clone(&shared), publisher)
                 .noting_messages(!group.client.is_fast_ingest());
-            let software = Box::pin(hosts::publisher(context, task));
+            let tap = taps
+                .as_mut()
+                .filter(|_| group.client.is_fast_ingest())
+                .map(|taps| taps.attach(host_of(publisher)));
+            let software = Box::pin(hosts::publisher(context, task, tap));
             substrate.host(host_of(publisher), software);
         }
         let probing = Rc::new(settings.clone());
@@ -124,6 +157,7 @@ impl<'s, S: Substrate> World<'s, S> {
         link_faults.sort_by_key(|fault| fault.from);
         Ok(Self {
             settings,
+            taps,
             substrate,
             shared,
             publishers: publishers as usize,
@@ -145,7 +179,7 @@ impl<'s, S: Substrate> World<'s, S> {
         let ended = loop {
             let step = self.substrate.step(self.step_limit());
             steps += self.shared.log.drain(&mut observers);
-            if self.is_done() {
+            if self.is_done() && !matches!(step, Progress::Panicked(_)) {
                 break Ended::Done;
             }
             match step {
@@ -159,6 +193,9 @@ impl<'s, S: Substrate> World<'s, S> {
                     self.advance_faults()?;
                     steps += self.shared.log.drain(&mut observers);
                 }
+                Progress::Panicked(host) if self.custom(host).is_some() => {
+                    break Ended::Panicked(host);
+                }
                 Progress::Panicked(host) => {
                     let message = format!("client code panicked on host {host}");
                     return Err(SimError::new("client", &message));
@@ -169,6 +206,9 @@ impl<'s, S: Substrate> World<'s, S> {
                 break Ended::Stopped;
             }
         };
+        if let Some(misuse) = self.taps.as_ref().and_then(Taps::misuse) {
+            return Err(SimError::new("publisher", misuse));
+        }
         self.finish(ended);
         steps += self.shared.log.drain(&mut observers);
         if ended == Ended::Done {
@@ -176,15 +216,27 @@ impl<'s, S: Substrate> World<'s, S> {
         }
         let end = match ended {
             Ended::Done => self.shared.log.last_at(),
-            Ended::TimeLimit | Ended::Stopped => self.shared.clock.now(),
+            Ended::TimeLimit | Ended::Stopped | Ended::Panicked(_) => self.shared.clock.now(),
         };
+        let mut seen = observers.finish(end);
+        if let Ended::Panicked(host) = ended
+            && let Some(client) = self.custom(host)
+        {
+            let violation = client.panic_violation(end, publisher_on(&host.to_string()));
+            seen.findings.violations.insert(0, violation);
+        }
         Ok(SimOutcome {
-            seen: observers.finish(end),
+            seen,
             end,
             partial: ended == Ended::Stopped,
             unfinished: ended == Ended::TimeLimit && self.shared.unfinished.get() > 0,
             steps,
         })
+    }
+
+    /// The user's publisher on `host`, if any.
+    fn custom(&self, host: IpAddr) -> Option<&Rc<CustomClient>> {
+        self.taps.as_ref()?.clients.get(&host)
     }
 
     /// The error for clients that never connect, for example because the link is too slow for the

@@ -1,0 +1,358 @@
+//! Drives a user's publisher. Its calls show when it waits and what the application is told; a tap on its
+//! socket supplies all other events.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+use async_nats::{Client, Error};
+use bytes::Bytes;
+
+use super::{BatchOptions, Call, Publisher};
+use crate::client::port::control_frame;
+use crate::client::{BatchEnd, BatchSettings, ClientContext, Message, Next, ObservedBatch, Source};
+use crate::load::Timed;
+use tidegate_core::machine::Time;
+use tidegate_model::event::{BatchNumber, Event, Outcome, PublisherId};
+use tidegate_model::nats::header::HeaderBlock;
+use tidegate_model::nats::reply::{self, FastReply, Parsed};
+use tidegate_model::nats::{BatchSequence, Operation, wire};
+use tidegate_observe::judge::{EveryPublisherEnds, Judge as _, Violation};
+
+/// Simulated time advances only when every task is idle. After this long, the connection has written what it
+/// can, and a call that is still pending is really waiting.
+const SETTLE: Time = Time::from_nanos(1);
+
+/// The number of recent batches to which a frame can be attributed.
+const MAX_BATCHES: usize = 64;
+
+/// A message that passed a publisher's socket.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum TappedFrame {
+    /// From the publisher.
+    Sent(wire::Publish),
+    /// From the server.
+    Received(wire::Message),
+}
+
+/// One simulated instance of a [`Publisher`].
+pub struct CustomClient {
+    publisher: Publisher,
+    /// The current batch, and earlier ones whose messages the connection may still be buffering.
+    batches: RefCell<BTreeMap<BatchNumber, Batch>>,
+    misuse: OnceCell<String>,
+}
+
+struct Batch {
+    options: BatchOptions,
+    observed: ObservedBatch,
+    /// The ID that the publisher chose, learnt from the frame that carries the first payload.
+    id: Option<String>,
+    /// The payload and intended send time of each offered message that has not reached the socket.
+    unsent: VecDeque<(Bytes, Time)>,
+    sent: Rc<Cell<BatchSequence>>,
+    /// Whether a call is waiting.
+    waiting: bool,
+    /// When a call last started or a reply last arrived.
+    last_input: Time,
+    ended: bool,
+}
+
+impl CustomClient {
+    /// Creates an instance without batches.
+    pub const fn new(publisher: Publisher) -> Self {
+        Self {
+            publisher,
+            batches: RefCell::new(BTreeMap::new()),
+            misuse: OnceCell::new(),
+        }
+    }
+
+    /// Why the publisher cannot be judged, if it broke the contract of [`super::FastBatch`].
+    pub fn misuse(&self) -> Option<&str> {
+        self.misuse.get().map(String::as_str)
+    }
+
+    /// The finding for a panic in the publisher's code.
+    pub fn panic_violation(&self, at: Time, publisher: Option<PublisherId>) -> Violation {
+        Violation {
+            judge: EveryPublisherEnds::NAME,
+            clause: EveryPublisherEnds::CLAUSE,
+            at,
+            publisher,
+            batch: self.batches.borrow().keys().next_back().copied(),
+            message: "the publisher panicked".to_owned(),
+        }
+    }
+
+    /// Emits the events for a frame on this publisher's socket.
+    pub fn observe(&self, frame: &TappedFrame, world: &impl ClientContext) {
+        let subject = match frame {
+            TappedFrame::Sent(publish) => publish.reply.as_ref(),
+            TappedFrame::Received(message) => Some(&message.subject),
+        };
+        let subject = subject.map_or("", wire::Token::as_str);
+        match (reply::parse(subject), frame) {
+            (Parsed::NotFast, _) => {}
+            (Parsed::Fast(reply), TappedFrame::Sent(publish)) => {
+                self.sent(reply, &publish.payload, world)
+            }
+            (Parsed::Fast(reply), TappedFrame::Received(message)) => {
+                self.received(reply.batch_id, message, world)
+            }
+            (Parsed::BadPattern(rule), _) => self.reject(format!(
+                "sent the malformed reply subject {subject}: {rule}"
+            )),
+            (Parsed::BadBatchId, _) => self.reject(format!(
+                "sent a batch ID of more than 64 bytes in {subject}"
+            )),
+        }
+    }
+
+    fn reject(&self, reason: String) {
+        self.misuse.get_or_init(|| reason);
+    }
+
+    fn sent(&self, reply: FastReply<'_>, payload: &Bytes, world: &impl ClientContext) {
+        let mut batches = self.batches.borrow_mut();
+        let is_known = batches
+            .values()
+            .rev()
+            .any(|batch| batch.has_id(reply.batch_id));
+        let found = batches.iter_mut().rev().find(|(_, batch)| match is_known {
+            true => batch.has_id(reply.batch_id),
+            false => batch.id.is_none() && batch.position(payload).is_some(),
+        });
+        let Some((&number, batch)) = found else {
+            return;
+        };
+        if !is_known {
+            batch.id = Some(reply.batch_id.to_owned());
+            world.named(number, reply.batch_id);
+            let BatchOptions { flow, gap, .. } = batch.options;
+            if reply.flow > flow || reply.gap != gap {
+                self.reject(format!(
+                    "requested flow {} and gap mode {}, but the scenario has {flow} and {}; apply the \
+                     BatchOptions, or set flow and gap in [[publishers]]",
+                    reply.flow,
+                    reply.gap.as_str(),
+                    gap.as_str()
+                ));
+            }
+        }
+        let (
+            now,
+            FastReply {
+                operation,
+                sequence,
+                ..
+            },
+        ) = (world.now(), reply);
+        let mut intended = now;
+        if let Some(index) = batch.position(payload).filter(|_| operation.stores()) {
+            intended = batch.unsent[index].1;
+            // Earlier messages were lost in the buffer of a connection that broke.
+            batch.unsent.drain(..=index);
+            if !batch.ended {
+                batch.sent.set(sequence);
+            }
+        }
+        if matches!(operation, Operation::Commit | Operation::CommitEob) {
+            emit(world, batch.observed.unblock());
+        }
+        let bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
+        world.tell(
+            now,
+            batch.observed.send(operation, sequence, bytes, intended),
+        );
+    }
+
+    fn received(&self, id: &str, message: &wire::Message, world: &impl ClientContext) {
+        let header = message
+            .header
+            .as_ref()
+            .and_then(|block| HeaderBlock::parse(block).ok());
+        let status = header.and_then(|header| Some(header.status?.code));
+        let mut batches = self.batches.borrow_mut();
+        if let Some(batch) = batches
+            .values_mut()
+            .find(|batch| !batch.ended && batch.has_id(id))
+            && let Ok(frame) = control_frame(status, &message.payload)
+        {
+            batch.last_input = world.now();
+            world.tell(world.now(), batch.observed.receive(frame));
+            // The first call may go on to wait for the window.
+            if batch.waiting && batch.observed.may_be_full() {
+                emit(world, batch.observed.block());
+            }
+        }
+    }
+
+    /// Publishes one batch from `source`, and keeps its highest sent sequence in `sent`.
+    pub(crate) async fn publish(
+        &self,
+        connection: Client,
+        settings: BatchSettings,
+        sent: Rc<Cell<BatchSequence>>,
+        world: &impl Timed,
+        source: &mut impl Source,
+    ) -> BatchEnd {
+        let BatchSettings {
+            batch: number,
+            publisher,
+        } = settings;
+        let options = BatchOptions {
+            flow: publisher.flow,
+            outstanding_acks: publisher.outstanding_acks,
+            gap: publisher.gap,
+            ack_timeout: Duration::from_nanos(publisher.ack_timeout.as_nanos()),
+        };
+        let batch = Batch {
+            options,
+            observed: ObservedBatch::new(number, options.gap, options.outstanding_acks),
+            id: None,
+            unsent: VecDeque::new(),
+            sent,
+            waiting: false,
+            last_input: world.now(),
+            ended: false,
+        };
+        if self.batches.borrow().len() == MAX_BATCHES {
+            self.batches.borrow_mut().pop_first();
+        }
+        self.batches.borrow_mut().insert(number, batch);
+        let result = self.drive(connection, options, world, source).await;
+        let returned = world.now();
+        world.until(returned + SETTLE).await;
+        let end = self.current(|batch| {
+            if batch.id.is_none() && matches!(result, Ok(Some(_))) {
+                self.reject("committed without sending the given payloads as a fast batch on the given connection".to_owned());
+            }
+            batch.end(&result, returned)
+        });
+        let BatchEnd {
+            outcome,
+            code,
+            acknowledged,
+            ..
+        } = end;
+        world.tell(
+            world.now(),
+            Event::BatchEnded {
+                batch: number,
+                outcome,
+                code,
+                acknowledged,
+            },
+        );
+        end
+    }
+
+    /// Makes the application's calls. Returns the committed count, or `None` for an abandoned batch.
+    async fn drive(
+        &self,
+        connection: Client,
+        options: BatchOptions,
+        world: &impl Timed,
+        source: &mut impl Source,
+    ) -> Result<Option<u64>, Error> {
+        let mut calls = self
+            .call(world, self.publisher.0.open(connection, options))
+            .await?;
+        let offer = |message: Message, intended| {
+            self.current(|batch| batch.unsent.push_back((message.payload.clone(), intended)));
+            message
+        };
+        let last = loop {
+            match source.next(
+                world.now(),
+                self.current(|batch| batch.observed.acknowledged()),
+            ) {
+                Next::Offer(message, intended) => {
+                    self.call(world, calls.add(offer(message, intended)))
+                        .await?
+                }
+                Next::Wait(until) => world.until(until).await,
+                Next::Commit(message, intended) => break Some(offer(message, intended)),
+                Next::CommitEob => break None,
+                Next::Abandon => return Ok(None),
+            }
+        };
+        self.call(world, calls.commit(last)).await.map(Some)
+    }
+
+    /// Runs a call, and reports the publisher as blocked while it waits.
+    async fn call<T>(&self, world: &impl Timed, mut call: Call<'_, T>) -> Result<T, Error> {
+        self.current(|batch| batch.last_input = world.now());
+        tokio::select! {
+            biased;
+            result = &mut call => return result,
+            () = world.until(world.now() + SETTLE) => {}
+        }
+        self.current(|batch| {
+            batch.waiting = true;
+            emit(world, batch.observed.block());
+        });
+        let value = call.await?;
+        self.current(|batch| {
+            batch.waiting = false;
+            emit(world, batch.observed.unblock());
+        });
+        Ok(value)
+    }
+
+    fn current<T>(&self, action: impl FnOnce(&mut Batch) -> T) -> T {
+        let mut batches = self.batches.borrow_mut();
+        action(
+            batches
+                .values_mut()
+                .next_back()
+                .expect("calls are made within a batch"),
+        )
+    }
+}
+
+impl Batch {
+    fn has_id(&self, id: &str) -> bool {
+        self.id.as_deref() == Some(id)
+    }
+
+    fn position(&self, payload: &Bytes) -> Option<usize> {
+        self.unsent
+            .iter()
+            .position(|(offered, _)| offered == payload)
+    }
+
+    /// Classifies the result of the last call, which returned at `returned`.
+    fn end(&mut self, result: &Result<Option<u64>, Error>, returned: Time) -> BatchEnd {
+        self.ended = true;
+        let (outcome, code) = match result {
+            Ok(Some(_)) => (Outcome::Committed, 0),
+            Ok(None) => (Outcome::Abandoned, 0),
+            // No reply prompted the error, so a timer did.
+            Err(_) if self.last_input < returned => (Outcome::TimedOut, 0),
+            Err(_) => self.observed.failure().unwrap_or((Outcome::ClientError, 0)),
+        };
+        BatchEnd {
+            outcome,
+            code,
+            acknowledged: match result {
+                Ok(Some(count)) => BatchSequence(*count),
+                Ok(None) | Err(_) => self.observed.acknowledged(),
+            },
+            detail: result
+                .as_ref()
+                .err()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
+        }
+    }
+}
+
+fn emit(world: &impl ClientContext, event: Option<Event>) {
+    if let Some(event) = event {
+        world.tell(world.now(), event);
+    }
+}
