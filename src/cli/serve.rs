@@ -1,5 +1,9 @@
 //! `tidegate serve`: serves a scenario's server model on a TCP port.
 
+mod command;
+mod exec;
+mod verdict;
+
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -7,11 +11,13 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use clap::builder::ArgPredicate;
 use clap::{Args, ValueHint};
 use rand::RngExt as _;
 use serde::Serialize;
 use tokio::net::TcpListener;
 
+use self::verdict::Evidence;
 use super::exit::Failure;
 use super::files;
 use super::interrupt::Interrupt;
@@ -30,31 +36,52 @@ use crate::server::api::{ApiFailure, ApiRequest};
 use crate::server::front::Options;
 use crate::server::{Action, Server};
 use crate::stream::config::StreamConfig;
+use crate::units::Span;
 
-/// The polling interval for signals.
-const SIGNAL_POLL: Duration = Duration::from_millis(20);
+/// The polling interval for signals and the state of the command.
+const POLL: Duration = Duration::from_millis(20);
 
 const EXAMPLES: &str = "\
 Examples:
   tidegate serve example:quickstart
   tidegate serve example:lost-flow-ack --listen 127.0.0.1:0
   tidegate serve example:quickstart --set server.batches_per_stream=1 --speed 0.1
+  tidegate serve faults/*.toml --exec 'node publish.mjs'
 
 Prints its address when it is ready, and a summary when it stops. Faults number the publishers in
 the order in which their connections first publish to a batch. The scenario's publishers, network,
 time limit and expectations are ignored.
 
-Exit codes: 0 stopped by SIGINT, SIGTERM or SIGHUP, 2 invalid usage or input, 3 cannot listen on the
-address or write a file; 129, 130 or 143 aborted by a second signal.";
+With --exec, runs the command once per file with NATS_URL set, judges its fast-ingest traffic and
+prints a verdict. Fault times and the time limit then count from the command's first batch message.
+
+Exit codes: 0 stopped by SIGINT, SIGTERM or SIGHUP, or with --exec every scenario passed, 1 a
+scenario failed, 2 invalid usage or input, 3 cannot listen on the address or write a file; 129, 130
+or 143 aborted by a second signal, or with --exec by the first.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct ServeArguments {
-    /// Scenario file, - for stdin, or example:NAME (see `tidegate init --list`)
-    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
-    file: PathBuf,
-    /// Address to listen on; port 0 selects a free port
+    /// Scenario file, - for stdin, or example:NAME (see `tidegate init --list`); several with --exec
+    #[arg(value_name = "FILE", required = true, value_hint = ValueHint::FilePath)]
+    files: Vec<PathBuf>,
+    /// Run this shell command against each scenario and judge its traffic
+    #[arg(long, value_name = "COMMAND", value_hint = ValueHint::CommandString)]
+    exec: Option<String>,
+    /// Kill the command and fail the scenario after this much wall time
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = "60s",
+        requires = "exec"
+    )]
+    timeout: Span,
+    /// Require the verdict and counts in each file's expect section, instead of a pass
+    #[arg(long, requires = "exec")]
+    expect: bool,
+    /// Address to listen on; port 0 selects a free port, which is the default with --exec
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:4222")]
+    #[arg(default_value_if("exec", ArgPredicate::IsPresent, "127.0.0.1:0"))]
     listen: SocketAddr,
     /// Random seed [default: the scenario's seed, or 1]
     #[arg(long, value_name = "N")]
@@ -65,7 +92,7 @@ pub(super) struct ServeArguments {
     /// Speed of the model's clock relative to real time; 0.5 is half speed
     #[arg(long, value_name = "X", default_value = "1", value_parser = parse_speed)]
     speed: u64,
-    /// Write every event to this file, one per line
+    /// Write every event to this file, one per line; a name ending in .json selects Perfetto format
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     trace: Option<PathBuf>,
     /// Print the summary as JSON on stdout, and the address on stderr
@@ -93,27 +120,35 @@ fn parse_speed(text: &str) -> Result<u64, String> {
 
 /// Runs the command.
 pub(super) fn serve(arguments: &ServeArguments) -> Result<(), Failure> {
-    let scenario = read(arguments)?;
-    let seed = Seed(arguments.seed.unwrap_or(scenario.settings.seed));
-    let scaled = scale_deadline(&scenario.settings, arguments.speed);
-    let mut modelled = modelled::server(&scaled)
-        .map_err(|error| Failure::Usage(format!("{}: {error}", scenario.file)))?;
-    allow_direct_gets(&mut modelled.server)
-        .map_err(|error| Failure::Usage(format!("{}: {}", scenario.file, error.description)))?;
+    let scenarios = read(arguments)?;
     let interrupt = Interrupt::catch()?;
-    let trace = arguments.trace.as_deref().map(Trace::create).transpose()?;
-    let trace = Rc::new(RefCell::new(trace));
-    let served = run(arguments, &scenario, seed, modelled, &trace, &interrupt)?;
-    if let Some(trace) = trace.take() {
-        trace.finish()?;
+    if let Some(command) = &arguments.exec {
+        return exec::exec(command, scenarios, arguments, &interrupt);
     }
-    print::out(&if arguments.json {
-        let text = serde_json::to_string_pretty(&served)
-            .map_err(|error| Failure::Surroundings(format!("cannot encode JSON: {error}")))?;
-        text + "\n"
-    } else {
-        served.text()
-    })
+    let scenario = &scenarios[0];
+    let ((), summary) = host(arguments, scenario, Rc::default(), async |session| {
+        let stream = served(&scenario.settings.stream);
+        let line = format!("listening on nats://{}\n{stream}", session.address);
+        if arguments.json {
+            print::log(&line);
+        } else {
+            print::out(&format!("{line}\n"))?;
+        }
+        while !interrupt.flag().load(Ordering::Relaxed) {
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(())
+    })?;
+    match arguments.json {
+        true => print_json(&summary),
+        false => print::out(&summary.text()),
+    }
+}
+
+fn print_json(value: &impl Serialize) -> Result<(), Failure> {
+    let text = serde_json::to_string_pretty(value)
+        .map_err(|error| Failure::Surroundings(format!("cannot encode JSON: {error}")))?;
+    print::out(&(text + "\n"))
 }
 
 /// Scales the write deadline, so that clients get at least its configured length in real time.
@@ -131,12 +166,43 @@ fn for_clients(span: Time, speed_permille: u64) -> Time {
     Time::from_nanos(nanos / 1_000)
 }
 
-fn read(arguments: &ServeArguments) -> Result<Scenario, Failure> {
-    let scenario = Source::open(Some(&arguments.file))?.load(RunsIn::Sim, &arguments.set)?;
-    if let Some(trace) = &arguments.trace {
-        files::check_output("--trace", trace, std::slice::from_ref(&arguments.file))?;
+/// Reads and validates every file, so that a mistake in the last one is reported before the first runs.
+fn read(arguments: &ServeArguments) -> Result<Vec<Scenario>, Failure> {
+    let usage = |message: &str| Err(Failure::Usage(message.to_owned()));
+    match (
+        arguments.exec.as_deref().map(str::trim),
+        arguments.files.len(),
+    ) {
+        (Some(""), _) => {
+            return usage("--exec is empty; pass the command that runs your publisher");
+        }
+        (None, 2..) => {
+            return usage(
+                "serve takes one file; to test a client against several, add --exec COMMAND",
+            );
+        }
+        (_, 2..) if arguments.trace.is_some() => return usage("--trace takes one file"),
+        _ if arguments.timeout.0 == Time::ZERO => return usage("--timeout must be above 0s"),
+        _ => {}
     }
-    Ok(scenario)
+    let mut scenarios = Vec::new();
+    for file in &arguments.files {
+        let scenario = Source::open(Some(file))?.load(RunsIn::Sim, &arguments.set)?;
+        model(&scenario, arguments.speed)?;
+        scenarios.push(scenario);
+    }
+    if let Some(trace) = &arguments.trace {
+        files::check_output("--trace", trace, &arguments.files)?;
+    }
+    Ok(scenarios)
+}
+
+fn model(scenario: &Scenario, speed_permille: u64) -> Result<Modelled, Failure> {
+    let mut modelled = modelled::server(&scale_deadline(&scenario.settings, speed_permille))
+        .map_err(|error| Failure::Usage(format!("{}: {error}", scenario.file)))?;
+    allow_direct_gets(&mut modelled.server)
+        .map_err(|error| Failure::Usage(format!("{}: {}", scenario.file, error.description)))?;
+    Ok(modelled)
 }
 
 /// Enables direct gets, as on most real streams. The model has no consumers to read a stream with.
@@ -152,15 +218,27 @@ fn allow_direct_gets(server: &mut Server) -> Result<(), ApiFailure> {
     Ok(())
 }
 
-/// Serves clients until a signal arrives.
-fn run(
+/// A server that is listening.
+struct Session {
+    address: SocketAddr,
+    endpoint: Rc<RefCell<ServerEndpoint>>,
+    clock: Rc<RealClock>,
+}
+
+/// Serves clients until `work` completes.
+fn host<T>(
     arguments: &ServeArguments,
     scenario: &Scenario,
-    seed: Seed,
-    modelled: Modelled,
-    trace: &Rc<RefCell<Option<Trace>>>,
-    interrupt: &Interrupt,
-) -> Result<Served, Failure> {
+    evidence: Rc<RefCell<Option<Evidence>>>,
+    work: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
+) -> Result<(T, Served), Failure> {
+    let seed = Seed(arguments.seed.unwrap_or(scenario.settings.seed));
+    let modelled = model(scenario, arguments.speed)?;
+    let trace = arguments
+        .trace
+        .as_deref()
+        .map(|path| Trace::create(path, &scenario.settings));
+    let trace = Rc::new(RefCell::new(trace.transpose()?));
     let broken = |error: &dyn std::fmt::Display| {
         Failure::Surroundings(format!("cannot listen on {}: {error}", arguments.listen))
     };
@@ -182,31 +260,35 @@ fn run(
             ..Options::default()
         };
         let faults = Faults::new(&scenario.settings.faults, 0);
-        let observer = Box::new(Traced(Rc::clone(trace)));
+        let observer = Box::new(Watchers {
+            trace: Rc::clone(&trace),
+            evidence,
+        });
         let endpoint = ServerEndpoint::new(modelled, options, faults, seed, observer);
         let endpoint = Rc::new(RefCell::new(endpoint));
         let clock = Rc::new(RealClock::start(arguments.speed));
-        let line = format!(
-            "listening on nats://{address}\n{}",
-            served(&scenario.settings.stream)
+        let serving = serve_clients(
+            listener,
+            Rc::clone(&endpoint),
+            Rc::clone(&clock) as _,
+            std::future::pending(),
         );
-        if arguments.json {
-            print::log(&line);
-        } else {
-            print::out(&format!("{line}\n"))?;
-        }
-        let signal = async {
-            while !interrupt.flag().load(Ordering::Relaxed) {
-                tokio::time::sleep(SIGNAL_POLL).await;
-            }
+        let session = Session {
+            address,
+            endpoint,
+            clock,
         };
-        let (shared, time) = (Rc::clone(&endpoint), Rc::clone(&clock));
-        serve_clients(listener, shared, time, signal)
-            .await
-            .map_err(|error| broken(&error))?;
-        let duration = clock.now();
-        let endpoint = endpoint.borrow();
-        Ok(Served::new(scenario, seed, address, duration, &endpoint))
+        let value = tokio::select! {
+            biased;
+            value = work(&session) => value?,
+            Err(error) = serving => return Err(broken(&error)),
+        };
+        trace.take().map_or(Ok(()), Trace::finish)?;
+        let (duration, endpoint) = (session.clock.now(), session.endpoint.borrow());
+        Ok((
+            value,
+            Served::new(scenario, seed, address, duration, &endpoint),
+        ))
     })
 }
 
@@ -373,13 +455,19 @@ impl Served {
     }
 }
 
-/// Passes events to the trace, if there is one.
-struct Traced(Rc<RefCell<Option<Trace>>>);
+/// Passes events to the trace and the judges, if there are any.
+struct Watchers {
+    trace: Rc<RefCell<Option<Trace>>>,
+    evidence: Rc<RefCell<Option<Evidence>>>,
+}
 
-impl Observer for Traced {
+impl Observer for Watchers {
     fn see(&mut self, at: Time, event: &Event) {
-        if let Some(trace) = self.0.borrow_mut().as_mut() {
-            trace.writer.see(at, event);
+        if let Some(trace) = self.trace.borrow_mut().as_mut() {
+            trace.see(at, event);
+        }
+        if let Some(evidence) = self.evidence.borrow_mut().as_mut() {
+            evidence.see(at, event);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod events;
 mod faults;
+mod traffic;
 
 use std::collections::BTreeMap;
 use std::task::Waker;
@@ -47,6 +48,7 @@ pub struct ServerEndpoint {
     publishers: BTreeMap<ConnectionId, PublisherId>,
     observer: Box<dyn Observer>,
     tally: Tally,
+    traffic: traffic::Traffic,
     now: Time,
     ports: Ports,
     front_actions: Vec<FrontAction>,
@@ -81,6 +83,7 @@ impl ServerEndpoint {
             publishers: BTreeMap::new(),
             observer,
             tally: Tally::default(),
+            traffic: traffic::Traffic::default(),
             now: Time::ZERO,
             ports: Ports::default(),
             front_actions: Vec::new(),
@@ -184,7 +187,10 @@ impl ServerEndpoint {
                 .received(self.now, &mut self.server, id, &mut front_actions);
             for action in front_actions.drain(..) {
                 match action {
-                    FrontAction::Publish(publish) => self.up(id, Input::Publish(id, publish)),
+                    FrontAction::Publish(publish) => {
+                        self.observe_publish(id, &publish);
+                        self.up(id, Input::Publish(id, publish));
+                    }
                     FrontAction::Api { to, request } => self.up(id, Input::Api { to, request }),
                     FrontAction::Ready(_) | FrontAction::Close(..) => self.ports.emit(action),
                 }
@@ -341,6 +347,7 @@ impl ServerEndpoint {
             InFlight::Down(to, reply) => {
                 self.front
                     .send(self.now, &self.server, to, &reply, &mut self.ports);
+                self.observe_reply(to, &reply);
             }
             InFlight::Answer(to, call, answer) => {
                 self.front
@@ -394,6 +401,9 @@ impl ServerEndpoint {
     fn fact(&mut self, fact: &Fact) {
         self.tally.note(fact);
         let event = Event::of_fact(fact, |batch| self.number(batch));
+        if let Some(Event::BatchForgotten { batch, idle: true }) = event {
+            self.observe_expiry(batch);
+        }
         if let Some(event) = event.or_else(|| stored_event(fact, &mut self.messages)) {
             self.emit(&event);
         }

@@ -1,0 +1,183 @@
+//! Infers the events of external publishers from their traffic, so that the judges can check them.
+
+use std::collections::BTreeMap;
+
+use super::ServerEndpoint;
+use tidegate_core::machine::Time;
+use tidegate_driver::client::ObservedBatch;
+use tidegate_model::batch::fast::publisher::ControlFrame;
+use tidegate_model::event::{BatchNumber, Event, Outcome, PublisherId};
+use tidegate_model::nats::Operation;
+use tidegate_model::server::message::{ConnectionId, Control, Publish, Reply, ReplyTo};
+
+/// The wire does not show a client's setting, so it is held to ADR-50's maximum.
+const OUTSTANDING_ACKS: u8 = 3;
+/// A publisher whose window may be full counts as blocked after this long without a message.
+const SILENCE: Time = Time::from_millis(50);
+
+/// The batches that their publishers consider open.
+#[derive(Default)]
+pub(super) struct Traffic {
+    enabled: bool,
+    open: BTreeMap<BatchNumber, Batch>,
+    malformed: u64,
+}
+
+struct Batch {
+    observed: ObservedBatch,
+    publisher: PublisherId,
+    last_message: Time,
+}
+
+impl ServerEndpoint {
+    /// Also emits client-side events. Call this before any client connects.
+    pub fn observe_publishers(&mut self) {
+        self.traffic.enabled = true;
+        let mut opened = 0;
+        self.number_batches(Box::new(move |_, _| {
+            opened += 1;
+            BatchNumber(opened - 1)
+        }));
+    }
+
+    /// The number of observed messages with an invalid fast-ingest reply subject.
+    pub const fn malformed(&self) -> u64 {
+        self.traffic.malformed
+    }
+
+    /// Reports the publishers that have fallen silent as blocked. Call this periodically.
+    pub fn detect_waits(&mut self, now: Time) {
+        self.pass(now);
+        let blocked: Vec<Event> = self
+            .traffic
+            .open
+            .values_mut()
+            .filter(|batch| {
+                batch.observed.may_be_full() && now.since(batch.last_message) >= SILENCE
+            })
+            .filter_map(|batch| batch.observed.block())
+            .collect();
+        blocked.iter().for_each(|event| self.emit(event));
+    }
+
+    /// Ends the open batches, because their publishers are gone. Those that were not waiting end with `idle`.
+    pub fn end_batches(&mut self, now: Time, idle: Outcome) {
+        self.pass(now);
+        while let Some((&number, batch)) = self.traffic.open.first_key_value() {
+            let outcome = if batch.observed.is_waiting() {
+                Outcome::TimedOut
+            } else {
+                idle
+            };
+            self.end_batch(number, outcome);
+        }
+    }
+
+    #[inline]
+    pub(super) fn observe_publish(&mut self, id: ConnectionId, publish: &Publish) {
+        if !self.traffic.enabled {
+            return;
+        }
+        let Control::Fast {
+            batch: handle,
+            flow,
+            gap,
+            sequence,
+            operation,
+        } = publish.control
+        else {
+            self.traffic.malformed += u64::from(matches!(
+                publish.control,
+                Control::BadPattern | Control::BadBatchId
+            ));
+            return;
+        };
+        let reuses_id =
+            |number| operation == Operation::Start && !self.traffic.open.contains_key(number);
+        if self.numbers.get(&handle).is_none_or(reuses_id) {
+            self.numbers.remove(&handle);
+            let (batch, publisher) = (self.number(handle), self.publisher(id));
+            let observed = ObservedBatch::new(batch, gap, OUTSTANDING_ACKS);
+            self.traffic.open.insert(
+                batch,
+                Batch {
+                    observed,
+                    publisher,
+                    last_message: self.now,
+                },
+            );
+            self.emit(&Event::BatchStarted {
+                publisher,
+                batch,
+                flow,
+                outstanding_acks: OUTSTANDING_ACKS.into(),
+                gap,
+            });
+        }
+        let number = self.number(handle);
+        let Some(batch) = self.traffic.open.get_mut(&number) else {
+            return;
+        };
+        let published = batch
+            .observed
+            .send(operation, sequence, publish.payload.bytes, self.now);
+        if operation != Operation::Ping {
+            batch.last_message = self.now;
+            if let Some(unblocked) = batch.observed.unblock() {
+                self.emit(&unblocked);
+            }
+        }
+        self.emit(&published);
+    }
+
+    pub(super) fn observe_reply(&mut self, to: ReplyTo, reply: &Reply) {
+        if self.traffic.open.is_empty() || self.front.connections() == 0 {
+            return;
+        }
+        if let Some(number) = self.front.batch_of(to).map(|handle| self.number(handle))
+            && let Some(batch) = self.traffic.open.get_mut(&number)
+            && let Some(frame) = ControlFrame::of(reply)
+        {
+            let seen = batch.observed.receive(frame);
+            self.emit(&seen);
+            if matches!(frame, ControlFrame::PubAck(_) | ControlFrame::Refused(_)) {
+                self.end_batch(number, Outcome::Committed);
+            }
+        }
+    }
+
+    /// Ends a wait that has outlasted the server's idle timeout, before the expiry hides its cause.
+    pub(super) fn observe_expiry(&mut self, number: BatchNumber) {
+        if self
+            .traffic
+            .open
+            .get(&number)
+            .is_some_and(|batch| batch.observed.is_waiting())
+        {
+            self.end_batch(number, Outcome::TimedOut);
+        }
+    }
+
+    /// Ends a batch with the failure that the server reported, or else with `outcome`.
+    fn end_batch(&mut self, batch: BatchNumber, outcome: Outcome) {
+        let Some(Batch {
+            observed,
+            publisher,
+            ..
+        }) = self.traffic.open.remove(&batch)
+        else {
+            return;
+        };
+        let (outcome, code) = observed.failure().unwrap_or((outcome, 0));
+        let link = self.schedule.link(Some(publisher));
+        if outcome == Outcome::TimedOut && self.is_at_rest() && !link.held && !link.cut {
+            self.emit(&Event::AtRest { batch });
+        }
+        self.emit(&Event::BatchEnded {
+            batch,
+            outcome,
+            code,
+            acknowledged: observed.acknowledged(),
+        });
+    }
+}

@@ -1,0 +1,180 @@
+//! `tidegate serve --exec`: runs a command against each scenario, on a fresh server.
+
+use std::cell::RefCell;
+use std::path::Path;
+use std::process::ExitStatus;
+use std::rc::Rc;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::command::ClientProcess;
+use super::verdict::{Evidence, Judged};
+use super::{POLL, ServeArguments, Session, host, print_json};
+use crate::cli::exit::Failure;
+use crate::cli::interrupt::Interrupt;
+use crate::cli::{print, source};
+use crate::event::Outcome;
+use crate::machine::Time;
+use crate::report::{FORMAT, shell_word};
+use crate::scenario::{Commit, Scenario};
+use crate::serve::Clock as _;
+use crate::units::Span;
+
+/// How long the server may take to read what an exited command left in its sockets.
+const LINGER: Duration = Duration::from_secs(1);
+/// The model time in which the stream may then finish its work.
+const DRAIN: Time = Time::from_secs(10);
+
+/// Runs `command` once per scenario and prints the verdicts.
+pub(super) fn exec(
+    command: &str,
+    scenarios: Vec<Scenario>,
+    arguments: &ServeArguments,
+    interrupt: &Interrupt,
+) -> Result<(), Failure> {
+    let (mut runs, mut failed) = (Vec::new(), Vec::new());
+    for (scenario, file) in scenarios.into_iter().zip(&arguments.files) {
+        let judged = run(command, scenario, arguments, interrupt)?;
+        if !arguments.json {
+            print::out(&judged.text())?;
+        }
+        failed.extend((!judged.expected).then(|| replay(file, arguments)));
+        runs.push(judged);
+        if interrupt.signal().is_some() {
+            break;
+        }
+    }
+    if arguments.json {
+        print_json(&json!({
+            "format": FORMAT,
+            "tool_version": env!("CARGO_PKG_VERSION"),
+            "expected": failed.is_empty(),
+            "runs": runs,
+        }))?;
+    }
+    match interrupt.signal() {
+        Some(number) => Err(Failure::Signal {
+            number,
+            left: Some("the verdicts so far are on stdout".to_owned()),
+        }),
+        None if failed.is_empty() => Ok(()),
+        None => Err(Failure::Unexpected(format!(
+            "{} of {} scenarios failed. To reproduce:\n  {}",
+            failed.len(),
+            runs.len(),
+            failed.join("\n  ")
+        ))),
+    }
+}
+
+fn run(
+    command: &str,
+    scenario: Scenario,
+    arguments: &ServeArguments,
+    interrupt: &Interrupt,
+) -> Result<Judged, Failure> {
+    let settings = &scenario.settings;
+    let evidence = Rc::new(RefCell::new(Some(Evidence::new(settings))));
+    let ((status, malformed), served) = host(
+        arguments,
+        &scenario,
+        Rc::clone(&evidence),
+        async |session| {
+            session.endpoint.borrow_mut().observe_publishers();
+            let status =
+                supervise(command, &scenario, arguments.timeout, session, interrupt).await?;
+            let abandons = settings
+                .publishers
+                .iter()
+                .any(|group| group.commit == Commit::None);
+            drain(
+                session,
+                if abandons {
+                    Outcome::Abandoned
+                } else {
+                    Outcome::ClientError
+                },
+            )
+            .await;
+            Ok((status, session.endpoint.borrow().malformed()))
+        },
+    )?;
+    let evidence = evidence.take().expect("the evidence is taken once");
+    Ok(evidence.judge(settings, arguments.expect, served, status, malformed))
+}
+
+/// Runs the command. Returns its exit status, or why it was killed.
+async fn supervise(
+    command: &str,
+    scenario: &Scenario,
+    timeout: Span,
+    session: &Session,
+    interrupt: &Interrupt,
+) -> Result<Result<ExitStatus, String>, Failure> {
+    let broken = |error| Failure::Surroundings(format!("--exec: cannot run sh: {error}"));
+    let mut process = ClientProcess::start(command, session.address, scenario).map_err(broken)?;
+    let (started, time_limit) = (tokio::time::Instant::now(), scenario.settings.time_limit);
+    let mut first_message = Time::ZERO;
+    loop {
+        tokio::time::sleep(POLL).await;
+        let (now, mut endpoint) = (session.clock.now(), session.endpoint.borrow_mut());
+        endpoint.detect_waits(now);
+        if endpoint.tally().publishers == 0 {
+            first_message = now;
+        }
+        return Ok(match process.status().map_err(broken)? {
+            // These are the shell's codes for a command that it cannot find or execute.
+            Some(status)
+                if matches!(status.code(), Some(126 | 127))
+                    && endpoint.tally().connections == 0 =>
+            {
+                return Err(Failure::Usage(format!(
+                    "--exec: the command was not found or is not executable ({status}); check its path and permissions"
+                )));
+            }
+            Some(status) => Ok(status),
+            None if interrupt.signal().is_some() => Err("the run was interrupted".to_owned()),
+            None if now.since(first_message) >= time_limit.0 => Err(format!(
+                "it exceeded the scenario's time_limit of {time_limit}"
+            )),
+            None if started.elapsed() >= Duration::from_nanos(timeout.0.as_nanos()) => {
+                Err(format!("it exceeded --timeout {timeout}"))
+            }
+            None => continue,
+        });
+    }
+}
+
+/// Processes the command's last messages and ends its batches.
+async fn drain(session: &Session, uncommitted: Outcome) {
+    let deadline = tokio::time::Instant::now() + LINGER;
+    while session.endpoint.borrow().front().connections() > 0
+        && tokio::time::Instant::now() < deadline
+    {
+        tokio::time::sleep(POLL).await;
+    }
+    let (now, mut endpoint) = (session.clock.now(), session.endpoint.borrow_mut());
+    endpoint.end_batches(now, uncommitted);
+    while !endpoint.is_at_rest() && endpoint.due() < now + DRAIN {
+        let due = endpoint.due();
+        endpoint.pass(due);
+    }
+}
+
+/// The command line that repeats one scenario. The user's command may contain secrets, so it is left out.
+fn replay(file: &Path, arguments: &ServeArguments) -> String {
+    let mut line = format!("tidegate serve{}", source::replay(Some(file)));
+    line.extend(arguments.seed.map(|seed| format!(" --seed {seed}")));
+    line.extend(
+        arguments
+            .set
+            .iter()
+            .map(|set| format!(" --set {}", shell_word(set))),
+    );
+    line.extend(
+        (arguments.speed != 1_000).then(|| format!(" --speed {}", arguments.speed as f64 / 1e3)),
+    );
+    line.extend(arguments.expect.then_some(" --expect"));
+    format!("{line} --timeout {} --exec COMMAND", arguments.timeout)
+}

@@ -1,0 +1,199 @@
+//! Judges the traffic of an external client.
+
+use std::collections::VecDeque;
+use std::process::ExitStatus;
+
+use serde::Serialize;
+
+use super::Served;
+use crate::event::{Event, Observer};
+use crate::machine::Time;
+use crate::measure::Totals;
+use crate::report::diagram::{self, Explainer};
+use crate::report::{self, Stall, Verdict, Violation, printable};
+use crate::scenario::{Expect, Publishers, Settings};
+use crate::units::Span;
+use crate::watch::Observers;
+use tidegate_core::diagram::Diagram;
+
+/// A real client cannot be replayed, so this many recent events are kept for the diagram.
+const HISTORY: usize = 1 << 19;
+/// The client's ack timeout is unknown. Giving up after a wait of at least this long can be a stall.
+const SHORTEST_STALL: Time = Time::from_millis(100);
+/// The number of connections that are checked for stalls.
+const PUBLISHERS: u32 = 100_000;
+
+/// The observers of one run of the command.
+pub(super) struct Evidence {
+    observers: Observers<'static>,
+    history: VecDeque<(Time, Event)>,
+}
+
+/// The verdict on one run of the command.
+#[derive(Serialize)]
+pub(super) struct Judged {
+    #[serde(flatten)]
+    served: Served,
+    verdict: Verdict,
+    pub(super) expected: bool,
+    unmet: Vec<String>,
+    notes: Vec<String>,
+    /// Null if a signal ended the command.
+    exit_code: Option<i32>,
+    violations: Vec<Violation>,
+    stalls: Vec<Stall>,
+    totals: Totals,
+    diagram: Option<Diagram>,
+}
+
+impl Evidence {
+    pub(super) fn new(settings: &Settings) -> Self {
+        let mut settings = settings.clone();
+        settings.publishers = vec![Publishers {
+            count: PUBLISHERS,
+            ack_timeout: Span(SHORTEST_STALL),
+            errors_count_as_acks: true,
+            ..Publishers::default()
+        }];
+        Self {
+            observers: Observers::new(&settings, true, None),
+            history: VecDeque::new(),
+        }
+    }
+
+    /// Reaches the verdict. `status` is the command's exit status, or why it was killed.
+    pub(super) fn judge(
+        mut self,
+        settings: &Settings,
+        enforce: bool,
+        served: Served,
+        status: Result<ExitStatus, String>,
+        malformed: u64,
+    ) -> Judged {
+        self.observers.settle();
+        let seen = self
+            .observers
+            .finish(self.history.back().map_or(Time::ZERO, |(at, _)| *at));
+        let violations: Vec<Violation> = seen
+            .findings
+            .violations
+            .into_iter()
+            .map(Into::into)
+            .collect();
+        let stalls: Vec<Stall> = seen.findings.stalls.into_iter().map(Into::into).collect();
+        let totals = seen.summary.totals;
+        let expect = if enforce {
+            settings.expect.clone()
+        } else {
+            allowances(&settings.expect)
+        };
+        let mut judgement = report::judge(&expect, &totals, &violations, &stalls, None);
+
+        let exit_code = status.as_ref().ok().and_then(ExitStatus::code);
+        let mut problems = Vec::from_iter(match status {
+            Ok(status) if status.success() || expect.verdict != Verdict::Pass => None,
+            Ok(status) => Some(format!("the command failed ({status})")),
+            Err(reason) => Some(format!("the command was killed because {reason}")),
+        });
+        if malformed > 0 {
+            problems.push(format!(
+                "malformed fast-ingest reply subjects (error 10206 or 10207): {malformed}"
+            ));
+        } else if served.seen.connections == 0 {
+            problems.push(
+                "the command never connected; it must use the address in NATS_URL".to_owned(),
+            );
+        } else if totals.batches.started == 0 {
+            problems.push(
+                "the command published no fast batch, so there is nothing to judge".to_owned(),
+            );
+        }
+        if judgement.verdict == Verdict::Pass && !problems.is_empty() {
+            judgement.verdict = Verdict::Failed;
+        }
+        judgement.unmet.extend(problems);
+
+        let mut notes: Vec<String> = (0..)
+            .zip(&settings.faults)
+            .filter(|(index, _)| {
+                seen.summary
+                    .faults
+                    .iter()
+                    .all(|fired| fired.fault != *index)
+            })
+            .map(|(index, fault)| format!("fault {index} ({}) never fired", fault.action.word()))
+            .collect();
+        if expect != settings.expect {
+            notes.push("[expect] only permits errors and gaps; add --expect to enforce its verdict and counts".to_owned());
+        }
+        let diagram = Explainer::new(settings, &violations, &stalls).map(|mut explainer| {
+            explainer.see_all(self.history.make_contiguous());
+            explainer.finish()
+        });
+        Judged {
+            served,
+            verdict: judgement.verdict,
+            expected: judgement.unmet.is_empty(),
+            unmet: judgement.unmet,
+            notes,
+            exit_code,
+            violations,
+            stalls,
+            totals,
+            diagram,
+        }
+    }
+}
+
+impl Observer for Evidence {
+    fn see(&mut self, at: Time, event: &Event) {
+        self.observers.see(at, event);
+        if self.history.len() == HISTORY {
+            self.history.pop_front();
+        }
+        self.history.push_back((at, *event));
+    }
+}
+
+/// The part of `[expect]` that holds for any client: the errors and gaps that the faults cause.
+fn allowances(expect: &Expect) -> Expect {
+    let has_gaps = expect.gaps.max(expect.gaps_min).max(expect.gaps_max) > Some(0);
+    Expect {
+        errors: expect.errors.clone(),
+        gaps_max: has_gaps.then_some(u64::MAX),
+        ..Expect::default()
+    }
+}
+
+impl Judged {
+    pub(super) fn text(&self) -> String {
+        let verdict = format!("{:?}", self.verdict).to_uppercase();
+        let badge = match (self.verdict == Verdict::Pass, self.expected) {
+            (true, false) => "FAILED (not as expected)".to_owned(),
+            (false, true) => format!("{verdict} (as expected)"),
+            _ => verdict,
+        };
+        let Totals {
+            batches,
+            published,
+            gaps,
+            pings,
+            ..
+        } = &self.totals;
+        let mut text = format!(
+            "{badge}  {}  batches {}, published {published}, stored {}, gaps {gaps}, pings {pings}\n",
+            printable(&self.served.file),
+            batches.started,
+            self.served.seen.stored,
+        );
+        for (label, lines) in [("unmet", &self.unmet), ("note", &self.notes)] {
+            text.extend(
+                lines
+                    .iter()
+                    .map(|line| format!("{label}  {}\n", printable(line))),
+            );
+        }
+        text.extend(self.diagram.iter().map(|found| diagram::text(found) + "\n"));
+        text
+    }
+}
