@@ -51,6 +51,9 @@
 //!
 //! The wire lane ([`Lane::Wire`]) runs async-nats on a simulated network. For that, your workspace must
 //! patch `tokio` with this repository's `crates/tokio-facade`, as tidegate's own `Cargo.toml` does.
+//!
+//! To test your own publisher there, implement [`FastBatch`] and pass a [`Publisher`] to
+//! [`RunOptions::publisher`]. `examples/own-publisher` is a complete crate.
 
 #[doc(hidden)]
 pub mod cli;
@@ -61,7 +64,13 @@ mod run;
 pub use internals::*;
 pub use run::{Cancel, Cluster, Error, RunOptions, Target, run};
 #[doc(inline)]
+pub use tidegate_core::diagram;
+#[doc(inline)]
+pub use tidegate_driver::client::{BatchOptions, FastBatch, Message, Publisher};
+#[doc(inline)]
 pub use tidegate_live::{Access, Identity};
+#[doc(inline)]
+pub use tidegate_model::nats::GapMode;
 #[doc(inline)]
 pub use tidegate_report::{RunResult, Verdict};
 #[doc(inline)]

@@ -63,7 +63,7 @@ pub(super) struct SimArguments {
     /// Print one JSON document on stdout instead of a table
     #[arg(long)]
     pub(super) json: bool,
-    /// Write every event of a single run to this file, one per line
+    /// Write every event of a single run to this file, one per line; a name ending in .json selects Perfetto format
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     trace: Option<PathBuf>,
     /// Check that two threads and a second process produce identical events; writes no result
@@ -179,8 +179,11 @@ pub(super) fn sim(arguments: &SimArguments) -> Result<(), Failure> {
         },
         runs,
     })?;
-    let trace = arguments.trace.as_deref().map(Trace::create).transpose()?;
-    let trace = Mutex::new(trace);
+    let trace = arguments
+        .trace
+        .as_deref()
+        .map(|path| Trace::create(path, &files[0].settings));
+    let trace = Mutex::new(trace.transpose()?);
     let progress = Progress::of(runs, "runs");
     let mut done = 0;
     let work = |index| {
@@ -232,7 +235,13 @@ fn run_one(
         .strict(arguments.strict)
         .replay(replay(job, arguments));
     if let Some(trace) = trace.as_mut().and_then(|trace| trace.as_mut()) {
-        options = options.observer(&mut trace.writer);
+        options = options.observer(trace);
+    }
+    if arguments
+        .seeds
+        .is_none_or(|(first, last)| last - first < MAX_RUNS_WITH_SERIES as u64)
+    {
+        options = options.diagram();
     }
     crate::run(job.scenario, Target::Simulator, options).map_err(|error| interrupt.failure(error))
 }

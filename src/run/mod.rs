@@ -47,6 +47,9 @@ pub fn run(
     let strict = options.strict;
     let mut result = match target {
         Target::Simulator => simulated::run(&scenario.for_world(RunsIn::Sim)?, options),
+        Target::Live(_) if options.publisher.is_some() => Err(Error::Refused(
+            "RunOptions::publisher needs Target::Simulator".to_owned(),
+        )),
         Target::Live(cluster) => live::run(&scenario.for_world(RunsIn::Live)?, cluster, options),
     }?;
     if strict {

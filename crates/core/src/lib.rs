@@ -1,5 +1,6 @@
 //! Protocol-independent simulation core: time, seeds, units, event queue, links and disks.
 
+pub mod diagram;
 pub mod machine;
 pub mod net;
 pub mod queue;

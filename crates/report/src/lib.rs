@@ -8,11 +8,14 @@ mod at_work;
 mod atomic;
 pub mod chart;
 mod compare;
+pub mod diagram;
 mod export;
 mod file;
 mod html;
+mod labels;
 mod load;
 mod paint;
+mod perfetto;
 mod plausible;
 mod result;
 mod rows;
@@ -34,6 +37,7 @@ pub use compare::{
 pub use export::{Column, csv, latency_log, parquet, series_csv, series_parquet};
 pub use file::ResultFile;
 pub use html::{STYLE, page};
+pub use perfetto::PerfettoWriter;
 pub use result::{
     Cost, FORMAT, RunLane, RunRecord, RunResult, Stall, Verdict, Violation, World, place,
     replay_command, resolved, shell_word,

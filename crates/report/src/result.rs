@@ -7,6 +7,7 @@ use super::verdict::{self, Cut};
 use super::{SloCheck, Warning, api, warm_up, warning};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tidegate_core::diagram::Diagram;
 use tidegate_observe::judge;
 use tidegate_observe::measure::{
     ApiCalls, Distribution, FaultTimes, FlowSeries, GeneratorStats, GroupSummary, LeaderChange,
@@ -199,6 +200,9 @@ pub struct RunResult {
     pub api_calls: BTreeMap<String, ApiCalls>,
     /// Changes of stream leader.
     pub leader_changes: Vec<LeaderChange>,
+    /// The events that led to the first violation or stall of a simulated run, if requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diagram: Option<Diagram>,
     /// When the scenario's faults fired.
     pub faults: Vec<FaultTimes>,
     /// Messages that were published but not stored. Empty if not verified.
@@ -394,6 +398,7 @@ impl RunResult {
             api_latency_ns: summary.api_latency_ns,
             api_calls: summary.api_calls,
             leader_changes: summary.leader_changes,
+            diagram: None,
             faults: summary.faults,
             lost_ranges: summary.lost_ranges,
             cost: record.cost,

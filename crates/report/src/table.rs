@@ -36,6 +36,13 @@ pub fn table(result: &RunResult, colour: bool) -> String {
     text
 }
 
+/// The terminal summary, without colour.
+impl std::fmt::Display for RunResult {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&table(self, false))
+    }
+}
+
 /// The summary of several runs.
 pub fn set_table(set: &RunSet, colour: bool) -> String {
     let mut table = SetTable::new(colour);
@@ -250,6 +257,7 @@ fn head(result: &RunResult, paint: Painter) -> Vec<String> {
         lines.push(format!("… and {} more", timeline.len() - MAX_EVENTS));
     }
     lines.push(String::new());
+    lines.extend(result.diagram.as_ref().map(super::diagram::text));
     lines
 }
 

@@ -9,9 +9,11 @@
 mod atomic;
 mod copies;
 mod core;
+mod custom;
 mod extra;
 mod extra_atomic;
 mod jetstream;
+mod observed;
 mod port;
 mod publish;
 mod raw;
@@ -22,9 +24,11 @@ pub use self::raw::{
 };
 pub use async_nats::jetstream::message::OutboundMessage as Message;
 pub use atomic::AtomicClient;
+pub use custom::{BatchOptions, CustomClient, FastBatch, Publisher, TappedFrame};
 pub use extra::ExtraClient;
 pub use extra_atomic::ExtraAtomicClient;
 pub use jetstream::JetStreamClient;
+pub use observed::ObservedBatch;
 pub use publish::PublishClient;
 
 use std::future::Future;

@@ -8,7 +8,7 @@ use async_nats::jetstream::Context;
 
 use super::{ClientCode, MessageMaker, Plan, Planned, Step};
 use crate::client::{
-    AtomicClient, BatchClient, BatchEnd, BatchSettings, ClientContext, CoreClient,
+    AtomicClient, BatchClient, BatchEnd, BatchSettings, ClientContext, CoreClient, CustomClient,
     ExtraAtomicClient, ExtraClient, JetStreamClient, Next, PublishClient, RawConnection, Source,
 };
 use tidegate_core::machine::Time;
@@ -60,6 +60,7 @@ impl Transport {
 pub struct Runner<'w, W> {
     world: &'w W,
     transport: Transport,
+    custom: Option<Rc<CustomClient>>,
     plan: Plan,
     maker: MessageMaker,
     settings: BatchSettings,
@@ -88,6 +89,7 @@ impl<'w, W: World> Runner<'w, W> {
         Self {
             world,
             transport,
+            custom: None,
             plan,
             maker,
             settings: BatchSettings {
@@ -110,6 +112,13 @@ impl<'w, W: World> Runner<'w, W> {
     #[must_use]
     pub const fn at_cost(mut self, cost: Time) -> Self {
         self.cost = cost;
+        self
+    }
+
+    /// Replaces the client of an async-nats transport with a user's own.
+    #[must_use]
+    pub fn with_custom(mut self, custom: Option<Rc<CustomClient>>) -> Self {
+        self.custom = custom;
         self
     }
 
@@ -207,6 +216,10 @@ impl<'w, W: World> Runner<'w, W> {
             }
         };
         let connection = jetstream.client();
+        if let Some(custom) = self.custom.clone() {
+            let (settings, world) = (self.settings.clone(), self.world);
+            return Box::pin(custom.publish(connection, settings, tap.sent, world, self)).await;
+        }
         match code {
             ClientCode::JetstreamExtra => {
                 match ExtraClient::open(jetstream, &self.settings, &tap).await {

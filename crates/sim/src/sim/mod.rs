@@ -14,6 +14,7 @@ mod world;
 
 pub use run::{RunControl, SimOutcome, run};
 pub use tidegate_core::queue;
+pub use wire::run_publisher;
 pub use world::{Progress, World};
 
 /// A scenario that the simulator cannot run.
