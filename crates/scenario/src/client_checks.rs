@@ -5,15 +5,18 @@ use serde_json::Value;
 
 use super::check::{Checked, refuse};
 use super::path::KeyPath;
-use super::{ClientKind, Commit, Publishers, ServerSettings, Settings};
+use super::shown::shown;
+use super::{ClientKind, Commit, Expect, ExpectedVerdict, Publishers, ServerSettings, Settings};
+use tidegate_observe::judge::{Judges, cause};
 
 /// Keys that apply only to fast ingest.
-const FAST_INGEST_KEYS: [&str; 8] = [
+const FAST_INGEST_KEYS: [&str; 9] = [
     "flow",
     "outstanding_acks",
     "gap",
     "gate",
     "profile",
+    "knobs",
     "idle_ping",
     "ping_interval",
     "errors_count_as_acks",
@@ -36,6 +39,10 @@ pub(super) fn check_keys(group: &Value, path: &KeyPath) -> Checked {
         );
         return refuse(path.key(key), message);
     }
+    if group["profile"] == "dotnet" && written(&"gate") {
+        let message = "conflicts with the window check of profile = \"dotnet\"; set knobs.window_check instead";
+        return refuse(path.key("gate"), message);
+    }
     if client != ClientKind::JetstreamAsync && written(&"in_flight") {
         let message = "requires client = \"jetstream-async\"";
         return refuse(path.key("in_flight"), message);
@@ -50,6 +57,30 @@ pub(super) fn check_keys(group: &Value, path: &KeyPath) -> Checked {
     if client == ClientKind::Publish && written(&"ack_timeout") {
         let message = "client = \"publish\" does not wait for acks";
         return refuse(path.key("ack_timeout"), message);
+    }
+    Ok(())
+}
+
+/// Checks that the expected causes exist and suit the expected verdict.
+pub(super) fn check_causes(expect: &Expect, path: &KeyPath) -> Checked {
+    let known = || cause::ALL.iter().map(|(id, _)| *id).chain(Judges::NAMES);
+    for (index, cause) in expect.causes.iter().enumerate() {
+        let closest = known().min_by_key(|id| strsim::levenshtein(id, &shown(cause)));
+        if let Some(closest) = closest.filter(|id| id != cause) {
+            let message = format!(
+                "\"{}\" is not a cause; the closest is \"{closest}\", and docs/causes.md lists them all",
+                shown(cause)
+            );
+            return refuse(path.index(index), message);
+        }
+    }
+    let has_findings = matches!(
+        expect.verdict,
+        ExpectedVerdict::Stall | ExpectedVerdict::Violation
+    );
+    if !expect.causes.is_empty() && !has_findings {
+        let message = "lists expected findings, so verdict must be \"stall\" or \"violation\"";
+        return refuse(path.clone(), message);
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use super::payload::PayloadSize;
 use super::stream::STREAM;
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
+use tidegate_model::batch::fast::knobs::KnobOverrides;
 
 /// Placeholder for the subject index.
 pub(super) const SUBJECT: &str = "{subject}";
@@ -50,6 +51,9 @@ pub struct Publishers {
     pub gate: Gate,
     /// Whether to follow ADR-50 or emulate another client, including its `gate`. Core client only.
     pub profile: ProfileName,
+    /// Overrides for individual decisions of the profile. Core client only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub knobs: Option<KnobOverrides>,
     /// Ping after this much idle time to keep the batch alive. Off by default. Core client only.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub idle_ping: Option<Span>,
@@ -159,6 +163,7 @@ impl Default for Publishers {
             ping_interval: None,
             gate: Gate::AfterPublish,
             profile: ProfileName::Adr,
+            knobs: None,
             idle_ping: None,
             errors_count_as_acks: false,
             publish_cost: Span(tidegate_core::machine::Time::from_nanos(600)),
@@ -269,12 +274,27 @@ pub enum Gate {
 /// The behaviour that the core client follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
 pub enum ProfileName {
     /// ADR-50 as specified.
     #[serde(rename = "adr-50")]
     Adr,
     /// `jetstream-extra` 0.3.0, frame for frame.
     JetstreamExtra,
+    /// orbit.go, `jetstreamext` 0.4.0.
+    Go,
+    /// orbit.java at caf374c, derived from source.
+    Java,
+    /// nats.js, `@nats-io/jetstream` 3.4.0.
+    Javascript,
+    /// orbit.net at dd7961ef, derived from source.
+    Dotnet,
+    /// orbit.c at 0fb6b6a, derived from source.
+    C,
+    /// orbit.py, `nats-jetstream-extra` 0.1.0.
+    Python,
+    /// `natsio-jetstream-batch` 0.1.1.
+    Natsio,
 }
 
 /// How a batch ends.

@@ -18,6 +18,7 @@ use super::{
     RawPort, Source, Turn,
 };
 use tidegate_core::machine::{Machine, Time};
+use tidegate_model::batch::fast::knobs::Knobs;
 use tidegate_model::batch::fast::publisher::{Action, ControlFrame, Input, Publisher};
 use tidegate_model::event::{Event, Outcome};
 use tidegate_model::nats::reply::ReplyPrefix;
@@ -101,6 +102,13 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
     #[must_use]
     pub fn with_ping_interval(mut self, interval: Option<Time>) -> Self {
         self.machine = self.machine.with_ping_interval(interval);
+        self
+    }
+
+    /// See [`Publisher::with_knobs`].
+    #[must_use]
+    pub fn with_knobs(mut self, knobs: Option<Knobs>) -> Self {
+        self.machine = self.machine.with_knobs(knobs);
         self
     }
 
@@ -200,10 +208,14 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
         frame: Result<ControlFrame, String>,
     ) -> Result<Time, BatchEnd> {
         let frame = frame.map_err(|reason| self.emitter.client_error(now, reason))?;
+        if !self.machine.is_subscribed() {
+            return Ok(now);
+        }
         self.emitter.arrived(now, frame);
         self.emit_frame(now, frame);
+        let answers_commit = self.port.commit_answered();
         self.machine
-            .step(now, Input::Reply(frame), &mut self.actions);
+            .receive(now, frame, answers_commit, &mut self.actions);
         self.perform(now).await
     }
 

@@ -6,7 +6,7 @@
 //! the PubAck of a failed batch.
 //!
 //! If the context tracks arrivals, `copies` supplies arrival times and the hidden values: the nth gap or
-//! error that the crate reports is the nth one received.
+//! error that the crate reports is the nth one received. The wire lane reads them from the socket.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -75,6 +75,7 @@ impl<'w, W: ClientContext> ExtraClient<'w, W> {
             copies: None,
             reported,
             answered_once: false,
+            reports_calls: false,
         };
         match publisher {
             Ok(publisher) => {
@@ -99,6 +100,14 @@ impl<'w, W: ClientContext> ExtraClient<'w, W> {
             }
             Err(error) => Err(tracker.failed(world.now(), &error)),
         }
+    }
+
+    /// Sets whether every successful commit is reported as committed. By default, one with a short
+    /// count is reported as ended by the server.
+    #[must_use]
+    pub const fn reporting_calls(mut self, reports_calls: bool) -> Self {
+        self.tracker.reports_calls = reports_calls;
+        self
     }
 
     /// Whether the crate is certain to block before sending `next`. The current flow never exceeds the
@@ -237,6 +246,7 @@ struct BatchTracker<'w, W> {
     reported: Arc<Reported>,
     /// A call has succeeded, so the first ack has arrived.
     answered_once: bool,
+    reports_calls: bool,
 }
 
 impl<W: ClientContext> BatchTracker<'_, W> {
@@ -360,7 +370,7 @@ impl<W: ClientContext> BatchTracker<'_, W> {
         };
         self.emitter.tell(at, event);
         // The crate returns an early PubAck as if it were the reply to the commit.
-        let outcome = if count < expected {
+        let outcome = if count < expected && !self.reports_calls {
             Outcome::EndedByServer
         } else {
             Outcome::Committed

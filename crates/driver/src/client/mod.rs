@@ -19,6 +19,7 @@ mod raw;
 pub use self::core::CoreClient;
 pub use self::raw::{
     ConnectionDriver, ConnectionEvent, Dial, RawConnection, RawPort, pause_before,
+    read_control_frame,
 };
 pub use async_nats::jetstream::message::OutboundMessage as Message;
 pub use atomic::AtomicClient;

@@ -12,7 +12,7 @@ use futures_util::{FutureExt, StreamExt};
 use super::Message;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::nats::ack::{ServerReply, parse_reply};
-use tidegate_model::nats::reply::ReplyPrefix;
+use tidegate_model::nats::reply::{Parsed, ReplyPrefix, parse};
 use tidegate_model::nats::{BatchSequence, Operation};
 
 /// Size limits of a reply subject buffer. A buffer holds two flows of subjects, so many publishers with
@@ -61,6 +61,11 @@ pub trait Port {
 
     /// Whether to yield to the connection before sending more.
     fn should_yield(&self) -> bool;
+
+    /// Whether the PubAck, once read, arrived on the commit's own reply subject.
+    fn commit_answered(&self) -> bool {
+        true
+    }
 }
 
 /// An inbox on an async-nats connection.
@@ -68,6 +73,7 @@ pub struct NatsPort {
     connection: Client,
     inbox: Subscriber,
     replies: Replies,
+    commit_answered: bool,
 }
 
 impl NatsPort {
@@ -85,7 +91,15 @@ impl NatsPort {
             connection: connection.clone(),
             inbox: subscribed.map_err(|error| error.to_string())?,
             replies: Replies::new(prefix),
+            commit_answered: false,
         })
+    }
+
+    fn read(&mut self, message: Option<async_nats::Message>) -> Result<ControlFrame, String> {
+        let message = message.ok_or("the subscription was closed")?;
+        let frame = read_frame(&message);
+        self.commit_answered |= answers_commit(&frame, &message.subject);
+        frame
     }
 }
 
@@ -102,11 +116,17 @@ impl Port for NatsPort {
     }
 
     async fn frame(&mut self) -> Result<ControlFrame, String> {
-        read(self.inbox.next().await)
+        let message = self.inbox.next().await;
+        self.read(message)
     }
 
     fn frame_now(&mut self) -> Option<Result<ControlFrame, String>> {
-        self.inbox.next().now_or_never().map(read)
+        let message = self.inbox.next().now_or_never()?;
+        Some(self.read(message))
+    }
+
+    fn commit_answered(&self) -> bool {
+        self.commit_answered
     }
 
     /// The async-nats connection task handles flushing.
@@ -115,8 +135,11 @@ impl Port for NatsPort {
     }
 }
 
-fn read(message: Option<async_nats::Message>) -> Result<ControlFrame, String> {
-    read_frame(&message.ok_or("the subscription was closed")?)
+/// Whether `frame` is a PubAck and `subject` is the reply subject of a commit.
+pub(super) fn answers_commit(frame: &Result<ControlFrame, String>, subject: &str) -> bool {
+    matches!(frame, Ok(ControlFrame::PubAck(_)))
+        && matches!(parse(subject), Parsed::Fast(request)
+            if matches!(request.operation, Operation::Commit | Operation::CommitEob))
 }
 
 /// Parses a message from a batch inbox.

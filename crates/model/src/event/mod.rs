@@ -166,7 +166,7 @@ pub enum Event {
         stream_sequence: StreamSequence,
     },
     /// The publisher finished the batch. `code` is the terminating error or 0, and `acknowledged`
-    /// is the highest sequence known to be acked.
+    /// is the highest sequence or final count that the application was given.
     BatchEnded {
         batch: BatchNumber,
         outcome: Outcome,

@@ -12,12 +12,15 @@ use tidegate_core::machine::{Machine, Sink, Time};
 use tidegate_driver::load::{PayloadContent, Plan, Planned, Step};
 use tidegate_model::batch::fast::publisher::{self, Action, ControlFrame, End, Outcome, Publisher};
 use tidegate_model::event::{BatchNumber, Event, PublisherId};
-use tidegate_model::nats::{BatchSequence, GapMode};
+use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 use tidegate_model::server::Server;
 use tidegate_model::server::message::{
     BatchHandle, ConnectionId, Control, Publish, ReplyTo, SubjectId,
 };
 use tidegate_scenario::{Commit, HeaderRule};
+
+/// Set in a reply tag, above the batch number, if the request is a commit.
+pub(super) const COMMIT_TAG: u64 = 1 << 32;
 
 /// Settings shared by the hosts of a group.
 pub(super) struct Group {
@@ -111,11 +114,12 @@ impl Host {
     /// Converts one of this host's frames to a server input.
     pub(super) fn publish(&self, frame: UpFrame) -> Publish {
         let settings = &self.group.settings;
+        let commits = matches!(frame.operation, Operation::Commit | Operation::CommitEob);
         Publish {
             subject: frame.subject,
             reply: Some(ReplyTo {
                 connection: ConnectionId(self.id.0),
-                tag: u64::from(frame.batch.0),
+                tag: u64::from(frame.batch.0) | if commits { COMMIT_TAG } else { 0 },
             }),
             control: Control::Fast {
                 batch: BatchHandle(frame.batch.0),
@@ -182,11 +186,18 @@ impl Host {
         frame: ControlFrame,
         shared: &mut Shared<'_, '_>,
     ) {
-        if self.open.as_ref().is_none_or(|open| open.number != batch) {
+        if self
+            .open
+            .as_ref()
+            .is_none_or(|open| open.number != batch || !open.core.is_subscribed())
+        {
             return;
         }
         shared.fabric.tell(&Event::seen(batch, frame));
-        self.step(publisher::Input::Reply(frame), shared);
+        let answers_commit = shared.fabric.commit_answered[self.id.0 as usize] == Some(batch);
+        self.act(shared, |core, now, sink| {
+            core.receive(now, frame, answers_commit, sink)
+        });
     }
 
     /// Stops the publisher because the run has ended.
@@ -224,7 +235,8 @@ impl Host {
         self.open = Some(Open {
             number,
             core: Publisher::new(Arc::clone(settings))
-                .with_ping_interval(self.plan.ping_interval()),
+                .with_ping_interval(self.plan.ping_interval())
+                .with_knobs(self.plan.knobs()),
             planned: None,
             home,
         });

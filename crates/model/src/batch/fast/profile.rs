@@ -19,7 +19,8 @@ pub struct Settings {
 }
 
 /// Behaviour that varies between clients. [`Profile::ADR`] follows ADR-50, and
-/// [`Profile::JETSTREAM_EXTRA`] models the Rust client.
+/// [`Profile::JETSTREAM_EXTRA`] models the Rust client. [`Knobs`](super::knobs::Knobs) is
+/// finer-grained and covers the other clients.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Profile {
     /// Check the window against the next sequence before sending, for commits too. The Rust client 0.3.0

@@ -4,6 +4,7 @@
 //! actions.
 
 mod calls;
+mod ending;
 mod failure;
 mod port;
 
@@ -12,20 +13,19 @@ use std::sync::Arc;
 use self::calls::Deferred;
 use self::failure::FatalGap;
 pub use self::port::{Action, ControlFrame, End, Input, Outcome};
+use super::knobs::{Deadline, Knobs, StaleAck, WindowCheck};
 pub use super::profile::{Profile, Settings};
 use super::window::Window;
-use crate::nats::ack::{Gap, PubAck};
+use crate::nats::ack::{FlowAck, Gap, PubAck};
 use crate::nats::{BatchSequence, GapMode, Operation};
 use tidegate_core::machine::{Machine, Sink, Time};
-
-/// `err_code` of an unknown batch.
-const BATCH_UNKNOWN: u16 = 10_208;
 
 /// The client side of one fast batch.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Publisher {
     /// Shared by the batches of a group.
     settings: Arc<Settings>,
+    knobs: Knobs,
     /// Overrides the default time between pings.
     ping_interval: Option<Time>,
     window: Window,
@@ -33,6 +33,13 @@ pub struct Publisher {
     sent: BatchSequence,
     /// Time of the last send, for idle pings.
     last_sent: Time,
+    /// The commit, once it is sent.
+    commit: Option<Operation>,
+    pinged_after_commit: bool,
+    /// A gap or flow error has arrived.
+    failure_reported: bool,
+    /// The client closed the batch without waking the blocked call.
+    unsubscribed: bool,
     deferred: Deferred,
     state: State,
 }
@@ -72,11 +79,16 @@ impl Publisher {
         let settings = settings.into();
         let window = Window::new(settings.flow, settings.outstanding_acks);
         Self {
+            knobs: settings.profile.into(),
             settings,
             ping_interval: None,
             window,
             sent: BatchSequence(0),
             last_sent: Time::ZERO,
+            commit: None,
+            pinged_after_commit: false,
+            failure_reported: false,
+            unsubscribed: false,
             deferred: Deferred::NOTHING,
             state: State::Idle,
         }
@@ -88,6 +100,53 @@ impl Publisher {
     pub const fn with_ping_interval(mut self, interval: Option<Time>) -> Self {
         self.ping_interval = interval;
         self
+    }
+
+    /// Replaces the behaviour that the [`Profile`] implies; `None` keeps it. The profile still supplies
+    /// its timers and bug switches, and can forbid pings before the first reply.
+    #[must_use]
+    pub fn with_knobs(mut self, knobs: Option<Knobs>) -> Self {
+        if let Some(knobs) = knobs {
+            self.knobs = knobs;
+            self.knobs.ping_while_opening &= self.settings.profile.ping_while_opening;
+        }
+        self
+    }
+
+    /// Whether replies still reach the client.
+    pub const fn is_subscribed(&self) -> bool {
+        !self.unsubscribed && !self.is_over()
+    }
+
+    /// Like [`Input::Reply`], for drivers that know whether a PubAck arrived on the commit's own reply
+    /// subject. A replicated stream may use that of the last stored message instead.
+    pub fn receive(
+        &mut self,
+        now: Time,
+        frame: ControlFrame,
+        answers_commit: bool,
+        out: &mut dyn Sink<Action>,
+    ) {
+        if !self.is_subscribed() {
+            return;
+        }
+        if self.knobs.deadline == Deadline::PerReply {
+            self.renew_wait(now);
+        }
+        match frame {
+            ControlFrame::Ack(ack) => self.on_ack(now, ack, out),
+            ControlFrame::Gap(gap) => self.on_gap(now, gap, out),
+            ControlFrame::Error { sequence, code } => {
+                if self.settings.gap == GapMode::Ok && self.settings.profile.errors_count_as_acks {
+                    self.window.cover(sequence);
+                    self.after_window_moved(now, out);
+                }
+                self.on_failure(now, code, None, out);
+            }
+            ControlFrame::PubAck(pub_ack) => self.on_pub_ack(pub_ack, answers_commit, out),
+            ControlFrame::Refused(code) => self.on_refusal(code, out),
+            ControlFrame::Status(status) => self.on_status(status, out),
+        }
     }
 
     /// Highest batch sequence sent, excluding an EOB.
@@ -138,6 +197,14 @@ impl Publisher {
         }
     }
 
+    fn commit_wait(&self, now: Time) -> Wait {
+        let mut wait = self.wait(now, self.knobs.ping_while_committing);
+        if !self.knobs.commit_times_out {
+            wait.deadline = Time::NEVER;
+        }
+        wait
+    }
+
     /// The configured interval, or a third of the ack timeout subject to the profile's minimum.
     fn ping_interval(&self) -> Time {
         let third = Time::from_nanos(self.settings.ack_timeout.as_nanos() / 3);
@@ -150,10 +217,12 @@ impl Publisher {
         if self.apply_deferred(now, operation, out) {
             return;
         }
-        let profile = self.settings.profile;
-        let full = !self.window.is_open_at(self.sent.next());
-        if profile.gate_before_publish && full && !profile.ignores_gate {
-            let wait = self.wait(now, true);
+        let is_gated = match operation {
+            Operation::Append => self.checks_before_sending(),
+            _ => self.knobs.commit_gated,
+        };
+        if is_gated && !self.has_room() {
+            let wait = self.wait(now, self.knobs.ping_while_blocked);
             self.state = State::Blocked {
                 wait,
                 held: Some(operation),
@@ -180,14 +249,13 @@ impl Publisher {
         });
         match operation {
             Operation::Start => {
-                self.state =
-                    State::Opening(self.wait(now, self.settings.profile.ping_while_opening));
+                self.state = State::Opening(self.wait(now, self.knobs.ping_while_opening));
             }
             Operation::Commit | Operation::CommitEob => {
-                self.state =
-                    State::Committing(self.wait(now, self.settings.profile.ping_while_committing));
+                self.commit = Some(operation);
+                self.state = State::Committing(self.commit_wait(now));
                 if let Some(pub_ack) = self.deferred.pub_ack {
-                    self.on_pub_ack(pub_ack, out);
+                    self.on_pub_ack(pub_ack, true, out);
                 }
             }
             Operation::Append => self.after_publish(now, out),
@@ -200,92 +268,71 @@ impl Publisher {
         if self.is_window_full() {
             self.block(now, out);
         } else {
-            self.state = State::Open;
-            out.emit(Action::Ready);
+            self.resume(out);
         }
+    }
+
+    /// Returns success from the current `add`.
+    fn resume(&mut self, out: &mut dyn Sink<Action>) {
+        self.state = State::Open;
+        out.emit(Action::Ready);
     }
 
     /// Whether the window is full, for profiles that check after sending.
     fn is_window_full(&self) -> bool {
-        let profile = self.settings.profile;
-        !profile.gate_before_publish && !profile.ignores_gate && !self.window.is_open_at(self.sent)
+        !self.checks_before_sending() && !self.has_room()
+    }
+
+    const fn checks_before_sending(&self) -> bool {
+        matches!(
+            self.knobs.window_check,
+            WindowCheck::AfterIncrement | WindowCheck::BeforePublish
+        )
+    }
+
+    /// Whether the client's own arithmetic allows another message.
+    fn has_room(&self) -> bool {
+        let counted = match self.knobs.window_check {
+            WindowCheck::BeforePublish => self.sent.next(),
+            _ => self.sent,
+        };
+        self.window.is_open_at(counted) || self.settings.profile.ignores_gate
     }
 
     fn block(&mut self, now: Time, out: &mut dyn Sink<Action>) {
         self.state = State::Blocked {
-            wait: self.wait(now, true),
+            wait: self.wait(now, self.knobs.ping_while_blocked),
             held: None,
         };
         out.emit(Action::Blocked);
     }
 
-    fn on_frame(&mut self, now: Time, frame: ControlFrame, out: &mut dyn Sink<Action>) {
-        match frame {
-            ControlFrame::Ack(ack) => {
-                let before = self.window.acked();
-                if self.settings.profile.any_ack_sets_flow {
-                    self.window.on_any_ack(ack);
-                } else {
-                    self.window.on_ack(ack);
-                }
-                if self.window.acked() > before {
-                    self.renew_wait(now);
-                }
-                self.after_window_moved(now, out);
-                self.retract_gap(now, ack.sequence, ack.sequence == before, out);
-            }
-            ControlFrame::Gap(gap) => self.on_gap(now, gap, out),
-            ControlFrame::Error { sequence, code } => {
-                if self.settings.gap == GapMode::Ok && self.settings.profile.errors_count_as_acks {
-                    self.window.cover(sequence);
-                    self.after_window_moved(now, out);
-                }
-                self.on_failure(now, code, None, out);
-            }
-            ControlFrame::PubAck(pub_ack) => self.on_pub_ack(pub_ack, out),
-            ControlFrame::Refused(code) if self.settings.profile.ends_in_calls => {
-                self.note(Outcome::Refused, code, out);
-            }
-            ControlFrame::Status(_) if self.settings.profile.ends_in_calls => {
-                self.note(Outcome::ClientError, 0, out);
-            }
-            ControlFrame::Refused(code) => {
-                let cause = match self.state {
-                    // Report the original error; "unknown batch" is only its consequence.
-                    State::Failing { code: cause, .. } if code == BATCH_UNKNOWN && cause != 0 => {
-                        cause
-                    }
-                    _ => code,
-                };
-                self.end(Outcome::Refused, cause, None, out);
-            }
-            // Mid-batch, a status means one lost message, which gap detection handles.
-            ControlFrame::Status(503)
-                if matches!(self.state, State::Opening(_) | State::Committing(_)) =>
-            {
-                self.end(Outcome::NoResponders, 503, None, out);
-            }
-            ControlFrame::Status(_) => {}
+    fn on_ack(&mut self, now: Time, ack: FlowAck, out: &mut dyn Sink<Action>) {
+        let before = self.window.acked();
+        match self.knobs.stale_ack {
+            StaleAck::Ignore => self.window.on_ack(ack),
+            StaleAck::AdoptFlow => self.window.on_any_ack(ack),
+            StaleAck::Adopt => self.window.reset_to(ack),
         }
+        // The timeout applies to the *next* ack, so a slow link with a large window is not an outage.
+        if self.window.acked() > before && self.knobs.deadline == Deadline::PerProgress {
+            self.renew_wait(now);
+        }
+        self.after_window_moved(now, out);
+        self.retract_gap(now, ack.sequence, ack.sequence == before, out);
     }
 
-    /// Restarts the wait after an ack that makes progress. The timeout applies to the *next* ack, so a
-    /// slow link with a large window is not an outage. Repeated acks, such as ping replies, do not
-    /// restart it. Clients that check the window before sending keep their original deadline.
+    /// Restarts the timers of a blocked call or a commit.
     fn renew_wait(&mut self, now: Time) {
-        let pings = match self.state {
-            State::Blocked { .. } => true,
-            State::Committing(_) => self.settings.profile.ping_while_committing,
+        let renewed = match self.state {
+            State::Blocked { .. } => self.wait(now, self.knobs.ping_while_blocked),
+            State::Committing(_) => self.commit_wait(now),
             State::Idle
             | State::Opening(_)
             | State::Open
             | State::Failing { .. }
             | State::Ended => return,
         };
-        if self.settings.profile.gate_before_publish {
-            return;
-        }
-        let renewed = self.wait(now, pings);
         if let Some(wait) = self.current_wait() {
             *wait = renewed;
         }
@@ -294,20 +341,20 @@ impl Publisher {
     /// Opens the batch or unblocks the publisher if an ack allows it.
     fn after_window_moved(&mut self, now: Time, out: &mut dyn Sink<Action>) {
         match self.state {
-            State::Opening(_) => self.after_publish(now, out),
+            State::Opening(_) if self.knobs.check_after_first => self.after_publish(now, out),
+            State::Opening(_) => self.resume(out),
             // A reduced flow, as in a new leader's first ack, can leave the window full.
-            State::Open if self.is_window_full() => self.block(now, out),
-            State::Blocked { held: None, .. } if self.window.is_open_at(self.sent) => {
-                out.emit(Action::Unblocked);
-                self.state = State::Open;
-                out.emit(Action::Ready);
+            State::Open
+                if self.knobs.window_check == WindowCheck::Continuous && !self.has_room() =>
+            {
+                self.block(now, out);
             }
-            State::Blocked {
-                held: Some(operation),
-                ..
-            } if self.window.is_open_at(self.sent.next()) => {
+            State::Blocked { held, .. } if self.has_room() || !self.knobs.recheck_after_wake => {
                 out.emit(Action::Unblocked);
-                self.publish(now, operation, out);
+                match held {
+                    Some(operation) => self.publish(now, operation, out),
+                    None => self.resume(out),
+                }
             }
             State::Idle
             | State::Open
@@ -316,31 +363,6 @@ impl Publisher {
             | State::Failing { .. }
             | State::Ended => {}
         }
-    }
-
-    fn on_pub_ack(&mut self, pub_ack: PubAck, out: &mut dyn Sink<Action>) {
-        if self.defer_pub_ack(pub_ack, out) {
-            return;
-        }
-        let (outcome, code) = match self.state {
-            State::Committing(_) => (self.end_of_commit(pub_ack), 0),
-            State::Failing { gap: Some(gap), .. } if gap.is_behind_the_commit() => {
-                (self.end_of_commit(pub_ack), 0)
-            }
-            State::Failing { code, .. } => (
-                self.deferred_outcome().unwrap_or(Outcome::EndedByServer),
-                code,
-            ),
-            State::Idle
-            | State::Opening(_)
-            | State::Open
-            | State::Blocked { .. }
-            | State::Ended => (Outcome::EndedByServer, 0),
-        };
-        if let Some(count) = pub_ack.count {
-            self.window.cover(count);
-        }
-        self.end(outcome, code, Some(pub_ack), out);
     }
 
     fn end(
@@ -393,17 +415,28 @@ impl Publisher {
         }
     }
 
-    /// Sends a ping with the highest message sequence. An EOB is excluded, since its sequence would look
-    /// like a gap.
+    /// Sends a ping. The server reads a sequence above that of the last message as a gap.
     fn ping(&mut self, now: Time, out: &mut dyn Sink<Action>) {
         if self.cannot_ping(out) {
             return;
         }
         self.pinged();
+        self.pinged_after_commit = self.commit.is_some();
+        let is_ahead = match self.state {
+            State::Blocked {
+                held: Some(operation),
+                ..
+            } => self.knobs.ping_counts_unsent && operation.stores(),
+            _ => self.knobs.ping_counts_eob && self.commit == Some(Operation::CommitEob),
+        };
         self.last_sent = now;
         out.emit(Action::Publish {
             operation: Operation::Ping,
-            sequence: self.sent,
+            sequence: if is_ahead {
+                self.sent.next()
+            } else {
+                self.sent
+            },
         });
     }
 }
@@ -423,8 +456,7 @@ impl Machine for Publisher {
                     "message offered while the publisher is not ready"
                 );
             }
-            Input::Reply(_) if self.is_over() => {}
-            Input::Reply(frame) => self.on_frame(now, frame, out),
+            Input::Reply(frame) => self.receive(now, frame, true, out),
             Input::PublishFailed(sequence) => self.on_publish_failed(sequence, out),
         }
     }

@@ -54,6 +54,12 @@ impl Window {
         self.flow = ack.messages.max(1);
     }
 
+    /// Moves the window to an ack, even backwards.
+    pub(super) fn reset_to(&mut self, ack: FlowAck) {
+        self.acked = ack.sequence;
+        self.flow = ack.messages.max(1);
+    }
+
     /// Treats everything up to `sequence` as acked, without changing the flow.
     pub fn cover(&mut self, sequence: BatchSequence) {
         self.acked = self.acked.max(sequence);

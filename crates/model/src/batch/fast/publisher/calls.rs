@@ -1,7 +1,11 @@
-//! Failure handling for publishers with [`Profile::ends_in_calls`].
+//! Failures that surface in the application's calls: deferred replies and refused publishes.
 
-use super::{Action, BatchSequence, GapMode, Operation, Outcome, PubAck, Publisher, State};
+use super::{Action, BatchSequence, Input, Operation, Outcome, PubAck, Publisher, State};
+use crate::batch::fast::knobs::OnRefusedPublish;
 use tidegate_core::machine::{Sink, Time};
+
+/// How often the application attempts a publish that its connection refuses.
+const ATTEMPTS: u32 = 100;
 
 /// Results deferred until the next offer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -20,10 +24,37 @@ impl Deferred {
 }
 
 impl Publisher {
-    /// Records a failure. A wait is inside a call and ends immediately. Between calls the latest failure
-    /// wins, except that a parse error stops further reading.
-    pub(super) fn note(&mut self, outcome: Outcome, code: u16, out: &mut dyn Sink<Action>) {
+    /// Decides whether a call gets past a connection that may refuse to publish. `refuses` is called
+    /// once per attempt. If this returns `false`, call [`Publisher::refused`] instead of stepping.
+    #[inline]
+    pub fn attempt(&self, call: Input, mut refuses: impl FnMut(Operation) -> bool) -> bool {
+        let operation = match call {
+            Input::Offer => Operation::Append,
+            Input::Commit => Operation::Commit,
+            Input::CommitEob => Operation::CommitEob,
+            Input::Reply(_) | Input::PublishFailed(_) => return true,
+        };
+        !refuses(operation)
+            || (self.knobs.on_refused_publish == OnRefusedPublish::ReuseSequence
+                && (1..ATTEMPTS).any(|_| !refuses(operation)))
+    }
+
+    /// Handles a call that the connection refused.
+    pub fn refused(&mut self, now: Time, call: Input, out: &mut dyn Sink<Action>) {
+        let skips = self.knobs.on_refused_publish == OnRefusedPublish::SkipSequence;
+        if skips && call == Input::Offer && self.state == State::Open {
+            self.sent = self.sent.next();
+            self.after_publish(now, out);
+        } else {
+            self.end(Outcome::ClientError, 0, None, out);
+        }
+    }
+
+    /// Fails the batch. A wait is inside a call and ends immediately. Among deferred failures the
+    /// latest wins, except that a parse error stops further reading.
+    pub(super) fn fail(&mut self, outcome: Outcome, code: u16, out: &mut dyn Sink<Action>) {
         match (self.state, self.deferred.failure) {
+            _ if !self.knobs.defers_failures => self.end(outcome, code, None, out),
             (State::Ended, _) | (State::Idle | State::Open, Some((Outcome::ClientError, _))) => {}
             (State::Idle | State::Open, _) => self.deferred.failure = Some((outcome, code)),
             (State::Failing { code, .. }, Some((outcome, _))) => self.end(outcome, code, None, out),
@@ -67,31 +98,16 @@ impl Publisher {
     /// Saves an early PubAck as the reply to the future commit, and returns whether it did. If it is the
     /// first reply, it also opens the batch.
     pub(super) fn defer_pub_ack(&mut self, pub_ack: PubAck, out: &mut dyn Sink<Action>) -> bool {
-        if !self.settings.profile.ends_in_calls {
+        if !self.knobs.keeps_early_pub_ack {
             return false;
         }
         match self.state {
-            State::Opening(_) => {
-                self.state = State::Open;
-                out.emit(Action::Ready);
-            }
+            State::Opening(_) => self.resume(out),
             State::Idle | State::Open | State::Blocked { .. } => {}
             State::Committing(_) | State::Failing { .. } | State::Ended => return false,
         }
         self.deferred.pub_ack = Some(pub_ack);
         true
-    }
-
-    /// The outcome of a commit with this PubAck. A count below the number sent means that the server had
-    /// already ended the batch.
-    pub(super) fn end_of_commit(&self, pub_ack: PubAck) -> Outcome {
-        let is_short = pub_ack.count.is_some_and(|count| count < self.sent);
-        let ends_early = self.settings.profile.ends_in_calls || self.settings.gap == GapMode::Fail;
-        if ends_early && is_short {
-            Outcome::EndedByServer
-        } else {
-            Outcome::Committed
-        }
     }
 
     /// The outcome of the deferred failure, if any.
@@ -103,7 +119,7 @@ impl Publisher {
     /// error.
     pub(super) fn cannot_ping(&mut self, out: &mut dyn Sink<Action>) -> bool {
         let is_nothing_sent = self.sent == BatchSequence(0);
-        if is_nothing_sent && self.settings.profile.ends_in_calls {
+        if is_nothing_sent && self.knobs.defers_failures {
             self.end(Outcome::ClientError, 0, None, out);
         }
         is_nothing_sent

@@ -5,6 +5,7 @@
 //! repeated ack in reply to a ping, if no new gap report precedes it.
 
 use super::{Action, BatchSequence, Gap, GapMode, Operation, Outcome, Publisher, State};
+use crate::batch::fast::knobs::OnFailure;
 use tidegate_core::machine::{Sink, Time};
 
 /// A reported gap that ends the batch unless it proves false.
@@ -42,8 +43,7 @@ impl Publisher {
             before.pinged = false;
             return;
         }
-        let may_be_none =
-            self.settings.gap == GapMode::Fail && !self.settings.profile.ends_in_calls;
+        let may_be_none = self.settings.gap == GapMode::Fail && self.knobs.verifies_gaps;
         if may_be_none && gap.expected > self.sent {
             // An unsent message cannot be missing, so this report is from a stale leader.
             return;
@@ -72,12 +72,19 @@ impl Publisher {
         gap: Option<FatalGap>,
         out: &mut dyn Sink<Action>,
     ) {
-        if self.settings.gap == GapMode::Ok {
-            return;
-        }
-        if self.settings.profile.ends_in_calls {
-            self.note(Outcome::EndedByServer, code, out);
-            return;
+        self.failure_reported = true;
+        let reaction = match (self.settings.gap, gap) {
+            (GapMode::Fail, Some(_)) => self.knobs.on_gap,
+            (GapMode::Fail, None) => self.knobs.on_error,
+            (GapMode::Ok, Some(_)) if self.knobs.gap_closes_ok_batch => OnFailure::Close,
+            (GapMode::Ok, None) if self.knobs.error_closes_ok_batch => OnFailure::Close,
+            (GapMode::Ok, _) => OnFailure::Continue,
+        };
+        match reaction {
+            OnFailure::Continue => return,
+            OnFailure::Close => return self.fail(Outcome::EndedByServer, code, out),
+            OnFailure::StopAdding if self.commit.is_some() => return,
+            OnFailure::AwaitPubAck | OnFailure::StopAdding => {}
         }
         match &mut self.state {
             State::Opening(_) | State::Open | State::Committing(_) => {}
@@ -95,9 +102,9 @@ impl Publisher {
             State::Idle | State::Failing { .. } | State::Ended => return,
         }
         self.state = State::Failing {
-            wait: self.wait(now, true),
+            wait: self.wait(now, self.knobs.verifies_gaps),
             code,
-            gap,
+            gap: gap.filter(|_| self.knobs.verifies_gaps),
         };
     }
 
@@ -123,8 +130,7 @@ impl Publisher {
             return;
         }
         if gap.interrupted == Interrupted::Committing {
-            let pings = self.settings.profile.ping_while_committing;
-            self.state = State::Committing(self.wait(now, pings));
+            self.state = State::Committing(self.commit_wait(now));
             return;
         }
         // The application was unable to publish until now.

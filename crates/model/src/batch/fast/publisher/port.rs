@@ -7,13 +7,13 @@ use crate::nats::{BatchSequence, Operation};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Outcome {
-    /// A PubAck answered the commit.
+    /// The commit returned success.
     Committed = 0,
     /// The server ended the batch early with a PubAck, after a gap or a rejected message.
     EndedByServer = 1,
     /// The server rejected the batch with an error.
     Refused = 2,
-    /// No reply within the ack timeout.
+    /// The awaited reply never arrived, so the outcome is unknown.
     TimedOut = 3,
     /// The subject has no responders (status 503).
     NoResponders = 4,
