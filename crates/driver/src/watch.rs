@@ -2,10 +2,48 @@
 
 use crate::modelled;
 use tidegate_core::machine::Time;
-use tidegate_model::event::{Event, Observer, TraceHasher};
-use tidegate_observe::judge::{Findings, Judges, PublisherConfig};
+use tidegate_model::event::{Event, Observer, PublisherId, TraceHasher};
+use tidegate_observe::judge::{ClientChecks, FaultScope, Findings, Judges, PublisherConfig};
 use tidegate_observe::measure::{Options, Recorder, Summary};
-use tidegate_scenario::{ClientKind, Publishers, Settings};
+use tidegate_scenario::{ClientKind, Fault, FaultAction, Publishers, Settings};
+
+/// Creates the judges for a scenario. `server_watched` means that server-side events are available.
+pub fn judges(settings: &Settings, server_watched: bool) -> Judges {
+    let publishers = settings.publishers.iter().flat_map(|group| {
+        let config = PublisherConfig {
+            ack_timeout: group.ack_timeout.0,
+            errors_count_as_acks: group.errors_count_as_acks,
+            fast_ingest: group.client.is_fast_ingest(),
+        };
+        let checks = if settings.reports_calls(group) {
+            ClientChecks::Calls
+        } else {
+            ClientChecks::Off
+        };
+        std::iter::repeat_n((config, checks), group.count as usize)
+    });
+    let (configs, clients) = publishers.unzip();
+    let faults = settings
+        .faults
+        .iter()
+        .map(|fault| (fault.action.word(), scope(fault)));
+    let judges = Judges::new(configs, server_watched)
+        .with_clients(clients)
+        .with_faults(faults.collect());
+    match modelled::raft(settings).filter(|_| server_watched) {
+        Some(raft) => judges.over_replicas(&raft),
+        None => judges,
+    }
+}
+
+fn scope(fault: &Fault) -> FaultScope {
+    match fault.action {
+        FaultAction::Drop | FaultAction::Delay | FaultAction::Duplicate => FaultScope::Frame,
+        FaultAction::StepDown => FaultScope::StepDown,
+        action if action.is_of_links() => FaultScope::Link(fault.publisher.map(PublisherId)),
+        _ => FaultScope::Server,
+    }
+}
 
 /// The observers of one run.
 pub struct Observers<'a> {
@@ -67,24 +105,30 @@ impl<'a> Observers<'a> {
             groups: groups.collect(),
             server_watched,
         };
-        let configs = |group: &Publishers| {
-            let config = PublisherConfig {
-                ack_timeout: group.ack_timeout.0,
-                errors_count_as_acks: group.errors_count_as_acks,
-                fast_ingest: group.client.is_fast_ingest(),
-            };
-            std::iter::repeat_n(config, group.count as usize)
-        };
-        let configs = settings.publishers.iter().flat_map(configs).collect();
-        let mut judges = Judges::new(configs, server_watched);
-        if let Some(raft) = modelled::raft(settings).filter(|_| server_watched) {
-            judges = judges.over_replicas(&raft);
-        }
         Self {
             hash: server_watched.then(TraceHasher::default),
-            judges,
+            judges: judges(settings, server_watched),
             recorder: Recorder::new(options),
             extra,
+        }
+    }
+
+    /// Overrides how the publishers' clients are judged.
+    pub fn check_clients(&mut self, checks: ClientChecks) {
+        self.judges.check_clients(checks);
+    }
+
+    /// Observes an event whose hidden values were `completed` from the wire. The trace hash covers
+    /// what the client `reported`, since the server's events already contain those values.
+    #[inline]
+    pub fn see_completed(&mut self, at: Time, reported: &Event, completed: &Event) {
+        if let Some(hash) = &mut self.hash {
+            hash.see(at, reported);
+        }
+        self.judges.see(at, completed);
+        self.recorder.see(at, completed);
+        if let Some(extra) = &mut self.extra {
+            extra.see(at, completed);
         }
     }
 
@@ -103,6 +147,7 @@ impl<'a> Observers<'a> {
         let mut summary = self.recorder.finish(end);
         let findings = self.judges.finish(end);
         summary.totals.stalls = findings.stalls.len() as u64;
+        summary.long_waits.clone_from(&findings.long_waits);
         Observations {
             trace_hash: self.hash.map(TraceHasher::finish),
             findings,
@@ -113,14 +158,7 @@ impl<'a> Observers<'a> {
 
 impl Observer for Observers<'_> {
     fn see(&mut self, at: Time, event: &Event) {
-        if let Some(hash) = &mut self.hash {
-            hash.see(at, event);
-        }
-        self.judges.see(at, event);
-        self.recorder.see(at, event);
-        if let Some(extra) = &mut self.extra {
-            extra.see(at, event);
-        }
+        self.see_completed(at, event, event);
     }
 
     /// Runs one observer at a time, to keep its code and data in the CPU cache.

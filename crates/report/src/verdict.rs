@@ -1,7 +1,11 @@
 //! A run's verdict, and its check against `[expect]`.
 
+use std::collections::BTreeSet;
+
+use super::rows::seconds;
 use super::text::error_code;
 use super::{RunResult, Stall, Verdict, Violation};
+use tidegate_observe::judge::cause;
 use tidegate_observe::measure::{BatchOutcome, Ending, Totals};
 use tidegate_scenario::Expect;
 
@@ -91,7 +95,35 @@ pub fn judge(
             ));
         }
     }
+    for cause in &expect.causes {
+        let of_violations = violations.iter().map(|violation| &violation.cause);
+        let mut found = of_violations.chain(stalls.iter().map(|stall| &stall.cause));
+        if !found.any(|found| found == cause) {
+            unmet.push(format!(
+                "causes: no stall or violation was caused by {cause}"
+            ));
+        }
+    }
     Judgement { verdict, unmet }
+}
+
+/// Labelled sentences that explain a run: each distinct cause, then its `waits` longest waits.
+pub(super) fn explanations(result: &RunResult, waits: usize) -> Vec<(&'static str, String)> {
+    let of_violations = result.violations.iter().map(|violation| &violation.cause);
+    let causes: BTreeSet<_> = of_violations
+        .chain(result.stalls.iter().map(|stall| &stall.cause))
+        .collect();
+    let causes = causes
+        .into_iter()
+        .filter_map(|id| Some(("cause", format!("{id}: {}", cause::explanation(id)?))));
+    let waits = result.long_waits.iter().take(waits).map(|wait| {
+        let (publisher, from) = (wait.publisher, seconds(wait.from_ns));
+        (
+            "long wait",
+            format!("publisher {publisher} from {from}: {}", wait.explanation),
+        )
+    });
+    causes.chain(waits).collect()
 }
 
 /// Whether a run ended early without failures, so that `pass` would overstate it.
@@ -194,6 +226,7 @@ mod tests {
         Violation {
             judge: judge.to_owned(),
             clause: "fast.flow.gate".to_owned(),
+            cause: "window-exceeded".to_owned(),
             at_ns: 1,
             publisher: None,
             batch: None,
@@ -226,6 +259,7 @@ mod tests {
             batch: 0,
             at_ns: 0,
             release: "flow ack 10".to_owned(),
+            ..Stall::default()
         };
         let expect = Expect::default();
         let totals = ended(BatchOutcome::TimedOut, 0);

@@ -1,6 +1,6 @@
 //! Judge: a publisher does not send while its window is full.
 
-use super::{CheckContext, Judge, Start};
+use super::{CheckContext, Judge, Start, cause};
 use tidegate_model::batch::fast::window::Window;
 use tidegate_model::event::Event;
 use tidegate_model::nats::ack::FlowAck;
@@ -16,6 +16,17 @@ pub struct NothingSentThroughAShutGate {
     /// The client does not report the flow of its acks, so its window cannot be checked.
     flow_unknown: bool,
     errors_count_as_acks: bool,
+    /// Present for clients that may check only after a publish.
+    allowed: Option<Allowance>,
+}
+
+/// The sample code of ADR-50 checks the window after each publish but the first. An ack that
+/// lowers the flow between two calls therefore cannot stop the next message.
+#[derive(Clone, Copy, Debug, Default)]
+struct Allowance {
+    sent: BatchSequence,
+    /// The window has been open since that message.
+    next: bool,
 }
 
 impl Judge for NothingSentThroughAShutGate {
@@ -28,6 +39,7 @@ impl Judge for NothingSentThroughAShutGate {
         Self {
             window: Window::new(start.flow, outstanding_acks),
             opened: false,
+            allowed: None,
             flow_unknown: false,
             errors_count_as_acks: start.manner.errors_count_as_acks && start.gap == GapMode::Ok,
         }
@@ -42,6 +54,11 @@ impl Judge for NothingSentThroughAShutGate {
                 ..
             } if operation != Operation::Ping => {
                 self.judge(sequence, check);
+                if let Some(allowed) = &mut self.allowed {
+                    allowed.sent = sequence;
+                    allowed.next =
+                        operation == Operation::Start || self.window.is_open_at(sequence);
+                }
             }
             Event::AckSeen { flow, sequence, .. } => {
                 self.opened = true;
@@ -50,6 +67,9 @@ impl Judge for NothingSentThroughAShutGate {
                     sequence,
                     messages: flow,
                 });
+                if let Some(allowed) = &mut self.allowed {
+                    allowed.next |= self.window.is_open_at(allowed.sent);
+                }
             }
             Event::ErrorSeen { sequence, .. } if self.errors_count_as_acks => {
                 self.opened = true;
@@ -61,19 +81,28 @@ impl Judge for NothingSentThroughAShutGate {
 }
 
 impl NothingSentThroughAShutGate {
+    /// Accepts a client that checks its window only after publishing.
+    pub(super) fn checked_after_publish(mut self, accepted: bool) -> Self {
+        self.allowed = accepted.then(Allowance::default);
+        self
+    }
+
     fn judge(&self, sequence: BatchSequence, check: &mut CheckContext<'_>) {
         let sent = BatchSequence(sequence.0.saturating_sub(1));
-        if self.flow_unknown || sent.0 == 0 || (self.opened && self.window.is_open_at(sent)) {
+        let has_room =
+            self.allowed.is_some_and(|allowed| allowed.next) || self.window.is_open_at(sent);
+        if self.flow_unknown || sent.0 == 0 || (self.opened && has_room) {
             return;
         }
         let (acked, flow) = (self.window.acked(), self.window.flow());
-        check.report::<Self>(if self.opened {
+        let message = if self.opened {
             format!(
                 "message {sequence} was sent with a full window: {sent} sent, {acked} acked, \
              at a flow of {flow}"
             )
         } else {
             format!("message {sequence} was sent before the first reply arrived")
-        });
+        };
+        check.violation((Self::NAME, Self::CLAUSE), cause::WINDOW_EXCEEDED, message);
     }
 }

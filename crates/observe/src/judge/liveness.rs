@@ -3,7 +3,10 @@
 //! A *stall* is a wait of at least one ack timeout for a reply that the server will not send, given
 //! what it has received. It counts even if the client then fails with an error.
 
-use super::{CheckContext, Judge, Start};
+mod diagnosis;
+
+use self::diagnosis::Evidence;
+use super::{CheckContext, Judge, Start, cause};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, Event, Outcome, PublisherId};
 use tidegate_model::nats::{BatchSequence, GapMode, Operation};
@@ -21,6 +24,12 @@ pub struct Stall {
     pub waited: Time,
     /// The event that would have released it.
     pub release: String,
+    /// A stable identifier from [`cause`].
+    pub cause: &'static str,
+    /// The cause in one sentence.
+    pub explanation: String,
+    /// Whether a fault made the timeout unavoidable, so that it shows no bug.
+    pub outage: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +79,8 @@ pub struct EveryPublisherEnds {
     refused: bool,
     /// The stream has no leader.
     leaderless: bool,
+
+    evidence: Evidence,
 }
 
 impl EveryPublisherEnds {
@@ -180,12 +191,14 @@ impl Judge for EveryPublisherEnds {
             lost: None,
             refused: false,
             leaderless: false,
+            evidence: Evidence::default(),
         }
     }
 
     #[inline]
     fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         let at = check.at();
+        self.evidence.see(at, event);
         match *event {
             Event::Published {
                 operation,
@@ -342,12 +355,14 @@ impl EveryPublisherEnds {
         }
         if outcome == Outcome::Interrupted && waited > self.ack_timeout {
             let timeout = self.ack_timeout;
-            check.report::<Self>(format!(
+            let message = format!(
                 "the publisher has been waiting since {since}, beyond its ack timeout of {timeout}"
-            ));
+            );
+            check.violation((Self::NAME, Self::CLAUSE), cause::NO_DEADLINE, message);
         }
         if let Some(release) = self.release(wait, check.server_told()) {
-            check.stall(waited, release);
+            let (cause, outage) = self.diagnose(wait, since, check);
+            check.diagnosed_stall(waited, release, cause, outage);
         }
     }
 }

@@ -6,25 +6,37 @@
 
 mod acks;
 mod cadence;
+pub mod cause;
+mod client;
 mod contiguous;
+mod environment;
 mod gate;
 mod liveness;
 mod once;
 mod pub_ack;
 pub mod raft;
+mod waits;
 
+use std::collections::BTreeSet;
+
+use client::{ClientJudges, Rule};
+use environment::Environment;
 use raft::RaftJudges;
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, BatchTable, Event, Observer, PublisherId};
 use tidegate_model::nats::GapMode;
 use tidegate_model::raft::{NodeId, Settings};
+use waits::Waits;
 
 pub use acks::AcksCoverWhatTheyClaim;
 pub use cadence::AcksComeAsOftenAsPromised;
+pub use client::ClientChecks;
+pub use environment::FaultScope;
 pub use gate::NothingSentThroughAShutGate;
 pub use liveness::{EveryPublisherEnds, Stall};
 pub use once::NothingStoredTwice;
 pub use pub_ack::PubAckAgreesWithTheStream;
+pub use waits::LongWait;
 
 /// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +45,8 @@ pub struct Violation {
     pub judge: &'static str,
     /// The ADR-50 clause that the judge checks.
     pub clause: &'static str,
+    /// A stable identifier from [`cause`], or the judge's name.
+    pub cause: &'static str,
     /// When it was detected.
     pub at: Time,
     /// The affected publisher.
@@ -84,12 +98,20 @@ pub struct PublisherConfig {
 /// At most this many violations are kept; the rest are counted.
 const KEPT: usize = 100;
 
+/// The causes of stalls that no late reply would have released.
+const CERTAIN: [&str; 3] = [
+    cause::WINDOW_DEADLOCK,
+    cause::BLOCKED_AFTER_END,
+    cause::START_ERROR_IGNORED,
+];
+
 /// Collects the findings for one event of one batch.
 pub struct CheckContext<'a> {
     at: Time,
     publisher: PublisherId,
     batch: BatchNumber,
     server_told: bool,
+    environment: &'a Environment,
     findings: &'a mut Findings,
 }
 
@@ -106,13 +128,18 @@ impl CheckContext<'_> {
 
     /// Reports a violation found by `J`.
     pub fn report<J: Judge>(&mut self, message: String) {
+        self.violation((J::NAME, J::CLAUSE), J::NAME, message);
+    }
+
+    fn violation(&mut self, (judge, clause): Rule, cause: &'static str, message: String) {
         if self.findings.violations.len() == KEPT {
             self.findings.violations_left_out += 1;
             return;
         }
         self.findings.violations.push(Violation {
-            judge: J::NAME,
-            clause: J::CLAUSE,
+            judge,
+            clause,
+            cause,
             at: self.at,
             publisher: Some(self.publisher),
             batch: Some(self.batch),
@@ -126,8 +153,19 @@ impl CheckContext<'_> {
         self.report::<J>(message);
     }
 
-    /// Reports a stall.
+    /// Reports a stall without a specific cause.
     pub fn stall(&mut self, waited: Time, release: String) {
+        self.diagnosed_stall(waited, release, EveryPublisherEnds::NAME, false);
+    }
+
+    fn diagnosed_stall(
+        &mut self,
+        waited: Time,
+        release: String,
+        cause: &'static str,
+        outage: bool,
+    ) {
+        let explanation = cause::explanation(cause).unwrap_or("the awaited reply was never sent");
         let (publisher, batch, at) = (self.publisher, self.batch, self.at);
         self.findings.stalls.push(Stall {
             publisher,
@@ -135,6 +173,9 @@ impl CheckContext<'_> {
             at,
             waited,
             release,
+            cause,
+            explanation: explanation.to_owned(),
+            outage,
         });
     }
 }
@@ -157,10 +198,12 @@ struct Case {
     cadence: AcksComeAsOftenAsPromised,
     gate: NothingSentThroughAShutGate,
     liveness: EveryPublisherEnds,
+    client: Option<ClientJudges>,
+    waits: Waits,
 }
 
 impl Case {
-    fn new(publisher: PublisherId, start: &Start) -> Self {
+    fn new(publisher: PublisherId, start: &Start, checks: ClientChecks) -> Self {
         Self {
             publisher,
             fast: start.manner.fast_ingest,
@@ -171,8 +214,11 @@ impl Case {
             pub_ack: PubAckAgreesWithTheStream::new(start),
             once: NothingStoredTwice::new(start),
             cadence: AcksComeAsOftenAsPromised::new(start),
-            gate: NothingSentThroughAShutGate::new(start),
+            gate: NothingSentThroughAShutGate::new(start)
+                .checked_after_publish(checks != ClientChecks::Off),
             liveness: EveryPublisherEnds::new(start),
+            client: ClientJudges::new(start, checks),
+            waits: Waits::new(start),
         }
     }
 
@@ -201,6 +247,11 @@ impl Case {
         }
         self.gate.see(event, check);
         self.liveness.see(event, check);
+        self.waits.see(event, check);
+        if let Some(client) = &mut self.client {
+            let stored = (check.server_told && !self.rewound).then(|| self.pub_ack.stored());
+            client.see(event, stored, check);
+        }
     }
 
     fn check<'a>(
@@ -208,6 +259,7 @@ impl Case {
         at: Time,
         batch: BatchNumber,
         server_told: bool,
+        environment: &'a Environment,
         findings: &'a mut Findings,
     ) -> CheckContext<'a> {
         let publisher = self.publisher;
@@ -216,6 +268,7 @@ impl Case {
             publisher,
             batch,
             server_told,
+            environment,
             findings,
         }
     }
@@ -237,6 +290,8 @@ pub struct Findings {
     /// Findings that are not violations because a power loss discarded data that the settings
     /// allowed to be unsynced.
     pub excused: Vec<Violation>,
+    /// The 100 longest waits, longest first.
+    pub long_waits: Vec<LongWait>,
 }
 
 /// All judges of one run.
@@ -244,7 +299,11 @@ pub struct Findings {
 pub struct Judges {
     /// Settings, indexed by publisher.
     configs: Vec<PublisherConfig>,
+    clients: Vec<ClientChecks>,
     cases: BatchTable<Case>,
+    environment: Environment,
+    /// Batches that stalled under the current leader, whose replication may only be slow.
+    provisional: BTreeSet<BatchNumber>,
     server_told: bool,
     /// Present for replicated streams.
     raft: Option<RaftJudges>,
@@ -262,6 +321,9 @@ impl Judges {
         EveryPublisherEnds::NAME,
     ];
 
+    /// The names of the judges that [`Judges::with_clients`] enables.
+    pub const OF_CLIENTS: &'static [&'static str] = &[client::RESULTS.0, client::PROTOCOL.0];
+
     /// The judge that reports when the stream, read back after a live run, contradicts the replies
     /// that publishers received. The `live` crate implements it.
     pub const OF_READ_BACK: &'static str = "the-stream-has-what-acks-cover";
@@ -270,7 +332,7 @@ impl Judges {
     pub const READ_BACK_CLAUSE: &'static str =
         "fast.ack.covers-fail, fast.gap.order, fast.gap.report: the stream holds what was promised";
 
-    /// The names of all judges, as used in results and in `[expect]`.
+    /// The names of all other judges than [`Judges::OF_CLIENTS`], as used in results and in `[expect]`.
     pub const NAMES: [&'static str; 18] = {
         let mut names = [Self::OF_READ_BACK; 18];
         let mut place = 0;
@@ -290,6 +352,9 @@ impl Judges {
     pub fn new(configs: Vec<PublisherConfig>, server_told: bool) -> Self {
         Self {
             configs,
+            clients: Vec::new(),
+            environment: Environment::default(),
+            provisional: BTreeSet::new(),
             cases: BatchTable::default(),
             server_told,
             raft: None,
@@ -301,14 +366,80 @@ impl Judges {
     #[must_use]
     pub fn over_replicas(mut self, settings: &Settings) -> Self {
         self.raft = Some(RaftJudges::new(settings));
+        self.environment.replicated = true;
         self
+    }
+
+    /// Also judges the clients, indexed by publisher.
+    #[must_use]
+    pub fn with_clients(mut self, clients: Vec<ClientChecks>) -> Self {
+        self.clients = clients;
+        self
+    }
+
+    /// Judges every publisher's client with the same checks.
+    pub fn check_clients(&mut self, checks: ClientChecks) {
+        self.clients = vec![checks; self.configs.len()];
+    }
+
+    /// Supplies the name and scope of the scenario's faults, in order.
+    #[must_use]
+    pub fn with_faults(mut self, faults: Vec<(&'static str, FaultScope)>) -> Self {
+        self.environment.faults = faults;
+        self
+    }
+
+    /// Passes a fault or an election to every batch.
+    fn see_environment(&mut self, at: Time, event: &Event) {
+        let is_local = matches!(*event, Event::Fault { fault, .. }
+            if matches!(self.environment.fault(fault).1, FaultScope::Frame | FaultScope::Refusal));
+        if !is_local {
+            for (batch, case) in self.cases.iter_mut() {
+                let mut check = case.check(
+                    at,
+                    batch,
+                    self.server_told,
+                    &self.environment,
+                    &mut self.findings,
+                );
+                case.see(event, &mut check);
+            }
+        }
+        if matches!(event, Event::LeaderChanged { .. }) {
+            self.provisional.clear();
+        }
+        self.environment.see(at, event);
+    }
+
+    /// Withdraws a stall if the same leader goes on to store the batch: the reply was only late.
+    fn review_stalls(&mut self, batch: BatchNumber, event: &Event) {
+        let stalls = &mut self.findings.stalls;
+        match event {
+            Event::BatchEnded { .. }
+                if stalls.last().is_some_and(|stall| {
+                    stall.batch == batch && !CERTAIN.contains(&stall.cause)
+                }) =>
+            {
+                self.provisional.insert(batch);
+            }
+            Event::Stored { .. } if self.provisional.remove(&batch) => {
+                stalls.retain(|stall| stall.batch != batch)
+            }
+            _ => {}
+        }
     }
 
     /// Returns the findings at the end of the run. A batch that is still open counts as one.
     pub fn finish(mut self, at: Time) -> Findings {
         for (batch, case) in self.cases.iter().filter(|(_, case)| !case.ended) {
             let server_told = self.server_told;
-            let mut check = case.check(at, batch, server_told, &mut self.findings);
+            let mut check = case.check(
+                at,
+                batch,
+                server_told,
+                &self.environment,
+                &mut self.findings,
+            );
             check.report::<EveryPublisherEnds>(
                 "the batch was still open at the end of the run".to_owned(),
             );
@@ -353,27 +484,38 @@ impl Observer for Judges {
                     fast_ingest: true,
                 }),
             };
-            self.cases.insert(batch, Case::new(publisher, &start));
+            let checks = self.clients.get(publisher.0 as usize).copied();
+            self.cases.insert(
+                batch,
+                Case::new(publisher, &start, checks.unwrap_or_default()),
+            );
             return;
         }
         if matches!(
             event,
-            Event::LeaderChanged { .. } | Event::StreamRewound { .. }
+            Event::LeaderChanged { .. }
+                | Event::StreamRewound { .. }
+                | Event::Fault { .. }
+                | Event::Healed { .. }
         ) {
-            for (batch, case) in self.cases.iter_mut() {
-                let mut check = case.check(at, batch, self.server_told, &mut self.findings);
-                case.see(event, &mut check);
-            }
-            return;
+            return self.see_environment(at, event);
         }
         let Some(batch) = event.batch() else { return };
-        let Some(case) = self.cases.get_mut(batch) else {
-            return;
-        };
-        let mut check = case.check(at, batch, self.server_told, &mut self.findings);
-        case.see(event, &mut check);
-        if case.is_over() {
-            self.cases.remove(batch);
+        if let Some(case) = self.cases.get_mut(batch) {
+            let mut check = case.check(
+                at,
+                batch,
+                self.server_told,
+                &self.environment,
+                &mut self.findings,
+            );
+            case.see(event, &mut check);
+            if case.is_over() {
+                self.cases.remove(batch);
+            }
+        }
+        if !self.findings.stalls.is_empty() && self.environment.replicated {
+            self.review_stalls(batch, event);
         }
     }
 }

@@ -81,6 +81,11 @@ impl Judge for PubAckAgreesWithTheStream {
 }
 
 impl PubAckAgreesWithTheStream {
+    /// The end of the batch's contiguous prefix in the stream.
+    pub(super) const fn stored(&self) -> BatchSequence {
+        self.contiguous.up_to()
+    }
+
     fn met(&mut self, sequence: BatchSequence) {
         self.highest = self.highest.max(sequence);
     }

@@ -1,0 +1,120 @@
+//! Finds the cause of a stall, and whether it shows a bug or only an outage.
+
+use super::{EveryPublisherEnds, Wait};
+use crate::judge::client::ends_batch;
+use crate::judge::{CheckContext, cause};
+use tidegate_core::machine::Time;
+use tidegate_model::event::Event;
+use tidegate_model::nats::Operation;
+
+/// The history of a batch that only a diagnosis needs.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Evidence {
+    started_at: Time,
+    pinged_at: Option<Time>,
+    ack_sent: bool,
+    ack_seen: bool,
+    end_seen: bool,
+    /// The idle timeout removed the batch, which is a consequence of waiting without pings.
+    expired: bool,
+    frame_lost: bool,
+    leader_changed: bool,
+}
+
+impl Evidence {
+    #[inline]
+    pub(super) fn see(&mut self, at: Time, event: &Event) {
+        match *event {
+            Event::Published {
+                operation: Operation::Start,
+                ..
+            } => self.started_at = at,
+            Event::Published {
+                operation: Operation::Ping,
+                ..
+            }
+            | Event::ControlReceived {
+                operation: Operation::Ping,
+                ..
+            } => self.pinged_at = Some(at),
+            Event::AckSent { .. } => self.ack_sent = true,
+            Event::AckSeen { .. } => self.ack_seen = true,
+            Event::PubAckSeen { .. } => self.end_seen = true,
+            Event::RefusalSeen { code, .. } => self.end_seen |= ends_batch(code, !self.ack_seen),
+            Event::BatchForgotten { idle, .. } => self.expired = idle,
+            Event::Dropped { .. } => self.frame_lost = true,
+            Event::LeaderChanged { .. } => self.leader_changed = true,
+            _ => {}
+        }
+    }
+}
+
+impl EveryPublisherEnds {
+    /// The cause of a stall that began at `since`, and whether it was an outage.
+    pub(super) fn diagnose(
+        &self,
+        wait: Wait,
+        since: Time,
+        check: &CheckContext<'_>,
+    ) -> (&'static str, bool) {
+        let (evidence, environment) = (&self.evidence, check.environment);
+        let cause = self.cause(wait, evidence.pinged_at > Some(since), check);
+        let undisturbed = !evidence.frame_lost && environment.is_calm_since(evidence.started_at);
+        let is_bug = match cause {
+            cause::WINDOW_DEADLOCK | cause::BLOCKED_AFTER_END | cause::START_ERROR_IGNORED => true,
+            // Whatever its interval, a client that pings does so in the second half of its timeout.
+            cause::FLOW_ACK_LOST_NO_PING
+            | cause::FIRST_ACK_LOST_NO_PING
+            | cause::MESSAGES_LOST_NO_PING => {
+                let half = Time::from_nanos(self.ack_timeout.as_nanos().div_ceil(2));
+                environment.is_calm_since(check.at.since(half))
+            }
+            cause::REJECTED_WINDOW
+            | cause::FIRST_ACK_NEVER_SENT
+            | cause::FLOW_ACK_NEVER_SENT
+            | cause::PUB_ACK_NEVER_SENT => undisturbed,
+            // Replicas may still be catching up after an earlier fault.
+            cause::MESSAGES_NOT_STORED => undisturbed && !environment.replicated,
+            _ => false,
+        };
+        (cause, !is_bug)
+    }
+
+    fn cause(&self, wait: Wait, pinged: bool, check: &CheckContext<'_>) -> &'static str {
+        let evidence = &self.evidence;
+        let unless_pinged = |cause| {
+            if pinged {
+                cause::PINGS_UNANSWERED
+            } else {
+                cause
+            }
+        };
+        // A client may hide the granted flow, so the server's view must agree.
+        let due_at_server = self.ack_sent.0 + u64::from(self.ack_flow);
+        let is_short = self.due() > self.published.0
+            && (!check.server_told
+                || (self.ack_sent <= self.acked && due_at_server > self.published.0));
+        let is_pending = self.dealt_with < self.published.0;
+        // A new leader drops its predecessor's proposals, and forgets an end-of-batch marker.
+        let has_loss = self.lost.is_some() || evidence.leader_changed;
+        match wait {
+            Wait::FirstReply if evidence.end_seen => cause::START_ERROR_IGNORED,
+            _ if evidence.end_seen => cause::BLOCKED_AFTER_END,
+            Wait::Gate if is_short => cause::WINDOW_DEADLOCK,
+            _ if !check.server_told => cause::REJECTED_WINDOW,
+            _ if self.pub_ack_sent => cause::PUB_ACK_LOST,
+            _ if check.environment.leaderless => cause::NO_LEADER,
+            _ if self.forgotten && (pinged || !evidence.expired) => cause::BATCH_FORGOTTEN,
+            _ if !self.opened => cause::START_LOST,
+            Wait::FirstReply if !evidence.ack_sent => cause::FIRST_ACK_NEVER_SENT,
+            Wait::FirstReply => unless_pinged(cause::FIRST_ACK_LOST_NO_PING),
+            Wait::Gate if self.ack_sent > self.acked => unless_pinged(cause::FLOW_ACK_LOST_NO_PING),
+            Wait::Gate if has_loss => unless_pinged(cause::MESSAGES_LOST_NO_PING),
+            Wait::PubAck if has_loss || (!self.end_received && !is_pending) => cause::COMMIT_LOST,
+            _ if is_pending => cause::MESSAGES_NOT_STORED,
+            Wait::Gate if self.refused => cause::REJECTED_WINDOW,
+            Wait::Gate => cause::FLOW_ACK_NEVER_SENT,
+            Wait::PubAck => cause::PUB_ACK_NEVER_SENT,
+        }
+    }
+}
