@@ -58,6 +58,7 @@ pub(super) fn add_read_back(found: &ReadBack, end: Time, seen: &mut Observations
     let violations = found.findings.iter().map(|finding| Violation {
         judge: Judges::OF_READ_BACK,
         clause: Judges::READ_BACK_CLAUSE,
+        cause: Judges::OF_READ_BACK,
         at: end,
         publisher: finding.publisher,
         batch: finding.batch,

@@ -354,6 +354,14 @@ fn violations(page: &mut String, result: &RunResult) {
         }
         page.push_str("</table></div>\n");
     }
+    let explanations = super::verdict::explanations(result, 10);
+    if !explanations.is_empty() {
+        page.push_str("<h2>Causes</h2>\n<ul>\n");
+        for (label, text) in explanations {
+            put!(page, "<li><b>{label}</b> {}</li>\n", escape_html(&text));
+        }
+        page.push_str("</ul>\n");
+    }
 }
 
 /// Messages that were published but not stored.

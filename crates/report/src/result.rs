@@ -155,6 +155,9 @@ pub struct RunResult {
     pub violations: Vec<Violation>,
     /// Waits for replies that would never arrive.
     pub stalls: Vec<Stall>,
+    /// The 100 longest waits with their causes, longest first.
+    #[serde(default)]
+    pub long_waits: Vec<judge::LongWait>,
     /// The duration of the run.
     pub duration_ns: u64,
     /// The measurement window: the period that rates and latencies cover.
@@ -224,6 +227,9 @@ pub struct Violation {
     pub judge: String,
     /// The clause that it checks.
     pub clause: String,
+    /// A stable identifier of the cause. Empty in older results.
+    #[serde(default)]
+    pub cause: String,
     /// Time since the start of the run.
     pub at_ns: u64,
     /// The affected publisher's zero-based index.
@@ -235,7 +241,7 @@ pub struct Violation {
 }
 
 /// A publisher waited for a reply that the server would not send.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Stall {
     /// The publisher's zero-based index.
@@ -246,6 +252,15 @@ pub struct Stall {
     pub at_ns: u64,
     /// The event that would have released it.
     pub release: String,
+    /// A stable identifier of the cause. Empty in older results.
+    #[serde(default)]
+    pub cause: String,
+    /// The cause in one sentence.
+    #[serde(default)]
+    pub explanation: String,
+    /// Whether a fault made the timeout unavoidable, so that it shows no bug.
+    #[serde(default)]
+    pub outage: bool,
 }
 
 impl From<judge::Violation> for Violation {
@@ -253,6 +268,7 @@ impl From<judge::Violation> for Violation {
         Self {
             judge: found.judge.to_owned(),
             clause: found.clause.to_owned(),
+            cause: found.cause.to_owned(),
             at_ns: found.at.as_nanos(),
             publisher: found.publisher.map(|publisher| publisher.0),
             batch: found.batch.map(|batch| batch.0),
@@ -268,6 +284,9 @@ impl From<judge::Stall> for Stall {
             batch: found.batch.0,
             at_ns: found.at.as_nanos(),
             release: found.release,
+            cause: found.cause.to_owned(),
+            explanation: found.explanation,
+            outage: found.outage,
         }
     }
 }
@@ -375,6 +394,7 @@ impl RunResult {
             replay: record.replay,
             violations: record.violations,
             stalls: record.stalls,
+            long_waits: summary.long_waits,
             duration_ns: summary.duration_ns,
             window: summary.window,
             totals,
@@ -588,6 +608,7 @@ pub(crate) mod tests {
                 batch,
                 at_ns: 5,
                 release: "flow ack 10".to_owned(),
+                ..Stall::default()
             });
         }
         let result = RunResult::new(twice);

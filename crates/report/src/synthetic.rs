@@ -110,10 +110,12 @@ fn add_failures(record: &mut RunRecord, settings: &mut tidegate_scenario::Settin
         batch: 1,
         at_ns: at(0.9),
         release: "flow ack 4711, which was dropped at the server's output".to_owned(),
+        ..Stall::default()
     }];
     record.violations = vec![Violation {
         judge: "gate".to_owned(),
         clause: "fast.flow.gate".to_owned(),
+        cause: "window-exceeded".to_owned(),
         at_ns: at(0.42),
         publisher: Some(0),
         batch: Some(0),

@@ -240,6 +240,9 @@ fn head(result: &RunResult, paint: Painter) -> Vec<String> {
         ));
     }
     lines.extend(more(result.stalls.len(), "stalls"));
+    for (label, text) in super::verdict::explanations(result, 3) {
+        lines.push(format!("{label}  {}", printable(&text)));
+    }
     if !result.expected || result.verdict != Verdict::Pass {
         lines.push(format!("replay  {}", printable(&result.replay)));
     }

@@ -230,6 +230,7 @@ fn check_group(group: &Publishers, settings: &Settings, path: &KeyPath) -> Check
     }
     let core_only = [
         ("profile", group.profile != ProfileName::Adr),
+        ("knobs", group.knobs.is_some()),
         ("ping_interval", group.ping_interval.is_some()),
         ("idle_ping", group.idle_ping.is_some()),
         ("errors_count_as_acks", group.errors_count_as_acks),
@@ -416,12 +417,14 @@ fn check_expect(expect: &Expect) -> Checked {
         );
         return refuse(path.key("errors").index(index), message);
     }
-    let unknown = |judge: &String| !Judges::NAMES.contains(&judge.as_str());
+    client_checks::check_causes(expect, &path.key("causes"))?;
+    let judges = [Judges::NAMES.as_slice(), Judges::OF_CLIENTS].concat();
+    let unknown = |judge: &String| !judges.contains(&judge.as_str());
     if let Some(index) = expect.judges.iter().position(unknown) {
         let message = format!(
             "\"{}\" is not a judge; expected one of {}",
             shown(&expect.judges[index]),
-            Judges::NAMES.join(", ")
+            judges.join(", ")
         );
         return refuse(path.key("judges").index(index), message);
     }

@@ -100,6 +100,7 @@ impl Draft {
                 }
             }
         }
+        super::profiles::apply_defaults(&mut settings, &self.written);
         upgrade(&mut settings, &self.written);
         settings.add_probe_for_slo();
         check_settings(&settings)?;

@@ -179,6 +179,10 @@ pub struct Expect {
     /// Judges that must report a violation. Requires `verdict = "violation"`.
     #[schemars(length(min = 0, max = 100))]
     pub judges: Vec<String>,
+    /// Causes that a stall or violation must have. Requires one of those verdicts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(min = 0, max = 100))]
+    pub causes: Vec<String>,
     /// Service level objectives that the run must meet, such as `"p99<50ms,loss=0"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1000))]

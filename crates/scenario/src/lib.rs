@@ -24,6 +24,7 @@ mod path;
 mod payload;
 mod probe_checks;
 mod probes;
+mod profiles;
 mod publishers;
 mod read;
 mod replay;

@@ -13,6 +13,7 @@ use super::sizes::{SizeDistribution, Sizes};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_core::units::Span;
+use tidegate_model::batch::fast::knobs::Knobs;
 use tidegate_model::event::{Outcome, PublisherId};
 use tidegate_model::nats::BatchSequence;
 use tidegate_scenario::{Commit, Pause, Publishers, Settings};
@@ -82,6 +83,7 @@ pub struct Plan {
     batches: u32,
     commit: Commit,
     ping_interval: Option<Time>,
+    knobs: Option<Knobs>,
     pauses: Vec<Pause>,
     stop: Time,
     duty_cycle: Option<DutyCycle>,
@@ -137,10 +139,11 @@ impl Plan {
         (0..)
             .zip(places)
             .map(move |(number, (group, shared, index))| {
-                (
-                    Self::new(group, shared, PublisherId(number), index, seed),
-                    group,
-                )
+                let mut plan = Self::new(group, shared, PublisherId(number), index, seed);
+                plan.knobs = settings
+                    .reports_calls(group)
+                    .then(|| group.resolved_knobs());
+                (plan, group)
             })
     }
 
@@ -173,6 +176,7 @@ impl Plan {
             batches: group.batches,
             commit: group.commit,
             ping_interval: group.ping_interval.map(|interval| interval.0),
+            knobs: None,
             pauses,
             stop: stop.unwrap_or(Time::NEVER),
             duty_cycle: DutyCycle::of(group, start),
@@ -198,6 +202,11 @@ impl Plan {
     /// How its batches end.
     pub const fn commit(&self) -> Commit {
         self.commit
+    }
+
+    /// The core client's behaviour, if the scenario [reports calls](Settings::reports_calls).
+    pub const fn knobs(&self) -> Option<Knobs> {
+        self.knobs
     }
 
     /// Time between pings while the core client waits for a reply, if the scenario sets it.

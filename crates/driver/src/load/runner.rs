@@ -196,12 +196,18 @@ impl<'w, W: World> Runner<'w, W> {
             world: self.world,
             sent: Rc::clone(&self.sent),
         };
-        let ping_interval = self.plan.ping_interval();
+        let (ping_interval, knobs) = (self.plan.ping_interval(), self.plan.knobs());
         let (jetstream, code) = match &self.transport {
             Transport::Nats(jetstream, code) => (&**jetstream, *code),
             Transport::Cable(raw) => {
                 return match CoreClient::open_on_cable(raw, &self.settings, &tap) {
-                    Ok(client) => client.with_ping_interval(ping_interval).publish(self).await,
+                    Ok(client) => {
+                        client
+                            .with_ping_interval(ping_interval)
+                            .with_knobs(knobs)
+                            .publish(self)
+                            .await
+                    }
                     Err(end) => end,
                 };
             }
@@ -210,12 +216,18 @@ impl<'w, W: World> Runner<'w, W> {
         match code {
             ClientCode::JetstreamExtra => {
                 match ExtraClient::open(jetstream, &self.settings, &tap).await {
-                    Ok(client) => client.publish(self).await,
+                    Ok(client) => client.reporting_calls(knobs.is_some()).publish(self).await,
                     Err(end) => end,
                 }
             }
             ClientCode::Core => match CoreClient::open(&connection, &self.settings, &tap).await {
-                Ok(client) => client.with_ping_interval(ping_interval).publish(self).await,
+                Ok(client) => {
+                    client
+                        .with_ping_interval(ping_interval)
+                        .with_knobs(knobs)
+                        .publish(self)
+                        .await
+                }
                 Err(end) => end,
             },
             ClientCode::Atomic => {

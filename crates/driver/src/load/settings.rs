@@ -1,5 +1,6 @@
 //! Converts scenario settings to publisher settings, for both simulated and live runs.
 
+use tidegate_core::machine::Time;
 use tidegate_model::batch::fast::publisher::{Profile, Settings};
 use tidegate_model::nats::GapMode;
 use tidegate_scenario::{ClientKind, GapSetting, Gate, ProfileName, Publishers};
@@ -66,8 +67,16 @@ impl ClientCode {
 /// version.
 pub fn publisher_settings(group: &Publishers) -> Settings {
     let profile = match group.profile {
-        ProfileName::Adr => Profile::ADR,
         ProfileName::JetstreamExtra => Profile::JETSTREAM_EXTRA,
+        ProfileName::Python => Profile {
+            ping_interval_min: Time::from_millis(100),
+            ..Profile::ADR
+        },
+        ProfileName::Java => Profile {
+            idle_ping: Some(Time::from_secs(5)),
+            ..Profile::ADR
+        },
+        _ => Profile::ADR,
     };
     Settings {
         flow: group.flow,
@@ -79,7 +88,8 @@ pub fn publisher_settings(group: &Publishers) -> Settings {
         ack_timeout: group.ack_timeout.0,
         profile: Profile {
             gate_before_publish: profile.gate_before_publish || group.gate == Gate::BeforePublish,
-            idle_ping: group.idle_ping.map(|span| span.0),
+            idle_ping: group.idle_ping.map(|span| span.0).or(profile.idle_ping),
+            ping_while_opening: group.resolved_knobs().ping_while_opening,
             errors_count_as_acks: group.errors_count_as_acks,
             ..profile
         },
@@ -89,7 +99,6 @@ pub fn publisher_settings(group: &Publishers) -> Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_core::machine::Time;
     use tidegate_core::units::Span;
 
     #[test]

@@ -353,7 +353,7 @@ impl Fleet {
                 let group = &settings.publishers[member.group];
                 let publisher = member.plan.publisher();
                 let mut settings = publisher_settings(group);
-                settings.profile.ping_while_opening = member.early_pings;
+                settings.profile.ping_while_opening &= member.early_pings;
                 let (plan, maker) = (member.plan, member.maker);
                 let runner = Runner::new(world, member.transport, settings, plan, maker);
                 (publisher, &group.name, runner)

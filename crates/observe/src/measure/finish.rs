@@ -68,6 +68,7 @@ impl Recorder {
         let (api_latency_ns, api_calls) = self.api.window(place);
         Summary {
             duration_ns: end.as_nanos(),
+            long_waits: Vec::new(),
             window,
             throughput,
             socket_latency_ns: socket_latency(&parts, ack_latency_ns.count),

@@ -50,6 +50,9 @@ pub struct Summary {
     pub leader_changes: Vec<LeaderChange>,
     /// Messages that were published but not stored.
     pub lost_ranges: LostRanges,
+    /// The longest waits, as the judges explain them.
+    #[serde(default)]
+    pub long_waits: Vec<crate::judge::LongWait>,
 }
 
 /// A change of stream leader.

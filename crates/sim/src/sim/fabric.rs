@@ -105,6 +105,8 @@ pub(super) struct Fabric<'a> {
     /// A generator for each direction of each link; empty without jitter.
     up_jitters: Vec<Generator>,
     down_jitters: Vec<Generator>,
+    /// Each client's latest batch whose PubAck was sent to the commit's own reply subject.
+    pub(super) commit_answered: Vec<Option<BatchNumber>>,
     coin: Generator,
     elections: Generator,
     /// The number of clients. Publishers are indexed first, then probes.
@@ -163,6 +165,7 @@ impl<'a> Fabric<'a> {
             jitter,
             up_jitters: jitters("jitter-up"),
             down_jitters: jitters("jitter-down"),
+            commit_answered: vec![None; clients],
             coin: seed.generator("coin", 0),
             elections: seed.generator("elections", 0),
             clients,

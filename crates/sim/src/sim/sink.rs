@@ -1,6 +1,7 @@
 //! The server's action sink in the event lane.
 
 use super::fabric::Fabric;
+use super::host::COMMIT_TAG;
 use super::probes;
 use tidegate_core::machine::Sink;
 use tidegate_model::batch::fast::publisher::ControlFrame;
@@ -54,6 +55,10 @@ impl ServerSink<'_, '_> {
         let Some(frame) = ControlFrame::of(reply) else {
             return;
         };
+        if to.tag & COMMIT_TAG != 0 && matches!(frame, ControlFrame::PubAck(_)) {
+            let latest = &mut self.fabric.commit_answered[to.connection.0 as usize];
+            *latest = Some(batch).max(*latest);
+        }
         self.fabric.tell(&Event::sent(batch, frame));
         self.fabric
             .send_down(PublisherId(to.connection.0), batch, frame);

@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 pub use driver::{ConnectionDriver, ConnectionEvent};
 pub use handshake::{Dial, pause_before};
 
-use super::port::{Place, Port, control_frame};
+use super::port::{Place, Port, answers_commit, control_frame};
 use super::{CONNECTION_CAPACITY, Message};
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::nats::header::{HeaderBlock, Headers};
@@ -67,6 +67,7 @@ struct State {
 struct Inbox {
     subject: String,
     frames: RefCell<VecDeque<Result<ControlFrame, String>>>,
+    commit_answered: Cell<bool>,
     /// The reader's waker.
     waiting: Cell<Option<Waker>>,
 }
@@ -102,6 +103,7 @@ impl RawConnection {
         let inbox = Rc::new(Inbox {
             subject: format!("{inbox}.>"),
             frames: RefCell::default(),
+            commit_answered: Cell::default(),
             waiting: Cell::default(),
         });
         state.put(|out| subscribe(out, &inbox.subject, subscription));
@@ -168,7 +170,11 @@ impl State {
         let mut frames = inbox.frames.borrow_mut();
         // Drop on overflow, as async-nats does for a slow consumer.
         if frames.len() < CONNECTION_CAPACITY {
-            frames.push_back(read(message));
+            let frame = read_control_frame(message);
+            if answers_commit(&frame, message.subject.as_str()) {
+                inbox.commit_answered.set(true);
+            }
+            frames.push_back(frame);
         }
         if let Some(waiting) = inbox.waiting.take() {
             waiting.wake();
@@ -210,7 +216,11 @@ fn header_block(lines: &HeaderMap) -> Vec<u8> {
     block
 }
 
-fn read(message: &wire::Message) -> Result<ControlFrame, String> {
+/// Parses a message from a batch inbox.
+///
+/// # Errors
+/// Fails if its header block or body is malformed.
+pub fn read_control_frame(message: &wire::Message) -> Result<ControlFrame, String> {
     let block = message.header.as_deref().map(HeaderBlock::parse);
     let block = block.transpose().map_err(|error| error.to_string())?;
     let status = block.and_then(|block| block.status);
@@ -227,6 +237,10 @@ pub struct RawPort {
 }
 
 impl Port for RawPort {
+    fn commit_answered(&self) -> bool {
+        self.inbox.commit_answered.get()
+    }
+
     fn send_now(&mut self, message: &Message, place: Place) -> Option<Result<(), String>> {
         let state = &self.raw.0;
         if state.is_full() {

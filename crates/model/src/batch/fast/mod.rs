@@ -4,6 +4,7 @@
 
 pub mod flow;
 pub mod ingest;
+pub mod knobs;
 pub mod profile;
 pub mod publisher;
 pub mod table;

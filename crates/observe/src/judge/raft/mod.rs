@@ -106,6 +106,7 @@ fn violation<J: RaftJudge>(at: Time, message: String) -> Violation {
     Violation {
         judge: J::NAME,
         clause: J::RULE,
+        cause: J::NAME,
         at,
         publisher: None,
         batch: None,

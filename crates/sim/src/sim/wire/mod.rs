@@ -6,6 +6,7 @@
 //! tasks, and `run` drives the simulation and applies link faults.
 
 mod clock;
+mod hidden;
 mod hosts;
 mod publisher;
 mod quiescence;

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
+use super::hidden::HiddenValues;
 use super::hosts;
 use super::publisher::{PublisherContext, Shared};
 use super::share::{link, share};
@@ -140,7 +141,8 @@ impl<'s, S: Substrate> World<'s, S> {
         } = control;
         let observer =
             observer.map(|observer| observer as &mut dyn tidegate_model::event::Observer);
-        let mut observers = Observers::new(self.settings, true, observer);
+        let observers = Observers::new(self.settings, true, observer);
+        let mut observers = HiddenValues::new(self.settings, &self.shared.batches, observers);
         let mut steps = 0;
         let ended = loop {
             let step = self.substrate.step(self.step_limit());
@@ -171,6 +173,7 @@ impl<'s, S: Substrate> World<'s, S> {
         };
         self.finish(ended);
         steps += self.shared.log.drain(&mut observers);
+        let mut observers = observers.observers;
         if ended == Ended::Done {
             observers.settle();
         }
