@@ -7,6 +7,7 @@
 //! publisher, and `patch` checks that clients are linked to the simulated network.
 
 mod clock;
+mod hidden;
 mod hosts;
 mod patch;
 mod publisher;
