@@ -4,15 +4,18 @@
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::OnceLock;
 
 use clap::Args;
 use serde_json::Value;
 
 use super::source::{self, Source};
-use super::{Failure, print};
+use super::{Failure, files, print};
 use crate::machine::Time;
 use crate::report::shell_word;
-use crate::scenario::{Arrival, InputError, LiveServers, RunsIn, Scenario, Settings, Slo};
+use crate::scenario::{
+    Arrival, InputError, LiveServers, RunsIn, Scenario, Settings, Slo, StreamImport,
+};
 use crate::units::{Bytes, Count, Span};
 
 /// The time that `--duration` leaves for the last batches to commit.
@@ -44,7 +47,7 @@ pub(super) struct WorkloadArguments {
         help_heading = "Workload"
     )]
     messages: Option<String>,
-    /// Stream replicas: 1, 3 or 5 [default: 1, or 3 with --local 3]
+    /// Stream replicas: 1 to 5 [default: 1, or 3 with --local 3]
     #[arg(long, value_name = "N", help_heading = "Workload")]
     replicas: Option<String>,
     /// Total messages per second, such as 50k [default: as fast as acks allow]
@@ -69,6 +72,15 @@ pub(super) struct WorkloadArguments {
     /// Round-trip time between client and server; simulated, or added by a proxy to local servers
     #[arg(long, value_name = "TIME", help_heading = "Workload")]
     rtt: Option<String>,
+    /// Number of pull consumers; real servers only [default: none]
+    #[arg(long, value_name = "N", help_heading = "Workload")]
+    consumers: Option<String>,
+    /// Stream settings from `nats stream info --json`, or a bare JSON configuration; - for stdin
+    #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath, help_heading = "Workload")]
+    stream_config: Option<String>,
+    /// The overrides from `--stream-config`, which may be a pipe and is therefore read once.
+    #[arg(skip)]
+    imported: OnceLock<Result<Vec<String>, String>>,
     /// Objectives that a run must meet, such as 'p99<50ms,loss=0'
     #[arg(long, value_name = "OBJECTIVES", help_heading = "Workload")]
     slo: Option<String>,
@@ -120,7 +132,8 @@ impl Flag<'_> {
 
 impl WorkloadArguments {
     fn flags(&self) -> impl Iterator<Item = Flag<'_>> {
-        let all: [(_, _, &'static [&'static str], _); 10] = [
+        let all: [(_, _, &'static [&'static str], _); 12] = [
+            ("--stream-config", None, &[], &self.stream_config),
             (
                 "--publishers",
                 Some("--clients"),
@@ -144,6 +157,7 @@ impl WorkloadArguments {
                 &["outstanding_acks"],
                 &self.outstanding_acks,
             ),
+            ("--consumers", None, &["consumers"], &self.consumers),
             ("--rtt", None, &["latency", "delay"], &self.rtt),
             ("--slo", None, &["slo"], &self.slo),
         ];
@@ -211,6 +225,7 @@ impl WorkloadArguments {
             overrides.push("stream.replicas=3".to_owned());
         }
         self.group_overrides(&draft.settings, &mut overrides)?;
+        overrides.extend(self.consumer_override(&draft)?);
         self.length_overrides(&draft.settings, &mut overrides)?;
         let latency = self.one_way_latency(servers)?;
         if let (Some(latency), None) = (latency, servers) {
@@ -237,9 +252,43 @@ impl WorkloadArguments {
         Ok(scenario)
     }
 
+    fn stream_overrides(&self) -> Result<Vec<String>, Failure> {
+        let Some(flag) = self.flag("--stream-config") else {
+            return Ok(Vec::new());
+        };
+        let imported = self.imported.get_or_init(|| {
+            let import = StreamImport::parse(&match flag.value {
+                "-" => files::read_text(std::io::stdin(), 16)?,
+                path => files::read_file(Path::new(path), 16)?,
+            })?;
+            for setting in import.omitted {
+                print::note(&format!(
+                    "{}: \"{setting}\" is not copied, so that a new stream stays isolated",
+                    flag.label()
+                ));
+            }
+            Ok(import.overrides)
+        });
+        imported.clone().map_err(|why| flag.error(&why))
+    }
+
+    fn consumer_override(&self, draft: &Scenario) -> Result<Option<String>, Failure> {
+        let Some(flag) = self.flag("--consumers") else {
+            return Ok(None);
+        };
+        let count = flag.integer()?;
+        match draft.settings.consumers.len() {
+            groups @ 2.. => Err(flag.error(&format!(
+                "the scenario has {groups} consumer groups; use --set consumers.0.count=N"
+            ))),
+            _ if draft.says("consumers") => Ok(Some(format!("consumers.0.count={count}"))),
+            _ => Ok(Some(format!("consumers=[{{ count = {count} }}]"))),
+        }
+    }
+
     /// The overrides that do not depend on the scenario.
     fn direct_overrides(&self) -> Result<Vec<String>, Failure> {
-        let mut overrides = Vec::new();
+        let mut overrides = self.stream_overrides()?;
         for flag in self.flags() {
             overrides.push(match flag.name {
                 "--publishers" => format!("publishers.*.count={}", flag.integer()?),
@@ -356,6 +405,10 @@ impl WorkloadArguments {
         };
         if self.flags().next().is_some() && !self.set.iter().any(|set| set == cited) {
             let key = error.key.as_deref().and_then(|key| key.rsplit('.').next());
+            let key = match error.key.as_deref() {
+                Some("consumers[0].count") => Some("consumers"),
+                _ => key,
+            };
             // If --set names the key too, either may be at fault.
             let key =
                 key.filter(|key| !self.set.iter().any(|set| set.contains(&format!("{key}="))));

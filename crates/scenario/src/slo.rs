@@ -47,14 +47,31 @@ pub enum SloMetric {
     GapRate,
     /// The longest wait on a full window, in nanoseconds.
     LongestWait,
+    /// Nanoseconds from intended send time to delivery at this quantile, for the slowest consumer group.
+    EndToEnd(f64),
+    /// Messages delivered per second, over all consumers.
+    DeliveryRate,
+    /// The largest backlog of any consumer group, in messages.
+    Backlog,
+}
+
+impl SloMetric {
+    /// Whether objectives set a minimum for this metric instead of a maximum.
+    pub const fn is_rate(self) -> bool {
+        matches!(self, Self::Throughput | Self::DeliveryRate)
+    }
+
+    pub(super) const fn needs_consumers(self) -> bool {
+        matches!(self, Self::EndToEnd(_) | Self::DeliveryRate | Self::Backlog)
+    }
 }
 
 impl Objective {
     /// Whether a measured value is within the bound.
     pub fn is_met_by(&self, value: f64) -> bool {
-        let within = match self.metric {
-            SloMetric::Throughput => value > self.limit,
-            _ => value < self.limit,
+        let within = match self.metric.is_rate() {
+            true => value > self.limit,
+            false => value < self.limit,
         };
         within || (self.inclusive && value == self.limit)
     }
@@ -73,10 +90,10 @@ impl Objective {
         );
         let metric = metric(&name, value).ok_or(
             "has an unknown metric; use a percentile (p50, p99.9, max), api_p99, throughput, loss, \
-             gap_rate or longest_wait",
+             gap_rate, longest_wait, e2e_p99, delivery_rate or backlog",
         )?;
         let limit = limit(metric, value)?;
-        let inclusive = match (metric == SloMetric::Throughput, operator) {
+        let inclusive = match (metric.is_rate(), operator) {
             (true, ">") => false,
             (true, ">=" | "≥") | (false, "<=" | "≤") => true,
             (true, _) => return Err("needs a lower bound; use > or >=".to_owned()),
@@ -101,9 +118,12 @@ fn metric(name: &str, value: &str) -> Option<SloMetric> {
         "loss" | "lost" | "loss_rate" => SloMetric::LossRate,
         "gap_rate" => SloMetric::GapRate,
         "longest_wait" | "max_wait" | "wait" => SloMetric::LongestWait,
-        _ => match name.strip_prefix("api_") {
-            Some(name) => SloMetric::ApiLatency(quantile(name)?),
-            None => SloMetric::Latency(quantile(name)?),
+        "delivery_rate" => SloMetric::DeliveryRate,
+        "backlog" | "max_backlog" => SloMetric::Backlog,
+        _ => match name.rsplit_once('_') {
+            Some(("api", name)) => SloMetric::ApiLatency(quantile(name)?),
+            Some(("e2e" | "end_to_end", name)) => SloMetric::EndToEnd(quantile(name)?),
+            _ => SloMetric::Latency(quantile(name)?),
         },
     })
 }
@@ -127,7 +147,10 @@ fn quantile(name: &str) -> Option<f64> {
 fn limit(metric: SloMetric, value: &str) -> Result<f64, &'static str> {
     let count = |text: &str| text.parse::<Count>().ok().map(Count::get);
     match metric {
-        SloMetric::Latency(_) | SloMetric::ApiLatency(_) | SloMetric::LongestWait => {
+        SloMetric::Latency(_)
+        | SloMetric::ApiLatency(_)
+        | SloMetric::EndToEnd(_)
+        | SloMetric::LongestWait => {
             let nanoseconds = value
                 .parse::<Span>()
                 .ok()
@@ -136,7 +159,10 @@ fn limit(metric: SloMetric, value: &str) -> Result<f64, &'static str> {
                 .or_else(|| (value == "0").then_some(0.0))
                 .ok_or("needs a duration with a unit, such as 50ms")
         }
-        SloMetric::Throughput => count(value).ok_or("needs messages per second, such as 50k"),
+        SloMetric::Backlog => count(value).ok_or("needs a number of messages, such as 10k"),
+        SloMetric::Throughput | SloMetric::DeliveryRate => {
+            count(value).ok_or("needs messages per second, such as 50k")
+        }
         SloMetric::Loss => count(value)
             .filter(|messages| messages.fract() == 0.0)
             .ok_or("needs a number of messages, or a percentage such as 0.1%"),
@@ -198,6 +224,9 @@ mod tests {
             ("p999<=1s", SloMetric::Latency(99.9 / 100.0), 1e9, 1.1e9),
             ("api_max≤2s", SloMetric::ApiLatency(1.0), 2e9, 3e9),
             ("throughput>=50k/s", SloMetric::Throughput, 50e3, 49e3),
+            ("end-to-end p99<1s", SloMetric::EndToEnd(0.99), 0.9e9, 1e9),
+            ("delivery_rate>1k", SloMetric::DeliveryRate, 1001.0, 1e3),
+            ("backlog<=10k", SloMetric::Backlog, 1e4, 10_001.0),
             ("loss=0", SloMetric::Loss, 0.0, 1.0),
             ("loss<1%", SloMetric::LossRate, 0.009, 0.01),
             ("gap-rate<0.5", SloMetric::GapRate, 0.4, 0.5),

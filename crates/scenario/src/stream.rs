@@ -2,9 +2,14 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
+use super::Settings;
+use super::check::{Checked, refuse};
+use super::path::KeyPath;
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
+use tidegate_model::nats::subject;
 
 /// Placeholder for the stream index in subjects.
 pub(super) const STREAM: &str = "{stream}";
@@ -26,8 +31,8 @@ pub struct StreamSettings {
     pub storage: Storage,
     /// When a message is written to its file.
     pub persist_mode: PersistMode,
-    /// Replicas, 1, 3 or 5.
-    #[schemars(extend("enum" = [1, 3, 5]))]
+    /// Number of replicas.
+    #[schemars(range(min = 1, max = 5))]
     pub replicas: u8,
     /// Discard policy when a limit is reached.
     pub discard: Discard,
@@ -46,7 +51,7 @@ pub struct StreamSettings {
     /// With `discard = "new"`, also reject messages at the per-subject limit.
     pub discard_new_per_subject: bool,
     /// Deduplication window for message IDs.
-    #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "24h"))]
+    #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "876000h"))]
     pub duplicate_window: Span,
     /// Allow fast ingest batches.
     pub allow_batched: bool,
@@ -54,6 +59,22 @@ pub struct StreamSettings {
     pub allow_atomic: bool,
     /// Disable publish acks. This also suppresses the first ack of a batch.
     pub no_ack: bool,
+    /// Age at which messages expire; `"0s"` is unlimited. Live only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "876000h"))]
+    pub max_age: Option<Span>,
+    /// Retention policy. Live only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Retention>,
+    /// Compression of file storage. Live only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compression: Option<Compression>,
+    /// The servers that may hold the stream. Existing servers only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub placement: Option<Placement>,
+    /// Other settings of the JetStream API, passed to the server as written. Live only.
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    pub extra: Map<String, Value>,
 }
 
 impl Default for StreamSettings {
@@ -75,6 +96,11 @@ impl Default for StreamSettings {
             allow_batched: true,
             allow_atomic: false,
             no_ack: false,
+            max_age: None,
+            retention: None,
+            compression: None,
+            placement: None,
+            extra: Map::new(),
         }
     }
 }
@@ -107,6 +133,186 @@ impl StreamSettings {
             .map(|subject| subject.replace(STREAM, &number))
             .collect()
     }
+
+    /// The age at which messages expire, if they do.
+    pub(super) fn expiry(&self) -> Option<Span> {
+        self.max_age.filter(|age| age.0 > Time::ZERO)
+    }
+
+    /// Checks the settings that only real servers apply.
+    pub(super) fn check_live_settings(&self, path: &KeyPath) -> Checked {
+        match self.expiry() {
+            Some(age) if age.0 < Time::from_millis(100) => refuse(
+                path.key("max_age"),
+                format!("{age} is below the server's minimum of 100ms"),
+            ),
+            Some(age) if age < self.duplicate_window => refuse(
+                path.key("duplicate_window"),
+                format!("{} must not exceed max_age, {age}", self.duplicate_window),
+            ),
+            _ => self.check_extra(&path.key("extra")),
+        }
+    }
+}
+
+impl Settings {
+    /// Fills in the defaults that depend on other keys. For a named stream, either its subjects or those of
+    /// the publishers imply the other.
+    pub(super) fn infer_stream(&mut self, written: &Value) {
+        let omits = |key: &str| written["stream"][key].is_null();
+        let stream = &mut self.stream;
+        if let Some(age) = stream.expiry().filter(|_| omits("duplicate_window")) {
+            stream.duplicate_window = stream.duplicate_window.min(age);
+        }
+        if omits("name") {
+            return;
+        }
+        let mut inferred: Vec<String> = Vec::new();
+        let mut is_captured = true;
+        for (index, group) in self
+            .publishers
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, group)| !group.outside_stream)
+        {
+            let pattern = group.subject_pattern();
+            if !stream
+                .subjects
+                .iter()
+                .any(|filter| subject::matches(filter, &pattern))
+            {
+                is_captured = false;
+                if written["publishers"][index]["subject"].is_null() {
+                    group.subject = map_tokens(&stream.subjects[0], "{publisher}", |token| {
+                        matches!(token, "*" | ">")
+                    });
+                }
+            }
+            let filter = map_tokens(&pattern, "*", |token| {
+                token.contains('{') && token != STREAM
+            });
+            if !inferred
+                .iter()
+                .any(|known| subject::matches(known, &filter))
+            {
+                inferred.retain(|known| !subject::matches(&filter, known));
+                inferred.push(filter);
+            }
+        }
+        if !is_captured && omits("subjects") {
+            stream.subjects = inferred;
+        }
+    }
+
+    /// Checks the publishers against the actual subject `filters` of the stream with this index. Returns the
+    /// index of a group that contradicts its `outside_stream` setting, and a subject that shows it.
+    pub fn misplaced_subject(&self, stream: u32, filters: &[&str]) -> Option<(usize, String)> {
+        let streams = self.stream.count;
+        let mut end = 0;
+        self.publishers
+            .iter()
+            .enumerate()
+            .find_map(|(index, group)| {
+                let numbers = end..end + group.count;
+                end = numbers.end;
+                if group.outside_stream {
+                    let any =
+                        map_tokens(&group.subject_pattern(), "*", |token| token.contains('{'));
+                    return filters
+                        .iter()
+                        .any(|filter| subject::overlap(filter, &any))
+                        .then_some((index, any));
+                }
+                numbers
+                    .filter(|number| number % streams == stream)
+                    .find_map(|number| {
+                        let template = group.subject_template(number, streams);
+                        // A filter that matches two of a publisher's subjects matches all of them.
+                        let mut names = template.names().take(filters.len() + 1);
+                        let name = names.find(|name| {
+                            !filters.iter().any(|filter| subject::matches(filter, name))
+                        })?;
+                        Some((index, name))
+                    })
+            })
+    }
+}
+
+fn map_tokens(pattern: &str, replacement: &str, replaces: fn(&str) -> bool) -> String {
+    let tokens = pattern
+        .split('.')
+        .map(|token| if replaces(token) { replacement } else { token });
+    tokens.collect::<Vec<_>>().join(".")
+}
+
+/// Accepts the spellings of the NATS CLI, such as `max_age = "7d"` and `retention = "work"`.
+pub(super) fn normalize(document: &mut Value) {
+    if let Some(age) = document.pointer_mut("/stream/max_age") {
+        let text = age
+            .as_str()
+            .map_or_else(|| age.to_string(), |text| text.trim().to_lowercase());
+        let number = text.trim_end_matches(char::is_alphabetic);
+        let hours = match &text[number.len()..] {
+            "d" | "day" | "days" => Some(24.0),
+            "w" | "week" | "weeks" => Some(7.0 * 24.0),
+            "y" | "year" | "years" => Some(365.0 * 24.0),
+            _ => None,
+        };
+        if let (Some(hours), Ok(number)) = (hours, number.trim().parse::<f64>()) {
+            *age = format!("{}h", number * hours).into();
+        } else if text == "-1" || text == "unlimited" {
+            *age = "0s".into();
+        }
+    }
+    if let Some(Value::String(retention)) = document.pointer_mut("/stream/retention")
+        && ["work", "workq", "workqueue"].contains(
+            &retention
+                .to_lowercase()
+                .replace(['-', '_', ' '], "")
+                .as_str(),
+        )
+    {
+        *retention = "workqueue".to_owned();
+    }
+}
+
+/// When a stream removes messages, apart from its limits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Retention {
+    /// Never.
+    #[default]
+    Limits,
+    /// Once every consumer has acknowledged them.
+    Interest,
+    /// Once one consumer has acknowledged them.
+    WorkQueue,
+}
+
+/// A compression algorithm for file storage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Compression {
+    /// No compression.
+    None,
+    /// S2, an extension of Snappy.
+    S2,
+}
+
+/// The servers that may hold a stream.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct Placement {
+    /// The name of their cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 255))]
+    pub cluster: Option<String>,
+    /// Tags that each server must have.
+    #[schemars(length(min = 0, max = 100), inner(length(min = 1, max = 255)))]
+    pub tags: Vec<String>,
 }
 
 /// A storage backend.

@@ -7,7 +7,13 @@ use serde_json::Value;
 
 use super::error::{InputError, Problem};
 use super::path::KeyPath;
-use super::{ClientKind, FaultAction, Publishers, Scenario, Settings};
+use super::shown::shown;
+use super::sizes::check_sizes;
+use super::{
+    ClientKind, Compression, FaultAction, MAX_LIVE_PAYLOAD, PersistMode, Publishers, Retention,
+    Scenario, Settings, Storage,
+};
+use tidegate_core::units::Bytes;
 use tidegate_model::nats::MAX_PAYLOAD_BYTES;
 
 /// The `[server]` and `[disk]` keys that map to nats-server options and are applied to local
@@ -33,6 +39,7 @@ const PUBLISHERS_ON_TURMOIL: u32 = 200;
 /// The note for `live.monitor` in a run on local servers.
 const MONITOR_IGNORED: &str = "is ignored with local servers, which are monitored automatically; \
                                use --servers, or remove the key";
+const PLACEMENT_IGNORED: &str = "is ignored with local servers; use --servers, or remove the key";
 /// The note for server options in a run on external servers.
 const OPTION_IGNORED: &str = "is ignored with external servers, which keep their own \
                               configuration; use --local, or remove the key";
@@ -84,6 +91,7 @@ impl Settings {
     /// [`Scenario::check_simulatable`] reports the same with a file and line.
     pub fn not_simulated(&self, lane: Lane) -> Option<(String, String)> {
         self.unsupported_in(lane)
+            .or_else(|| self.beyond_the_model())
             .map(|problem| (problem.path.to_string(), problem.message))
     }
 
@@ -115,6 +123,85 @@ impl Settings {
 }
 
 impl Settings {
+    /// A note that lists the settings that the simulator ignores, if there are any.
+    pub fn ignored_by_simulator(&self) -> Option<String> {
+        let stream = &self.stream;
+        let keys = [
+            ("consumers", !self.consumers.is_empty()),
+            ("stream.max_age", stream.expiry().is_some()),
+            (
+                "stream.retention",
+                stream.retention.unwrap_or_default() != Retention::Limits,
+            ),
+            (
+                "stream.compression",
+                stream.compression == Some(Compression::S2),
+            ),
+            ("stream.placement", stream.placement.is_some()),
+        ];
+        let keys = keys
+            .into_iter()
+            .filter(|(_, is_set)| *is_set)
+            .map(|(key, _)| key.to_owned());
+        let extra = stream
+            .extra
+            .keys()
+            .map(|key| format!("stream.extra.{}", shown(key)));
+        let keys: Vec<_> = keys.chain(extra).collect();
+        (!keys.is_empty()).then(|| format!("the simulator ignores {}", keys.join(", ")))
+    }
+
+    /// The `max_payload` that local servers need, if the default is too low.
+    pub fn local_max_payload(&self) -> Option<Bytes> {
+        /// Room for the headers that clients add.
+        const HEADROOM: u64 = 4 << 10;
+        let largest = self
+            .publishers
+            .iter()
+            .map(|group| group.largest_message().0)
+            .max()?;
+        (largest > MAX_PAYLOAD_BYTES as u64)
+            .then(|| Bytes(largest + HEADROOM).min(MAX_LIVE_PAYLOAD))
+    }
+
+    /// The first setting that real servers support and that the model can neither run nor ignore.
+    fn beyond_the_model(&self) -> Option<Problem> {
+        let refuse = |path, what: &str| {
+            Some(Problem::new(
+                path,
+                format!("{what} in the simulator; use real servers (`tidegate live`, --local)"),
+            ))
+        };
+        for (index, group) in self.publishers.iter().enumerate() {
+            if let Err(problem) = check_sizes(
+                group,
+                Bytes(MAX_PAYLOAD_BYTES as u64),
+                &key("publishers").index(index),
+            ) {
+                return refuse(problem.path, &problem.message);
+            }
+        }
+        for (index, fault) in self.faults.iter().enumerate() {
+            let path = key("faults").index(index).key("action");
+            if fault.action.ends_servers() && self.stream.storage == Storage::Memory {
+                return refuse(
+                    path,
+                    &format!("\"{}\" needs storage = \"file\"", fault.action.word()),
+                );
+            }
+            if fault.action == FaultAction::Kill && self.stream.persist_mode == PersistMode::Async {
+                return refuse(path, "\"kill\" needs persist_mode = \"default\"");
+            }
+        }
+        if self.has_consumer_slo() {
+            return refuse(
+                key("expect").key("slo"),
+                "consumer objectives cannot be measured",
+            );
+        }
+        None
+    }
+
     /// Checks the wire lane's limits. turmoil cannot reset, slow or throttle a connection.
     fn unsupported_on_wire(&self, substrate: Substrate) -> Option<Problem> {
         let (what, most, instead) = match substrate {
@@ -159,6 +246,17 @@ impl Scenario {
     /// for the wire lane, or a cut, slow or limited link on turmoil.
     pub fn check_simulatable(&self, lane: Lane) -> Result<(), InputError> {
         match self.settings.unsupported_in(lane) {
+            Some(problem) => Err(self.refuse(problem)),
+            None => self.check_modelled(),
+        }
+    }
+
+    /// Checks the limits of the server model, which apply to every lane and to `serve`.
+    ///
+    /// # Errors
+    /// A message exceeds 1 MiB, a fault would lose data that is only in memory, or an SLO needs consumers.
+    pub fn check_modelled(&self) -> Result<(), InputError> {
+        match self.settings.beyond_the_model() {
             Some(problem) => Err(self.refuse(problem)),
             None => Ok(()),
         }
@@ -265,8 +363,10 @@ impl Scenario {
             LiveServers::Own(_) => {
                 let named = live.filter(|live| !live.monitor.is_empty());
                 let path = named.map(|_| key("live").key("monitor"));
+                let placement = self.settings.stream.placement.iter();
                 path.map(|path| (path, MONITOR_IGNORED))
                     .into_iter()
+                    .chain(placement.map(|_| (key("stream").key("placement"), PLACEMENT_IGNORED)))
                     .collect()
             }
             LiveServers::Given => {
@@ -282,13 +382,18 @@ impl Scenario {
     /// nats-server does not start if `max_pending` is below `max_payload`.
     fn check_max_pending(&self, servers: LiveServers) -> Result<(), InputError> {
         let server = self.settings.server.as_ref();
-        let largest = MAX_PAYLOAD_BYTES as u64;
-        let is_less = server.is_some_and(|server| server.max_pending.0 < largest);
+        let largest = self
+            .settings
+            .local_max_payload()
+            .unwrap_or(Bytes(MAX_PAYLOAD_BYTES as u64));
+        let is_less = server.is_some_and(|server| server.max_pending < largest);
         if servers == LiveServers::Given || !is_less {
             return Ok(());
         }
-        let message = "is out of range for a nats-server; expected \"1MiB\" (its max_payload) to \"1GiB\"; \
-                       move it to [only.sim.server], or run this file with `tidegate sim`";
+        let message = format!(
+            "is out of range for a nats-server; expected \"{largest}\" (its max_payload) to \"1GiB\"; \
+                       move it to [only.sim.server], or run this file with `tidegate sim`"
+        );
         Err(self.refuse(Problem::new(key("server").key("max_pending"), message)))
     }
 
@@ -336,7 +441,7 @@ impl Scenario {
             return Ok(());
         }
         let instead = match replicas {
-            3 => "start three with --local 3, or name a cluster with --servers",
+            ..=3 => "start three with --local 3, or name a cluster with --servers",
             _ => "name a cluster with --servers; --local starts 3 at most",
         };
         let message = format!("{replicas} replicas need as many servers, not {count}; {instead}");
