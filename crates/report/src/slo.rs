@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tidegate_observe::measure::Distribution;
+use tidegate_observe::measure::{ConsumerSummary, Distribution};
 use tidegate_scenario::{Arrival, Slo, SloMetric};
 
 use crate::text::{count, duration, percent, short};
@@ -77,6 +77,16 @@ impl RunResult {
                     .reduce(f64::max)
             }
             SloMetric::Throughput => has_acks.then_some(self.throughput.messages_per_second),
+            SloMetric::EndToEnd(quantile) => self
+                .worst_consumer_group(|group| at_quantile(&group.end_to_end_latency_ns, quantile)),
+            SloMetric::Backlog => {
+                self.worst_consumer_group(|group| Some(group.max_backlog? as f64))
+            }
+            SloMetric::DeliveryRate => self
+                .consumers
+                .iter()
+                .map(|group| group.delivered_per_second)
+                .reduce(|sum, rate| sum + rate),
             SloMetric::Loss => lost,
             SloMetric::LossRate => Some(lost? / self.totals.published.max(1) as f64),
             SloMetric::GapRate => {
@@ -88,6 +98,14 @@ impl RunResult {
             }
             _ => None,
         }
+    }
+
+    /// The highest value of any consumer group, if all of them measured it.
+    fn worst_consumer_group(&self, value: impl Fn(&ConsumerSummary) -> Option<f64>) -> Option<f64> {
+        self.consumers
+            .iter()
+            .map(value)
+            .reduce(|a, b| Some(a?.max(b?)))?
     }
 
     /// Checks each objective, in order.
@@ -108,10 +126,17 @@ impl RunResult {
     /// Why a latency distribution lacks its slowest samples, if it does.
     fn missing_samples(&self, metric: SloMetric) -> Option<String> {
         match metric {
-            SloMetric::Latency(_) | SloMetric::ApiLatency(_)
+            SloMetric::Latency(_) | SloMetric::ApiLatency(_) | SloMetric::EndToEnd(_)
                 if self.has_warning(Warning::LOAD_NOT_CARRIED) =>
             {
                 Some("the load was not carried".to_owned())
+            }
+            SloMetric::EndToEnd(_) => {
+                let group = self
+                    .consumers
+                    .iter()
+                    .find(|group| group.final_backlog != Some(0))?;
+                Some(format!("{} did not clear the backlog", group.name))
             }
             SloMetric::ApiLatency(_) => self.api_calls.iter().find_map(|(operation, calls)| {
                 if calls.unanswered > 0 {
@@ -144,8 +169,8 @@ impl RunResult {
 /// A value of a metric, with its unit.
 pub fn slo_value(metric: SloMetric, value: f64) -> String {
     match metric {
-        SloMetric::Throughput => format!("{} msg/s", short(value)),
-        SloMetric::Loss => count(value as u64),
+        SloMetric::Throughput | SloMetric::DeliveryRate => format!("{} msg/s", short(value)),
+        SloMetric::Loss | SloMetric::Backlog => count(value as u64),
         SloMetric::LossRate | SloMetric::GapRate => percent(value),
         _ => duration(value as u64),
     }
