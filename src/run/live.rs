@@ -37,7 +37,6 @@ pub(super) fn run(
         ceilings: &mut cluster.ceilings,
         interrupts: options.cancel.subscribe()?,
         options,
-        shared: false,
         result: None,
     };
     let finished = runtime.block_on(run.execute(connector));
@@ -76,17 +75,21 @@ struct LiveRun<'a, 'o> {
     ceilings: &'a mut Ceilings,
     interrupts: Interrupts,
     options: RunOptions<'o>,
-    /// Another client published to a stream that this run created, so it must not be deleted.
-    shared: bool,
     /// What was measured. It is kept even if a later step fails.
     result: Option<RunResult>,
 }
 
 impl LiveRun<'_, '_> {
     async fn execute(&mut self, connector: Connector) -> Result<(), Error> {
-        let settings = self.scenario.settings.streams_of_run();
+        let mut settings = self.scenario.settings.streams_of_run();
+        if self.local.is_some() {
+            for stream in &mut settings {
+                stream.placement = None;
+            }
+        }
+        let required = Some(self.scenario.required_stream_settings());
         let prepared =
-            Streams::prepare_unless_interrupted(connector, &settings, &mut self.interrupts);
+            Streams::prepare_matching(connector, &settings, required, &mut self.interrupts);
         let streams = prepared.await?.map_err(|_| Error::Cancelled)?;
         if let Err(refused) = self.admit(&streams) {
             streams.remove().await?;
@@ -95,7 +98,10 @@ impl LiveRun<'_, '_> {
         let measured = self.measure(&streams).await;
         let cancelled = self.options.cancel.is_cancelled();
         let aborted = cancelled || measured.is_err();
-        if self.options.keep_streams || self.shared || (aborted && self.local.is_some()) {
+        if self.options.keep_streams
+            || streams.keep_reason().is_some()
+            || (aborted && self.local.is_some())
+        {
             return Ok(measured?);
         }
         let removed = match cancelled {
@@ -171,9 +177,10 @@ impl LiveRun<'_, '_> {
                     "aborted: {}",
                     error.to_string().lines().next().unwrap_or_default()
                 );
+                let notes = std::iter::once(note).chain(streams.keep_reason().map(str::to_owned));
                 RunRecord {
                     partial: true,
-                    ..self.record(observers.finish(end), vec![note])
+                    ..self.record(observers.finish(end), notes.collect())
                 }
             }
         };
@@ -194,12 +201,16 @@ impl LiveRun<'_, '_> {
             )
             .await;
         }
-        self.result = Some(RunResult::new(record));
+        let consumers = outcome.as_ref().map(|outcome| outcome.consumers.clone());
+        self.result = Some(RunResult::with_consumers(
+            record,
+            consumers.unwrap_or_default(),
+        ));
         outcome.map(drop)
     }
 
     fn completed(
-        &mut self,
+        &self,
         outcome: &LiveOutcome,
         mut observed: Observations,
         streams: &Streams,
@@ -208,23 +219,17 @@ impl LiveRun<'_, '_> {
         notes.extend(self.local.into_iter().flat_map(LocalServers::losses));
         if let Some(found) = &outcome.read_back {
             add_read_back(found, outcome.published_until, &mut observed);
-            self.shared = found.foreign > 0 && streams.created();
         }
-        if self.shared {
-            let others = if streams.streams().len() > 1 {
-                " or another stream of the run"
-            } else {
-                ""
-            };
-            notes.push(format!(
-                "other clients published to stream {}{others}, so nothing was deleted",
-                streams.first_stream()
-            ));
-        }
+        notes.extend(streams.keep_reason().map(str::to_owned));
+        let is_unverified =
+            self.options.verify && outcome.read_back.is_none() && !outcome.is_partial();
+        let objection = (is_unverified && self.options.strict)
+            .then(|| "--strict requires the read-back, unless --no-verify is given".to_owned());
         RunRecord {
             partial: matches!(outcome.ended, Ended::Signal(_)),
             unfinished: outcome.ended == Ended::TimeLimit,
             servers: outcome.monitored.clone(),
+            objections: objection.into_iter().collect(),
             ..self.record(observed, notes)
         }
     }

@@ -113,7 +113,7 @@ fn read_back_note(found: &ReadBack) -> String {
             false => " (including removals by probes, which were unconfirmed when the run ended)",
         };
         note.push_str(&format!(
-            "; {} messages from other clients, {} removed before read-back by a limit, purge or \
+            "; {} messages from other clients, {} removed before read-back by a limit, retention, purge or \
              delete{by_probes}",
             found.foreign, found.evicted
         ));

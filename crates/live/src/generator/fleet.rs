@@ -288,7 +288,11 @@ impl Fleet {
         connector: &Connector,
     ) -> Result<Self, LiveError> {
         let connections = settings.connections();
-        raise_descriptor_limit(connections, connector.descriptors())?;
+        // A consumer may also hold a timer.
+        raise_descriptor_limit(
+            connections + 2 * settings.consumer_connections(),
+            connector.descriptors(),
+        )?;
         let groups = (0..).zip(&settings.publishers);
         let group_of = groups.flat_map(|(index, group)| (0..group.count).map(move |_| index));
         let messages = MessagesOfRun::new(settings, run);
@@ -512,7 +516,7 @@ fn raise_descriptor_limit(count: u64, descriptors: u64) -> Result<(), LiveError>
         return Ok(());
     }
     Err(LiveError::system(
-        format!("the publishers need {count} connections"),
+        format!("the run needs {count} connections"),
         format!(
             "the open file limit is {}; raise it (ulimit -n), or let publishers share \
              connections (live.connections)",

@@ -135,9 +135,20 @@ async fn make(target: &Target, name: &str) -> Result<(), LiveError> {
         Err(error) => return Err(error),
     }
     let create = format!("STREAM.CREATE.{name}");
-    let config = json!({ "name": name, "subjects": [name], "storage": "memory" });
-    let made = connection.call("creating the probe stream", &create, &config);
-    made.await.map(drop)
+    let create = async |storage: &str| {
+        // Some accounts require a size limit.
+        let config =
+            json!({ "name": name, "subjects": [name], "storage": storage, "max_bytes": 1 << 20 });
+        connection
+            .call("creating the probe stream", &create, &config)
+            .await
+            .map(drop)
+    };
+    match create("memory").await {
+        // The account may have no memory storage.
+        Err(LiveError::Api { .. }) => create("file").await,
+        created => created,
+    }
 }
 
 impl Thread {

@@ -23,7 +23,8 @@ use tidegate_model::nats::reply::{FastReply, Parsed, parse};
 use tidegate_model::nats::wire::{
     ClientFrame, Decoder, Limits, Line, Message, Publish, ServerFrame, Token, WireError,
 };
-use tidegate_model::nats::{BatchSequence, MAX_PAYLOAD_BYTES, Operation, StreamSequence, subject};
+use tidegate_model::nats::{BatchSequence, Operation, StreamSequence, subject};
+use tidegate_scenario::MAX_LIVE_PAYLOAD;
 
 /// The advertised version, which enables every client feature.
 const VERSION: &str = "2.15.1";
@@ -139,14 +140,17 @@ impl Peer {
             "port": address.port(),
             "headers": true,
             "jetstream": true,
-            "max_payload": MAX_PAYLOAD_BYTES,
+            "max_payload": MAX_LIVE_PAYLOAD.0,
         });
         let mut out = BytesMut::new();
         // JSON escapes newlines, so this is always a single line.
         let info = Line::new(&info.to_string()).unwrap_or_else(Line::empty);
         ServerFrame::Info(info).encode(&mut out);
         Self {
-            decoder: Decoder::new(Limits::default()),
+            decoder: Decoder::new(Limits {
+                payload_bytes: MAX_LIVE_PAYLOAD.0 as usize,
+                ..Limits::default()
+            }),
             subscriptions: Vec::new(),
             out,
         }

@@ -3,9 +3,9 @@
 use serde_json::Value;
 
 use crate::error::LiveError;
-use crate::streams::target::{Target, key_of};
+use crate::streams::target::Target;
 use tidegate_model::nats::header::{ROLLUP, SCHEDULE, SCHEDULE_NEXT};
-use tidegate_scenario::{Probe, ProbeOperation, Scenario, Settings};
+use tidegate_scenario::{Probe, ProbeOperation, Scenario, Settings, StreamSettings};
 
 /// Headers that remove other messages. A schedule replaces earlier messages on its subject, or ends
 /// another schedule.
@@ -37,7 +37,9 @@ impl Removal {
             .or_else(|| Some(LIMIT_OF_SUBJECTS).filter(|name| of_subjects && is_set(name)));
         Self {
             rollups: config["allow_rollup_hdrs"] == true,
-            limit: limit.filter(|_| has_messages).and_then(key_of),
+            limit: limit
+                .filter(|_| has_messages)
+                .and_then(StreamSettings::key_of),
         }
     }
 
@@ -125,7 +127,7 @@ mod tests {
     fn a_limit_removes_what_is_there_already() {
         let full = |config: Value| key("", &config, 7);
         for name in [LIMITS[0], LIMITS[1], LIMIT_OF_SUBJECTS] {
-            let wanted = key_of(name).map(|key| format!("stream.{key}"));
+            let wanted = StreamSettings::key_of(name).map(|key| format!("stream.{key}"));
             assert!(wanted.is_some(), "{name}");
             assert_eq!(full(json!({ "discard": "old", name: 9 })), wanted);
             assert_eq!(key("", &json!({ "discard": "old", name: 9 }), 0), None);

@@ -1,4 +1,7 @@
-//! The streams under test, and the guard for existing ones.
+//! The streams under test: their lifecycle, the guard for others' data, and the means to read them.
 
+pub(crate) mod existing;
 pub(crate) mod guard;
+pub(crate) mod inbox;
 pub(crate) mod target;
+pub(crate) mod temporary;

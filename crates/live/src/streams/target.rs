@@ -1,7 +1,7 @@
 //! Creates or reuses the streams under test, and deletes those that the run created.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -9,11 +9,10 @@ use serde_json::{Value, json};
 use crate::connection::connect::{Connection, Connector};
 use crate::error::{LiveError, clean};
 use crate::interrupt::Interrupts;
+use crate::streams::existing::compare;
 use crate::streams::guard::Removal;
-use tidegate_core::machine::Time;
-use tidegate_core::units::Span;
 use tidegate_model::nats::error_code::ErrorCode;
-use tidegate_scenario::{Discard, PersistMode, Storage, StreamSettings};
+use tidegate_scenario::StreamSettings;
 
 /// Timeout for a pending stream creation or deletion after a signal.
 const GRACE: Duration = Duration::from_secs(5);
@@ -22,12 +21,19 @@ const GRACE: Duration = Duration::from_secs(5);
 const CREATING: &str = "creating the stream";
 /// A standalone server supports only one replica (JSStreamReplicasNotSupportedErr).
 const NO_REPLICAS: u64 = 10_074;
+/// No set of servers can hold the stream (JSClusterNoPeersErrF).
+const NO_PEERS: u64 = 10_005;
+/// The request has an unknown or mistyped setting (JSInvalidJSONErr).
+const INVALID_JSON: u64 = 10_025;
 
 /// Servers and streams, ready for a run.
 pub struct Target {
     connector: Connector,
     connection: Connection,
     streams: Vec<TargetStream>,
+    /// The server settings in which an existing stream must match. `None` means all.
+    required: Option<Vec<String>>,
+    keep_reason: OnceLock<String>,
 }
 
 /// One stream of a run.
@@ -41,6 +47,25 @@ pub struct TargetStream {
     pub last_sequence: u64,
     /// How the run could remove existing messages.
     pub(crate) removal: Removal,
+    /// The configuration and state that the server reported before the run.
+    pub(crate) config: Value,
+    pub(crate) state: Value,
+}
+
+impl TargetStream {
+    pub(crate) fn is_work_queue(&self) -> bool {
+        self.config["retention"] == "workqueue"
+    }
+
+    /// Whether consumers' acks remove messages.
+    pub(crate) fn removes_consumed(&self) -> bool {
+        self.is_work_queue() || self.config["retention"] == "interest"
+    }
+
+    /// The value of a numeric limit, if it is set.
+    pub(crate) fn limit(&self, setting: &str) -> Option<u64> {
+        self.config[setting].as_u64().filter(|limit| *limit > 0)
+    }
 }
 
 impl Target {
@@ -72,12 +97,27 @@ impl Target {
         streams: &[StreamSettings],
         interrupts: &mut Interrupts,
     ) -> Result<Result<Self, u8>, LiveError> {
+        Self::prepare_matching(connector, streams, None, interrupts).await
+    }
+
+    /// Like [`Target::prepare_unless_interrupted`]. If `required` is given, an existing stream has to match
+    /// only in those server settings.
+    ///
+    /// # Errors
+    /// See [`Target::prepare_unless_interrupted`].
+    pub async fn prepare_matching(
+        connector: Connector,
+        streams: &[StreamSettings],
+        required: Option<Vec<String>>,
+        interrupts: &mut Interrupts,
+    ) -> Result<Result<Self, u8>, LiveError> {
         let connection = tokio::select! {
             biased;
             signal = interrupts.next() => return Ok(Err(signal)),
             connection = connector.connect() => connection?,
         };
         let mut target = Self::without_streams(connector, connection);
+        target.required = required;
         let stop = Cell::new(false);
         let (signal, made) = {
             let making = target.make(streams, &stop);
@@ -124,6 +164,8 @@ impl Target {
             connector,
             connection,
             streams: Vec::new(),
+            required: None,
+            keep_reason: OnceLock::new(),
         }
     }
 
@@ -144,14 +186,14 @@ impl Target {
     }
 
     /// The streams that this run created.
-    fn made(&self) -> impl Iterator<Item = &TargetStream> {
+    pub(crate) fn made(&self) -> impl Iterator<Item = &TargetStream> {
         self.streams.iter().filter(|stream| stream.created)
     }
 
     async fn make_one(&self, settings: &StreamSettings) -> Result<TargetStream, LiveError> {
         let connection = &self.connection;
         let name = settings.name.as_str();
-        let config = stream_config(settings);
+        let mut config = settings.server_config();
         let info = format!("STREAM.INFO.{name}");
         let (created, answer) = match connection
             .call("reading the stream", &info, &json!({}))
@@ -190,8 +232,14 @@ impl Target {
                 true => Removal::default(),
                 false => Removal::from_stream(&answer),
             },
+            config: answer["config"].clone(),
+            state: answer["state"].clone(),
         };
-        if let Err(error) = compare(name, &config, &answer["config"]) {
+        if created && let Some(config) = config.as_object_mut() {
+            // The server may normalise these, and the run has replaced the metadata.
+            config.retain(|setting, _| !settings.extra.contains_key(setting));
+        }
+        if let Err(error) = compare(name, &config, &stream.config, self.required.as_deref()) {
             // The stream is unusable if the server ignored a setting.
             if stream.created {
                 let removed = self.remove_one(&stream).await;
@@ -225,6 +273,53 @@ impl Target {
     /// Whether this run created all of the streams.
     pub fn created(&self) -> bool {
         self.streams.iter().all(|stream| stream.created)
+    }
+
+    /// Why the streams that the run created should not be deleted: they may hold other clients' messages.
+    pub fn keep_reason(&self) -> Option<&str> {
+        self.keep_reason.get().map(String::as_str)
+    }
+
+    pub(crate) fn keep(&self, is_certain: bool) {
+        let Some(first) = self.made().next() else {
+            return;
+        };
+        let verb = if is_certain {
+            "published"
+        } else {
+            "may have published"
+        };
+        let others = if self.streams.len() > 1 {
+            " or another stream of the run"
+        } else {
+            ""
+        };
+        self.keep_reason.get_or_init(|| {
+            format!(
+                "other clients {verb} to stream {}{others}, so nothing was deleted",
+                first.name
+            )
+        });
+    }
+
+    /// The current state of a stream, or null if it is a memory stream that a restart has erased.
+    pub(crate) async fn state_of(&self, stream: &TargetStream) -> Result<Value, LiveError> {
+        match self
+            .connection
+            .call(
+                "reading the stream",
+                &format!("STREAM.INFO.{}", stream.name),
+                &json!({}),
+            )
+            .await
+        {
+            Err(LiveError::Api { code, .. })
+                if is_not_found(code) && stream.config["storage"] == "memory" =>
+            {
+                Ok(Value::Null)
+            }
+            info => Ok(info?["state"].clone()),
+        }
     }
 
     /// Deletes the streams that this run created.
@@ -330,7 +425,10 @@ async fn explain(
         NO_REPLICAS => {
             format!("{description}; set stream.replicas to 1, or point --servers at a cluster")
         }
-        INVALID => description.clone(),
+        NO_PEERS if settings.placement.is_some() => {
+            format!("{description}; change stream.placement")
+        }
+        INVALID | INVALID_JSON => description.clone(),
         _ => return error,
     };
     LiveError::RefusedStream {
@@ -353,191 +451,4 @@ async fn taken_by(connection: &Connection, subjects: &[String]) -> String {
         }
     }
     "another stream".to_owned()
-}
-
-/// Builds the creation request from the scenario, leaving other settings at the server's defaults.
-///
-/// `allow_atomic` is included only if required, since it is harmless on an existing stream. So is
-/// `persist_mode`, which servers before 2.12 do not support.
-fn stream_config(settings: &StreamSettings) -> Value {
-    let limit =
-        |limit: Option<u64>| limit.map_or(-1, |limit| i64::try_from(limit).unwrap_or(i64::MAX));
-    let mut config = json!({
-        "name": settings.name,
-        "subjects": settings.subjects,
-        "retention": "limits",
-        "storage": match settings.storage {
-            Storage::File => "file",
-            Storage::Memory => "memory",
-        },
-        "num_replicas": settings.replicas,
-        "discard": match settings.discard {
-            Discard::Old => "old",
-            Discard::New => "new",
-        },
-        "max_msgs": limit(settings.max_messages),
-        "max_bytes": limit(settings.max_bytes.map(|bytes| bytes.0)),
-        "max_msg_size": limit(settings.max_message_size.map(|bytes| bytes.0)),
-        "max_msgs_per_subject": limit(settings.max_messages_per_subject),
-        "discard_new_per_subject": settings.discard_new_per_subject,
-        "duplicate_window": settings.duplicate_window.0.as_nanos(),
-        "allow_batched": settings.allow_batched,
-        "no_ack": settings.no_ack,
-    });
-    if settings.allow_atomic {
-        config["allow_atomic"] = Value::Bool(true);
-    }
-    if settings.persist_mode == PersistMode::Async {
-        config["persist_mode"] = json!(ASYNC);
-    }
-    config
-}
-
-/// Maps a server setting to its key under `[stream]`, if it has one.
-pub(crate) fn key_of(setting: &str) -> Option<&'static str> {
-    const KEYS: [(&str, &str); 13] = [
-        ("allow_atomic", "allow_atomic"),
-        ("discard", "discard"),
-        ("discard_new_per_subject", "discard_new_per_subject"),
-        ("duplicate_window", "duplicate_window"),
-        ("max_bytes", "max_bytes"),
-        ("max_msg_size", "max_message_size"),
-        ("max_msgs", "max_messages"),
-        ("max_msgs_per_subject", "max_messages_per_subject"),
-        ("no_ack", "no_ack"),
-        ("num_replicas", "replicas"),
-        ("persist_mode", "persist_mode"),
-        ("storage", "storage"),
-        ("subjects", "subjects"),
-    ];
-    let mut keys = KEYS.into_iter();
-    keys.find_map(|(known, key)| (known == setting).then_some(key))
-}
-
-/// The persist mode that writes in the background. By default a stream writes before it acks.
-const ASYNC: &str = "async";
-
-/// Checks a stream's actual configuration against the scenario.
-fn compare(name: &str, wanted: &Value, found: &Value) -> Result<(), LiveError> {
-    // The server omits zero values.
-    let found_value = |key: &str, like: &Value| match (&found[key], like) {
-        (Value::Null, Value::Bool(_)) => Value::Bool(false),
-        (value, _) => value.clone(),
-    };
-    if wanted["allow_batched"] == Value::Bool(true) && found["allow_batched"] != Value::Bool(true) {
-        return Err(LiveError::NoBatches {
-            stream: name.to_owned(),
-        });
-    }
-    let other = |setting, difference| LiveError::OtherStream {
-        stream: name.to_owned(),
-        difference,
-        key: key_of(setting),
-    };
-    let asynchronous = |config: &Value| config["persist_mode"] == ASYNC;
-    if asynchronous(found) && !asynchronous(wanted) {
-        let difference = "persist_mode is \"async\", not the default".to_owned();
-        return Err(other("persist_mode", difference));
-    }
-    for (key, value) in wanted.as_object().into_iter().flatten() {
-        let found = found_value(key, value);
-        let equal = match (value, &found) {
-            (Value::Array(_), Value::Array(_)) => words(value) == words(&found),
-            _ => *value == found,
-        };
-        if !equal {
-            let [found, wanted] = [&found, value].map(|value| as_in_files(key, value));
-            return Err(other(key, format!("{key} is {found}, not {wanted}")));
-        }
-    }
-    // Scenarios cannot set these, and both make the stream's contents differ from what was published.
-    for key in ["max_age", "subject_transform"] {
-        let set = &found[key];
-        if !set.is_null() && *set != 0 {
-            let set = clean(&set.to_string());
-            let difference = format!("{key} is {set}, which tidegate does not support");
-            return Err(other(key, difference));
-        }
-    }
-    Ok(())
-}
-
-/// Formats a server value in scenario syntax.
-fn as_in_files(key: &str, value: &Value) -> String {
-    match value.as_u64().filter(|_| key == "duplicate_window") {
-        Some(nanoseconds) => format!("\"{}\"", Span(Time::from_nanos(nanoseconds))),
-        None => clean(&value.to_string()),
-    }
-}
-
-fn words(list: &Value) -> BTreeSet<&str> {
-    let items = list.as_array().into_iter().flatten();
-    items.filter_map(Value::as_str).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn difference(change: impl FnOnce(&mut Value)) -> Option<LiveError> {
-        let wanted = stream_config(&StreamSettings {
-            subjects: vec!["a".to_owned(), "b".to_owned()],
-            ..StreamSettings::default()
-        });
-        let mut found = wanted.clone();
-        change(&mut found);
-        compare("S", &wanted, &found).err()
-    }
-
-    #[test]
-    fn an_equal_stream_is_taken_whatever_the_order_and_what_is_left_out() {
-        let found = difference(|found| {
-            found["subjects"] = json!(["b", "a"]);
-            found["no_ack"] = Value::Null;
-            found["metadata"] = json!({ "x": "y" });
-            found["allow_atomic"] = json!(true);
-        });
-        assert_eq!(found, None);
-    }
-
-    #[test]
-    fn a_stream_that_writes_in_the_background_is_another() {
-        let error = difference(|found| found["persist_mode"] = json!("async"));
-        let text = error.unwrap().to_string();
-        assert!(
-            text.contains("persist_mode is \"async\", not the default"),
-            "{text}"
-        );
-        assert_eq!(
-            difference(|found| found["persist_mode"] = json!("default")),
-            None
-        );
-    }
-
-    #[test]
-    fn the_first_difference_is_named() {
-        let error = difference(|found| found["num_replicas"] = json!(3));
-        assert!(
-            error
-                .unwrap()
-                .to_string()
-                .contains("num_replicas is 3, not 1")
-        );
-        let error = difference(|found| found["max_msgs"] = json!(7)).unwrap();
-        let text = error.to_string();
-        assert!(
-            text.contains("change stream.max_messages, or choose"),
-            "{text}"
-        );
-        let error = difference(|found| found["retention"] = json!("workqueue")).unwrap();
-        let text = error.to_string();
-        assert!(
-            text.contains("not \"limits\"; choose another name"),
-            "{text}"
-        );
-        let error = difference(|found| found["subjects"] = json!(["a"]));
-        assert!(matches!(error, Some(LiveError::OtherStream { .. })));
-        let error = difference(|found| found["allow_batched"] = Value::Null);
-        assert!(matches!(error, Some(LiveError::NoBatches { .. })));
-    }
 }

@@ -13,14 +13,14 @@ use tidegate_model::nats::{BatchSequence, GapMode};
 use tidegate_observe::measure::{LossReport, LostRange, ReportedLosses, Sequences};
 
 /// Which stored messages a stream may evict.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) enum Drops {
     /// Nothing.
     #[default]
     Nothing,
     /// Its oldest messages, at a limit.
     Oldest,
-    /// Any message, through a per-subject limit or a header.
+    /// Any message, through a per-subject limit, a header, expiry or its retention policy.
     Any,
 }
 
@@ -379,6 +379,15 @@ impl Count {
 }
 
 impl BatchHistory {
+    /// The number of messages that acks guarantee to have been stored.
+    pub(crate) fn guaranteed(&self, terms: &Terms) -> u64 {
+        covered(
+            self.heard(terms.repeated(self.publisher))
+                .pieces(1, self.published.0),
+        )
+        .promised
+    }
+
     /// The reports that the publisher received. Messages in `repeated` may have duplicate IDs.
     fn heard(&self, repeated: &[(u64, u64)]) -> ReportedLosses {
         let covered = self.acknowledged.0;

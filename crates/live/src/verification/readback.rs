@@ -6,70 +6,215 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde_json::json;
-
 use crate::error::LiveError;
 use crate::generator::fleet::LiveWorld;
+use crate::streams::inbox::Inbox;
 use crate::streams::target::{Target, TargetStream};
+use crate::streams::temporary::TemporaryConsumers;
 use crate::verification::missing::{Drops, Group, Terms};
 use crate::verification::reading::{Reading, Stored};
 use crate::verification::verify::{ReadBack, Reader};
+use tidegate_core::machine::Time;
 use tidegate_driver::client::ClientContext;
 use tidegate_driver::load::{IDENTIFIED_BYTES, PayloadContent, prepared_subjects};
 use tidegate_model::event::Event;
 use tidegate_model::nats::header::{MESSAGE_ID, ROLLUP, SCHEDULE, SCHEDULE_NEXT, TTL};
 use tidegate_model::nats::{BatchSequence, StreamSequence};
-use tidegate_scenario::{Discard, Publishers, Settings, StreamSettings};
+use tidegate_scenario::{Publishers, Settings};
 
 /// Messages in flight may be stored after publishers stop. Streams are polled until they have not grown
 /// for this long, at most `ROUNDS` times.
 const STABLE: Duration = Duration::from_millis(300);
 const ROUNDS: u32 = 20;
+/// Reading more messages than this one by one is slow enough to mention.
+const MANY_SINGLE_GETS: u64 = 10_000;
+/// Allowance for the servers' clocks when deciding whether messages can have expired.
+const CLOCK_SKEW: Time = Time::from_secs(60);
 
-/// Reads back the streams of `target` and emits an event for each message, timestamped when it is read.
-/// Probe messages are skipped; `probed` is their count, if known.
-///
-/// # Errors
-/// Fails if a stream cannot be read.
-pub(crate) async fn read_back(
-    target: &Target,
-    settings: &Settings,
-    content: &PayloadContent,
-    (world, probed): (&LiveWorld<'_>, Option<u64>),
-) -> Result<ReadBack, LiveError> {
-    let shorts = UntaggedPublishers::new(&settings.publishers, settings.stream.count);
-    let mut reader = Reader::default();
-    let streams = target.streams().iter();
-    let mut ends: Vec<_> = streams.map(|stream| End::new(target, stream)).collect();
-    let mut take = |message: &Stored| match settings.is_of_probe(&message.subject) {
-        true => reader.of_probe(),
-        false => take(message, content, &shorts, &mut reader, world),
-    };
-    let is_stable = read_to_the_end(&mut ends, &mut take).await?;
-    let between: u64 = ends.iter().map(End::between).sum();
-    let terms = terms(settings, shorts.publishers);
-    let mut result = reader.finish(&world.history(), &terms, between, probed);
-    if !target.created() {
-        // Other clients may be writing to an existing stream.
-        result.complete = result.foreign == 0;
-    }
-    result.complete &= is_stable;
-    Ok(result)
+/// Inspects the streams of one run.
+pub(crate) struct Verifier<'a> {
+    pub(crate) target: &'a Target,
+    pub(crate) settings: &'a Settings,
+    pub(crate) content: PayloadContent,
+    pub(crate) temporary: &'a TemporaryConsumers<'a>,
 }
 
-/// Reads all messages added since the run started. Returns whether the streams stopped growing.
-async fn read_to_the_end(
-    ends: &mut [End<'_>],
-    take: &mut impl FnMut(&Stored),
-) -> Result<bool, LiveError> {
-    until_quiet(async || {
-        let mut has_more = false;
-        for end in &mut *ends {
-            has_more |= end.read_on(take).await?;
+impl Verifier<'_> {
+    /// Explains why the user may not read the streams back, if so. Call this before the load.
+    pub(crate) async fn missing_permission(&self) -> Option<String> {
+        for stream in self.target.streams() {
+            if !Reading::new(self.target, stream, self.temporary)
+                .is_permitted()
+                .await
+            {
+                return Some(format!(
+                    "loss is not verified, because this user may not read stream {1}; allow publishing to \
+                     {0}.STREAM.MSG.GET.{1} and {0}.DIRECT.GET.{1}, or pass --no-verify",
+                    self.target.connection().api_prefix,
+                    stream.name
+                ));
+            }
         }
-        Ok(has_more)
-    })
-    .await
+        None
+    }
+
+    /// Reads back the streams and emits an event for each message, timestamped when it is read. Probe
+    /// messages are skipped; `probed` is their count, if known.
+    ///
+    /// # Errors
+    /// Fails if a stream cannot be read.
+    pub(crate) async fn read_back(
+        &self,
+        world: &LiveWorld<'_>,
+        probed: Option<u64>,
+    ) -> Result<ReadBack, LiveError> {
+        self.read(world, probed, |event| {
+            world.tell(world.now_roughly(), event)
+        })
+        .await
+    }
+
+    /// Looks for other clients' messages in the streams that the run created, in place of a read-back.
+    ///
+    /// The streams' sequences settle this if every message was acknowledged. Otherwise a foreign message may
+    /// have taken the place of a lost one, so the streams are read if `may_read` is set.
+    pub(crate) async fn check_ownership(
+        &self,
+        world: &LiveWorld<'_>,
+        probed: Option<u64>,
+        may_read: bool,
+    ) {
+        let terms = terms(self.settings, Drops::Nothing, BTreeMap::new());
+        let streams = self.target.streams();
+        // The least and the most that this run has stored in each stream.
+        let mut own = vec![(0, 0); streams.len()];
+        own[0] = (probed.unwrap_or(0), probed.unwrap_or(u64::MAX));
+        for batch in world.history().batches() {
+            let (least, most) = &mut own[batch.publisher.0 as usize % streams.len()];
+            *least += batch.guaranteed(&terms);
+            *most = most.saturating_add(batch.most_sent());
+        }
+        let mut is_settled = true;
+        for (stream, (least, most)) in streams.iter().zip(own).filter(|(stream, _)| stream.created)
+        {
+            // Deletion would fail too, and reports why.
+            let Ok(state) = self.target.state_of(stream).await else {
+                return;
+            };
+            let added = state["last_seq"]
+                .as_u64()
+                .unwrap_or(0)
+                .saturating_sub(stream.last_sequence);
+            if state["messages"].as_u64() > Some(most) {
+                return self.target.keep(true);
+            }
+            is_settled &= added == least || state["messages"] == 0;
+        }
+        if !is_settled && may_read {
+            world.say("checking the stream for other clients' messages before deleting it");
+            if self.read(world, probed, drop).await.is_err() {
+                self.target.keep(false);
+            }
+        }
+    }
+
+    async fn read(
+        &self,
+        world: &LiveWorld<'_>,
+        probed: Option<u64>,
+        emit: impl Fn(Event),
+    ) -> Result<ReadBack, LiveError> {
+        let (target, settings) = (self.target, self.settings);
+        let streams = || target.streams().iter();
+        let is_transformed = streams().any(|stream| stream.config["subject_transform"].is_object());
+        let shorts =
+            UntaggedPublishers::new(&settings.publishers, settings.stream.count, is_transformed);
+        let mut reader = Reader::default();
+        let mut ends: Vec<_> = streams()
+            .map(|stream| End {
+                stream,
+                reading: Reading::new(target, stream, self.temporary),
+                read_to: stream.last_sequence,
+            })
+            .collect();
+        let mut take = |message: &Stored<'_>| {
+            if let Some(event) = self.take(message, &shorts, &mut reader, world) {
+                emit(event);
+            }
+        };
+        let mut inbox = None;
+        let is_stable = until_quiet(async || {
+            let mut has_more = false;
+            for end in &mut ends {
+                has_more |= end.read_on(target, &mut inbox, &mut take).await?;
+            }
+            Ok(has_more)
+        })
+        .await?;
+        let between = ends
+            .iter()
+            .map(|end| end.read_to - end.stream.last_sequence)
+            .sum();
+        let drops = streams()
+            .map(|stream| drops(settings, stream, world.now()))
+            .max();
+        let terms = terms(settings, drops.unwrap_or_default(), shorts.publishers);
+        let mut result = reader.finish(&world.history(), &terms, between, probed);
+        // Other clients may be writing to an existing stream.
+        result.complete = is_stable && (target.created() || result.foreign == 0);
+        if result.foreign > 0 {
+            target.keep(true);
+        }
+        if result.evicted > 0 && !target.created() && terms.drops != Drops::Nothing {
+            result.notes.push("removed messages cannot be identified, so those of other clients could hide a loss".to_owned());
+        }
+        if let Some(end) = ends
+            .iter()
+            .find(|end| end.reading.single_gets > MANY_SINGLE_GETS)
+        {
+            let why = end
+                .reading
+                .failure
+                .as_deref()
+                .unwrap_or("direct gets were not available");
+            result.notes.push(format!(
+                "stream {} was read back one message at a time: {why}",
+                end.stream.name
+            ));
+        }
+        Ok(result)
+    }
+
+    /// Records a message, and returns its event if it can be identified.
+    fn take(
+        &self,
+        message: &Stored<'_>,
+        shorts: &UntaggedPublishers,
+        reader: &mut Reader,
+        world: &LiveWorld<'_>,
+    ) -> Option<Event> {
+        let Some(identity) = self.content.read(message.payload) else {
+            let subject = String::from_utf8_lossy(message.subject);
+            let is_short = message.payload.len() < IDENTIFIED_BYTES as usize;
+            match shorts.subjects.get(&*shorts.key(&subject)) {
+                _ if self.settings.is_of_probe(&subject) => reader.of_probe(),
+                Some(bucket) if is_short => reader.short(*bucket),
+                _ => reader.foreign(),
+            }
+            return None;
+        };
+        if let Some(bucket) = shorts.publishers.get(&identity.publisher) {
+            reader.short(*bucket);
+            return None;
+        }
+        Some(Event::Stored {
+            batch: reader.identified(identity, &world.history())?,
+            bytes: u32::try_from(message.payload.len()).unwrap_or(u32::MAX),
+            digest: PayloadContent::carried_digest(message.payload),
+            sequence: BatchSequence(u64::from(identity.sequence)),
+            stream_sequence: StreamSequence(message.sequence),
+        })
+    }
 }
 
 /// Polls every [`STABLE`] until nothing new is found, and returns whether that happened. An empty first
@@ -89,84 +234,37 @@ async fn until_quiet(
 
 /// The read position in one stream.
 struct End<'a> {
-    target: &'a Target,
     stream: &'a TargetStream,
     reading: Reading<'a>,
     read_to: u64,
 }
 
-impl<'a> End<'a> {
-    const fn new(target: &'a Target, stream: &'a TargetStream) -> Self {
-        Self {
-            target,
-            stream,
-            reading: Reading::new(target, stream.name.as_str()),
-            read_to: stream.last_sequence,
-        }
-    }
-
+impl End<'_> {
     /// Reads to the current end of the stream and returns whether it had grown.
-    async fn read_on(&mut self, take: &mut impl FnMut(&Stored)) -> Result<bool, LiveError> {
-        let end = last_sequence(self.target, &self.stream.name).await?;
-        if end <= self.read_to {
+    async fn read_on(
+        &mut self,
+        target: &Target,
+        inbox: &mut Option<Inbox>,
+        take: &mut impl FnMut(&Stored<'_>),
+    ) -> Result<bool, LiveError> {
+        let state = target.state_of(self.stream).await?;
+        let [first, last] = ["first_seq", "last_seq"].map(|key| state[key].as_u64().unwrap_or(0));
+        if last <= self.read_to {
             return Ok(false);
         }
-        self.reading.range(self.read_to + 1, end, take).await?;
-        self.read_to = end;
+        self.reading
+            .range((first.max(self.read_to + 1), last), inbox, take)
+            .await?;
+        self.read_to = last;
         Ok(true)
     }
-
-    /// The number of sequences added since the run started.
-    const fn between(&self) -> u64 {
-        self.read_to.saturating_sub(self.stream.last_sequence)
-    }
-}
-
-async fn last_sequence(target: &Target, stream: &str) -> Result<u64, LiveError> {
-    let info = format!("STREAM.INFO.{stream}");
-    let connection = target.connection();
-    let answer = connection
-        .call("reading the stream", &info, &json!({}))
-        .await?;
-    Ok(answer["state"]["last_seq"].as_u64().unwrap_or(0))
-}
-
-fn take(
-    message: &Stored,
-    content: &PayloadContent,
-    shorts: &UntaggedPublishers,
-    reader: &mut Reader,
-    world: &LiveWorld<'_>,
-) {
-    let Some(identity) = content.read(&message.payload) else {
-        let is_short = message.payload.len() < IDENTIFIED_BYTES as usize;
-        let bucket = shorts.subjects.get(&*shorts.key(message.subject.as_str()));
-        return match bucket.filter(|_| is_short) {
-            Some(bucket) => reader.short(*bucket),
-            None => reader.foreign(),
-        };
-    };
-    if let Some(bucket) = shorts.publishers.get(&identity.publisher) {
-        return reader.short(*bucket);
-    }
-    let found = reader.identified(identity, &world.history());
-    let Some(batch) = found else {
-        return;
-    };
-    let bytes = u32::try_from(message.payload.len()).unwrap_or(u32::MAX);
-    let event = Event::Stored {
-        batch,
-        bytes,
-        digest: content.digest(identity, bytes),
-        sequence: BatchSequence(u64::from(identity.sequence)),
-        stream_sequence: StreamSequence(message.sequence),
-    };
-    world.tell(world.now(), event);
 }
 
 /// Publishers whose payloads may be too short to identify, bucketed by shared subjects.
 #[derive(Default)]
 struct UntaggedPublishers {
+    /// The stream rewrites subjects, so all publishers share one bucket.
+    is_transformed: bool,
     /// Positions of the tokens that vary in groups with too many subjects to list.
     varying: BTreeSet<usize>,
     /// Subject key to bucket.
@@ -176,8 +274,11 @@ struct UntaggedPublishers {
 }
 
 impl UntaggedPublishers {
-    fn new(groups: &[Publishers], streams: u32) -> Self {
-        let mut shorts = Self::default();
+    fn new(groups: &[Publishers], streams: u32, is_transformed: bool) -> Self {
+        let mut shorts = Self {
+            is_transformed,
+            ..Self::default()
+        };
         let is_short =
             |group: &Publishers| group.payload.smallest().0 < u64::from(IDENTIFIED_BYTES);
         let listed = prepared_subjects(groups.iter().map(|group| group.count as usize).sum());
@@ -208,6 +309,9 @@ impl UntaggedPublishers {
     /// The subject without the digits of its varying tokens. A publisher's unlisted subjects have
     /// the same key as its listed ones.
     fn key<'s>(&self, subject: &'s str) -> Cow<'s, str> {
+        if self.is_transformed {
+            return Cow::Borrowed("");
+        }
         if self.varying.is_empty() {
             return Cow::Borrowed(subject);
         }
@@ -238,7 +342,7 @@ impl UntaggedPublishers {
 }
 
 /// Collects the settings that explain missing messages. `buckets` covers publishers with short payloads.
-fn terms(settings: &Settings, buckets: BTreeMap<u32, u32>) -> Terms {
+fn terms(settings: &Settings, drops: Drops, buckets: BTreeMap<u32, u32>) -> Terms {
     let mut end = 0;
     let groups = settings.publishers.iter().map(|group| {
         end += group.count;
@@ -254,29 +358,29 @@ fn terms(settings: &Settings, buckets: BTreeMap<u32, u32>) -> Terms {
     });
     Terms {
         groups: groups.collect(),
-        drops: drops(settings),
+        drops,
         buckets,
     }
 }
 
-fn drops(settings: &Settings) -> Drops {
-    let StreamSettings {
-        discard,
-        max_messages,
-        max_bytes,
-        max_messages_per_subject,
-        discard_new_per_subject,
-        ..
-    } = &settings.stream;
-    let drops_old = *discard == Discard::Old;
-    let of_a_subject =
-        max_messages_per_subject.is_some() && (drops_old || !discard_new_per_subject);
+/// What the stream may have removed in the time `elapsed` since the run started.
+fn drops(settings: &Settings, stream: &TargetStream, elapsed: Time) -> Drops {
+    let drops_old = stream.config["discard"] != "new";
+    let of_a_subject = stream.limit("max_msgs_per_subject").is_some()
+        && stream.config["discard_new_per_subject"] != true;
+    let is_limited =
+        drops_old && (stream.limit("max_msgs").is_some() || stream.limit("max_bytes").is_some());
+    // Expiry, and eviction by other publishers, continue during the read-back and can overtake it.
+    let expires = stream
+        .limit("max_age")
+        .is_some_and(|age| age < (elapsed + CLOCK_SKEW).as_nanos());
+    let overtakes = expires || (is_limited && !stream.created);
     let mut rules = settings.publishers.iter().flat_map(|group| &group.headers);
     let removing = [ROLLUP, TTL, SCHEDULE, SCHEDULE_NEXT];
     let removes = rules.any(|rule| removing.contains(&rule.name.as_str()));
-    if of_a_subject || removes {
+    if of_a_subject || removes || overtakes || stream.removes_consumed() {
         Drops::Any
-    } else if drops_old && (max_messages.is_some() || max_bytes.is_some()) {
+    } else if is_limited {
         Drops::Oldest
     } else {
         Drops::Nothing
@@ -316,7 +420,7 @@ mod tests {
                 ..Publishers::default()
             });
             let groups: Vec<_> = groups.collect();
-            let shorts = UntaggedPublishers::new(&groups, 1);
+            let shorts = UntaggedPublishers::new(&groups, 1, false);
             shorts.publishers.into_values().collect::<Vec<_>>()
         };
         assert_eq!(buckets(&[("a", 1), ("b", 1), ("a", 1)]), [0, 1, 0]);
@@ -332,11 +436,23 @@ mod tests {
     fn a_file_says_what_its_stream_may_drop() {
         let drops_of = |text: &str| {
             let text = format!("format = 1\nabout = \"test\"\n{text}");
-            drops(&Scenario::parse("test.toml", &text).unwrap().settings)
+            let settings = Scenario::parse("test.toml", &text).unwrap().settings;
+            let stream = TargetStream {
+                name: String::new(),
+                created: true,
+                last_sequence: 0,
+                removal: Default::default(),
+                config: settings.stream.server_config(),
+                state: serde_json::Value::Null,
+            };
+            drops(&settings, &stream, Time::from_secs(5))
         };
         let publishers = "[[publishers]]\n";
         assert_eq!(drops_of(publishers), Drops::Nothing);
         for (stream, drops) in [
+            ("max_age = \"7d\"", Drops::Nothing),
+            ("max_age = \"1s\"", Drops::Any),
+            ("retention = \"interest\"", Drops::Any),
             ("max_messages = 9", Drops::Oldest),
             ("max_messages = 9\ndiscard = \"new\"", Drops::Nothing),
             ("max_messages_per_subject = 9", Drops::Any),

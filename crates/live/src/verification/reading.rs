@@ -1,99 +1,149 @@
 //! Reads a stream in order, using the best method that the server supports.
 //!
-//! It tries an ordered consumer, then batched direct gets, then one API call per message. Only the
+//! It tries a temporary consumer, then batched direct gets, then one API call per message. Only the
 //! leader is guaranteed to have every acknowledged message, and only the leader answers API calls, so it
-//! is checked for more whenever another method runs out.
+//! is checked for more whenever another method runs out. No method removes a message.
 
 use std::fmt::Display;
+use std::io;
 use std::time::Duration;
 
-use async_nats::Subject;
-use async_nats::jetstream::consumer::pull::{Ordered, OrderedConfig};
-use async_nats::jetstream::consumer::{Consumer, DeliverPolicy};
-use async_nats::jetstream::message::StreamMessage;
 use async_nats::jetstream::stream::{RawMessageError, RawMessageErrorKind, Stream};
-use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use jetstream_extra::batch_fetch::BatchFetchExt as _;
 use serde_json::json;
 
+use crate::connection::connect::Route;
 use crate::error::{LiveError, clean};
-use crate::streams::target::Target;
+use crate::streams::inbox::{Inbox, number};
+use crate::streams::target::{Target, TargetStream};
+use crate::streams::temporary::TemporaryConsumers;
 use tidegate_model::nats::error_code::ErrorCode;
 
 /// Describes the call in error messages.
 const CALL: &str = "reading the stream back";
 /// Timeout for the next message.
-const TIMEOUT: Duration = Duration::from_secs(15);
-/// Messages between yields.
-const MESSAGES_PER_TURN: u32 = 256;
-/// Messages per direct get.
-const MESSAGES_PER_GET: usize = 1_000;
-/// Byte limit per direct get, which bounds the data in flight.
-const BYTES_PER_GET: usize = 4 << 20;
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Limits of one request, which bound the data in flight. The count is within the capacity of an async-nats
+/// subscription.
+const MESSAGES_PER_REQUEST: u64 = 20_000;
+const BYTES_PER_REQUEST: usize = 8 << 20;
 /// Maximum concurrent API calls.
 const CALLS_AT_A_TIME: usize = 64;
 /// Messages to fetch through API calls before retrying a faster method.
 const CALLS_IN_A_ROW: u64 = 10_000;
 
 /// A message of the stream.
-pub(crate) struct Stored {
-    /// Its stream sequence.
+pub(crate) struct Stored<'a> {
     pub(crate) sequence: u64,
-    /// Its subject.
-    pub(crate) subject: Subject,
-    /// Its payload.
-    pub(crate) payload: Bytes,
+    pub(crate) subject: &'a [u8],
+    pub(crate) payload: &'a [u8],
 }
 
-/// Reads ranges of one stream.
+#[derive(Clone, Copy)]
+enum Method {
+    Consumer,
+    DirectGet,
+}
+
+/// Reads one stream.
 pub(crate) struct Reading<'a> {
     target: &'a Target,
+    temporary: &'a TemporaryConsumers<'a>,
     stream: &'a str,
-    /// True until a consumer fails.
-    has_consumers: bool,
-    turn: u32,
+    /// The fast methods that have not failed, best last.
+    methods: Vec<Method>,
+    /// The next sequence to read.
+    next: u64,
+    /// Why a fast method was abandoned.
+    pub(crate) failure: Option<String>,
+    /// Sequences that were requested one by one.
+    pub(crate) single_gets: u64,
 }
 
 impl<'a> Reading<'a> {
-    /// Creates a reader for `stream` on `target`.
-    pub(crate) const fn new(target: &'a Target, stream: &'a str) -> Self {
+    pub(crate) fn new(
+        target: &'a Target,
+        stream: &'a TargetStream,
+        temporary: &'a TemporaryConsumers<'a>,
+    ) -> Self {
+        let mut methods = Vec::new();
+        methods.extend((stream.config["allow_direct"] == true).then_some(Method::DirectGet));
+        methods.extend((!stream.removes_consumed()).then_some(Method::Consumer));
+        // An application may need the consumer slot.
+        if stream.limit("max_consumers").is_some() {
+            methods.reverse();
+        }
         Self {
             target,
-            stream,
-            has_consumers: true,
-            turn: 0,
+            temporary,
+            stream: &stream.name,
+            methods,
+            next: 0,
+            failure: None,
+            single_gets: 0,
         }
     }
 
-    /// Passes the stored messages in `from..=to` to `take`, in order.
+    /// Whether the user's permissions allow any method. This reads no message.
+    pub(crate) async fn is_permitted(&self) -> bool {
+        let permits = async |subject: String| {
+            // The server rejects an empty request, but only after the permission check.
+            let answer = self
+                .target
+                .connection()
+                .call(CALL, &subject, &json!({}))
+                .await;
+            !matches!(answer, Err(LiveError::Permission(_)))
+        };
+        let (stream, name) = (self.stream, self.temporary.new_name());
+        let mut is_permitted = permits(format!("STREAM.MSG.GET.{stream}")).await;
+        for method in self.methods.iter().rev() {
+            is_permitted = is_permitted
+                || match method {
+                    Method::DirectGet => permits(format!("DIRECT.GET.{stream}")).await,
+                    Method::Consumer => {
+                        let calls = stream::iter(["CREATE", "DELETE", "MSG.NEXT"]);
+                        calls
+                            .all(|call| permits(format!("CONSUMER.{call}.{stream}.{name}")))
+                            .await
+                    }
+                };
+        }
+        is_permitted
+    }
+
+    /// Passes the stored messages in `from..=to` to `take`, in order. `idle` keeps a connection between calls.
     ///
     /// # Errors
     /// Fails if a request to the leader fails.
     pub(crate) async fn range(
         &mut self,
-        from: u64,
-        to: u64,
-        take: &mut impl FnMut(&Stored),
+        (from, to): (u64, u64),
+        idle: &mut Option<Inbox>,
+        take: &mut impl FnMut(&Stored<'_>),
     ) -> Result<(), LiveError> {
-        let mut next = from;
-        while next <= to {
-            let mut reached = next;
-            if self.has_consumers {
-                reached = self.by_consumer(reached, to, take).await;
+        self.next = from;
+        while self.next <= to {
+            let before = self.next;
+            if let Some(&method) = self.methods.last()
+                && let Err(error) = self.read_with(method, to, idle, take).await
+            {
+                if self.next == before {
+                    self.methods.pop();
+                    self.failure.get_or_insert_with(|| error.to_string());
+                }
+                continue;
             }
-            if !self.has_consumers {
-                reached = self.by_direct_gets(reached, to, take).await;
-            }
-            if reached > to {
+            if self.next > to {
                 break;
             }
             // Both methods may read from a lagging replica, such as a former leader after a long
             // partition.
-            let Some(first) = self.first_from(reached).await? else {
+            let Some(first) = self.first_from(self.next).await? else {
                 break;
             };
-            next = if reached > next {
+            let first = first.max(self.next);
+            self.next = if self.next > before {
                 first
             } else {
                 let last = to.min(first.saturating_add(CALLS_IN_A_ROW - 1));
@@ -119,103 +169,201 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Reads with a consumer and returns the next sequence to read. A failure disables consumers and is
-    /// not reported, since the API fallback gives a clearer error.
-    async fn by_consumer(&mut self, from: u64, to: u64, take: &mut impl FnMut(&Stored)) -> u64 {
-        let mut next = from;
-        let whole = self.consume(&mut next, to, take).await;
-        self.has_consumers = whole.is_some();
-        next
-    }
-
-    /// Reads from `next` until the consumer is drained. Returns `None` on failure.
-    async fn consume(
+    /// Reads until `to`, or until the method finds no more messages.
+    async fn read_with(
         &mut self,
-        next: &mut u64,
+        method: Method,
         to: u64,
-        take: &mut impl FnMut(&Stored),
-    ) -> Option<()> {
-        let config = OrderedConfig {
-            deliver_policy: DeliverPolicy::ByStartSequence {
-                start_sequence: *next,
-            },
-            ..OrderedConfig::default()
+        idle: &mut Option<Inbox>,
+        take: &mut impl FnMut(&Stored<'_>),
+    ) -> io::Result<()> {
+        let mut inbox = match idle.take() {
+            Some(inbox) => inbox,
+            None => Inbox::open(
+                self.target.connector(),
+                self.target.connection(),
+                Route::Direct,
+            )
+            .await
+            .map_err(io::Error::other)?,
         };
-        let jetstream = &self.target.connection().jetstream;
-        let created = jetstream.create_consumer_on_stream(config, self.stream);
-        let consumer: Consumer<OrderedConfig> = created.await.ok()?;
-        if consumer.cached_info().num_pending == 0 {
-            return Some(());
-        }
-        let mut messages: Ordered = consumer.messages().await.ok()?;
-        loop {
-            let message = tokio::time::timeout(TIMEOUT, messages.next()).await;
-            let message = message.ok()??.ok()?;
-            let info = message.info().ok()?;
-            let (sequence, pending) = (info.stream_sequence, info.pending);
-            *next = sequence + 1;
-            if sequence <= to {
-                take(&Stored {
-                    sequence,
-                    subject: message.subject.clone(),
-                    payload: message.payload.clone(),
+        inbox.subscribe().await?;
+        match method {
+            Method::DirectGet => self.by_direct_gets(&mut inbox, to, take).await?,
+            Method::Consumer => {
+                let config = json!({
+                    "deliver_policy": "by_start_sequence",
+                    "opt_start_seq": self.next,
+                    "ack_policy": "none",
+                    "mem_storage": true,
+                    "num_replicas": 1,
                 });
+                let name = self.temporary.new_name();
+                let (id, info) = self
+                    .temporary
+                    .create(self.stream, &name, config)
+                    .await
+                    .map_err(io::Error::other)?;
+                let limit = info["config"]["max_batch"]
+                    .as_u64()
+                    .filter(|limit| *limit > 0);
+                let batch = limit.unwrap_or(u64::MAX).min(MESSAGES_PER_REQUEST);
+                let read = self.by_consumer(&mut inbox, (&id, batch), to, take).await;
+                // A failure is retried, and reported, at the end of the run.
+                let _ = self.temporary.delete(&id).await;
+                read?;
             }
-            if sequence >= to || pending == 0 {
-                return Some(());
+        }
+        *idle = Some(inbox);
+        Ok(())
+    }
+
+    async fn by_consumer(
+        &mut self,
+        inbox: &mut Inbox,
+        (id, batch): (&str, u64),
+        to: u64,
+        take: &mut impl FnMut(&Stored<'_>),
+    ) -> io::Result<()> {
+        let connection = self.target.connection();
+        let subject = format!("{}.CONSUMER.MSG.NEXT.{id}", connection.api_prefix);
+        let max_bytes = BYTES_PER_REQUEST.saturating_add(connection.max_payload);
+        let request =
+            json!({ "batch": batch, "max_bytes": max_bytes, "no_wait": true }).to_string();
+        let mut delivered = 0;
+        loop {
+            inbox.request(&subject, &request).await?;
+            let (mut messages, mut bytes) = (0, 0);
+            while messages < batch && bytes < max_bytes {
+                let Some(message) = inbox.next()? else {
+                    self.receive(inbox, &subject).await?;
+                    continue;
+                };
+                let Some(metadata) = message.metadata() else {
+                    match message.status().unwrap_or_default() {
+                        // This follows the last message of the previous request.
+                        "409 Batch Completed" => continue,
+                        _ if messages > 0 => break,
+                        status if status.starts_with("404") || status.starts_with("408") => {
+                            return Ok(());
+                        }
+                        status => return Err(unexpected(status)),
+                    }
+                };
+                (messages, bytes, delivered) =
+                    (messages + 1, bytes + message.size(), delivered + 1);
+                if metadata.consumer_sequence != delivered || metadata.stream_sequence < self.next {
+                    return Err(io::Error::other("a delivery was lost"));
+                }
+                let stored = Stored {
+                    sequence: metadata.stream_sequence,
+                    subject: message.subject,
+                    payload: message.payload,
+                };
+                if !self.advance(&stored, to, take) || metadata.pending == 0 {
+                    return Ok(());
+                }
             }
-            self.pause().await;
         }
     }
 
-    /// Reads with direct gets and returns the next sequence to read. Failures are not reported, since
-    /// the API fallback gives a clearer error.
-    async fn by_direct_gets(&mut self, from: u64, to: u64, take: &mut impl FnMut(&Stored)) -> u64 {
-        let jetstream = &self.target.connection().jetstream;
-        let mut next = from;
-        while next <= to {
-            let get = jetstream
-                .get_batch(self.stream, MESSAGES_PER_GET)
-                .sequence(next)
-                .max_bytes(BYTES_PER_GET);
-            let Ok(mut messages) = get.send().await else {
-                return next;
-            };
-            let before = next;
-            while let Some(message) = messages.next().await {
-                let Ok(message) = message else {
-                    return next;
+    async fn by_direct_gets(
+        &mut self,
+        inbox: &mut Inbox,
+        to: u64,
+        take: &mut impl FnMut(&Stored<'_>),
+    ) -> io::Result<()> {
+        const HEADERS: [&str; 4] = [
+            "Nats-Stream",
+            "Nats-Subject",
+            "Nats-Sequence",
+            "Nats-Last-Sequence",
+        ];
+        let get = format!(
+            "{}.DIRECT.GET.{}",
+            self.target.connection().api_prefix,
+            self.stream
+        );
+        loop {
+            let request = json!({ "seq": self.next, "batch": MESSAGES_PER_REQUEST, "max_bytes": BYTES_PER_REQUEST });
+            inbox.request(&get, &request.to_string()).await?;
+            let mut previous = 0;
+            loop {
+                let Some(message) = inbox.next()? else {
+                    self.receive(inbox, &get).await?;
+                    continue;
                 };
-                next = message.sequence + 1;
-                if message.sequence > to {
-                    return next;
+                match message.status() {
+                    Some(status) if status.starts_with("204") && previous > 0 => break,
+                    Some(status) if status.starts_with("404") => return Ok(()),
+                    Some(status) => return Err(unexpected(status)),
+                    None => {}
                 }
-                take(&message.into());
-                self.pause().await;
-            }
-            if next == before {
-                return next;
+                let [stream, subject, sequence, last] = message.headers(HEADERS);
+                // A mirror may answer too, and may hold only some of the messages.
+                let is_next = stream == Some(self.stream.as_bytes())
+                    && last.and_then(number) == Some(previous);
+                let sequence = sequence
+                    .and_then(number)
+                    .filter(|sequence| is_next && *sequence >= self.next);
+                previous = sequence.ok_or_else(|| {
+                    io::Error::other("a direct get skipped messages or came from a mirror")
+                })?;
+                let stored = Stored {
+                    sequence: previous,
+                    subject: subject.unwrap_or_default(),
+                    payload: message.payload,
+                };
+                if !self.advance(&stored, to, take) {
+                    return Ok(());
+                }
             }
         }
-        next
+    }
+
+    /// Passes on a message if it is in range, and returns whether more are wanted.
+    fn advance(
+        &mut self,
+        message: &Stored<'_>,
+        to: u64,
+        take: &mut impl FnMut(&Stored<'_>),
+    ) -> bool {
+        if message.sequence <= to {
+            take(message);
+        }
+        self.next = message.sequence + 1;
+        self.next <= to
+    }
+
+    /// Waits for more replies to a request on `subject`.
+    async fn receive(&self, inbox: &mut Inbox, subject: &str) -> io::Result<()> {
+        tokio::select! {
+            biased;
+            received = tokio::time::timeout(TIMEOUT, inbox.receive()) => received?,
+            denied = self.target.connection().denied(subject) => Err(io::Error::other(denied)),
+        }
     }
 
     async fn by_calls(
         &mut self,
         from: u64,
         to: u64,
-        take: &mut impl FnMut(&Stored),
+        take: &mut impl FnMut(&Stored<'_>),
     ) -> Result<(), LiveError> {
         let log = self.log().await?;
         let get = async |sequence| (sequence, log.get_raw_message(sequence).await);
         let mut answers = stream::iter(from..=to).map(get).buffered(CALLS_AT_A_TIME);
         while let Some((sequence, answer)) = answers.next().await {
             match answer {
-                Ok(message) => take(&message.into()),
+                Ok(message) => take(&Stored {
+                    sequence,
+                    subject: message.subject.as_bytes(),
+                    payload: &message.payload,
+                }),
                 Err(error) if error.kind() == RawMessageErrorKind::NoMessageFound => {}
                 Err(error) => return Err(self.refused(sequence, &error).await),
             }
-            self.pause().await;
+            self.single_gets += 1;
         }
         Ok(())
     }
@@ -240,25 +388,10 @@ impl<'a> Reading<'a> {
         }
         failed(error)
     }
-
-    /// Yields periodically.
-    async fn pause(&mut self) {
-        self.turn += 1;
-        if self.turn == MESSAGES_PER_TURN {
-            self.turn = 0;
-            tokio::task::yield_now().await;
-        }
-    }
 }
 
-impl From<StreamMessage> for Stored {
-    fn from(message: StreamMessage) -> Self {
-        Self {
-            sequence: message.sequence,
-            subject: message.subject,
-            payload: message.payload,
-        }
-    }
+fn unexpected(status: &str) -> io::Error {
+    io::Error::other(format!("unexpected status {}", clean(status)))
 }
 
 fn failed(reason: &dyn Display) -> LiveError {

@@ -248,9 +248,7 @@ impl Seen {
                 format!("an ack covers message {covered}, but only {published} were published"),
             );
         }
-        // A failed commit may or may not have been sent.
-        let uncertain = u64::from(record.outcome != Some(Outcome::Committed));
-        if self.found.highest() > record.published.0 + uncertain {
+        if self.found.highest() > record.most_sent() {
             let published = record.published;
             find(
                 self.found.highest(),
@@ -271,6 +269,11 @@ impl Seen {
 type Range = (u64, u64);
 
 impl BatchHistory {
+    /// An upper bound on the messages sent. A failed commit may or may not have been sent.
+    pub(crate) fn most_sent(&self) -> u64 {
+        self.published.0 + u64::from(self.outcome != Some(Outcome::Committed))
+    }
+
     /// The half-open ranges reported missing by a current leader, and those reported by a possibly stale
     /// one.
     fn reported_missing(&self) -> (impl Iterator<Item = Range>, impl Iterator<Item = Range>) {
