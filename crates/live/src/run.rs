@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::consumers::ConsumerLoad;
 use crate::error::LiveError;
 use crate::faults::chaos::Chaos;
 use crate::faults::cluster::Cluster;
@@ -13,16 +14,18 @@ use crate::generator::probes::Probes;
 use crate::interrupt::Interrupts;
 use crate::monitoring::poll::{Monitor, MonitorReport, Monitored};
 use crate::servers::local::LocalServers;
+use crate::streams::existing;
 use crate::streams::guard::check_non_destructive;
 use crate::streams::target::Target;
-use crate::verification::readback::read_back;
+use crate::streams::temporary::TemporaryConsumers;
+use crate::verification::readback::Verifier;
 use crate::verification::verify::ReadBack;
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_driver::client::ClientContext;
 use tidegate_driver::load::PayloadContent;
 use tidegate_model::event::Observer;
-use tidegate_observe::measure::{GeneratorStats, ServerSeries};
+use tidegate_observe::measure::{ConsumerSummary, GeneratorStats, ServerSeries};
 use tidegate_scenario::{IDENTIFIED, LiveSettings, Publishers, Scenario};
 
 /// How long to tolerate having no server, outside injected faults. This is enough for a restart.
@@ -30,6 +33,9 @@ const WITHOUT_SERVER: Duration = Duration::from_secs(10);
 /// Grace period for probes after an interrupt. Their stored message count is known only once they
 /// finish.
 const END_OF_PROBES: Duration = Duration::from_secs(2);
+/// Time for each cleanup step after a complete run, which allows for an election, and after any other.
+const CLEANUP: Duration = Duration::from_secs(60);
+const HURRIED_CLEANUP: Duration = Duration::from_secs(2);
 
 /// The note for a run whose publishers fell back to async-nats.
 const FALLBACK_NOTE: &str = "publishers fell back to async-nats connections, which use more CPU; tidegate's built-in \
@@ -73,6 +79,8 @@ pub struct LiveOutcome {
     pub generator: Option<GeneratorStats>,
     /// Server metrics collected during the run.
     pub monitored: Vec<ServerSeries>,
+    /// The measurements of each consumer group.
+    pub consumers: Vec<ConsumerSummary>,
     /// Notes for the reader of the result.
     pub notes: Vec<String>,
     /// Publishers that failed.
@@ -127,15 +135,37 @@ pub async fn run(
         cluster = cluster(scenario, target, options) => cluster?,
     };
     let mut probes = Probes::connect(scenario, target).await?;
+    let temporary = TemporaryConsumers::new(target.connection(), run);
+    let verifier = Verifier {
+        target,
+        settings,
+        content: PayloadContent::for_scenario(settings, run),
+        temporary: &temporary,
+    };
     let ran = play(
         scenario,
-        (fleet, run),
-        (target, cluster),
+        (fleet, cluster),
+        &verifier,
         &mut probes,
         observers,
         (options, interrupts),
     )
     .await;
+    let patience = match &ran {
+        Ok(outcome) if !matches!(outcome.ended, Ended::Signal(_)) => CLEANUP,
+        _ => HURRIED_CLEANUP,
+    };
+    tokio::select! {
+        biased;
+        _ = tokio::time::timeout(patience, temporary.delete_all()) => {}
+        _ = interrupts.next() => {}
+    }
+    if let Some(note) = temporary
+        .remaining()
+        .filter(|_| options.own_servers.is_none())
+    {
+        (options.say)(&note);
+    }
     let removed = probes.remove(target).await;
     let mut outcome = ran?;
     // A failed cleanup does not invalidate the measurements.
@@ -160,16 +190,41 @@ pub fn run_boxed<'a>(
     Box::pin(run(scenario, target, observers, options, interrupts))
 }
 
-/// Publishes with probes and faults running concurrently, then reads the stream back.
+/// Publishes with consumers, probes and faults running concurrently, then reads the stream back.
 async fn play(
     scenario: &Scenario,
-    (fleet, run): (Fleet, u64),
-    (target, cluster): (&Target, Option<Cluster<'_>>),
+    (fleet, cluster): (Fleet, Option<Cluster<'_>>),
+    verifier: &Verifier<'_>,
     probes: &mut Probes,
     observers: &mut [&mut dyn Observer],
     (options, interrupts): (&RunOptions<'_>, &mut Interrupts),
 ) -> Result<LiveOutcome, LiveError> {
     let settings = &scenario.settings;
+    let target = verifier.target;
+    let preparing = async {
+        let unreadable = match options.read_back && options.own_servers.is_none() {
+            true => verifier
+                .missing_permission()
+                .await
+                .inspect(|why| (options.say)(why)),
+            false => None,
+        };
+        (
+            unreadable,
+            ConsumerLoad::connect(
+                scenario,
+                target,
+                verifier.temporary,
+                verifier.content.clone(),
+            )
+            .await,
+        )
+    };
+    let (mut unread, consumers) = tokio::select! {
+        biased;
+        signal = interrupts.next() => return Ok(cut_short(target, signal)),
+        (unreadable, consumers) = preparing => (unreadable, consumers?),
+    };
     let mut observers: Vec<&mut dyn Observer> = observers
         .iter_mut()
         .map(|observer| &mut **observer as _)
@@ -186,15 +241,34 @@ async fn play(
         Duration::from_nanos(live.monitor_every.0.as_nanos()),
         world.clock(),
     );
-    let publishing = fleet.run(settings, &world, lost, interrupts);
+    consumers.start(world.clock());
+    let publishing = async {
+        let published = fleet.run(settings, &world, lost, interrupts).await;
+        consumers.drain();
+        published
+    };
     let probe_timeout = |published: &Published| match published.aborted {
         true => Some(Duration::ZERO),
         false => (!published.is_whole()).then_some(END_OF_PROBES),
     };
+    // Local servers are removed with all their data.
+    let is_guarded = options.own_servers.is_none();
+    let guard_quickly = async |probed| {
+        if is_guarded {
+            let _ = tokio::time::timeout(
+                HURRIED_CLEANUP,
+                verifier.check_ownership(&world, probed, false),
+            )
+            .await;
+        }
+    };
     let (published, probed) = tokio::select! {
         biased;
         published = probes.beside(&world, publishing, probe_timeout) => published,
-        Err(error) = inject_faults(chaos.as_ref()) => return Err(error),
+        Err(error) = inject_faults(chaos.as_ref()) => {
+            guard_quickly(settings.probes.is_empty().then_some(0)).await;
+            return Err(error);
+        }
     };
     if let Some(lost) = published.lost {
         return Err(lost);
@@ -205,44 +279,65 @@ async fn play(
     let complaint = target.connector().complaint();
     let monitoring = monitor.map_or_else(MonitorReport::default, Monitor::finish);
     let generator = Some(world.generator(published.spent));
-    if let Some(chaos) = chaos.as_ref().filter(|_| !published.aborted) {
-        tokio::select! {
-            biased;
-            signal = interrupts.next() => return Ok(LiveOutcome {
-                published_until,
-                generator,
-                monitored: monitoring.series,
-                notes: monitoring.notes,
-                failures: published.failures,
-                ..cut_short(target, signal)
-            }),
-            healed = heal(chaos, target) => healed?,
-        }
-    }
     let mut found = None;
-    let mut unread = None;
-    if options.read_back && !published.aborted {
-        let content = PayloadContent::new(run);
-        tokio::select! {
-            biased;
-            signal = interrupts.next() => ended = Ended::Signal(signal),
-            result = read_back(target, settings, &content, (&world, probed)) => match result {
-                Ok(result) => found = Some(result),
-                // An interrupted run is already partial, so keep its measurements.
-                Err(error) if matches!(ended, Ended::Signal(_)) => unread = Some(error),
-                Err(error) => return Err(error),
-            },
-            gone = options.servers_gone() => return Err(gone),
-            lost = target.connection().lost() => return Err(lost),
+    let is_interrupted = matches!(ended, Ended::Signal(_));
+    let settling = async {
+        if let Some(chaos) = &chaos {
+            heal(chaos, target).await?;
         }
+        if !is_interrupted {
+            consumers.drained().await;
+        }
+        consumers.stop();
+        if options.read_back && unread.is_none() {
+            tokio::select! {
+                biased;
+                result = verifier.read_back(&world, probed) => match result {
+                    Ok(result) => found = Some(result),
+                    // The measurements are still valid, and an interrupted run is already partial.
+                    Err(error) if is_interrupted || matches!(error, LiveError::Permission(_)) => {
+                        unread = Some(format!("the stream was not read back: {error}"));
+                    }
+                    Err(error) => return Err(error),
+                },
+                gone = options.servers_gone() => return Err(gone),
+                lost = target.connection().lost() => return Err(lost),
+            }
+        }
+        if found.is_none() && is_guarded {
+            verifier.check_ownership(&world, probed, true).await;
+        }
+        Ok(())
+    };
+    let settled = tokio::select! {
+        biased;
+        signal = interrupts.next(), if !published.aborted => {
+            ended = Ended::Signal(signal);
+            None
+        }
+        settled = settling, if !published.aborted => Some(settled),
+        else => None,
+    };
+    let consumed = consumers.finish().await;
+    if settled != Some(Ok(())) {
+        guard_quickly(probed).await;
     }
+    settled.transpose()?;
     let mut notes = chaos.map_or_else(Vec::new, Chaos::into_notes);
     notes.extend(monitoring.notes);
     notes.extend(complaint.map(|complaint| format!("a server reported: {complaint}")));
     notes.extend((losses > 0).then(|| lost_connections(losses)));
     notes.extend(published.used_fallback.then(|| FALLBACK_NOTE.to_owned()));
     notes.extend(settings.publishers.iter().filter_map(only_counted));
-    notes.extend(unread.map(|error| format!("the stream was not read back: {error}")));
+    notes.extend(
+        target
+            .streams()
+            .iter()
+            .find(|stream| !stream.created)
+            .map(existing::describe),
+    );
+    notes.extend(consumed.notes);
+    notes.extend(unread);
     Ok(LiveOutcome {
         ended,
         failures: published.failures,
@@ -250,6 +345,7 @@ async fn play(
         generator,
         monitored: monitoring.series,
         read_back: found,
+        consumers: consumed.groups,
         notes,
         ..cut_short(target, 0)
     })
@@ -276,7 +372,11 @@ async fn cluster<'a>(
     options: &RunOptions<'a>,
 ) -> Result<Option<Cluster<'a>>, LiveError> {
     let settings = &scenario.settings;
-    if settings.stream.replicas == 1 && settings.faults.is_empty() {
+    let is_replicated = target
+        .streams()
+        .first()
+        .is_some_and(|stream| stream.limit("num_replicas") > Some(1));
+    if !is_replicated && settings.faults.is_empty() {
         return Ok(None);
     }
     Cluster::connect(target, options.own_servers)
@@ -348,6 +448,7 @@ fn cut_short(target: &Target, signal: u8) -> LiveOutcome {
         published_until: Time::ZERO,
         generator: None,
         monitored: Vec::new(),
+        consumers: Vec::new(),
         notes: Vec::new(),
         failures: Vec::new(),
         read_back: None,
@@ -361,6 +462,7 @@ fn cut_short(target: &Target, signal: u8) -> LiveOutcome {
 /// `allow_destructive`.
 pub fn check_target(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
     check_payloads(scenario, target)?;
+    existing::check_subjects(scenario, target)?;
     check_non_destructive(scenario, target)
 }
 
