@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use crate::connection::connect::{Connector, PublisherConnection};
 use crate::error::LiveError;
+use crate::faults::triggers::SharedTriggers;
 use crate::generator::alarm::Alarms;
 use crate::generator::buffered::BufferedObservers;
 use crate::generator::clock::{Clock, Meter};
@@ -26,6 +27,7 @@ use tidegate_driver::load::{
     publisher_settings,
 };
 use tidegate_model::event::{BatchNumber, Event, Observer, PublisherId};
+use tidegate_model::nats::Operation;
 use tidegate_observe::measure::{
     CpuUsage, GeneratorStats, LateStarts, LatencyHistogram, latency_histogram,
 };
@@ -102,6 +104,7 @@ pub(crate) struct LiveWorld<'o> {
     stopped: Cell<Option<Time>>,
     stopping: Notify,
     alarms: Alarms,
+    pub(crate) triggers: SharedTriggers,
     /// Shows the user a status message during a wait.
     say: fn(&str),
 }
@@ -125,6 +128,7 @@ impl<'o> LiveWorld<'o> {
             stopped: Cell::new(None),
             stopping: Notify::new(),
             alarms: Alarms::default(),
+            triggers: SharedTriggers::new(&settings.faults),
             say: |_| {},
         }
     }
@@ -219,7 +223,15 @@ impl ClientContext for LiveWorld<'_> {
         Some(self.turn.get())
     }
 
+    fn refuses(&self, batch: BatchNumber, operation: Operation) -> bool {
+        let refusal = self.triggers.refusal(batch, operation);
+        refusal
+            .inspect(|event| self.tell(self.reading.get().0, *event))
+            .is_some()
+    }
+
     fn tell(&self, at: Time, event: Event) {
+        self.triggers.see(at, &event);
         self.history.borrow_mut().see(at, &event);
         if let Some(late) = &self.late_starts {
             late.borrow_mut().see(at, &event);
@@ -261,6 +273,8 @@ pub(crate) struct Fleet {
     members: Vec<Member>,
     /// Drivers of the raw connections.
     drivers: Vec<ConnectionDriver>,
+    /// Kept so that they learn of servers that join.
+    _connections: Vec<PublisherConnection>,
     /// Some raw connections fell back to async-nats.
     used_fallback: bool,
     time_limit: Time,
@@ -299,11 +313,7 @@ impl Fleet {
         let raw_connections = RawConnections::of(settings, connections);
         let opened: Vec<_> = stream::iter(0..connections as u32)
             .map(|number| {
-                PublisherConnection::open(
-                    connector,
-                    number,
-                    raw_connections.inbox_prefix(number, run),
-                )
+                PublisherConnection::open(connector, number, raw_connections.inbox_id(number, run))
             })
             .buffered(CONNECTING)
             .try_collect()
@@ -334,6 +344,7 @@ impl Fleet {
             members: members.collect::<Result<_, LiveError>>()?,
             used_fallback: raw_connections.are_missing_in(&drivers),
             drivers: drivers.into_iter().flatten().collect(),
+            _connections: connections,
             time_limit: settings.time_limit.0,
         })
     }
@@ -436,10 +447,10 @@ impl RawConnections {
         self.0.iter().filter(|own| **own).count() > drivers.iter().flatten().count()
     }
 
-    /// The inbox prefix of a raw connection, or `None` for an async-nats connection.
-    fn inbox_prefix(&self, number: u32, run: u64) -> Option<String> {
+    /// The inbox ID of a raw connection, or `None` for an async-nats connection.
+    fn inbox_id(&self, number: u32, run: u64) -> Option<String> {
         let is_own = self.0.get(number as usize).is_some_and(|own| *own);
-        is_own.then(|| format!("_INBOX.{run:016x}-{number}"))
+        is_own.then(|| format!("{run:016x}-{number}"))
     }
 }
 
