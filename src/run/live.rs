@@ -180,7 +180,10 @@ impl LiveRun<'_, '_> {
                 let notes = std::iter::once(note).chain(streams.keep_reason().map(str::to_owned));
                 RunRecord {
                     partial: true,
-                    ..self.record(observers.finish(end), notes.chain(streams.connector().server_errors()).collect())
+                    ..self.record(
+                        observers.finish(end),
+                        notes.chain(streams.connector().server_errors()).collect(),
+                    )
                 }
             }
         };

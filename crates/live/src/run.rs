@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::consumers::ConsumerLoad;
 use crate::connection::preflight::{check_account, check_payloads};
+use crate::consumers::ConsumerLoad;
 use crate::error::LiveError;
 use crate::faults::chaos::Chaos;
 use crate::faults::cluster::Cluster;

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use super::Context;
 use super::setup::Consumer;
-use crate::connection::connect::Route;
 use crate::error::clean;
-use crate::streams::inbox::{Delivery, Inbox, Metadata};
+use crate::streams::inbox::{Delivery, Inbox, Metadata, Route};
 use tidegate_core::machine::Time;
 use tidegate_driver::load::IDENTIFIED_BYTES;
 use tidegate_observe::measure::ConsumerRecorder;

@@ -14,11 +14,11 @@ use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::connection::connect::{Connection, Connector, Route};
+use crate::connection::connect::{Connection, Connector};
 use crate::error::LiveError;
 use crate::generator::alarm::Alarms;
 use crate::generator::clock::{Clock, Meter};
-use crate::streams::inbox::Inbox;
+use crate::streams::inbox::{Inbox, Route};
 use crate::streams::target::Target;
 use crate::streams::temporary::{CONCURRENT_CALLS, TemporaryConsumers};
 use setup::Consumer;

@@ -1,20 +1,20 @@
 //! A connection with one subscription, for receiving a stream's messages at a high rate.
 //!
 //! async-nats allocates for every message and passes it through a channel, which costs more than
-//! publishing it did. On a plain socket, messages are borrowed from the read buffer instead. Connections
-//! that need TLS or a signature use async-nats.
+//! publishing it did. On a raw socket, messages are borrowed from the read buffer instead. WebSocket
+//! connections use async-nats.
 
 use std::io;
 
-use async_nats::{Client, Message, Subscriber};
+use async_nats::{Message, Subscriber};
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::{FutureExt as _, StreamExt as _};
 use memchr::{memchr, memrchr};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
-use crate::connection::connect::{Connection, Connector, Route};
+use crate::connection::connect::{Connection, Connector};
 use crate::error::{LiveError, clean};
+use tidegate_driver::client::Socket;
 use tidegate_model::nats::wire::put_publish;
 
 /// The read buffer starts small, since there may be thousands, and doubles whenever a read fills it.
@@ -22,6 +22,15 @@ const MIN_READ_BYTES: usize = 4 << 10;
 const MAX_READ_BYTES: usize = 256 << 10;
 /// Bounds the memory that a faulty server can make a client use.
 const MAX_FRAME_BYTES: usize = 128 << 20;
+
+/// The path of a connection to the servers.
+#[derive(Clone, Copy)]
+pub(crate) enum Route {
+    /// Bypasses any fault proxies.
+    Direct,
+    /// That of the load client with this number.
+    Client(u32),
+}
 
 /// A subscription to a unique subject.
 pub(crate) struct Inbox {
@@ -32,12 +41,12 @@ pub(crate) struct Inbox {
 }
 
 enum Backend {
-    Plain(Plain),
+    Raw(Raw),
     Nats(Box<Nats>),
 }
 
-struct Plain {
-    socket: TcpStream,
+struct Raw {
+    socket: Box<dyn Socket>,
     input: BytesMut,
     /// The length of the prefix of `input` that has been parsed.
     parsed: usize,
@@ -46,7 +55,7 @@ struct Plain {
 }
 
 struct Nats {
-    client: Client,
+    connection: Connection,
     subscriber: Option<Subscriber>,
     received: Option<Message>,
     /// The message that `Inbox::next` last returned, and its header block.
@@ -73,24 +82,29 @@ pub(crate) struct Metadata {
 }
 
 impl Inbox {
-    /// Opens a connection. A [`Route::Direct`] inbox shares `control` if it cannot use a plain socket.
+    /// Opens a connection. A [`Route::Direct`] inbox shares `control` if it cannot use a raw socket.
     pub(crate) async fn open(
         connector: &Connector,
         control: &Connection,
         route: Route,
     ) -> Result<Self, LiveError> {
-        let backend = match connector.plain_socket(route).await {
-            Some((socket, input)) => Backend::Plain(Plain {
-                socket,
-                input,
+        let session = match route {
+            Route::Direct => connector.session().await,
+            Route::Client(number) => connector.client_session(number).await,
+        };
+        let backend = match session {
+            Ok(mut session) => Backend::Raw(Raw {
+                socket: session.socket,
+                input: session.decoder.buffer().split(),
                 parsed: 0,
                 read_bytes: MIN_READ_BYTES,
                 output: BytesMut::new(),
             }),
-            None => Backend::Nats(Box::new(Nats {
-                client: match route {
-                    Route::Direct => control.client.clone(),
-                    Route::Client(number) => connector.connect_consumer(number).await?.client,
+            // async-nats either succeeds or gives a better error.
+            Err(_) => Backend::Nats(Box::new(Nats {
+                connection: match route {
+                    Route::Direct => control.clone(),
+                    Route::Client(_) => connector.connect().await?,
                 },
                 subscriber: None,
                 received: None,
@@ -114,13 +128,14 @@ impl Inbox {
         self.subscription += 1;
         let (subject, id) = (self.subject(), self.subscription);
         match &mut self.backend {
-            Backend::Plain(plain) => plain.output.extend_from_slice(
+            Backend::Raw(raw) => raw.output.extend_from_slice(
                 format!("UNSUB {}\r\nSUB {subject} {id}\r\n", id - 1).as_bytes(),
             ),
             Backend::Nats(nats) => {
                 nats.received = None;
                 nats.subscriber = Some(
-                    nats.client
+                    nats.connection
+                        .client
                         .subscribe(subject)
                         .await
                         .map_err(io::Error::other)?,
@@ -134,13 +149,14 @@ impl Inbox {
     pub(crate) async fn request(&mut self, subject: &str, body: &str) -> io::Result<()> {
         let reply = self.subject();
         match &mut self.backend {
-            Backend::Plain(plain) => put_publish(
-                &mut plain.output,
+            Backend::Raw(raw) => put_publish(
+                &mut raw.output,
                 (subject.as_bytes(), Some(reply.as_bytes())),
                 None,
                 body.as_bytes(),
             ),
             Backend::Nats(nats) => nats
+                .connection
                 .client
                 .publish_with_reply(subject.to_owned(), reply, body.to_owned().into())
                 .await
@@ -152,8 +168,9 @@ impl Inbox {
     /// Queues the ack for the delivery with this reply subject.
     pub(crate) async fn ack(&mut self, reply: &[u8]) -> io::Result<()> {
         match &mut self.backend {
-            Backend::Plain(plain) => put_publish(&mut plain.output, (reply, None), None, &[]),
+            Backend::Raw(raw) => put_publish(&mut raw.output, (reply, None), None, &[]),
             Backend::Nats(nats) => nats
+                .connection
                 .client
                 .publish(String::from_utf8_lossy(reply).into_owned(), Bytes::new())
                 .await
@@ -165,7 +182,10 @@ impl Inbox {
     /// Sends what is queued. Cancel-safe.
     pub(crate) async fn flush(&mut self) -> io::Result<()> {
         match &mut self.backend {
-            Backend::Plain(plain) => plain.socket.write_all_buf(&mut plain.output).await,
+            Backend::Raw(raw) => {
+                raw.socket.write_all_buf(&mut raw.output).await?;
+                raw.socket.flush().await
+            }
             Backend::Nats(_) => Ok(()),
         }
     }
@@ -175,7 +195,7 @@ impl Inbox {
     pub(crate) async fn receive(&mut self) -> io::Result<()> {
         self.flush().await?;
         let is_open = match &mut self.backend {
-            Backend::Plain(plain) => plain.read().await? > 0,
+            Backend::Raw(raw) => raw.read().await? > 0,
             Backend::Nats(nats) => {
                 nats.received = nats
                     .subscriber
@@ -194,13 +214,13 @@ impl Inbox {
     /// The next message that has already arrived.
     pub(crate) fn next(&mut self) -> io::Result<Option<Delivery<'_>>> {
         match &mut self.backend {
-            Backend::Plain(plain) => plain.next(self.subscription),
+            Backend::Raw(raw) => raw.next(self.subscription),
             Backend::Nats(nats) => Ok(nats.next()),
         }
     }
 }
 
-impl Plain {
+impl Raw {
     async fn read(&mut self) -> io::Result<usize> {
         self.input.advance(std::mem::take(&mut self.parsed));
         if self.input.len() > MAX_FRAME_BYTES {

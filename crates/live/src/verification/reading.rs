@@ -12,9 +12,8 @@ use async_nats::jetstream::stream::{RawMessageError, RawMessageErrorKind, Stream
 use futures_util::{StreamExt as _, stream};
 use serde_json::json;
 
-use crate::connection::connect::Route;
 use crate::error::{LiveError, clean};
-use crate::streams::inbox::{Inbox, number};
+use crate::streams::inbox::{Inbox, Route, number};
 use crate::streams::target::{Target, TargetStream};
 use crate::streams::temporary::TemporaryConsumers;
 use tidegate_model::nats::error_code::ErrorCode;
@@ -25,7 +24,7 @@ const CALL: &str = "reading the stream back";
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Limits of one request, which bound the data in flight. The count is within the capacity of an async-nats
 /// subscription.
-const MESSAGES_PER_REQUEST: u64 = 20_000;
+const MESSAGES_PER_REQUEST: u64 = 8_000;
 const BYTES_PER_REQUEST: usize = 8 << 20;
 /// Maximum concurrent API calls.
 const CALLS_AT_A_TIME: usize = 64;
@@ -88,12 +87,10 @@ impl<'a> Reading<'a> {
     pub(crate) async fn is_permitted(&self) -> bool {
         let permits = async |subject: String| {
             // The server rejects an empty request, but only after the permission check.
-            let answer = self
-                .target
-                .connection()
-                .call(CALL, &subject, &json!({}))
-                .await;
-            !matches!(answer, Err(LiveError::Permission(_)))
+            let connection = self.target.connection();
+            let subject = format!("{}.{subject}", connection.api_prefix);
+            let answer = connection.optional_request(&subject, &json!({})).await;
+            !matches!(answer, Some(Err(LiveError::Permission(_))))
         };
         let (stream, name) = (self.stream, self.temporary.new_name());
         let mut is_permitted = permits(format!("STREAM.MSG.GET.{stream}")).await;
