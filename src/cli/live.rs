@@ -31,8 +31,8 @@ sends 10,000 messages. Simulator-only keys are errors unless they are under [onl
 Servers: without --servers or --context, tidegate starts a temporary nats-server on 127.0.0.1.
 NATS_URL is used only with --servers env. Limits under [server] apply only to local servers.
 
-Streams: the run creates its stream and deletes it afterwards. An existing stream is used only if
-its configuration matches, and is never deleted. Removing messages from it requires
+Streams: the run creates its stream and deletes it afterwards. An existing stream must match only
+the keys that you set, and is never deleted. Removing messages from it requires
 live.allow_destructive.
 
 Faults: process, link and route faults need local servers. A leader step-down on existing servers
@@ -66,7 +66,7 @@ pub(super) struct LiveArguments {
     /// Always measure the load generator's maximum rate [default: only if it was busy]
     #[arg(long)]
     ceiling: bool,
-    /// Skip reading the stream back; loss and other clients' messages then go unnoticed
+    /// Skip reading the stream back; loss then goes unnoticed
     #[arg(long)]
     no_verify: bool,
     /// How to show progress on stderr

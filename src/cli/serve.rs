@@ -133,6 +133,10 @@ fn for_clients(span: Time, speed_permille: u64) -> Time {
 
 fn read(arguments: &ServeArguments) -> Result<Scenario, Failure> {
     let scenario = Source::open(Some(&arguments.file))?.load(RunsIn::Sim, &arguments.set)?;
+    scenario.check_modelled()?;
+    if let Some(note) = scenario.settings.ignored_by_simulator() {
+        super::print::note(&note);
+    }
     if let Some(trace) = &arguments.trace {
         files::check_output("--trace", trace, std::slice::from_ref(&arguments.file))?;
     }

@@ -88,7 +88,7 @@ fn errors_name_the_flag_as_typed() {
         ("sim", "--duration 25h"),
         ("sim", "--msgs 1e12"),
         ("sim", "--rate 0"),
-        ("sim", "--replicas 2"),
+        ("sim", "--replicas 6"),
         ("sim", "--rtt 1h"),
         ("sim", "--slo p99"),
         ("live --local 1", "--replicas 3"),

@@ -528,7 +528,7 @@ fn bad_files_and_taken_ports_are_told_apart() {
     let path = file(directory.path(), "");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
-    let replicas = ["serve", &path, "--set", "stream.replicas=2"];
+    let replicas = ["serve", &path, "--set", "stream.replicas=6"];
     let unknown = ["serve", &path, "--set", "server.nothing=3"];
     for (arguments, code, words) in [
         (
@@ -537,7 +537,7 @@ fn bad_files_and_taken_ports_are_told_apart() {
             &[address.as_str(), "in use"][..],
         ),
         (&["serve", "nothing.toml"], 2, &["nothing.toml"]),
-        (&replicas, 2, &["stream.replicas", "1, 3, 5"]),
+        (&replicas, 2, &["stream.replicas", "1 to 5"]),
         (&unknown, 2, &["server.nothing"]),
         (&["serve", &path, "--speed", "0"], 2, &["0.001 to 1000"]),
         (&["serve", &path, "--listen", "nowhere"], 2, &["nowhere"]),

@@ -9,6 +9,7 @@ mod access;
 mod api;
 mod baselines;
 mod conformance;
+mod consumers;
 #[cfg(target_os = "linux")]
 mod faults;
 mod generator;
@@ -18,3 +19,4 @@ mod random;
 #[cfg(target_os = "linux")]
 mod runs;
 mod safety;
+mod streams;

@@ -20,6 +20,8 @@ fn reference() -> String {
 const SECTIONS: &[(&str, &str)] = &[
     ("tidegate scenario", "## Top-level keys"),
     ("StreamSettings", "## `[stream]`"),
+    ("Placement", "## `placement`"),
+    ("Consumers", "## `[[consumers]]`"),
     ("Publishers", "## `[[publishers]]`"),
     ("Publishers", "## Arrivals and schedules"),
     ("RateChange", "## `rates`"),

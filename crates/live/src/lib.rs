@@ -1,6 +1,7 @@
 //! Runs scenarios with real clients against real NATS servers.
 
 mod connection;
+mod consumers;
 mod error;
 mod faults;
 mod generator;

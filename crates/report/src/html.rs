@@ -221,6 +221,7 @@ fn cards(page: &mut String, result: &RunResult) {
         flows(result)
             .map(|(requested, granted)| (granted, format!("flow granted, {requested} requested"))),
     );
+    cards.extend(super::consumers::cards(result));
     page.push_str("<section class=\"cards\">\n");
     for (value, name) in cards {
         put!(
@@ -274,6 +275,12 @@ fn latencies(page: &mut String, result: &RunResult) {
             row(&format!("{name}: response time"), &group.response_time_ns);
         }
     }
+    for group in &result.consumers {
+        row(
+            &format!("{}: end to end", escape_html(&group.name)),
+            &group.end_to_end_latency_ns,
+        );
+    }
     for (operation, latency) in &result.api_latency_ns {
         row(&format!("API {}", escape_html(operation)), latency);
     }
@@ -288,6 +295,12 @@ fn totals(page: &mut String, result: &RunResult) {
         let calls = calls.map(|(name, calls)| format!("{name}: {}", fates(calls)));
         rows.push(("API requests", calls.collect::<Vec<_>>().join("; ")));
     }
+    rows.extend(
+        result
+            .consumers
+            .iter()
+            .map(|group| ("delivery", super::consumers::describe(group))),
+    );
     if let Some(fairness) = result.fairness {
         rows.push(("fairness (Jain)", format!("{fairness:.4}")));
     }

@@ -8,6 +8,7 @@ mod at_work;
 mod atomic;
 pub mod chart;
 mod compare;
+mod consumers;
 mod export;
 mod file;
 mod html;

@@ -181,6 +181,12 @@ fn distributions(run: &RunResult) -> Vec<(String, &Distribution)> {
         ("response_time_ns".to_owned(), &run.response_time_ns),
         ("stall_time_ns.waits".to_owned(), &run.stall_time_ns.waits),
     ];
+    for (index, group) in run.consumers.iter().enumerate() {
+        all.push((
+            format!("consumers[{index}].end_to_end_latency_ns"),
+            &group.end_to_end_latency_ns,
+        ));
+    }
     let open_loop = run.open_loop_response_time_ns.iter();
     all.extend(open_loop.map(|latency| ("open_loop_response_time_ns".to_owned(), latency)));
     let socket = run.socket_latency_ns.iter();

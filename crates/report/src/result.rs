@@ -9,8 +9,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tidegate_observe::judge;
 use tidegate_observe::measure::{
-    ApiCalls, Distribution, FaultTimes, FlowSeries, GeneratorStats, GroupSummary, LeaderChange,
-    LostRanges, Series, ServerSeries, StallTime, Summary, Throughput, Totals, Window, rounded,
+    ApiCalls, ConsumerSummary, Distribution, FaultTimes, FlowSeries, GeneratorStats, GroupSummary,
+    LeaderChange, LostRanges, Series, ServerSeries, StallTime, Summary, Throughput, Totals, Window,
+    rounded,
 };
 use tidegate_scenario::{Lane, Settings, Substrate, config_hash};
 
@@ -187,6 +188,9 @@ pub struct RunResult {
     pub fairness: Option<f64>,
     /// Measurements per publisher group.
     pub groups: Vec<GroupSummary>,
+    /// Measurements per consumer group. Absent without consumers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consumers: Vec<ConsumerSummary>,
     /// Flow over time.
     pub flow: FlowSeries,
     /// The other time series.
@@ -312,7 +316,10 @@ impl Cost {
 
 impl RunResult {
     /// Drops the time series, which make up most of a result's size, and the list of lost ranges.
-    pub fn without_series(self) -> Self {
+    pub fn without_series(mut self) -> Self {
+        for group in &mut self.consumers {
+            group.series = Vec::new();
+        }
         Self {
             flow: FlowSeries::default(),
             series: Series::default(),
@@ -325,6 +332,11 @@ impl RunResult {
     /// Builds the result of a recorded run, with its warnings, and checks it against the scenario's
     /// expectations.
     pub fn new(record: RunRecord) -> Self {
+        Self::with_consumers(record, Vec::new())
+    }
+
+    /// Like [`RunResult::new`], for a run with consumers.
+    pub fn with_consumers(record: RunRecord, consumers: Vec<ConsumerSummary>) -> Self {
         let RunRecord {
             settings, summary, ..
         } = record;
@@ -389,6 +401,7 @@ impl RunResult {
             gap_rate: summary.gap_rate,
             fairness: summary.fairness,
             groups: summary.groups,
+            consumers,
             flow: summary.flow,
             series: summary.series,
             api_latency_ns: summary.api_latency_ns,

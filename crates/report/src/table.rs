@@ -304,6 +304,7 @@ fn speed(result: &RunResult) -> Vec<String> {
         result.socket_latency_ns.as_ref(),
         result.response_time(),
     ));
+    lines.extend(super::consumers::lines(result));
     let calls = api::rows(result);
     if !calls.is_empty() {
         lines.push("API latency, from the intended start:".to_owned());

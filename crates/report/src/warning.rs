@@ -24,6 +24,8 @@ pub struct Warning {
 impl Warning {
     /// Open-loop publishers ended with a significant backlog.
     pub const LOAD_NOT_CARRIED: &str = "load-not-carried";
+    /// Consumers did not keep up with the publishers.
+    pub const CONSUMERS_BEHIND: &str = "consumers-behind";
     /// Acknowledged messages are not in the stream.
     pub const ACKNOWLEDGED_LOSS: &str = "acknowledged-loss";
     /// Other published messages are not in the stream.
@@ -87,6 +89,7 @@ pub(crate) fn detect(run: &RunResult) -> Vec<Warning> {
         (Warning::ACKNOWLEDGED_LOSS, acknowledged_loss(run)),
         (Warning::LOAD_NOT_CARRIED, load_not_carried(run)),
         (Warning::UNACKNOWLEDGED_LOSS, unacknowledged_loss(run)),
+        (Warning::CONSUMERS_BEHIND, crate::consumers::behind(run)),
         (Warning::NOTHING_MEASURED, nothing_measured(run)),
         (Warning::GENERATOR_SATURATED, generator),
         (Warning::FAULT_WITHOUT_EFFECT, fault_without_effect(run)),
@@ -179,6 +182,8 @@ fn nothing_measured(run: &RunResult) -> Option<String> {
     } else if !run.config.probes.is_empty() && run.api_calls.values().all(|calls| calls.asked == 0)
     {
         "no API probe was sent in the measurement window"
+    } else if run.consumers.iter().any(|group| group.delivered == 0) {
+        "a consumer group received no message; check its filter"
     } else {
         return None;
     };

@@ -11,7 +11,7 @@ use super::load_checks::{check_payload, check_times};
 use super::path::KeyPath;
 use super::probe_checks::check_probes;
 use super::shown::shown;
-use super::sizes::check_sizes;
+use super::sizes::{MAX_LIVE_PAYLOAD, check_sizes};
 use super::subjects::{check_group_subjects, check_stream_subjects};
 use super::{
     BugOf, ClientKind, Discard, Expect, ExpectedVerdict, Gate, PersistMode, ProfileName,
@@ -29,8 +29,9 @@ const MAX_INDEXED_NAME: usize = 250;
 /// Status codes that a publisher may receive instead of an error code.
 const STATUSES: &[u16] = &[429, 503];
 /// The codes that `expect.warnings` may list.
-const WARNING_CODES: [&str; 8] = [
+const WARNING_CODES: [&str; 9] = [
     "load-not-carried",
+    "consumers-behind",
     "acknowledged-loss",
     "unacknowledged-loss",
     "fault-without-effect",
@@ -128,6 +129,7 @@ pub(super) fn check_settings(settings: &Settings) -> Checked {
         check_fault(fault, settings, &fault_path(index))?;
     }
     check_probes(settings)?;
+    settings.check_consumers()?;
     check_defects(settings)?;
     if let Some(live) = &settings.live {
         live.check()?;
@@ -179,6 +181,7 @@ fn check_stream(stream: &StreamSettings) -> Checked {
         return refuse(path.key("name"), message);
     }
     check_stream_subjects(stream, &path.key("subjects"))?;
+    stream.check_live_settings(&path)?;
     if stream.count > 1 && stream.name.len() > MAX_INDEXED_NAME {
         let message = format!(
             "{} characters leave no room for the index suffix of {} streams; the maximum is \
@@ -253,7 +256,7 @@ fn check_group(group: &Publishers, settings: &Settings, path: &KeyPath) -> Check
     check_pauses(group, path)?;
     check_headers(group, path)?;
     check_payload(group, path)?;
-    check_sizes(group, path)
+    check_sizes(group, MAX_LIVE_PAYLOAD, path)
 }
 
 fn check_pauses(group: &Publishers, path: &KeyPath) -> Checked {

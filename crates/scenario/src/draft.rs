@@ -102,6 +102,8 @@ impl Draft {
         }
         upgrade(&mut settings, &self.written);
         settings.add_probe_for_slo();
+        settings.add_consumers_for_slo();
+        settings.infer_stream(&self.written);
         check_settings(&settings)?;
         Ok(settings)
     }

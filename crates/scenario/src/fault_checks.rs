@@ -3,8 +3,8 @@
 use super::check::{Checked, refuse};
 use super::path::KeyPath;
 use super::{
-    ClientKind, Fault, FaultAction, FaultPlace, FrameKind, PersistMode, RouteWay, Settings,
-    Storage, StreamSettings, Trigger,
+    ClientKind, Fault, FaultAction, FaultPlace, FrameKind, RouteWay, Settings, Storage,
+    StreamSettings, Trigger,
 };
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
@@ -74,7 +74,7 @@ pub(super) fn check_fault(fault: &Fault, settings: &Settings, path: &KeyPath) ->
         _ => {
             check_span(fault, path)?;
             check_trigger(fault, stream, path)?;
-            check_ends_servers(fault, stream, path)?;
+            check_ends_servers(fault, path)?;
             check_slowness(fault, path)?;
             check_limit(fault, path)?;
             if fault.action.is_of_server() {
@@ -153,15 +153,8 @@ fn check_span(fault: &Fault, path: &KeyPath) -> Checked {
     }
 }
 
-/// Validates faults that stop servers. Data loss in memory streams is not modelled.
-fn check_ends_servers(fault: &Fault, stream: &StreamSettings, path: &KeyPath) -> Checked {
-    let word = fault.action.word();
-    if fault.action.ends_servers() && stream.storage == Storage::Memory {
-        let message = format!(
-            "\"{word}\" needs storage = \"file\": data loss in memory streams is not modelled"
-        );
-        return refuse(path.key("action"), message);
-    }
+/// Validates faults that stop servers.
+fn check_ends_servers(fault: &Fault, path: &KeyPath) -> Checked {
     if fault.action == FaultAction::RollingRestart && fault.down_for.is_none() {
         let message = "is missing; set the downtime of each server";
         return refuse(path.key("down_for"), message);
@@ -177,11 +170,6 @@ fn check_server_fault(fault: &Fault, stream: &StreamSettings, path: &KeyPath) ->
     let alone = stream.replicas == 1;
     if alone && fault.action.is_of_routes() {
         let message = format!("\"{word}\" needs a replicated stream; this one has replicas = 1");
-        return refuse(path.key("action"), message);
-    }
-    if fault.action == FaultAction::Kill && stream.persist_mode == PersistMode::Async {
-        let message = "\"kill\" needs stream.persist_mode = \"default\": with \"async\", a killed \
-                       server may lose any number of acknowledged messages, so loss cannot be checked";
         return refuse(path.key("action"), message);
     }
     if alone && fault.role == Some(super::ServerRole::Follower) {

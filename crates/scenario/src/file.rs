@@ -12,7 +12,7 @@ use super::only::RunsIn;
 use super::path::KeyPath;
 use super::read::Source;
 use super::{
-    DiskSettings, Fault, LiveSettings, NetworkSettings, Probe, Publishers, RaftSettings,
+    Consumers, DiskSettings, Fault, LiveSettings, NetworkSettings, Probe, Publishers, RaftSettings,
     ServerSettings, StreamSettings,
 };
 use tidegate_core::machine::Time;
@@ -66,6 +66,10 @@ pub struct Settings {
     /// Publisher groups; at least one is required.
     #[schemars(length(min = 1, max = 1000))]
     pub publishers: Vec<Publishers>,
+    /// Consumer groups; live only.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(min = 0, max = 100))]
+    pub consumers: Vec<Consumers>,
     /// JetStream API requests to time during the run.
     #[serde(default)]
     #[schemars(length(min = 0, max = 100))]

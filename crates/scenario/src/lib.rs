@@ -7,6 +7,7 @@
 mod arrival;
 mod check;
 mod client_checks;
+mod consumers;
 mod defect;
 mod draft;
 mod environment;
@@ -35,6 +36,7 @@ mod sizes;
 mod slo;
 mod spelling;
 mod stream;
+mod stream_config;
 mod subjects;
 mod text;
 mod worlds;
@@ -42,6 +44,7 @@ mod worlds;
 pub use arrival::{
     Arrival, MomentOrigin, MomentShare, MomentUnit, RateChange, Timestamps, TimestampsFile,
 };
+pub use consumers::{AckPolicy, Consumers};
 pub use defect::{BugOf, Defect};
 pub use error::InputError;
 
@@ -61,8 +64,12 @@ pub use publishers::{
 };
 pub use read::config_hash;
 pub use schema::{scenario_schema, workload_schema};
+pub use sizes::MAX_LIVE_PAYLOAD;
 pub use slo::{Objective, Slo, SloMetric};
-pub use stream::{Discard, PersistMode, Storage, StreamSettings};
+pub use stream::{
+    Compression, Discard, PersistMode, Placement, Retention, Storage, StreamSettings,
+};
+pub use stream_config::StreamImport;
 pub use worlds::{Lane, LiveServers, SETTINGS_OF_REAL_SERVERS, Substrate};
 
 #[cfg(test)]

@@ -28,10 +28,10 @@ pub enum PayloadSize {
 #[serde(deny_unknown_fields)]
 pub struct SizeRange {
     /// Minimum size.
-    #[schemars(extend("x-minimum" = "0B", "x-maximum" = "1MiB"))]
+    #[schemars(extend("x-minimum" = "0B", "x-maximum" = "64MiB"))]
     pub min: Bytes,
     /// Maximum size.
-    #[schemars(extend("x-minimum" = "0B", "x-maximum" = "1MiB"))]
+    #[schemars(extend("x-minimum" = "0B", "x-maximum" = "64MiB"))]
     pub max: Bytes,
 }
 
@@ -40,18 +40,18 @@ pub struct SizeRange {
 #[serde(deny_unknown_fields)]
 pub struct SizeSpread {
     /// Median size.
-    #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1MiB"))]
+    #[schemars(extend("x-minimum" = "1B", "x-maximum" = "64MiB"))]
     pub median: Bytes,
     /// 99th percentile size.
-    #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1MiB"))]
+    #[schemars(extend("x-minimum" = "1B", "x-maximum" = "64MiB"))]
     pub p99: Bytes,
     /// Smaller samples are clamped to this size.
     #[serde(default = "identified")]
-    #[schemars(extend("x-minimum" = "0B", "x-maximum" = "1MiB"))]
+    #[schemars(extend("x-minimum" = "0B", "x-maximum" = "64MiB"))]
     pub min: Bytes,
     /// Larger samples are clamped to this size. Defaults to the maximum that fits in a message.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1MiB"))]
+    #[schemars(extend("x-minimum" = "1B", "x-maximum" = "64MiB"))]
     pub max: Option<Bytes>,
 }
 
@@ -60,7 +60,7 @@ pub struct SizeSpread {
 #[serde(deny_unknown_fields)]
 pub struct WeightedSize {
     /// The size.
-    #[schemars(extend("x-minimum" = "0B", "x-maximum" = "1MiB"))]
+    #[schemars(extend("x-minimum" = "0B", "x-maximum" = "64MiB"))]
     pub size: Bytes,
     /// Relative frequency.
     #[serde(default = "one")]

@@ -69,9 +69,9 @@ pub struct Publishers {
     pub batches: u32,
     /// How a batch ends.
     pub commit: Commit,
-    /// Payload size or size distribution, 0B..=1MiB. Takes precedence over a replay file's size
+    /// Payload size or size distribution, 0B..=64MiB. Takes precedence over a replay file's size
     /// column.
-    #[schemars(extend("x-minimum" = "0B", "x-maximum" = "1MiB"))]
+    #[schemars(extend("x-minimum" = "0B", "x-maximum" = "64MiB"))]
     pub payload: PayloadSize,
     /// Subject template; `{publisher}`, `{stream}` and `{subject}` expand to their indexes. Must
     /// match the stream's subjects.

@@ -10,7 +10,6 @@ use super::lines::line_at;
 use super::shown::shown;
 use super::{MomentOrigin, MomentUnit, MomentsError, TimestampsFile};
 use tidegate_core::units::{Bytes, Span};
-use tidegate_model::nats::MAX_PAYLOAD_BYTES;
 
 pub(super) const MAX_ROWS: usize = 4_000_000;
 const SECOND: u64 = 1_000_000_000;
@@ -399,11 +398,11 @@ fn payload_size(text: &str, unit: &str) -> Result<u32, String> {
     };
     match plain.parse() {
         // 1.000 is more likely a thousand bytes than one.
-        Ok(Bytes(bytes)) if bytes <= MAX_PAYLOAD_BYTES as u64 && !text.ends_with(".000") => {
+        Ok(Bytes(bytes)) if bytes <= super::MAX_LIVE_PAYLOAD.0 && !text.ends_with(".000") => {
             Ok(bytes as u32)
         }
         _ => Err(format!(
-            "\"{}\" is not a payload size; expected 0 to 1MiB in whole bytes, such as 1500 or 2KiB",
+            "\"{}\" is not a payload size; expected 0 to 64MiB in whole bytes, such as 1500 or 2KiB",
             shown(&text)
         )),
     }
@@ -451,7 +450,7 @@ mod tests {
             ("time,size\n0,1\n#N/A,2", 3, "spreadsheet error"),
             ("1.76726E+09", 1, "is not a timestamp"),
             ("time,size\n0,1.000", 2, "payload size"),
-            ("time,size\n0,2MiB", 2, "payload size"),
+            ("time,size\n0,65MiB", 2, "payload size"),
             ("time,size\n0,1\n1", 3, "payload size"),
             ("time,note\n0,\"a\n1,b\n", 2, "never closed"),
             ("2026-01-01T10:00:00Z\n2026-01-01T10:00:01", 2, "time zone"),

@@ -13,10 +13,12 @@ use tidegate_model::nats::header::{Headers, MESSAGE_ID};
 /// sequence with up to ten digits each.
 const MESSAGE_ID_BYTES: usize = 16 + 3 * (1 + 10);
 
-/// Checks that every message, including headers, fits the default `max_payload`.
-pub(super) fn check_sizes(group: &Publishers, path: &KeyPath) -> Result<(), Problem> {
+/// The highest `max_payload` of a nats-server with the default `max_pending`.
+pub const MAX_LIVE_PAYLOAD: Bytes = Bytes(64 << 20);
+
+/// Checks that every message, including headers, fits a `max_payload` of `most`.
+pub(super) fn check_sizes(group: &Publishers, most: Bytes, path: &KeyPath) -> Result<(), Problem> {
     let (payload, headers) = (group.largest_payload(), group.largest_header_block());
-    let most = Bytes(MAX_PAYLOAD_BYTES as u64);
     if payload.0 + headers <= most.0 {
         return Ok(());
     }
@@ -119,7 +121,7 @@ mod tests {
     fn a_message_may_be_as_large_as_servers_take_and_no_larger() {
         let most = MAX_PAYLOAD_BYTES as u64;
         let refused = |group: &Publishers| {
-            let problem = check_sizes(group, &KeyPath::root()).err();
+            let problem = check_sizes(group, Bytes(most), &KeyPath::root()).err();
             problem.map(|problem| problem.path.to_string())
         };
         assert_eq!(refused(&group(most, vec![])), None);

@@ -21,6 +21,7 @@ const EXACT: f64 = (1_u64 << 53) as f64;
 
 /// Normalizes a whole document.
 pub(super) fn normalize(document: &mut Value) {
+    super::stream::normalize(document);
     for name in LIMITS {
         if let Some(limit) = document
             .get_mut("stream")

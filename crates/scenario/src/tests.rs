@@ -128,7 +128,7 @@ fn errors_name_file_line_key_fault_and_remedy() {
         ),
         (
             "payload = \"1GiB\"",
-            "f.toml:4: publishers[0].payload: 1GiB is out of range; expected 0B to 1MiB",
+            "f.toml:4: publishers[0].payload: 1GiB is out of range; expected 0B to 64MiB",
         ),
         (
             "payload = 1.5",
@@ -151,8 +151,8 @@ fn errors_name_file_line_key_fault_and_remedy() {
             "f.toml:5: publishers[0].pauses[0].for: is missing; it must be a duration in quotes, such as \"250us\", \"10s\" or \"2m\"",
         ),
         (
-            "[stream]\nreplicas = 2",
-            "f.toml:5: stream.replicas: 2 is not valid; expected one of 1, 3, 5",
+            "[stream]\nreplicas = 6",
+            "f.toml:5: stream.replicas: 6 is out of range; expected 1 to 5",
         ),
         (
             "[stream]\nsubjects = []",
@@ -407,8 +407,8 @@ fn keys_that_contradict_each_other_are_refused() {
             "publishers[0].payload[0].weight: 0 is out of range; expected 1 to 1000000",
         ),
         (
-            "payload = [{ size = \"1KiB\" }, { size = \"1MiB\" }]\nmessage_ids = true",
-            "publishers[0].payload[1].size: 1MiB and ",
+            "payload = [{ size = \"1KiB\" }, { size = \"64MiB\" }]\nmessage_ids = true",
+            "publishers[0].payload[1].size: 64MiB and ",
         ),
         (
             "client = \"jetstream-extra\"\ngate = \"before-publish\"",
@@ -533,8 +533,8 @@ fn keys_that_contradict_each_other_are_refused() {
             "publishers[0].headers[0].value: must be a single line",
         ),
         (
-            "payload = \"1MiB\"\nheaders = [{ from = 1, to = 1, name = \"A\", value = \"b\" }]",
-            "publishers[0].payload: 1MiB and 18 bytes of headers exceed the 1MiB",
+            "payload = \"64MiB\"\nheaders = [{ from = 1, to = 1, name = \"A\", value = \"b\" }]",
+            "publishers[0].payload: 64MiB and 18 bytes of headers exceed the 64MiB",
         ),
         (
             "message_ids = true\nheaders = [{ from = 1, to = 1, name = \"Nats-Msg-Id\", value = \"\" }]",
@@ -1231,8 +1231,8 @@ fn what_is_wrong_for_one_world_is_named_there() {
             "f.toml:5: only.live.about: cannot differ between sim and live; move it to the top of the file",
         ),
         (
-            "[only.live.stream]\nreplicas = 2",
-            "f.toml:5: only.live.stream.replicas: 2 is not valid",
+            "[only.live.stream]\nreplicas = 6",
+            "f.toml:5: only.live.stream.replicas: 6 is out of range",
         ),
         (
             "[only.live]\nflow = 1",

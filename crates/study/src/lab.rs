@@ -148,7 +148,12 @@ impl<'a> Lab<'a> {
             replay,
             runs: 0,
             partial: false,
-            notes: Vec::new(),
+            notes: Vec::from_iter(
+                settings
+                    .ignored_by_simulator()
+                    .filter(|_| runner.servers().is_none())
+                    .map(|note| format!("Note: {note}.")),
+            ),
         };
         let lab = Self {
             scenario,

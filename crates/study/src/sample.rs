@@ -76,7 +76,7 @@ impl Sample {
             objectives().map(
                 |(objective, check)| match (check.measured, objective.metric) {
                     (None, _) => f64::from(f32::MAX),
-                    (Some(value), SloMetric::Throughput) => objective.limit / value.max(1.0),
+                    (Some(value), metric) if metric.is_rate() => objective.limit / value.max(1.0),
                     (Some(value), _) if objective.limit > 0.0 => value / objective.limit,
                     (Some(value), _) if value > 0.0 => 1.0 + value,
                     (Some(_), _) => 0.0,
@@ -180,6 +180,9 @@ fn failure(result: &RunResult) -> Option<(Status, String)> {
     warned(Warning::ACKNOWLEDGED_LOSS, Status::Failed)
         .filter(|_| !loss_expected)
         .or_else(|| overload(result))
+        .or_else(|| {
+            warned(Warning::CONSUMERS_BEHIND, Status::Overloaded).filter(|_| result.is_open_loop())
+        })
         .or_else(|| warned(Warning::NOTHING_MEASURED, Status::Failed))
         .or_else(|| {
             result.partial.then(|| {

@@ -48,7 +48,12 @@ pub(crate) fn is_steady(settings: &Settings) -> bool {
             && group.arrival != Arrival::Replay
             && group.stop == settings.publishers[0].stop
     };
-    !has_disruptions(settings) && settings.publishers.iter().all(is_steady)
+    !has_disruptions(settings)
+        && settings.publishers.iter().all(is_steady)
+        && settings
+            .consumers
+            .iter()
+            .all(|group| group.start.0 == Time::ZERO)
 }
 
 /// Whether the scenario has faults other than a permanently slow or narrow link or disk.
@@ -137,7 +142,12 @@ fn last_change(settings: &Settings) -> Time {
         );
         group.start.0 + stagger + group.rates.last().map_or(Time::ZERO, |change| change.at.0)
     });
-    faults.chain(groups).max().unwrap_or(Time::ZERO)
+    let consumers = settings.consumers.iter().map(|group| group.start.0);
+    faults
+        .chain(groups)
+        .chain(consumers)
+        .max()
+        .unwrap_or(Time::ZERO)
 }
 
 /// Runs for `length`, or longer if that is too few round trips or bursts to measure. Unless the scenario has
@@ -178,6 +188,12 @@ fn run_until(settings: &mut Settings, stop: Time) {
         }
         group.batches = 0;
     }
+    // Consumers that need longer have already failed to keep up.
+    for group in &mut settings.consumers {
+        group.drain = group
+            .drain
+            .min(Span(Time::from_secs(1) + group.processing_time.0));
+    }
     settings.time_limit = settings.time_limit.max(Span(stop + Time::from_secs(60)));
 }
 
@@ -190,6 +206,9 @@ pub(crate) fn saturated(scenario: &Scenario) -> Scenario {
         set_arrival(group, Arrival::Closed, None);
         (group.start, group.stagger, group.stop_stagger) = Default::default();
         (group.on_for, group.off_for) = (None, None);
+    }
+    for group in &mut settings.consumers {
+        group.start = Span::default();
     }
     settings.warm_up = WarmUp::default();
     set_length(settings, Time::from_secs(1));

@@ -65,7 +65,7 @@ impl MessagesOfRun {
             .filter_map(|group| Some((group.headers.clone(), parse_headers(&group.headers).ok()?)));
         Self {
             run,
-            content: PayloadContent::new(run),
+            content: PayloadContent::for_scenario(settings, run),
             streams: settings.stream.count,
             buffer_bytes: (BUFFERS_BYTES / publishers).clamp(least, most),
             bytes_kept: BYTES_KEPT / publishers,
@@ -171,6 +171,7 @@ impl MessageMaker {
         };
         let content = &self.common.content;
         content.append(identity, bytes, &mut self.buffer);
+        content.stamp(&mut self.buffer, planned.intended);
         self.buffer.split().freeze()
     }
 

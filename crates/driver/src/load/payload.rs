@@ -8,10 +8,14 @@ use std::sync::Arc;
 use bytes::BufMut;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use tidegate_scenario::IDENTIFIED;
+use tidegate_core::machine::Time;
+use tidegate_scenario::{IDENTIFIED, Settings};
 
 /// Smallest payload that can identify its message.
 pub const IDENTIFIED_BYTES: u32 = IDENTIFIED.0 as u32;
+
+/// In a run with consumers, these bytes hold the intended send time instead of filler.
+const TIMESTAMP: std::ops::Range<usize> = 16..24;
 
 /// Identifies a message within a run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -34,6 +38,7 @@ const FILLER_STEP: usize = 61;
 #[derive(Clone)]
 pub struct PayloadContent {
     run: u64,
+    timestamps: bool,
     filler: Arc<[u8; FILLER_BYTES]>,
 }
 
@@ -46,8 +51,37 @@ impl PayloadContent {
         }
         Self {
             run,
+            timestamps: false,
             filler: Arc::new(filler),
         }
+    }
+
+    /// Smallest payload that can carry a timestamp.
+    pub const TIMESTAMPED_BYTES: u64 = TIMESTAMP.end as u64;
+
+    /// Like [`PayloadContent::new`], with timestamps if the scenario has consumers.
+    pub fn for_scenario(settings: &Settings, run: u64) -> Self {
+        Self {
+            timestamps: !settings.consumers.is_empty(),
+            ..Self::new(run)
+        }
+    }
+
+    /// Writes the intended send time into a payload, if the run needs it and it fits.
+    #[inline]
+    pub(super) fn stamp(&self, payload: &mut [u8], intended: Time) {
+        if self.timestamps
+            && let Some(field) = payload.get_mut(TIMESTAMP)
+        {
+            field.copy_from_slice(&intended.as_nanos().to_le_bytes());
+        }
+    }
+
+    /// The intended send time in a payload of this run, if it has one.
+    #[inline]
+    pub fn timestamp(&self, payload: &[u8]) -> Option<Time> {
+        let field = payload.get(TIMESTAMP).filter(|_| self.timestamps)?;
+        Some(Time::from_nanos(u64::from_le_bytes(field.try_into().ok()?)))
     }
 
     /// Computes a digest from the run, identity and size, without hashing the content.
@@ -102,6 +136,10 @@ impl PayloadContent {
             return None;
         }
         let mut from = filler_start(identity);
+        if self.timestamp(payload).is_some() {
+            rest = &payload[TIMESTAMP.end..];
+            from = (from + TIMESTAMP.len()) % FILLER_BYTES;
+        }
         while !rest.is_empty() {
             let count = rest.len().min(FILLER_BYTES - from);
             let (part, tail) = rest.split_at(count);

@@ -225,6 +225,15 @@ impl Connector {
         self.dialer(&self.pool())?.connect().await
     }
 
+    /// Like [`Connector::session`], by the route of load client `number`: through its proxy, if any.
+    pub(crate) async fn client_session(&self, number: u32) -> io::Result<Session> {
+        let mut addresses = self.addresses_for(number);
+        if let Some(discovery) = self.discovery().filter(|_| self.proxies.is_none()) {
+            addresses = discovery.pool(&addresses);
+        }
+        self.dialer(&addresses)?.connect().await
+    }
+
     fn dialer(&self, addresses: &[ServerAddr]) -> io::Result<Dialer> {
         if addresses.iter().any(ServerAddr::is_websocket) {
             return Err(io::ErrorKind::Unsupported.into());

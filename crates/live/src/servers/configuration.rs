@@ -47,6 +47,9 @@ pub fn configuration(settings: &Settings) -> String {
     if !jetstream.is_empty() {
         lines += &format!("jetstream {{ {} }}\n", jetstream.join(", "));
     }
+    if let Some(limit) = settings.local_max_payload() {
+        lines += &format!("max_payload: {}\n", limit.0);
+    }
     if server.max_pending != default.max_pending {
         lines += &format!("max_pending: {}\n", server.max_pending.0);
     }

@@ -9,6 +9,7 @@ mod arrivals;
 mod batch;
 mod batches;
 mod columns;
+mod consumers;
 mod distribution;
 mod fates;
 mod finish;
@@ -29,6 +30,7 @@ mod summary;
 
 pub use api::ApiCalls;
 pub use columns::{ApiSeries, FlowSeries, LatencySeries, Series};
+pub use consumers::{ConsumerRecorder, ConsumerSample, ConsumerSummary};
 pub use distribution::{Distribution, DistributionError, LatencyHistogram, latency_histogram};
 pub use generator::{Ceiling, CpuUsage, GeneratorStats, LateStarts};
 pub use groups::Group;

@@ -7,6 +7,7 @@
 mod api;
 mod axis;
 mod canvas;
+mod consumers;
 mod draw;
 mod heat_map;
 mod kinds;
@@ -120,6 +121,7 @@ pub fn all(result: &RunResult) -> Vec<Chart> {
             charts.push(api_latency_over_time(result));
         }
     }
+    charts.extend(consumers::consumers(result));
     if !result.servers.is_empty() {
         charts.push(servers(result));
     }

@@ -9,7 +9,7 @@ use crate::RunResult;
 use crate::text::{printable, shortened};
 use tidegate_observe::measure::ServerSeries;
 
-const PAINTS: [Paint; 6] = [
+pub(super) const PAINTS: [Paint; 6] = [
     Paint::Blue,
     Paint::Orange,
     Paint::Green,

@@ -18,6 +18,8 @@ pub(super) enum Resource {
     Disk,
     Network,
     Generator,
+    /// Real servers only.
+    Consumers,
 }
 
 impl Resource {
@@ -36,6 +38,7 @@ impl Resource {
             Self::Disk => "disk",
             Self::Network => "network",
             Self::Generator => "generator",
+            Self::Consumers => "consumers",
         }
     }
 
@@ -46,6 +49,7 @@ impl Resource {
             Self::Disk => "disks twice as fast",
             Self::Network => "twice the bandwidth and TCP window",
             Self::Generator => "publishers twice as fast",
+            Self::Consumers => "consumers twice as fast",
         }
     }
 
@@ -108,6 +112,7 @@ impl Resource {
                     bandwidth.0 *= 2;
                 }
             }
+            Self::Consumers => {}
             Self::Generator => {
                 halve(
                     &mut settings
@@ -173,6 +178,13 @@ pub(super) fn by_experiment(
 /// On real servers: if acks take little longer at saturation than at best, nothing queues, so the window is the limit.
 pub(super) fn by_observation(saturated: &Sample, searches: &[Search]) -> Bottleneck {
     let overloads = searches.iter().filter_map(|search| search.upper()?.outside);
+    let backlogged = overloads.clone().filter(|probe| {
+        probe
+            .sample
+            .warnings
+            .iter()
+            .any(|code| code == Warning::CONSUMERS_BEHIND)
+    });
     let starved = overloads.filter(|probe| {
         probe
             .sample
@@ -196,6 +208,11 @@ pub(super) fn by_observation(saturated: &Sample, searches: &[Search]) -> Bottlen
         (
             Resource::Generator,
             "tidegate itself ran out of CPU, so the servers may sustain more".to_owned(),
+        )
+    } else if 2 * backlogged.count() > searches.len() {
+        (
+            Resource::Consumers,
+            "their backlog grows at higher rates".to_owned(),
         )
     } else if loaded < 2.0 * unloaded {
         (
