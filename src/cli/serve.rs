@@ -188,6 +188,10 @@ fn read(arguments: &ServeArguments) -> Result<Vec<Scenario>, Failure> {
     let mut scenarios = Vec::new();
     for file in &arguments.files {
         let scenario = Source::open(Some(file))?.load(RunsIn::Sim, &arguments.set)?;
+        scenario.check_modelled()?;
+        if let Some(note) = scenario.settings.ignored_by_simulator() {
+            print::note(&note);
+        }
         model(&scenario, arguments.speed)?;
         scenarios.push(scenario);
     }

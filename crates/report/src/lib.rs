@@ -8,6 +8,7 @@ mod at_work;
 mod atomic;
 pub mod chart;
 mod compare;
+mod consumers;
 pub mod diagram;
 mod export;
 mod file;
