@@ -18,8 +18,8 @@ mod raw;
 
 pub use self::core::CoreClient;
 pub use self::raw::{
-    ConnectionDriver, ConnectionEvent, Dial, RawConnection, RawPort, pause_before,
-    read_control_frame,
+    ConnectionDriver, ConnectionEvent, Dial, Dialer, Handshake, RawConnection, RawPort, ServerInfo,
+    Session, Socket, pause_before, read_control_frame,
 };
 pub use async_nats::jetstream::message::OutboundMessage as Message;
 pub use atomic::AtomicClient;
@@ -47,6 +47,11 @@ pub trait ClientContext {
 
     /// Emits an event. `at` must come from this clock and must not decrease.
     fn tell(&self, at: Time, event: Event);
+
+    /// Whether an injected fault makes the connection refuse this publish. Call it once per attempt.
+    fn refuses(&self, _batch: BatchNumber, _operation: Operation) -> bool {
+        false
+    }
 
     /// Registers the wire ID of a batch, before any of its messages is sent.
     fn named(&self, _batch: BatchNumber, _id: &str) {}
