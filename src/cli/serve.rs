@@ -96,7 +96,7 @@ pub(super) fn serve(arguments: &ServeArguments) -> Result<(), Failure> {
     let scenario = read(arguments)?;
     let seed = Seed(arguments.seed.unwrap_or(scenario.settings.seed));
     let scaled = scale_deadline(&scenario.settings, arguments.speed);
-    let mut modelled = modelled::server(&scaled)
+    let mut modelled = modelled::seeded_server(&scaled, seed)
         .map_err(|error| Failure::Usage(format!("{}: {error}", scenario.file)))?;
     allow_direct_gets(&mut modelled.server)
         .map_err(|error| Failure::Usage(format!("{}: {}", scenario.file, error.description)))?;

@@ -1,5 +1,6 @@
-//! Protocol-independent simulation core: time, seeds, units, event queue, links and disks.
+//! Protocol-independent simulation core: time, seeds, units, event queue, cores, links and disks.
 
+pub mod cpu;
 pub mod machine;
 pub mod net;
 pub mod queue;

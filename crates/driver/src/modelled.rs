@@ -4,16 +4,18 @@ use rand::RngExt;
 
 use tidegate_core::machine::Time;
 use tidegate_core::net::disk::Disk;
-use tidegate_core::seed::Generator;
+use tidegate_core::seed::{Generator, Seed};
 use tidegate_model::batch::fast::flow::BackpressureSignal;
 use tidegate_model::net::outbound::SlowConsumerLimits;
 use tidegate_model::raft::{self, RaftDefect, RaftDefects, Range};
 use tidegate_model::server::api::ApiRequest;
-use tidegate_model::server::{Action, ClusterModel, Server, ServerDefect, ServerModel};
+use tidegate_model::server::{
+    Action, ClusterModel, HardwareModel, Server, ServerDefect, ServerModel,
+};
 use tidegate_model::stream::config;
 use tidegate_scenario::{
-    BugOf, Defect, Discard, DiskSettings, FlowPolicy, PersistMode, ServerSettings, Settings,
-    Storage, StreamSettings, SyncPolicy,
+    BugOf, ClientKind, CpuSettings, Defect, Discard, DiskSettings, FlowPolicy, PersistMode,
+    ServerSettings, Settings, Storage, StreamSettings, SyncPolicy,
 };
 
 /// A scenario setting that the model does not support.
@@ -44,25 +46,35 @@ impl From<Server> for Modelled {
     }
 }
 
-/// Builds the scenario's server and creates its stream.
+/// Builds the scenario's server and creates its streams, with the scenario's own seed.
 ///
 /// # Errors
 /// Fails if the model does not support the server settings or rejects the stream.
 pub fn server(settings: &Settings) -> Result<Modelled, NotModelled> {
+    seeded_server(settings, Seed(settings.seed))
+}
+
+/// Like [`server`], with the seed of the service times.
+///
+/// # Errors
+/// See [`server`].
+pub fn seeded_server(settings: &Settings, seed: Seed) -> Result<Modelled, NotModelled> {
     let wanted = settings.server.clone().unwrap_or_default();
     let disk = settings.disk.clone().unwrap_or_default();
     let mut model = server_model(&wanted, &disk);
     model.cluster = cluster(settings);
     let mut server = Server::new(model);
     let mut beginning: Vec<Action> = Vec::new();
-    let own = stream_config(&settings.stream_of_run());
+    let streams = settings.streams_of_run();
+    let own = streams
+        .iter()
+        .map(|stream| ("stream", stream_config(stream)));
     let other = settings.other_stream().map(|name| config::StreamConfig {
         name,
         storage: config::Storage::Memory,
         ..config::StreamConfig::default()
     });
-    for (key, wanted) in [("stream", Some(own)), ("probes", other)] {
-        let Some(wanted) = wanted else { continue };
+    for (key, wanted) in own.chain(other.map(|config| ("probes", config))) {
         let request = ApiRequest::Create(wanted);
         let created = server.call(Time::ZERO, &request, &mut beginning);
         created.map_err(|error| NotModelled {
@@ -70,7 +82,43 @@ pub fn server(settings: &Settings) -> Result<Modelled, NotModelled> {
             message: format!("the server rejected the stream: {}", error.description),
         })?;
     }
+    if let Some(cpu) = &settings.cpu {
+        server.install_hardware(hardware(cpu, settings), seed);
+    }
     Ok(Modelled { server, beginning })
+}
+
+fn hardware(cpu: &CpuSettings, settings: &Settings) -> HardwareModel {
+    let client_costs = settings.publishers.iter().flat_map(|group| {
+        let cost = if group.client == ClientKind::Core {
+            Time::ZERO
+        } else {
+            cpu.library_cost.0
+        };
+        std::iter::repeat_n(cost, group.count as usize)
+    });
+    let mut model = HardwareModel::default();
+    model.cpu.cores = cpu.cores;
+    model.cpu.wake = cpu.wake_cost.0;
+    model.cpu.variation_permille = (cpu.variation * 1e3).round() as u16;
+    model.cpu.pause = cpu.pause.0;
+    model.shared = cpu.shared;
+    // Local servers get their link faults from a proxy.
+    model.proxied = cpu.shared && cpu.servers.is_some() && settings.disturbed_links().is_some();
+    model.servers = cpu.servers;
+    model.client_threads = cpu.client_threads;
+    model.connections = settings.connections() as u32;
+    model.socket = cpu.socket_cost.0;
+    model.frame = cpu.frame_cost.0;
+    model.frame_kibibyte = cpu.frame_kibibyte_cost.0;
+    model.client_frame = client_costs.collect();
+    model.ack = cpu.ack_cost.0;
+    model.entry = cpu.entry_cost.0;
+    model.write = cpu.write_cost.0;
+    model.write_kibibyte = cpu.write_kibibyte_cost.0;
+    model.stage = cpu.stage_cost.0;
+    model.stage_file = cpu.stage_file_cost.0;
+    model
 }
 
 /// The Raft settings of the scenario's stream, or `None` for a single replica.

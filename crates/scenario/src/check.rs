@@ -29,7 +29,7 @@ const MAX_INDEXED_NAME: usize = 250;
 /// Status codes that a publisher may receive instead of an error code.
 const STATUSES: &[u16] = &[429, 503];
 /// The codes that `expect.warnings` may list.
-const WARNING_CODES: [&str; 8] = [
+const WARNING_CODES: [&str; 9] = [
     "load-not-carried",
     "acknowledged-loss",
     "unacknowledged-loss",
@@ -38,6 +38,7 @@ const WARNING_CODES: [&str; 8] = [
     "load-cut-short",
     "generator-saturated",
     "window-exceeds-queue",
+    "extrapolated",
 ];
 
 pub(super) type Checked = Result<(), Problem>;

@@ -16,7 +16,7 @@ use super::path::KeyPath;
 use super::shape::check_shape;
 use super::shown::{shown, shown_file};
 use super::spelling::normalize;
-use super::{Moments, MomentsError, Publishers, Settings, TimestampsFile, set};
+use super::{Calibration, Moments, MomentsError, Publishers, Settings, TimestampsFile, set};
 
 /// A change made after the file was parsed.
 #[derive(Clone, Debug, PartialEq)]
@@ -41,7 +41,7 @@ impl Edit {
 pub(super) enum Invalid {
     /// A bad key, which the caller attributes to a line or an override.
     Key(Problem),
-    /// A bad line in a replay file.
+    /// A bad line in a replay or calibration file.
     Replay(InputError),
 }
 
@@ -59,6 +59,10 @@ pub(super) struct Draft {
     /// Each overridden key, with wildcards expanded, and its `--set` argument for error messages.
     pub(super) overridden: Vec<(KeyPath, String)>,
     pub(super) replays: Replays,
+    /// Live runs take no calibration.
+    pub(super) is_live: bool,
+    /// The calibration that was last resolved.
+    pub(super) calibration: Option<Arc<Calibration>>,
 }
 
 impl Draft {
@@ -80,11 +84,42 @@ impl Draft {
         Ok(())
     }
 
+    /// The document with the defaults of its calibration.
+    fn calibrated(&mut self) -> Result<Value, InputError> {
+        let mut document = self.written.clone();
+        let Some(name) = Calibration::selected(&self.written).filter(|_| !self.is_live) else {
+            self.calibration = None;
+            return Ok(document);
+        };
+        if self
+            .calibration
+            .as_ref()
+            .is_none_or(|loaded| loaded.name != name)
+        {
+            // A path on the command line is relative to the working directory.
+            let is_override = self
+                .overridden
+                .iter()
+                .any(|(path, _)| path.dotted() == "calibration");
+            let folder = if is_override {
+                Some("".as_ref())
+            } else {
+                self.replays.folder.as_deref()
+            };
+            self.calibration = Calibration::load(name, folder)?;
+        }
+        document["calibration"] = name.into();
+        if let Some(calibration) = &self.calibration {
+            calibration.fill(&mut document);
+        }
+        Ok(document)
+    }
+
     /// Fills in defaults, loads replay files and validates the result.
     pub(super) fn resolve(&mut self) -> Result<Settings, Invalid> {
         normalize(&mut self.written);
         check_shape(&self.written)?;
-        let mut settings = Settings::deserialize(&self.written)
+        let mut settings = Settings::deserialize(&self.calibrated().map_err(Invalid::Replay)?)
             .map_err(|error| Problem::new(KeyPath::root(), error.to_string()))?;
         for (index, group) in settings.publishers.iter_mut().enumerate() {
             let path = KeyPath::root().key("publishers").index(index);

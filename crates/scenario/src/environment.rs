@@ -8,8 +8,7 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::{BitRate, Bytes, Span};
 use tidegate_model::nats::version::ServerVersion;
 
-/// The simulated server. Default costs come from one measurement on one machine and are
-/// uncalibrated.
+/// The simulated server. A calibration replaces the default costs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ServerSettings {

@@ -12,8 +12,8 @@ use super::only::RunsIn;
 use super::path::KeyPath;
 use super::read::Source;
 use super::{
-    DiskSettings, Fault, LiveSettings, NetworkSettings, Probe, Publishers, RaftSettings,
-    ServerSettings, StreamSettings,
+    CpuSettings, DiskSettings, Fault, LiveSettings, NetworkSettings, Probe, Publishers,
+    RaftSettings, ServerSettings, StreamSettings,
 };
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
@@ -78,6 +78,14 @@ pub struct Settings {
     pub network: Option<NetworkSettings>,
     /// Simulated Raft settings; scenarios only.
     pub raft: Option<RaftSettings>,
+    /// Simulated hosts and CPU costs; scenarios only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cpu: Option<CpuSettings>,
+    /// The source of the simulator's default costs: a file from `tidegate calibrate`, `"reference"` (the default from
+    /// format 2) or `"none"`. Live runs ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 4096))]
+    pub calibration: Option<String>,
     /// Options for live runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub live: Option<LiveSettings>,

@@ -5,8 +5,10 @@
 //! and fix.
 
 mod arrival;
+mod calibration;
 mod check;
 mod client_checks;
+mod cpu;
 mod defect;
 mod draft;
 mod environment;
@@ -42,6 +44,8 @@ mod worlds;
 pub use arrival::{
     Arrival, MomentOrigin, MomentShare, MomentUnit, RateChange, Timestamps, TimestampsFile,
 };
+pub use calibration::{Calibration, Measured};
+pub use cpu::CpuSettings;
 pub use defect::{BugOf, Defect};
 pub use error::InputError;
 

@@ -19,7 +19,7 @@ use super::only::{Merged, ONLY, RunsIn, merged};
 use super::path::KeyPath;
 use super::shown::{shown, shown_file};
 use super::spelling::normalize;
-use super::{Scenario, Settings};
+use super::{Calibration, Scenario, Settings};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
@@ -47,21 +47,7 @@ impl Scenario {
     /// The file is unreadable, not text or larger than 1 MiB; the scenario or an override is
     /// invalid; or a replay file is missing or invalid.
     pub fn load(path: &str, world: RunsIn, overrides: &[String]) -> Result<Self, InputError> {
-        let error = |line, message: &str| {
-            Problem::new(KeyPath::root(), message).into_error(&shown_file(path), line)
-        };
-        let mut bytes = Vec::new();
-        File::open(path)
-            .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
-            .map_err(|why| error(None, &format!("cannot be read: {why}")))?;
-        if bytes.len() as u64 > MAX_FILE_BYTES {
-            return Err(error(
-                None,
-                "is larger than 1 MiB, the largest file allowed",
-            ));
-        }
-        let text =
-            super::text::decode(&bytes).map_err(|line| error(Some(line), "is not UTF-8 text"))?;
+        let text = read_text(path)?;
         let folder = Path::new(path).parent().unwrap_or_else(|| Path::new(""));
         Self::from_text(path, &text, world, overrides, Replays::relative_to(folder))
     }
@@ -167,13 +153,36 @@ impl Scenario {
     /// # Errors
     /// A change or a replay file is invalid in that world.
     pub fn for_world(&self, world: RunsIn) -> Result<Self, InputError> {
-        if world == self.runs_in || self.source.only.is_none() {
+        let has_same_defaults =
+            self.source.only.is_none() && Calibration::selected(&self.draft.written).is_none();
+        if world == self.runs_in || has_same_defaults {
+            let draft = match world == self.runs_in {
+                true => Arc::clone(&self.draft),
+                false => Arc::new(Draft {
+                    is_live: world == RunsIn::Live,
+                    ..Draft::clone(&self.draft)
+                }),
+            };
             return Ok(Self {
                 runs_in: world,
+                draft,
                 ..self.clone()
             });
         }
-        let draft = self.current_draft()?;
+        let mut draft = self.current_draft()?;
+        if self.source.only.is_none() {
+            draft.is_live = world == RunsIn::Live;
+            let settings = draft
+                .resolve()
+                .map_err(|why| blame_overrides(why, &self.file, &[]))?;
+            return Ok(Self {
+                resolved: Arc::new(serialized(&settings)),
+                settings,
+                runs_in: world,
+                draft: Arc::new(draft),
+                ..self.clone()
+            });
+        }
         Self::from_source(&self.file, &self.source, world, &draft.edits, draft.replays)
     }
 
@@ -203,14 +212,7 @@ impl Scenario {
         replays: Replays,
     ) -> Result<Self, InputError> {
         let file = shown_file(file);
-        let document = toml_edit::Document::parse(text).map_err(|error| InputError {
-            file: file.clone(),
-            line: error.span().map(|span| line_at(text, span.start)),
-            key: None,
-            message: format!("is not valid TOML: {}", syntax_advice(text, &error)),
-        })?;
-        let (mut base, lines) = value_and_lines(text, document.as_table())
-            .map_err(|(problem, line)| problem.into_error(&file, Some(line)))?;
+        let (mut base, lines) = parse_toml(&file, text)?;
         let only = base.as_object_mut().and_then(|base| base.remove(ONLY));
         let source = Arc::new(Source { base, only, lines });
         let edits = as_edits(overrides);
@@ -239,6 +241,7 @@ impl Scenario {
         let in_file = |problem| source.locate(Merged::in_file(&keys, world, problem), file);
         let mut original = Draft {
             written: value,
+            is_live: world == RunsIn::Live,
             replays,
             ..Draft::default()
         };
@@ -291,6 +294,38 @@ impl Scenario {
             }
         }
     }
+}
+
+/// Reads a text file of at most 1 MiB.
+pub(super) fn read_text(path: &str) -> Result<String, InputError> {
+    let error = |line, message: &str| {
+        Problem::new(KeyPath::root(), message).into_error(&shown_file(path), line)
+    };
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
+        .map_err(|why| error(None, &format!("cannot be read: {why}")))?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(error(
+            None,
+            "is larger than 1 MiB, the largest file allowed",
+        ));
+    }
+    let text =
+        super::text::decode(&bytes).map_err(|line| error(Some(line), "is not UTF-8 text"))?;
+    Ok(text.to_string())
+}
+
+/// Parses TOML, keeping the line of each key.
+pub(super) fn parse_toml(file: &str, text: &str) -> Result<(Value, Lines), InputError> {
+    let document = toml_edit::Document::parse(text).map_err(|error| InputError {
+        file: file.to_owned(),
+        line: error.span().map(|span| line_at(text, span.start)),
+        key: None,
+        message: format!("is not valid TOML: {}", syntax_advice(text, &error)),
+    })?;
+    value_and_lines(text, document.as_table())
+        .map_err(|(problem, line)| problem.into_error(file, Some(line)))
 }
 
 fn as_edits<S: AsRef<str>>(overrides: &[S]) -> Vec<Edit> {

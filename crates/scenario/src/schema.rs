@@ -13,7 +13,7 @@ use super::Settings;
 use super::only::{ONLY, RunsIn, SHARED_KEYS};
 
 /// Simulator-only sections, which workloads omit.
-pub(super) const SIMULATOR_SECTIONS: &[&str] = &["server", "disk", "network", "raft"];
+pub(super) const SIMULATOR_SECTIONS: &[&str] = &["server", "disk", "network", "raft", "cpu"];
 
 /// The JSON Schema of a scenario file (`docs/scenario.schema.json`).
 pub fn scenario_schema() -> &'static Value {
@@ -76,7 +76,7 @@ pub fn workload_schema() -> Value {
 }
 
 /// Removes `null`, which TOML expresses by omitting the key.
-fn without_null(value: &mut Value) {
+pub(super) fn without_null(value: &mut Value) {
     match value {
         Value::Object(object) => {
             object.retain(|name, value| name != "default" || !value.is_null());

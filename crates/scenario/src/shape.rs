@@ -32,7 +32,12 @@ fn check_format(file: &Value) -> Result<(), Problem> {
 
 /// Validates `value` against `schema`. `bounds` is the key's own schema, which holds the range when
 /// `schema` is a referenced definition.
-fn walk(value: &Value, schema: &Value, bounds: &Value, path: &KeyPath) -> Result<(), Problem> {
+pub(super) fn walk(
+    value: &Value,
+    schema: &Value,
+    bounds: &Value,
+    path: &KeyPath,
+) -> Result<(), Problem> {
     if let Some(name) = schema.get("$ref").and_then(definition_name) {
         if let Some(quantity) = Quantity::named(name) {
             return check_quantity(value, quantity, bounds, path);

@@ -16,7 +16,7 @@ pub struct StreamSettings {
     /// Stream name. With several streams, `_` and the index are appended.
     #[schemars(length(min = 1, max = 255))]
     pub name: String,
-    /// Number of streams; publishers are assigned round-robin. The simulator supports one.
+    /// Number of streams; publishers are assigned round-robin.
     #[schemars(range(min = 1, max = 1000))]
     pub count: u32,
     /// Subject filters; `{stream}` expands to the stream index.

@@ -88,14 +88,6 @@ impl Settings {
     }
 
     fn unsupported_in(&self, lane: Lane) -> Option<Problem> {
-        if self.stream.count > 1 {
-            let message = format!(
-                "the simulator supports one stream, not {}; move it to [only.live.stream], or run this file \
-                 with `tidegate live`",
-                self.stream.count
-            );
-            return Some(Problem::new(key("stream").key("count"), message));
-        }
         match lane {
             Lane::Event => {}
             Lane::Wire(substrate) => return self.unsupported_on_wire(substrate),
@@ -155,7 +147,7 @@ impl Scenario {
     /// Checks that `lane` supports this scenario.
     ///
     /// # Errors
-    /// The scenario has several streams, a non-core client in the event lane, too many publishers
+    /// The scenario has a non-core client in the event lane, too many publishers
     /// for the wire lane, or a cut, slow or limited link on turmoil.
     pub fn check_simulatable(&self, lane: Lane) -> Result<(), InputError> {
         match self.settings.unsupported_in(lane) {
@@ -218,7 +210,7 @@ impl Scenario {
     }
 
     /// The environment keys that are set, by section.
-    fn environment_keys(&self) -> [(&'static str, Vec<KeyPath>); 4] {
+    fn environment_keys(&self) -> [(&'static str, Vec<KeyPath>); 5] {
         let Settings {
             server,
             disk,
@@ -231,6 +223,7 @@ impl Scenario {
             ("disk", self.configured("disk", disk.as_ref())),
             ("network", self.configured("network", network.as_ref())),
             ("raft", self.configured("raft", raft.as_ref())),
+            ("cpu", self.configured("cpu", self.settings.cpu.as_ref())),
         ]
     }
 
@@ -243,7 +236,9 @@ impl Scenario {
         let default = value(&T::default());
         let keys = configured.into_iter().filter_map(|(word, value)| {
             let path = key(name).key(&word);
-            (default[&word] != value || self.writes(&path)).then_some(path)
+            let is_calibrated =
+                self.resolved[name][&word] == value && !path.exists_in(&self.draft.written);
+            ((default[&word] != value && !is_calibrated) || self.writes(&path)).then_some(path)
         });
         keys.collect()
     }

@@ -70,6 +70,11 @@ impl Link {
         self.latency
     }
 
+    /// When the next frame could start to be transmitted.
+    pub const fn free_at(&self) -> Time {
+        self.free
+    }
+
     /// Increases the latency of subsequent frames.
     pub fn slow(&mut self, by: Time) {
         self.set_latency(self.latency + by);

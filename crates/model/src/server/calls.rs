@@ -6,8 +6,9 @@ use super::api::{
     AccountInfo, ApiAnswer, ApiCall, ApiFailure, ApiRequest, InfoDetails, Listed, Page,
     StoredMessage, StreamInfo, Which,
 };
+use super::hardware::placement;
 use super::host::Host;
-use super::{Action, Group, HostedStream, Server, ServerContext};
+use super::{Action, Group, GroupSink, HostedStream, Server, ServerContext};
 use crate::batch::message::{ReplyTo, StreamNumber, SubjectId};
 use crate::nats::StreamSequence;
 use crate::nats::error_code::ErrorCode;
@@ -33,6 +34,12 @@ impl Server {
         request: &ApiRequest,
         out: &mut dyn Sink<Action>,
     ) -> Answer {
+        let answer = self.execute(now, request, out);
+        self.reschedule_all(now);
+        answer
+    }
+
+    fn execute(&mut self, now: Time, request: &ApiRequest, out: &mut dyn Sink<Action>) -> Answer {
         match request {
             ApiRequest::Account => Ok(ApiAnswer::Account(self.account())),
             ApiRequest::Names(page) => Ok(self.names(page)),
@@ -121,7 +128,9 @@ impl Server {
             servers: &self.servers,
             elsewhere: self.elsewhere(index),
         };
-        HostedStream::Group(Box::new(Group::new(now, &stream, &context, out)))
+        let leader = placement(index as usize, stream.config().num_replicas as usize);
+        let out = &mut GroupSink::new(index, true, out);
+        HostedStream::Group(Box::new(Group::new(now, &stream, leader, &context, out)))
     }
 
     fn check_replicas(&self, config: &StreamConfig) -> Result<(), ApiFailure> {

@@ -31,6 +31,11 @@ impl Servers {
         }
     }
 
+    /// Connects the first client to the last server: a real client most likely lands on a follower.
+    pub(super) fn start_at_last(&mut self) {
+        self.homes.rotate_right(1);
+    }
+
     /// The server of a client.
     pub(super) fn home(&self, connection: ConnectionId) -> u8 {
         self.homes[connection.0 as usize % self.homes.len()]
@@ -158,6 +163,10 @@ impl Server {
                 Some(HostedStream::Alone(_)) | None => {}
             }
         }
+        if let Some(hardware) = self.hardware.as_mut().filter(|_| what.ends_process()) {
+            hardware.reset_disk(server.into());
+        }
+        self.reschedule_all(now);
         true
     }
 

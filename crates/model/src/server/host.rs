@@ -6,39 +6,39 @@
 use std::collections::VecDeque;
 
 use super::disturb::{ActiveFaults, NodeFault};
+use super::hardware::{Destination, Hardware, Work};
 use super::hosted::Coming;
 use super::message::{AtomicCommit, AtomicFact, Control, Fact, Loss, Publish, Reply, ReplyTo};
 use super::{Action, ServerModel, Source, lost};
 use crate::nats::BatchSequence;
 use crate::raft::Restart;
 use crate::stream::{Effect, Stream, StreamContext};
+use tidegate_core::cpu::Thread;
 use tidegate_core::machine::{Sink, Time};
 
 /// Messages with running totals for limits and costs.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct Slice {
     messages: Vec<Publish>,
-    bytes: u64,
-    /// Expected writes, assuming that no message is rejected.
-    writes: u64,
-    write_bytes: u64,
+    work: Work,
 }
 
 impl Slice {
     fn push(&mut self, publish: Publish) {
-        let bytes = u64::from(publish.wire_bytes);
-        self.bytes += bytes;
-        let writes = writes(&publish);
-        self.writes += writes;
-        self.write_bytes += writes * bytes;
+        let (bytes, writes) = (u64::from(publish.wire_bytes), writes(&publish));
+        self.work.bytes += bytes;
+        self.work.writes += writes;
+        self.work.write_bytes += writes * bytes;
+        if let Control::Atomic { sequence, .. } = publish.control {
+            self.work.staged += 1;
+            self.work.atomic_batches += u64::from(sequence == 1);
+        }
         self.messages.push(publish);
     }
 
     fn clear(&mut self) {
         self.messages.clear();
-        self.bytes = 0;
-        self.writes = 0;
-        self.write_bytes = 0;
+        self.work = Work::default();
     }
 }
 
@@ -70,6 +70,11 @@ pub(super) struct Host {
     /// Both queues are ready and the driver has not answered yet.
     choosing: bool,
     out: VecDeque<(ReplyTo, Reply)>,
+    thread: Thread,
+    /// The iteration has begun, and shared hardware has yet to decide when it ends.
+    unscheduled: bool,
+    /// Replies that shared hardware has yet to charge for.
+    uncharged: u64,
     /// Fault state, allocated on first injection.
     trouble: Option<Box<ActiveFaults>>,
 }
@@ -99,6 +104,9 @@ impl Host {
             turn_begin: Time::ZERO,
             choosing: false,
             out: VecDeque::new(),
+            thread: Thread::default(),
+            unscheduled: false,
+            uncharged: 0,
             trouble: None,
         }
     }
@@ -142,7 +150,7 @@ impl Host {
                 slice.messages.len() as u64,
                 u64::from(model.ingest_messages),
             );
-            messages.max(share(slice.bytes, model.ingest_bytes))
+            messages.max(share(slice.work.bytes, model.ingest_bytes))
         };
         fill(&self.turn).max(fill(&self.ingest)).min(1_000) as u16
     }
@@ -209,7 +217,7 @@ impl Host {
     ) {
         let bytes = u64::from(publish.wire_bytes);
         let full = self.ingest.messages.len() >= model.ingest_messages as usize
-            || self.ingest.bytes.saturating_add(bytes) > model.ingest_bytes;
+            || self.ingest.work.bytes.saturating_add(bytes) > model.ingest_bytes;
         if full {
             overflow(&publish, out);
             return;
@@ -330,12 +338,48 @@ impl Host {
     fn begin_turn(&mut self, now: Time, model: &ServerModel) {
         std::mem::swap(&mut self.ingest, &mut self.turn);
         self.turn_begin = now;
-        let mut cost = model.loop_span(self.turn.messages.len() as u64, self.turn.bytes);
+        self.unscheduled = true;
+        let mut cost = model.loop_span(self.turn.messages.len() as u64, self.turn.work.bytes);
         if self.stream.writes_files() && !self.stream.is_replicated() {
-            cost += model.disk.span(self.turn.writes, self.turn.write_bytes);
-            self.turn_end = self.write_end(now + cost, self.turn.writes);
+            cost += model
+                .disk
+                .span(self.turn.work.writes, self.turn.work.write_bytes);
+            self.turn_end = self.write_end(now + cost, self.turn.work.writes);
         } else {
             self.turn_end = now + cost;
+        }
+    }
+
+    /// Whether [`Host::schedule`] has anything to do.
+    pub(super) const fn needs_cpu(&self) -> bool {
+        self.unscheduled || self.uncharged > 0
+    }
+
+    /// Runs the loop's new work on shared hardware, in place of the dedicated core and disk that it assumed.
+    pub(super) fn schedule(
+        &mut self,
+        now: Time,
+        server: usize,
+        hardware: &mut Hardware,
+        model: &ServerModel,
+    ) {
+        hardware.reply(
+            now,
+            (server, &mut self.thread),
+            std::mem::take(&mut self.uncharged),
+        );
+        if !std::mem::take(&mut self.unscheduled) || !self.is_at_work() {
+            return;
+        }
+        let destination = match (self.stream.is_replicated(), self.stream.writes_files()) {
+            (true, _) => Destination::Raft,
+            (false, true) => Destination::File,
+            (false, false) => Destination::Memory,
+        };
+        let slice = (self.turn.messages.len() as u64, self.turn.work);
+        self.turn_end = hardware.ingest(now, (server, &mut self.thread), slice, destination, model);
+        if destination == Destination::File {
+            self.turn_end = self.write_end(self.turn_end, self.turn.work.writes);
         }
     }
 
@@ -376,6 +420,7 @@ impl Host {
     }
 
     fn send_all(&mut self, out: &mut dyn Sink<Action>) {
+        self.uncharged += self.out.len() as u64;
         for (to, reply) in self.out.drain(..) {
             out.emit(Action::Send { to, reply });
         }
@@ -467,6 +512,7 @@ impl Host {
         }
         self.turn.clear();
         self.ingest.clear();
+        self.thread = Thread::default();
         self.turn_end = Time::NEVER;
         self.choosing = false;
         self.with_facts(out, |stream, effects| stream.crash(effects));

@@ -12,11 +12,13 @@ mod context;
 pub mod disturb;
 pub mod front;
 mod group;
+mod hardware;
 mod host;
 mod hosted;
 pub mod message;
 mod model;
 mod requests;
+mod sharing;
 pub mod stamp;
 mod unanswered;
 
@@ -31,6 +33,8 @@ use api_pool::{ApiWorkerPool, QueuedRequest};
 use cluster::Servers;
 use context::ServerContext;
 use group::Group;
+use hardware::Hardware;
+pub use hardware::HardwareModel;
 use hosted::{Coming, HostedStream};
 use message::{ConnectionId, Fact, Loss, Publish, Reply, ReplyTo, StreamNumber, SubjectId};
 use model::Switches;
@@ -141,6 +145,9 @@ pub struct Server {
     drawing: VecDeque<u32>,
     /// The model's defects, looked up once.
     switches: Switches,
+    hardware: Option<Box<Hardware>>,
+    /// Present with more than one stream.
+    index: Option<sharing::StreamIndex>,
 }
 
 impl Server {
@@ -162,6 +169,8 @@ impl Server {
             api_due: Time::NEVER,
             choosing: VecDeque::new(),
             drawing: VecDeque::new(),
+            hardware: None,
+            index: None,
         }
     }
 
@@ -279,7 +288,10 @@ impl Server {
         let route = self.routes.get(publish.subject.0 as usize);
         let route = route.copied().unwrap_or(NOWHERE);
         match self.places.get_mut(route as usize) {
-            Some(Some(HostedStream::Alone(host))) => host.receive(now, publish, &self.model, out),
+            Some(Some(HostedStream::Alone(host))) => {
+                host.receive(now, publish, &self.model, out);
+                self.reschedule(now, route);
+            }
             Some(Some(HostedStream::Group(_))) => {
                 self.on_group(now, route, out, |group, context, out| {
                     group.publish(now, (from, publish), context, out);
@@ -299,6 +311,7 @@ impl Server {
             Some(Some(HostedStream::Alone(host))) => {
                 let again = host.serve(now, source, &self.model, out);
                 self.choosing.extend(again.then_some((index, 0)));
+                self.reschedule(now, index);
             }
             Some(Some(HostedStream::Group(_))) => {
                 self.on_group(now, index, out, |group, context, out| {
@@ -348,6 +361,8 @@ impl Server {
         act: impl FnOnce(&mut Group, &ServerContext<'_>, &mut dyn Sink<Action>) -> Option<u8>,
     ) {
         let elsewhere = self.elsewhere(index);
+        let is_only =
+            index == 0 && !matches!(self.places.get(1), Some(Some(HostedStream::Group(_))));
         let Some(Some(HostedStream::Group(group))) = self.places.get_mut(index as usize) else {
             return;
         };
@@ -358,11 +373,21 @@ impl Server {
             servers: &self.servers,
             elsewhere,
         };
-        let mut noted = DrawCounter { draws: 0, out };
-        let chooses = act(group, &context, &mut noted);
+        let mut sink = GroupSink::new(index, is_only, out);
+        group.hardware = self.hardware.take();
+        let chooses = act(group, &context, &mut sink);
+        self.hardware = group.return_hardware(now, &self.model);
         group.look_ahead();
-        let draws = noted.draws;
+        let GroupSink {
+            draws,
+            leader_changed,
+            ..
+        } = sink;
         let asked = group.take_asked();
+        self.reschedule(now, index);
+        if leader_changed {
+            self.report_leader(out);
+        }
         for _ in 0..draws {
             self.drawing.push_back(index);
         }
@@ -376,33 +401,36 @@ impl Server {
         }
     }
 
-    /// Fast and atomic batches registered on other streams.
-    fn elsewhere(&self, index: u32) -> (u32, u32) {
-        if self.places.len() == 1 {
-            return (0, 0);
-        }
-        let places = self.places.iter().enumerate();
-        let others = places.filter(|(other, _)| *other != index as usize);
-        others
-            .filter_map(|(_, place)| Some(place.as_ref()?.open_batches()))
-            .fold((0, 0), add)
+    /// With several streams, reports the first one's leader, or none while any stream lacks one.
+    #[cold]
+    fn report_leader(&self, out: &mut dyn Sink<Action>) {
+        let leaders = self
+            .places
+            .iter()
+            .flatten()
+            .filter_map(|place| match place {
+                HostedStream::Group(group) => Some(group.leading()),
+                HostedStream::Alone(_) => None,
+            });
+        let leader = leaders.reduce(|first, other| other.and(first)).flatten();
+        out.emit(Action::Fact(Fact::Leader(leader)));
     }
 
-    /// The next event and its time. Ties go to timers, then loops.
-    ///
-    /// Written as a plain loop because it runs several times per message.
+    /// The next event and its time. Ties go to the first stream, and to API calls last.
     #[inline]
     fn next(&self) -> (Time, Due) {
-        let mut next = (self.api_due, Due::Call);
-        for (index, place) in self.places.iter().enumerate().rev() {
-            if let Some(place) = place {
-                let (at, coming) = place.next();
-                if at <= next.0 {
-                    next = (at, Due::At(index as u32, coming));
-                }
-            }
+        let index = self
+            .index
+            .as_ref()
+            .map_or(0, |streams| streams.due.winner().1);
+        match self
+            .places
+            .get(index)
+            .and_then(|place| Some(place.as_ref()?.next()))
+        {
+            Some((at, coming)) if at <= self.api_due => (at, Due::At(index as u32, coming)),
+            _ => (self.api_due, Due::Call),
         }
-        next
     }
 
     fn route(&self, subject: &str) -> u32 {
@@ -425,20 +453,38 @@ impl Server {
     }
 }
 
-fn add(one: (u32, u32), other: (u32, u32)) -> (u32, u32) {
-    (one.0 + other.0, one.1 + other.1)
-}
-
-/// A sink that counts sample requests.
-struct DrawCounter<'a> {
+/// Forwards a group's actions and counts its sample requests.
+///
+/// Raft events and leader changes do not name their stream. So only the first stream's Raft events are emitted, and
+/// the server combines the leader changes of several groups.
+struct GroupSink<'a> {
+    is_first: bool,
+    is_only: bool,
     draws: usize,
+    leader_changed: bool,
     out: &'a mut dyn Sink<Action>,
 }
 
-impl Sink<Action> for DrawCounter<'_> {
+impl<'a> GroupSink<'a> {
+    fn new(index: u32, is_only: bool, out: &'a mut dyn Sink<Action>) -> Self {
+        Self {
+            is_first: index == 0,
+            is_only,
+            draws: 0,
+            leader_changed: false,
+            out,
+        }
+    }
+}
+
+impl Sink<Action> for GroupSink<'_> {
     fn emit(&mut self, action: Action) {
         self.draws += usize::from(matches!(action, Action::Draw(_)));
-        self.out.emit(action);
+        match action {
+            Action::Raft { .. } if !self.is_first => {}
+            Action::Fact(Fact::Leader(_)) if !self.is_only => self.leader_changed = true,
+            _ => self.out.emit(action),
+        }
     }
 }
 
@@ -501,6 +547,9 @@ impl Machine for Server {
                     }
                 }
                 Due::Call => self.api_turn(at, out),
+            }
+            if let Due::At(index, Coming::Timers | Coming::Turn | Coming::Thaw) = due {
+                self.reschedule(at, index);
             }
         }
     }

@@ -9,7 +9,9 @@ use std::task::Waker;
 use bytes::{Bytes, BytesMut};
 use rand::RngExt;
 
-use super::kinds::{Hosts, Messages, Numbering, kind_of, reply_kind, stored_event};
+use super::kinds::{
+    Hosts, Messages, Numbering, REPLY_FRAME_BYTES, kind_of, reply_kind, stored_event,
+};
 use super::links::{Direction, InFlight, Links};
 use super::ports::Ports;
 use super::tally::Tally;
@@ -309,6 +311,13 @@ impl ServerEndpoint {
                 self.arrive(late.clone());
                 self.arrive(late);
             }
+            FrameAction::Twice(_, span) if self.server.has_hardware() => {
+                self.forward(late.clone(), id, direction);
+                self.links.push_duplicate(
+                    self.links.last_arrival(id, direction).max(self.now) + span,
+                    late,
+                );
+            }
             FrameAction::Twice(_, span) => {
                 self.links.push_duplicate(self.now + span, late.clone());
                 self.forward(late, id, direction);
@@ -319,11 +328,30 @@ impl ServerEndpoint {
 
     /// Delivers a frame immediately, unless the link is slowed or earlier frames are queued.
     fn forward(&mut self, late: InFlight, id: ConnectionId, direction: Direction) {
-        let delay = self.link(id).delay;
+        let delay = self.link(id).delay + self.socket_delay(&late, id);
         if delay > Time::ZERO || self.links.is_busy(id, direction) {
             self.links.push(self.now + delay, late);
         } else {
             self.arrive(late);
+        }
+    }
+
+    /// The time that a frame spends in a simulated client's socket. Real sockets take their own time.
+    fn socket_delay(&mut self, frame: &InFlight, id: ConnectionId) -> Time {
+        let is_modelled = self.hosts.is_some() && self.server.has_hardware();
+        let publisher = is_modelled.then(|| self.publishers.get(&id)).flatten();
+        let Some(client) = publisher.filter(|publisher| publisher.0 != u32::MAX) else {
+            return Time::ZERO;
+        };
+        let (now, client) = (self.now, ConnectionId(client.0));
+        match frame {
+            InFlight::Up(_, Input::Publish(_, publish)) => {
+                self.server
+                    .charge_publish(now, client, publish.subject, publish.wire_bytes.into())
+                    - now
+            }
+            InFlight::Down(..) => self.server.charge_reply(now, client, REPLY_FRAME_BYTES) - now,
+            InFlight::Up(..) | InFlight::Answer(..) => Time::ZERO,
         }
     }
 

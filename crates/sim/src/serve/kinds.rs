@@ -6,6 +6,10 @@ use tidegate_model::nats::{BatchSequence, Operation};
 use tidegate_model::server::message::{AtomicFact, BatchHandle, Fact, Payload};
 use tidegate_scenario::FrameKind;
 
+/// The wire size of a reply: `MSG` line, subject and a short JSON body. Real replies vary by a few
+/// digits; the model uses a fixed size.
+pub(crate) const REPLY_FRAME_BYTES: u64 = 150;
+
 /// Maps a batch's handle and ID to its number in the run. Repeated calls must return the same
 /// number.
 pub type Numbering = Box<dyn FnMut(BatchHandle, &str) -> BatchNumber>;

@@ -50,6 +50,13 @@ impl Links {
         self.lanes.contains_key(&(id, direction))
     }
 
+    /// When the last frame on this lane arrives, or zero if there is none.
+    pub(super) fn last_arrival(&self, id: ConnectionId, direction: Direction) -> Time {
+        self.lanes
+            .get(&(id, direction))
+            .map_or(Time::ZERO, |(at, _)| *at)
+    }
+
     /// Queues a frame to arrive at `at`, but not before earlier frames on its lane.
     pub(super) fn push(&mut self, at: Time, late: InFlight) {
         let lane = self.lanes.entry(late.lane()).or_insert((at, 0));

@@ -12,7 +12,7 @@ use rand::RngExt;
 use self::outbound::Outbounds;
 use super::probes::ProbeReply;
 use super::queue::Queue;
-use crate::serve::kinds::{kind_of, reply_kind, reply_sequence};
+use crate::serve::kinds::{REPLY_FRAME_BYTES, kind_of, reply_kind, reply_sequence};
 use tidegate_core::machine::Time;
 use tidegate_core::net::link::Link;
 use tidegate_core::seed::{Generator, Seed};
@@ -27,10 +27,6 @@ use tidegate_model::net::outbound::SlowConsumerLimits;
 use tidegate_model::raft::Range;
 use tidegate_model::server::message::{Payload, SubjectId};
 use tidegate_scenario::{FrameKind, NetworkSettings};
-
-/// The wire size of a reply: `MSG` line, subject and a short JSON body. Real replies vary by a few
-/// digits; the model uses a fixed size.
-const REPLY_FRAME_BYTES: u64 = 150;
 
 /// The framing overhead of a publish: verb, spaces, size and line endings.
 const CONTROL_LINE_BYTES: u64 = 16;
@@ -290,7 +286,7 @@ impl<'a> Fabric<'a> {
     }
 
     /// Sends a frame to the server.
-    pub(super) fn send_up(&mut self, publisher: PublisherId, frame: UpFrame) {
+    pub(super) fn send_up(&mut self, departure: Time, publisher: PublisherId, frame: UpFrame) {
         let bytes = u64::from(frame.wire_bytes) + CONTROL_LINE_BYTES;
         let lost = |cause| frame.dropped(cause);
         if self.outbounds.is_unaware(publisher.0 as usize, self.now) {
@@ -299,12 +295,20 @@ impl<'a> Fabric<'a> {
         let losses = [lost(DropCause::Fault), lost(DropCause::Cut)];
         let fate = self.fate(publisher, kind_of(frame.operation));
         let lane = publisher.0 as usize;
-        self.send(publisher, lane, Frame::Up(frame), bytes, fate, losses);
+        self.send(
+            publisher,
+            lane,
+            Frame::Up(frame),
+            (departure, bytes),
+            fate,
+            losses,
+        );
     }
 
     /// Sends a reply to a publisher.
     pub(super) fn send_down(
         &mut self,
+        departure: Time,
         publisher: PublisherId,
         batch: BatchNumber,
         frame: ControlFrame,
@@ -320,7 +324,14 @@ impl<'a> Fabric<'a> {
         let fate = kind.map_or(FrameAction::Pass, |kind| self.fate(publisher, kind));
         let lane = self.clients + publisher.0 as usize;
         let frame = Frame::Down(batch, frame);
-        self.send(publisher, lane, frame, REPLY_FRAME_BYTES, fate, losses);
+        self.send(
+            publisher,
+            lane,
+            frame,
+            (departure, REPLY_FRAME_BYTES),
+            fate,
+            losses,
+        );
         if self.queue.count(lane) > self.reply_capacity {
             self.fall_behind(publisher.0 as usize, REPLY_FRAME_BYTES);
         }
@@ -389,7 +400,7 @@ impl<'a> Fabric<'a> {
         publisher: PublisherId,
         lane: usize,
         frame: Frame,
-        bytes: u64,
+        (departure, bytes): (Time, u64),
         fate: FrameAction,
         [lost, cut]: [Event; 2],
     ) {
@@ -407,8 +418,7 @@ impl<'a> Fabric<'a> {
             Time::ZERO
         };
         let extra = late + self.draw_jitter(lane);
-        let now = self.now;
-        let arrival = self.link_of(lane).pass(now, bytes, extra);
+        let arrival = self.link_of(lane).pass(departure, bytes, extra);
         if matches!(fate, FrameAction::LostOnRoute(_)) {
             self.tell(&lost);
             return;

@@ -71,7 +71,7 @@ impl Waiting {
 /// The simulation state that hosts share.
 pub(super) struct Shared<'w, 'o> {
     pub(super) fabric: &'w mut Fabric<'o>,
-    /// Used only to intern subjects.
+    /// Used only to intern subjects and to charge for sockets.
     pub(super) server: &'w mut Server,
     pub(super) content: &'w PayloadContent,
     pub(super) next_batch: &'w mut u32,

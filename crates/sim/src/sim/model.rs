@@ -2,6 +2,7 @@
 
 use super::SimError;
 use super::host::Group;
+use tidegate_core::seed::Seed;
 use tidegate_driver::load::publisher_settings;
 use tidegate_driver::modelled::{self, Modelled};
 use tidegate_model::batch::fast::publisher;
@@ -13,11 +14,12 @@ use tidegate_scenario::{Defect, Lane, Publishers, Settings};
 ///
 /// # Errors
 /// Fails if the lane or model does not support the scenario, or the server rejects the stream.
-pub(super) fn server(settings: &Settings, lane: Lane) -> Result<Modelled, SimError> {
+pub(super) fn server(settings: &Settings, seed: Seed, lane: Lane) -> Result<Modelled, SimError> {
     if let Some((key, message)) = settings.not_simulated(lane) {
         return Err(SimError::new(&key, &message));
     }
-    modelled::server(settings).map_err(|refused| SimError::new(&refused.key, &refused.message))
+    modelled::seeded_server(settings, seed)
+        .map_err(|refused| SimError::new(&refused.key, &refused.message))
 }
 
 /// Settings shared by the hosts of a group.

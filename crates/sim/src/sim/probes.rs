@@ -35,7 +35,7 @@ pub(super) struct ProbeHost {
 impl ProbeHost {
     /// Creates a scenario's probes.
     pub(super) fn all(settings: &Settings, publishers: usize, server: &mut Server) -> Vec<Self> {
-        let stream = &settings.stream.name;
+        let stream = &settings.stream.numbered(0).name;
         let config = server.stream(stream).map(|stream| stream.config().clone());
         let config = config.unwrap_or_default();
         let probes = (0..).zip(&settings.probes);

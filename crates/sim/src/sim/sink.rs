@@ -9,11 +9,15 @@ use tidegate_model::raft::Range;
 use tidegate_model::server::Action;
 use tidegate_model::server::message::{Fact, Reply, ReplyTo};
 
+pub(super) type PendingReply = (PublisherId, BatchNumber, ControlFrame);
+
 /// Converts server actions into frames and events.
 pub(super) struct ServerSink<'s, 'o> {
     pub(super) fabric: &'s mut Fabric<'o>,
-    /// A server loop needs a random choice between its ready inputs.
-    pub(super) choose: bool,
+    /// How many stream loops need a random choice between their ready inputs.
+    pub(super) choices: u32,
+    /// Collects replies until the server can be charged for their sockets, if it has hardware.
+    pub(super) replies: Option<&'s mut Vec<PendingReply>>,
     /// The ranges from which replicas need a random timeout.
     pub(super) draws: Vec<Range>,
 }
@@ -24,7 +28,7 @@ impl Sink<Action> for ServerSink<'_, '_> {
             Action::Send { to, reply } => self.send(to, &reply),
             Action::Lost { to, reply, loss } => self.lost(to, &reply, loss.into()),
             Action::Fact(fact) => self.fact(&fact),
-            Action::Choose => self.choose = true,
+            Action::Choose => self.choices += 1,
             Action::Draw(range) => self.draws.push(range),
             Action::Raft { replica, event } => self.fabric.tell(&Event::Raft {
                 replica: replica.0,
@@ -55,8 +59,13 @@ impl ServerSink<'_, '_> {
             return;
         };
         self.fabric.tell(&Event::sent(batch, frame));
-        self.fabric
-            .send_down(PublisherId(to.connection.0), batch, frame);
+        let publisher = PublisherId(to.connection.0);
+        match &mut self.replies {
+            Some(replies) => replies.push((publisher, batch, frame)),
+            None => self
+                .fabric
+                .send_down(self.fabric.now, publisher, batch, frame),
+        }
     }
 
     fn lost(&mut self, to: ReplyTo, reply: &Reply, cause: DropCause) {

@@ -10,7 +10,8 @@ use super::host::{Group, Host, HostSubjects, Shared};
 use super::model;
 use super::probes::ProbeHost;
 use super::queue::Next;
-use super::sink::ServerSink;
+use super::sink::{PendingReply, ServerSink};
+use crate::serve::kinds::REPLY_FRAME_BYTES;
 use tidegate_core::machine::{Machine, Sink, Time};
 use tidegate_core::seed::Seed;
 use tidegate_driver::fault::Faults;
@@ -34,8 +35,10 @@ pub struct World<'a> {
     content: PayloadContent,
     next_batch: u32,
     done: usize,
-    /// Name of the stream.
+    /// Name of the first stream, whose leader faults refer to.
     stream: String,
+    /// A reusable buffer for [`ServerSink::replies`].
+    replies: Vec<PendingReply>,
     /// The time a client takes to reconnect to another server.
     reconnect: Time,
     time_limit: Time,
@@ -70,7 +73,7 @@ impl<'a> World<'a> {
         let Modelled {
             mut server,
             beginning,
-        } = model::server(settings, Lane::Event)?;
+        } = model::server(settings, seed, Lane::Event)?;
         let patience = server.model().patience;
         let mut fabric = Fabric::new(clients, &network, patience, faults, seed, observer);
         fabric.limit_links(publishers);
@@ -126,7 +129,8 @@ impl<'a> World<'a> {
             content,
             next_batch: 0,
             done: 0,
-            stream: settings.stream.name.clone(),
+            stream: settings.stream.numbered(0).name,
+            replies: Vec::new(),
             reconnect: network.reconnect.0,
             time_limit,
             events: 0,
@@ -264,24 +268,34 @@ impl<'a> World<'a> {
         let now = self.fabric.now;
         let mut sink = ServerSink {
             fabric: &mut self.fabric,
-            choose: false,
+            choices: 0,
+            replies: self.server.has_hardware().then_some(&mut self.replies),
             draws: Vec::new(),
         };
         act(&mut self.server, now, &mut sink);
-        while sink.choose || !sink.draws.is_empty() {
+        while sink.choices > 0 || !sink.draws.is_empty() {
             for range in std::mem::take(&mut sink.draws) {
                 let span = sink.fabric.draw(range);
                 self.server.step(now, Input::Drawn(span), &mut sink);
             }
-            if !std::mem::take(&mut sink.choose) {
+            if sink.choices == 0 {
                 continue;
             }
+            sink.choices -= 1;
             let source = if sink.fabric.flip() {
                 Source::Out
             } else {
                 Source::Ingest
             };
             self.server.step(now, Input::Chosen(source), &mut sink);
+        }
+        if !self.replies.is_empty() {
+            for (publisher, batch, frame) in self.replies.drain(..) {
+                let departure =
+                    self.server
+                        .charge_reply(now, ConnectionId(publisher.0), REPLY_FRAME_BYTES);
+                self.fabric.send_down(departure, publisher, batch, frame);
+            }
         }
         let due = self.server.due();
         self.fabric.queue.arm(Wake::Server.index(self.clients), due);

@@ -260,7 +260,7 @@ impl Group {
         member.committed = replay.into();
         member.apply_end = Time::NEVER;
         member.applying = 0;
-        self.begin_apply(now, index);
+        self.begin_apply(now, index, context.model);
     }
 
     // -- routes ----------------------------------------------------------------------------------
@@ -295,6 +295,7 @@ impl Member {
     /// Discards volatile state. The store is on disk and survives.
     fn end(&mut self) {
         self.interest.fill(None);
+        (self.appender, self.applier) = Default::default();
         self.write_end = Time::NEVER;
         self.committed.clear();
         self.apply_end = Time::NEVER;

@@ -15,9 +15,10 @@ use std::collections::VecDeque;
 
 use super::api_pool::QueuedRequest;
 use super::cluster::Servers;
+use super::hardware::Hardware;
 use super::host::Host;
 use super::message::{ConnectionId, Fact, Loss, Publish, Reply, ReplyTo};
-use super::model::ClusterModel;
+use super::model::{ClusterModel, ServerModel};
 use super::{Action, ServerContext, Source, lost, unheard};
 use crate::nats::StreamSequence;
 use crate::net::link::Link;
@@ -36,6 +37,8 @@ pub(super) struct Group {
     /// By sender and receiver.
     routes: Watched<Route>,
     model: ClusterModel,
+    /// The server's shared hardware, lent for the duration of a step.
+    pub(super) hardware: Option<Box<Hardware>>,
     told_leader: Option<u8>,
     /// Highest sequence reported as stored.
     told: StreamSequence,
@@ -75,10 +78,11 @@ const CHANCES: Range = Range {
 };
 
 impl Group {
-    /// Creates a stream's replicas, with the first as leader.
+    /// Creates a stream's replicas, and elects `leader`.
     pub(super) fn new(
         now: Time,
         stream: &Stream,
+        leader: usize,
         context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) -> Self {
@@ -93,12 +97,14 @@ impl Group {
         let members =
             (0..replicas).map(|id| Member::new(now, NodeId(id), stream.clone(), settings));
         let link = Link::new(model.latency, model.bits_per_second, u64::MAX);
-        let route = Route::new(link);
+        let routes = (0..count * count)
+            .map(|index| Route::new(link.clone(), (index / count, index % count)));
         let mut group = Self {
             members: Watched::new(members.collect()),
-            routes: Watched::new(vec![route; count * count]),
+            routes: Watched::new(routes.collect()),
             model,
             told: StreamSequence(0),
+            hardware: None,
             told_leader: None,
             calls: VecDeque::new(),
             asked: Vec::new(),
@@ -111,12 +117,30 @@ impl Group {
             next: Coming::NOTHING,
             inward: agenda::inward(count),
         };
-        group.elect_first(now, context, out);
+        group.elect_first(now, leader, context, out);
         for index in 0..count {
             group.begin_syncs(now, index, context);
         }
         group.look_ahead();
         group
+    }
+
+    /// Ends a step: schedules the stream loops' new work, and gives the hardware back.
+    #[inline]
+    pub(super) fn return_hardware(
+        &mut self,
+        now: Time,
+        model: &ServerModel,
+    ) -> Option<Box<Hardware>> {
+        let mut hardware = self.hardware.take()?;
+        for index in 0..self.servers() {
+            if self.members[index].host.needs_cpu() {
+                self.members[index]
+                    .host
+                    .schedule(now, index, &mut hardware, model);
+            }
+        }
+        Some(hardware)
     }
 
     /// The leader's copy of the stream or, without a leader, the most advanced replica's.
@@ -344,7 +368,7 @@ impl Group {
         } else {
             self.routes.untouched(index)
         };
-        route.send(now, between)
+        route.send(now, between, self.hardware.as_deref_mut())
     }
 
     fn broadcast(&mut self, now: Time, from: usize, between: &Between) {
@@ -442,6 +466,7 @@ impl Group {
             servers,
             replicas,
             routes: &mut self.routes,
+            hardware: self.hardware.as_deref_mut(),
             told: &mut self.told,
             out,
         };

@@ -16,6 +16,7 @@ use crate::server::message::Loss;
 use crate::server::{Action, ServerModel, lost, unheard};
 pub(super) use crate::stream::proposal::Proposal;
 use crate::stream::{Stream, StreamContext};
+use tidegate_core::cpu::Thread;
 use tidegate_core::machine::{Machine as _, Sink, Time};
 
 impl Entry for Proposal {
@@ -42,6 +43,9 @@ pub(super) struct Member {
     pub(super) interest: Vec<Option<Term>>,
     /// When the current log write completes; `NEVER` if idle.
     pub(super) write_end: Time,
+    /// The goroutines that write the log and apply it.
+    pub(super) appender: Thread,
+    pub(super) applier: Thread,
     /// The next background sync.
     pub(super) sync_due: Time,
     /// Committed, and waiting to be applied.
@@ -76,6 +80,8 @@ impl Member {
             term: None,
             interest: vec![None; usize::from(settings.members)],
             write_end: Time::NEVER,
+            appender: Thread::default(),
+            applier: Thread::default(),
             sync_due: Time::NEVER,
             committed: VecDeque::new(),
             apply_end: Time::NEVER,
@@ -215,7 +221,7 @@ impl Group {
                 let _ = self.send(now, index, usize::from(to.0), Between::Raft(message));
             }
             RaftAction::Write(write) => {
-                let cost = self.write_cost(index, write, context.model);
+                let end = self.schedule_write(now, index, write, context.model);
                 let member = &mut self.members[index];
                 let records = if member.host.stream.writes_files() {
                     write.records
@@ -223,8 +229,8 @@ impl Group {
                     0
                 };
                 member.write_end = match write.files + records {
-                    0 => now + cost,
-                    writes => member.host.write_end(now + cost, writes),
+                    0 => end,
+                    writes => member.host.write_end(end, writes),
                 };
             }
             RaftAction::Draw(range) => {
@@ -237,7 +243,7 @@ impl Group {
                 let member = &mut self.members[index];
                 member.committed.push_back((at, record));
                 member.handed_over = at;
-                self.begin_apply(now, index);
+                self.begin_apply(now, index, context.model);
             }
             RaftAction::Restore { index: at, state } => {
                 self.restore(index, at, &state, context);
@@ -289,15 +295,38 @@ impl Group {
         self.members[index].sync_due = context.model.disk.first_sync(now, index, of);
     }
 
-    fn write_cost(&self, index: usize, write: Write, model: &ServerModel) -> Time {
-        let proposing = self
-            .model
-            .propose_span(write.proposals, write.proposal_bytes);
+    /// When a log write ends, without disk faults.
+    fn schedule_write(
+        &mut self,
+        now: Time,
+        index: usize,
+        write: Write,
+        model: &ServerModel,
+    ) -> Time {
+        let member = &mut self.members[index];
+        let to_file = member.host.stream.writes_files();
+        // Term and vote files are synced concurrently with other streams' writes.
         let files = model.disk.files_span(write.files, write.file_bytes);
-        if !self.members[index].host.stream.writes_files() {
-            return proposing + files;
-        }
-        proposing + files + model.disk.span(write.records, write.record_bytes)
+        let disk = match to_file {
+            true => model.disk.span(write.records, write.record_bytes),
+            false => Time::ZERO,
+        };
+        files
+            + match &mut self.hardware {
+                Some(hardware) => hardware.append(
+                    now,
+                    (index, &mut member.appender),
+                    (write, disk),
+                    to_file,
+                    model,
+                ),
+                None => {
+                    now + self
+                        .model
+                        .propose_span(write.proposals, write.proposal_bytes)
+                        + disk
+                }
+            }
     }
 
     // -- leadership ------------------------------------------------------------------------------
@@ -364,18 +393,19 @@ impl Group {
         });
     }
 
-    /// Elects the first replica instantly at creation.
+    /// Elects `leader` instantly at creation.
     ///
     /// Emits Raft events but no leader change, since the stream was never leaderless.
     pub(super) fn elect_first(
         &mut self,
         now: Time,
+        leader: usize,
         context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         let mut told: Vec<Action> = Vec::new();
-        self.raft(now, 0, Input::Campaign, context, &mut told);
-        while self.members[0].term.is_none() || self.under_way().next().is_some() {
+        self.raft(now, leader, Input::Campaign, context, &mut told);
+        while self.members[leader].term.is_none() || self.under_way().next().is_some() {
             for route in self.routes.all_mut() {
                 for (passage, _) in &mut route.under_way {
                     *passage = Passage::at(now);
@@ -399,10 +429,20 @@ impl Group {
             .for_each(|action| out.emit(action));
     }
 
-    pub(super) fn begin_apply(&mut self, now: Time, index: usize) {
+    pub(super) fn begin_apply(&mut self, now: Time, index: usize, model: &ServerModel) {
         let cost = self.model.apply_cost;
         let member = &mut self.members[index];
         if member.apply_end != Time::NEVER || member.committed.is_empty() {
+            return;
+        }
+        if let Some(hardware) = &mut self.hardware {
+            // Acks leave while later entries are still being applied.
+            let (_, record) = &member.committed[0];
+            let size = (record.content.proposed().len() as u64, record.bytes);
+            let to_file = member.host.stream.writes_files();
+            member.applying = 1;
+            member.apply_end =
+                hardware.apply(now, (index, &mut member.applier), size, to_file, model);
             return;
         }
         member.applying = member.committed.len();
@@ -439,7 +479,7 @@ impl Group {
         }
         self.tell_processed(now, index, context, out);
         self.snapshot(now, index, context, out);
-        self.begin_apply(now, index);
+        self.begin_apply(now, index, context.model);
         // Propose notes for batches that ended during apply.
         self.propose_decided(now, index, context, out);
         let chooses = self.on_host(now, index, context.servers, out, |host, out| {

@@ -12,6 +12,7 @@ use crate::raft::message::Message;
 use crate::server::api::{ApiAnswer, ApiCall, ApiFailure};
 use crate::server::api_pool::QueuedRequest;
 use crate::server::cluster::Servers;
+use crate::server::hardware::Hardware;
 use crate::server::message::{AtomicFact, ConnectionId, Fact, Loss, Publish, Reply, ReplyTo};
 use crate::server::{Action, lost};
 use crate::stream::proposal::Proposal;
@@ -79,6 +80,8 @@ impl Between {
 /// One direction between two servers.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Route {
+    /// Sender and receiver.
+    ends: (usize, usize),
     pub(super) link: Link,
     pub(super) under_way: VecDeque<(Passage, Between)>,
     /// Active cuts and delays. Holds and limits are applied to arrival times in advance.
@@ -96,6 +99,7 @@ pub(super) struct Routed<'a> {
     pub(super) replicas: usize,
     /// Indexed by sender and receiver.
     pub(super) routes: &'a mut Watched<Route>,
+    pub(super) hardware: Option<&'a mut Hardware>,
     pub(super) told: &'a mut StreamSequence,
     pub(super) out: &'a mut dyn Sink<Action>,
 }
@@ -109,7 +113,11 @@ impl Sink<Action> for Routed<'_> {
                     return self.out.emit(Action::Send { to, reply });
                 }
                 let route = &mut self.routes[self.index * self.replicas + home];
-                if let Err(answer) = route.send(self.now, Between::Answer(to, reply)) {
+                if let Err(answer) = route.send(
+                    self.now,
+                    Between::Answer(to, reply),
+                    self.hardware.as_deref_mut(),
+                ) {
                     answer.lose(Loss::RouteDown, self.out);
                 }
             }
@@ -121,7 +129,11 @@ impl Sink<Action> for Routed<'_> {
                 let route = &mut self.routes[self.index * self.replicas + home];
                 let reply = Box::new(RoutedReply { to, call, answer });
                 // If the route is down, the response is dropped silently.
-                let _ = route.send(self.now, Between::RoutedReply(reply));
+                let _ = route.send(
+                    self.now,
+                    Between::RoutedReply(reply),
+                    self.hardware.as_deref_mut(),
+                );
             }
             Action::Fact(fact) if !self.should_emit(&fact) => {}
             Action::Fact(_)
@@ -165,8 +177,9 @@ pub(super) fn home(servers: &Servers, client: ConnectionId, replicas: usize) -> 
 }
 
 impl Route {
-    pub(super) fn new(link: Link) -> Self {
+    pub(super) fn new(link: Link, ends: (usize, usize)) -> Self {
         Self {
+            ends,
             link,
             under_way: VecDeque::new(),
             faults: LinkFaults::default(),
@@ -184,12 +197,19 @@ impl Route {
     ///
     /// # Errors
     /// Returns the message if the route is cut.
-    pub(super) fn send(&mut self, now: Time, between: Between) -> Result<(), Between> {
+    pub(super) fn send(
+        &mut self,
+        now: Time,
+        between: Between,
+        hardware: Option<&mut Hardware>,
+    ) -> Result<(), Between> {
         let state = self.faults.state();
         if state.cut {
             return Err(between);
         }
-        let mut passage = self.link.passage(now, between.bytes(), state.delay);
+        let bytes = between.bytes();
+        let departure = hardware.map_or(now, |hardware| hardware.route(now, now, self.ends, bytes));
+        let mut passage = self.link.passage(departure, bytes, state.delay);
         passage.arrival = passage.arrival.max(self.held_until);
         self.under_way.push_back((passage, between));
         Ok(())

@@ -89,11 +89,12 @@ impl ServerEndpoint {
         }
     }
 
-    /// Requests a step-down from every stream leader.
+    /// Requests a step-down from the first stream's leader or, with real clients, from every leader.
     fn step_down(&mut self) {
         let names: Vec<String> = self
             .server
             .streams()
+            .filter(|stream| self.hosts.is_none() || stream.number().0 == 0)
             .map(|stream| stream.name().to_string())
             .collect();
         for stream in names {

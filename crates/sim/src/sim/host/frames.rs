@@ -10,7 +10,7 @@ use tidegate_model::batch::fast::publisher::{Action, End};
 use tidegate_model::event::{BatchNumber, Event, PublisherId};
 use tidegate_model::nats::header::{Headers, MESSAGE_ID};
 use tidegate_model::nats::{BatchSequence, Operation};
-use tidegate_model::server::message::{Payload, SubjectId};
+use tidegate_model::server::message::{ConnectionId, Payload, SubjectId};
 use tidegate_scenario::HeaderRule;
 
 /// Converts a publisher's actions into frames and events.
@@ -83,7 +83,13 @@ impl HostSink<'_, '_, '_> {
             headers,
             wire_bytes,
         };
-        self.shared.fabric.send_up(self.id, frame);
+        let departure = self.shared.server.charge_publish(
+            now,
+            ConnectionId(self.id.0),
+            subject,
+            wire_bytes.into(),
+        );
+        self.shared.fabric.send_up(departure, self.id, frame);
     }
 
     fn digest(&self, planned: Planned) -> u32 {

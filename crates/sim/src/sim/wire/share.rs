@@ -64,7 +64,7 @@ pub(super) fn share(
         ..Options::default()
     };
     let mut endpoint = ServerEndpoint::new(
-        model::server(settings, lane)?,
+        model::server(settings, seed, lane)?,
         options,
         faults,
         seed,

@@ -1,0 +1,309 @@
+//! Calibration files: measured defaults for the simulated environment, and the range in which they hold.
+
+use std::path::Path;
+use std::sync::{Arc, LazyLock};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::error::{InputError, Problem};
+use super::path::KeyPath;
+use super::read::{parse_toml, read_text};
+use super::schema::{SIMULATOR_SECTIONS, without_null};
+use super::shown::shown_file;
+use super::{
+    CpuSettings, DiskSettings, NetworkSettings, RaftSettings, Scenario, ServerSettings, Settings,
+    SyncPolicy,
+};
+use tidegate_core::units::Bytes;
+
+/// The value of `calibration` that selects the built-in calibration.
+const REFERENCE: &str = "reference";
+/// The value that selects fixed costs, unlimited cores and no variance.
+const NONE: &str = "none";
+
+/// The layout of a file. Its tables are those of a scenario.
+#[derive(JsonSchema)]
+#[expect(dead_code, reason = "only its schema is used")]
+struct Layout {
+    #[schemars(range(min = 1, max = 1))]
+    format: u32,
+    measured: Measured,
+    cpu: CpuSettings,
+    server: Option<ServerSettings>,
+    raft: Option<RaftSettings>,
+    disk: Option<DiskSettings>,
+    network: Option<NetworkSettings>,
+}
+
+/// What a calibration was measured on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+#[non_exhaustive]
+pub struct Measured {
+    /// The nats-server version.
+    #[schemars(length(min = 0, max = 100))]
+    pub server_version: String,
+    /// A description of the hosts.
+    #[schemars(length(min = 0, max = 300))]
+    pub hardware: String,
+    /// The replica counts.
+    #[schemars(length(min = 1, max = 5), inner(range(min = 1, max = 5)))]
+    pub replicas: Vec<u8>,
+    /// The most publishers.
+    #[schemars(range(min = 1, max = 100_000))]
+    pub max_publishers: u32,
+    /// The largest payload.
+    #[schemars(extend("x-minimum" = "1B", "x-maximum" = "64MiB"))]
+    pub max_payload: Bytes,
+    /// The most streams.
+    #[schemars(range(min = 1, max = 1_000))]
+    pub max_streams: u32,
+}
+
+/// A loaded calibration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Calibration {
+    /// The file as given by the user, or `reference`.
+    pub name: String,
+    /// What it was measured on.
+    pub measured: Measured,
+    tables: Value,
+}
+
+impl Calibration {
+    /// The version of the file format.
+    pub const FORMAT: u32 = 1;
+
+    /// The built-in calibration. It describes a machine, so the deployment that was measured on it is left out.
+    fn reference() -> Result<Arc<Self>, InputError> {
+        static LOADED: LazyLock<Result<Arc<Calibration>, InputError>> = LazyLock::new(|| {
+            let mut reference = Calibration::parse(REFERENCE, include_str!("reference.toml"))?;
+            reference.tables["network"].take();
+            reference.tables["cpu"]["servers"].take();
+            Ok(Arc::new(reference))
+        });
+        LOADED.clone()
+    }
+
+    fn parse(name: &str, text: &str) -> Result<Self, InputError> {
+        let (mut tables, lines) = parse_toml(name, text)?;
+        let measured = check(&mut tables).map_err(|problem| {
+            let line = lines.of(&problem.path);
+            problem.into_error(name, line)
+        })?;
+        Ok(Self {
+            name: name.to_owned(),
+            measured,
+            tables,
+        })
+    }
+
+    /// Loads the calibration called `name`. A file is relative to `folder`, and is not read without one.
+    pub(super) fn load(name: &str, folder: Option<&Path>) -> Result<Option<Arc<Self>>, InputError> {
+        let path = match (name, folder) {
+            (REFERENCE, _) => return Self::reference().map(Some),
+            (NONE, _) | (_, None) => return Ok(None),
+            (_, Some(folder)) => folder.join(name).to_string_lossy().into_owned(),
+        };
+        let text = read_text(&path).map_err(|mut error| {
+            error.message +=
+                "; expected a file from `tidegate calibrate`, \"reference\" or \"none\"";
+            error
+        })?;
+        let mut calibration = Self::parse(&shown_file(&path), &text)?;
+        Self::reference()?.fill(&mut calibration.tables);
+        name.clone_into(&mut calibration.name);
+        Ok(Some(Arc::new(calibration)))
+    }
+
+    /// The calibration that a document selects. Format 1 has none by default, unless it has several streams,
+    /// which need hardware to share.
+    pub(super) fn selected(written: &Value) -> Option<&str> {
+        let by_default = written["format"] != 1 || written["stream"]["count"].as_u64() > Some(1);
+        written["calibration"]
+            .as_str()
+            .or_else(|| by_default.then_some(REFERENCE))
+    }
+
+    /// Supplies the keys that a valid document omits.
+    pub(super) fn fill(&self, document: &mut Value) {
+        for section in SIMULATOR_SECTIONS {
+            for (key, value) in self.tables[section].as_object().into_iter().flatten() {
+                if document[section][key].is_null() && !value.is_null() {
+                    document[section][key] = value.clone();
+                }
+            }
+        }
+    }
+
+    /// Whether this is the built-in calibration.
+    pub fn is_reference(&self) -> bool {
+        self.name == REFERENCE
+    }
+
+    /// Its name and origin, for reports.
+    pub fn describe(&self) -> String {
+        let Measured {
+            server_version,
+            hardware,
+            ..
+        } = &self.measured;
+        format!(
+            "calibration {} (nats-server {server_version}; {hardware})",
+            shown_file(&self.name)
+        )
+    }
+
+    /// Names the settings that lie outside the measured range, if any do.
+    pub fn extrapolation(&self, settings: &Settings) -> Option<String> {
+        let Measured {
+            replicas,
+            max_publishers,
+            max_payload,
+            max_streams,
+            ..
+        } = &self.measured;
+        let (stream, publishers) = (&settings.stream, settings.publisher_count());
+        let payload = settings
+            .publishers
+            .iter()
+            .map(super::Publishers::largest_payload)
+            .max()?;
+        let (cpu, own) = (settings.cpu.as_ref()?, &self.tables["cpu"]);
+        let syncs = settings
+            .disk
+            .as_ref()
+            .is_some_and(|disk| disk.sync == SyncPolicy::Always);
+        let outside = [
+            (!replicas.contains(&stream.replicas))
+                .then(|| format!("R{} (not measured)", stream.replicas)),
+            (publishers > u64::from(*max_publishers))
+                .then(|| format!("{publishers} publishers (measured up to {max_publishers})")),
+            (payload > *max_payload)
+                .then(|| format!("{payload} payloads (measured up to {max_payload})")),
+            (stream.count > *max_streams)
+                .then(|| format!("{} streams (measured up to {max_streams})", stream.count)),
+            (own["cores"] != cpu.cores || own["shared"] != cpu.shared)
+                .then(|| "other hosts than those measured".to_owned()),
+            (syncs && self.tables["disk"]["sync_latency"].is_null())
+                .then(|| "synced writes (not measured)".to_owned()),
+        ];
+        let outside: Vec<String> = outside.into_iter().flatten().collect();
+        (!outside.is_empty()).then(|| format!("timing is extrapolated to {}", outside.join(", ")))
+    }
+}
+
+fn check(tables: &mut Value) -> Result<Measured, Problem> {
+    let root = KeyPath::root();
+    if !tables["publishers"].is_null() || (tables["measured"].is_null() && tables["cpu"].is_null())
+    {
+        return Err(Problem::new(
+            root,
+            "is not a calibration; create one with `tidegate calibrate`",
+        ));
+    }
+    if let Some(format) = tables["format"]
+        .as_u64()
+        .filter(|format| *format > Calibration::FORMAT.into())
+    {
+        let message =
+            format!("{format} is newer than this tidegate reads; upgrade it, or calibrate again");
+        return Err(Problem::new(root.key("format"), message));
+    }
+    let mut schema = schemars::schema_for!(Layout).to_value();
+    without_null(&mut schema);
+    super::spelling::normalize(tables);
+    super::shape::walk(tables, &schema, &schema, &root)?;
+    Measured::deserialize(&tables["measured"])
+        .map_err(|error| Problem::new(root.key("measured"), error.to_string()))
+}
+
+impl Scenario {
+    /// The calibration of a scenario that is loaded for the simulator.
+    pub fn calibration(&self) -> Option<&Calibration> {
+        self.draft.calibration.as_deref()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{LiveServers, RunsIn};
+
+    const FILE: &str = include_str!("reference.toml");
+
+    fn scenario(top: &str) -> Scenario {
+        Scenario::parse("s.toml", &format!("{top}\n[[publishers]]")).unwrap()
+    }
+
+    #[test]
+    fn the_reference_is_the_default_from_format_2() {
+        for (top, calibrated) in [
+            ("", true),
+            ("calibration = 'none'", false),
+            ("format = 1", false),
+            ("format = 1\ncalibration = 'reference'", true),
+        ] {
+            assert_eq!(scenario(top).settings.cpu.is_some(), calibrated, "{top}");
+        }
+    }
+
+    #[test]
+    fn explicit_keys_override_the_calibration() {
+        let (plain, changed) = (scenario("").settings, scenario("cpu.cores = 9").settings);
+        assert_eq!(
+            changed.cpu,
+            Some(CpuSettings {
+                cores: 9,
+                ..plain.cpu.unwrap()
+            })
+        );
+    }
+
+    #[test]
+    fn live_runs_are_not_calibrated() {
+        let simulated = scenario("");
+        assert_eq!(
+            simulated.check_live(LiveServers::Given, true),
+            Ok(Vec::new())
+        );
+        let live = simulated.for_world(RunsIn::Live).unwrap();
+        assert_eq!((&live.settings.cpu, &live.settings.server), (&None, &None));
+        assert_eq!(
+            live.for_world(RunsIn::Sim).unwrap().settings,
+            simulated.settings
+        );
+    }
+
+    #[test]
+    fn an_error_names_the_line_and_key() {
+        let error = Calibration::parse("c.toml", "format = 1\n[cpu]\nack_cost = 5").unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .starts_with("c.toml:3: cpu.ack_cost: 5 needs a unit"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn a_damaged_file_is_rejected_or_yields_valid_settings() {
+        let mut outcomes = [0, 0];
+        for seed in 0..300_u64 {
+            let random = xxhash_rust::xxh3::xxh3_64(&seed.to_le_bytes()) as usize;
+            let mut bytes = FILE.as_bytes().to_vec();
+            bytes[random % FILE.len()] = b"09-.\"[]=#\n x"[(random >> 16) % 12];
+            let parsed = Calibration::parse("c.toml", &String::from_utf8_lossy(&bytes));
+            outcomes[usize::from(parsed.is_ok())] += 1;
+            if let Ok(calibration) = parsed {
+                let mut document = serde_json::json!({ "publishers": [{}] });
+                calibration.fill(&mut document);
+                assert!(Settings::deserialize(&document).is_ok(), "seed {seed}");
+            }
+        }
+        assert!(outcomes.iter().all(|count| *count > 0));
+    }
+}

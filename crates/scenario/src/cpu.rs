@@ -1,0 +1,89 @@
+//! `[cpu]`: the simulated hosts, and the CPU time of sockets, acks and files.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use tidegate_core::units::Span;
+
+/// Hosts and CPU costs. A calibration supplies the values; these defaults apply with `calibration = "none"`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct CpuSettings {
+    /// Cores of each server's host.
+    #[schemars(range(min = 1, max = 1_024))]
+    pub cores: u16,
+    /// Whether all servers and publishers share one host, as with `--local`.
+    pub shared: bool,
+    /// Servers over which publishers and streams are spread. By default there is one per replica, and the first
+    /// publisher connects to the leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 64))]
+    pub servers: Option<u8>,
+    /// Threads over which the publishers' socket work is spread.
+    #[schemars(range(min = 1, max = 1_024))]
+    pub client_threads: u16,
+    /// Time to wake a thread on an idle core.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
+    pub wake_cost: Span,
+    /// Time per socket write, and again per read. Frames that queue share one.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
+    pub socket_cost: Span,
+    /// Time per message or ack at each end of a socket.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
+    pub frame_cost: Span,
+    /// Additional time per KiB at each end of a socket.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
+    pub frame_kibibyte_cost: Span,
+    /// Additional client time per message or ack, for clients other than `core`.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
+    pub library_cost: Span,
+    /// Time for the stream to build and send an ack.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
+    pub ack_cost: Span,
+    /// Time per append entry on each replica.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
+    pub entry_cost: Span,
+    /// Time per write to a file.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
+    pub write_cost: Span,
+    /// Additional time per KiB written to a file.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
+    pub write_kibibyte_cost: Span,
+    /// Time to stage a message of an atomic batch.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
+    pub stage_cost: Span,
+    /// Time to create and remove the staging store of an atomic batch on an R1 file stream.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
+    pub stage_file_cost: Span,
+    /// Mean time for which a fully loaded host stops in every 25 ms.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
+    pub pause: Span,
+    /// The share of each service time that is random, 0 to 1.
+    #[schemars(range(min = 0, max = 1))]
+    pub variation: f64,
+}
+
+impl Default for CpuSettings {
+    fn default() -> Self {
+        Self {
+            cores: 8,
+            shared: false,
+            servers: None,
+            client_threads: 1,
+            wake_cost: Span::default(),
+            socket_cost: Span::default(),
+            frame_cost: Span::default(),
+            frame_kibibyte_cost: Span::default(),
+            library_cost: Span::default(),
+            ack_cost: Span::default(),
+            entry_cost: Span::default(),
+            write_cost: Span::default(),
+            write_kibibyte_cost: Span::default(),
+            stage_cost: Span::default(),
+            stage_file_cost: Span::default(),
+            pause: Span::default(),
+            variation: 0.0,
+        }
+    }
+}
