@@ -19,6 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use crate::faults::throttle::{Chunk, Wire, Wires};
+use crate::generator::alarm::Alarms;
 use crate::generator::clock::Clock;
 use tidegate_core::machine::Time;
 use tidegate_core::net::fault::{LinkFault, LinkFaults};
@@ -302,6 +303,8 @@ struct Backlog {
     freed: u64,
     has_ended: bool,
     has_lost: bool,
+    /// Tokio's timers would add a millisecond to every delay.
+    alarms: Alarms,
 }
 
 #[derive(PartialEq, Eq)]
@@ -312,7 +315,7 @@ enum Written {
 }
 
 impl Backlog {
-    const fn new(held: Held, wire: Wire, freed: u64) -> Self {
+    fn new(held: Held, wire: Wire, freed: u64) -> Self {
         Self {
             segments: VecDeque::new(),
             bytes: 0,
@@ -322,6 +325,7 @@ impl Backlog {
             freed,
             has_ended: false,
             has_lost: false,
+            alarms: Alarms::default(),
         }
     }
 
@@ -364,7 +368,9 @@ impl Backlog {
         let Some((arrival, segment)) = self.segments.front_mut() else {
             return Ok(Written::Some);
         };
-        wait_until(clock, *arrival).await;
+        if *arrival > clock.now() {
+            self.alarms.until(clock, *arrival).await;
+        }
         if segment.is_empty() {
             return Ok(Written::Last);
         }

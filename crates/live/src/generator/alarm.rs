@@ -49,9 +49,9 @@ fn remaining(clock: &Clock, at: Time) -> Duration {
 
 #[cfg(target_os = "linux")]
 mod timerfd {
-    use std::cell::RefCell;
     use std::io;
     use std::os::fd::OwnedFd;
+    use std::sync::Mutex;
     use std::time::Duration;
 
     use rustix::time::{
@@ -62,17 +62,19 @@ mod timerfd {
 
     #[derive(Default)]
     pub(super) struct Pool {
-        idle: RefCell<Vec<AsyncFd<OwnedFd>>>,
+        idle: Mutex<Vec<AsyncFd<OwnedFd>>>,
     }
 
     impl Pool {
         /// Sleeps for a non-zero duration of less than a second.
         pub(super) async fn sleep(&self, duration: Duration) -> io::Result<()> {
-            let idle = self.idle.borrow_mut().pop();
+            let idle = self.idle.lock().ok().and_then(|mut idle| idle.pop());
             let timer = idle.map_or_else(new_timer, Ok)?;
             arm(&timer, duration)?;
             expired(&timer).await?;
-            self.idle.borrow_mut().push(timer);
+            if let Ok(mut idle) = self.idle.lock() {
+                idle.push(timer);
+            }
             Ok(())
         }
     }
@@ -122,7 +124,7 @@ mod timerfd {
         for micros in [1, 200, 900] {
             pool.sleep(Duration::from_micros(micros)).await.unwrap();
         }
-        assert_eq!(pool.idle.borrow().len(), 1);
+        assert_eq!(pool.idle.lock().unwrap().len(), 1);
     }
 }
 
