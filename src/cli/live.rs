@@ -80,6 +80,7 @@ pub(super) struct LiveArguments {
 
 /// Runs the command.
 pub(super) fn live(arguments: &LiveArguments) -> Result<(), Failure> {
+    arguments.workload.reject_calibration()?;
     let inputs = arguments.workload.inputs(&arguments.files)?;
     // Before signals are caught, so that Ctrl-C ends a wait for input.
     if inputs.contains(&Some(Path::new("-"))) {

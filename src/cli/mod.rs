@@ -91,6 +91,8 @@ enum Command {
     Capacity(study::CapacityArguments),
     /// Run every combination of some settings and chart the results
     Sweep(study::SweepArguments),
+    /// Fit the simulator's timing to real servers, or check its accuracy
+    Calibrate(study::CalibrateArguments),
     /// Run a scenario in the deterministic simulator
     Sim(sim::SimArguments),
     /// Run a scenario against real NATS servers
@@ -143,6 +145,7 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Tune(arguments) => study::tune(arguments),
         Command::Capacity(arguments) => study::capacity(arguments),
         Command::Sweep(arguments) => study::sweep(arguments),
+        Command::Calibrate(arguments) => study::calibrate(arguments),
         Command::Sim(arguments) => sim::sim(arguments),
         Command::Live(arguments) => live::live(arguments),
         Command::Init(arguments) => init::init(arguments),

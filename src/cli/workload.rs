@@ -69,6 +69,9 @@ pub(super) struct WorkloadArguments {
     /// Round-trip time between client and server; simulated, or added by a proxy to local servers
     #[arg(long, value_name = "TIME", help_heading = "Workload")]
     rtt: Option<String>,
+    /// Simulator timing: a file from `tidegate calibrate`, `reference` or `none` [default: reference; none for format 1]
+    #[arg(long, value_name = "FILE", help_heading = "Workload")]
+    calibration: Option<String>,
     /// Objectives that a run must meet, such as 'p99<50ms,loss=0'
     #[arg(long, value_name = "OBJECTIVES", help_heading = "Workload")]
     slo: Option<String>,
@@ -120,7 +123,7 @@ impl Flag<'_> {
 
 impl WorkloadArguments {
     fn flags(&self) -> impl Iterator<Item = Flag<'_>> {
-        let all: [(_, _, &'static [&'static str], _); 10] = [
+        let all: [(_, _, &'static [&'static str], _); 11] = [
             (
                 "--publishers",
                 Some("--clients"),
@@ -144,6 +147,7 @@ impl WorkloadArguments {
                 &["outstanding_acks"],
                 &self.outstanding_acks,
             ),
+            ("--calibration", None, &["calibration"], &self.calibration),
             ("--rtt", None, &["latency", "delay"], &self.rtt),
             ("--slo", None, &["slo"], &self.slo),
         ];
@@ -160,6 +164,15 @@ impl WorkloadArguments {
 
     fn flag(&self, name: &str) -> Option<Flag<'_>> {
         self.flags().find(|flag| flag.name == name)
+    }
+
+    /// Fails if the flag is given to a command that will not simulate.
+    pub(super) fn reject_calibration(&self) -> Result<(), Failure> {
+        self.flag("--calibration").map_or(Ok(()), |flag| {
+            Err(flag.error(
+                "applies to the simulator only; remove it, or use `tune --confirm` for both",
+            ))
+        })
     }
 
     /// The inputs of a command that takes several files: those files, or the flags alone.
@@ -243,6 +256,7 @@ impl WorkloadArguments {
         for flag in self.flags() {
             overrides.push(match flag.name {
                 "--publishers" => format!("publishers.*.count={}", flag.integer()?),
+                "--calibration" => format!("calibration={}", Value::from(flag.value)),
                 "--size" => format!("publishers.*.payload={}", flag.parse::<Bytes>()?),
                 "--duration" => format!("publishers.*.stop={}", flag.parse::<Span>()?),
                 "--replicas" => format!("stream.replicas={}", flag.integer()?),

@@ -46,7 +46,11 @@ pub fn run(
 ) -> Result<RunResult, Error> {
     let strict = options.strict;
     let mut result = match target {
-        Target::Simulator => simulated::run(&scenario.for_world(RunsIn::Sim)?, options),
+        Target::Simulator => {
+            let scenario = scenario.for_world(RunsIn::Sim)?;
+            simulated::run(&scenario, options)
+                .map(|result| record::name_calibration(&scenario, result))
+        }
         Target::Live(cluster) => live::run(&scenario.for_world(RunsIn::Live)?, cluster, options),
     }?;
     if strict {

@@ -3,7 +3,7 @@
 use crate::judge::{Judges, Violation};
 use crate::live::ReadBack;
 use crate::machine::Time;
-use crate::report::{Cost, RunRecord, World, replay_command};
+use crate::report::{Cost, RunRecord, RunResult, Warning, World, replay_command};
 use crate::scenario::Scenario;
 use crate::seed::Seed;
 use crate::watch::Observations;
@@ -42,6 +42,21 @@ pub(super) fn record(
         notes,
         replay: replay_command(world, &scenario.file, seed.0, &scenario.overrides()),
     }
+}
+
+/// Says where a simulation's timing comes from. The reference is not the user's hardware anyway, so leaving its
+/// range is only a note.
+pub(super) fn name_calibration(scenario: &Scenario, mut result: RunResult) -> RunResult {
+    if let Some(calibration) = scenario.calibration() {
+        result.notes.push(calibration.describe());
+        match calibration.extrapolation(&scenario.settings) {
+            Some(outside) if calibration.is_reference() => result.notes.push(outside),
+            outside => result
+                .warnings
+                .extend(outside.map(|outside| Warning::new(Warning::EXTRAPOLATED, outside))),
+        }
+    }
+    result
 }
 
 /// Adds the server-side outcomes of a live run, which are only known after read-back.

@@ -39,6 +39,9 @@ impl Warning {
     /// Publishers may have more in flight than the ingest queue holds.
     pub const WINDOW_EXCEEDS_QUEUE: &str = "window-exceeds-queue";
 
+    /// A simulation is outside the range that its calibration file measured.
+    pub const EXTRAPOLATED: &str = "extrapolated";
+
     /// The codes that fail a run from scenario format 2 on.
     pub(crate) const SEVERE: [&str; 2] = [Self::LOAD_NOT_CARRIED, Self::ACKNOWLEDGED_LOSS];
 

@@ -8,8 +8,8 @@ use tidegate_report::{Column, STYLE, World};
 
 use crate::lab::Header;
 
-const MODEL_CAVEAT: &str = "Simulated with default costs that are not calibrated to your hardware. Limits set by \
-    windows and round trips carry over; confirm CPU- or disk-bound figures with --local or --servers.";
+const MODEL_CAVEAT: &str = " Limits set by windows and round trips carry over to your hardware; for CPU- or \
+    disk-bound figures, run `tidegate calibrate` and add --calibration.";
 
 /// A finished or interrupted study.
 pub trait Study {
@@ -193,7 +193,19 @@ impl Document {
     }
 
     fn notes(&self) -> Vec<String> {
-        let caveat = (self.header.world == World::Sim).then(|| MODEL_CAVEAT.to_owned());
+        let caveat = (self.header.world == World::Sim).then(|| {
+            let costs = self
+                .header
+                .calibration
+                .as_deref()
+                .unwrap_or("uncalibrated costs");
+            let caveat = if self.header.is_calibrated {
+                ""
+            } else {
+                MODEL_CAVEAT
+            };
+            format!("Simulated with {costs}.{caveat}")
+        });
         self.header.notes.iter().cloned().chain(caveat).collect()
     }
 }

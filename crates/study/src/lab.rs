@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use tidegate_report::World;
-use tidegate_scenario::{InputError, LiveServers, Scenario, Slo};
+use tidegate_scenario::{Calibration, InputError, LiveServers, Scenario, Slo};
 
 use crate::{Sample, workload};
 
@@ -113,6 +113,11 @@ pub(crate) struct Header {
     pub(crate) workload: String,
     pub(crate) seed: u64,
     pub(crate) config_hash: String,
+    /// The name and origin of the simulator's calibration.
+    pub(crate) calibration: Option<String>,
+    /// Whether the calibration is the user's own.
+    #[serde(skip)]
+    pub(crate) is_calibrated: bool,
     pub(crate) slo: Option<String>,
     pub(crate) replay: String,
     pub(crate) runs: usize,
@@ -136,6 +141,8 @@ impl<'a> Lab<'a> {
         let slo = slo.transpose().map_err(StudyError::Usage)?;
         let world = runner.servers().map_or(World::Sim, |_| World::Live);
         let resolved = tidegate_report::resolved(world, settings.clone());
+        let calibration = scenario.calibration();
+        let outside = calibration.and_then(|calibration| calibration.extrapolation(settings));
         let header = Header {
             format: FORMAT,
             tool_version: env!("CARGO_PKG_VERSION"),
@@ -148,7 +155,12 @@ impl<'a> Lab<'a> {
             replay,
             runs: 0,
             partial: false,
-            notes: Vec::new(),
+            notes: outside
+                .iter()
+                .map(|outside| format!("The {outside}."))
+                .collect(),
+            calibration: calibration.map(Calibration::describe),
+            is_calibrated: calibration.is_some_and(|calibration| !calibration.is_reference()),
         };
         let lab = Self {
             scenario,

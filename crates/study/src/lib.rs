@@ -1,8 +1,9 @@
-//! Studies made of many runs: [`sweep`], [`tune`] and [`capacity`].
+//! Studies made of many runs: [`sweep`], [`tune`], [`capacity`] and [`calibrate`].
 //!
 //! A study decides what to run next and draws the conclusion. A [`Runner`] executes the runs, so this crate
 //! depends on neither the simulator nor the live client.
 
+pub mod calibrate;
 pub mod capacity;
 mod document;
 mod estimate;

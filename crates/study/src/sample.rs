@@ -59,6 +59,9 @@ pub struct Sample {
     pub(crate) slo_ratio: f64,
     /// Warning codes.
     pub(crate) warnings: Vec<String>,
+    /// Of real servers.
+    #[serde(skip)]
+    pub(crate) server_version: Option<String>,
 }
 
 impl Sample {
@@ -97,6 +100,14 @@ impl Sample {
             longest_wait_ns: result.stall_time_ns.waits.max as f64,
             lost: result.totals.lost,
             gap_rate: result.gap_rate,
+            server_version: result.notes.iter().find_map(|note| {
+                Some(
+                    note.strip_prefix("nats-server ")?
+                        .split_once(" at ")?
+                        .0
+                        .to_owned(),
+                )
+            }),
             granted_flow: result.granted_flow(),
             slo_values: checks.iter().map(|check| check.measured).collect(),
             slo_ratio: ratios.fold(0.0, f64::max),

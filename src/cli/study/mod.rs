@@ -1,5 +1,6 @@
-//! `tidegate sweep`, `tune` and `capacity`.
+//! `tidegate sweep`, `tune`, `capacity` and `calibrate`.
 
+mod calibrate;
 mod output;
 mod runner;
 
@@ -8,20 +9,26 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueHint};
 use tidegate_study::{Lab, Study, StudyError, Vary};
 
+pub(super) use self::calibrate::{CalibrateArguments, calibrate};
 use self::output::Output;
 use self::runner::StudyRunner;
 use super::interrupt::Interrupt;
 use super::target::TargetArguments;
 use super::workload::WorkloadArguments;
 use super::{Failure, worker_pool};
-use crate::Cluster;
 use crate::report::shell_word;
+use crate::scenario::{LiveServers, RunsIn};
+use crate::{Cancel, Cluster, Scenario};
+
+/// The only study that both simulates and loads servers.
+const CONFIRM: &str = "tune --confirm";
 
 const TUNE_HELP: &str = "\
 Examples:
   tidegate tune --publishers 40 --rtt 8ms
   tidegate tune --publishers 4 --rate 20k --rtt 2ms --slo 'p99<10ms'
   tidegate tune --publishers 4 --local 3
+  tidegate tune --publishers 4 --local 3 --confirm
 
 With a rate, the best setting has the lowest response time p99 among those that also carry 20 % more
 load. Without one, it has the lowest ack latency p99 within 5 % of the best throughput. If the scenario
@@ -58,6 +65,9 @@ Exits with 1 if every point fails, is overloaded or misses the SLO.";
 #[derive(Args, Debug)]
 #[command(after_help = TUNE_HELP)]
 pub(super) struct TuneArguments {
+    /// Search in the simulator, and measure only the best few settings and the current one on the servers
+    #[arg(long)]
+    confirm: bool,
     #[command(flatten)]
     study: StudyArguments,
 }
@@ -111,14 +121,33 @@ struct StudyArguments {
     target: TargetArguments,
 }
 
-pub(super) fn tune(TuneArguments { study }: &TuneArguments) -> Result<(), Failure> {
-    study.execute("tune", &[], &|lab, _| tidegate_study::tune::run(lab))
+pub(super) fn tune(TuneArguments { confirm, study }: &TuneArguments) -> Result<(), Failure> {
+    if !confirm {
+        return study.execute("tune", &[], &|lab, _, _| tidegate_study::tune::run(lab));
+    }
+    let servers = study
+        .target
+        .cluster()?
+        .as_ref()
+        .map(Cluster::kind)
+        .ok_or_else(|| {
+            Failure::Usage(
+                "--confirm needs real servers; add --local 3, --servers URL or --context NAME"
+                    .to_owned(),
+            )
+        })?;
+    let scenario = study.load(Some(servers))?.for_world(RunsIn::Sim)?;
+    study.execute(CONFIRM, &[], &|live, _, cancel| {
+        let mut runner = StudyRunner::new(None, worker_pool::threads(study.jobs), false, cancel);
+        let mut simulator = Lab::new(&scenario, &mut runner, None, String::new())?;
+        tidegate_study::tune::confirm(&mut simulator, live)
+    })
 }
 
 pub(super) fn capacity(
     CapacityArguments { vary, study }: &CapacityArguments,
 ) -> Result<(), Failure> {
-    study.execute("capacity", vary.as_slice(), &|lab, _| {
+    study.execute("capacity", vary.as_slice(), &|lab, _, _| {
         tidegate_study::capacity::run(lab, vary.as_ref())
     })
 }
@@ -130,23 +159,31 @@ pub(super) fn sweep(SweepArguments { vary, study }: &SweepArguments) -> Result<(
             .with_fixed_totals(is_given("--rate"), is_given("--messages"))
     };
     let vary = &vary.iter().map(fix_totals).collect::<Vec<_>>();
-    study.execute("sweep", vary, &|lab, folder| {
+    study.execute("sweep", vary, &|lab, folder, _| {
         tidegate_study::sweep::run(lab, vary, folder)
     })
 }
 
 /// Runs a study, given its results folder.
-type Conduct<'a> = &'a dyn Fn(&mut Lab<'_>, Option<&Path>) -> Result<Box<dyn Study>, StudyError>;
+type Conduct<'a> =
+    &'a dyn Fn(&mut Lab<'_>, Option<&Path>, &Cancel) -> Result<Box<dyn Study>, StudyError>;
 
 impl StudyArguments {
+    fn load(&self, servers: Option<LiveServers>) -> Result<Scenario, Failure> {
+        let mut scenario = self.workload.load(self.file.as_deref(), servers)?;
+        scenario.apply_set(self.seed.map(|seed| format!("seed={seed}")).as_slice())?;
+        Ok(scenario)
+    }
+
     fn execute(&self, command: &str, vary: &[Vary], conduct: Conduct<'_>) -> Result<(), Failure> {
         let cluster = self.target.cluster()?;
-        let mut scenario = self
-            .workload
-            .load(self.file.as_deref(), cluster.as_ref().map(Cluster::kind))?;
-        scenario.apply_set(self.seed.map(|seed| format!("seed={seed}")).as_slice())?;
+        if cluster.is_some() && command != CONFIRM {
+            self.workload.reject_calibration()?;
+        }
+        let scenario = self.load(cluster.as_ref().map(Cluster::kind))?;
         let interrupt = Interrupt::catch()?;
-        let output = Output::open(self, command, &scenario, cluster.is_some())?;
+        let name = command.split_once(' ').map_or(command, |(name, _)| name);
+        let output = Output::open(self, name, &scenario, cluster.is_some())?;
         let mut runner = StudyRunner::new(
             cluster,
             worker_pool::threads(self.jobs),
@@ -161,7 +198,12 @@ impl StudyArguments {
         };
         let repeats = self.repeats.map(|repeats| repeats as usize);
         let conducted = Lab::new(&scenario, &mut runner, repeats, self.replay(command, vary))
-            .and_then(|mut lab| Ok((conduct(&mut lab, output.folder())?, lab.into_error())));
+            .and_then(|mut lab| {
+                Ok((
+                    conduct(&mut lab, output.folder(), &interrupt.cancel)?,
+                    lab.into_error(),
+                ))
+            });
         let stopped = runner.finish();
         let (study, ended_by) = conducted.map_err(|error| failure(error, None))?;
         let document = study.document();

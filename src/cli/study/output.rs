@@ -31,16 +31,21 @@ impl<'a> Output<'a> {
             folder::stem(&scenario.file),
             if live { "live" } else { "sim" }
         );
-        let default = (!arguments.json).then(|| Path::new("results").join(name));
-        let folder = arguments
-            .out
-            .clone()
-            .or(default)
-            .map(|path| Folder::open(&path))
-            .transpose()?;
+        Self::named(command, &name, arguments.out.as_deref(), arguments.json)
+    }
+
+    /// Writes to `out`, or else to `results/NAME` unless JSON is printed.
+    pub(super) fn named(
+        command: &'a str,
+        name: &str,
+        out: Option<&Path>,
+        json: bool,
+    ) -> Result<Self, Failure> {
+        let default = (!json).then(|| Path::new("results").join(name));
+        let folder = out.or(default.as_deref()).map(Folder::open).transpose()?;
         Ok(Self {
             command,
-            json: arguments.json,
+            json,
             folder,
         })
     }

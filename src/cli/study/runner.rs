@@ -19,6 +19,7 @@ pub(super) struct StudyRunner {
     cluster: Option<Cluster>,
     threads: usize,
     strict: bool,
+    verify: bool,
     cancel: Cancel,
     progress: Option<Progress>,
     forecast_runs: usize,
@@ -36,10 +37,18 @@ impl StudyRunner {
             cluster,
             threads,
             strict,
+            verify: true,
             cancel: cancel.clone(),
             progress: None,
             forecast_runs: 0,
             requested_runs: 0,
+        }
+    }
+
+    pub(super) fn without_read_back(self) -> Self {
+        Self {
+            verify: false,
+            ..self
         }
     }
 
@@ -63,7 +72,7 @@ impl Runner for StudyRunner {
 
     fn begin(&mut self, forecast: Forecast) {
         if self.cluster.is_some() {
-            let seconds = forecast.seconds * (1.0 + READ_BACK_SHARE)
+            let seconds = forecast.seconds * (1.0 + READ_BACK_SHARE * f64::from(self.verify))
                 + forecast.runs as f64 * SECONDS_PER_LIVE_RUN;
             let rounded_up = if seconds > 60.0 {
                 (seconds / 60.0).ceil() * 60.0
@@ -97,12 +106,13 @@ impl Runner for StudyRunner {
         if let Some(progress) = &self.progress {
             progress.set_length(self.forecast_runs.max(self.requested_runs) as u64);
         }
-        let (cancel, strict) = (&self.cancel, self.strict);
+        let (cancel, strict, verify) = (&self.cancel, self.strict, self.verify);
         let execute = |index, target: Target<'_>| {
             let trial = trial(index)?;
             let options = RunOptions::default()
                 .seed(trial.seed)
                 .strict(strict)
+                .verify(verify)
                 .repeated()
                 .measure_ceiling(false)
                 .cancel(cancel)

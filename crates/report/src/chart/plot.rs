@@ -212,6 +212,14 @@ impl Plot {
         }
     }
 
+    /// Adds unconnected points in the next line colour.
+    pub fn dots(&mut self, label: &str, points: &[(f64, f64)]) {
+        self.lines += 1;
+        let dots = self.cover(points);
+        self.layers
+            .push(labelled(label, self.paint(), Shape::Dots(dots)));
+    }
+
     /// Adds `(x, low, high)` error bars in the colour of the last line.
     pub fn intervals(&mut self, intervals: &[(f64, f64, f64)]) {
         let mut intervals = intervals.to_vec();

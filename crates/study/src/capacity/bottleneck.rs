@@ -80,6 +80,20 @@ impl Resource {
                     &mut raft.propose_kibibyte_cost,
                     &mut raft.apply_cost,
                 ]);
+                if let Some(cpu) = &mut settings.cpu {
+                    halve(&mut [
+                        &mut cpu.wake_cost,
+                        &mut cpu.socket_cost,
+                        &mut cpu.frame_cost,
+                        &mut cpu.frame_kibibyte_cost,
+                        &mut cpu.ack_cost,
+                        &mut cpu.entry_cost,
+                        &mut cpu.write_cost,
+                        &mut cpu.write_kibibyte_cost,
+                        &mut cpu.stage_cost,
+                        &mut cpu.stage_file_cost,
+                    ]);
+                }
             }
             Self::Disk => {
                 let disk = settings.disk.get_or_insert_default();
@@ -109,6 +123,10 @@ impl Resource {
                 }
             }
             Self::Generator => {
+                if let Some(cpu) = &mut settings.cpu {
+                    cpu.client_threads *= 2;
+                    halve(&mut [&mut cpu.library_cost]);
+                }
                 halve(
                     &mut settings
                         .publishers

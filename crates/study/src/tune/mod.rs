@@ -1,5 +1,6 @@
 //! Recommends flow and outstanding acks and, for a scenario with faults, ack timeout and ping interval.
 
+mod confirm;
 mod ranking;
 mod reason;
 mod report;
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use tidegate_scenario::{Scenario, Slo};
 
+pub use self::confirm::confirm;
 use self::ranking::{Candidate, HEADROOM, THROUGHPUT_SLACK};
 use self::search::{FINALISTS, Search};
 use self::setting::{OUTSTANDING_ACKS, Setting};
@@ -36,6 +38,8 @@ struct Tuning {
     tied: Vec<Setting>,
     pareto_front: Vec<Setting>,
     candidates: Vec<Candidate>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    simulated: Option<confirm::Prediction>,
     #[serde(skip)]
     search: Search,
     #[serde(skip)]
@@ -56,6 +60,17 @@ struct Baseline {
 /// # Errors
 /// The scenario has no such publisher, or the first run failed.
 pub fn run(lab: &mut Lab<'_>) -> Result<Box<dyn Study>, StudyError> {
+    let mut search = prepare(lab)?;
+    lab.runner.begin(forecast(&search));
+    let outcome = search.run(lab);
+    Ok(Box::new(Tuning::conclude(
+        lab.finish(outcome)?,
+        search,
+        lab.slo.clone(),
+    )))
+}
+
+fn prepare(lab: &Lab<'_>) -> Result<Search, StudyError> {
     let scenario = shortened(lab.scenario, lab.is_live());
     let settings = &scenario.settings;
     let current = Setting::current(settings).ok_or_else(|| {
@@ -67,7 +82,7 @@ pub fn run(lab: &mut Lab<'_>) -> Result<Box<dyn Study>, StudyError> {
     })?;
     let disrupted = workload::has_disruptions(settings);
     let default_repeats = if disrupted || lab.is_live() { 5 } else { 3 };
-    let mut search = Search {
+    Ok(Search {
         baselines: [
             current,
             current.with_window(CLIENT_DEFAULT.0, CLIENT_DEFAULT.1),
@@ -81,14 +96,7 @@ pub fn run(lab: &mut Lab<'_>) -> Result<Box<dyn Study>, StudyError> {
         repeats: lab.repeats.unwrap_or(default_repeats),
         candidates: BTreeMap::new(),
         scenario,
-    };
-    lab.runner.begin(forecast(&search));
-    let outcome = search.run(lab);
-    Ok(Box::new(Tuning::conclude(
-        lab.finish(outcome)?,
-        search,
-        lab.slo.clone(),
-    )))
+    })
 }
 
 /// A steady load gets the length that suits a study. In the simulator, one that ends soon anyway runs as written.
@@ -185,6 +193,7 @@ impl Tuning {
             tied: best.map_or_else(Vec::new, |best| ranking.tied_with(best)),
             pareto_front: ranking.pareto_front(),
             candidates: search.candidates.values().cloned().collect(),
+            simulated: None,
             header,
             search,
             slo,

@@ -51,6 +51,10 @@ impl Study for Tuning {
         document
             .tables
             .push(self.table("Comparison", self.roles().map(|(_, candidate)| candidate)));
+        if let Some(simulated) = &self.simulated {
+            document.details.extend(simulated.verdict(self));
+            document.tables.push(simulated.table(self));
+        }
         let front = &self.pareto_front;
         if !front.is_empty() {
             let title = if front.len() > MAX_LISTED {
@@ -238,7 +242,7 @@ impl Tuning {
         text
     }
 
-    fn name(&self, setting: Setting) -> String {
+    pub(super) fn name(&self, setting: Setting) -> String {
         match (self.search.is_disrupted(), setting.ping_interval) {
             (false, _) => setting.to_string(),
             (true, None) => format!("{setting} (timeout {})", setting.ack_timeout),

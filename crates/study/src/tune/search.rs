@@ -203,7 +203,7 @@ impl Search {
         Ok(())
     }
 
-    fn confirm(
+    pub(super) fn confirm(
         &mut self,
         lab: &mut Lab<'_>,
         settings: &BTreeSet<Setting>,
@@ -259,7 +259,7 @@ impl Search {
     }
 
     /// Every setting that carries an open loop has the same throughput, so the Pareto front needs their peaks.
-    fn measure_peaks(&mut self, lab: &mut Lab<'_>) -> Result<(), StudyError> {
+    pub(super) fn measure_peaks(&mut self, lab: &mut Lab<'_>) -> Result<(), StudyError> {
         let runs = self.open_loop_runs(|one| one.summary.status <= Status::MissesSlo);
         self.execute(
             lab,

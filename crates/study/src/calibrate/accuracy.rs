@@ -1,0 +1,130 @@
+//! How far simulated figures are from measured ones.
+
+use std::fmt;
+
+use serde::Serialize;
+use tidegate_report::text::percent;
+
+use super::measure::{Figures, Measurements, Metric, Observation, P50, P99, THROUGHPUT, median};
+
+/// Settings whose live figures differ by more than this factor have a clear order.
+pub(super) const DISTINCT: f64 = 1.2;
+
+/// The medians of one setting in both worlds.
+#[derive(Serialize)]
+pub(super) struct Point {
+    pub(super) setting: String,
+    closed_loop: bool,
+    pub(super) live: Figures,
+    pub(super) simulated: Figures,
+}
+
+impl Point {
+    pub(super) fn new(observation: &Observation, simulated: Figures) -> Self {
+        let case = observation.case;
+        Self {
+            setting: case.to_string(),
+            closed_loop: case.is_closed_loop(),
+            live: observation.median(),
+            simulated,
+        }
+    }
+
+    pub(super) fn error(&self, metric: Metric) -> f64 {
+        metric(&self.simulated) / metric(&self.live) - 1.0
+    }
+}
+
+/// The relative errors of one metric over all settings.
+#[derive(Serialize)]
+pub(super) struct Errors {
+    pub(super) median_error: f64,
+    pub(super) worst_error: f64,
+    /// The median signed error.
+    pub(super) bias: f64,
+    pub(super) live_scatter: f64,
+    /// Pairs of settings with a clear live order, and how many of them the simulator orders alike.
+    pub(super) distinct_pairs: usize,
+    pub(super) pairs_in_order: usize,
+}
+
+impl Errors {
+    fn of(points: &[&Point], metric: Metric, live_scatter: f64) -> Self {
+        let errors = || points.iter().map(|point| point.error(metric));
+        let pairs = points
+            .iter()
+            .flat_map(|a| points.iter().map(move |b| (a, b)));
+        let distinct = pairs.filter(|(a, b)| metric(&a.live) > DISTINCT * metric(&b.live));
+        Self {
+            median_error: median(errors().map(f64::abs)),
+            worst_error: errors().map(f64::abs).fold(0.0, f64::max),
+            bias: median(errors()),
+            live_scatter,
+            distinct_pairs: distinct.clone().count(),
+            pairs_in_order: distinct
+                .filter(|(a, b)| metric(&a.simulated) > metric(&b.simulated))
+                .count(),
+        }
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct Accuracy {
+    /// Over closed-loop settings only, since an offered rate is no prediction.
+    pub(super) throughput: Errors,
+    pub(super) p50: Errors,
+    pub(super) p99: Errors,
+}
+
+impl Accuracy {
+    pub(super) fn of(points: &[Point], measurements: &Measurements) -> Self {
+        let errors = |metric, with_open_loop: bool| {
+            let points: Vec<&Point> = points
+                .iter()
+                .filter(|point| with_open_loop || point.closed_loop)
+                .collect();
+            Errors::of(&points, metric, measurements.scatter(metric))
+        };
+        Self {
+            throughput: errors(THROUGHPUT, false),
+            p50: errors(P50, true),
+            p99: errors(P99, true),
+        }
+    }
+}
+
+impl fmt::Display for Accuracy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [median, worst, p99] = [
+            self.throughput.median_error,
+            self.throughput.worst_error,
+            self.p99.median_error,
+        ]
+        .map(percent);
+        write!(
+            f,
+            "throughput error {median} at the median and {worst} at worst, p99 error {p99} at the median"
+        )
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn errors_and_order_are_relative_to_the_live_figures() {
+    let figures = |throughput_per_second| Figures {
+        throughput_per_second,
+        ..Figures::default()
+    };
+    let points = [(100.0, 200.0), (112.0, 84.0), (200.0, 100.0)].map(|(live, simulated)| Point {
+        setting: String::new(),
+        closed_loop: true,
+        live: figures(live),
+        simulated: figures(simulated),
+    });
+    let errors = Errors::of(&points.each_ref(), THROUGHPUT, 0.0);
+    assert_eq!(
+        (errors.median_error, errors.worst_error, errors.bias),
+        (0.5, 1.0, -0.25)
+    );
+    assert_eq!((errors.pairs_in_order, errors.distinct_pairs), (1, 2));
+}

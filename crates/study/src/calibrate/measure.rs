@@ -1,0 +1,260 @@
+//! Measures a design on the target, in interleaved rounds.
+
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use tidegate_core::machine::Time;
+use tidegate_core::units::Span;
+use tidegate_scenario::LiveServers;
+
+use super::design::{Case, Row, Variant};
+use super::{Hosts, Options};
+use crate::sample::Status;
+use crate::{Forecast, Lab, Sample, StudyError, Trial};
+
+const DEFAULT_ROUNDS: usize = 6;
+/// Unless the user sets the repeats, no round starts that would end after this.
+const BUDGET: Duration = Duration::from_secs(240);
+const MIN_WARM_UP: Time = Time::from_millis(200);
+/// The granted flow doubles once per ack, so it takes this many round trips to settle.
+const WARM_UP_ROUND_TRIPS: f64 = 8.0;
+const LENGTH_IN_WARM_UPS: u64 = 4;
+
+/// The metrics that are compared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Figures {
+    pub(super) throughput_per_second: f64,
+    pub(super) p50_ns: f64,
+    pub(super) p99_ns: f64,
+}
+
+/// Selects a metric.
+pub(super) type Metric = fn(&Figures) -> f64;
+pub(super) const THROUGHPUT: Metric = |figures| figures.throughput_per_second;
+pub(super) const P50: Metric = |figures| figures.p50_ns;
+pub(super) const P99: Metric = |figures| figures.p99_ns;
+
+impl Figures {
+    /// A run that measured nothing counts as very slow, so that ratios stay finite.
+    pub(super) fn of(sample: &Sample) -> Self {
+        Self {
+            throughput_per_second: sample.throughput_per_second.round().max(1.0),
+            p50_ns: sample.p50_ns.unwrap_or(1e9),
+            p99_ns: sample.p99_ns.unwrap_or(1e9),
+        }
+    }
+
+    pub(super) fn median(runs: &[Self]) -> Self {
+        let [throughput_per_second, p50_ns, p99_ns] =
+            [THROUGHPUT, P50, P99].map(|metric| median(runs.iter().map(metric)));
+        Self {
+            throughput_per_second,
+            p50_ns,
+            p99_ns,
+        }
+    }
+}
+
+/// The repeats of one case.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Observation {
+    #[serde(flatten)]
+    pub(super) case: Case,
+    pub(super) runs: Vec<Figures>,
+}
+
+impl Observation {
+    pub(super) fn median(&self) -> Figures {
+        Figures::median(&self.runs)
+    }
+
+    /// The median relative difference between two repeats, scaled to the error of one.
+    pub(super) fn scatter(&self, metric: Metric) -> f64 {
+        let values: Vec<f64> = self.runs.iter().map(metric).collect();
+        let pairs = values.iter().enumerate().flat_map(|(index, a)| {
+            values[..index]
+                .iter()
+                .map(move |b| (a - b).abs() / a.midpoint(*b))
+        });
+        median(pairs) / std::f64::consts::SQRT_2
+    }
+}
+
+/// Everything that was learned from the target.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Measurements {
+    pub(super) server_version: String,
+    pub(super) hosts: Hosts,
+    pub(super) fastest_ack: Span,
+    pub(super) warm_up: Span,
+    pub(super) observations: Vec<Observation>,
+}
+
+impl Measurements {
+    /// Extracts the measurements from the JSON report of an earlier fit or, with `check`, of an earlier check.
+    ///
+    /// # Errors
+    /// The text is not such a report.
+    pub fn from_report(json: &str, check: bool) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        struct Stored {
+            is_check: bool,
+            measurements: Measurements,
+        }
+        let Stored {
+            is_check,
+            measurements,
+        } = serde_json::from_str(json).map_err(|error| error.to_string())?;
+        if is_check != check {
+            return Err("it measured other settings".to_owned());
+        }
+        let is_positive = |run: &Figures| {
+            [THROUGHPUT, P50, P99]
+                .iter()
+                .all(|metric| metric(run) > 0.0)
+        };
+        let is_complete = |one: &Observation| {
+            (1..=100).contains(&one.runs.len()) && one.runs.iter().all(is_positive)
+        };
+        let is_plausible = (1..=100).contains(&measurements.observations.len())
+            && measurements.observations.iter().all(is_complete)
+            && (MIN_WARM_UP..=Time::from_secs(10)).contains(&measurements.warm_up.0);
+        is_plausible
+            .then_some(measurements)
+            .ok_or_else(|| "its measurements are incomplete or out of range".to_owned())
+    }
+
+    /// The median scatter of the cases whose rate is not fixed.
+    pub(super) fn scatter(&self, metric: Metric) -> f64 {
+        let closed = self
+            .observations
+            .iter()
+            .filter(|one| one.case.is_closed_loop());
+        median(closed.map(|one| one.scatter(metric)))
+    }
+
+    pub(super) fn is_clustered(&self) -> bool {
+        self.observations.iter().any(|one| one.case.replicas > 1)
+    }
+
+    /// The measured part of a run.
+    pub(super) const fn length(&self) -> Time {
+        Time::from_nanos(self.warm_up.0.as_nanos() * LENGTH_IN_WARM_UPS)
+    }
+}
+
+pub(super) fn measure(
+    lab: &mut Lab<'_>,
+    design: &[Row],
+    options: &Options,
+) -> Result<Measurements, StudyError> {
+    let started = Instant::now();
+    let rounds = lab.repeats.unwrap_or(DEFAULT_ROUNDS);
+    let is_single = lab.runner.servers() == Some(LiveServers::Own(1));
+    let mut cases: Vec<Case> = design.iter().copied().map(Case::new).collect();
+    cases.retain(|case| case.replicas == 1 || !is_single);
+    let length = Time::from_nanos(MIN_WARM_UP.as_nanos() * LENGTH_IN_WARM_UPS);
+    let mut forecast = Forecast::default();
+    for case in &mut cases {
+        case.publishers = case
+            .publishers
+            .min(options.max_publishers.unwrap_or(u32::MAX));
+        forecast.add(&case.scenario(lab.scenario, MIN_WARM_UP, length)?, rounds);
+    }
+    lab.runner.begin(forecast);
+
+    let mut pilot = |replicas| {
+        lab.run_one(
+            &Case::pilot(replicas).scenario(lab.scenario, MIN_WARM_UP, length)?,
+            0,
+        )
+    };
+    let single = pilot(1)?;
+    let replicated = match (!is_single).then(|| pilot(3)).transpose() {
+        // A standalone server rejects the stream.
+        Err(error)
+            if lab.runner.servers() == Some(LiveServers::Given)
+                && !matches!(error, StudyError::Cancelled) =>
+        {
+            lab.header
+                .notes
+                .push(format!("R3 was not measured: {error}"));
+            None
+        }
+        other => other?,
+    };
+    cases.retain(|case| case.replicas == 1 || replicated.is_some());
+    let slowest = replicated.as_ref().unwrap_or(&single);
+    for case in &mut cases {
+        if let Variant::Poisson(percent) = case.variant {
+            let pilot = if case.replicas == 1 { &single } else { slowest };
+            case.variant = Variant::Poisson(
+                (pilot.throughput_per_second / 100.0).ceil().max(1.0) as u32 * percent,
+            );
+        }
+    }
+    let settled = WARM_UP_ROUND_TRIPS * slowest.min_ack_latency_ns.unwrap_or(0.0);
+    let mut measurements = Measurements {
+        server_version: single.server_version.clone().unwrap_or_default(),
+        hosts: options.hosts.clone(),
+        fastest_ack: Span(Time::from_nanos(
+            single.min_ack_latency_ns.unwrap_or(0.0) as u64
+        )),
+        warm_up: Span(MIN_WARM_UP.max(Time::from_millis((settled / 1e6) as u64))),
+        observations: cases
+            .iter()
+            .map(|&case| Observation {
+                case,
+                runs: Vec::new(),
+            })
+            .collect(),
+    };
+    let scenarios = cases
+        .iter()
+        .map(|case| case.scenario(lab.scenario, measurements.warm_up.0, measurements.length()));
+    let scenarios = scenarios.collect::<Result<Vec<_>, _>>()?;
+    let mut problems = vec![None; cases.len()];
+    for round in 0..rounds {
+        let trial = |index: usize| Trial::new(scenarios[index].clone(), round);
+        lab.run(cases.len(), trial, |index, sample| {
+            match sample.status >= Status::Failed {
+                true => problems[index] = sample.problem,
+                false => measurements.observations[index]
+                    .runs
+                    .push(Figures::of(&sample)),
+            }
+        })?;
+        let done = round as u32 + 1;
+        if lab.is_live() && lab.repeats.is_none() && started.elapsed() / done * (done + 1) > BUDGET
+        {
+            break;
+        }
+    }
+    for (case, problem) in cases.iter().zip(&problems) {
+        lab.header.notes.extend(
+            problem
+                .iter()
+                .map(|why| format!("Failed runs of {case} are left out: {why}.")),
+        );
+    }
+    measurements.observations.retain(|one| !one.runs.is_empty());
+    match problems.into_iter().flatten().next() {
+        Some(why) if 4 * measurements.observations.len() < 3 * cases.len() => {
+            Err(StudyError::Environment(format!(
+                "more than a quarter of the settings failed on these servers: {why}"
+            )))
+        }
+        _ => Ok(measurements),
+    }
+}
+
+/// Zero for no values.
+pub(super) fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    match values.len() {
+        0 => 0.0,
+        count => values[(count - 1) / 2].midpoint(values[count / 2]),
+    }
+}

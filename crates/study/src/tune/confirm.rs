@@ -1,0 +1,150 @@
+//! Searches in the simulator, and lets real servers decide among the best few settings.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use super::ranking::Candidate;
+use super::search::Search;
+use super::setting::{OUTSTANDING_ACKS, Setting};
+use super::{Tuning, forecast, prepare};
+use crate::document::{Table, change, nanoseconds, rate};
+use crate::sample::Status;
+use crate::{Forecast, Lab, Study, StudyError};
+
+/// What the simulator predicted for the settings that were then measured.
+#[derive(Serialize)]
+pub(super) struct Prediction {
+    recommended: Option<Setting>,
+    searched: usize,
+    candidates: Vec<Candidate>,
+}
+
+/// Like [`run`](super::run), with the search in `simulator` and the finalists measured in `live`.
+///
+/// # Errors
+/// The scenario has no fast-ingest publisher, the search failed, or the first live run failed.
+pub fn confirm(simulator: &mut Lab<'_>, live: &mut Lab<'_>) -> Result<Box<dyn Study>, StudyError> {
+    let (mut simulated, mut measured) = (prepare(simulator)?, prepare(live)?);
+    simulator.runner.begin(forecast(&simulated));
+    simulated.run(simulator)?;
+    let finalists: BTreeSet<Setting> = shortlist(&simulated).chain(measured.baselines).collect();
+    simulated.confirm(simulator, &finalists)?;
+
+    let mut forecast = Forecast::default();
+    forecast.add(
+        &measured.scenario,
+        finalists.len() * (measured.repeats + 2 * usize::from(measured.is_open_loop())),
+    );
+    live.runner.begin(forecast);
+    measured.flows = finalists.iter().map(|setting| setting.flow).collect();
+    let outcome = measured
+        .confirm(live, &finalists)
+        .and_then(|()| measured.measure_peaks(live));
+    let mut header = live.finish(outcome)?;
+    header.calibration.clone_from(&simulator.header.calibration);
+    header.notes.extend(simulator.header.notes.iter().cloned());
+    header.notes.push(format!(
+        "The finalists come from {} settings simulated with {}.",
+        simulated.candidates.len(),
+        header
+            .calibration
+            .as_deref()
+            .unwrap_or("uncalibrated costs")
+    ));
+    let mut tuning = Tuning::conclude(header, measured, live.slo.clone());
+    tuning.simulated = Some(Prediction {
+        recommended: simulated.best().map(|best| best.setting),
+        searched: simulated.candidates.len(),
+        candidates: finalists
+            .iter()
+            .map(|setting| simulated.candidates[setting].clone())
+            .collect(),
+    });
+    Ok(Box::new(tuning))
+}
+
+/// The best setting for each number of outstanding acks, since live runs could not tell neighbouring flows apart,
+/// and the winner with twice its flow, in case the real servers are slower.
+fn shortlist(search: &Search) -> impl Iterator<Item = Setting> {
+    let (ranking, best) = (search.ranking(), search.best().map(|best| best.setting));
+    let usable = ranking
+        .order
+        .iter()
+        .filter(|one| one.summary.status < Status::Failed);
+    let order: Vec<Setting> = best
+        .into_iter()
+        .chain(usable.map(|one| one.setting))
+        .collect();
+    let leaders = OUTSTANDING_ACKS.map(|acks| {
+        order
+            .iter()
+            .copied()
+            .find(|setting| setting.outstanding_acks == acks)
+    });
+    let wider = best.zip(search.flows.last()).map(|(best, highest)| {
+        best.with_window(
+            best.flow.saturating_mul(2).min(*highest).max(best.flow),
+            best.outstanding_acks,
+        )
+    });
+    leaders.into_iter().flatten().chain(wider)
+}
+
+impl Prediction {
+    /// Whether the live runs agree with the simulator's choice.
+    pub(super) fn verdict(&self, tuning: &Tuning) -> Option<String> {
+        let (predicted, measured) = (
+            self.recommended?,
+            tuning.recommended.as_ref().map(|best| best.setting),
+        );
+        (!tuning.header.partial).then(|| match measured {
+            Some(best) if best == predicted => {
+                format!("The real servers confirm the simulator's choice, {predicted}.")
+            }
+            Some(_) if tuning.tied.contains(&predicted) => format!(
+                "The simulator chose {predicted}, which is statistically tied on the real servers."
+            ),
+            _ => format!("The real servers do not confirm the simulator's choice, {predicted}."),
+        })
+    }
+
+    pub(super) fn table(&self, tuning: &Tuning) -> Table {
+        let rows = self.candidates.iter().filter_map(|simulated| {
+            let (live, predicted) = (
+                &tuning.search.candidates.get(&simulated.setting)?.summary,
+                &simulated.summary,
+            );
+            let cells = |live: f64, predicted: f64, unit: fn(f64) -> String| match live.is_normal()
+                && predicted.is_normal()
+            {
+                true => [
+                    unit(live),
+                    format!("{} ({})", unit(predicted), change(predicted / live - 1.0)),
+                ],
+                false => ["-", "-"].map(str::to_owned),
+            };
+            let figures = [
+                cells(live.throughput(), predicted.throughput(), rate),
+                cells(live.p99(), predicted.p99(), nanoseconds),
+            ];
+            Some(
+                [tuning.name(simulated.setting)]
+                    .into_iter()
+                    .chain(figures.concat())
+                    .collect(),
+            )
+        });
+        Table::new(
+            "Live against simulated",
+            &[
+                "flow/acks",
+                "live throughput",
+                "simulated",
+                "live p99",
+                "simulated",
+            ],
+            rows,
+        )
+    }
+}
