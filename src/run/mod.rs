@@ -51,6 +51,9 @@ pub fn run(
             simulated::run(&scenario, options)
                 .map(|result| record::name_calibration(&scenario, result))
         }
+        Target::Live(_) if options.publisher.is_some() => Err(Error::Refused(
+            "RunOptions::publisher needs Target::Simulator".to_owned(),
+        )),
         Target::Live(cluster) => live::run(&scenario.for_world(RunsIn::Live)?, cluster, options),
     }?;
     if strict {

@@ -1,6 +1,7 @@
 //! Protocol-independent simulation core: time, seeds, units, event queue, cores, links and disks.
 
 pub mod cpu;
+pub mod diagram;
 pub mod machine;
 pub mod net;
 pub mod queue;
