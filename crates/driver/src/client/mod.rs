@@ -21,7 +21,7 @@ mod raw;
 pub use self::core::CoreClient;
 pub use self::raw::{
     ConnectionDriver, ConnectionEvent, Dial, Dialer, Handshake, RawConnection, RawPort, ServerInfo,
-    Session, Socket, pause_before,
+    Session, Socket, pause_before, read_control_frame,
 };
 pub use async_nats::jetstream::message::OutboundMessage as Message;
 pub use atomic::AtomicClient;
