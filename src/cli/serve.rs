@@ -188,7 +188,11 @@ fn read(arguments: &ServeArguments) -> Result<Vec<Scenario>, Failure> {
     let mut scenarios = Vec::new();
     for file in &arguments.files {
         let scenario = Source::open(Some(file))?.load(RunsIn::Sim, &arguments.set)?;
-        model(&scenario, arguments.speed)?;
+        scenario.check_modelled()?;
+        if let Some(note) = scenario.settings.ignored_by_simulator() {
+            print::note(&note);
+        }
+        model(&scenario, arguments)?;
         scenarios.push(scenario);
     }
     if let Some(trace) = &arguments.trace {
@@ -197,9 +201,11 @@ fn read(arguments: &ServeArguments) -> Result<Vec<Scenario>, Failure> {
     Ok(scenarios)
 }
 
-fn model(scenario: &Scenario, speed_permille: u64) -> Result<Modelled, Failure> {
-    let mut modelled = modelled::server(&scale_deadline(&scenario.settings, speed_permille))
-        .map_err(|error| Failure::Usage(format!("{}: {error}", scenario.file)))?;
+fn model(scenario: &Scenario, arguments: &ServeArguments) -> Result<Modelled, Failure> {
+    let seed = Seed(arguments.seed.unwrap_or(scenario.settings.seed));
+    let mut modelled =
+        modelled::seeded_server(&scale_deadline(&scenario.settings, arguments.speed), seed)
+            .map_err(|error| Failure::Usage(format!("{}: {error}", scenario.file)))?;
     allow_direct_gets(&mut modelled.server)
         .map_err(|error| Failure::Usage(format!("{}: {}", scenario.file, error.description)))?;
     Ok(modelled)
@@ -233,7 +239,7 @@ fn host<T>(
     work: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
 ) -> Result<(T, Served), Failure> {
     let seed = Seed(arguments.seed.unwrap_or(scenario.settings.seed));
-    let modelled = model(scenario, arguments.speed)?;
+    let modelled = model(scenario, arguments)?;
     let trace = arguments
         .trace
         .as_deref()

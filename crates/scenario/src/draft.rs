@@ -138,6 +138,8 @@ impl Draft {
         super::profiles::apply_defaults(&mut settings, &self.written);
         upgrade(&mut settings, &self.written);
         settings.add_probe_for_slo();
+        settings.add_consumers_for_slo();
+        settings.infer_stream(&self.written);
         check_settings(&settings)?;
         Ok(settings)
     }

@@ -143,6 +143,9 @@ impl<'a> Lab<'a> {
         let resolved = tidegate_report::resolved(world, settings.clone());
         let calibration = scenario.calibration();
         let outside = calibration.and_then(|calibration| calibration.extrapolation(settings));
+        let ignored = settings
+            .ignored_by_simulator()
+            .filter(|_| world == World::Sim);
         let header = Header {
             format: FORMAT,
             tool_version: env!("CARGO_PKG_VERSION"),
@@ -156,8 +159,9 @@ impl<'a> Lab<'a> {
             runs: 0,
             partial: false,
             notes: outside
-                .iter()
-                .map(|outside| format!("The {outside}."))
+                .into_iter()
+                .chain(ignored)
+                .map(|note| format!("{}{}.", note[..1].to_uppercase(), &note[1..]))
                 .collect(),
             calibration: calibration.map(Calibration::describe),
             is_calibrated: calibration.is_some_and(|calibration| !calibration.is_reference()),
