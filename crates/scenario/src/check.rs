@@ -29,7 +29,7 @@ const MAX_INDEXED_NAME: usize = 250;
 /// Status codes that a publisher may receive instead of an error code.
 const STATUSES: &[u16] = &[429, 503];
 /// The codes that `expect.warnings` may list.
-const WARNING_CODES: [&str; 9] = [
+const WARNING_CODES: [&str; 10] = [
     "load-not-carried",
     "consumers-behind",
     "acknowledged-loss",
