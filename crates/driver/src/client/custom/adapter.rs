@@ -80,6 +80,7 @@ impl CustomClient {
         Violation {
             judge: EveryPublisherEnds::NAME,
             clause: EveryPublisherEnds::CLAUSE,
+            cause: EveryPublisherEnds::NAME,
             at,
             publisher,
             batch: self.batches.borrow().keys().next_back().copied(),
