@@ -26,7 +26,7 @@ pub fn judges(settings: &Settings, server_watched: bool) -> Judges {
     let faults = settings
         .faults
         .iter()
-        .map(|fault| (fault.action.word(), scope(fault)));
+        .map(|fault| (fault.word(), scope(fault)));
     let judges = Judges::new(configs, server_watched)
         .with_clients(clients)
         .with_faults(faults.collect());
@@ -38,6 +38,7 @@ pub fn judges(settings: &Settings, server_watched: bool) -> Judges {
 
 fn scope(fault: &Fault) -> FaultScope {
     match fault.action {
+        _ if fault.refused => FaultScope::Refusal,
         FaultAction::Drop | FaultAction::Delay | FaultAction::Duplicate => FaultScope::Frame,
         FaultAction::StepDown => FaultScope::StepDown,
         action if action.is_of_links() => FaultScope::Link(fault.publisher.map(PublisherId)),

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::pin;
+use std::time::Duration;
 
 use async_nats::{Client, SubscribeError, Subscriber};
 use futures_util::{FutureExt, StreamExt};
@@ -17,6 +18,9 @@ use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::Event;
 use tidegate_model::nats::Operation;
 use tidegate_model::nats::reply::{Parsed, parse};
+
+/// How long to wait for the copy of a frame that the client has already read.
+const COPY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The mirrored replies of one batch.
 pub(super) struct Copies {
@@ -67,6 +71,15 @@ impl Copies {
                 }
                 done = &mut work => return done,
             }
+        }
+    }
+
+    /// Waits for the copy of a reply that carries an error code or a status.
+    pub(super) async fn await_code<W: ClientContext>(&mut self, emitter: &Emitter<'_, W>) {
+        while self.received.code == 0
+            && let Ok(Some(message)) = tokio::time::timeout(COPY_TIMEOUT, self.inbox.next()).await
+        {
+            self.received.receive(emitter.now(), &message, emitter);
         }
     }
 

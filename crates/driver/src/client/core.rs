@@ -142,7 +142,14 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
             }
             // A reduced flow may have left the window full.
             now = self.settle(now).await?;
-            self.machine.step(now, input, &mut self.actions);
+            if self
+                .machine
+                .attempt(input, |operation| self.emitter.refuses(operation))
+            {
+                self.machine.step(now, input, &mut self.actions);
+            } else {
+                self.machine.refused(now, input, &mut self.actions);
+            }
             now = self.perform(now).await?;
             if !self.machine.is_ready() {
                 now = self.settle(now).await?;
@@ -223,6 +230,10 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
         let mut actions = std::mem::take(&mut self.actions);
         for action in actions.drain(..) {
             match action {
+                Action::Publish {
+                    operation: Operation::Ping,
+                    ..
+                } if self.emitter.refuses(Operation::Ping) => {}
                 Action::Publish {
                     operation,
                     sequence,

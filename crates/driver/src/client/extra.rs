@@ -225,6 +225,12 @@ impl<W: ClientContext> BatchClient for ExtraClient<'_, W> {
                     self.sent = sent.sequence;
                 }
                 Err(error) => {
+                    if error.kind() == FastPublishErrorKind::Serialization
+                        && let Some(copies) = &mut self.tracker.copies
+                    {
+                        copies.await_code(&self.tracker.emitter).await;
+                        now = self.tracker.emitter.now();
+                    }
                     let acknowledged = BatchSequence(self.publisher.last_ack_sequence());
                     self.tracker.acked(now, acknowledged);
                     return self.tracker.failed(now, &error);

@@ -187,6 +187,10 @@ impl<'w, W: ClientContext> Emitter<'w, W> {
         self.world.tell(at, event);
     }
 
+    fn refuses(&self, operation: Operation) -> bool {
+        self.world.refuses(self.batch, operation)
+    }
+
     fn blocked(&self, at: Time) {
         self.tell(at, Event::Blocked { batch: self.batch });
     }

@@ -243,7 +243,13 @@ impl Host {
     }
 
     fn step(&mut self, input: publisher::Input, shared: &mut Shared<'_, '_>) {
-        self.act(shared, |core, now, sink| core.step(now, input, sink));
+        let Some(open) = &self.open else { return };
+        let refuses = |operation| shared.fabric.refuses(self.id, operation);
+        if open.core.attempt(input, refuses) {
+            self.act(shared, |core, now, sink| core.step(now, input, sink));
+        } else {
+            self.act(shared, |core, now, sink| core.refused(now, input, sink));
+        }
     }
 
     /// Steps the state machine and performs its actions.

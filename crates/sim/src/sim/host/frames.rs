@@ -32,6 +32,10 @@ impl Sink<Action> for HostSink<'_, '_, '_> {
         let batch = self.batch;
         match action {
             Action::Publish {
+                operation: Operation::Ping,
+                ..
+            } if self.shared.fabric.refuses(self.id, Operation::Ping) => {}
+            Action::Publish {
                 operation,
                 sequence,
             } => self.publish(operation, sequence),
