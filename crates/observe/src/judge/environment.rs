@@ -28,9 +28,8 @@ pub(super) struct Environment {
     /// A fault other than a step-down has occurred.
     pub(super) had_outage: bool,
     pub(super) refused_a_publish: bool,
-    /// The faults in effect, with their start times.
-    active: Vec<(u32, Time)>,
-    elected_at: Time,
+    /// The faults in effect.
+    active: Vec<u32>,
     changed_at: Option<Time>,
 }
 
@@ -43,14 +42,11 @@ impl Environment {
                 self.had_outage |= scope != FaultScope::StepDown;
                 self.refused_a_publish |= scope == FaultScope::Refusal;
                 if matches!(scope, FaultScope::Link(_) | FaultScope::Server) {
-                    self.active.push((fault, at));
+                    self.active.push(fault);
                 }
             }
-            Event::Healed { fault } => self.active.retain(|(active, _)| *active != fault),
-            Event::LeaderChanged { leader } => {
-                self.leaderless = leader.is_none();
-                self.elected_at = at;
-            }
+            Event::Healed { fault } => self.active.retain(|active| *active != fault),
+            Event::LeaderChanged { leader } => self.leaderless = leader.is_none(),
             _ => {}
         }
     }
@@ -65,13 +61,13 @@ impl Environment {
         !self.leaderless && self.active.is_empty() && self.changed_at.is_none_or(|at| at < since)
     }
 
-    /// The latest fault that may delay `publisher`. An election routes around earlier server faults.
+    /// The latest fault that may delay `publisher`.
     pub(super) fn fault_delaying(&self, publisher: PublisherId) -> Option<&'static str> {
-        self.active.iter().rev().find_map(|&(index, from)| {
+        self.active.iter().rev().find_map(|&index| {
             let (name, scope) = self.fault(index);
             let applies = match scope {
                 FaultScope::Link(target) => target.is_none_or(|target| target == publisher),
-                _ => from >= self.elected_at,
+                _ => true,
             };
             applies.then_some(name)
         })

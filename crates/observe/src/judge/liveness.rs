@@ -198,7 +198,7 @@ impl Judge for EveryPublisherEnds {
     #[inline]
     fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         let at = check.at();
-        self.evidence.see(at, event);
+        self.evidence.see(event, check);
         match *event {
             Event::Published {
                 operation,

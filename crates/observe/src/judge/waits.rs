@@ -5,7 +5,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{CheckContext, KEPT, Start};
+use super::client::ends_batch;
+use super::{CheckContext, KEPT, Start, cause};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, Outcome};
 use tidegate_model::nats::{GapMode, Operation};
@@ -38,6 +39,7 @@ pub struct LongWait {
 enum Phase {
     Election,
     Fault(&'static str),
+    Recovery(&'static str),
     NextPing,
     BatchEnded,
     Stall,
@@ -48,7 +50,7 @@ impl Phase {
     const fn id(self) -> &'static str {
         match self {
             Self::Election => "election",
-            Self::Fault(_) => "fault",
+            Self::Fault(_) | Self::Recovery(_) => "fault",
             Self::NextPing => "next-ping",
             Self::BatchEnded => "batch-ended",
             Self::Stall => "stall",
@@ -61,6 +63,7 @@ impl Phase {
         match self {
             Self::Election => format!("{duration} election"),
             Self::Fault(name) => format!("{duration} during the {name} fault"),
+            Self::Recovery(name) => format!("{duration} recovering from the {name} fault"),
             Self::NextPing => format!("{duration} until the next ping"),
             Self::BatchEnded => format!("{duration} after the batch had ended"),
             Self::Stall => format!("{duration} stalled"),
@@ -85,6 +88,7 @@ pub(super) struct Waits {
     gap: GapMode,
     /// The start of the current wait.
     since: Option<Time>,
+    started: bool,
     opening: bool,
     batch_ended: bool,
     /// Completed phases, which cover the wait up to `accounted`.
@@ -102,6 +106,7 @@ impl Waits {
             threshold: LONG.min(Time::from_nanos(start.manner.ack_timeout.as_nanos() / 4)),
             gap: start.gap,
             since: None,
+            started: false,
             opening: false,
             batch_ended: false,
             phases: Vec::new(),
@@ -119,6 +124,7 @@ impl Waits {
             Event::Published { operation, .. } => match operation {
                 Operation::Append => self.finish(check),
                 Operation::Start | Operation::Commit | Operation::CommitEob => {
+                    self.started = true;
                     self.opening = operation == Operation::Start;
                     self.begin(check.at);
                 }
@@ -142,7 +148,8 @@ impl Waits {
                 self.opening = false;
                 self.finish(check);
             }
-            Event::PubAckSeen { .. } if self.since.is_some() => {
+            Event::RefusalSeen { code, .. } if !ends_batch(code, self.opening) => {}
+            Event::PubAckSeen { .. } | Event::RefusalSeen { .. } => {
                 self.credit_ping(check.at);
                 self.close_phase(check);
                 self.batch_ended = true;
@@ -174,10 +181,14 @@ impl Waits {
     fn close_phase(&mut self, check: &CheckContext<'_>) -> Option<Time> {
         self.since?;
         let phase = match check.environment.fault_delaying(check.publisher) {
+            _ if !self.started => Phase::Stall,
             _ if self.batch_ended => Phase::BatchEnded,
             _ if check.environment.leaderless => Phase::Election,
             Some(name) => Phase::Fault(name),
-            None => Phase::Backlog,
+            None => match self.phases.last() {
+                Some(&(Phase::Fault(name) | Phase::Recovery(name), _)) => Phase::Recovery(name),
+                _ => Phase::Backlog,
+            },
         };
         let duration = check
             .at
@@ -193,7 +204,7 @@ impl Waits {
             && let Some((phase, duration)) = self.phases.last_mut()
         {
             match phase {
-                Phase::Backlog => *phase = Phase::NextPing,
+                Phase::Backlog | Phase::Recovery(_) => *phase = Phase::NextPing,
                 Phase::Fault(_) => {
                     *duration = duration.since(idle);
                     self.phases.push((Phase::NextPing, idle));
@@ -208,8 +219,8 @@ impl Waits {
         self.close_phase(check);
         let stall = check.findings.stalls.last();
         let stall = stall.filter(|stall| stall.batch == check.batch);
-        if stall.is_some_and(|stall| stall.cause != super::cause::MESSAGES_NOT_STORED)
-            && let Some((phase @ Phase::Backlog, _)) = self.phases.last_mut()
+        if stall.is_some_and(|stall| stall.cause != cause::MESSAGES_NOT_STORED)
+            && let Some((phase @ (Phase::Backlog | Phase::Recovery(_)), _)) = self.phases.last_mut()
         {
             *phase = Phase::Stall;
         }

@@ -2,7 +2,7 @@
 
 use super::{EveryPublisherEnds, Wait};
 use crate::judge::client::ends_batch;
-use crate::judge::{CheckContext, cause};
+use crate::judge::{CheckContext, FaultScope, cause};
 use tidegate_core::machine::Time;
 use tidegate_model::event::Event;
 use tidegate_model::nats::Operation;
@@ -18,12 +18,15 @@ pub(super) struct Evidence {
     /// The idle timeout removed the batch, which is a consequence of waiting without pings.
     expired: bool,
     frame_lost: bool,
+    /// A reset loses the bytes in flight, for which the wire lane has no event.
+    link_failed: bool,
     leader_changed: bool,
 }
 
 impl Evidence {
     #[inline]
-    pub(super) fn see(&mut self, at: Time, event: &Event) {
+    pub(super) fn see(&mut self, event: &Event, check: &CheckContext<'_>) {
+        let at = check.at;
         match *event {
             Event::Published {
                 operation: Operation::Start,
@@ -43,6 +46,9 @@ impl Evidence {
             Event::RefusalSeen { code, .. } => self.end_seen |= ends_batch(code, !self.ack_seen),
             Event::BatchForgotten { idle, .. } => self.expired = idle,
             Event::Dropped { .. } => self.frame_lost = true,
+            Event::Fault { fault, .. } => {
+                self.link_failed |= matches!(check.environment.fault(fault).1, FaultScope::Link(_));
+            }
             Event::LeaderChanged { .. } => self.leader_changed = true,
             _ => {}
         }
@@ -96,7 +102,8 @@ impl EveryPublisherEnds {
                 || (self.ack_sent <= self.acked && due_at_server > self.published.0));
         let is_pending = self.dealt_with < self.published.0;
         // A new leader drops its predecessor's proposals, and forgets an end-of-batch marker.
-        let has_loss = self.lost.is_some() || evidence.leader_changed;
+        let has_loss =
+            self.lost.is_some() || evidence.leader_changed || (evidence.link_failed && is_pending);
         match wait {
             Wait::FirstReply if evidence.end_seen => cause::START_ERROR_IGNORED,
             _ if evidence.end_seen => cause::BLOCKED_AFTER_END,
