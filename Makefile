@@ -20,7 +20,7 @@ RELEASES ?= 2.14.0 2.14.1 2.14.2 2.14.3 2.14.4 2.14.5 2.14.6 2.15.0
 REPEATS ?= 20
 FAULT_FILES = $(sort $(wildcard workloads/*-gap-*.toml))
 
-.PHONY: help verify fmt-check lint test doc fix bench release dist check-install soak soak-timing soak-live tables live-tables deny audit
+.PHONY: help verify fmt-check lint test doc fix bench release dist check-install soak soak-clients soak-timing soak-live tables live-tables deny audit
 
 help: ## List the targets
 	@grep -E '^[a-z-]+:.*##' Makefile | sed 's/:.*##/	/'
@@ -70,7 +70,7 @@ check-install: ## Check that the tokio patch resolves with -p, without Cargo.loc
 	$(CARGO) install --locked --debug --force --path . --root $(TARGET_DIR)/installed
 	$(TARGET_DIR)/installed/bin/tidegate --version
 
-soak: release soak-timing ## Run the randomised tests and fuzz targets at length
+soak: release soak-timing soak-clients ## Run the randomised tests and fuzz targets at length
 	$(TIDEGATE) sim sims/nats/*.toml --seeds $(SEEDS)
 	TIDEGATE_RAFT_SEEDS=$(RAFT_SEEDS) TIDEGATE_CLUSTER_SEEDS=$(CLUSTER_SEEDS) \
 	  TIDEGATE_SCENARIO_SEEDS=$(SCENARIO_SEEDS) TIDEGATE_LANE_SEEDS=$(LANE_SEEDS) \
@@ -83,6 +83,9 @@ soak: release soak-timing ## Run the randomised tests and fuzz targets at length
 	done; done
 	BOLERO_RANDOM_TEST_TIME_MS=$(FUZZ_MS) BOLERO_RANDOM_ITERATIONS=1000000000 \
 	  $(CARGO) test --locked --release --test fuzz
+
+soak-clients: ## Compare the client profiles with the real packages; needs Go, Node.js and python3.13
+	$(CARGO) test --locked --test cli profiles:: -- --ignored
 
 soak-timing: ## Also assert on wall time and CPU share; needs an idle machine
 	TIDEGATE_TIMING_CHECKS=1 $(CARGO) test --locked --release --test cli --test live -- --test-threads 1

@@ -16,6 +16,7 @@ mod fixtures;
 mod input;
 mod live;
 mod output;
+mod profiles;
 mod raw;
 mod readme;
 mod report;

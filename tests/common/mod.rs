@@ -44,10 +44,15 @@ pub(crate) fn run_in(
         .unwrap_or_else(|error| panic!("{}: {error}", scenario.file))
 }
 
-/// The sorted absolute paths of the TOML files under `folder`.
+/// The sorted absolute paths of the TOML files directly in `folder`.
 pub(crate) fn files(folder: &str) -> Vec<String> {
     let whole = |name: &String| tree::top().join(name).to_string_lossy().into_owned();
-    tree::files(folder, "toml").iter().map(whole).collect()
+    let is_direct = |name: &&String| name.rsplit_once('/').unwrap().0 == folder;
+    tree::files(folder, "toml")
+        .iter()
+        .filter(is_direct)
+        .map(whole)
+        .collect()
 }
 
 /// Runs a scenario through the public API.

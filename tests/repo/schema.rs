@@ -27,6 +27,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("SizeRange", "### Uniform sizes"),
     ("WeightedSize", "### Weighted sizes"),
     ("SizeSpread", "### Log-normal sizes"),
+    ("KnobOverrides", "## `knobs`"),
     ("Pause", "## `pauses`"),
     ("HeaderRule", "## `headers`"),
     ("ServerSettings", "## `[server]`"),

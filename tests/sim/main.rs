@@ -6,12 +6,14 @@
 mod common;
 
 mod api_latency;
+mod clients;
 mod cluster_random;
 mod determinism;
 mod disks;
 mod faults;
 mod flow_policies;
 mod judges;
+mod known_bugs;
 mod lawful;
 mod leader_changes;
 mod load;

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a maintenance script may panic")]
 
+mod clients;
 mod leader_changes;
 mod live_figures;
 mod third_party;
@@ -18,7 +19,8 @@ const USAGE: &str = "\
 Usage: cargo xtask <TASK>
 
 Tasks:
-  generate        Write the JSON Schemas, THIRD-PARTY.md and docs/live-figures.md
+  generate        Write the JSON Schemas, THIRD-PARTY.md, docs/clients.md and docs/live-figures.md
+  clients         Write only docs/clients.md
   leader-changes  Simulate leader changes and write docs/leader-changes.md
   live-figures    Measure workloads/ on local servers, then generate (run it with `make live-tables`)";
 
@@ -26,6 +28,7 @@ fn main() -> ExitCode {
     let task = std::env::args().skip(1).collect::<Vec<_>>().join(" ");
     let files = match task.as_str() {
         "generate" => generated(),
+        "clients" => vec![clients::document()],
         "leader-changes" => vec![leader_changes::document()],
         "live-figures" => {
             live_figures::measure();
@@ -46,7 +49,7 @@ fn main() -> ExitCode {
 /// A path relative to the repository root, and its contents.
 type Generated = (&'static str, String);
 
-/// The files that are derived from the sources without running a scenario.
+/// The files that are quick to derive from the sources.
 fn generated() -> Vec<Generated> {
     let json = |schema: &Value| format!("{schema:#}\n");
     let mut files = vec![
@@ -61,6 +64,7 @@ fn generated() -> Vec<Generated> {
             json(schema_for!(Comparison).as_value()),
         ),
         third_party::document(),
+        clients::document(),
     ];
     files.extend(live_figures::documents());
     files

@@ -14,7 +14,7 @@ use crate::client::{
 use tidegate_core::machine::Time;
 use tidegate_model::batch::fast::publisher::Settings;
 use tidegate_model::event::{BatchNumber, Event, Outcome};
-use tidegate_model::nats::BatchSequence;
+use tidegate_model::nats::{BatchSequence, Operation};
 use tidegate_scenario::Commit;
 
 /// Simulated client CPU time accumulates to this amount before the runner sleeps.
@@ -328,6 +328,10 @@ impl<W: ClientContext> ClientContext for EventTap<'_, W> {
 
     fn named(&self, batch: BatchNumber, id: &str) {
         self.world.named(batch, id);
+    }
+
+    fn refuses(&self, batch: BatchNumber, operation: Operation) -> bool {
+        self.world.refuses(batch, operation)
     }
 
     fn arrival(&self) -> Option<Time> {
