@@ -5,8 +5,11 @@
 //! and fix.
 
 mod arrival;
+mod calibration;
 mod check;
 mod client_checks;
+mod consumers;
+mod cpu;
 mod defect;
 mod draft;
 mod environment;
@@ -36,6 +39,7 @@ mod sizes;
 mod slo;
 mod spelling;
 mod stream;
+mod stream_config;
 mod subjects;
 mod text;
 mod worlds;
@@ -43,6 +47,9 @@ mod worlds;
 pub use arrival::{
     Arrival, MomentOrigin, MomentShare, MomentUnit, RateChange, Timestamps, TimestampsFile,
 };
+pub use calibration::{Calibration, Measured};
+pub use consumers::{AckPolicy, Consumers};
+pub use cpu::CpuSettings;
 pub use defect::{BugOf, Defect};
 pub use error::InputError;
 
@@ -62,8 +69,12 @@ pub use publishers::{
 };
 pub use read::config_hash;
 pub use schema::{scenario_schema, workload_schema};
+pub use sizes::MAX_LIVE_PAYLOAD;
 pub use slo::{Objective, Slo, SloMetric};
-pub use stream::{Discard, PersistMode, Storage, StreamSettings};
+pub use stream::{
+    Compression, Discard, PersistMode, Placement, Retention, Storage, StreamSettings,
+};
+pub use stream_config::StreamImport;
 pub use worlds::{Lane, LiveServers, SETTINGS_OF_REAL_SERVERS, Substrate};
 
 #[cfg(test)]

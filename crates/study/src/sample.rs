@@ -59,6 +59,9 @@ pub struct Sample {
     pub(crate) slo_ratio: f64,
     /// Warning codes.
     pub(crate) warnings: Vec<String>,
+    /// Of real servers.
+    #[serde(skip)]
+    pub(crate) server_version: Option<String>,
 }
 
 impl Sample {
@@ -76,7 +79,7 @@ impl Sample {
             objectives().map(
                 |(objective, check)| match (check.measured, objective.metric) {
                     (None, _) => f64::from(f32::MAX),
-                    (Some(value), SloMetric::Throughput) => objective.limit / value.max(1.0),
+                    (Some(value), metric) if metric.is_rate() => objective.limit / value.max(1.0),
                     (Some(value), _) if objective.limit > 0.0 => value / objective.limit,
                     (Some(value), _) if value > 0.0 => 1.0 + value,
                     (Some(_), _) => 0.0,
@@ -97,6 +100,14 @@ impl Sample {
             longest_wait_ns: result.stall_time_ns.waits.max as f64,
             lost: result.totals.lost,
             gap_rate: result.gap_rate,
+            server_version: result.notes.iter().find_map(|note| {
+                Some(
+                    note.strip_prefix("nats-server ")?
+                        .split_once(" at ")?
+                        .0
+                        .to_owned(),
+                )
+            }),
             granted_flow: result.granted_flow(),
             slo_values: checks.iter().map(|check| check.measured).collect(),
             slo_ratio: ratios.fold(0.0, f64::max),
@@ -180,6 +191,9 @@ fn failure(result: &RunResult) -> Option<(Status, String)> {
     warned(Warning::ACKNOWLEDGED_LOSS, Status::Failed)
         .filter(|_| !loss_expected)
         .or_else(|| overload(result))
+        .or_else(|| {
+            warned(Warning::CONSUMERS_BEHIND, Status::Overloaded).filter(|_| result.is_open_loop())
+        })
         .or_else(|| warned(Warning::NOTHING_MEASURED, Status::Failed))
         .or_else(|| {
             result.partial.then(|| {
