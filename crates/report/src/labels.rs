@@ -59,9 +59,7 @@ pub(super) const fn loss(cause: DropCause) -> &'static str {
 
 /// A fault of the scenario.
 pub(super) fn fault(faults: &[Fault], index: u32) -> String {
-    let action = faults
-        .get(index as usize)
-        .map_or("", |fault| fault.action.word());
+    let action = faults.get(index as usize).map_or("", Fault::word);
     format!("fault {index}: {action}")
 }
 

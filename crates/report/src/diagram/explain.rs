@@ -1,6 +1,6 @@
 //! Builds the sequence diagram of a stall or violation from the events of its batch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::text::duration;
 use crate::{Stall, Violation, labels};
@@ -9,6 +9,7 @@ use tidegate_core::machine::Time;
 use tidegate_model::event::{DropCause, Event, Observer};
 use tidegate_model::nats::{BatchSequence, Operation};
 use tidegate_model::raft::RaftEvent;
+use tidegate_observe::judge::cause;
 use tidegate_scenario::{Fault, FaultAction, Settings};
 
 /// The number of rows in a finished diagram.
@@ -26,12 +27,16 @@ pub struct Explainer<'s> {
     publisher: Option<u32>,
     batch: Option<u32>,
     until: Time,
-    verdict: String,
+    verdict: &'static str,
+    cause: String,
     diagram: Diagram,
     pending: Vec<Row>,
     /// The column of the latest leader.
     leader: usize,
     window: WindowState,
+    /// The highest sequence that the stream has stored or discarded.
+    processed: BatchSequence,
+    unseen_acks: BTreeSet<BatchSequence>,
     /// The column in which each fault was drawn.
     fault_columns: BTreeMap<u32, usize>,
     /// Whether the client reports its pings. Otherwise they are drawn when they arrive.
@@ -81,29 +86,35 @@ impl Kind {
 }
 
 impl<'s> Explainer<'s> {
-    /// Explains the first violation, or else the first stall. Returns `None` if there is neither.
+    /// Explains the first violation, or else the first stall, preferring the causes that the scenario
+    /// expects and stalls that are not outages. Returns `None` if there is no finding.
     pub fn new(settings: &'s Settings, violations: &[Violation], stalls: &[Stall]) -> Option<Self> {
-        let (publisher, batch, at_ns, verdict, cause) = match violations.first() {
-            Some(found) => (
-                found.publisher,
-                found.batch,
-                found.at_ns,
-                format!("violation: {}", found.judge),
-                sentence(&found.message),
-            ),
-            None => {
-                let found = stalls.first()?;
-                let (publisher, batch) = (Some(found.publisher), Some(found.batch));
-                (
-                    publisher,
-                    batch,
+        let is_other = |cause| !settings.expect.causes.contains(cause);
+        let (publisher, batch, at_ns, verdict, cause, text) =
+            match violations.iter().min_by_key(|found| is_other(&found.cause)) {
+                Some(found) => (
+                    found.publisher,
+                    found.batch,
                     found.at_ns,
-                    "stall".to_owned(),
-                    stall_cause(found),
-                )
-            }
-        };
-        let mut diagram = Diagram::new(cause);
+                    "violation",
+                    &found.cause,
+                    &found.message,
+                ),
+                None => {
+                    let found = stalls
+                        .iter()
+                        .min_by_key(|found| (is_other(&found.cause), found.outage))?;
+                    (
+                        Some(found.publisher),
+                        Some(found.batch),
+                        found.at_ns,
+                        "stall",
+                        &found.cause,
+                        &found.explanation,
+                    )
+                }
+            };
+        let mut diagram = Diagram::new(sentence(text));
         diagram.participant(publisher.map_or_else(
             || "publishers".to_owned(),
             |index| format!("publisher {index}"),
@@ -117,6 +128,9 @@ impl<'s> Explainer<'s> {
             batch,
             until: Time::from_nanos(at_ns),
             verdict,
+            cause: cause.clone(),
+            processed: BatchSequence(0),
+            unseen_acks: BTreeSet::new(),
             diagram,
             pending: Vec::new(),
             leader: PUBLISHER + 1,
@@ -133,10 +147,41 @@ impl<'s> Explainer<'s> {
 
     /// Returns the diagram, which ends with the finding.
     pub fn finish(mut self) -> Diagram {
+        self.infer_losses();
         self.draw(self.pending.len());
-        self.diagram.alert(self.until, PUBLISHER, self.verdict);
+        self.diagram.alert(
+            self.until,
+            PUBLISHER,
+            format!("{}: {}", self.verdict, self.cause),
+        );
         self.diagram.truncate(ROWS);
         self.diagram
+    }
+
+    /// Marks the frames that the diagnosis found missing. Bytes lost with a socket have no event.
+    fn infer_losses(&mut self) {
+        match self.cause.as_str() {
+            cause::FLOW_ACK_LOST_NO_PING | cause::FIRST_ACK_LOST_NO_PING => {
+                for sequence in std::mem::take(&mut self.unseen_acks) {
+                    self.lose(None, sequence, DropCause::Cut);
+                }
+            }
+            cause::MESSAGES_LOST_NO_PING
+                if self
+                    .fault_columns
+                    .keys()
+                    .any(|&fault| self.faults[fault as usize].action == FaultAction::Cut) =>
+            {
+                for previous in self.processed.0..self.window.sent.0 {
+                    self.lose(
+                        Some(Operation::Append),
+                        BatchSequence(previous).next(),
+                        DropCause::Cut,
+                    );
+                }
+            }
+            _ => {}
+        }
     }
 
     fn see_batch(&mut self, at: Time, event: &Event) {
@@ -168,6 +213,7 @@ impl<'s> Explainer<'s> {
             } if !self.reports_pings => self.add(at, Kind::Request(Operation::Ping), sequence),
             Event::AckSeen { flow, sequence, .. } if sequence >= window.acked => {
                 window.acked = sequence;
+                self.unseen_acks.retain(|unseen| *unseen > sequence);
                 window.flow = if flow == 0 { window.flow } else { flow };
             }
             Event::Blocked { .. } => {
@@ -216,8 +262,18 @@ impl<'s> Explainer<'s> {
                 operation,
                 sequence,
                 ..
-            } => self.lose(at, operation, sequence, cause),
+            } => {
+                if !self.lose(operation, sequence, cause)
+                    && let Some(unreported) = operation
+                {
+                    self.push(at, self.leader, Kind::Request(unreported), sequence.0);
+                    self.lose(operation, sequence, cause);
+                }
+            }
             _ => {
+                if let Event::AckSent { sequence, .. } = *event {
+                    self.unseen_acks.insert(sequence);
+                }
                 if let Some((text, sequence)) = labels::reply(event) {
                     self.add(at, Kind::Reply(text), sequence);
                 }
@@ -273,7 +329,7 @@ impl<'s> Explainer<'s> {
             let is_per_publisher = fault.frame.is_some() || fault.action.is_of_links();
             let is_elsewhere =
                 is_per_publisher && fault.publisher.is_some() && fault.publisher != self.publisher;
-            fault.action != FaultAction::Drop && !is_elsewhere
+            (fault.action != FaultAction::Drop || fault.refused) && !is_elsewhere
         })
     }
 
@@ -287,6 +343,9 @@ impl<'s> Explainer<'s> {
 
     /// Adds a row for one sequence, or extends a recent range.
     fn add(&mut self, at: Time, kind: Kind, BatchSequence(sequence): BatchSequence) {
+        if matches!(kind, Kind::Processed(_)) {
+            self.processed = BatchSequence(sequence);
+        }
         let recent = self.pending.iter_mut().rev().take(3);
         let same = recent
             .take_while(|row| row.kind.is_range())
@@ -323,14 +382,13 @@ impl<'s> Explainer<'s> {
         });
     }
 
-    /// Marks a frame as lost, splitting the range that contains it.
+    /// Marks a frame as lost, splitting the range that contains it. Returns whether it was found.
     fn lose(
         &mut self,
-        at: Time,
         operation: Option<Operation>,
         BatchSequence(sequence): BatchSequence,
         cause: DropCause,
-    ) {
+    ) -> bool {
         let found = self.pending.iter().rposition(|row| {
             let is_frame = match operation {
                 Some(operation) => row.kind == Kind::Request(operation),
@@ -338,13 +396,8 @@ impl<'s> Explainer<'s> {
             };
             is_frame && row.lost.is_none() && (row.first..=row.last).contains(&sequence)
         });
-        let index = match (found, operation) {
-            (Some(index), _) => index,
-            (None, None) => return,
-            (None, Some(operation)) => {
-                self.push(at, self.leader, Kind::Request(operation), sequence);
-                self.pending.len() - 1
-            }
+        let Some(index) = found else {
+            return false;
         };
         let row = self.pending[index].clone();
         let part = |first, last, lost| Row {
@@ -368,6 +421,7 @@ impl<'s> Explainer<'s> {
         };
         self.pending
             .splice(index..=index, [before, lost, after].into_iter().flatten());
+        true
     }
 
     /// Moves the oldest `rows` into the diagram.
@@ -417,20 +471,6 @@ impl Observer for Explainer<'_> {
             None => self.see_environment(at, event),
             Some(batch) if Some(batch.0) == self.batch => self.see_batch(at, event),
             Some(_) => {}
-        }
-    }
-}
-
-fn stall_cause(stall: &Stall) -> String {
-    let Stall {
-        publisher, release, ..
-    } = stall;
-    match release.strip_prefix("none: ") {
-        Some(reason) => {
-            format!("Publisher {publisher} waits for a reply that cannot come: {reason}.")
-        }
-        None => {
-            format!("Publisher {publisher} waits for a reply that would only follow {release}.")
         }
     }
 }

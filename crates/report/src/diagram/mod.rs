@@ -11,6 +11,7 @@ pub use explain::Explainer;
 pub use svg::svg;
 pub use terminal::text;
 
+use super::rows::seconds;
 use super::text::{count, escape_html, printable, shortened};
 use tidegate_core::diagram::{Diagram, Step};
 
@@ -70,6 +71,14 @@ impl<'d> Layout<'d> {
             columns,
             steps,
             width,
+        }
+    }
+
+    /// The time of a step. Diagrams without a clock, such as a model checker's, show none.
+    fn time(&self, step: &Step) -> String {
+        match self.steps.iter().any(|(step, _)| step.at_ns > 0) {
+            true => seconds(step.at_ns),
+            false => String::new(),
         }
     }
 }

@@ -4,7 +4,6 @@ use std::fmt::Write as _;
 
 use super::{Layout, length, omission};
 use crate::html::put;
-use crate::rows::seconds;
 use crate::text::escape_html;
 use tidegate_core::diagram::{Diagram, StepKind};
 
@@ -45,7 +44,7 @@ pub fn svg(diagram: &Diagram) -> String {
     }
     canvas.y += ROW / 2;
     for (step, label) in &layout.steps {
-        for margin in omission(step).into_iter().chain([seconds(step.at_ns)]) {
+        for margin in omission(step).into_iter().chain([layout.time(step)]) {
             canvas.y += ROW;
             canvas.text((MARGIN - 20, canvas.y + 4), "end", &margin, MUTED);
         }

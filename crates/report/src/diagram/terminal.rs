@@ -1,14 +1,13 @@
 //! Renders a sequence diagram as text.
 
 use super::{Layout, omission};
-use crate::rows::seconds;
 use crate::text::printable;
 use tidegate_core::diagram::{Diagram, StepKind};
 
 /// The cause and the diagram, for a terminal.
 pub fn text(diagram: &Diagram) -> String {
     let layout = Layout::new(diagram);
-    let mut text = format!("cause  {}\n\n", printable(&diagram.cause));
+    let mut text = format!("{}\n\n", printable(&diagram.cause));
     let mut line = |margin: &str, parts: &[(usize, &str)]| {
         let mut cells = vec![' '; layout.width];
         let lifelines = layout.columns.iter().map(|&column| (column, "|"));
@@ -43,7 +42,7 @@ pub fn text(diagram: &Diagram) -> String {
             _ if from < to => format!("|{shaft}->"),
             _ => format!("|<-{shaft}"),
         };
-        line(&seconds(step.at_ns), &[(from.min(to), &drawn)]);
+        line(&layout.time(step), &[(from.min(to), &drawn)]);
     }
     text
 }

@@ -11,7 +11,7 @@ fn every_kind_of_step_is_drawn() {
     diagram.alert(Time::from_secs(5), client, "stall");
     assert_eq!(
         text(&diagram),
-        "cause  The ack was lost.
+        "The ack was lost.
 
                   client      broker
       0.000000 s  |- send --->|
