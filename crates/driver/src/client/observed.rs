@@ -2,9 +2,12 @@
 
 use tidegate_core::machine::Time;
 use tidegate_model::batch::fast::publisher::ControlFrame;
-use tidegate_model::event::{BatchNumber, Event, Outcome};
+use tidegate_model::event::{BatchNumber, DropCause, Event, Outcome};
 use tidegate_model::nats::header::Status;
 use tidegate_model::nats::{BatchSequence, GapMode, Operation};
+
+/// ADR-50's largest window.
+const MAX_WINDOW: usize = 3 * u16::MAX as usize;
 
 /// The state of a fast batch, as its frames reveal it.
 #[derive(Clone, Debug)]
@@ -20,6 +23,8 @@ pub struct ObservedBatch {
     permitted: u64,
     committing: bool,
     blocked: bool,
+    /// The connection has changed since the last frame from the publisher.
+    reconnected: bool,
     failure: Option<(Outcome, u16)>,
 }
 
@@ -36,8 +41,48 @@ impl ObservedBatch {
             permitted: 0,
             committing: false,
             blocked: false,
+            reconnected: false,
             failure: None,
         }
+    }
+
+    /// Records that the publisher has a new connection.
+    pub const fn reconnect(&mut self) {
+        self.reconnected = true;
+    }
+
+    /// The events for messages that preceded this frame but were lost, unobserved, with the previous
+    /// connection. Without them the publisher would appear to have skipped sequences.
+    pub fn lost_before(
+        &mut self,
+        operation: Operation,
+        sequence: BatchSequence,
+        now: Time,
+    ) -> Vec<Event> {
+        if !std::mem::take(&mut self.reconnected) || self.committing {
+            return Vec::new();
+        }
+        let last = sequence
+            .0
+            .saturating_sub(u64::from(operation != Operation::Ping));
+        let lost = self.sent.0.saturating_add(1)..=last.min(self.permitted.saturating_add(1));
+        lost.take(MAX_WINDOW)
+            .map(BatchSequence)
+            .flat_map(|sequence| {
+                let operation = if sequence.0 == 1 {
+                    Operation::Start
+                } else {
+                    Operation::Append
+                };
+                let dropped = Event::Dropped {
+                    batch: self.batch,
+                    cause: DropCause::Cut,
+                    operation: Some(operation),
+                    sequence,
+                };
+                [self.send(operation, sequence, 0, now), dropped]
+            })
+            .collect()
     }
 
     /// Records a frame from the publisher.
@@ -127,6 +172,11 @@ impl ObservedBatch {
     /// Whether the smallest window that a client could use leaves no room for another message.
     pub const fn may_be_full(&self) -> bool {
         self.sent.0.saturating_add(1) >= self.ack_due
+    }
+
+    /// The highest sequence of a message.
+    pub const fn sent(&self) -> BatchSequence {
+        self.sent
     }
 
     /// The highest acknowledged sequence.

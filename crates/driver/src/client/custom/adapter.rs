@@ -10,15 +10,17 @@ use async_nats::{Client, Error};
 use bytes::Bytes;
 
 use super::{BatchOptions, Call, Publisher};
-use crate::client::port::control_frame;
-use crate::client::{BatchEnd, BatchSettings, ClientContext, Message, Next, ObservedBatch, Source};
+use crate::client::{
+    BatchEnd, BatchSettings, ClientContext, Message, Next, ObservedBatch, Source,
+    read_control_frame,
+};
 use crate::load::Timed;
 use tidegate_core::machine::Time;
+use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, Event, Outcome, PublisherId};
-use tidegate_model::nats::header::HeaderBlock;
 use tidegate_model::nats::reply::{self, FastReply, Parsed};
 use tidegate_model::nats::{BatchSequence, Operation, wire};
-use tidegate_observe::judge::{EveryPublisherEnds, Judge as _, Violation};
+use tidegate_observe::judge::{CALL_RESULTS, Violation, cause};
 
 /// Simulated time advances only when every task is idle. After this long, the connection has written what it
 /// can, and a call that is still pending is really waiting.
@@ -27,10 +29,12 @@ const SETTLE: Time = Time::from_nanos(1);
 /// The number of recent batches to which a frame can be attributed.
 const MAX_BATCHES: usize = 64;
 
-/// A message that passed a publisher's socket.
+/// Activity on a publisher's socket.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum TappedFrame {
+    /// A new connection.
+    Connected,
     /// From the publisher.
     Sent(wire::Publish),
     /// From the server.
@@ -40,9 +44,12 @@ pub enum TappedFrame {
 /// One simulated instance of a [`Publisher`].
 pub struct CustomClient {
     publisher: Publisher,
+    id: PublisherId,
     /// The current batch, and earlier ones whose messages the connection may still be buffering.
     batches: RefCell<BTreeMap<BatchNumber, Batch>>,
     misuse: OnceCell<String>,
+    /// The first violation that events cannot express.
+    violation: OnceCell<Violation>,
 }
 
 struct Batch {
@@ -53,6 +60,9 @@ struct Batch {
     /// The payload and intended send time of each offered message that has not reached the socket.
     unsent: VecDeque<(Bytes, Time)>,
     sent: Rc<Cell<BatchSequence>>,
+    offered: u64,
+    /// The count in the PubAck.
+    counted: Option<BatchSequence>,
     /// Whether a call is waiting.
     waiting: bool,
     /// When a call last started or a reply last arrived.
@@ -62,11 +72,13 @@ struct Batch {
 
 impl CustomClient {
     /// Creates an instance without batches.
-    pub const fn new(publisher: Publisher) -> Self {
+    pub const fn new(publisher: Publisher, id: PublisherId) -> Self {
         Self {
             publisher,
             batches: RefCell::new(BTreeMap::new()),
+            id,
             misuse: OnceCell::new(),
+            violation: OnceCell::new(),
         }
     }
 
@@ -75,40 +87,71 @@ impl CustomClient {
         self.misuse.get().map(String::as_str)
     }
 
-    /// The finding for a panic in the publisher's code.
-    pub fn panic_violation(&self, at: Time, publisher: Option<PublisherId>) -> Violation {
-        Violation {
-            judge: EveryPublisherEnds::NAME,
-            clause: EveryPublisherEnds::CLAUSE,
-            cause: EveryPublisherEnds::NAME,
+    /// The first violation that only the publisher's calls reveal.
+    pub fn violation(&self) -> Option<&Violation> {
+        self.violation.get()
+    }
+
+    /// Records a panic in the publisher's code.
+    pub fn panicked(&self, at: Time) {
+        self.report(
             at,
-            publisher,
-            batch: self.batches.borrow().keys().next_back().copied(),
-            message: "the publisher panicked".to_owned(),
+            cause::PUBLISHER_PANICKED,
+            "the publisher panicked".to_owned(),
+        );
+    }
+
+    fn report(&self, at: Time, cause: &'static str, message: String) {
+        let (judge, clause) = CALL_RESULTS;
+        let batch = self.batches.borrow().keys().next_back().copied();
+        self.violation.get_or_init(|| Violation {
+            judge,
+            clause,
+            cause,
+            at,
+            publisher: Some(self.id),
+            batch,
+            message,
+        });
+    }
+
+    /// Compares a successful commit with the traffic. The judges compare it with the stream.
+    fn check_commit(&self, at: Time, count: u64) {
+        let (offered, sent, counted) =
+            self.current(|batch| (batch.offered, batch.observed.sent().0, batch.counted));
+        if sent == 0 {
+            self.reject("committed without sending the given payloads as a fast batch".to_owned());
+        } else if counted != Some(BatchSequence(count)) {
+            let message = format!("commit returned a count of {count}, which no PubAck reported");
+            self.report(at, cause::COUNT_WITHOUT_PUB_ACK, message);
+        } else if sent < offered {
+            let message =
+                format!("commit returned success, but only {sent} of {offered} messages were sent");
+            self.report(at, cause::MESSAGE_NEVER_SENT, message);
         }
     }
 
     /// Emits the events for a frame on this publisher's socket.
     pub fn observe(&self, frame: &TappedFrame, world: &impl ClientContext) {
-        let subject = match frame {
-            TappedFrame::Sent(publish) => publish.reply.as_ref(),
-            TappedFrame::Received(message) => Some(&message.subject),
-        };
-        let subject = subject.map_or("", wire::Token::as_str);
-        match (reply::parse(subject), frame) {
-            (Parsed::NotFast, _) => {}
-            (Parsed::Fast(reply), TappedFrame::Sent(publish)) => {
-                self.sent(reply, &publish.payload, world)
+        match frame {
+            TappedFrame::Connected => {
+                for batch in self.batches.borrow_mut().values_mut() {
+                    batch.observed.reconnect();
+                }
             }
-            (Parsed::Fast(reply), TappedFrame::Received(message)) => {
-                self.received(reply.batch_id, message, world)
+            TappedFrame::Received(message) => self.received(message, world),
+            TappedFrame::Sent(publish) => {
+                match reply::parse(publish.reply.as_ref().map_or("", wire::Token::as_str)) {
+                    Parsed::NotFast => {}
+                    Parsed::Fast(reply) => self.sent(reply, &publish.payload, world),
+                    Parsed::BadPattern(rule) => {
+                        self.reject(format!("sent a malformed reply subject: {rule}"))
+                    }
+                    Parsed::BadBatchId => {
+                        self.reject("sent a batch ID of more than 64 bytes".to_owned())
+                    }
+                }
             }
-            (Parsed::BadPattern(rule), _) => self.reject(format!(
-                "sent the malformed reply subject {subject}: {rule}"
-            )),
-            (Parsed::BadBatchId, _) => self.reject(format!(
-                "sent a batch ID of more than 64 bytes in {subject}"
-            )),
         }
     }
 
@@ -143,22 +186,13 @@ impl CustomClient {
                 ));
             }
         }
-        let (
-            now,
-            FastReply {
-                operation,
-                sequence,
-                ..
-            },
-        ) = (world.now(), reply);
+        let (now, operation, sequence) = (world.now(), reply.operation, reply.sequence);
+        emit(world, batch.observed.lost_before(operation, sequence, now));
         let mut intended = now;
         if let Some(index) = batch.position(payload).filter(|_| operation.stores()) {
             intended = batch.unsent[index].1;
             // Earlier messages were lost in the buffer of a connection that broke.
             batch.unsent.drain(..=index);
-            if !batch.ended {
-                batch.sent.set(sequence);
-            }
         }
         if matches!(operation, Operation::Commit | Operation::CommitEob) {
             emit(world, batch.observed.unblock());
@@ -168,20 +202,27 @@ impl CustomClient {
             now,
             batch.observed.send(operation, sequence, bytes, intended),
         );
+        if !batch.ended {
+            batch.sent.set(batch.observed.sent());
+        }
     }
 
-    fn received(&self, id: &str, message: &wire::Message, world: &impl ClientContext) {
-        let header = message
-            .header
-            .as_ref()
-            .and_then(|block| HeaderBlock::parse(block).ok());
-        let status = header.and_then(|header| Some(header.status?.code));
+    fn received(&self, message: &wire::Message, world: &impl ClientContext) {
+        let Parsed::Fast(FastReply { batch_id: id, .. }) = reply::parse(message.subject.as_str())
+        else {
+            return;
+        };
         let mut batches = self.batches.borrow_mut();
         if let Some(batch) = batches
             .values_mut()
             .find(|batch| !batch.ended && batch.has_id(id))
-            && let Ok(frame) = control_frame(status, &message.payload)
+            && let Ok(frame) = read_control_frame(message)
         {
+            if let ControlFrame::PubAck(ack) = frame {
+                batch
+                    .counted
+                    .get_or_insert_with(|| ack.count.unwrap_or_default());
+            }
             batch.last_input = world.now();
             world.tell(world.now(), batch.observed.receive(frame));
             // The first call may go on to wait for the window.
@@ -216,6 +257,8 @@ impl CustomClient {
             id: None,
             unsent: VecDeque::new(),
             sent,
+            offered: 0,
+            counted: None,
             waiting: false,
             last_input: world.now(),
             ended: false,
@@ -227,12 +270,10 @@ impl CustomClient {
         let result = self.drive(connection, options, world, source).await;
         let returned = world.now();
         world.until(returned + SETTLE).await;
-        let end = self.current(|batch| {
-            if batch.id.is_none() && matches!(result, Ok(Some(_))) {
-                self.reject("committed without sending the given payloads as a fast batch on the given connection".to_owned());
-            }
-            batch.end(&result, returned)
-        });
+        if let Ok(Some(count)) = result {
+            self.check_commit(world.now(), count);
+        }
+        let end = self.current(|batch| batch.end(&result, returned));
         let BatchEnd {
             outcome,
             code,
@@ -263,7 +304,10 @@ impl CustomClient {
             .call(world, self.publisher.0.open(connection, options))
             .await?;
         let offer = |message: Message, intended| {
-            self.current(|batch| batch.unsent.push_back((message.payload.clone(), intended)));
+            self.current(|batch| {
+                batch.offered += 1;
+                batch.unsent.push_back((message.payload.clone(), intended));
+            });
             message
         };
         let last = loop {
@@ -273,7 +317,7 @@ impl CustomClient {
             ) {
                 Next::Offer(message, intended) => {
                     self.call(world, calls.add(offer(message, intended)))
-                        .await?
+                        .await?;
                 }
                 Next::Wait(until) => world.until(until).await,
                 Next::Commit(message, intended) => break Some(offer(message, intended)),
@@ -352,8 +396,8 @@ impl Batch {
     }
 }
 
-fn emit(world: &impl ClientContext, event: Option<Event>) {
-    if let Some(event) = event {
+fn emit(world: &impl ClientContext, events: impl IntoIterator<Item = Event>) {
+    for event in events {
         world.tell(world.now(), event);
     }
 }

@@ -8,8 +8,8 @@ use async_nats::{Client, ConnectOptions};
 use tokio::net::TcpListener;
 
 use super::clock::ServerClock;
+use super::custom::Tap;
 use super::publisher::{PublisherContext, Shared};
-use super::tap::Tap;
 use super::{PORT, SERVER};
 use crate::serve::serve;
 use tidegate_core::machine::Time;

@@ -3,10 +3,12 @@
 //! The modelled server and each publisher run on separate hosts, connected by a substrate. `clock`
 //! starts the run once all clients are connected, `publisher` provides a publisher's context,
 //! `share` builds the shared state, `quiescence` tracks data in flight, `hosts` contains the host
-//! tasks, and `run` drives the simulation and applies link faults. `tap` observes a user's own
-//! publisher, and `patch` checks that clients are linked to the simulated network.
+//! tasks, and `run` drives the simulation and applies link faults. `tap` decodes socket traffic,
+//! for `custom` (a user's own publisher) and `hidden` (jetstream-extra).
+//! `patch` checks that clients are linked to the simulated network.
 
 mod clock;
+mod custom;
 mod hidden;
 mod hosts;
 mod patch;

@@ -1,15 +1,14 @@
 //! Drives a wire-lane run and applies its link faults.
 
-use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
+use super::custom::Taps;
 use super::hidden::HiddenValues;
 use super::hosts;
 use super::publisher::{PublisherContext, Shared};
 use super::share::{link, share};
-use super::tap::Taps;
-use super::{SERVER, host_of, patch, publisher_on};
+use super::{SERVER, host_of, patch};
 use crate::sim::run::{RunControl, SimOutcome};
 use crate::sim::substrate::{
     EventSubstrate, Links, Progress, Substrate, TurmoilSubstrate, isolated,
@@ -19,11 +18,12 @@ use tidegate_core::machine::Time;
 use tidegate_core::net::fault::LinkFault;
 use tidegate_core::net::limit::Limit;
 use tidegate_core::seed::Seed;
-use tidegate_driver::client::{CustomClient, Publisher};
+use tidegate_driver::client::Publisher;
 use tidegate_driver::fault::{ClusterView, Effect, FaultSchedule, Faults, Transition};
 use tidegate_driver::load::{ClientCode, MessageMaker, MessagesOfRun, Plan};
 use tidegate_driver::watch::Observers;
 use tidegate_model::event::PublisherId;
+use tidegate_observe::judge::ClientChecks;
 use tidegate_scenario::{Lane, Settings, Substrate as SubstrateName};
 
 /// Runs a scenario on a dedicated thread.
@@ -100,7 +100,7 @@ enum Ended {
     TimeLimit,
     Stopped,
     /// The user's publisher panicked.
-    Panicked(IpAddr),
+    Panicked,
 }
 
 impl<'s, S: Substrate> World<'s, S> {
@@ -140,7 +140,7 @@ impl<'s, S: Substrate> World<'s, S> {
             let tap = taps
                 .as_mut()
                 .filter(|_| group.client.is_fast_ingest())
-                .map(|taps| taps.attach(host_of(publisher)));
+                .map(|taps| taps.attach(publisher));
             let software = Box::pin(hosts::publisher(context, task, tap));
             substrate.host(host_of(publisher), software);
         }
@@ -175,7 +175,10 @@ impl<'s, S: Substrate> World<'s, S> {
         } = control;
         let observer =
             observer.map(|observer| observer as &mut dyn tidegate_model::event::Observer);
-        let observers = Observers::new(self.settings, true, observer);
+        let mut observers = Observers::new(self.settings, true, observer);
+        if self.taps.is_some() {
+            observers.check_clients(ClientChecks::Wire);
+        }
         let mut observers = HiddenValues::new(self.settings, &self.shared.batches, observers);
         let mut steps = 0;
         let ended = loop {
@@ -196,10 +199,13 @@ impl<'s, S: Substrate> World<'s, S> {
                     self.advance_faults()?;
                     steps += self.shared.log.drain(&mut observers);
                 }
-                Progress::Panicked(host) if self.custom(host).is_some() => {
-                    break Ended::Panicked(host);
-                }
                 Progress::Panicked(host) => {
+                    if let Some(client) =
+                        self.taps.as_ref().and_then(|taps| taps.clients.get(&host))
+                    {
+                        client.panicked(self.shared.clock.now());
+                        break Ended::Panicked;
+                    }
                     let message = format!("client code panicked on host {host}");
                     return Err(SimError::new("client", &message));
                 }
@@ -220,15 +226,13 @@ impl<'s, S: Substrate> World<'s, S> {
         }
         let end = match ended {
             Ended::Done => self.shared.log.last_at(),
-            Ended::TimeLimit | Ended::Stopped | Ended::Panicked(_) => self.shared.clock.now(),
+            Ended::TimeLimit | Ended::Stopped | Ended::Panicked => self.shared.clock.now(),
         };
         let mut seen = observers.finish(end);
-        if let Ended::Panicked(host) = ended
-            && let Some(client) = self.custom(host)
-        {
-            let violation = client.panic_violation(end, publisher_on(&host.to_string()));
-            seen.findings.violations.insert(0, violation);
-        }
+        let clients = self.taps.iter().flat_map(|taps| taps.clients.values());
+        seen.findings
+            .violations
+            .extend(clients.filter_map(|client| client.violation().cloned()));
         Ok(SimOutcome {
             seen,
             end,
@@ -236,11 +240,6 @@ impl<'s, S: Substrate> World<'s, S> {
             unfinished: ended == Ended::TimeLimit && self.shared.unfinished.get() > 0,
             steps,
         })
-    }
-
-    /// The user's publisher on `host`, if any.
-    fn custom(&self, host: IpAddr) -> Option<&Rc<CustomClient>> {
-        self.taps.as_ref()?.clients.get(&host)
     }
 
     /// The error for clients that never connect, for example because the link is too slow for the

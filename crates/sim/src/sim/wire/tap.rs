@@ -1,85 +1,62 @@
 //! Decodes the traffic on a publisher's sockets without affecting it.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::fmt;
 use std::io::{self, IoSlice};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use tokio::hook::{self, Connecting, Installed, Listener, Network, Stream};
 use tokio::io::ReadBuf;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use tidegate_driver::client::{CustomClient, Publisher, TappedFrame};
+use tidegate_driver::client::TappedFrame;
 use tidegate_model::nats::wire::{ClientFrame, Decoder, Limits, ServerFrame};
 
-/// The instances of a user's publisher. While this exists, it wraps the thread's simulated network.
-pub(super) struct Taps {
-    publisher: Publisher,
-    pub(super) clients: BTreeMap<IpAddr, Rc<CustomClient>>,
-    network: Rc<TappedNetwork>,
-    _installed: Installed,
+/// Receives the frames of one connection.
+pub(super) type FrameSink = Box<dyn Fn(TappedFrame) + Send + Sync>;
+
+/// Which traffic to decode.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Directions {
+    Received,
+    Both,
 }
 
-/// One instance and its traffic.
-pub(super) struct Tap {
-    pub(super) client: Rc<CustomClient>,
-    pub(super) frames: UnboundedReceiver<TappedFrame>,
-}
-
-impl Taps {
-    /// Wraps the network of the substrate, which must outlive the result.
-    pub(super) fn install(publisher: &Publisher) -> Self {
-        let network = Rc::new(TappedNetwork {
-            inner: hook::network().expect("a substrate installs its network"),
-            hosts: RefCell::default(),
-        });
-        Self {
-            publisher: publisher.clone(),
-            clients: BTreeMap::new(),
-            _installed: hook::install(Rc::clone(&network) as _),
-            network,
-        }
-    }
-
-    /// Creates the instance for `host`.
-    pub(super) fn attach(&mut self, host: IpAddr) -> Tap {
-        let (sender, frames) = unbounded_channel();
-        self.network.hosts.borrow_mut().insert(host, sender);
-        let client = Rc::new(CustomClient::new(self.publisher.clone()));
-        self.clients.insert(host, Rc::clone(&client));
-        Tap { client, frames }
-    }
-
-    /// Why the run says nothing about the publisher, if so.
-    pub(super) fn misuse(&self) -> Option<&str> {
-        if self.clients.is_empty() {
-            return Some("the scenario has no fast publisher to replace; remove its `client` key");
-        }
-        self.clients.values().find_map(|client| client.misuse())
-    }
+/// Taps each new connection of this thread for which `sink` returns one. Drop the result before the substrate.
+pub(super) fn install(
+    directions: Directions,
+    sink: impl Fn() -> Option<FrameSink> + 'static,
+) -> Installed {
+    hook::install(Rc::new(TappedNetwork {
+        inner: hook::network().expect("a substrate installs its network"),
+        directions,
+        sink: Box::new(sink),
+    }))
 }
 
 struct TappedNetwork {
     inner: Rc<dyn Network>,
-    hosts: RefCell<BTreeMap<IpAddr, UnboundedSender<TappedFrame>>>,
+    directions: Directions,
+    sink: Box<dyn Fn() -> Option<FrameSink>>,
 }
 
 impl Network for TappedNetwork {
     fn connect(&self, local: Option<SocketAddr>, remote: SocketAddr) -> Connecting {
         let connecting = self.inner.connect(local, remote);
-        let frames = hook::current_host().and_then(|host| self.hosts.borrow().get(&host).cloned());
-        let Some(frames) = frames else {
+        let Some(sink) = (self.sink)() else {
             return connecting;
         };
+        let directions = self.directions;
         Box::pin(async move {
+            let inner = connecting.await?;
+            sink(TappedFrame::Connected);
             Ok(Arc::new(TappedStream {
-                inner: connecting.await?,
+                inner,
+                directions,
                 sent: Mutex::new(Decoder::new(Limits::default())),
                 received: Mutex::new(Decoder::new(Limits::default())),
-                frames,
+                sink,
             }) as Arc<dyn Stream>)
         })
     }
@@ -97,13 +74,18 @@ impl Network for TappedNetwork {
     }
 }
 
-#[derive(Debug)]
 struct TappedStream {
     inner: Arc<dyn Stream>,
     sent: Mutex<Decoder<ClientFrame>>,
     received: Mutex<Decoder<ServerFrame>>,
-    /// Sending fails only after the publisher has finished, when its frames no longer matter.
-    frames: UnboundedSender<TappedFrame>,
+    directions: Directions,
+    sink: FrameSink,
+}
+
+impl fmt::Debug for TappedStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.inner.fmt(f)
+    }
 }
 
 impl Stream for TappedStream {
@@ -118,7 +100,7 @@ impl Stream for TappedStream {
         decoder.push(&buffer.filled()[before..]);
         while let Ok(Some(frame)) = decoder.next_frame() {
             if let ServerFrame::Message(message) = frame {
-                let _ = self.frames.send(TappedFrame::Received(message));
+                (self.sink)(TappedFrame::Received(message));
             }
         }
         Poll::Ready(Ok(()))
@@ -130,6 +112,9 @@ impl Stream for TappedStream {
         buffers: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = ready!(self.inner.poll_write(context, buffers))?;
+        if self.directions == Directions::Received {
+            return Poll::Ready(Ok(written));
+        }
         let mut decoder = self.sent.lock().unwrap_or_else(PoisonError::into_inner);
         let mut left = written;
         for buffer in buffers {
@@ -139,7 +124,7 @@ impl Stream for TappedStream {
         }
         while let Ok(Some(frame)) = decoder.next_frame() {
             if let ClientFrame::Publish(publish) = frame {
-                let _ = self.frames.send(TappedFrame::Sent(publish));
+                (self.sink)(TappedFrame::Sent(publish));
             }
         }
         Poll::Ready(Ok(written))
