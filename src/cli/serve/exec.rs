@@ -17,7 +17,7 @@ use crate::cli::{print, source};
 use crate::event::Outcome;
 use crate::machine::Time;
 use crate::report::{FORMAT, shell_word};
-use crate::scenario::{Commit, Scenario};
+use crate::scenario::{Commit, Scenario, Trigger};
 use crate::serve::Clock as _;
 use crate::units::Span;
 
@@ -70,10 +70,19 @@ pub(super) fn exec(
 
 fn run(
     command: &str,
-    scenario: Scenario,
+    mut scenario: Scenario,
     arguments: &ServeArguments,
     interrupt: &Interrupt,
 ) -> Result<Judged, Failure> {
+    // Count fault times from the first message, however long the command takes to start.
+    for fault in scenario
+        .settings
+        .faults
+        .iter_mut()
+        .filter(|fault| fault.from.is_some())
+    {
+        fault.after.get_or_insert(Trigger::Message);
+    }
     let settings = &scenario.settings;
     let evidence = Rc::new(RefCell::new(Some(Evidence::new(settings))));
     let ((status, malformed), served) = host(

@@ -7,8 +7,9 @@ use serde::Serialize;
 
 use super::Served;
 use crate::event::{Event, Observer};
+use crate::judge::ClientChecks;
 use crate::machine::Time;
-use crate::measure::Totals;
+use crate::measure::{BatchOutcome, Totals};
 use crate::report::diagram::{self, Explainer};
 use crate::report::{self, Stall, Verdict, Violation, printable};
 use crate::scenario::{Expect, Publishers, Settings};
@@ -55,8 +56,10 @@ impl Evidence {
             errors_count_as_acks: true,
             ..Publishers::default()
         }];
+        let mut observers = Observers::new(&settings, true, None);
+        observers.check_clients(ClientChecks::Wire);
         Self {
-            observers: Observers::new(&settings, true, None),
+            observers,
             history: VecDeque::new(),
         }
     }
@@ -95,6 +98,12 @@ impl Evidence {
             Ok(status) => Some(format!("the command failed ({status})")),
             Err(reason) => Some(format!("the command was killed because {reason}")),
         });
+        let mut endings = totals.batches.endings.iter();
+        if expect.verdict == Verdict::Pass
+            && endings.any(|ending| ending.outcome == BatchOutcome::ClientError)
+        {
+            problems.push("the command left a batch without a commit".to_owned());
+        }
         if malformed > 0 {
             problems.push(format!(
                 "malformed fast-ingest reply subjects (error 10206 or 10207): {malformed}"
@@ -121,7 +130,7 @@ impl Evidence {
                     .iter()
                     .all(|fired| fired.fault != *index)
             })
-            .map(|(index, fault)| format!("fault {index} ({}) never fired", fault.action.word()))
+            .map(|(index, fault)| format!("fault {index} ({}) never fired", fault.word()))
             .collect();
         if expect != settings.expect {
             notes.push("[expect] only permits errors and gaps; add --expect to enforce its verdict and counts".to_owned());

@@ -26,6 +26,7 @@ pub(super) struct Traffic {
 struct Batch {
     observed: ObservedBatch,
     publisher: PublisherId,
+    connection: ConnectionId,
     last_message: Time,
 }
 
@@ -103,6 +104,7 @@ impl ServerEndpoint {
                 Batch {
                     observed,
                     publisher,
+                    connection: id,
                     last_message: self.now,
                 },
             );
@@ -118,16 +120,20 @@ impl ServerEndpoint {
         let Some(batch) = self.traffic.open.get_mut(&number) else {
             return;
         };
+        if std::mem::replace(&mut batch.connection, id) != id {
+            batch.observed.reconnect();
+        }
+        let mut events = batch.observed.lost_before(operation, sequence, self.now);
+        if operation != Operation::Ping {
+            batch.last_message = self.now;
+            events.extend(batch.observed.unblock());
+        }
         let published = batch
             .observed
             .send(operation, sequence, publish.payload.bytes, self.now);
-        if operation != Operation::Ping {
-            batch.last_message = self.now;
-            if let Some(unblocked) = batch.observed.unblock() {
-                self.emit(&unblocked);
-            }
+        for event in events.iter().chain([&published]) {
+            self.emit(event);
         }
-        self.emit(&published);
     }
 
     pub(super) fn observe_reply(&mut self, to: ReplyTo, reply: &Reply) {
