@@ -84,6 +84,17 @@ soak: release soak-timing ## Run the randomised tests and fuzz targets at length
 	BOLERO_RANDOM_TEST_TIME_MS=$(FUZZ_MS) BOLERO_RANDOM_ITERATIONS=1000000000 \
 	  $(CARGO) test --locked --release --test fuzz
 
+EXAMPLE_TEST = $(CARGO) test --target-dir $(abspath $(TARGET_DIR))/example
+
+.PHONY: soak-example
+soak: soak-example
+soak-example: ## Test examples/own-publisher outside the workspace, with and without the tokio patch
+	cp Cargo.lock examples/own-publisher
+	cd examples/own-publisher && $(EXAMPLE_TEST)
+	copy=$$(mktemp -d) && trap 'rm -rf "$$copy"' EXIT && cp -R Cargo.lock examples/own-publisher/src "$$copy" && \
+	  sed '/^\[patch/,$$d; s|"../.."|"$(CURDIR)"|' examples/own-publisher/Cargo.toml > "$$copy/Cargo.toml" && \
+	  cd "$$copy" && $(EXAMPLE_TEST) 2>&1 | grep "built without tidegate's tokio patch"
+
 soak-timing: ## Also assert on wall time and CPU share; needs an idle machine
 	TIDEGATE_TIMING_CHECKS=1 $(CARGO) test --locked --release --test cli --test live -- --test-threads 1
 

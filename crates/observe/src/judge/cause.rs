@@ -63,6 +63,12 @@ causes! {
         "the client kept publishing after a gap or flow error in gap mode fail",
     CLOSED_IN_GAP_MODE_OK = "closed-in-gap-mode-ok":
         "the client closed the batch at a gap or flow error that gap mode ok tolerates",
+    MESSAGE_NEVER_SENT = "message-never-sent":
+        "a commit returned success although an accepted message was never sent",
+    COUNT_WITHOUT_PUB_ACK = "count-without-pub-ack":
+        "a commit returned a count that no PubAck reported",
+    PUBLISHER_PANICKED = "publisher-panicked":
+        "the publisher's code panicked",
     STATUS_MISREAD = "status-misread":
         "a status message was reported as a parse error or a generic error",
     FIRST_ADD_BLOCKED = "first-add-blocked":

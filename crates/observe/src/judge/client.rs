@@ -15,7 +15,8 @@ use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 /// A judge's name and clauses.
 pub(super) type Rule = (&'static str, &'static str);
 
-pub(super) const RESULTS: Rule = (
+/// The name and clauses of the judge of a client's calls.
+pub const RESULTS: Rule = (
     "calls-report-the-outcome",
     "fast.client.report, fast.pub-ack.count-fail: the application learns what was stored",
 );

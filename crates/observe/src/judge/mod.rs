@@ -30,7 +30,7 @@ use waits::Waits;
 
 pub use acks::AcksCoverWhatTheyClaim;
 pub use cadence::AcksComeAsOftenAsPromised;
-pub use client::ClientChecks;
+pub use client::{ClientChecks, RESULTS as CALL_RESULTS};
 pub use environment::FaultScope;
 pub use gate::NothingSentThroughAShutGate;
 pub use liveness::{EveryPublisherEnds, Stall};

@@ -5,25 +5,20 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, IoSlice};
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll, ready};
 
-use tokio::hook::{self, Connecting, Installed, Listener, Network, Stream};
-use tokio::io::ReadBuf;
+use tokio::hook::Installed;
 
 use super::publisher::Batches;
+use super::tap::{self, Directions, FrameSink};
 use tidegate_core::machine::Time;
-use tidegate_driver::client::read_control_frame;
+use tidegate_driver::client::{TappedFrame, read_control_frame};
 use tidegate_driver::watch::Observers;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, Event, Observer, Outcome};
 use tidegate_model::nats::BatchSequence;
 use tidegate_model::nats::reply::{Parsed, parse};
-use tidegate_model::nats::wire::{Decoder, Limits, ServerFrame};
 use tidegate_scenario::{ClientKind, Settings};
 
 /// A batch ID and a reply that reports a failure.
@@ -61,10 +56,10 @@ impl<'a> HiddenValues<'a> {
         let (sender, failures) = channel();
         let mut groups = settings.publishers.iter();
         let is_needed = groups.any(|group| group.client == ClientKind::JetstreamExtra);
-        let network = hook::network().filter(|_| is_needed);
+        let sink = move || Some(failure_sink(sender.clone()));
         Self {
             observers,
-            installed: network.map(|inner| hook::install(Rc::new(TappedNetwork { inner, sender }))),
+            installed: is_needed.then(|| tap::install(Directions::Received, sink)),
             failures,
             numbers: Rc::clone(numbers),
             batches: BTreeMap::new(),
@@ -157,106 +152,16 @@ impl Observer for HiddenValues<'_> {
     }
 }
 
-struct TappedNetwork {
-    inner: Rc<dyn Network>,
-    sender: Sender<Failure>,
-}
-
-impl Network for TappedNetwork {
-    fn connect(&self, local: Option<SocketAddr>, remote: SocketAddr) -> Connecting {
-        let (connecting, sender) = (self.inner.connect(local, remote), self.sender.clone());
-        Box::pin(async move {
-            let inner = connecting.await?;
-            let decoder = Mutex::new(Decoder::new(Limits::default()));
-            Ok(Arc::new(TappedStream {
-                inner,
-                decoder,
-                sender,
-            }) as Arc<dyn Stream>)
-        })
-    }
-
-    fn listen(&self, local: SocketAddr, backlog: u32) -> io::Result<Arc<dyn Listener>> {
-        self.inner.listen(local, backlog)
-    }
-
-    fn resolve(&self, name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-        self.inner.resolve(name, port)
-    }
-
-    fn choose(&self, options: u32) -> u32 {
-        self.inner.choose(options)
-    }
-}
-
-#[derive(Debug)]
-struct TappedStream {
-    inner: Arc<dyn Stream>,
-    decoder: Mutex<Decoder<ServerFrame>>,
-    sender: Sender<Failure>,
-}
-
-impl Stream for TappedStream {
-    fn poll_read(
-        &self,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        ready!(self.inner.poll_read(context, buffer))?;
-        let mut decoder = self.decoder.lock().unwrap_or_else(PoisonError::into_inner);
-        decoder.push(&buffer.filled()[before..]);
-        while let Ok(Some(frame)) = decoder.next_frame() {
-            if let ServerFrame::Message(message) = frame
-                && !message.payload.starts_with(br#"{"type":"ack""#)
-                && let Parsed::Fast(request) = parse(message.subject.as_str())
-                && let Ok(reply) = read_control_frame(&message)
-                && !matches!(reply, ControlFrame::Ack(_) | ControlFrame::PubAck(_))
-            {
-                // The receiver is gone once the run has ended.
-                let _ = self.sender.send((request.batch_id.to_owned(), reply));
-            }
+fn failure_sink(sender: Sender<Failure>) -> FrameSink {
+    Box::new(move |frame| {
+        if let TappedFrame::Received(message) = frame
+            && !message.payload.starts_with(br#"{"type":"ack""#)
+            && let Parsed::Fast(request) = parse(message.subject.as_str())
+            && let Ok(reply) = read_control_frame(&message)
+            && !matches!(reply, ControlFrame::Ack(_) | ControlFrame::PubAck(_))
+        {
+            // The receiver is gone once the run has ended.
+            let _ = sender.send((request.batch_id.to_owned(), reply));
         }
-        Poll::Ready(Ok(()))
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.inner.local_addr()
-    }
-
-    fn peer_addr(&self) -> io::Result<SocketAddr> {
-        self.inner.peer_addr()
-    }
-
-    fn poll_peek(
-        &self,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<usize>> {
-        self.inner.poll_peek(context, buffer)
-    }
-
-    fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.inner.poll_read_ready(context)
-    }
-
-    fn poll_write(
-        &self,
-        context: &mut Context<'_>,
-        buffers: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        self.inner.poll_write(context, buffers)
-    }
-
-    fn poll_write_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.inner.poll_write_ready(context)
-    }
-
-    fn poll_shutdown(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.inner.poll_shutdown(context)
-    }
-
-    fn set_reset_on_close(&self, reset: bool) -> io::Result<()> {
-        self.inner.set_reset_on_close(reset)
-    }
+    })
 }
