@@ -37,7 +37,7 @@ pub struct Series {
     pub pings: Vec<u64>,
     /// Mean number of messages in flight.
     pub in_flight_mean: Vec<f64>,
-    /// Maximum number of messages in flight.
+    /// Maximum number of messages in flight. With several generator threads, the sum of their maxima.
     pub in_flight_max: Vec<u64>,
     /// Mean number of publishers blocked on a full window.
     pub blocked_mean: Vec<f64>,

@@ -128,17 +128,31 @@ impl Shape {
 }
 
 /// Decodes a histogram; `None` if it is corrupt or does not match `shape`.
-pub(super) fn decode(text: &str, shape: &Shape) -> Option<LatencyHistogram> {
+pub(super) fn decode<T: Counter>(text: &str, shape: &Shape) -> Option<Histogram<T>> {
     let bytes = STANDARD.decode(text).ok()?;
     // The decoder allocates according to the length and precision in the header, so validate them
     // first.
     if !shape.fits(&bytes) {
         return None;
     }
-    let histogram: LatencyHistogram = Deserializer::new()
+    let histogram: Histogram<T> = Deserializer::new()
         .deserialize(&mut bytes.as_slice())
         .ok()?;
     (histogram.len() <= MOST).then_some(histogram)
+}
+
+/// Reads an optional [`encode`]d histogram, and lets it resize.
+pub(super) fn deserialize_growing<'de, T: Counter, D: serde::Deserializer<'de>>(
+    deserializer: D,
+    shape: &Shape,
+) -> Result<Option<Histogram<T>>, D::Error> {
+    let Some(text) = Option::<String>::deserialize(deserializer)? else {
+        return Ok(None);
+    };
+    let mut histogram =
+        decode(&text, shape).ok_or_else(|| serde::de::Error::custom("invalid histogram"))?;
+    histogram.auto(true);
+    Ok(Some(histogram))
 }
 
 /// `histogram` in V2 encoding, uncompressed, in base64.

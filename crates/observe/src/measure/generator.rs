@@ -22,16 +22,17 @@ const RUNNABLE_FROM: f64 = 0.8;
 /// CPU usage over a shorter time is not meaningful.
 const JUDGED_FROM_NS: u64 = 200_000_000;
 
-/// Statistics of a live run's load generator: the single thread that drives all publishers, reads
-/// their acks and records measurements.
+/// Statistics of a live run's load generator: the threads that drive the publishers, read their acks and
+/// record measurements. With several threads, `publishing_ns`, `core_share`, `waited_for_core_ns` and
+/// `client_bound` are those of the most saturated one.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GeneratorStats {
     /// How long publishing took, from the start of the first publisher to the end of the last.
     pub publishing_ns: u64,
-    /// The thread's user and system CPU time during that period.
+    /// User and system CPU time during that period, summed over the threads.
     pub cpu_ns: u64,
-    /// `cpu_ns` divided by `publishing_ns`; 1 is a full core.
+    /// The thread's CPU time divided by `publishing_ns`; 1 is a full core.
     pub core_share: f64,
     /// How long the thread was runnable but waiting for a core. Null if the system does not report
     /// it.
@@ -48,6 +49,42 @@ pub struct GeneratorStats {
     /// Whether the generator was the bottleneck: it used more than 85 % of a core or of its
     /// ceiling, or was starved of CPU. Null if publishing took less than 200 ms.
     pub client_bound: Option<bool>,
+    /// Each thread's statistics. Omitted if the run had a single local thread.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub threads: Vec<ThreadStats>,
+    /// The workers that delivered a result. Omitted for a local run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub workers: Vec<WorkerStats>,
+}
+
+/// One thread of the load generator.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ThreadStats {
+    /// Its worker's name. Null for a local thread.
+    pub worker: Option<String>,
+    /// Messages sent.
+    pub published: u64,
+    /// Its CPU usage; 1 is a full core.
+    pub core_share: f64,
+    /// Whether it was saturated or starved of CPU. Null if it published for less than 200 ms.
+    pub client_bound: Option<bool>,
+}
+
+/// One worker of a distributed run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct WorkerStats {
+    /// Its name.
+    pub name: String,
+    /// Messages sent.
+    pub published: u64,
+    /// How far its wall clock was ahead of the coordinator's. Results are corrected for this.
+    pub clock_offset_ns: i64,
+    /// The largest possible error of that offset: half the fastest round trip.
+    pub clock_uncertainty_ns: u64,
 }
 
 /// The generator's maximum rate, measured by sending the same messages to an in-process server that
@@ -105,12 +142,66 @@ impl GeneratorStats {
             wake_lag_ns: Distribution::of(wake_lag),
             late_starts,
             ceiling: None,
+            threads: Vec::new(),
+            workers: Vec::new(),
             client_bound: (publishing_ns >= JUDGED_FROM_NS).then_some(core_share > BOUND_FROM),
         };
         if stats.starvation().is_some() {
             stats.client_bound = Some(true);
         }
         stats
+    }
+
+    /// Marks these as the statistics of one thread among several, which sent `published` messages.
+    #[must_use]
+    pub fn of_thread(mut self, published: u64) -> Self {
+        self.threads = vec![ThreadStats {
+            worker: None,
+            published,
+            core_share: self.core_share,
+            client_bound: self.client_bound,
+        }];
+        self
+    }
+
+    /// Attributes all threads to a worker.
+    pub fn set_worker(&mut self, name: &str, clock_offset_ns: i64, clock_uncertainty_ns: u64) {
+        for thread in &mut self.threads {
+            thread.worker = Some(name.to_owned());
+        }
+        self.workers = vec![WorkerStats {
+            name: name.to_owned(),
+            published: self.published(),
+            clock_offset_ns,
+            clock_uncertainty_ns,
+        }];
+    }
+
+    /// Combines the statistics of [threads](Self::of_thread). One saturated thread saturates the run.
+    #[must_use]
+    pub fn merge(mut self, mut other: Self) -> Self {
+        if (other.client_bound, other.core_share) > (self.client_bound, self.core_share) {
+            std::mem::swap(&mut self, &mut other);
+        }
+        self.threads.extend(other.threads);
+        self.threads.sort_by(|a, b| a.worker.cmp(&b.worker));
+        self.workers.extend(other.workers);
+        self.workers.sort_by(|a, b| a.name.cmp(&b.name));
+        self.cpu_ns += other.cpu_ns;
+        self.messages_per_cpu_second = rounded(per_second(self.published(), self.cpu_ns), 3);
+        self.late_starts = self
+            .late_starts
+            .map(|late| late + other.late_starts.unwrap_or(0));
+        if let (Ok(mine), Ok(theirs)) =
+            (self.wake_lag_ns.histogram(), other.wake_lag_ns.histogram())
+        {
+            self.wake_lag_ns = Distribution::of(&(mine + theirs));
+        }
+        self
+    }
+
+    fn published(&self) -> u64 {
+        self.threads.iter().map(|thread| thread.published).sum()
     }
 
     /// The fraction of time spent waiting for a core, if that left the generator almost never idle.
@@ -144,9 +235,13 @@ impl GeneratorStats {
 
     /// Explains why the run measured the client and not the server, if it did.
     pub fn objection(&self) -> Option<String> {
+        let who = match self.threads.len() {
+            0 | 1 => "the generator".to_owned(),
+            threads => format!("the busiest of {threads} generator threads"),
+        };
         if let Some(waiting) = self.starvation() {
             return Some(format!(
-                "client-bound: the generator used {:.0} % of a core and waited for one {:.0} % of the \
+                "client-bound: {who} used {:.0} % of a core and waited for one {:.0} % of the \
                  time; it was starved of CPU, so the results do not show what the servers can do",
                 self.core_share * 100.0,
                 waiting * 100.0
@@ -159,8 +254,8 @@ impl GeneratorStats {
             format!(" and ran at {:.0} % of its ceiling", ceiling.share * 100.0)
         });
         Some(format!(
-            "client-bound: the generator used {:.0} % of a core{of_ceiling}; above {:.0} % the results \
-             measure the client, not the servers",
+            "client-bound: {who} used {:.0} % of a core{of_ceiling}; above {:.0} % the results \
+             measure the client, not the servers; spread the publishers with --threads or --workers",
             self.core_share * 100.0,
             BOUND_FROM * 100.0
         ))

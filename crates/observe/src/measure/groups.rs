@@ -1,5 +1,7 @@
 //! Counts and histograms per publisher group.
 
+use serde::{Deserialize, Serialize};
+
 use super::parts::{Part, Parts, Spans};
 use super::series::SeriesRecorder;
 use super::summary::GroupSummary;
@@ -9,7 +11,7 @@ use super::{Distribution, LatencyHistogram, jain};
 const GROUPS: usize = 16;
 
 /// A publisher group that is measured separately.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Group {
     /// Name in the file.
     pub name: String,
@@ -19,6 +21,7 @@ pub struct Group {
     pub note: Option<String>,
 }
 
+#[derive(Serialize, Deserialize)]
 pub(super) struct GroupRecord {
     pub(super) group: Group,
     /// First publisher after the group.
@@ -31,7 +34,7 @@ pub(super) struct GroupRecord {
 }
 
 /// A group's measurements for the messages sent in one part of the run.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct GroupPart {
     pub(super) acknowledged: u64,
     /// Latencies of messages sent on schedule, which equal their response times.
@@ -43,7 +46,7 @@ pub(super) struct GroupPart {
 }
 
 /// Messages sent behind schedule.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 struct Late {
     latency: Spans,
     response: Spans,

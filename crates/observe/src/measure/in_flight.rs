@@ -87,6 +87,16 @@ impl InFlight {
         true
     }
 
+    /// Appends `count` messages from `next` on if they continue the last entry, and returns whether it did.
+    #[inline]
+    pub(super) fn extend(&mut self, next: Message, count: u32) -> bool {
+        match self.ring.back_mut() {
+            Some(last) if last.is_continued_by(next) => last.messages += count,
+            _ => return false,
+        }
+        true
+    }
+
     /// Removes the first run of equal messages at or below `sequence`, if any.
     #[inline]
     pub(super) fn next_covered(&mut self, sequence: u64) -> Option<Stretch> {

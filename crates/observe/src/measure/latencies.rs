@@ -1,9 +1,10 @@
 //! Per-bucket latency histograms, allocated on first use and recycled when buckets merge.
 
 use hdrhistogram::Histogram;
+use serde::{Deserialize, Serialize};
 
 use super::LatencySeries;
-use super::distribution::{Shape, encode};
+use super::distribution::{Shape, deserialize_growing, encode};
 
 /// The resolution of a bucket's histogram.
 const FINEST_NS: u64 = 128;
@@ -80,6 +81,19 @@ impl Latencies {
         columns.p99.push(at(0.99));
         columns.max.push(at(1.0));
         columns.hdr_histogram_v2.push(self.0.as_ref().map(encode));
+    }
+}
+
+impl Serialize for Latencies {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.as_ref().map(encode).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Latencies {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let shape = bucket_shape();
+        Ok(Self(deserialize_growing(deserializer, &shape)?))
     }
 }
 

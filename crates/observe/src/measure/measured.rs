@@ -1,12 +1,14 @@
 //! Measurements for one part of a run: counts by send time, and the overlap of waits and open
 //! batches with the part.
 
+use serde::{Deserialize, Serialize};
+
 use super::LatencyHistogram;
 use super::groups::GroupRecord;
 use super::parts::{Part, Parts, Places, Spans};
 
 /// Counts of one part.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Measured {
     /// Messages sent.
     pub(super) published: u64,
@@ -39,6 +41,11 @@ impl Part for Measured {
         // `next.rest` is dropped: those waits are already in `begun` or `rest` of this part.
         self.waited += next.waited;
         self.open_time += next.open_time;
+    }
+
+    fn merge(&mut self, mut other: Self) {
+        self.rest.absorb(std::mem::take(&mut other.rest));
+        self.absorb(other);
     }
 }
 

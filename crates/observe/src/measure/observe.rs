@@ -5,10 +5,18 @@ use super::batch::AtServer;
 use super::in_flight::Message;
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, DropCause, Event, Observer};
-use tidegate_model::nats::Operation;
 use tidegate_model::nats::header::Status;
+use tidegate_model::nats::{BatchSequence, Operation};
 
 impl Observer for Recorder {
+    /// Records each burst of equal messages in one step.
+    fn see_all(&mut self, mut events: &[(Time, Event)]) {
+        while let [(at, event), rest @ ..] = events {
+            self.see(*at, event);
+            events = &rest[self.see_repeats(*at, event, rest)..];
+        }
+    }
+
     fn see(&mut self, at: Time, event: &Event) {
         self.make_room(at, event);
         match *event {
@@ -150,6 +158,51 @@ impl Recorder {
     fn make_room(&mut self, at: Time, event: &Event) {
         if extends_the_run(event) {
             self.reach(at);
+        }
+    }
+
+    /// Records the leading events of `rest` that repeat the append `first` with the next sequences, and
+    /// returns their number.
+    #[inline]
+    fn see_repeats(&mut self, at: Time, first: &Event, rest: &[(Time, Event)]) -> usize {
+        let Event::Published {
+            batch,
+            operation: Operation::Append,
+            bytes,
+            sequence,
+            intended,
+        } = *first
+        else {
+            return 0;
+        };
+        let sequences = sequence.0.saturating_add(1)..u64::from(u32::MAX);
+        let repeats = rest
+            .iter()
+            .zip(sequences)
+            .take_while(|((then, event), next)| {
+                let repeat = Event::Published {
+                    batch,
+                    operation: Operation::Append,
+                    bytes,
+                    sequence: BatchSequence(*next),
+                    intended,
+                };
+                *then == at && *event == repeat
+            })
+            .count();
+        if repeats == 0 {
+            return 0;
+        }
+        let next = Message {
+            sent: at.as_nanos(),
+            intended: intended.min(at).as_nanos(),
+            sequence: sequence.0 as u32 + 1,
+            bytes,
+        };
+        if self.publish_more(batch, next, repeats as u32) {
+            repeats
+        } else {
+            0
         }
     }
 

@@ -6,6 +6,9 @@
 
 use std::ops::Range;
 
+use serde::{Deserialize, Serialize};
+
+use super::distribution::{Shape, deserialize_growing, encode};
 use super::series::{BUCKETS, FIRST_WIDTH_NS};
 use super::{LatencyHistogram, latency_histogram};
 
@@ -17,7 +20,7 @@ const SLICES: u64 = (BUCKETS / BUCKETS_OF_SLICE) as u64;
 const LONGEST_NS: u64 = 3_600_000_000_000;
 
 /// Maps timestamps to parts.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Places {
     /// Start of the first part.
     from: u64,
@@ -65,6 +68,11 @@ impl Places {
         now >= self.end
     }
 
+    /// The last timestamp that needs no folding.
+    pub(super) const fn last(&self) -> u64 {
+        self.end.saturating_sub(1)
+    }
+
     /// Merges adjacent pairs of slices.
     pub(super) const fn fold(&mut self) {
         self.width = self.width.saturating_mul(2);
@@ -98,10 +106,15 @@ impl Places {
 pub(super) trait Part: Default {
     /// Merges the following part into this one.
     fn absorb(&mut self, next: Self);
+
+    /// Merges another shard's measurement of the same part.
+    fn merge(&mut self, other: Self) {
+        self.absorb(other);
+    }
 }
 
 /// One measurement per part.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Parts<T>(Vec<T>);
 
 impl<T: Part> Parts<T> {
@@ -127,6 +140,13 @@ impl<T: Part> Parts<T> {
                 first.absorb(second);
             }
             self.0.push(first);
+        }
+    }
+
+    /// Merges another shard's parts, which must have the same width.
+    pub(super) fn merge(&mut self, other: Self) {
+        for (place, part) in other.0.into_iter().enumerate() {
+            self.at(place).merge(part);
         }
     }
 
@@ -170,6 +190,25 @@ impl Spans {
                 .expect("nothing above its range was recorded");
         }
         whole
+    }
+}
+
+impl Serialize for Spans {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.as_deref().map(encode).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Spans {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let shape = Shape {
+            digits: 3,
+            lowest: 1,
+            highest: 0..=2 * LONGEST_NS,
+        };
+        Ok(Self(
+            deserialize_growing(deserializer, &shape)?.map(Box::new),
+        ))
     }
 }
 

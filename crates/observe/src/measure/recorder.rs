@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use super::api::ApiRecord;
 use super::batch::{AtServer, Batch};
 use super::batches::Batches;
@@ -52,12 +54,16 @@ impl Default for Options {
 }
 
 /// Observes a run in constant memory.
+///
+/// The serialised form holds what [`Recorder::merge`] needs, so it omits open batches.
+#[derive(Serialize, Deserialize)]
 pub struct Recorder {
     pub(super) places: Places,
     pub(super) load_changes: Vec<(Time, Time)>,
     pub(super) server_watched: bool,
     /// No more messages are in transit to the stream.
     pub(super) settled: bool,
+    #[serde(skip, default = "Batches::new")]
     pub(super) batches: Batches<Batch>,
     pub(super) groups: Vec<GroupRecord>,
     /// One more than the highest index of a started publisher.
@@ -76,9 +82,11 @@ pub struct Recorder {
     pub(super) endings: BTreeMap<(Outcome, u16), u64>,
     /// Indexed like [`DROP_CAUSES`].
     pub(super) dropped: [u64; DROP_CAUSES.len()],
+    #[serde(skip)]
     pub(super) api: ApiRecord,
     pub(super) faults: BTreeMap<u32, FaultTimes>,
     pub(super) leader_changes: Vec<LeaderChange>,
+    #[serde(skip)]
     pub(super) fates: Fates,
 }
 
@@ -211,6 +219,27 @@ impl Recorder {
         if batch.in_flight.push(message) {
             self.series.published(now);
         }
+    }
+
+    /// Records `count` messages from `next` on, if they continue the one just published.
+    #[inline]
+    pub(super) fn publish_more(&mut self, number: BatchNumber, next: Message, count: u32) -> bool {
+        let Some(batch) = self.batches.get_mut(number) else {
+            return false;
+        };
+        if !batch.in_flight.extend(next, count) {
+            return false;
+        }
+        let count = u64::from(count);
+        batch.newest = batch.newest.max(u64::from(next.sequence) + count - 1);
+        self.groups[batch.group].published += count;
+        self.totals.published += count;
+        self.totals.published_bytes += u64::from(next.bytes) * count;
+        if let Some(place) = self.places.of(next.sent) {
+            self.measured.at(place).published += count;
+        }
+        self.series.published_more(count);
+        true
     }
 
     /// Records a flow ack.

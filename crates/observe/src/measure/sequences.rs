@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 /// How an inserted sequence relates to earlier ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum InsertOutcome {
@@ -16,7 +18,7 @@ pub enum InsertOutcome {
 }
 
 /// A set of received sequences, which start at 1.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sequences {
     highest: u64,
     /// The missing inclusive ranges below `highest`.

@@ -3,6 +3,8 @@
 //! There are at most [`BUCKETS`] buckets. When a run outgrows them, adjacent pairs merge and the
 //! width doubles, so between half and all of them are in use.
 
+use serde::{Deserialize, Serialize};
+
 use super::api_series::{self, ApiBucket};
 use super::latencies::{Latencies, Spare};
 use super::parts::BUCKETS_OF_SLICE;
@@ -16,7 +18,7 @@ pub(super) const BUCKETS: usize = 240;
 pub(super) const FIRST_WIDTH_NS: u64 = 100_000;
 
 /// The measurements of one bucket. An area is a gauge integrated over nanoseconds.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 struct Bucket {
     published: u64,
     acknowledged: u64,
@@ -38,11 +40,12 @@ struct Bucket {
     punctual: Latencies,
     /// The other messages; allocated on first use.
     late: Option<Box<Late>>,
+    #[serde(skip)]
     api: ApiBucket,
 }
 
 /// Messages sent behind schedule.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 struct Late {
     latency: Latencies,
     response: Latencies,
@@ -88,12 +91,14 @@ impl Bucket {
 }
 
 /// Builds the time series during a run.
+#[derive(Serialize, Deserialize)]
 pub(super) struct SeriesRecorder {
     width: u64,
     /// End of the current bucket.
     end: u64,
     done: Vec<Bucket>,
     current: Bucket,
+    #[serde(skip)]
     spare: Spare,
     in_flight: u64,
     /// The time up to which `in_flight_area` is integrated.
@@ -111,7 +116,7 @@ pub(super) struct Slice {
 }
 
 /// Gauges that rarely change.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Levels {
     /// The sum of the current flows of open batches.
     pub(super) flow_total: u64,
@@ -140,9 +145,15 @@ impl SeriesRecorder {
     pub(super) fn published(&mut self, now: Time) {
         self.reach(now);
         self.count_in_flight(now.as_nanos());
-        self.in_flight += 1;
+        self.published_more(1);
+    }
+
+    /// Records further messages at the time of the last one.
+    #[inline]
+    pub(super) fn published_more(&mut self, messages: u64) {
+        self.in_flight += messages;
         let current = &mut self.current;
-        current.published += 1;
+        current.published += messages;
         current.in_flight_max = current.in_flight_max.max(self.in_flight);
     }
 
@@ -250,6 +261,21 @@ impl SeriesRecorder {
             }
         });
         slices.collect()
+    }
+
+    /// Adds a concurrent series that has nothing left in flight.
+    pub(super) fn merge(&mut self, mut other: Self) {
+        // The bucket layout depends only on the time reached.
+        let now = self.end.max(other.end).saturating_sub(1);
+        self.advance(now);
+        other.advance(now);
+        let mine = self.done.iter_mut().chain([&mut self.current]);
+        for (mine, theirs) in mine.zip(other.done.into_iter().chain([other.current])) {
+            // An upper bound, since the two peaks need not coincide.
+            let peak = mine.in_flight_max + theirs.in_flight_max;
+            mine.absorb(theirs, &mut Spare::default());
+            mine.in_flight_max = peak;
+        }
     }
 
     pub(super) fn finish(mut self, end: Time) -> (Series, FlowSeries) {
