@@ -1,0 +1,182 @@
+//! A run's load generator: publishers on the run's own thread, or shards.
+
+use std::num::NonZero;
+use std::pin::pin;
+use std::time::Duration;
+
+use super::job::stream_info;
+use super::thread::Load;
+use super::{Command, LoadJob, Relay, Shard, ShardResult, Sharding, Shards, default_threads};
+use crate::generator::fleet::{Ended, Fleet, LiveWorld, Published, announce_grace};
+use crate::{Clock, History, Interrupts, LiveError, RunOptions, Target};
+use tidegate_observe::measure::CpuUsage;
+use tidegate_scenario::{Scenario, Trigger};
+
+/// How long an aborted run waits for the results of its shards.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A longer wait for workers is worth a status message.
+const SLOW_JOIN: Duration = Duration::from_secs(2);
+
+pub(crate) enum Generator {
+    /// The run's observers see every event. `None` once publishing has begun.
+    Inline(Option<Fleet>),
+    Sharded(Box<Shards>),
+}
+
+impl Generator {
+    /// Connects all publishers. `run` identifies the run in payloads.
+    pub(crate) async fn connect(
+        scenario: &Scenario,
+        target: &Target,
+        run: u64,
+        options: &RunOptions<'_>,
+        sharding: &Sharding,
+    ) -> Result<Self, LiveError> {
+        let Scenario { settings, file, .. } = scenario;
+        let refuse = |message| LiveError::Scenario {
+            file: file.clone(),
+            message,
+        };
+        let (connections, meter) = (settings.connections(), sharding.meter.as_ref());
+        let is_shared = |threads: NonZero<u32>| threads.get() > 1 && connections > 1;
+        let counting = settings
+            .faults
+            .iter()
+            .position(|fault| fault.refused || fault.after.is_some_and(Trigger::is_of_publisher));
+        if let Some(fault) = counting
+            && (sharding.workers.is_some() || sharding.threads.is_some_and(is_shared))
+        {
+            return Err(refuse(format!(
+                "faults[{fault}]: counts the publishers' events, which needs a single thread; remove --threads and --control, or start the fault with `at`"
+            )));
+        }
+        if let Some(workers) = &sharding.workers {
+            let mut job = LoadJob {
+                scenario: scenario.portable().map_err(|error| refuse(error.message))?,
+                seed: options.seed.0,
+                run,
+                shard: Shard::ALL,
+                threads: sharding.threads,
+                shows_progress: meter.is_some(),
+                stream_created:
+                    stream_info(target.connection(), target.first_stream()).await?["created"].take(),
+            };
+            if u64::from(workers.count().get()) > connections {
+                (options.say)(&format!(
+                    "using {connections} of {} workers, one per connection; add publishers to use all",
+                    workers.count()
+                ));
+            }
+            let mut shards = Shards::new(options.say);
+            for shard in Shard::ALL.split(workers.count(), connections) {
+                job.shard = shard;
+                workers.launch(&job, shards.link(meter));
+            }
+            join(&mut shards, options.say).await?;
+            return Ok(Self::Sharded(Box::new(shards)));
+        }
+        let local_servers = options
+            .own_servers
+            .map_or(0, |servers| servers.urls().len());
+        let threads = sharding
+            .threads
+            .unwrap_or_else(|| default_threads(local_servers));
+        if counting.is_some() || !is_shared(threads) {
+            let fleet =
+                Fleet::connect(settings, file, options.seed, run, target.connector()).await?;
+            return Ok(Self::Inline(Some(fleet)));
+        }
+        let load = Load {
+            scenario: scenario.clone(),
+            seed: options.seed,
+            run,
+            connector: target.connector().clone(),
+        };
+        Ok(Self::Sharded(Box::new(
+            load.connect(Shard::ALL, threads, meter).await?,
+        )))
+    }
+
+    /// Starts the run's clock, at the same instant for all shards.
+    pub(crate) async fn start(&mut self) -> (Clock, Relay) {
+        let Self::Sharded(shards) = self else {
+            return (Clock::start(), Relay::default());
+        };
+        let clock = Clock::starting_at(Clock::start().origin() + shards.notice);
+        shards.start(clock);
+        clock.started().await;
+        (clock, shards.relay.clone())
+    }
+
+    /// See [`Fleet::run`]. What shards measured is left to [`Generator::collect`].
+    pub(crate) async fn run(
+        &mut self,
+        scenario: &Scenario,
+        world: &LiveWorld<'_>,
+        lost: impl Future<Output = LiveError>,
+        interrupts: &mut Interrupts,
+    ) -> Published {
+        let shards = match self {
+            Self::Inline(fleet) => {
+                let fleet = fleet.take().expect("a generator runs once");
+                return fleet.run(&scenario.settings, world, lost, interrupts).await;
+            }
+            Self::Sharded(shards) => shards,
+        };
+        let mut published = Published {
+            ended: Ended::Complete,
+            aborted: false,
+            failures: Vec::new(),
+            spent: CpuUsage::default(),
+            lost: None,
+            used_fallback: false,
+        };
+        let mut lost = pin!(lost);
+        while !published.aborted {
+            tokio::select! {
+                biased;
+                signal = interrupts.next() => {
+                    published.aborted = published.ended != Ended::Complete;
+                    published.ended = Ended::Signal(signal);
+                    if !published.aborted {
+                        shards.send(Command::Stop);
+                        announce_grace(world);
+                    }
+                }
+                () = shards.finished() => break,
+                error = &mut lost => (published.lost, published.aborted) = (Some(error), true),
+                never = world.flush_periodically() => match never {},
+            }
+        }
+        published
+    }
+
+    /// Merges the shards' results, and moves their batches into the history of `world`. With `abort`,
+    /// it first stops them and waits only briefly.
+    pub(crate) async fn collect(&mut self, world: &LiveWorld<'_>, abort: bool) -> ShardResult {
+        let Self::Sharded(shards) = self else {
+            return ShardResult::default();
+        };
+        if abort {
+            shards.send(Command::Abort);
+            let _ = tokio::time::timeout(ABORT_TIMEOUT, shards.completed()).await;
+        } else {
+            shards.completed().await;
+        }
+        let mut result = shards.take_result();
+        world.replace_history(History::of_shards(
+            std::mem::take(&mut result.batches),
+            result.has_lost_shards,
+        ));
+        result
+    }
+}
+
+async fn join(workers: &mut Shards, say: fn(&str)) -> Result<(), LiveError> {
+    if let Ok(joined) = tokio::time::timeout(SLOW_JOIN, workers.connected()).await {
+        return joined;
+    }
+    let (ready, all) = workers.readiness();
+    say(&format!("waiting for workers: {ready} of {all} are ready"));
+    workers.connected().await
+}

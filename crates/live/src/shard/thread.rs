@@ -1,0 +1,135 @@
+//! Runs shards on threads of this process, each with its own runtime.
+
+use std::num::NonZero;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{broadcast, mpsc};
+
+use super::{Command, Link, Shard, ShardResult, Shards};
+use crate::generator::fleet::{Ended, Fleet, LiveWorld, reserve_descriptors};
+use crate::progress::Meter;
+use crate::{Connector, Interrupts, LiveError};
+use tidegate_core::seed::Seed;
+use tidegate_driver::client::ClientContext as _;
+use tidegate_driver::watch::Observers;
+use tidegate_model::event::{Event, Observer};
+use tidegate_scenario::Scenario;
+
+/// Time for every thread to wake up before the start.
+const START_NOTICE: Duration = Duration::from_millis(5);
+
+/// What the threads of a run have in common.
+pub(super) struct Load {
+    pub(super) scenario: Scenario,
+    pub(super) seed: Seed,
+    pub(super) run: u64,
+    pub(super) connector: Connector,
+}
+
+impl Load {
+    /// Splits `shard` over at most `threads` threads, and connects their publishers.
+    pub(super) async fn connect(
+        self,
+        shard: Shard,
+        threads: NonZero<u32>,
+        meter: Option<&Meter>,
+    ) -> Result<Shards, LiveError> {
+        reserve_descriptors(
+            &self.scenario.settings,
+            shard,
+            threads.get(),
+            &self.connector,
+        )?;
+        let (load, mut shards) = (Arc::new(self), Shards::new(|_| {}));
+        let failed = |error| LiveError::system("cannot start a generator thread", error);
+        for shard in shard.split(threads, load.scenario.settings.connections()) {
+            let (load, link) = (Arc::clone(&load), shards.link(meter));
+            let work = move || match tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+            {
+                Ok(runtime) => runtime.block_on(load.serve(shard, link)),
+                Err(error) => link.fail_with(failed(error)),
+            };
+            std::thread::Builder::new()
+                .name("generator".to_owned())
+                .spawn(work)
+                .map_err(failed)?;
+        }
+        shards.connected().await?;
+        Ok(shards)
+    }
+
+    async fn serve(&self, shard: Shard, mut link: Link) {
+        match self.publish(shard, &mut link).await {
+            Ok(result) => link.complete(result),
+            Err(error) => link.fail_with(error),
+        }
+        // async-nats needs the runtime to send what it has buffered.
+        while link.commands.recv().await.is_some() {}
+    }
+
+    async fn publish(&self, shard: Shard, link: &mut Link) -> Result<ShardResult, LiveError> {
+        let Scenario { settings, file, .. } = &self.scenario;
+        let fleet =
+            Fleet::connect_shard(settings, file, self.seed, self.run, &self.connector, shard)
+                .await?;
+        let mut meter = link.meter.take();
+        let mut observers = Observers::new(settings, false, meter.as_mut().map(|meter| meter as _));
+        link.ready(START_NOTICE);
+        let clock = (&mut link.start).await.map_err(|_| LiveError::Stopped)?;
+        let mut result = {
+            let all: &mut [&mut dyn Observer] = &mut [&mut observers];
+            let world = LiveWorld::new(settings, all).on_clock(clock);
+            let (stop, stops) = broadcast::channel(1);
+            clock.started().await;
+            let aborted = obey(&mut link.commands, &world, stop);
+            let published = fleet
+                .run(
+                    settings,
+                    &world,
+                    aborted,
+                    &mut Interrupts::from_channel(stops),
+                )
+                .await;
+            let generator = world
+                .generator(published.spent)
+                .of_thread(world.published());
+            let history = world.replace_history(crate::History::default());
+            ShardResult {
+                end: world.now(),
+                generator: Some(generator),
+                failures: published.failures,
+                lost_connections: history.lost_connections(),
+                batches: history.into_batches(),
+                reached_time_limit: published.ended == Ended::TimeLimit,
+                used_fallback: published.used_fallback,
+                ..ShardResult::default()
+            }
+        };
+        result.observations = Some(observers.into_shard(result.end));
+        Ok(result)
+    }
+}
+
+/// Applies commands, and completes when the shard must abort.
+async fn obey(
+    commands: &mut mpsc::UnboundedReceiver<Command>,
+    world: &LiveWorld<'_>,
+    stop: broadcast::Sender<()>,
+) -> LiveError {
+    // A second interrupt would abort the publishers.
+    let mut stop = Some(stop);
+    let emit = |event| world.tell(world.now(), event);
+    loop {
+        match commands.recv().await {
+            None | Some(Command::Abort) => return LiveError::Stopped,
+            Some(Command::Stop) => _ = stop.take().map(|stop| stop.send(())),
+            Some(Command::Fault(fault, server)) => emit(Event::Fault { fault, server }),
+            Some(Command::Healed(fault)) => emit(Event::Healed { fault }),
+            Some(Command::LeaderChanged(leader)) => emit(Event::LeaderChanged { leader }),
+            Some(Command::LeaderMayBeDeposed) => world.leader_may_be_deposed(),
+        }
+    }
+}

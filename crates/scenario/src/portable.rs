@@ -1,0 +1,113 @@
+//! Scenarios as self-contained data, for running them on another machine.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::check::check_settings;
+use super::draft::Draft;
+use super::error::Problem;
+use super::path::KeyPath;
+use super::shape::check_shape;
+use super::{Calibration, InputError, Moments, RunsIn, Scenario, Settings};
+
+/// Stands in for the names of the scenario and calibration files.
+const NAME: &str = "job";
+
+/// A scenario with the contents of its replay and calibration files, and without any path or URL.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PortableScenario {
+    /// The resolved settings.
+    settings: Value,
+    /// The explicit keys, which a hunt does not vary.
+    written: Value,
+    /// By publisher group.
+    replays: Vec<Option<Moments>>,
+    calibration: Option<Calibration>,
+}
+
+impl Scenario {
+    /// The scenario in a form that another machine can run.
+    ///
+    /// # Errors
+    /// A direct change to the settings cannot be applied.
+    #[doc(hidden)]
+    pub fn portable(&self) -> Result<PortableScenario, InputError> {
+        let mut calibration = self.calibration().cloned();
+        if let Some(own) = calibration.as_mut().filter(|it| !it.is_reference()) {
+            NAME.clone_into(&mut own.name);
+        }
+        let name = calibration.as_ref().map_or("none", |it| &it.name);
+        Ok(PortableScenario {
+            settings: without_paths(json!(self.settings), name),
+            written: without_paths(self.current_draft()?.written, name),
+            replays: self
+                .settings
+                .publishers
+                .iter()
+                .map(|group| group.moments.clone())
+                .collect(),
+            calibration,
+        })
+    }
+}
+
+fn without_paths(mut document: Value, calibration: &str) -> Value {
+    let groups = document["publishers"].as_array().map_or(0, Vec::len);
+    let mut rename = |pointer: &str, name: &str| {
+        if let Some(Value::String(path)) = document.pointer_mut(pointer) {
+            name.clone_into(path);
+        }
+    };
+    rename("/calibration", calibration);
+    for group in 0..groups {
+        for key in ["timestamps", "timestamps/file"] {
+            rename(
+                &format!("/publishers/{group}/{key}"),
+                &format!("replay-{group}"),
+            );
+        }
+    }
+    if let Some(Value::Array(urls)) = document.pointer_mut("/live/monitor") {
+        urls.clear();
+    }
+    document
+}
+
+impl PortableScenario {
+    /// The scenario, which must have been resolved for `world`. Neither it nor its variants read a file.
+    ///
+    /// # Errors
+    /// The settings are malformed, or invalid for a live run. Simulations may exceed the limits of a
+    /// file, as the variants of a study do.
+    pub fn restore(self, world: RunsIn) -> Result<Scenario, InputError> {
+        let invalid = |problem: Problem| problem.into_error(NAME, None);
+        let mut settings = Settings::deserialize(&self.settings)
+            .map_err(|error| invalid(Problem::new(KeyPath::root(), error.to_string())))?;
+        for (group, replay) in settings.publishers.iter_mut().zip(self.replays) {
+            group.moments = replay;
+        }
+        let is_live = world == RunsIn::Live;
+        if is_live {
+            check_shape(&self.settings).map_err(invalid)?;
+            check_settings(&settings).map_err(invalid)?;
+        }
+        let mut draft = Draft {
+            written: self.written,
+            is_live,
+            calibration: self.calibration.map(Arc::new),
+            ..Draft::default()
+        };
+        draft.replays.adopt(&settings);
+        Ok(Scenario {
+            file: NAME.to_owned(),
+            settings,
+            source: Arc::default(),
+            runs_in: world,
+            only: Vec::new(),
+            draft: Arc::new(draft),
+            resolved: Arc::new(self.settings),
+        })
+    }
+}
