@@ -3,10 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
+use tidegate_control::Coordinator;
 use tidegate_study::{Forecast, Runner, Sample, StudyError, Trial};
 
+use crate::cli::job::{self, Job};
 use crate::cli::progress::Progress;
-use crate::cli::{print, worker_pool};
+use crate::cli::scale::ScaleArguments;
+use crate::cli::{Failure, print, worker_pool};
 use crate::report::text::{byte_size, duration, short};
 use crate::scenario::{LiveServers, Slo};
 use crate::{Cancel, Cluster, Error, RunOptions, Target};
@@ -17,6 +20,8 @@ const READ_BACK_SHARE: f64 = 0.5;
 
 pub(super) struct StudyRunner {
     cluster: Option<Cluster>,
+    /// Runs the simulations instead of local threads.
+    coordinator: Option<Coordinator>,
     threads: usize,
     strict: bool,
     verify: bool,
@@ -35,6 +40,7 @@ impl StudyRunner {
     ) -> Self {
         Self {
             cluster,
+            coordinator: None,
             threads,
             strict,
             verify: true,
@@ -43,6 +49,15 @@ impl StudyRunner {
             forecast_runs: 0,
             requested_runs: 0,
         }
+    }
+
+    /// Applies `--threads`, `--control` and `--workers`.
+    pub(super) fn scaled(mut self, scale: &ScaleArguments) -> Result<Self, Failure> {
+        match self.cluster.take() {
+            Some(cluster) => self.cluster = Some(scale.apply(cluster)?),
+            None => self.coordinator = scale.simulators()?,
+        }
+        Ok(self)
     }
 
     pub(super) fn without_read_back(self) -> Self {
@@ -129,10 +144,16 @@ impl Runner for StudyRunner {
             self.progress.iter().for_each(|progress| progress.done(1));
             take(index, sample?)
         };
-        match &mut self.cluster {
-            Some(cluster) => (0..count)
+        match (&mut self.cluster, &self.coordinator) {
+            (None, Some(coordinator)) => {
+                let job = |index| Ok(Job::trial(&trial(index)?, slo, strict)?);
+                job::samples(coordinator, count, job, cancel, |index, sample| {
+                    deliver((index, Ok(sample)))
+                })
+            }
+            (Some(cluster), _) => (0..count)
                 .try_for_each(|index| deliver((index, execute(index, Target::Live(cluster))))),
-            None => {
+            (None, None) => {
                 let work = |index| Some((index, execute(index, Target::Simulator)));
                 worker_pool::in_order(count, self.threads.min(count), work, deliver)
             }

@@ -1,0 +1,397 @@
+//! Threads, and worker processes on loopback.
+
+mod merge;
+
+use std::fs::File;
+use std::process::Child;
+
+use serde_json::{Value, json};
+use tidegate::live::{Connector, LocalServers, Options};
+use tidegate_control::{JobError, decode};
+use tokio::io::AsyncReadExt as _;
+
+use crate::common::servers::{block_on, local_server, server_binary};
+use crate::sandbox::{Done, Sandbox, signal, until, wait};
+
+/// Load that lasts until something stops it.
+const ENDLESS: &str = "live --publishers 4 --rate 400 --flow 5 --duration 20m --json";
+
+/// A process that is killed when a test ends or fails.
+struct Process(Option<Child>);
+
+impl Process {
+    fn signal(&self, name: &str) {
+        signal(self.0.as_ref().unwrap(), name);
+    }
+
+    fn wait(&mut self) -> Done {
+        wait(self.0.take().unwrap())
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        if let Some(child) = &mut self.0 {
+            let _ = (child.kill(), child.wait());
+        }
+    }
+}
+
+/// A control server, and a folder for the commands that use it.
+struct Pool {
+    control: LocalServers,
+    sandbox: Sandbox,
+    /// The workers' folder, which has none of the commands' files.
+    elsewhere: Sandbox,
+}
+
+impl Pool {
+    fn new() -> Self {
+        Self {
+            control: local_server(),
+            sandbox: Sandbox::new(),
+            elsewhere: Sandbox::new(),
+        }
+    }
+
+    /// Starts a command whose stderr [`Pool::wait_for_log`] finds under `name`.
+    fn spawn(&self, folder: &Sandbox, name: &str, line: &str) -> Process {
+        let mut command = folder.command(&words(line));
+        command.args(["--control", &self.control.urls()[0]]);
+        Process(Some(
+            command
+                .stderr(File::create(self.sandbox.path(name)).unwrap())
+                .spawn()
+                .unwrap(),
+        ))
+    }
+
+    fn start(&self, line: &str) -> Process {
+        self.spawn(&self.sandbox, "command", line)
+    }
+
+    fn finish(&self, mut command: Process) -> Done {
+        let done = command.wait();
+        Done {
+            err: self.log("command"),
+            ..done
+        }
+    }
+
+    fn run(&self, line: &str) -> Done {
+        self.finish(self.start(line))
+    }
+
+    fn worker(&self, name: &str, options: &str) -> Process {
+        let worker = self.spawn(
+            &self.elsewhere,
+            name,
+            &format!("worker --name {name} --jobs 1 {options}"),
+        );
+        self.wait_for_log(name, "is ready");
+        worker
+    }
+
+    fn log(&self, name: &str) -> String {
+        std::fs::read_to_string(self.sandbox.path(name)).unwrap()
+    }
+
+    fn wait_for_log(&self, name: &str, text: &str) {
+        until(text, || self.log(name).contains(text));
+    }
+
+    fn consumer(&self) -> Value {
+        api(&self.control, "CONSUMER.INFO.TIDEGATE_JOBS.workers")
+    }
+
+    /// Runs `line` locally, and on workers of which one dies with a job after others have finished.
+    fn compare_despite_a_kill(&self, line: &str) -> Value {
+        let local = self.sandbox.run(&words(line));
+        let (healthy, doomed) = (self.worker("healthy", ""), self.worker("doomed", ""));
+        until("both workers to pull", || {
+            self.consumer()["num_waiting"] == 2
+        });
+        // Frozen, it receives a job and never finishes it.
+        doomed.signal("STOP");
+        let command = self.start(line);
+        until("some results", || {
+            self.consumer()["delivered"]["stream_seq"].as_u64() >= Some(4)
+        });
+        drop(doomed);
+        let distributed = self.finish(command).expect(local.code.unwrap()).document();
+        assert_eq!(distributed, local.document());
+        assert_eq!(streams(&self.control), json!(["TIDEGATE_JOBS"]));
+        healthy.signal("TERM");
+        { healthy }.wait().expect(0);
+        distributed
+    }
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}
+
+fn servers(servers: &LocalServers) -> String {
+    format!("--servers {}", servers.urls().join(","))
+}
+
+fn api(servers: &LocalServers, subject: &str) -> Value {
+    block_on(async {
+        let connection = Connector::new(servers.urls())
+            .unwrap()
+            .connect()
+            .await
+            .unwrap();
+        connection
+            .call("testing", subject, &json!({}))
+            .await
+            .unwrap_or_default()
+    })
+}
+
+fn streams(servers: &LocalServers) -> Value {
+    api(servers, "STREAM.NAMES")["streams"].take()
+}
+
+fn wait_for_all_publishers(servers: &LocalServers) {
+    until("every publisher's messages", || {
+        api(servers, "STREAM.INFO.TIDEGATE")["state"]["num_subjects"] == 4
+    });
+}
+
+fn sum(list: &Value, of: impl Fn(&Value) -> &Value) -> u64 {
+    list.as_array()
+        .unwrap()
+        .iter()
+        .map(|item| of(item).as_u64().unwrap())
+        .sum()
+}
+
+#[track_caller]
+fn assert_complete(result: &Value, messages: u64, threads: usize) {
+    for total in ["published", "acknowledged", "stored"] {
+        assert_eq!(result["totals"][total], messages, "{total}");
+    }
+    assert_eq!(result["totals"]["lost"], 0);
+    assert_eq!(result["ack_latency_ns"]["count"], messages);
+    assert_eq!(
+        sum(&result["series"]["acknowledged"], |count| count),
+        messages
+    );
+    let each = &result["generator"]["threads"];
+    assert_eq!(
+        (
+            each.as_array().unwrap().len(),
+            sum(each, |thread| &thread["published"])
+        ),
+        (threads, messages)
+    );
+}
+
+#[test]
+fn threads_share_groups_streams_and_connections() {
+    let file = "warm_up = '0s'\nstream.count = 2\nlive.connections = 4\n\
+                [[publishers]]\ncount = 6\nmessages = 100\nbatches = 3\n\
+                [[publishers]]\nclient = 'jetstream-extra'\nmessages = 200";
+    let sandbox = Sandbox::with(&[("load.toml", file)]);
+    for (requested, used) in [(3, 3), (64, 4)] {
+        let done = sandbox.run(&words(&format!(
+            "live load.toml --json --threads {requested}"
+        )));
+        assert_complete(&done.expect(0).document(), 2_000, used);
+    }
+}
+
+#[test]
+fn three_workers_drive_a_replicated_stream() {
+    let (pool, cluster) = (
+        Pool::new(),
+        LocalServers::start(3, &Options::new(server_binary())).unwrap(),
+    );
+    let target = servers(&cluster);
+    let _workers = ["a", "b", "c"].map(|name| pool.worker(name, &target));
+    let line = format!(
+        "live --publishers 7 --messages 7000 --replicas 3 --set warm_up=0s --json --workers 3 --threads 2 {target}"
+    );
+    let result = pool.run(&line).expect(0).document();
+    assert_complete(&result, 7_000, 6);
+    let workers = result["generator"]["workers"].as_array().unwrap();
+    assert_eq!(
+        workers
+            .iter()
+            .map(|worker| &worker["name"])
+            .collect::<Vec<_>>(),
+        ["a", "b", "c"]
+    );
+    assert!(
+        workers
+            .iter()
+            .all(|worker| worker["clock_offset_ns"].is_i64())
+    );
+    assert_eq!(
+        (streams(&cluster), streams(&pool.control)),
+        (Value::Null, json!(["TIDEGATE_JOBS"]))
+    );
+}
+
+#[test]
+fn a_lost_worker_makes_a_live_run_partial() {
+    let pool = Pool::new();
+    let target = servers(&pool.control);
+    let [survivor, doomed] = ["survivor", "doomed"].map(|name| pool.worker(name, &target));
+    let command = pool.start(&format!("{ENDLESS} --workers 2 {target}"));
+    wait_for_all_publishers(&pool.control);
+    drop(doomed);
+    pool.wait_for_log("command", "worker doomed was lost");
+    survivor.signal("TERM");
+    let result = pool.finish(command).expect(3).document();
+    assert_eq!(
+        (&result["partial"], &result["violations"]),
+        (&json!(true), &json!([]))
+    );
+    let notes = result["notes"].to_string();
+    assert!(
+        notes.contains("worker doomed was lost") && notes.contains("worker survivor was stopped"),
+        "{notes}"
+    );
+    assert_eq!(
+        result["totals"]["stored"],
+        result["generator"]["workers"][0]["published"]
+    );
+    assert_eq!(streams(&pool.control), json!(["TIDEGATE_JOBS"]));
+}
+
+#[test]
+fn load_stops_when_the_coordinator_is_interrupted_or_dies() {
+    let pool = Pool::new();
+    let target = servers(&pool.control);
+    let _worker = pool.worker("a", &target);
+    let start = || {
+        let command = pool.start(&format!("{ENDLESS} --workers 1 {target}"));
+        wait_for_all_publishers(&pool.control);
+        command
+    };
+    let command = start();
+    command.signal("INT");
+    let totals = &pool.finish(command).expect(130).document()["totals"];
+    assert_eq!(totals["stored"], totals["published"]);
+
+    drop(start());
+    pool.wait_for_log("a", "lost its coordinator, and ended its load");
+    until("the worker to be free", || {
+        pool.consumer()["num_waiting"] == 1
+    });
+}
+
+#[test]
+fn a_worker_loads_only_its_own_target() {
+    let (pool, other) = (Pool::new(), local_server());
+    // A stream of the same name on the worker's cluster must not be mistaken for the coordinator's.
+    pool.sandbox
+        .run(&words(&format!(
+            "live --messages 5 --keep --json {}",
+            servers(&other)
+        )))
+        .expect(0);
+    for (options, refusal) in [
+        (servers(&other), "does not have the coordinator's stream"),
+        (String::new(), "has no target"),
+    ] {
+        let _worker = pool.worker("a", &options);
+        let done = pool
+            .run(&format!(
+                "live --json --workers 1 {}",
+                servers(&pool.control)
+            ))
+            .expect(3);
+        assert!(done.err.contains(refusal), "{}", done.err);
+    }
+    assert_eq!(api(&other, "STREAM.INFO.TIDEGATE")["state"]["messages"], 5);
+}
+
+#[test]
+fn a_worker_refuses_another_version() {
+    let pool = Pool::new();
+    let _worker = pool.worker("a", "");
+    let mut result = Vec::new();
+    block_on(async {
+        let jetstream =
+            async_nats::jetstream::new(async_nats::connect(&pool.control.urls()[0]).await.unwrap());
+        let config = async_nats::jetstream::object_store::Config {
+            bucket: "TIDEGATE_RUN_test".to_owned(),
+            ..Default::default()
+        };
+        let bucket = jetstream.create_object_store(config).await.unwrap();
+        let mut objects = bucket.watch().await.unwrap();
+        let mut headers = async_nats::HeaderMap::new();
+        headers.insert("Tidegate-Version", "99.0.0");
+        jetstream
+            .publish_with_headers("_TIDEGATE.jobs.test.simulation.0", headers, "job".into())
+            .await
+            .unwrap()
+            .await
+            .unwrap();
+        futures_util::StreamExt::next(&mut objects).await;
+        bucket
+            .get("result-0")
+            .await
+            .unwrap()
+            .read_to_end(&mut result)
+            .await
+            .unwrap();
+    });
+    let refusal = decode::<Result<(), JobError>>(&result)
+        .unwrap()
+        .unwrap_err()
+        .to_string();
+    assert!(
+        refusal.contains("worker a: refused a job of version 99.0.0"),
+        "{refusal}"
+    );
+}
+
+#[test]
+fn a_distributed_sweep_equals_a_local_one() {
+    let pool = Pool::new();
+    // Irregular enough that the job needs the object store.
+    let times: String = (0..20_000_u64)
+        .map(|row| format!("{}ns\n", row * 100_000 + row * row * row % 99_991))
+        .collect();
+    let calibration = include_str!("../../../crates/scenario/src/reference.toml");
+    let file = "calibration = 'own.toml'\n[[publishers]]\narrival = 'replay'\ntimestamps = 'times.txt'\nstop = '50ms'";
+    for (name, text) in [
+        ("times.txt", &*times),
+        ("own.toml", calibration),
+        ("load.toml", file),
+    ] {
+        std::fs::write(pool.sandbox.path(name), text).unwrap();
+    }
+    let sweep = pool.compare_despite_a_kill(
+        "sweep load.toml --vary flow=5,20,70 --repeats 2 --slo p99<1s --json",
+    );
+    assert_eq!(sweep["runs"], 6);
+}
+
+#[test]
+fn conflicting_options_are_explained() {
+    for (line, advice) in [
+        ("worker", "needs --control"),
+        ("live --workers 2", "needs --control"),
+        ("live --control 127.0.0.1:1 --workers 2", "--servers"),
+        (
+            "live --control 127.0.0.1:1 --servers 127.0.0.1:1",
+            "needs --workers",
+        ),
+        ("tune --threads 2", "--jobs"),
+        (
+            "worker --control nats://user:hunter2@127.0.0.1:1",
+            "TIDEGATE_CONTROL_URL",
+        ),
+    ] {
+        let error = Sandbox::new().run(&words(line)).expect(2).err;
+        assert!(
+            error.contains(advice) && !error.contains("hunter2"),
+            "{line}: {error}"
+        );
+    }
+}
