@@ -1,263 +1,312 @@
-//! CPU time per message and throughput of the live generator and `nats bench js pub fast`,
-//! alternating on one server with equal settings.
+//! CPU time per message and throughput of `tidegate live` and `nats bench js pub fast`, alternating on
+//! the same servers with equal settings. It takes under three minutes.
 //!
-//! The server's CPU time is not counted. The start-up cost of `nats`, measured with one message per
-//! client, is subtracted. The generator's figure covers this whole process with all observers, from
-//! connecting to the last PubAck. CPU time is the best round and throughput the median. Requires
-//! nats-server and the NATS CLI 0.5.0 or later, in `PATH` or named by `NATS_CLI`.
+//! | Column | tidegate | Relative to |
+//! |---|---|---|
+//! | publish | The generator thread, with all recording | `nats`, less its start-up cost |
+//! | process | The whole process, with read-back | The whole `nats` process |
+//! | rate | Throughput | That of `nats` |
+//! | 2 threads | Both generator threads | One thread |
+//!
+//! Each figure is the median of the rounds. The servers' CPU time is not counted. Requires Linux and the
+//! NATS CLI 0.5.0 or later, in `PATH` or named by `NATS_CLI`.
 
-use std::error::Error;
 use std::ffi::OsString;
-use std::process::{Command, ExitCode, Stdio};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
-use rustix::time::{ClockId, clock_gettime};
-use tidegate::event::Observer;
-use tidegate::live::{
-    Interrupts, LocalServers, Options, RunOptions, SearchPaths, Target, find_server,
-};
-use tidegate::scenario::Scenario;
-use tidegate::seed::Seed;
-use tidegate::watch::Observers;
+use tidegate::live::{Clock, LocalServers, Options, SearchPaths, Target, find_server};
+use tidegate::{RunResult, Scenario};
 
-const ROUNDS: usize = 3;
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+/// A row starts no round that would end after this time.
+const ROW_BUDGET: Duration = Duration::from_secs(18);
 const FLOW: u32 = 500;
 const OUTSTANDING: u32 = 2;
 const PAYLOAD_BYTES: u32 = 128;
-const STREAM: &str = "BENCH";
-const SUBJECT: &str = "bench";
-/// Clock ticks per second in `/proc`.
-const TICKS_PER_SECOND: f64 = 100.0;
+const CLIENTS: [u32; 3] = [1, 16, 64];
+/// The length of a clock tick in `/proc`.
+const TICK_NS: f64 = 1e7;
 
-/// One row of the table.
 struct Setting {
     name: &'static str,
-    servers: usize,
-    replicas: u8,
+    replicas: usize,
     storage: &'static str,
+    tls: bool,
     messages: u32,
-}
-
-#[derive(Clone, Copy)]
-struct Taken {
-    cpu_ns: f64,
-    per_second: f64,
 }
 
 const SETTINGS: [Setting; 3] = [
     Setting {
         name: "R1 memory",
-        servers: 1,
         replicas: 1,
         storage: "memory",
-        messages: 512_000,
+        tls: false,
+        messages: 384_000,
     },
     Setting {
-        name: "R1 file",
-        servers: 1,
+        name: "R1 file TLS",
         replicas: 1,
         storage: "file",
-        messages: 512_000,
+        tls: true,
+        messages: 320_000,
     },
     Setting {
         name: "R3 file",
-        servers: 3,
         replicas: 3,
         storage: "file",
-        messages: 256_000,
+        tls: false,
+        messages: 192_000,
     },
 ];
-const CLIENTS: [u32; 3] = [1, 16, 64];
 
-fn scenario(setting: &Setting, clients: u32) -> Result<Scenario, Box<dyn Error>> {
-    let text = format!(
-        "format = 1\nabout = \"benchmark\"\n[stream]\nname = \"{STREAM}\"\nsubjects = [\"{SUBJECT}\"]\n\
-         replicas = {}\nstorage = \"{}\"\n[[publishers]]\ncount = {clients}\nflow = {FLOW}\n\
-         outstanding_acks = {OUTSTANDING}\nsubject = \"{SUBJECT}\"\nmessages = {}\n\
-         payload = \"{PAYLOAD_BYTES}B\"\n",
-        setting.replicas,
-        setting.storage,
-        setting.messages / clients,
+/// The CPU nanoseconds and the throughput of one run.
+struct Measurement {
+    publishing: f64,
+    process: f64,
+    per_second: f64,
+}
+
+/// Runs that follow each other, so that they meet the same machine.
+struct Round {
+    ours: Measurement,
+    theirs: Measurement,
+    two_threads: Option<Measurement>,
+}
+
+struct Row<'a> {
+    setting: &'a Setting,
+    clients: u32,
+    urls: &'a [String],
+    folder: &'a Path,
+}
+
+impl Row<'_> {
+    fn scenario(&self) -> String {
+        let Setting {
+            replicas,
+            storage,
+            messages,
+            ..
+        } = self.setting;
+        format!(
+            "format = 1\n[stream]\nname = 'BENCH'\nsubjects = ['bench']\nreplicas = {replicas}\n\
+             storage = '{storage}'\n[[publishers]]\ncount = {}\nflow = {FLOW}\nsubject = 'bench'\n\
+             outstanding_acks = {OUTSTANDING}\nmessages = {}\npayload = '{PAYLOAD_BYTES}B'\n",
+            self.clients,
+            messages / self.clients,
+        )
+    }
+
+    /// Runs a command line that ends in the option for the servers. Returns its output and CPU time.
+    fn execute(&self, program: OsString, line: &str) -> Result<(String, f64)> {
+        let (mut command, urls) = (Command::new(program), self.urls.join(","));
+        command.args(line.split_whitespace());
+        match self.setting.tls {
+            true => command.args([&urls.replace("nats://", "tls://"), "--tlsca", "cert.pem"]),
+            false => command.arg(urls),
+        };
+        let mut child = command
+            .current_dir(self.folder)
+            .env("HOME", self.folder)
+            .env("XDG_CONFIG_HOME", self.folder)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()?;
+        let printed = std::io::read_to_string(child.stdout.take().ok_or("no stdout")?)?;
+        let cpu_ns = cpu_ticks(Pid::from_child(&child))? * TICK_NS;
+        let output = child.wait_with_output()?;
+        match output.status.success() {
+            true => Ok((printed, cpu_ns)),
+            false => Err(format!("{line}: {}", String::from_utf8_lossy(&output.stderr)).into()),
+        }
+    }
+
+    fn tidegate(&self, options: &str) -> Result<Measurement> {
+        let line = format!("live bench.toml --json {options} --servers");
+        let (printed, process) = self.execute(env!("CARGO_BIN_EXE_tidegate").into(), &line)?;
+        let result: RunResult = serde_json::from_str(&printed)?;
+        Ok(Measurement {
+            publishing: result.generator.ok_or("no generator statistics")?.cpu_ns as f64,
+            process,
+            per_second: result.throughput.messages_per_second,
+        })
+    }
+
+    /// Runs `nats bench` on a temporary stream.
+    async fn nats(&self, messages: u32, start_up_ns: f64) -> Result<Measurement> {
+        let scenario = Scenario::parse("bench.toml", &self.scenario())?;
+        let target = Target::prepare(self.urls, &scenario.settings.streams_of_run()).await?;
+        let line = format!(
+            "bench js pub fast bench --stream BENCH --no-progress --batch {FLOW} --size {PAYLOAD_BYTES} \
+             --max-outstanding-acks {OUTSTANDING} --msgs {messages} --clients {} --server",
+            self.clients
+        );
+        let (printed, process) = self.execute(nats_cli(), &line)?;
+        target.remove().await?;
+        let per_second =
+            rate_in(&printed).ok_or_else(|| format!("nats bench gives no rate: {printed}"))?;
+        Ok(Measurement {
+            publishing: process - start_up_ns,
+            process,
+            per_second,
+        })
+    }
+
+    async fn print(&self) -> Result<()> {
+        let clock = Clock::start();
+        std::fs::write(self.folder.join("bench.toml"), self.scenario())?;
+        let start_up_ns = self.nats(self.clients, 0.0).await?.process;
+        let mut rounds = Vec::new();
+        for done in 1.. {
+            rounds.push(Round {
+                theirs: self.nats(self.setting.messages, start_up_ns).await?,
+                ours: self.tidegate("--threads 1")?,
+                two_threads: (self.clients > 1)
+                    .then(|| self.tidegate("--threads 2 --no-verify"))
+                    .transpose()?,
+            });
+            if clock.is_past(ROW_BUDGET * done / (done + 1)) {
+                break;
+            }
+        }
+        let median = |decimals: usize, of: &dyn Fn(&Round) -> Option<f64>| {
+            let mut values: Vec<f64> = rounds.iter().filter_map(of).collect();
+            values.sort_by(f64::total_cmp);
+            match values.len() {
+                0 => "-".to_owned(),
+                count => format!(
+                    "{:.decimals$}",
+                    values[(count - 1) / 2].midpoint(values[count / 2])
+                ),
+            }
+        };
+        print_line(
+            self.setting.name,
+            [
+                &self.clients.to_string(),
+                &rounds.len().to_string(),
+                &median(0, &|it| {
+                    Some(it.ours.publishing / f64::from(self.setting.messages))
+                }),
+                &median(0, &|it| Some(it.ours.per_second)),
+                &median(2, &|it| Some(it.ours.publishing / it.theirs.publishing)),
+                &median(2, &|it| Some(it.ours.process / it.theirs.process)),
+                &median(2, &|it| Some(it.ours.per_second / it.theirs.per_second)),
+                &median(2, &|it| {
+                    Some(it.two_threads.as_ref()?.publishing / it.ours.publishing)
+                }),
+            ],
+        );
+        Ok(())
+    }
+}
+
+fn print_line(name: &str, cells: [&str; 8]) {
+    println!(
+        "{name:<12}{}",
+        cells.map(|cell| format!("{cell:>11}")).concat()
     );
-    Ok(Scenario::parse("bench.toml", &text)?)
 }
 
-/// The generator with all observers.
-async fn generator(urls: &[String], scenario: &Scenario) -> Result<Taken, Box<dyn Error>> {
-    let target = Target::prepare(urls, &scenario.settings.streams_of_run()).await?;
-    let mut interrupts = Interrupts::new()?;
-    let mut watch = Observers::new(&scenario.settings, false, None);
-    let options = RunOptions {
-        seed: Seed(1),
-        read_back: false,
-        own_servers: None,
-        say: |_| {},
-    };
-    let observers: &mut [&mut dyn Observer] = &mut [&mut watch];
-    let clock = || {
-        let time = clock_gettime(ClockId::ProcessCPUTime);
-        time.tv_sec as f64 * 1e9 + time.tv_nsec as f64
-    };
-    let before = clock();
-    let run = tidegate::live::run(scenario, &target, observers, &options, &mut interrupts).await?;
-    let cpu_ns = clock() - before;
-    target.remove().await?;
-    let seconds = run.published_until.as_nanos() as f64 / 1e9;
-    Ok(Taken {
-        cpu_ns: cpu_ns / watch.published() as f64,
-        per_second: watch.published() as f64 / seconds,
-    })
+fn nats_cli() -> OsString {
+    std::env::var_os("NATS_CLI").unwrap_or_else(|| "nats".into())
 }
 
-/// Runs `nats bench` on a temporary stream.
-async fn peer(
-    urls: &[String],
-    scenario: &Scenario,
-    (clients, messages): (u32, u32),
-) -> Result<Taken, Box<dyn Error>> {
-    let target = Target::prepare(urls, &scenario.settings.streams_of_run()).await?;
-    let home = tempfile::tempdir()?;
-    let child = Command::new(program())
-        .args([
-            "--server",
-            &urls.join(","),
-            "bench",
-            "js",
-            "pub",
-            "fast",
-            SUBJECT,
-        ])
-        .args(["--stream", STREAM, "--no-progress"])
-        .args(["--batch", &FLOW.to_string()])
-        .args(["--max-outstanding-acks", &OUTSTANDING.to_string()])
-        .args(["--msgs", &messages.to_string()])
-        .args(["--size", &PAYLOAD_BYTES.to_string()])
-        .args(["--clients", &clients.to_string()])
-        .env("HOME", home.path())
-        .env("XDG_CONFIG_HOME", home.path())
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()?;
-    let pid = Pid::from_child(&child);
-    // The output fits in the pipe buffer.
+/// Waits for a process to exit, and returns its user and system ticks without reaping it.
+fn cpu_ticks(pid: Pid) -> Result<f64> {
     waitid(
         WaitId::Pid(pid),
         WaitIdOptions::EXITED | WaitIdOptions::NOWAIT,
     )?;
-    let ticks = cpu_ticks(pid)?;
-    let output = child.wait_with_output()?;
-    target.remove().await?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    if !output.status.success() {
-        let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
-        return Err(format!("nats bench failed: {said}{complaint}").into());
-    }
-    Ok(Taken {
-        cpu_ns: ticks / TICKS_PER_SECOND * 1e9,
-        per_second: rate_in(&said).ok_or_else(|| format!("nats bench gives no rate: {said}"))?,
-    })
-}
-
-fn program() -> OsString {
-    std::env::var_os("NATS_CLI").unwrap_or_else(|| "nats".into())
-}
-
-/// User and system ticks of a process that has exited but has not been reaped.
-fn cpu_ticks(pid: Pid) -> Result<f64, Box<dyn Error>> {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()))?;
-    // The parenthesised name may contain anything. User and system time are the 12th and 13th
-    // fields after it.
-    let behind_name = stat.rsplit(')').next().unwrap_or_default();
-    let fields: Vec<&str> = behind_name.split_whitespace().collect();
-    let tick = |index: usize| {
-        fields
-            .get(index)
-            .and_then(|field| field.parse::<f64>().ok())
-    };
-    match (tick(11), tick(12)) {
-        (Some(user), Some(system)) => Ok(user + system),
-        _ => Err(format!("no times in {stat}").into()),
-    }
+    // The parenthesised name may contain anything. The times are the 12th and 13th fields after it.
+    let fields = stat
+        .rsplit(')')
+        .next()
+        .unwrap_or_default()
+        .split_whitespace();
+    fields
+        .skip(11)
+        .take(2)
+        .map(|ticks| -> Result<f64> { Ok(ticks.parse()?) })
+        .sum()
 }
 
 /// The rate in the last line with statistics: of one client, or of all together.
-fn rate_in(said: &str) -> Option<f64> {
-    let line = said.lines().rev().find(|line| line.contains("stats:"))?;
-    let number = line.split("stats:").nth(1)?.trim().split(' ').next()?;
+fn rate_in(printed: &str) -> Option<f64> {
+    let number = printed.rsplit_once("stats:")?.1.split_whitespace().next()?;
     number.replace(',', "").parse().ok()
 }
 
-async fn compare(urls: &[String], setting: &Setting, clients: u32) -> Result<(), Box<dyn Error>> {
-    let scenario = scenario(setting, clients)?;
-    let messages = setting.messages / clients * clients;
-    let (mut ours, mut theirs, mut start) = (Vec::new(), Vec::new(), f64::INFINITY);
-    for _ in 0..ROUNDS {
-        ours.push(generator(urls, &scenario).await?);
-        theirs.push(peer(urls, &scenario, (clients, messages)).await?);
-        start = start.min(peer(urls, &scenario, (clients, clients)).await?.cpu_ns);
-    }
-    let least = |taken: &[Taken]| {
-        taken
-            .iter()
-            .map(|taken| taken.cpu_ns)
-            .fold(f64::INFINITY, f64::min)
+/// Writes a certificate, and returns the configuration of a server that offers TLS. Plain connections
+/// remain allowed for the readiness check.
+fn tls_config(folder: &Path) -> Result<String> {
+    let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+    let (certificate, key) = (folder.join("cert.pem"), folder.join("key.pem"));
+    std::fs::write(&certificate, issued.cert.pem())?;
+    std::fs::write(&key, issued.signing_key.serialize_pem())?;
+    Ok(format!(
+        "tls {{ cert_file: {certificate:?}, key_file: {key:?} }}\nallow_non_tls: true\n"
+    ))
+}
+
+fn main() -> Result<()> {
+    let Ok(version) = Command::new(nats_cli()).arg("--version").output() else {
+        eprintln!("skipped: install the NATS CLI, or set NATS_CLI to its absolute path");
+        return Ok(());
     };
-    let ours_cpu = least(&ours);
-    let theirs_cpu = (least(&theirs) - start) / f64::from(messages - clients);
-    let (ours_rate, theirs_rate) = (median(&ours), median(&theirs));
+    let server = find_server(None, &SearchPaths::of_process(), &mut |text| {
+        eprintln!("{text}")
+    })?;
+    let version = String::from_utf8_lossy(&version.stdout);
     println!(
-        "{:<10} {clients:>3} {ours_cpu:>8.0} ns {theirs_cpu:>8.0} ns {:>6.2}x {ours_rate:>10.0} {theirs_rate:>10.0} {:>6.2}x",
-        setting.name,
-        ours_cpu / theirs_cpu,
-        ours_rate / theirs_rate,
+        "{PAYLOAD_BYTES} B, flow {FLOW}, {OUTSTANDING} outstanding acks; nats {}",
+        version.trim()
     );
-    Ok(())
-}
-
-fn median(taken: &[Taken]) -> f64 {
-    let mut rates: Vec<f64> = taken.iter().map(|taken| taken.per_second).collect();
-    rates.sort_by(f64::total_cmp);
-    rates[rates.len() / 2]
-}
-
-fn main() -> ExitCode {
-    let version = match Command::new(program()).arg("--version").output() {
-        Ok(version) => version,
-        Err(error) => {
-            eprintln!("nothing to compare with, no program nats: {error}");
-            return ExitCode::SUCCESS;
+    print_line(
+        "",
+        [
+            "publishers",
+            "rounds",
+            "ns/message",
+            "msg/s",
+            "publish",
+            "process",
+            "rate",
+            "2 threads",
+        ],
+    );
+    print_line(
+        "target",
+        ["", "", "", "", "<= 0.45", "<= 1.20", ">= 1.00", "<= 1.10"],
+    );
+    let folder = tempfile::tempdir()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    for setting in &SETTINGS {
+        let mut options = Options::new(server.path.clone());
+        if setting.tls {
+            options.extra_config = tls_config(folder.path())?;
         }
-    };
-    let run = || -> Result<(), Box<dyn Error>> {
-        let version = String::from_utf8_lossy(&version.stdout).into_owned();
-        let mut progress = |text: &str| eprintln!("{text}");
-        let server = find_server(None, &SearchPaths::of_process(), &mut progress)?;
-        println!(
-            "{PAYLOAD_BYTES} B, flow {FLOW}, {OUTSTANDING} outstanding acks; nats {}",
-            version.trim()
-        );
-        println!(
-            "{:<10} {:>3} {:>11} {:>11} {:>7} {:>10} {:>10} {:>7}",
-            "", "pub", "CPU/message", "nats bench", "<= 1.00", "msg/s", "nats bench", ">= 1.00"
-        );
-        for setting in &SETTINGS {
-            let servers = LocalServers::start(setting.servers, &Options::new(server.path.clone()))?;
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()?;
-            for clients in CLIENTS {
-                runtime.block_on(compare(servers.urls(), setting, clients))?;
-            }
-            servers.stop()?;
+        let servers = LocalServers::start(setting.replicas, &options)?;
+        for clients in CLIENTS {
+            runtime.block_on(
+                Row {
+                    setting,
+                    clients,
+                    urls: servers.urls(),
+                    folder: folder.path(),
+                }
+                .print(),
+            )?;
         }
-        Ok(())
-    };
-    match run() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("nothing is compared: {error}");
-            ExitCode::FAILURE
-        }
+        servers.stop()?;
     }
+    Ok(())
 }
