@@ -9,6 +9,7 @@ use super::folder::Ran;
 use super::interrupt::Interrupt;
 use super::live_progress;
 use super::output::{Output, Wanted};
+use super::scale::ScaleArguments;
 use super::source;
 use super::target::TargetArguments;
 use super::workload::WorkloadArguments;
@@ -76,6 +77,8 @@ pub(super) struct LiveArguments {
     workload: WorkloadArguments,
     #[command(flatten)]
     target: TargetArguments,
+    #[command(flatten)]
+    scale: ScaleArguments,
 }
 
 /// Runs the command.
@@ -87,11 +90,12 @@ pub(super) fn live(arguments: &LiveArguments) -> Result<(), Failure> {
         source::stdin()?;
     }
     let interrupt = Interrupt::catch()?;
-    let mut cluster = arguments
+    let cluster = arguments
         .target
         .cluster()?
         .map_or_else(|| Cluster::local(1), Ok)?;
     let scenarios = read(&inputs, arguments, cluster.kind())?;
+    let mut cluster = arguments.scale.apply(cluster)?;
     let files: Vec<&Scenario> = scenarios.iter().collect();
     let first = scenarios.first().map_or(0, |one| seed(arguments, one).0);
     let mut output = Output::open(&Wanted {
@@ -170,7 +174,7 @@ fn run_one(
             .log(live_progress::note)
             .replay(replay(file, seed, arguments));
         if let Some(meter) = meter {
-            options = options.observer(meter);
+            options = options.meter(meter);
         }
         if arguments.ceiling {
             options = options.measure_ceiling(true);
@@ -183,6 +187,7 @@ fn run_one(
 fn replay(file: Option<&Path>, seed: Seed, arguments: &LiveArguments) -> String {
     let mut command = arguments.workload.command("live", file, seed.0);
     command.push_str(&arguments.target.replay());
+    command.push_str(&arguments.scale.replay());
     let flags = [
         (" --strict", arguments.strict),
         (" --keep", arguments.keep),

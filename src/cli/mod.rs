@@ -15,6 +15,7 @@ mod files;
 mod folder;
 mod init;
 mod interrupt;
+mod job;
 mod lane;
 mod live;
 mod live_progress;
@@ -23,6 +24,7 @@ mod print;
 mod progress;
 mod report;
 mod results;
+mod scale;
 mod serve;
 mod server;
 mod sim;
@@ -30,6 +32,7 @@ mod source;
 mod study;
 mod target;
 mod trace;
+mod worker;
 mod worker_pool;
 mod workload;
 
@@ -107,6 +110,8 @@ enum Command {
     Report(report::ReportArguments),
     /// Compare runs with a baseline and detect regressions
     Compare(compare::CompareArguments),
+    /// Run simulations and live load for commands on other machines
+    Worker(worker::WorkerArguments),
     /// Find or download the nats-server binary for local runs
     Server(server::ServerArguments),
     /// Print shell completions
@@ -160,6 +165,7 @@ fn run(command: &Command) -> Result<(), Failure> {
             Interrupt::end_at_once()?;
             compare::run(arguments)
         }
+        Command::Worker(arguments) => worker::worker(arguments),
         Command::Server(arguments) => server::server(arguments),
         Command::Completions { shell } => {
             let command = &mut Arguments::command();

@@ -43,6 +43,14 @@ impl Cancel {
         self.flag.load(Ordering::SeqCst)
     }
 
+    /// A handle for simulations, which end when `flag` is set.
+    pub(crate) fn from_flag(flag: Arc<AtomicBool>) -> Self {
+        Self {
+            flag,
+            ..Self::default()
+        }
+    }
+
     pub(crate) const fn flag(&self) -> &Arc<AtomicBool> {
         &self.flag
     }

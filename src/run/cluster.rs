@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Error, RunOptions};
+use crate::live::shard::{Sharding, Workers};
 use crate::live::{
     Access, Ceilings, Connector, LocalServers, Options, SearchPaths, configuration, find_server,
 };
@@ -19,6 +20,7 @@ pub struct Cluster {
     pub(super) servers: Servers,
     /// The generator's maximum rates, measured once per kind of load.
     pub(super) ceilings: Ceilings,
+    pub(super) sharding: Sharding,
 }
 
 pub(super) enum Servers {
@@ -76,6 +78,20 @@ impl Cluster {
         Self::of(Servers::Existing(Box::new(connector)))
     }
 
+    /// Spreads the publishers of each run over this many threads instead of one. 0 chooses a number that
+    /// suits the machine, as the command line does.
+    #[must_use]
+    pub fn threads(mut self, threads: u32) -> Self {
+        self.sharding.threads = std::num::NonZero::new(threads);
+        self
+    }
+
+    /// Lets other machines publish.
+    pub(crate) fn workers(mut self, workers: Arc<dyn Workers>) -> Self {
+        self.sharding.workers = Some(workers);
+        self
+    }
+
     /// Stops local servers. Unlike dropping the cluster, this reports a failure.
     ///
     /// # Errors
@@ -106,6 +122,7 @@ impl Cluster {
         Self {
             servers,
             ceilings: Ceilings::default(),
+            sharding: Sharding::default(),
         }
     }
 }

@@ -5,6 +5,7 @@ use super::record::{add_read_back, record};
 use super::stopwatch::Stopwatch;
 use super::{Cluster, Error, RunOptions, saturation};
 use crate::event::{Event, Observer};
+use crate::live::shard::{ShardResult, Sharding};
 use crate::live::{
     self, Ceilings, Connector, Ended, Interrupts, LiveError, LiveOutcome, LocalServers,
     Target as Streams, check_target,
@@ -35,6 +36,7 @@ pub(super) fn run(
         local,
         servers_option,
         ceilings: &mut cluster.ceilings,
+        sharding: cluster.sharding.clone(),
         interrupts: options.cancel.subscribe()?,
         options,
         result: None,
@@ -73,6 +75,7 @@ struct LiveRun<'a, 'o> {
     local: Option<&'a LocalServers>,
     servers_option: String,
     ceilings: &'a mut Ceilings,
+    sharding: Sharding,
     interrupts: Interrupts,
     options: RunOptions<'o>,
     /// What was measured. It is kept even if a later step fails.
@@ -147,7 +150,14 @@ impl LiveRun<'_, '_> {
 
     async fn measure(&mut self, streams: &Streams) -> Result<(), LiveError> {
         let stopwatch = Stopwatch::start();
-        let extra = self.options.observer.take().map(|observer| observer as _);
+        let mut meter = self.options.meter.take();
+        self.sharding.meter.clone_from(&meter);
+        let extra = self
+            .options
+            .observer
+            .take()
+            .map(|observer| observer as &mut dyn Observer)
+            .or_else(|| meter.as_mut().map(|meter| meter as _));
         let mut observers = Observers::new(&self.scenario.settings, false, extra);
         let mut last_event = LastEvent::default();
         let options = live::RunOptions {
@@ -157,9 +167,20 @@ impl LiveRun<'_, '_> {
             say: self.options.log,
         };
         let all: &mut [&mut dyn Observer] = &mut [&mut observers, &mut last_event];
-        let outcome =
-            live::run_boxed(self.scenario, streams, all, &options, &mut self.interrupts).await;
-        let mut record = match (&outcome, last_event.0) {
+        let mut shards = ShardResult::default();
+        let outcome = live::run_sharded(
+            self.scenario,
+            streams,
+            all,
+            &options,
+            &mut self.interrupts,
+            &self.sharding,
+            &mut shards,
+        )
+        .await;
+        let has_started = last_event.has_batch || shards.observations.is_some();
+        let finish = |end| observers.finish_with(shards.observations, end);
+        let mut record = match (&outcome, has_started.then(|| last_event.at.max(shards.end))) {
             (
                 Err(_)
                 | Ok(LiveOutcome {
@@ -168,9 +189,7 @@ impl LiveRun<'_, '_> {
                 }),
                 None,
             ) => return outcome.map(drop),
-            (Ok(outcome), _) => {
-                self.completed(outcome, observers.finish(outcome.published_until), streams)
-            }
+            (Ok(outcome), _) => self.completed(outcome, finish(outcome.published_until), streams),
             (Err(error), Some(end)) => {
                 // Only the first line: a server log may follow.
                 let note = format!(
@@ -181,12 +200,14 @@ impl LiveRun<'_, '_> {
                 RunRecord {
                     partial: true,
                     ..self.record(
-                        observers.finish(end),
+                        finish(end),
                         notes.chain(streams.connector().server_errors()).collect(),
                     )
                 }
             }
         };
+        record.partial |= !shards.problems.is_empty();
+        record.notes.extend_from_slice(&shards.problems);
         record.cost = stopwatch.stop(record.summary.totals.published, record.summary.duration_ns);
         if let Ok(LiveOutcome {
             generator: Some(stats),
@@ -209,7 +230,14 @@ impl LiveRun<'_, '_> {
             record,
             consumers.unwrap_or_default(),
         ));
-        outcome.map(drop)
+        outcome?;
+        match shards.problems.into_iter().next() {
+            Some(reason) if !self.options.cancel.is_cancelled() => Err(LiveError::System {
+                what: "the result is partial".to_owned(),
+                reason,
+            }),
+            _ => Ok(()),
+        }
     }
 
     fn completed(
@@ -248,14 +276,24 @@ impl LiveRun<'_, '_> {
     }
 }
 
-/// The timestamp of the latest event, once a batch has started: the end of a run that is aborted.
+/// The timestamp of the latest event: the end of a run that is aborted.
 #[derive(Default)]
-struct LastEvent(Option<Time>);
+struct LastEvent {
+    at: Time,
+    has_batch: bool,
+}
 
 impl Observer for LastEvent {
     fn see(&mut self, at: Time, event: &Event) {
-        if self.0.is_some() || matches!(event, Event::BatchStarted { .. }) {
-            self.0 = Some(at);
-        }
+        self.see_all(&[(at, *event)]);
+    }
+
+    /// Avoids visiting every event, because this crate is not optimised.
+    fn see_all(&mut self, events: &[(Time, Event)]) {
+        self.at = events.last().map_or(self.at, |(at, _)| *at);
+        self.has_batch = self.has_batch
+            || events
+                .iter()
+                .any(|(_, event)| matches!(event, Event::BatchStarted { .. }));
     }
 }

@@ -3,6 +3,7 @@
 use super::Cancel;
 use crate::client::Publisher;
 use crate::event::Observer;
+use crate::live::progress::Meter;
 use crate::machine::Time;
 use crate::scenario::{Lane, Scenario};
 use crate::seed::Seed;
@@ -24,6 +25,7 @@ pub struct RunOptions<'a> {
     pub(super) log: fn(&str),
     pub(super) replay: Option<String>,
     pub(super) observer: Option<&'a mut (dyn Observer + Send)>,
+    pub(super) meter: Option<Meter>,
     pub(super) progress: Option<&'a (dyn Fn(Time) + Sync)>,
 }
 
@@ -43,6 +45,7 @@ impl Default for RunOptions<'_> {
             log: |_| {},
             replay: None,
             observer: None,
+            meter: None,
             progress: None,
         }
     }
@@ -118,10 +121,16 @@ impl<'a> RunOptions<'a> {
         self
     }
 
-    /// Receives every event of the run.
+    /// Receives every event of the run, except those of publishers on other [threads](super::Cluster::threads).
     #[doc(hidden)]
     pub fn observer(mut self, observer: &'a mut (dyn Observer + Send)) -> Self {
         self.observer = Some(observer);
+        self
+    }
+
+    /// Receives the progress of a live run, from all its threads and workers.
+    pub(crate) fn meter(mut self, meter: &Meter) -> Self {
+        self.meter = Some(meter.clone());
         self
     }
 

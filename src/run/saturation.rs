@@ -17,7 +17,11 @@ pub(super) async fn check(
     ceilings: &mut Ceilings,
     interrupts: &mut Interrupts,
 ) {
-    if !record.partial && options.ceiling.unwrap_or_else(|| stats.is_busy()) {
+    // This machine's ceiling says nothing about a worker's.
+    if !record.partial
+        && stats.workers.is_empty()
+        && options.ceiling.unwrap_or_else(|| stats.is_busy())
+    {
         match ceilings
             .measure(scenario, Seed(record.seed), interrupts)
             .await

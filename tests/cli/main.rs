@@ -20,6 +20,7 @@ mod raw;
 mod readme;
 mod report;
 mod results;
+mod scale;
 mod serve;
 mod serve_clients;
 mod serve_guide;

@@ -9,7 +9,9 @@ use std::ops::{Add, AddAssign, Sub};
 /// A duration, or a timestamp relative to the start of the run, in nanoseconds.
 ///
 /// Simulated and live runs share this type so that the layers above them can share code.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, serde::Serialize, serde::Deserialize,
+)]
 pub struct Time(u64);
 
 impl Time {

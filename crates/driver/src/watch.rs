@@ -1,5 +1,9 @@
 //! The observers of simulated and live runs: trace hash, judges, recorder, and an optional extra one.
 
+mod shard;
+
+pub use shard::ShardObservations;
+
 use crate::modelled;
 use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, Observer, PublisherId, TraceHasher};

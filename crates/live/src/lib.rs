@@ -10,6 +10,7 @@ mod monitoring;
 pub mod progress;
 mod run;
 mod servers;
+pub mod shard;
 mod streams;
 mod verification;
 
@@ -22,7 +23,7 @@ pub use generator::clock::Clock;
 pub use generator::fleet::{Ended, PublisherFailure};
 pub use interrupt::{Interrupts, hangup_counts};
 pub use monitoring::responses::{MonitorResponses, NoAnswers, lags_of};
-pub use run::{LiveOutcome, RunOptions, check_target, run, run_boxed};
+pub use run::{LiveOutcome, RunOptions, check_target, run, run_boxed, run_sharded};
 pub use servers::configuration::configuration;
 pub use servers::fetch::{DEFAULT_VERSION, SearchPaths, Server, Source, find_server};
 pub use servers::local::{LocalServers, Options};

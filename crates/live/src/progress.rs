@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, BatchTable, Event, Observer, Outcome};
-use tidegate_observe::measure::{LatencyHistogram, latency_histogram};
+use tidegate_observe::measure::{Distribution, LatencyHistogram, latency_histogram};
 
 /// After an interval with more messages than this, only one message in [`STRIDE`] is timed.
 const BUSY_MESSAGES: u64 = 20_000;
@@ -22,7 +22,7 @@ const MAX_TIMED: usize = 4_096;
 pub struct Meter(Arc<Mutex<State>>);
 
 /// The state of a run at its latest event.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct Totals {
     /// The timestamp of that event, once there is one.
@@ -45,8 +45,17 @@ pub struct Totals {
     pub faults: BTreeSet<u32>,
 }
 
+/// A meter's totals and recent latencies, for showing them on another machine.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub struct Snapshot {
+    totals: Totals,
+    latency: Option<Distribution>,
+}
+
 #[derive(Default)]
 struct State {
+    /// The meters of other threads and workers, which are added when this one is read.
+    shards: Vec<Meter>,
     totals: Totals,
     batches: BatchTable<Batch>,
     latency: Option<LatencyHistogram>,
@@ -67,15 +76,71 @@ struct Batch {
 impl Meter {
     /// The current totals.
     pub fn totals(&self) -> Totals {
-        self.lock().totals.clone()
+        let state = self.lock();
+        let mut sum = state.totals.clone();
+        let (mut elapsed_ns, mut started) = (0, 0);
+        for shard in state.shards.iter().map(Self::totals) {
+            sum.sent += shard.sent;
+            sum.acked += shard.acked;
+            sum.gaps += shard.gaps;
+            sum.errors += shard.errors;
+            sum.finished += shard.finished;
+            sum.flow = sum.flow.max(shard.flow);
+            if let Some(at) = shard.at {
+                elapsed_ns += at.as_nanos();
+                started += 1;
+            }
+        }
+        // Shards report at different times, and their sum is closest to the truth at the mean.
+        sum.at = elapsed_ns
+            .checked_div(started)
+            .map(Time::from_nanos)
+            .or(sum.at);
+        sum
+    }
+
+    /// Creates a meter with its own lock, which counts towards this one.
+    pub(crate) fn add_shard(&self) -> Self {
+        let shard = Self::default();
+        self.lock().shards.push(shard.clone());
+        shard
+    }
+
+    /// The totals, and the latencies since the previous call.
+    pub fn snapshot(&self) -> Snapshot {
+        Snapshot {
+            totals: self.totals(),
+            latency: self.take_latency().as_ref().map(Distribution::of),
+        }
+    }
+
+    /// Follows a meter on another machine.
+    pub fn restore(&self, snapshot: Snapshot) {
+        let latency = snapshot
+            .latency
+            .and_then(|latency| latency.histogram().ok());
+        let mut state = self.lock();
+        state.totals = snapshot.totals;
+        state.latency = state
+            .latency
+            .take()
+            .into_iter()
+            .chain(latency)
+            .reduce(|a, b| a + b);
     }
 
     /// The latencies from intended send time to ack since the previous call, if there are any.
     pub fn take_latency(&self) -> Option<LatencyHistogram> {
         let mut state = self.lock();
-        state.busy = state.totals.sent - state.sent_before_interval > BUSY_MESSAGES;
+        state.busy = state.totals.sent.saturating_sub(state.sent_before_interval) > BUSY_MESSAGES;
         state.sent_before_interval = state.totals.sent;
-        state.latency.take()
+        let own = state.latency.take();
+        state
+            .shards
+            .iter()
+            .filter_map(Self::take_latency)
+            .chain(own)
+            .reduce(|a, b| a + b)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -10,12 +10,13 @@ use crate::consumers::ConsumerLoad;
 use crate::error::LiveError;
 use crate::faults::chaos::Chaos;
 use crate::faults::cluster::Cluster;
-use crate::generator::fleet::{Ended, Fleet, LiveWorld, Published, PublisherFailure};
+use crate::generator::fleet::{Ended, LiveWorld, Published, PublisherFailure};
 use crate::generator::probes::Probes;
 use crate::interrupt::Interrupts;
 use crate::monitoring::poll::{Monitor, MonitorReport, Monitored};
 use crate::monitoring::responses::StreamIdentity;
 use crate::servers::local::LocalServers;
+use crate::shard::{Generator, ShardResult, Sharding};
 use crate::streams::existing;
 use crate::streams::guard::check_non_destructive;
 use crate::streams::target::Target;
@@ -115,6 +116,44 @@ pub async fn run(
     options: &RunOptions<'_>,
     interrupts: &mut Interrupts,
 ) -> Result<LiveOutcome, LiveError> {
+    run_sharded(
+        scenario,
+        target,
+        observers,
+        options,
+        interrupts,
+        &Sharding::default(),
+        &mut ShardResult::default(),
+    )
+    .await
+}
+
+/// Like [`run`], with the publishers placed by `sharding`. If they are on other threads, `observers` miss
+/// their events, and `shards` receives what they measured, even if the run fails.
+#[inline(never)]
+pub fn run_sharded<'a>(
+    scenario: &'a Scenario,
+    target: &'a Target,
+    observers: &'a mut [&mut dyn Observer],
+    options: &'a RunOptions<'_>,
+    interrupts: &'a mut Interrupts,
+    sharding: &'a Sharding,
+    shards: &'a mut ShardResult,
+) -> LocalBoxFuture<'a, Result<LiveOutcome, LiveError>> {
+    Box::pin(execute(
+        scenario, target, observers, options, interrupts, sharding, shards,
+    ))
+}
+
+async fn execute(
+    scenario: &Scenario,
+    target: &Target,
+    observers: &mut [&mut dyn Observer],
+    options: &RunOptions<'_>,
+    interrupts: &mut Interrupts,
+    sharding: &Sharding,
+    shards: &mut ShardResult,
+) -> Result<LiveOutcome, LiveError> {
     let settings = &scenario.settings;
     check_target(scenario, target)?;
     if options.own_servers.is_none() {
@@ -126,17 +165,11 @@ pub async fn run(
     }
     // The stream may hold messages from other runs, even with the same seed.
     let run = xxh3_64(target.connection().client.new_inbox().as_bytes());
-    let fleet = Fleet::connect(
-        settings,
-        &scenario.file,
-        options.seed,
-        run,
-        target.connector(),
-    );
-    let fleet = tokio::select! {
+    let connecting = Generator::connect(scenario, target, run, options, sharding);
+    let generator = tokio::select! {
         biased;
         signal = interrupts.next() => return Ok(cut_short(target, signal)),
-        fleet = fleet => fleet?,
+        generator = connecting => generator?,
     };
     let cluster = tokio::select! {
         biased;
@@ -153,10 +186,11 @@ pub async fn run(
     };
     let ran = play(
         scenario,
-        (fleet, cluster),
+        (generator, cluster),
         &verifier,
         &mut probes,
         observers,
+        shards,
         (options, interrupts),
     )
     .await;
@@ -202,10 +236,11 @@ pub fn run_boxed<'a>(
 /// Publishes with consumers, probes and faults running concurrently, then reads the stream back.
 async fn play(
     scenario: &Scenario,
-    (fleet, cluster): (Fleet, Option<Cluster<'_>>),
+    (mut generator, cluster): (Generator, Option<Cluster<'_>>),
     verifier: &Verifier<'_>,
     probes: &mut Probes,
     observers: &mut [&mut dyn Observer],
+    shards: &mut ShardResult,
     (options, interrupts): (&RunOptions<'_>, &mut Interrupts),
 ) -> Result<LiveOutcome, LiveError> {
     let settings = &scenario.settings;
@@ -243,7 +278,11 @@ async fn play(
         .iter_mut()
         .map(|observer| &mut **observer as _)
         .collect();
-    let world = LiveWorld::new(settings, &mut observers).saying(options.say);
+    let (clock, relay) = generator.start().await;
+    let world = LiveWorld::new(settings, &mut observers)
+        .on_clock(clock)
+        .relaying(relay)
+        .saying(options.say);
     let chaos = cluster
         .as_ref()
         .map(|cluster| Chaos::new(&settings.faults, cluster, &world));
@@ -257,7 +296,7 @@ async fn play(
     );
     consumers.start(world.clock());
     let publishing = async {
-        let published = fleet.run(settings, &world, lost, interrupts).await;
+        let published = generator.run(scenario, &world, lost, interrupts).await;
         consumers.drain();
         published
     };
@@ -276,22 +315,39 @@ async fn play(
             .await;
         }
     };
-    let (published, probed) = tokio::select! {
+    let (mut published, probed) = tokio::select! {
         biased;
         published = probes.beside(&world, publishing, probe_timeout) => published,
         Err(error) = inject_faults(chaos.as_ref()) => {
+            *shards = generator.collect(&world, true).await;
             guard_quickly(settings.probes.is_empty().then_some(0)).await;
             return Err(error);
         }
     };
+    let finished_at = world.now();
+    let monitoring = monitor
+        .filter(|_| published.lost.is_none())
+        .map_or_else(MonitorReport::default, Monitor::finish);
+    *shards = generator.collect(&world, published.aborted).await;
     if let Some(lost) = published.lost {
         return Err(lost);
     }
-    let losses = world.history().lost_connections();
+    let losses = world.history().lost_connections() + shards.lost_connections;
+    shards.amend(&mut published);
     let mut ended = published.ended;
-    let published_until = world.now();
-    let monitoring = monitor.map_or_else(MonitorReport::default, Monitor::finish);
-    let generator = Some(world.generator(published.spent));
+    let published_until = finished_at.max(shards.end);
+    let stats = shards
+        .generator
+        .take()
+        .unwrap_or_else(|| world.generator(published.spent));
+    if shards.has_lost_shards
+        && settings
+            .publishers
+            .iter()
+            .any(|group| only_counted(group).is_some())
+    {
+        unread.get_or_insert_with(|| "loss is not verified, because short messages of the lost publishers cannot be excluded".to_owned());
+    }
     let mut found = None;
     let is_interrupted = matches!(ended, Ended::Signal(_));
     let settling = async {
@@ -339,6 +395,7 @@ async fn play(
     let mut notes = chaos.map_or_else(Vec::new, Chaos::into_notes);
     notes.extend(monitoring.notes);
     notes.extend(target.connector().server_errors());
+    notes.append(&mut shards.server_errors);
     notes.extend((losses > 0).then(|| lost_connections(losses)));
     notes.extend(published.used_fallback.then(|| FALLBACK_NOTE.to_owned()));
     notes.extend(settings.publishers.iter().filter_map(only_counted));
@@ -355,7 +412,7 @@ async fn play(
         ended,
         failures: published.failures,
         published_until,
-        generator,
+        generator: Some(stats),
         monitored: monitoring.series,
         read_back: found,
         consumers: consumed.groups,

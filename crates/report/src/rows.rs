@@ -283,6 +283,41 @@ pub(super) fn generator_rows(result: &RunResult) -> Vec<(&'static str, String)> 
             short(generator.messages_per_cpu_second)
         ),
     )];
+    let shares = generator.threads.iter().map(|thread| thread.core_share);
+    if let (Some(least), Some(most)) = (shares.clone().reduce(f64::min), shares.reduce(f64::max)) {
+        let saturated = generator
+            .threads
+            .iter()
+            .filter(|thread| thread.client_bound == Some(true))
+            .count();
+        rows.push((
+            "threads",
+            format!(
+                "{}, each at {} to {} of a core; {saturated} saturated",
+                generator.threads.len(),
+                percent(least),
+                percent(most)
+            ),
+        ));
+    }
+    let workers = || generator.workers.iter();
+    if let Some(offset) = workers()
+        .map(|worker| worker.clock_offset_ns.unsigned_abs())
+        .max()
+    {
+        let uncertainty = workers()
+            .map(|worker| worker.clock_uncertainty_ns)
+            .fold(0, u64::max);
+        rows.push((
+            "workers",
+            format!(
+                "{}; clock offset up to {}, corrected to within {}",
+                workers().len(),
+                duration(offset),
+                duration(uncertainty)
+            ),
+        ));
+    }
     if let Some(ceiling) = generator.ceiling {
         rows.push((
             "client ceiling",

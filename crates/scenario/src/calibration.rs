@@ -63,7 +63,7 @@ pub struct Measured {
 }
 
 /// A loaded calibration.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Calibration {
     /// The file as given by the user, or `reference`.

@@ -25,6 +25,7 @@ mod moments;
 mod only;
 mod path;
 mod payload;
+mod portable;
 mod probe_checks;
 mod probes;
 mod profiles;
@@ -62,6 +63,7 @@ pub use live::{Driver, LiveSettings};
 pub use moments::{Moments, MomentsError};
 pub use only::RunsIn;
 pub use payload::{IDENTIFIED, PayloadSize, SizeRange, SizeSpread, WeightedSize};
+pub use portable::PortableScenario;
 pub use probes::{Probe, ProbeOperation};
 pub use publishers::{
     ClientKind, Commit, GapSetting, Gate, HeaderRule, Pause, ProfileName, Publishers,

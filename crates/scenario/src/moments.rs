@@ -18,7 +18,7 @@ use tidegate_core::units::{Bytes, Span};
 const MAX_FILE_BYTES: u64 = 64 << 20;
 
 /// The contents of a replay file. Cloning is cheap.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Moments {
     /// Nanoseconds since the publisher's start; sorted and never empty.
     pub ns: Arc<[u64]>,

@@ -13,6 +13,7 @@ pub(super) use self::calibrate::{CalibrateArguments, calibrate};
 use self::output::Output;
 use self::runner::StudyRunner;
 use super::interrupt::Interrupt;
+use super::scale::ScaleArguments;
 use super::target::TargetArguments;
 use super::workload::WorkloadArguments;
 use super::{Failure, worker_pool};
@@ -120,6 +121,8 @@ struct StudyArguments {
     workload: WorkloadArguments,
     #[command(flatten)]
     target: TargetArguments,
+    #[command(flatten)]
+    scale: ScaleArguments,
 }
 
 pub(super) fn tune(TuneArguments { confirm, study }: &TuneArguments) -> Result<(), Failure> {
@@ -190,7 +193,8 @@ impl StudyArguments {
             worker_pool::threads(self.jobs),
             self.strict,
             &interrupt.cancel,
-        );
+        )
+        .scaled(&self.scale)?;
         let failure = |error, left| match (error, interrupt.signal()) {
             (StudyError::Cancelled, Some(number)) => Failure::Signal { number, left },
             (StudyError::Input(error), _) => self.workload.attribute(error),
@@ -241,6 +245,10 @@ impl StudyArguments {
         );
         replay.extend(self.repeats.map(|repeats| format!(" --repeats {repeats}")));
         replay.extend(self.seed.map(|seed| format!(" --seed {seed}")));
-        replay + &self.target.replay()
+        match self.target.replay() {
+            // Workers do not change the result of a simulation.
+            target if target.is_empty() => replay,
+            target => replay + &target + &self.scale.replay(),
+        }
     }
 }

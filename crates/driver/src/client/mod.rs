@@ -112,7 +112,7 @@ pub enum Next {
 }
 
 /// The result of a batch, as seen by its publisher.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub struct BatchEnd {
     /// How it ended.
     pub outcome: Outcome,

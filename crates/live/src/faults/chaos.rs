@@ -385,7 +385,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
     }
 
     fn emit(&self, event: Event) {
-        self.world.tell(self.world.now(), event);
+        self.world.broadcast(event);
     }
 
     fn note(&self, note: String) {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::generator::alarm::Alarms;
 use tidegate_core::machine::Time;
 use tidegate_observe::measure::CpuUsage;
 
@@ -25,6 +26,25 @@ impl Clock {
         Self {
             start: Instant::now(),
         }
+    }
+
+    /// A clock that reads zero until `start`.
+    pub const fn starting_at(start: Instant) -> Self {
+        Self { start }
+    }
+
+    /// When it starts.
+    pub const fn origin(&self) -> Instant {
+        self.start
+    }
+
+    /// Waits for the start.
+    pub(crate) async fn started(&self) {
+        let now = Self::start();
+        let wait = self.start.saturating_duration_since(now.start);
+        Alarms::default()
+            .until(&now, Time::from_nanos(wait.as_nanos() as u64))
+            .await;
     }
 
     /// Time since the start. Never decreases.

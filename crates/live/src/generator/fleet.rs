@@ -1,4 +1,4 @@
-//! Runs all publishers on one thread, over dedicated or shared connections.
+//! Runs the publishers of one thread, over dedicated or shared connections.
 //!
 //! A single task polls every publisher, alongside the connection tasks. This adds no per-message
 //! allocation, timer or channel to those of the client.
@@ -18,6 +18,7 @@ use crate::generator::alarm::Alarms;
 use crate::generator::buffered::BufferedObservers;
 use crate::generator::clock::{Clock, Meter};
 use crate::interrupt::Interrupts;
+use crate::shard::{Command, Relay, Shard};
 use crate::verification::history::{History, Losses};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
@@ -78,7 +79,7 @@ impl Published {
 }
 
 /// A publisher with a failed batch.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub struct PublisherFailure {
     /// The publisher's ID.
     pub publisher: PublisherId,
@@ -105,6 +106,7 @@ pub(crate) struct LiveWorld<'o> {
     stopping: Notify,
     alarms: Alarms,
     pub(crate) triggers: SharedTriggers,
+    relay: Relay,
     /// Shows the user a status message during a wait.
     say: fn(&str),
 }
@@ -129,8 +131,32 @@ impl<'o> LiveWorld<'o> {
             stopping: Notify::new(),
             alarms: Alarms::default(),
             triggers: SharedTriggers::new(&settings.faults),
+            relay: Relay::default(),
             say: |_| {},
         }
+    }
+
+    /// Replaces the clock with one that other threads share.
+    #[must_use]
+    pub(crate) fn on_clock(self, clock: Clock) -> Self {
+        Self { clock, ..self }
+    }
+
+    /// Sets the shards that learn of faults.
+    #[must_use]
+    pub(crate) fn relaying(self, relay: Relay) -> Self {
+        Self { relay, ..self }
+    }
+
+    /// Emits a fault or a leader change, here and in every shard.
+    pub(crate) fn broadcast(&self, event: Event) {
+        self.tell(self.now(), event);
+        self.relay.forward(event);
+    }
+
+    /// Replaces the publishers' history, and returns the old one.
+    pub(crate) fn replace_history(&self, history: History) -> History {
+        self.history.replace(history)
     }
 
     /// Sets the callback for status messages.
@@ -157,6 +183,7 @@ impl<'o> LiveWorld<'o> {
     /// Records that a leader was frozen or partitioned, so it may become stale without knowing.
     pub(crate) fn leader_may_be_deposed(&self) {
         self.history.borrow_mut().leader_may_be_deposed();
+        self.relay.send(Command::LeaderMayBeDeposed);
     }
 
     /// Messages sent so far.
@@ -185,7 +212,7 @@ impl<'o> LiveWorld<'o> {
     }
 
     /// Keeps progress displays current when events are too rare to fill the buffer.
-    async fn flush_periodically(&self) -> std::convert::Infallible {
+    pub(crate) async fn flush_periodically(&self) -> std::convert::Infallible {
         loop {
             tokio::time::sleep(FLUSH_INTERVAL).await;
             self.buffered.borrow_mut().flush();
@@ -301,17 +328,26 @@ impl Fleet {
         run: u64,
         connector: &Connector,
     ) -> Result<Self, LiveError> {
-        let connections = settings.connections();
-        // A consumer may also hold a timer.
-        raise_descriptor_limit(
-            connections + 2 * settings.consumer_connections(),
-            connector.descriptors(),
-        )?;
+        reserve_descriptors(settings, Shard::ALL, 0, connector)?;
+        Self::connect_shard(settings, file, seed, run, connector, Shard::ALL).await
+    }
+
+    /// Like [`Fleet::connect`], for the publishers of one shard, after [`reserve_descriptors`].
+    pub(crate) async fn connect_shard(
+        settings: &Settings,
+        file: &str,
+        seed: Seed,
+        run: u64,
+        connector: &Connector,
+        shard: Shard,
+    ) -> Result<Self, LiveError> {
+        let total = settings.connections();
+        let numbers: Vec<u32> = shard.connections(total).collect();
         let groups = (0..).zip(&settings.publishers);
         let group_of = groups.flat_map(|(index, group)| (0..group.count).map(move |_| index));
         let messages = MessagesOfRun::new(settings, run);
-        let raw_connections = RawConnections::of(settings, connections);
-        let opened: Vec<_> = stream::iter(0..connections as u32)
+        let raw_connections = RawConnections::of(settings, total);
+        let opened: Vec<_> = stream::iter(shard.connections(total))
             .map(|number| {
                 PublisherConnection::open(connector, number, raw_connections.inbox_id(number, run))
             })
@@ -321,7 +357,10 @@ impl Fleet {
         let (connections, drivers): (Vec<_>, Vec<_>) = opened.into_iter().unzip();
         let members = Plan::all(settings, seed)
             .zip(group_of)
-            .zip(connections.iter().cycle());
+            .zip((0..total as u32).cycle())
+            .filter_map(|(member, number)| {
+                Some((member, &connections[numbers.binary_search(&number).ok()?]))
+            });
         let members = members.map(|(((plan, group), index), connection)| {
             let publisher = plan.publisher().0;
             let maker =
@@ -342,7 +381,7 @@ impl Fleet {
         });
         Ok(Self {
             members: members.collect::<Result<_, LiveError>>()?,
-            used_fallback: raw_connections.are_missing_in(&drivers),
+            used_fallback: raw_connections.are_missing_in(&numbers, &drivers),
             drivers: drivers.into_iter().flatten().collect(),
             _connections: connections,
             time_limit: settings.time_limit.0,
@@ -358,9 +397,16 @@ impl Fleet {
         lost: impl Future<Output = LiveError>,
         interrupts: &mut Interrupts,
     ) -> Published {
-        let members = self.members.iter();
-        let losses = members.map(|member| member.losses.clone()).collect();
+        let mut losses = vec![Losses::default(); settings.publisher_count() as usize];
+        for member in &self.members {
+            losses[member.plan.publisher().0 as usize] = member.losses.clone();
+        }
         world.history.borrow_mut().count_losses(losses);
+        let idle = self
+            .members
+            .iter()
+            .map(|member| settings.publishers[member.group].start.0)
+            .min();
         let mut runners: Vec<_> = self
             .members
             .into_iter()
@@ -388,7 +434,6 @@ impl Fleet {
             world.turn.set(world.now());
             publishing.as_mut().poll(context)
         });
-        let idle = settings.publishers.iter().map(|group| group.start.0).min();
         let meter = Meter::start();
         let supervised = supervise(world, publishing, limit, interrupts);
         // Without a server, no batch can end cleanly.
@@ -443,8 +488,11 @@ impl RawConnections {
     }
 
     /// Whether fewer raw connections were opened than planned.
-    fn are_missing_in(&self, drivers: &[Option<ConnectionDriver>]) -> bool {
-        self.0.iter().filter(|own| **own).count() > drivers.iter().flatten().count()
+    fn are_missing_in(&self, numbers: &[u32], drivers: &[Option<ConnectionDriver>]) -> bool {
+        numbers
+            .iter()
+            .zip(drivers)
+            .any(|(number, driver)| self.0[*number as usize] && driver.is_none())
     }
 
     /// The inbox ID of a raw connection, or `None` for an async-nats connection.
@@ -497,11 +545,7 @@ async fn supervise(
     };
     world.stop();
     if matches!(ended, Ended::Signal(_)) {
-        let seconds = GRACE.as_secs();
-        world.say(&format!(
-            "waiting up to {seconds} s for publishers to end their batches; interrupt again to \
-             stop immediately"
-        ));
+        announce_grace(world);
     }
     tokio::select! {
         biased;
@@ -509,6 +553,30 @@ async fn supervise(
         () = &mut publishing => (ended, false),
         () = tokio::time::sleep(GRACE) => (ended, false),
     }
+}
+
+/// Explains the wait that follows a signal.
+pub(crate) fn announce_grace(world: &LiveWorld<'_>) {
+    let seconds = GRACE.as_secs();
+    world.say(&format!(
+        "waiting up to {seconds} s for publishers to end their batches; interrupt again to \
+             stop immediately"
+    ));
+}
+
+/// Makes room for the connections of `shard`, the consumers, and the runtimes of additional `threads`.
+pub(crate) fn reserve_descriptors(
+    settings: &Settings,
+    shard: Shard,
+    threads: u32,
+    connector: &Connector,
+) -> Result<(), LiveError> {
+    const PER_RUNTIME: u64 = 4;
+    let connections = shard.connections(settings.connections()).len() as u64;
+    // A consumer may also hold a timer.
+    let others =
+        2 * settings.consumer_connections() + PER_RUNTIME * connections.min(threads.into());
+    raise_descriptor_limit(connections + others, connector.descriptors())
 }
 
 /// Raises the soft file descriptor limit, up to the hard limit, to fit `count` connections.

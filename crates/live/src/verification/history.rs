@@ -37,10 +37,12 @@ pub struct History {
     /// Disconnect counters by publisher. Empty if disconnects are not tracked.
     losses: Vec<Losses>,
     leader_may_be_deposed: bool,
+    /// The stream may hold batches of this run that are not listed.
+    pub(crate) has_lost_shards: bool,
 }
 
 /// One batch, as seen by its publisher.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct BatchHistory {
     /// The publisher's ID.
     pub publisher: PublisherId,
@@ -76,6 +78,22 @@ pub struct BatchHistory {
 }
 
 impl History {
+    /// The history of a sharded run. Each publisher's batches must be in order.
+    pub(crate) fn of_shards(batches: Vec<BatchHistory>, has_lost_shards: bool) -> Self {
+        let mut history = Self {
+            has_lost_shards,
+            ..Self::default()
+        };
+        for (number, batch) in (0..).zip(&batches) {
+            history.index(batch.publisher, BatchNumber(number));
+        }
+        Self { batches, ..history }
+    }
+
+    pub(crate) fn into_batches(self) -> Vec<BatchHistory> {
+        self.batches
+    }
+
     /// Every batch, by number.
     pub fn batches(&self) -> &[BatchHistory] {
         &self.batches
@@ -166,6 +184,10 @@ impl History {
             sent_at_loss: None,
             unheard: Vec::new(),
         });
+        self.index(publisher, batch);
+    }
+
+    fn index(&mut self, publisher: PublisherId, batch: BatchNumber) {
         let index = publisher.0 as usize;
         if self.of_publisher.len() <= index {
             self.of_publisher.resize_with(index + 1, Vec::new);

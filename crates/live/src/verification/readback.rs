@@ -105,7 +105,7 @@ impl Verifier<'_> {
                 .as_u64()
                 .unwrap_or(0)
                 .saturating_sub(stream.last_sequence);
-            if state["messages"].as_u64() > Some(most) {
+            if state["messages"].as_u64() > Some(most) && !world.history().has_lost_shards {
                 return self.target.keep(true);
             }
             is_settled &= added == least || state["messages"] == 0;

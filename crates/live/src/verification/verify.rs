@@ -128,7 +128,7 @@ impl Reader {
     ) -> Option<BatchNumber> {
         self.read += 1;
         let Some(batch) = history.find(identity.publisher, identity.batch) else {
-            self.foreign += 1;
+            self.foreign += u64::from(!history.has_lost_shards);
             return None;
         };
         let seen = self.batches.entry(batch).or_default();

@@ -18,13 +18,17 @@ use crate::raft::RaftEvent;
 use tidegate_core::machine::Time;
 
 /// A publisher's zero-based index, in scenario order.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, serde::Serialize, serde::Deserialize,
+)]
 pub struct PublisherId(pub u32);
 
 /// A batch's zero-based index, in opening order.
 ///
 /// Batch ids on the wire are random, so events are never ordered or hashed by them.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, serde::Serialize, serde::Deserialize,
+)]
 pub struct BatchNumber(pub u32);
 
 /// The cause of an [`Event::Dropped`].

@@ -15,7 +15,19 @@ use std::fmt;
 pub const MAX_PAYLOAD_BYTES: usize = 1 << 20;
 
 /// Position of a message within its batch; the first is 1. Zero stands for "none yet".
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+#[derive(
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Debug,
+    Default,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 pub struct BatchSequence(pub u64);
 
 impl BatchSequence {
@@ -42,7 +54,9 @@ impl fmt::Display for StreamSequence {
 }
 
 /// What a gap in the batch sequence means: ADR-50, "Message Gaps".
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, serde::Serialize, serde::Deserialize,
+)]
 pub enum GapMode {
     /// A gap is reported and the batch continues.
     Ok,

@@ -12,7 +12,7 @@ use tidegate_model::event::{BatchNumber, Event, Outcome, PublisherId};
 use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 
 /// A publisher's wait for a reply that would never arrive.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Stall {
     /// The stalled publisher.
     pub publisher: PublisherId,
@@ -25,7 +25,8 @@ pub struct Stall {
     /// The event that would have released it.
     pub release: String,
     /// A stable identifier from [`cause`].
-    pub cause: &'static str,
+    #[serde(deserialize_with = "super::merge::intern")]
+    pub cause: super::merge::Name,
     /// The cause in one sentence.
     pub explanation: String,
     /// Whether a fault made the timeout unavoidable, so that it shows no bug.

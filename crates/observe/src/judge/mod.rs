@@ -12,6 +12,7 @@ mod contiguous;
 mod environment;
 mod gate;
 mod liveness;
+mod merge;
 mod once;
 mod pub_ack;
 pub mod raft;
@@ -39,14 +40,17 @@ pub use pub_ack::PubAckAgreesWithTheStream;
 pub use waits::LongWait;
 
 /// A violated guarantee.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Violation {
     /// The judge that detected it.
-    pub judge: &'static str,
+    #[serde(deserialize_with = "merge::intern")]
+    pub judge: merge::Name,
     /// The ADR-50 clause that the judge checks.
-    pub clause: &'static str,
+    #[serde(deserialize_with = "merge::intern")]
+    pub clause: merge::Name,
     /// A stable identifier from [`cause`], or the judge's name.
-    pub cause: &'static str,
+    #[serde(deserialize_with = "merge::intern")]
+    pub cause: merge::Name,
     /// When it was detected.
     pub at: Time,
     /// The affected publisher.
@@ -279,7 +283,7 @@ impl Case {
 }
 
 /// What the judges found.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Findings {
     /// The first 100 violations.
     pub violations: Vec<Violation>,

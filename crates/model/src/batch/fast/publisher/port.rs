@@ -4,7 +4,9 @@ use crate::nats::ack::{FlowAck, Gap, PubAck};
 use crate::nats::{BatchSequence, Operation};
 
 /// How a batch ended for its publisher.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, serde::Serialize, serde::Deserialize,
+)]
 #[repr(u8)]
 pub enum Outcome {
     /// The commit returned success.
