@@ -1,0 +1,304 @@
+//! `tidegate hunt`: searches for failures and saves a shrunk scenario for each cause.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use clap::builder::PossibleValuesParser;
+use clap::{Args, ValueHint};
+use tidegate_hunt::{Limits, Report, Space, Tally};
+
+use super::folder::{self, Folder};
+use super::interrupt::Interrupt;
+use super::workload::WorkloadArguments;
+use super::{Failure, files, print, progress};
+use crate::hunt::NatsSpace;
+use crate::nats::version::ServerVersion;
+use crate::report::{printable, shell_word, write_atomically};
+use crate::scenario::{ProfileName, Scenario};
+use crate::units::Span;
+
+const REPORT_FILE: &str = "hunt.json";
+
+const EXAMPLES: &str = "\
+Examples:
+  tidegate hunt --profile go --budget 10s
+  tidegate hunt --profile javascript --server-version 2.14.0 --gap fail --synthetic
+  tidegate hunt --repaired --seeds 1..5000 --json
+  tidegate hunt example:quickstart --budget 10s
+
+Settings from the file and the flags stay fixed. Each seed varies the others and adds random faults.
+Each finding is saved as a scenario for `tidegate sim`, with an HTML report.
+
+Exit codes: 0 no findings, 1 findings, 2 invalid usage or input, 3 environment failure;
+129, 130 or 143 interrupted by a signal (the findings so far are written).";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct HuntArguments {
+    /// Scenario file, - for stdin, or example:NAME [default: vary every setting]
+    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub(super) file: Option<PathBuf>,
+    /// How long to search; shrinking takes additional time [default: 60s]
+    #[arg(long, value_name = "TIME", value_parser = parse_budget, conflicts_with = "seeds")]
+    budget: Option<Duration>,
+    /// Check exactly this inclusive range of seeds, for a repeatable result
+    #[arg(long, value_name = "A..B", value_parser = parse_seeds)]
+    seeds: Option<RangeInclusive<u64>>,
+    /// Number of parallel runs [default: the number of cores]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
+    jobs: Option<u32>,
+    /// Also drop, delay and duplicate single frames, which a healthy TCP connection never does
+    #[arg(long)]
+    pub(super) synthetic: bool,
+    /// Output folder [default: results/NAME-hunt]
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    out: Option<PathBuf>,
+    /// Print one JSON document on stdout instead of text
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    pub(super) nats: NatsArguments,
+    #[command(flatten)]
+    pub(super) workload: WorkloadArguments,
+}
+
+#[derive(Args, Debug, Default, PartialEq, Eq)]
+pub(super) struct NatsArguments {
+    /// Client behaviour to test [default: adr-50]
+    #[arg(long, ignore_case = true, value_parser = PossibleValuesParser::new(ProfileName::ALL.map(ProfileName::word)))]
+    profile: Option<String>,
+    /// nats-server version to model, with its known bugs [default: the latest]
+    #[arg(long, value_name = "VERSION", value_parser = parse_version)]
+    server_version: Option<ServerVersion>,
+    /// Gap mode [default: both]
+    #[arg(long, value_name = "MODE", ignore_case = true, value_parser = ["ok", "fail"])]
+    gap: Option<String>,
+    /// Repair the server's known bugs, to find only those of the client
+    #[arg(long)]
+    repaired: bool,
+}
+
+impl NatsArguments {
+    fn apply(&self, scenario: &mut Scenario) -> Result<(), Failure> {
+        let flags = [
+            ("--profile", "publishers.*.profile", self.profile.as_deref()),
+            ("--gap", "publishers.*.gap", self.gap.as_deref()),
+            (
+                "--server-version",
+                "server.version",
+                self.server_version.map(ServerVersion::text),
+            ),
+            (
+                "--repaired",
+                "server.all_repaired",
+                self.repaired.then_some("true"),
+            ),
+        ];
+        for (flag, key, value) in flags {
+            let Some(value) = value else { continue };
+            scenario
+                .apply_set(&[format!("{key}={value}")])
+                .map_err(|mut error| {
+                    error.file = format!("{} with {flag}", scenario.file);
+                    error
+                })?;
+        }
+        Ok(())
+    }
+}
+
+fn parse_budget(text: &str) -> Result<Duration, String> {
+    match text.parse::<Span>()?.0.as_nanos() {
+        0 => Err("expected a positive duration, such as 60s".to_owned()),
+        nanoseconds => Ok(Duration::from_nanos(nanoseconds)),
+    }
+}
+
+fn parse_seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
+    let seed = |text: &str| text.trim().replace('_', "").parse().ok();
+    text.split_once("..")
+        .and_then(|(first, last)| {
+            Some(seed(first)?..=seed(last.strip_prefix('=').unwrap_or(last))?)
+        })
+        .filter(|seeds| !seeds.is_empty())
+        .ok_or_else(|| "expected A..B, such as 1..10000, with A not above B".to_owned())
+}
+
+fn parse_version(text: &str) -> Result<ServerVersion, String> {
+    ServerVersion::from_text(text.trim_start_matches('v')).ok_or_else(|| {
+        format!(
+            "expected one of {}",
+            ServerVersion::ALL.map(ServerVersion::text).join(", ")
+        )
+    })
+}
+
+/// Runs the command.
+pub(super) fn hunt(arguments: &HuntArguments) -> Result<(), Failure> {
+    let mut options = arguments.workload.options();
+    if let Some((flag, _)) = options.find(|(flag, _)| ["--slo", "--duration"].contains(flag)) {
+        return Err(Failure::Usage(format!(
+            "{flag} does not apply to hunt, which checks many short runs for correctness; \
+             use --budget for the search time and --messages for the size of a run"
+        )));
+    }
+    let mut scenario = arguments.workload.load(arguments.file.as_deref(), None)?;
+    arguments.nats.apply(&mut scenario)?;
+    let name = match (&arguments.file, &arguments.nats.profile) {
+        (None, Some(profile)) => profile,
+        _ => &scenario.file,
+    };
+    run(
+        &NatsSpace::new(&scenario, arguments.synthetic, None)?,
+        name,
+        arguments,
+    )
+}
+
+/// Hunts in the space of any protocol. `file` names the default output folder.
+pub(super) fn run<S: Space>(
+    space: &S,
+    file: &str,
+    arguments: &HuntArguments,
+) -> Result<(), Failure> {
+    let interrupt = Interrupt::catch()?;
+    let default = Path::new("results").join(format!("{}-hunt", folder::stem(file)));
+    let folder = Folder::open(arguments.out.as_ref().unwrap_or(&default))?;
+    let mut limits = Limits::default()
+        .jobs(arguments.jobs.unwrap_or(0) as usize)
+        .stop(Arc::clone(interrupt.flag()));
+    if let Some(seeds) = &arguments.seeds {
+        limits = limits.seeds(seeds.clone());
+    }
+    if let Some(budget) = arguments.budget {
+        limits = limits.budget(budget);
+    }
+    print_each_panic_once();
+    let mut report = tidegate_hunt::conclude(space, &search(space, &limits), &limits);
+    // If saving fails, the printed report contains the scenarios instead.
+    let saved = save(&mut report, &folder.path, arguments.file.as_deref());
+    print::out(&if arguments.json {
+        json(&report)
+    } else {
+        text(&report)
+    })?;
+    saved.map_err(|error| files::cannot_write(&folder.path, &error))?;
+    let location = format!("see {}", folder.path.display());
+    match (interrupt.signal(), report.findings.len()) {
+        (Some(number), _) => Err(Failure::Signal {
+            number,
+            left: Some(location),
+        }),
+        (None, 0) => Ok(()),
+        (None, 1) => Err(Failure::Unexpected(format!("1 finding; {location}"))),
+        (None, count) => Err(Failure::Unexpected(format!("{count} findings; {location}"))),
+    }
+}
+
+/// Searches with a progress line.
+fn search<S: Space>(space: &S, limits: &Limits) -> Tally {
+    let bar = progress::bar(progress::can_draw());
+    progress::set_template(&bar, "{elapsed:>4} {spinner} {human_pos} seeds{msg}");
+    let (shown, causes) = (bar.clone(), Mutex::new(BTreeSet::new()));
+    let limits = limits.clone().progress(move |problems| {
+        shown.inc(1);
+        for problem in problems {
+            let mut causes = causes.lock().unwrap_or_else(PoisonError::into_inner);
+            if causes.insert((problem.kind.clone(), problem.id.clone())) {
+                shown.set_message(format!(", {} found, latest: {}", causes.len(), problem.id));
+            }
+        }
+    });
+    let tally = tidegate_hunt::search(space, &limits);
+    bar.finish_and_clear();
+    tally
+}
+
+/// A failed assertion is a finding, and may recur in thousands of runs.
+fn print_each_panic_once() {
+    let (print, locations) = (std::panic::take_hook(), Mutex::new(BTreeSet::new()));
+    std::panic::set_hook(Box::new(move |panic| {
+        let mut locations = locations.lock().unwrap_or_else(PoisonError::into_inner);
+        if locations.insert(panic.location().map(ToString::to_string)) {
+            print(panic);
+        }
+    }));
+}
+
+fn json(report: &Report) -> String {
+    serde_json::to_string_pretty(report).expect("a report contains no maps") + "\n"
+}
+
+fn text(report: &Report) -> String {
+    let mut text = report.to_string();
+    if let Some(file) = report
+        .findings
+        .iter()
+        .find_map(|finding| finding.file.as_ref())
+    {
+        text += &format!(
+            "\nTo replay a finding:\n  tidegate sim {}\n",
+            shell_word(file)
+        );
+    }
+    text.lines().map(|line| printable(line) + "\n").collect()
+}
+
+/// Writes the findings and the report, without overwriting any file.
+fn save(report: &mut Report, folder: &Path, input: Option<&Path>) -> io::Result<()> {
+    move_previous_aside(folder, input)?;
+    for finding in report
+        .findings
+        .iter_mut()
+        .filter(|finding| !finding.scenario.is_empty())
+    {
+        let name = finding
+            .id
+            .replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        let mut path = folder.join(format!("{name}.toml"));
+        let mut copies = 1;
+        while path.exists() || path.with_extension("html").exists() {
+            copies += 1;
+            path = folder.join(format!("{name}-{copies}.toml"));
+        }
+        write_atomically(&path, finding.scenario.as_bytes())?;
+        finding.file = Some(path.display().to_string());
+        if let Some(page) = &finding.page {
+            write_atomically(&path.with_extension("html"), page.as_bytes())?;
+        }
+    }
+    write_atomically(&folder.join(REPORT_FILE), json(report).as_bytes())
+}
+
+/// Moves an earlier report and its findings into `hunt.N/`. The input and other files stay.
+fn move_previous_aside(folder: &Path, input: Option<&Path>) -> io::Result<()> {
+    let previous = match std::fs::read(folder.join(REPORT_FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        bytes => serde_json::from_slice::<Report>(&bytes?),
+    };
+    let aside = folder::free_name(|number| folder.join(format!("hunt.{number}")));
+    std::fs::create_dir(&aside)?;
+    print::note(&format!(
+        "moving the previous result to {}",
+        aside.display()
+    ));
+    let names = previous
+        .iter()
+        .flat_map(|report| &report.findings)
+        .filter_map(|finding| Path::new(finding.file.as_ref()?).file_name())
+        .flat_map(|name| {
+            ["toml", "html"].map(|extension| Path::new(name).with_extension(extension))
+        });
+    let input = input.and_then(|input| input.canonicalize().ok());
+    for name in names.chain([REPORT_FILE.into()]) {
+        let path = folder.join(&name);
+        if path.exists() && path.canonicalize().ok() != input {
+            std::fs::rename(path, aside.join(name))?;
+        }
+    }
+    Ok(())
+}

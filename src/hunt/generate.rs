@@ -1,0 +1,449 @@
+//! Chooses the settings and faults for one seed.
+//!
+//! Most features are off in most runs (swarm testing), so that one bug rarely hides another. Sizes
+//! favour small values and window boundaries, and most faults are tied to a protocol event.
+
+use rand::RngExt as _;
+use serde_json::{Value, json};
+
+use super::document::{entries, items};
+use crate::machine::Time;
+use crate::scenario::{Arrival, FaultAction, Settings, SyncPolicy};
+use crate::seed::{Generator, Seed};
+use crate::units::Span;
+
+const MILLISECOND: u64 = 1_000;
+const SECOND: u64 = 1_000_000;
+
+/// The part of a scenario that an edit applies to.
+#[derive(Clone, Copy)]
+enum Section {
+    Table(&'static str),
+    Group(usize),
+    Faults,
+}
+use Section::{Faults, Group, Table};
+
+/// A fault, or keys that are only valid together.
+pub(super) struct Edit(Section, Value);
+
+impl Edit {
+    pub(super) fn needs_core_client(&self) -> bool {
+        self.1["refused"] == true
+    }
+
+    pub(super) fn apply(&self, document: &mut Value) {
+        let table = match self.0 {
+            Table(name) => &mut document[name],
+            Group(index) => &mut document["publishers"][index],
+            Faults => {
+                document["faults"] = items(&document["faults"])
+                    .iter()
+                    .chain([&self.1])
+                    .cloned()
+                    .collect();
+                return;
+            }
+        };
+        for (key, value) in entries(&self.1) {
+            table[key] = value.clone();
+        }
+    }
+}
+
+/// The edits for `seed`. They leave the keys of `fixed` alone; `settings` is its resolved form.
+pub(super) fn edits(fixed: &Value, settings: &Settings, seed: u64, synthetic: bool) -> Vec<Edit> {
+    let mut sampler = Sampler {
+        random: Seed(seed).generator("hunt", 0),
+        fixed,
+        settings,
+        edits: Vec::new(),
+    };
+    let loads: Vec<_> = (0..settings.publishers.len())
+        .map(|index| sampler.group(index))
+        .collect();
+    let load = sampler.pick(&loads);
+    let cluster = sampler.cluster(load, synthetic);
+    let frame_faults = synthetic && sampler.one_in(2);
+    for _ in 0..sampler.pick(&[0, 1, 1, 1, 1, 2, 2, 2, 3, 5]) {
+        let fault = match frame_faults && !sampler.one_in(4) {
+            true => sampler.frame_fault(load),
+            false if sampler.one_in(12) => {
+                json!({ "action": "drop", "frame": "message", "refused": true, "nth": sampler.position(load.messages) })
+            }
+            false => sampler.timed_fault(load, cluster),
+        };
+        sampler.edits.push(Edit(Faults, fault));
+    }
+    sampler.edits
+}
+
+/// The properties of a publisher group that faults are scaled to. Times are in microseconds.
+#[derive(Clone, Copy)]
+struct Load {
+    publishers: u64,
+    messages: u64,
+    flow: u64,
+    ack_timeout: u64,
+    /// An estimate of when the load ends.
+    end: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Cluster {
+    replicas: u64,
+    syncs: bool,
+}
+
+struct Sampler<'a> {
+    random: Generator,
+    fixed: &'a Value,
+    settings: &'a Settings,
+    edits: Vec<Edit>,
+}
+
+impl Sampler<'_> {
+    fn group(&mut self, index: usize) -> Load {
+        let (section, group) = (Group(index), &self.settings.publishers[index]);
+        let (mut flow, mut acks) = (10, 2);
+        if group.client.is_fast_ingest() {
+            flow = self.number(section, "flow", &[1, 2, 2, 3, 4, 5, 8, 10, 20, 100]);
+            acks = self.number(section, "outstanding_acks", &[1, 2, 2, 3]);
+            self.word(section, "gap", 1, &["ok", "fail"]);
+        }
+        let window = (flow * acks).min(1_500);
+        let sizes = [
+            self.between(1, 5),
+            window + self.between(0, 2),
+            self.between(1, 3 * window),
+            self.between(1, 50),
+            self.magnitude(10, 500),
+        ];
+        // The file's header rules and pauses must stay within the batch.
+        let used = group
+            .headers
+            .iter()
+            .map(|rule| rule.to)
+            .chain(group.pauses.iter().map(|pause| pause.after));
+        let least = u64::from(used.max().unwrap_or(1));
+        let messages = self.number(section, "messages", &sizes.map(|size| size + least - 1));
+        let publishers = self.number(section, "count", &[1, 1, 1, 2, 2, 3, 4]);
+        // A file that sets `messages` has chosen the size of the run.
+        let batches = match self.table(section)["messages"].is_null() {
+            true => self.number(section, "batches", &[1, 1, 1, 2, 3]),
+            false => group.batches.into(),
+        };
+        if group.client.commits() {
+            self.word(section, "commit", 2, &["message"]);
+        }
+        self.word(section, "payload", 8, &["16B", "128B", "16KiB"]);
+        self.word(section, "stagger", 8, &["1ms", "50ms", "2s"]);
+        let timeout = self.pick(&[1, 2, 12, 20]) * SECOND;
+        let ack_timeout =
+            match self.sometimes(3, section, || json!({ "ack_timeout": duration(timeout) })) {
+                true => timeout,
+                false => microseconds(group.ack_timeout),
+            };
+        let pace = self.pick(&[10, 100, 1_000, 10_000]);
+        let is_paced = group.arrival == Arrival::Closed
+            && self.sometimes(
+                3,
+                section,
+                || json!({ "arrival": "constant", "rate_per_second": pace }),
+            );
+        let rate = if is_paced {
+            pace
+        } else {
+            group
+                .rate_per_second
+                .map_or(10_000, |rate| rate.ceil() as u64)
+        };
+        let (after, pause) = (
+            self.position(messages),
+            self.pick(&["50ms", "1s", "6s", "11s"]),
+        );
+        self.sometimes(
+            6,
+            section,
+            || json!({ "pauses": [{ "after": after, "for": pause }] }),
+        );
+        self.sometimes(
+            100,
+            section,
+            || json!({ "outside_stream": true, "subject": "no-stream" }),
+        );
+        if self.one_in(4) {
+            let rule = self.header_rule(messages, window);
+            self.set(section, json!({ "headers": [rule] }));
+        } else {
+            self.sometimes(12, section, || json!({ "message_ids": true }));
+        }
+        let end = microseconds(group.start) + (messages * batches).saturating_mul(SECOND) / rate;
+        Load {
+            publishers,
+            messages,
+            flow,
+            ack_timeout,
+            end,
+        }
+    }
+
+    /// A header that makes the server reject or deduplicate a range of messages.
+    fn header_rule(&mut self, messages: u64, window: u64) -> Value {
+        let (name, value) = self.pick(&[
+            ("Nats-Expected-Last-Sequence", "999999999"),
+            ("Nats-Expected-Last-Msg-Id", "unknown"),
+            ("Nats-Msg-Id", "duplicate"),
+        ]);
+        let from = self.position(messages);
+        let to = messages.min(from + self.pick(&[0, 1, window, messages]));
+        json!({ "from": from, "to": to, "name": name, "value": value })
+    }
+
+    fn cluster(&mut self, load: Load, synthetic: bool) -> Cluster {
+        let (stream, server, network) = (Table("stream"), Table("server"), Table("network"));
+        let replicas = self.number(stream, "replicas", &[1, 1, 1, 1, 3, 3, 3, 3, 3, 3, 3, 5]);
+        let limit = self.position(load.messages);
+        self.sometimes(
+            25,
+            stream,
+            || json!({ "max_messages": limit, "discard": "new" }),
+        );
+        self.sometimes(100, stream, || json!({ "allow_batched": false }));
+        if self
+            .settings
+            .publishers
+            .iter()
+            .all(|group| group.client.is_fast_ingest())
+        {
+            self.sometimes(100, stream, || json!({ "no_ack": true }));
+        }
+        self.sometimes(30, server, || json!({ "batches_per_stream": 1 }));
+        self.sometimes(
+            30,
+            server,
+            || json!({ "ingest_messages": limit.min(load.flow) }),
+        );
+        self.word(network, "latency", 4, &["1ms", "5ms", "40ms"]);
+        self.word(network, "jitter", 10, &["100us", "2ms"]);
+        if replicas > 1 {
+            self.word(network, "route_latency", 5, &["20us", "1ms", "10ms"]);
+        }
+        // These are constants in nats-server. Low values let short runs reach snapshots and overruns.
+        if replicas > 1 && synthetic {
+            self.sometimes(8, Table("raft"), || json!({ "snapshot_entries": 8 }));
+            self.sometimes(
+                8,
+                Table("raft"),
+                || json!({ "batch_entries": 1, "overrun": 20, "overrun_resume": 2 }),
+            );
+        }
+        let syncs = self.sometimes(10, Table("disk"), || json!({ "sync": "always" }))
+            || self
+                .settings
+                .disk
+                .as_ref()
+                .is_some_and(|disk| disk.sync == SyncPolicy::Always);
+        Cluster {
+            replicas,
+            syncs: syncs && self.table(stream)["persist_mode"] != "async",
+        }
+    }
+
+    fn frame_fault(&mut self, load: Load) -> Value {
+        let action = self.pick(&["drop", "drop", "drop", "duplicate", "delay"]);
+        let frame = self.pick(&[
+            "message",
+            "message",
+            "message",
+            "flow-ack",
+            "flow-ack",
+            "pub-ack",
+            "gap",
+            "flow-error",
+            "eob",
+            "ping",
+        ]);
+        let mut fault =
+            json!({ "action": action, "frame": frame, "nth": self.occurrence(frame, load) });
+        if self.one_in(5) {
+            fault["count"] = self.between(2, 4).into();
+        }
+        if action == "delay" || (action == "duplicate" && self.one_in(2)) {
+            fault["delay"] = duration(self.magnitude(100, load.ack_timeout));
+        }
+        fault
+    }
+
+    fn timed_fault(&mut self, load: Load, cluster: Cluster) -> Value {
+        use FaultAction::*;
+        let action = match cluster.replicas > 1 && self.one_in(2) {
+            true => self.pick(&[
+                StepDown,
+                StepDown,
+                StepDown,
+                StepDown,
+                Freeze,
+                CutRoutes,
+                CutRoutes,
+                HoldRoutes,
+                SlowRoutes,
+                LimitRoutes,
+                RollingRestart,
+            ]),
+            // Without syncs, a power loss discards acknowledged messages by design.
+            false if cluster.syncs && self.one_in(3) => PowerLoss,
+            false => self.pick(&[
+                Cut, Cut, Cut, Cut, Hold, Hold, Slow, Limit, Kill, Kill, Restart, Freeze, SlowDisk,
+                HoldDisk,
+            ]),
+        };
+        let mut fault = json!({ "action": action.word() });
+        let from = self.start(&mut fault, load, cluster);
+        // A blip, a wait that includes a ping, or an outage that includes an election.
+        let lengths = [
+            self.magnitude(MILLISECOND, SECOND),
+            load.ack_timeout * self.between(4, 9) / 10,
+            self.between(1, 15) * SECOND,
+        ];
+        let length = self.pick(&lengths);
+        match action {
+            StepDown => {}
+            RollingRestart => fault["down_for"] = duration(length),
+            _ => {
+                fault["until"] =
+                    duration((from + length).next_multiple_of(10_u64.pow(length.ilog10())))
+            }
+        }
+        match action {
+            Slow | SlowRoutes | SlowDisk => {
+                fault["delay"] = duration(self.magnitude(MILLISECOND, SECOND))
+            }
+            Limit | LimitRoutes => {
+                fault["bandwidth"] = self.pick(&["256kbit/s", "10Mbit/s"]).into()
+            }
+            _ => {}
+        }
+        if action.is_of_links() && self.one_in(3) {
+            fault["publisher"] = self.between(0, load.publishers - 1).into();
+        }
+        if action.is_of_server() && self.one_in(3) {
+            fault["server"] = self.between(0, cluster.replicas - 1).into();
+        }
+        if action.is_of_routes() && self.one_in(2) {
+            fault["way"] = self.pick(&["in", "out"]).into();
+        }
+        fault
+    }
+
+    /// Sets the trigger and start of a fault, and returns the start.
+    fn start(&mut self, fault: &mut Value, load: Load, cluster: Cluster) -> u64 {
+        let follows_fault = matches!(self.edits.last(), Some(Edit(Faults, _)));
+        let trigger = match follows_fault && self.one_in(3) {
+            true if cluster.replicas > 1 && self.one_in(2) => Some("leader-elected"),
+            true => Some(self.pick(&["ping", "gap"])),
+            false if self.one_in(6) => None,
+            false => Some(self.pick(&[
+                "message", "message", "message", "flow-ack", "flow-ack", "commit", "commit",
+                "pub-ack",
+            ])),
+        };
+        let from = match trigger {
+            None => self.magnitude(load.end / 20, load.end),
+            Some(trigger) => {
+                fault["after"] = trigger.into();
+                fault["nth"] = self.occurrence(trigger, load).into();
+                let delays = [
+                    0,
+                    self.magnitude(50, MILLISECOND),
+                    self.magnitude(10, 100 * MILLISECOND),
+                ];
+                self.pick(&delays)
+            }
+        };
+        fault["from"] = duration(from);
+        from
+    }
+
+    /// Which frame of this kind to target.
+    fn occurrence(&mut self, frame: &str, load: Load) -> u64 {
+        match frame {
+            "message" => self.position(load.messages),
+            "flow-ack" => self.position(load.messages / load.flow + load.publishers.min(4)),
+            _ => 1,
+        }
+    }
+
+    fn table(&self, section: Section) -> &Value {
+        match section {
+            Table(name) => &self.fixed[name],
+            Group(index) => &self.fixed["publishers"][index],
+            Faults => &Value::Null,
+        }
+    }
+
+    /// Sets `keys` and returns true, unless the file sets any of them.
+    fn set(&mut self, section: Section, keys: Value) -> bool {
+        let is_open = entries(&keys).all(|(key, _)| self.table(section)[key].is_null());
+        if is_open {
+            self.edits.push(Edit(section, keys));
+        }
+        is_open
+    }
+
+    fn sometimes(&mut self, one_in: u64, section: Section, keys: impl FnOnce() -> Value) -> bool {
+        self.one_in(one_in) && self.set(section, keys())
+    }
+
+    fn word(&mut self, section: Section, key: &str, one_in: u64, choices: &[&str]) {
+        let word = self.pick(choices);
+        self.sometimes(one_in, section, || json!({ key: word }));
+    }
+
+    /// Returns the file's value for `key`, or sets one of `choices`.
+    fn number(&mut self, section: Section, key: &str, choices: &[u64]) -> u64 {
+        let number = self.pick(choices);
+        self.set(section, json!({ key: number }));
+        self.table(section)[key].as_u64().unwrap_or(number)
+    }
+
+    /// A value in `1..=last`, often at either end.
+    fn position(&mut self, last: u64) -> u64 {
+        match self.between(0, 7) {
+            0 => 1,
+            1 => last,
+            2 => (last - 1).max(1),
+            _ => self.between(1, last),
+        }
+    }
+
+    /// A value with two significant digits, roughly log-uniform between the bounds.
+    fn magnitude(&mut self, low: u64, high: u64) -> u64 {
+        let (low, high) = (low.max(1), high.max(low).max(1));
+        let octave = low << self.between(0, (high / low).ilog2().into());
+        let value = self.between(octave, high.min(octave.saturating_mul(2)));
+        value - value % 10_u64.pow(value.ilog10().saturating_sub(1))
+    }
+
+    fn between(&mut self, low: u64, high: u64) -> u64 {
+        self.random.random_range(low..=high)
+    }
+
+    fn one_in(&mut self, count: u64) -> bool {
+        self.between(1, count) == 1
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.between(1, choices.len() as u64) as usize - 1]
+    }
+}
+
+fn duration(microseconds: u64) -> Value {
+    Span(Time::from_nanos(microseconds.saturating_mul(1_000)))
+        .to_string()
+        .into()
+}
+
+const fn microseconds(span: Span) -> u64 {
+    span.0.as_nanos() / 1_000
+}

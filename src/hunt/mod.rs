@@ -1,0 +1,93 @@
+//! Hunting for stalls and violations in NATS scenarios. `tidegate_hunt` searches and shrinks; this
+//! module defines the cases.
+
+mod document;
+mod generate;
+mod reproduce;
+mod simplify;
+mod space;
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidegate_hunt::Limits;
+
+use crate::{Cancel, Error, HuntReport, Publisher, Scenario};
+pub(crate) use space::NatsSpace;
+
+/// Options of a [`hunt`]. By default it injects realistic faults on every core for 60 seconds.
+#[derive(Clone, Default)]
+#[must_use]
+#[non_exhaustive]
+pub struct HuntOptions {
+    limits: Limits,
+    synthetic: bool,
+    publisher: Option<Publisher>,
+}
+
+impl HuntOptions {
+    /// Checks exactly these seeds, which makes the result repeatable.
+    pub fn seeds(mut self, seeds: RangeInclusive<u64>) -> Self {
+        self.limits = self.limits.seeds(seeds);
+        self
+    }
+
+    /// Limits the wall time of the search. Shrinking takes additional time.
+    pub fn budget(mut self, budget: Duration) -> Self {
+        self.limits = self.limits.budget(budget);
+        self
+    }
+
+    /// Sets the number of threads; 0 means one per core.
+    pub fn jobs(mut self, jobs: usize) -> Self {
+        self.limits = self.limits.jobs(jobs);
+        self
+    }
+
+    /// Also drops, delays and duplicates single frames, which a healthy TCP connection never does.
+    pub fn synthetic(mut self, synthetic: bool) -> Self {
+        self.synthetic = synthetic;
+        self
+    }
+
+    /// Tests your own publisher in place of the scenario's fast ingest clients.
+    pub fn publisher(mut self, publisher: Publisher) -> Self {
+        self.publisher = Some(publisher);
+        self
+    }
+
+    /// Lets another thread end the search early. The findings so far are still shrunk.
+    pub fn cancel(mut self, cancel: &Cancel) -> Self {
+        self.limits = self.limits.stop(Arc::clone(cancel.flag()));
+        self
+    }
+}
+
+/// Simulates random variants of a scenario, and returns a shrunk scenario for each cause of failure.
+///
+/// Each seed adds random faults and chooses values for the keys that `scenario` omits.
+///
+/// ```
+/// use tidegate::{HuntOptions, RunOptions, Scenario, Target};
+///
+/// let scenario = Scenario::parse("client.toml", "[[publishers]]\nprofile = 'jetstream-extra'")?;
+/// let report = tidegate::hunt(&scenario, HuntOptions::default().seeds(1..=20))?;
+///
+/// let finding = Scenario::parse("finding.toml", &report.findings[0].scenario)?;
+/// let replay = tidegate::run(&finding, Target::Simulator, RunOptions::default())?;
+/// assert_eq!(replay.trace_hash, report.findings[0].trace_hash);
+/// # Ok::<(), tidegate::Error>(())
+/// ```
+///
+/// # Errors
+/// The simulator cannot run the scenario, or it sends more than 5 million messages per run.
+pub fn hunt(scenario: &Scenario, options: HuntOptions) -> Result<HuntReport, Error> {
+    let HuntOptions {
+        limits,
+        synthetic,
+        publisher,
+    } = options;
+    let space = NatsSpace::new(scenario, synthetic, publisher)?;
+    Ok(tidegate_hunt::hunt(&space, &limits))
+}

@@ -1,0 +1,158 @@
+//! Turns a shrunk case into a scenario file, replays that file, and looks for what fixes it.
+
+use std::error::Error;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use tidegate_hunt::{Problem, Reproduction};
+
+use super::NatsSpace;
+use super::document::{entries, items_mut, remove, to_toml};
+use crate::nats::version::ServerVersion;
+use crate::report::page;
+use crate::scenario::{LiveServers, RunsIn, Settings};
+use crate::{RunOptions, RunResult, Scenario, Target};
+
+/// The length limit of a scenario's `about`.
+const MAX_ABOUT: usize = 200;
+
+pub(super) fn reproduce(
+    space: &NatsSpace,
+    mut document: Value,
+    problem: &Problem,
+) -> Result<Reproduction, Box<dyn Error>> {
+    document["about"] = about(&problem.cause).into();
+    make_paths_absolute(&mut document, &space.scenario.file)?;
+    let cause = problem.id.split('/').next().unwrap_or_default();
+    document["expect"] = match problem.kind.as_str() {
+        "stall" | "violation" => json!({ "verdict": problem.kind, "causes": [cause] }),
+        "failed" => json!({ "verdict": "failed" }),
+        // The run does not finish, so it has no verdict.
+        _ => return Ok(Reproduction::new(to_toml(&document))),
+    };
+    let settings = space
+        .scenario
+        .variant(&document)
+        .ok_or("the scenario is invalid")?;
+    let mut notes: Vec<_> = diagnosis(space, &document, &settings, cause)
+        .into_iter()
+        .collect();
+    if space.publisher.is_none() {
+        notes.extend(prepare_for_live(&mut document, &settings));
+    }
+    let file = format!("{}.toml", problem.id.replace('/', "-"));
+    let mut result = replay(space, &file, &document)?;
+    if !result.expected {
+        // Some warnings fail a run unless the file lists them.
+        let failing = result
+            .warnings
+            .iter()
+            .filter(|warning| result.unmet.contains(&warning.to_string()));
+        document["expect"]["warnings"] = failing.map(|warning| warning.code.as_str()).collect();
+        result = replay(space, &file, &document)?;
+    }
+    notes.extend(
+        result
+            .unmet
+            .first()
+            .map(|unmet| format!("The replay differs, so the run is not deterministic: {unmet}")),
+    );
+    let mut reproduction = Reproduction::new(to_toml(&document)).page(page(&result)?);
+    if let Some(hash) = result.trace_hash {
+        reproduction = reproduction.trace_hash(hash);
+    }
+    Ok(notes.into_iter().fold(reproduction, Reproduction::note))
+}
+
+fn about(cause: &str) -> String {
+    let line = cause.replace(char::is_control, " ");
+    match line.chars().count() > MAX_ABOUT {
+        true => line.chars().take(MAX_ABOUT - 1).chain(['…']).collect(),
+        false => line,
+    }
+}
+
+fn replay(space: &NatsSpace, file: &str, document: &Value) -> Result<RunResult, crate::Error> {
+    let scenario = Scenario::load_text(file, &to_toml(document), RunsIn::Sim, &[])?;
+    let mut options = RunOptions::default().diagram();
+    if let Some(publisher) = &space.publisher {
+        options = options.publisher(publisher.clone());
+    }
+    crate::run(&scenario, Target::Simulator, options)
+}
+
+/// Replay files are relative to their scenario, and a finding is saved elsewhere.
+fn make_paths_absolute(document: &mut Value, scenario_file: &str) -> std::io::Result<()> {
+    for group in items_mut(document, "publishers") {
+        for pointer in ["/timestamps", "/timestamps/file"] {
+            if let Some(Value::String(file)) = group.pointer_mut(pointer) {
+                *file = std::path::absolute(Path::new(scenario_file).with_file_name(&*file))?
+                    .display()
+                    .to_string();
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Says which side to fix, by repeating the run with a repaired server and with the reference client.
+fn diagnosis(
+    space: &NatsSpace,
+    document: &Value,
+    settings: &Settings,
+    cause: &str,
+) -> Option<String> {
+    let mut reference = document.clone();
+    for group in items_mut(&mut reference, "publishers") {
+        for key in ["/profile", "/knobs", "/gate"] {
+            remove(group, key);
+        }
+        if group["client"] == "jetstream-extra" {
+            remove(group, "/client");
+        }
+    }
+    let mut reference = space.scenario.variant(&reference)?;
+    // These defaults depend on the profile.
+    for (group, original) in reference.publishers.iter_mut().zip(&settings.publishers) {
+        (group.flow, group.ack_timeout) = (original.flow, original.ack_timeout);
+    }
+    let is_in_client = space
+        .run(&reference)
+        .0
+        .iter()
+        .all(|problem| problem.id != cause);
+    match (space.server_bug(settings, cause), is_in_client) {
+        (Some(bug), true) => Some(format!(
+            "Client and server: it disappears with profile adr-50, or without the bug {bug}."
+        )),
+        (Some(bug), false) => Some(format!("Server: it disappears without the bug {bug}.")),
+        (None, true) => Some("Client: it disappears with profile adr-50.".to_owned()),
+        (None, false) => None,
+    }
+}
+
+/// If real servers can run the scenario, moves the model's version to `only.sim` and returns the command.
+fn prepare_for_live(document: &mut Value, settings: &Settings) -> Option<String> {
+    let mut portable = document.clone();
+    for (key, value) in entries(&document["server"]) {
+        if ["version", "all_repaired", "repaired"].contains(&key) {
+            remove(&mut portable, &format!("/server/{key}"));
+            portable["only"]["sim"]["server"][key] = value.clone();
+        }
+    }
+    let servers = settings.stream.replicas.min(3);
+    let live = Scenario::parse_for("", &to_toml(&portable), RunsIn::Live).ok()?;
+    live.check_live(LiveServers::Own(servers), false).ok()?;
+    *document = portable;
+    let version = settings
+        .server
+        .as_ref()
+        .map(|server| server.version)
+        .filter(|version| *version != ServerVersion::default());
+    let version = version
+        .map(|version| format!(" --server-version {version}"))
+        .unwrap_or_default();
+    Some(format!(
+        "To try it on real servers: tidegate live FILE --local {servers}{version}"
+    ))
+}

@@ -1,0 +1,238 @@
+//! The variants of one NATS scenario, and what counts as a problem in them.
+
+use std::cell::OnceCell;
+
+use serde_json::Value;
+use tidegate_hunt::{Problem, Reproduction, Size, Space, Trial};
+use tidegate_observe::judge::{Findings, Judge as _, PubAckAgreesWithTheStream};
+use tidegate_sim::sim::{Coverage, SimError, check};
+
+use super::document::{items_mut, remove};
+use super::{generate, reproduce, simplify};
+use crate::scenario::{RunsIn, Settings};
+use crate::{Error, Publisher, Scenario};
+
+/// A run cannot be interrupted, so this bounds how far a search overruns its budget.
+const MAX_MESSAGES: u64 = 5_000_000;
+/// Replaces `batches = 0`, which publishes until `stop`.
+const BOUNDED_BATCHES: u32 = 3;
+/// Symptoms that several server bugs share. They are grouped by the bug as well.
+const SHARED_SYMPTOMS: [&str; 3] = [
+    "pub-ack-never-sent",
+    "messages-not-stored",
+    PubAckAgreesWithTheStream::NAME,
+];
+
+/// The variants of a scenario.
+pub(crate) struct NatsSpace {
+    pub(super) scenario: Scenario,
+    pub(super) publisher: Option<Publisher>,
+    /// The keys that the user set.
+    fixed: Value,
+    settings: Settings,
+    synthetic: bool,
+}
+
+/// A scenario document. It passes the same validation as a file, so every finding can be replayed.
+pub(crate) struct Case {
+    document: Value,
+    /// Resolved on first use, because shrinking proposes many more cases than it runs.
+    settings: OnceCell<Option<Settings>>,
+}
+
+impl From<Value> for Case {
+    fn from(document: Value) -> Self {
+        Self {
+            document,
+            settings: OnceCell::new(),
+        }
+    }
+}
+
+impl NatsSpace {
+    pub(crate) fn new(
+        scenario: &Scenario,
+        synthetic: bool,
+        publisher: Option<Publisher>,
+    ) -> Result<Self, Error> {
+        let scenario = scenario.for_world(RunsIn::Sim)?;
+        scenario.check_simulatable(scenario.settings.lane())?;
+        let file = scenario.file.clone();
+        let refuse = |why: &str| Error::Refused(format!("{file}: {why}"));
+        let mut fixed = scenario.document()?;
+        for unused in ["/about", "/expect", "/live", "/warm_up"] {
+            remove(&mut fixed, unused);
+        }
+        // Format 1 does not judge the client's results.
+        fixed["format"] = 2.into();
+        for group in items_mut(&mut fixed, "publishers").filter(|group| group["batches"] == 0) {
+            group["batches"] = BOUNDED_BATCHES.into();
+        }
+        let settings = scenario
+            .variant(&fixed)
+            .ok_or_else(|| refuse("hunt needs a scenario that is valid with format = 2"))?;
+        let space = Self {
+            scenario,
+            publisher,
+            fixed,
+            settings,
+            synthetic,
+        };
+        let sample = space.generate(0);
+        let messages = space.size(&sample).messages;
+        if messages > MAX_MESSAGES {
+            return Err(refuse(&format!(
+                "a run would send {messages} messages, and hunt allows {MAX_MESSAGES}; \
+                 remove `messages` and `batches`, or pass --messages 2000"
+            )));
+        }
+        space
+            .check_setup()
+            .map_err(|error| refuse(&error.to_string()))?;
+        Ok(space)
+    }
+
+    /// Runs one message per group, so that an error in the setup is not reported as a finding.
+    fn check_setup(&self) -> Result<(), SimError> {
+        let mut settings = self.settings.clone();
+        settings.faults.clear();
+        for group in &mut settings.publishers {
+            (group.count, group.batches, group.messages) = (1, 1, 1);
+        }
+        check(&settings, self.publisher.as_ref()).map(drop)
+    }
+
+    fn resolve<'a>(&self, case: &'a Case) -> Option<&'a Settings> {
+        case.settings
+            .get_or_init(|| self.scenario.variant(&case.document))
+            .as_ref()
+    }
+
+    /// Simulates `settings`. The problems are not yet attributed to server bugs.
+    pub(super) fn run(&self, settings: &Settings) -> (Vec<Problem>, Coverage) {
+        match check(settings, self.publisher.as_ref()) {
+            Ok((findings, coverage)) => (problems(findings, coverage), coverage),
+            Err(error) => (
+                vec![Problem::from_message("error", &error.message)],
+                Coverage::default(),
+            ),
+        }
+    }
+
+    /// The server bug whose repair removes `cause`, found by bisection.
+    pub(super) fn server_bug(&self, settings: &Settings, cause: &str) -> Option<String> {
+        let mut settings = settings.with_modelled_defaults();
+        let server = settings.server.take()?;
+        let bugs = server.named_defects();
+        let mut occurs_without = |count: &usize| {
+            let server = settings.server.insert(server.clone());
+            for (bug, _) in &bugs[..*count] {
+                server.defects.retain(|enabled| enabled != bug);
+                server.repaired.push(*bug);
+            }
+            self.run(&settings)
+                .0
+                .iter()
+                .any(|problem| problem.id == cause)
+        };
+        if bugs.is_empty() || occurs_without(&bugs.len()) {
+            return None;
+        }
+        let counts: Vec<_> = (1..bugs.len()).collect();
+        Some(bugs[counts.partition_point(occurs_without)].1.clone())
+    }
+}
+
+impl Space for NatsSpace {
+    type Case = Case;
+
+    fn states(&self) -> &[&'static str] {
+        Coverage::STATES
+    }
+
+    fn generate(&self, seed: u64) -> Case {
+        let mut edits = generate::edits(&self.fixed, &self.settings, seed, self.synthetic);
+        edits.retain(|edit| self.publisher.is_none() || !edit.needs_core_client());
+        let apply = |document: &Value, edits: &[generate::Edit]| {
+            let mut document = document.clone();
+            // TOML integers are signed.
+            document["seed"] = (seed & (u64::MAX >> 1)).into();
+            for edit in edits {
+                edit.apply(&mut document);
+            }
+            Case::from(document)
+        };
+        let valid = |case: Case| self.resolve(&case).is_some().then_some(case);
+        valid(apply(&self.fixed, &edits)).unwrap_or_else(|| {
+            // Skip the edits that conflict with the user's settings.
+            edits.chunks(1).fold(apply(&self.fixed, &[]), |case, edit| {
+                valid(apply(&case.document, edit)).unwrap_or(case)
+            })
+        })
+    }
+
+    fn check(&self, case: &Case) -> Trial {
+        let mut trial = Trial::default();
+        let Some(settings) = self.resolve(case) else {
+            return trial;
+        };
+        let (problems, coverage) = self.run(settings);
+        coverage.reached().for_each(|state| trial.reach(state));
+        for mut problem in problems {
+            if SHARED_SYMPTOMS.contains(&problem.id.as_str())
+                && let Some(bug) = self.server_bug(settings, &problem.id)
+            {
+                problem.id = format!("{}/{bug}", problem.id);
+            }
+            trial.report(problem);
+        }
+        trial
+    }
+
+    fn simplify(&self, case: &Case) -> Vec<Case> {
+        simplify::variants(&case.document, &self.fixed)
+            .into_iter()
+            .map(Case::from)
+            .collect()
+    }
+
+    fn size(&self, case: &Case) -> Size {
+        let settings = self.resolve(case).unwrap_or(&self.settings);
+        let messages = settings.publishers.iter().map(|group| {
+            (u64::from(group.count) * u64::from(group.messages))
+                .saturating_mul(group.batches.max(1).into())
+        });
+        Size::new(
+            settings.faults.len() as u64,
+            messages.fold(0, u64::saturating_add),
+        )
+    }
+
+    fn reproduce(&self, case: &Case, problem: &Problem) -> Result<Reproduction, String> {
+        reproduce::reproduce(self, case.document.clone(), problem)
+            .map_err(|error| error.to_string())
+    }
+}
+
+/// One problem per cause. As in a verdict, violations outrank stalls, and stalls outrank failures.
+fn problems(findings: Findings, coverage: Coverage) -> Vec<Problem> {
+    let mut problems: Vec<_> = if !findings.violations.is_empty() {
+        let violations = findings.violations.into_iter();
+        violations
+            .map(|found| Problem::new("violation", found.cause, found.message))
+            .collect()
+    } else if !findings.stalls.is_empty() {
+        let avoidable = findings.stalls.into_iter().filter(|stall| !stall.outage);
+        avoidable
+            .map(|stall| Problem::new("stall", stall.cause, stall.explanation))
+            .collect()
+    } else if coverage.failed_without_fault() {
+        let cause = "the batch failed in the client, although nothing was lost and the server reported no error";
+        vec![Problem::new("failed", "failure-without-fault", cause)]
+    } else {
+        Vec::new()
+    };
+    problems.sort_by(|a, b| a.id.cmp(&b.id));
+    problems.dedup_by(|a, b| a.id == b.id);
+    problems
+}

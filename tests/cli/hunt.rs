@@ -1,0 +1,111 @@
+//! `tidegate hunt`.
+
+use serde_json::Value;
+use tidegate::Scenario;
+
+use crate::sandbox::{Done, Sandbox};
+
+fn hunt(sandbox: &Sandbox, arguments: &str) -> Done {
+    sandbox.run(
+        &["hunt"]
+            .into_iter()
+            .chain(arguments.split(' '))
+            .collect::<Vec<_>>(),
+    )
+}
+
+/// Replays every finding in a new process, and returns the scenarios.
+fn replay(sandbox: &Sandbox, report: &Value) -> Vec<Scenario> {
+    let findings = report["findings"].as_array().unwrap();
+    assert!(!findings.is_empty());
+    let replay = |finding: &Value| {
+        let file = finding["file"]
+            .as_str()
+            .unwrap_or_else(|| panic!("{finding:#}"));
+        let result = sandbox.run(&["sim", file, "--json"]).expect(0).document();
+        assert_eq!(result["verdict"], finding["kind"], "{finding:#}");
+        assert_eq!(result["trace_hash"], finding["trace_hash"], "{finding:#}");
+        assert!(sandbox.path(file).with_extension("html").is_file());
+        Scenario::read(sandbox.path(file).to_str().unwrap()).unwrap()
+    };
+    findings.iter().map(replay).collect()
+}
+
+#[test]
+fn findings_replay_and_do_not_depend_on_the_number_of_jobs() {
+    let sandbox = Sandbox::with(&[("out/notes.txt", "mine")]);
+    let arguments = "--profile jetstream-extra --server-version 2.14.0 --synthetic --seeds 1..40 --out out --json";
+    let [one, three] = [1, 3].map(|jobs| {
+        hunt(&sandbox, &format!("{arguments} --jobs {jobs}"))
+            .expect(1)
+            .document()
+    });
+    assert_eq!(one, three);
+    assert_eq!(one["seeds"], 40);
+    replay(&sandbox, &one);
+    assert_eq!(sandbox.json("out/hunt.1/hunt.json"), one);
+    assert!(sandbox.path("out/notes.txt").exists());
+}
+
+#[test]
+fn shrinking_reduces_the_load_and_keeps_the_other_settings() {
+    let text = r#"
+        stream.storage = "memory"
+        server.all_repaired = true
+        [[publishers]]
+        name = "quote \" backslash \\ delete \u007f é"
+        gate = "before-publish"
+        flow = 7
+        outstanding_acks = 1
+        count = 3
+        messages = 900
+        arrival = "replay"
+        timestamps = { file = "times.txt", repeat_every = "2ms" }
+    "#;
+    let sandbox = Sandbox::with(&[("in/a.toml", text), ("in/times.txt", "0\n1ms\n")]);
+    let report = hunt(&sandbox, "in/a.toml --seeds 1..6 --json")
+        .expect(1)
+        .document();
+    let smallest = &replay(&sandbox, &report)[0].settings;
+    let group = &smallest.publishers[0];
+    assert_eq!((group.flow, group.outstanding_acks), (7, 1));
+    assert_eq!(group.name, "quote \" backslash \\ delete \u{7f} é");
+    assert!(
+        smallest.faults.is_empty() && group.count * group.messages <= 7,
+        "{report:#}"
+    );
+}
+
+#[test]
+fn the_real_rust_client_is_hunted_in_the_wire_lane() {
+    let sandbox = Sandbox::new();
+    let arguments = "--set publishers.0.client=jetstream-extra --outstanding-acks 1 --flow 4 --replicas 1 --seeds 1..4 --json";
+    replay(&sandbox, &hunt(&sandbox, arguments).expect(1).document());
+}
+
+#[test]
+fn the_reference_client_is_clean_on_a_repaired_server() {
+    let done = hunt(&Sandbox::new(), "--repaired --seeds 1..1500").expect(0);
+    assert!(done.out.contains("above 1 in 501 "), "{}", done.out);
+    assert!(!done.out.contains("Not reached"), "{}", done.out);
+}
+
+#[test]
+fn invalid_input_is_rejected_before_anything_is_written() {
+    let sandbox = Sandbox::new();
+    for (arguments, message) in [
+        ("--profile cobol", "javascript"),
+        ("--server-version 2.9.0", "2.14.0"),
+        ("--seeds 5..1", "A not above B"),
+        ("--budget 0s", "positive duration"),
+        ("--budget 1s --seeds 1..2", "cannot be used with"),
+        ("--duration 5s", "--budget"),
+        ("--messages 100M", "--messages 2000"),
+        ("--set publishers.0.client=publish --gap ok", "with --gap"),
+        ("missing.toml", "cannot be read"),
+    ] {
+        let done = hunt(&sandbox, arguments).expect(2);
+        assert!(done.err.contains(message), "{arguments}: {}", done.err);
+    }
+    assert!(!sandbox.path("results").exists());
+}
