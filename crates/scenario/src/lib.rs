@@ -5,9 +5,11 @@
 //! and fix.
 
 mod arrival;
+mod calibration;
 mod check;
 mod client_checks;
 mod consumers;
+mod cpu;
 mod defect;
 mod draft;
 mod environment;
@@ -45,7 +47,9 @@ mod worlds;
 pub use arrival::{
     Arrival, MomentOrigin, MomentShare, MomentUnit, RateChange, Timestamps, TimestampsFile,
 };
+pub use calibration::{Calibration, Measured};
 pub use consumers::{AckPolicy, Consumers};
+pub use cpu::CpuSettings;
 pub use defect::{BugOf, Defect};
 pub use error::InputError;
 
