@@ -69,7 +69,7 @@ pub(super) struct HuntArguments {
 #[derive(Args, Debug, Default, PartialEq, Eq)]
 pub(super) struct NatsArguments {
     /// Client behaviour to test [default: adr-50]
-    #[arg(long, ignore_case = true, value_parser = PossibleValuesParser::new(ProfileName::ALL.map(ProfileName::word)))]
+    #[arg(long, ignore_case = true, value_parser = PossibleValuesParser::new(ProfileName::ALL.iter().map(|profile| profile.word())))]
     profile: Option<String>,
     /// nats-server version to model, with its known bugs [default: the latest]
     #[arg(long, value_name = "VERSION", value_parser = parse_version)]

@@ -22,7 +22,8 @@ pub(super) fn reproduce(
     problem: &Problem,
 ) -> Result<Reproduction, Box<dyn Error>> {
     document["about"] = about(&problem.cause).into();
-    make_paths_absolute(&mut document, &space.scenario.file)?;
+    let resolvable = document.clone();
+    make_paths_absolute(&mut document, &space.scenario)?;
     let cause = problem.id.split('/').next().unwrap_or_default();
     document["expect"] = match problem.kind.as_str() {
         "stall" | "violation" => json!({ "verdict": problem.kind, "causes": [cause] }),
@@ -32,9 +33,9 @@ pub(super) fn reproduce(
     };
     let settings = space
         .scenario
-        .variant(&document)
+        .variant(&resolvable)
         .ok_or("the scenario is invalid")?;
-    let mut notes: Vec<_> = diagnosis(space, &document, &settings, cause)
+    let mut notes: Vec<_> = diagnosis(space, &resolvable, &settings, cause)
         .into_iter()
         .collect();
     if space.publisher.is_none() {
@@ -81,16 +82,32 @@ fn replay(space: &NatsSpace, file: &str, document: &Value) -> Result<RunResult, 
     crate::run(&scenario, Target::Simulator, options)
 }
 
-/// Replay files are relative to their scenario, and a finding is saved elsewhere.
-fn make_paths_absolute(document: &mut Value, scenario_file: &str) -> std::io::Result<()> {
-    for group in items_mut(document, "publishers") {
-        for pointer in ["/timestamps", "/timestamps/file"] {
-            if let Some(Value::String(file)) = group.pointer_mut(pointer) {
-                *file = std::path::absolute(Path::new(scenario_file).with_file_name(&*file))?
-                    .display()
-                    .to_string();
-            }
+/// Replay and calibration files have relative paths, and a finding is saved elsewhere.
+fn make_paths_absolute(document: &mut Value, scenario: &Scenario) -> std::io::Result<()> {
+    let resolve = |value: Option<&mut Value>, sibling: &str| {
+        if let Some(Value::String(file)) = value {
+            *file = std::path::absolute(Path::new(sibling).with_file_name(&*file))?
+                .display()
+                .to_string();
         }
+        std::io::Result::Ok(())
+    };
+    for group in items_mut(document, "publishers") {
+        resolve(group.get_mut("timestamps"), &scenario.file)?;
+        resolve(group.pointer_mut("/timestamps/file"), &scenario.file)?;
+    }
+    if scenario
+        .calibration()
+        .is_some_and(|used| !used.is_reference())
+    {
+        let is_flag = scenario
+            .overrides()
+            .iter()
+            .any(|set| set.starts_with("calibration"));
+        resolve(
+            document.get_mut("calibration"),
+            if is_flag { "" } else { &scenario.file },
+        )?;
     }
     Ok(())
 }

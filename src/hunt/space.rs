@@ -196,6 +196,29 @@ impl Space for NatsSpace {
             .collect()
     }
 
+    fn perturb(&self, case: &Case) -> Vec<Case> {
+        let latencies = [
+            ("20us", "20us"),
+            ("500us", "100us"),
+            ("100us", "500us"),
+            ("100us", "100us"),
+        ];
+        let copies = latencies
+            .into_iter()
+            .enumerate()
+            .map(|(seed, (client, route))| {
+                let mut document = case.document.clone();
+                document["seed"] = seed.into();
+                for (key, latency) in [("latency", client), ("route_latency", route)] {
+                    if self.fixed["network"][key].is_null() {
+                        document["network"][key] = latency.into();
+                    }
+                }
+                Case::from(document)
+            });
+        copies.collect()
+    }
+
     fn size(&self, case: &Case) -> Size {
         let settings = self.resolve(case).unwrap_or(&self.settings);
         let messages = settings.publishers.iter().map(|group| {

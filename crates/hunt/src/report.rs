@@ -48,6 +48,8 @@ pub struct Finding {
     pub occurrences: u64,
     /// Shrinking finished within its time limit.
     pub minimal: bool,
+    /// The scenario fails only with its own seed and timing, not with all others that were tried.
+    pub timing_dependent: bool,
     /// Further explanation, such as a change that removes the problem.
     pub notes: Vec<String>,
     /// The trace hash of a replay.
@@ -141,6 +143,9 @@ impl fmt::Display for Report {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}: {}\n  {}", self.kind, self.id, self.cause)?;
+        if self.timing_dependent {
+            writeln!(f, "  A race: other seeds or latencies may not trigger it.")?;
+        }
         for note in &self.notes {
             writeln!(f, "  {note}")?;
         }

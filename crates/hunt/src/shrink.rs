@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::limits::now;
 use crate::space::catch;
 use crate::tally::{Example, Group};
-use crate::{Finding, Limits, Problem, Report, Reproduction, Space, Tally, Trial};
+use crate::{Finding, Limits, Problem, Report, Reproduction, Size, Space, Tally, Trial};
 
 /// A backstop for very slow cases. A finding that reaches it is not marked as minimal.
 const SHRINK_TIME: Duration = Duration::from_secs(25);
@@ -32,12 +32,24 @@ pub fn conclude<S: Space>(space: &S, tally: &Tally, limits: &Limits) -> Report {
 
 fn finding<S: Space>(space: &S, group: &Group) -> Option<Finding> {
     let deadline = now() + SHRINK_TIME;
-    let (seed, (case, problem)) = group
+    let Shrunk {
+        seed,
+        case,
+        problem,
+        is_robust,
+    } = group
         .examples
         .iter()
-        .map(|example| (example.seed, shrink(space, example, deadline)))
-        // Among cases of equal size, the one with the least left to simplify is the shortest.
-        .min_by_key(|(_, (case, _))| (space.size(case), space.simplify(case).len()))?;
+        .map(|example| shrink(space, example, deadline))
+        .min_by_key(|shrunk| {
+            let size = space.size(&shrunk.case);
+            // The case with the least left to simplify has the shortest file.
+            (
+                !(shrunk.is_robust && is_small(size)),
+                size,
+                space.simplify(&shrunk.case).len(),
+            )
+        })?;
     let minimal = now() < deadline;
     let size = space.size(&case);
     let reproduction = catch(|| space.reproduce(&case, &problem))
@@ -53,6 +65,7 @@ fn finding<S: Space>(space: &S, group: &Group) -> Option<Finding> {
         seed,
         occurrences: group.occurrences,
         minimal,
+        timing_dependent: !is_robust,
         notes: reproduction.notes,
         trace_hash: reproduction.trace_hash,
         scenario: reproduction.scenario,
@@ -60,25 +73,49 @@ fn finding<S: Space>(space: &S, group: &Group) -> Option<Finding> {
     })
 }
 
+struct Shrunk<C> {
+    seed: u64,
+    case: C,
+    problem: Problem,
+    /// Every perturbed copy of the case has the problem too.
+    is_robust: bool,
+}
+
+/// Whether a case is easy enough to read that robustness matters more than size.
+const fn is_small(size: Size) -> bool {
+    size.faults <= 2 && size.messages <= 50
+}
+
 /// Applies simplifications that keep the cause, until none does.
-fn shrink<S: Space>(space: &S, example: &Example, deadline: Instant) -> (S::Case, Problem) {
-    let (mut case, mut problem) = (space.generate(example.seed), example.problem.clone());
+fn shrink<S: Space>(space: &S, example: &Example, deadline: Instant) -> Shrunk<S::Case> {
+    let problem_in = |case: &S::Case| Trial::run(space, case).find(&example.problem).cloned();
+    let assess = |case, problem| Shrunk {
+        seed: example.seed,
+        is_robust: space
+            .perturb(&case)
+            .iter()
+            .all(|copy| now() < deadline && problem_in(copy).is_some()),
+        case,
+        problem,
+    };
+    let mut best = assess(space.generate(example.seed), example.problem.clone());
     // Candidates before the last accepted one have just been rejected, so they are retried last.
     let mut position = 0;
     loop {
-        let mut candidates: Vec<_> = space.simplify(&case).into_iter().enumerate().collect();
+        let stays_robust = best.is_robust && is_small(space.size(&best.case));
+        let mut candidates: Vec<_> = space.simplify(&best.case).into_iter().enumerate().collect();
         let rejected = candidates.len().min(position);
         candidates.rotate_left(rejected);
         let accepted = candidates
             .into_iter()
             .take_while(|_| now() < deadline)
-            .find_map(|(index, candidate)| {
-                let same = Trial::run(space, &candidate).find(&problem)?.clone();
-                Some((index, candidate, same))
-            });
+            .filter_map(|(index, case)| {
+                problem_in(&case).map(|problem| (index, assess(case, problem)))
+            })
+            .find(|(_, candidate)| candidate.is_robust || !stays_robust);
         match accepted {
-            Some(next) => (position, case, problem) = next,
-            None => return (case, problem),
+            Some(next) => (position, best) = next,
+            None => return best,
         }
     }
 }

@@ -22,6 +22,12 @@ pub trait Space: Sync {
     /// Strictly simpler variants of a case, with the largest reductions first.
     fn simplify(&self, case: &Self::Case) -> Vec<Self::Case>;
 
+    /// Copies of a case with other timing. Shrinking prefers cases whose copies all fail too,
+    /// because they are more likely to fail outside the simulator.
+    fn perturb(&self, _case: &Self::Case) -> Vec<Self::Case> {
+        Vec::new()
+    }
+
     /// The size of a case.
     fn size(&self, case: &Self::Case) -> Size;
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Problem, Size, Trial};
 
 /// Examples kept per cause. Shrinking finds a local minimum, so several starting points do better.
-const EXAMPLES: usize = 3;
+const EXAMPLES: usize = 6;
 
 /// What a search found. Cases are stored as seeds, so a tally is only meaningful with its space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

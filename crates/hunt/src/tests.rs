@@ -22,7 +22,8 @@ impl Space for Numbers {
         let mut trial = Trial::default();
         trial.reach((case % 2) as usize);
         match case {
-            0..2_000 => {}
+            10..=40 => trial.report(Problem::new("stall", "small", "")),
+            0..10 | 41..2_000 => {}
             2_000..3_000 => trial.report(Problem::new("stall", "large", case.to_string())),
             3_000..9_000 => trial.report(Problem::new("violation", "huge", case.to_string())),
             _ => panic!("queue of {case} overflowed"),
@@ -32,6 +33,10 @@ impl Space for Numbers {
 
     fn simplify(&self, &case: &u64) -> Vec<u64> {
         smaller(case, 0).collect()
+    }
+
+    fn perturb(&self, case: &u64) -> Vec<u64> {
+        vec![case - 5]
     }
 
     fn size(&self, &case: &u64) -> Size {
@@ -46,6 +51,18 @@ impl Space for Numbers {
 
 fn seeds(first: u64, last: u64) -> Limits {
     Limits::default().seeds(first..=last)
+}
+
+#[test]
+fn small_cases_keep_a_margin_against_other_timing() {
+    let shrunk = |seed| {
+        let finding = hunt(&Numbers, &seeds(seed, seed)).findings.remove(0);
+        (finding.messages, finding.timing_dependent)
+    };
+    assert_eq!(
+        [40, 12, 2_500].map(shrunk),
+        [(15, false), (10, true), (2_000, true)]
+    );
 }
 
 #[test]
@@ -73,13 +90,13 @@ fn the_outcome_does_not_depend_on_how_seeds_are_divided() {
         parts.into_iter().fold(Tally::default(), Tally::merge),
         whole
     );
-    assert!(serde_json::to_string(&whole).unwrap().len() < 2_000);
+    assert!(serde_json::to_string(&whole).unwrap().len() < 4_000);
 }
 
 #[test]
 fn an_interrupted_search_covers_a_contiguous_range() {
     let stop = Arc::new(AtomicBool::new(false));
-    let limits = Limits::default()
+    let limits = seeds(100, u64::MAX)
         .jobs(4)
         .stop(Arc::clone(&stop))
         .progress(move |problems| {
@@ -87,7 +104,7 @@ fn an_interrupted_search_covers_a_contiguous_range() {
         });
     let report = hunt(&Numbers, &limits);
     assert!(report.partial);
-    assert_eq!(report.seed_range, Some((1, report.seeds)));
+    assert_eq!(report.seed_range, Some((100, 99 + report.seeds)));
     assert_eq!(report.findings[0].messages, 2_000);
 }
 
@@ -115,7 +132,7 @@ fn a_panic_is_a_finding_even_if_its_replay_panics() {
 
 #[test]
 fn a_clean_hunt_reports_its_bound_and_coverage() {
-    let text = hunt(&Numbers, &seeds(1, 1_000)).to_string();
+    let text = hunt(&Numbers, &seeds(101, 1_100)).to_string();
     for part in [
         "No findings in 1,000 seeds",
         "1 in 334 ",

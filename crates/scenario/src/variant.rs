@@ -29,6 +29,7 @@ impl Scenario {
         let mut draft = Draft {
             written: document.clone(),
             replays: self.draft.replays.clone(),
+            calibration: self.draft.calibration.clone(),
             ..Draft::default()
         };
         draft.resolve().ok()
