@@ -75,6 +75,7 @@ soak: release soak-timing soak-clients ## Run the randomised tests and fuzz targ
 	TIDEGATE_RAFT_SEEDS=$(RAFT_SEEDS) TIDEGATE_CLUSTER_SEEDS=$(CLUSTER_SEEDS) \
 	  TIDEGATE_SCENARIO_SEEDS=$(SCENARIO_SEEDS) TIDEGATE_LANE_SEEDS=$(LANE_SEEDS) \
 	  TIDEGATE_TURMOIL_STEPS=1000000000 $(CARGO) test --locked --release --test sim --test wire
+	$(CARGO) test --locked --release --test sim hunt:: -- --ignored --nocapture
 	TIDEGATE_RANDOM_OPERATIONS=$(RANDOM_OPERATIONS) TIDEGATE_RANDOM_CLUSTER_OPERATIONS=$(RANDOM_CLUSTER_OPERATIONS) \
 	  $(CARGO) test --locked --release --test live random::
 	for version in $(RELEASES); do for replicas in 1 3; do \

@@ -57,9 +57,11 @@
 
 #[doc(hidden)]
 pub mod cli;
+mod hunt;
 mod internals;
 mod run;
 
+pub use hunt::{HuntOptions, hunt};
 #[doc(hidden)]
 pub use internals::*;
 pub use run::{Cancel, Cluster, Error, RunOptions, Target, run};
@@ -67,6 +69,8 @@ pub use run::{Cancel, Cluster, Error, RunOptions, Target, run};
 pub use tidegate_core::diagram;
 #[doc(inline)]
 pub use tidegate_driver::client::{BatchOptions, FastBatch, Message, Publisher};
+#[doc(inline)]
+pub use tidegate_hunt::{Finding as HuntFinding, Report as HuntReport};
 #[doc(inline)]
 pub use tidegate_live::{Access, Identity};
 #[doc(inline)]

@@ -13,6 +13,7 @@ mod exit;
 mod explore;
 mod files;
 mod folder;
+mod hunt;
 mod init;
 mod interrupt;
 mod lane;
@@ -53,6 +54,8 @@ Examples:
   tidegate tune --publishers 40 --rtt 8ms
   # Find the highest rate that meets an SLO
   tidegate capacity --publishers 16 --slo 'p99<50ms'
+  # Find what breaks a client
+  tidegate hunt --profile go --budget 10s
   # Reproduce a publisher stall
   tidegate sim example:window-of-one
   # Load-test a local three-node cluster
@@ -93,6 +96,8 @@ enum Command {
     Sweep(study::SweepArguments),
     /// Fit the simulator's timing to real servers, or check its accuracy
     Calibrate(study::CalibrateArguments),
+    /// Search for stalls and violations, and shrink each to a small scenario
+    Hunt(hunt::HuntArguments),
     /// Run a scenario in the deterministic simulator
     Sim(sim::SimArguments),
     /// Run a scenario against real NATS servers
@@ -146,6 +151,7 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Capacity(arguments) => study::capacity(arguments),
         Command::Sweep(arguments) => study::sweep(arguments),
         Command::Calibrate(arguments) => study::calibrate(arguments),
+        Command::Hunt(arguments) => hunt::hunt(arguments),
         Command::Sim(arguments) => sim::sim(arguments),
         Command::Live(arguments) => live::live(arguments),
         Command::Init(arguments) => init::init(arguments),

@@ -13,6 +13,7 @@ mod conform;
 mod examples;
 mod first_run;
 mod fixtures;
+mod hunt;
 mod input;
 mod live;
 mod output;

@@ -12,6 +12,7 @@ mod determinism;
 mod disks;
 mod faults;
 mod flow_policies;
+mod hunt;
 mod judges;
 mod known_bugs;
 mod lawful;

@@ -42,6 +42,7 @@ mod stream;
 mod stream_config;
 mod subjects;
 mod text;
+mod variant;
 mod worlds;
 
 pub use arrival::{

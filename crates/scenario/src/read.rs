@@ -273,7 +273,7 @@ impl Scenario {
     }
 
     /// The draft, including any direct changes to `settings` since it was last resolved.
-    fn current_draft(&self) -> Result<Draft, InputError> {
+    pub(super) fn current_draft(&self) -> Result<Draft, InputError> {
         let mut draft = Draft::clone(&self.draft);
         draft.replays.adopt(&self.settings);
         let current = serialized(&self.settings);

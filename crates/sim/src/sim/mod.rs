@@ -1,5 +1,7 @@
 //! The simulator: runs the pure state machines on one event queue, from one seed.
 
+mod check;
+mod coverage;
 pub mod determinism;
 mod fabric;
 mod host;
@@ -12,6 +14,8 @@ pub mod substrate;
 mod wire;
 mod world;
 
+pub use check::check;
+pub use coverage::Coverage;
 pub use run::{RunControl, SimOutcome, run};
 pub use tidegate_core::queue;
 pub use wire::run_publisher;
