@@ -21,6 +21,7 @@ use crate::conform::{
 };
 use crate::report::{AtomicFile, shell_word};
 use crate::scenario::InputError;
+use tidegate_model::nats::version::Release;
 
 /// Runs of at least this many seconds print an estimate first.
 const ANNOUNCE_SECONDS: u64 = 3;
@@ -67,7 +68,7 @@ pub(super) struct ConformArguments {
     against: String,
     /// The nats-server version to start, or to require of an existing server
     #[arg(long, value_name = "V")]
-    pub(super) server_version: Option<String>,
+    server_version: Option<String>,
     /// Record the server's responses instead of comparing them; with --random, record the cases that differ
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub(super) record: Option<PathBuf>,
@@ -122,6 +123,11 @@ pub(super) fn conform(arguments: &ConformArguments) -> Result<(), Failure> {
     let against = against(&arguments.against)?;
     if let Some(version) = &arguments.server_version {
         check_version(version)?;
+        if arguments.random.is_some() && Release::parse(version).is_none() {
+            return Err(Failure::Usage(format!(
+                "--server-version {version} is not modelled; choose 2.14.0 or later"
+            )));
+        }
     }
     let is_model = matches!(against, Against::Model | Against::Served);
     if arguments.record.is_some() && is_model && arguments.random.is_none() {
@@ -150,7 +156,10 @@ fn options(arguments: &ConformArguments, against: Against, pace: Pace) -> Result
     Interrupt::catch_into(interrupt.flag())?;
     Ok(Options {
         against,
-        server_version: arguments.server_version.clone(),
+        server_version: arguments
+            .server_version
+            .as_ref()
+            .map(|version| version.trim_start_matches('v').to_owned()),
         may_fetch: true,
         notice: print::note,
         recording: arguments.record.is_some() && arguments.random.is_none(),

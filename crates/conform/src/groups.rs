@@ -12,6 +12,7 @@ use super::connection::Address;
 use super::local;
 use super::model::{self, Model};
 use super::real::Real;
+use super::release::{self, announce, is_compared_with, other_version};
 use super::run::{Peer, Stop};
 use super::served;
 use super::vector::Case;
@@ -65,7 +66,8 @@ fn on_model<T>(
         match modelled_version(named.case, options) {
             Err(why) => done(index, Err(why)),
             Ok(version) => {
-                let mut model = Model::new(version);
+                let recorded = release::parse(&named.case.server_version)?;
+                let mut model = Model::with(release::model_of(recorded), super::Pace::Quiet);
                 let outcome = work(named.case, &mut model, version.text())?;
                 done(index, Ok(outcome));
             }
@@ -84,6 +86,7 @@ fn on_given_server<T>(
     let mut real = Real::connect(address, options.pace, options.interrupt.clone())?;
     let version = real.version();
     check_version(&version, options)?;
+    announce(&version, options);
     for (index, named) in cases.iter().enumerate() {
         let case = named.case;
         let why = if case.server_batch_limits.is_some() {
@@ -148,10 +151,19 @@ fn groups(
         (None, true) => Some(find(None).map_err(Stop::Surroundings)?),
         (None, false) => None,
     };
+    let installed = any
+        .clone()
+        .or_else(|| local::find(None, false, &mut |_| {}).ok());
+    if let Some(server) = &installed {
+        announce(&server.version, options);
+    }
     let mut found: BTreeMap<&str, Result<Server, String>> = BTreeMap::new();
     let mut groups: Vec<Group> = Vec::new();
     for (index, NamedCase { case, .. }) in cases.iter().enumerate() {
-        let server = match &any {
+        let suits = |server: &&Server| {
+            any.is_some() || is_compared_with(&server.version, &case.server_version)
+        };
+        let server = match installed.as_ref().filter(suits) {
             Some(server) => Ok(server.clone()),
             None => found
                 .entry(&case.server_version)
@@ -342,13 +354,8 @@ fn check_modelled(options: &Options) -> Result<(), Stop> {
     let Some(wanted) = &options.server_version else {
         return Ok(());
     };
-    if ServerVersion::from_text(wanted).is_some() {
-        return Ok(());
-    }
-    let known = ServerVersion::ALL.map(ServerVersion::text).join(", ");
-    Err(Stop::Surroundings(format!(
-        "{wanted} is not modelled; supported versions: {known}"
-    )))
+    announce(wanted, options);
+    release::parse(wanted).map(drop)
 }
 
 /// Checks that the server is the requested version.
@@ -359,12 +366,4 @@ fn check_version(version: &str, options: &Options) -> Result<(), Stop> {
         ))),
         _ => Ok(()),
     }
-}
-
-/// The reason to skip a case that was recorded on another version.
-fn other_version(case: &Case, version: &str, options: &Options) -> Option<String> {
-    (!options.recording && case.server_version != version).then(|| {
-        let recorded = &case.server_version;
-        format!("recorded on {recorded}, the server is {version}")
-    })
 }

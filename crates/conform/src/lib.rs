@@ -17,6 +17,7 @@ mod parse;
 pub mod random;
 mod readback;
 mod real;
+mod release;
 mod run;
 mod served;
 pub mod vector;
@@ -27,6 +28,7 @@ pub use model::Model;
 pub use outcome::{Failed, Skipped, Summary};
 pub use parse::{FORMAT, parse};
 pub use real::Real;
+pub use release::model_for;
 pub use run::{
     Difference, Opened, Outcome, Peer, Seen, Stop, Wanted, record, replay, replay_undisturbed,
 };

@@ -13,7 +13,7 @@ use super::run::{Opened, Peer, Seen, Stop, Wanted};
 use super::vector::{Case, Outgoing, STEP_DOWN, STREAM};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
-use tidegate_model::nats::version::ServerVersion;
+use tidegate_model::nats::version::{Release, ServerVersion};
 use tidegate_model::nats::wire::{ClientFrame, Publish, Token};
 use tidegate_model::server::front::{FrontAction, InMemoryServer, Options};
 use tidegate_model::server::message::ConnectionId;
@@ -39,7 +39,8 @@ const CALLER_INBOX: &str = "_TIDEGATE_CONFORM";
 /// The version of the model that a case is for, or why the model cannot run it.
 pub(super) fn version_for(case: &Case) -> Result<ServerVersion, String> {
     let recorded = &case.server_version;
-    ServerVersion::from_text(recorded)
+    Release::parse(recorded)
+        .map(|release| release.model)
         .ok_or_else(|| format!("recorded on {recorded}, which is not modelled"))
 }
 

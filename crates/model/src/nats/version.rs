@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 /// A release of nats-server, oldest first.
 #[derive(
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
     Deserialize,
     JsonSchema,
 )]
+#[schemars(transform = add_patch_releases)]
 pub enum ServerVersion {
     /// 2.14.0: the first with fast ingest.
     #[serde(rename = "2.14.0")]
@@ -40,14 +42,20 @@ pub enum ServerVersion {
     #[serde(rename = "2.14.5")]
     V2_14_5,
     /// 2.14.6.
-    #[serde(rename = "2.14.6")]
+    #[serde(
+        rename = "2.14.6",
+        alias = "2.14.7",
+        alias = "2.14.8",
+        alias = "2.14.9",
+        alias = "2.14.10"
+    )]
     V2_14_6,
     /// 2.15.0.
     #[serde(rename = "2.15.0")]
     V2_15_0,
     /// 2.15.1.
     #[default]
-    #[serde(rename = "2.15.1")]
+    #[serde(rename = "2.15.1", alias = "2.15.2", alias = "2.15.3")]
     V2_15_1,
 }
 
@@ -102,9 +110,76 @@ impl fmt::Display for ServerVersion {
     }
 }
 
+/// Releases that share the model of an earlier one. The last of each series passed differential tests.
+const PATCH_RELEASES: [&str; 6] = ["2.14.7", "2.14.8", "2.14.9", "2.14.10", "2.15.2", "2.15.3"];
+
+/// How the model represents an arbitrary nats-server release.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Release {
+    /// The newest modelled version that is not newer than the release.
+    pub model: ServerVersion,
+    /// Whether it is 2.14.8 or a later 2.14, which have the ping and backward gap fixes of 2.15.1.
+    pub has_backports: bool,
+    /// Whether the model is known to describe it.
+    pub is_known: bool,
+}
+
+impl Release {
+    /// Parses a version such as `2.15.3` or `v2.16.0-RC.1`. `None` if it predates fast ingest.
+    pub fn parse(text: &str) -> Option<Self> {
+        let text = text.trim_start_matches('v');
+        let release = numbers(text)?;
+        let model = ServerVersion::ALL
+            .into_iter()
+            .rfind(|model| numbers(model.text()) <= Some(release))?;
+        Some(Self {
+            model,
+            has_backports: matches!(release, [2, 14, patch] if patch >= 8),
+            is_known: model.text() == text || PATCH_RELEASES.contains(&text),
+        })
+    }
+}
+
+fn numbers(version: &str) -> Option<[u32; 3]> {
+    let numbers = version
+        .split(['-', '+'])
+        .next()?
+        .split('.')
+        .map(|number| number.parse().ok());
+    numbers.collect::<Option<Vec<_>>>()?.try_into().ok()
+}
+
+/// Schemas omit serde aliases.
+fn add_patch_releases(schema: &mut Schema) {
+    if let Some(Value::Array(choices)) = schema.get_mut("oneOf") {
+        choices.extend(PATCH_RELEASES.map(
+            |text| json!({ "type": "string", "const": text, "description": format!("{text}.") }),
+        ));
+        choices.sort_by_key(|choice| choice["const"].as_str().and_then(numbers));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_release_uses_the_newest_model_that_is_not_newer() {
+        for text in PATCH_RELEASES {
+            let alias: ServerVersion = serde_json::from_value(text.into()).unwrap();
+            assert_eq!(Release::parse(text).unwrap().model, alias);
+        }
+        for (text, model) in [
+            ("2.14.11", "2.14.6"),
+            ("v2.15.0-RC.1", "2.15.0"),
+            ("3.0.0", "2.15.1"),
+        ] {
+            let release = Release::parse(text).unwrap();
+            assert_eq!((release.model.text(), release.is_known), (model, false));
+        }
+        assert_eq!(Release::parse("2.12.15"), None);
+    }
 
     #[test]
     fn texts_lead_back_to_their_versions() {
