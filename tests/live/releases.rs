@@ -136,19 +136,21 @@ fn a_newer_server_is_compared_with_the_newest_model() {
             .set_nodelay(true)
             .and_then(|()| client.set_nodelay(true))
             .unwrap();
-        let (mut replies, mut requests) = (
+        let (replies, mut requests) = (
             BufReader::new(server.try_clone().unwrap()),
             client.try_clone().unwrap(),
         );
-        let mut info = String::new();
-        replies.read_line(&mut info).unwrap();
-        client
-            .write_all(
-                info.replace("\"version\":\"2.", "\"version\":\"3.")
-                    .as_bytes(),
-            )
-            .unwrap();
-        std::thread::spawn(move || std::io::copy(&mut replies, &mut client));
+        std::thread::spawn(move || {
+            for mut line in replies.split(b'\n').map_while(Result::ok) {
+                if line.starts_with(b"INFO ") {
+                    line = String::from_utf8_lossy(&line)
+                        .replace("\"version\":\"2.", "\"version\":\"3.")
+                        .into();
+                }
+                line.push(b'\n');
+                let _ = client.write_all(&line);
+            }
+        });
         std::thread::spawn(move || {
             std::io::copy(&mut requests, &mut server).and_then(|_| server.shutdown(Shutdown::Both))
         });
@@ -165,9 +167,13 @@ fn a_newer_server_is_compared_with_the_newest_model() {
 
 #[test]
 fn patch_releases_have_their_backported_fixes() {
-    let fixes = [Defect::Ping1CreatesBatch, Defect::BackwardSilent];
+    let fixes = [
+        Defect::PlainSizeLate,
+        Defect::Ping1CreatesBatch,
+        Defect::BackwardSilent,
+    ];
     for (version, model, repaired) in [
-        ("2.14.7", "2.14.6", &[][..]),
+        ("2.14.7", "2.14.6", &fixes[..1]),
         ("2.14.10", "2.14.6", &fixes),
         ("2.15.3", "2.15.1", &[]),
     ] {

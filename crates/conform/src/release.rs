@@ -3,7 +3,7 @@
 use super::vector::Case;
 use super::{Against, Model, Options, Outcome, Pace, Real, Stop, local, replay};
 use tidegate_model::nats::version::Release;
-use tidegate_model::server::{ServerDefect, ServerModel};
+use tidegate_model::server::ServerModel;
 
 /// The model to compare the target with: that of the requested version, or else of the server that the
 /// run will use.
@@ -42,9 +42,8 @@ pub(super) fn parse(version: &str) -> Result<Release, Stop> {
 
 pub(super) fn model_of(release: Release) -> ServerModel {
     let mut model = ServerModel::of(release.model);
-    if release.has_backports {
-        model.defects.remove(&ServerDefect::Ping1CreatesBatch);
-        model.defects.remove(&ServerDefect::BackwardSilent);
+    if let Some(source) = release.backports {
+        model.defects.retain(|defect| defect.is_in(source));
     }
     model
 }
@@ -64,7 +63,7 @@ pub(super) fn other_version(case: &Case, version: &str, options: &Options) -> Op
     if !is_compared_with(version, recorded) {
         return Some(format!("recorded on {recorded}, the server is {version}"));
     }
-    let release = Release::parse(version).filter(|release| release.has_backports)?;
+    let release = Release::parse(version).filter(|release| release.backports.is_some())?;
     let passes = |model| {
         matches!(
             replay(case, &mut Model::with(model, Pace::Quiet)),
@@ -81,8 +80,8 @@ pub(super) fn announce(version: &str, options: &Options) {
         && release.model.text() != version
         && !options.recording
     {
-        let fixes = if release.has_backports {
-            " plus the fixes of 2.14.8"
+        let fixes = if release.backports.is_some() {
+            " plus backported fixes"
         } else {
             ""
         };

@@ -10,11 +10,18 @@ pub(super) fn apply_backports(settings: &mut Settings, written: &Value) {
     let release = written["server"]["version"]
         .as_str()
         .and_then(Release::parse);
-    if release.is_some_and(|release| release.has_backports)
+    if let Some(source) = release.and_then(|release| release.backports)
         && let Some(server) = &mut settings.server
     {
-        for fixed in [Defect::Ping1CreatesBatch, Defect::BackwardSilent] {
-            if !server.defects.contains(&fixed) && !server.repaired.contains(&fixed) {
+        for fixed in [
+            Defect::PlainSizeLate,
+            Defect::Ping1CreatesBatch,
+            Defect::BackwardSilent,
+        ] {
+            if !fixed.is_in(source)
+                && !server.defects.contains(&fixed)
+                && !server.repaired.contains(&fixed)
+            {
                 server.repaired.push(fixed);
             }
         }

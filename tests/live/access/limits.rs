@@ -13,7 +13,7 @@ fn account(jetstream: &str, limits: &str, permissions: &str) -> Server {
 }
 
 fn run(server: &Server, arguments: &str) -> Done {
-    let arguments: Vec<_> = ["--set", "probes=[]"]
+    let arguments: Vec<_> = ["--set", "probes=[]", "--set", "stream.allow_atomic=true"]
         .into_iter()
         .chain(arguments.split_whitespace())
         .collect();

@@ -110,7 +110,7 @@ impl fmt::Display for ServerVersion {
     }
 }
 
-/// Releases that share the model of an earlier one. The last of each series passed differential tests.
+/// Releases that share the model of an earlier one. `docs/live.md` gives the evidence.
 const PATCH_RELEASES: [&str; 6] = ["2.14.7", "2.14.8", "2.14.9", "2.14.10", "2.15.2", "2.15.3"];
 
 /// How the model represents an arbitrary nats-server release.
@@ -119,8 +119,8 @@ const PATCH_RELEASES: [&str; 6] = ["2.14.7", "2.14.8", "2.14.9", "2.14.10", "2.1
 pub struct Release {
     /// The newest modelled version that is not newer than the release.
     pub model: ServerVersion,
-    /// Whether it is 2.14.8 or a later 2.14, which have the ping and backward gap fixes of 2.15.1.
-    pub has_backports: bool,
+    /// The later version whose fixes to publishing were backported to it.
+    pub backports: Option<ServerVersion>,
     /// Whether the model is known to describe it.
     pub is_known: bool,
 }
@@ -135,7 +135,11 @@ impl Release {
             .rfind(|model| numbers(model.text()) <= Some(release))?;
         Some(Self {
             model,
-            has_backports: matches!(release, [2, 14, patch] if patch >= 8),
+            backports: match release {
+                [2, 14, 7] => Some(ServerVersion::V2_15_0),
+                [2, 14, patch] if patch > 7 => Some(ServerVersion::V2_15_1),
+                _ => None,
+            },
             is_known: model.text() == text || PATCH_RELEASES.contains(&text),
         })
     }
