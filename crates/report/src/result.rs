@@ -7,10 +7,12 @@ use super::verdict::{self, Cut};
 use super::{SloCheck, Warning, api, warm_up, warning};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tidegate_core::diagram::Diagram;
 use tidegate_observe::judge;
 use tidegate_observe::measure::{
-    ApiCalls, Distribution, FaultTimes, FlowSeries, GeneratorStats, GroupSummary, LeaderChange,
-    LostRanges, Series, ServerSeries, StallTime, Summary, Throughput, Totals, Window, rounded,
+    ApiCalls, ConsumerSummary, Distribution, FaultTimes, FlowSeries, GeneratorStats, GroupSummary,
+    LeaderChange, LostRanges, Series, ServerSeries, StallTime, Summary, Throughput, Totals, Window,
+    rounded,
 };
 use tidegate_scenario::{Lane, Settings, Substrate, config_hash};
 
@@ -155,6 +157,9 @@ pub struct RunResult {
     pub violations: Vec<Violation>,
     /// Waits for replies that would never arrive.
     pub stalls: Vec<Stall>,
+    /// The 100 longest waits with their causes, longest first.
+    #[serde(default)]
+    pub long_waits: Vec<judge::LongWait>,
     /// The duration of the run.
     pub duration_ns: u64,
     /// The measurement window: the period that rates and latencies cover.
@@ -187,6 +192,9 @@ pub struct RunResult {
     pub fairness: Option<f64>,
     /// Measurements per publisher group.
     pub groups: Vec<GroupSummary>,
+    /// Measurements per consumer group. Absent without consumers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consumers: Vec<ConsumerSummary>,
     /// Flow over time.
     pub flow: FlowSeries,
     /// The other time series.
@@ -199,6 +207,9 @@ pub struct RunResult {
     pub api_calls: BTreeMap<String, ApiCalls>,
     /// Changes of stream leader.
     pub leader_changes: Vec<LeaderChange>,
+    /// The events that led to the first violation or stall of a simulated run, if requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diagram: Option<Diagram>,
     /// When the scenario's faults fired.
     pub faults: Vec<FaultTimes>,
     /// Messages that were published but not stored. Empty if not verified.
@@ -224,6 +235,9 @@ pub struct Violation {
     pub judge: String,
     /// The clause that it checks.
     pub clause: String,
+    /// A stable identifier of the cause. Empty in older results.
+    #[serde(default)]
+    pub cause: String,
     /// Time since the start of the run.
     pub at_ns: u64,
     /// The affected publisher's zero-based index.
@@ -235,7 +249,7 @@ pub struct Violation {
 }
 
 /// A publisher waited for a reply that the server would not send.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Stall {
     /// The publisher's zero-based index.
@@ -246,6 +260,15 @@ pub struct Stall {
     pub at_ns: u64,
     /// The event that would have released it.
     pub release: String,
+    /// A stable identifier of the cause. Empty in older results.
+    #[serde(default)]
+    pub cause: String,
+    /// The cause in one sentence.
+    #[serde(default)]
+    pub explanation: String,
+    /// Whether a fault made the timeout unavoidable, so that it shows no bug.
+    #[serde(default)]
+    pub outage: bool,
 }
 
 impl From<judge::Violation> for Violation {
@@ -253,6 +276,7 @@ impl From<judge::Violation> for Violation {
         Self {
             judge: found.judge.to_owned(),
             clause: found.clause.to_owned(),
+            cause: found.cause.to_owned(),
             at_ns: found.at.as_nanos(),
             publisher: found.publisher.map(|publisher| publisher.0),
             batch: found.batch.map(|batch| batch.0),
@@ -268,6 +292,9 @@ impl From<judge::Stall> for Stall {
             batch: found.batch.0,
             at_ns: found.at.as_nanos(),
             release: found.release,
+            cause: found.cause.to_owned(),
+            explanation: found.explanation,
+            outage: found.outage,
         }
     }
 }
@@ -312,7 +339,10 @@ impl Cost {
 
 impl RunResult {
     /// Drops the time series, which make up most of a result's size, and the list of lost ranges.
-    pub fn without_series(self) -> Self {
+    pub fn without_series(mut self) -> Self {
+        for group in &mut self.consumers {
+            group.series = Vec::new();
+        }
         Self {
             flow: FlowSeries::default(),
             series: Series::default(),
@@ -325,6 +355,11 @@ impl RunResult {
     /// Builds the result of a recorded run, with its warnings, and checks it against the scenario's
     /// expectations.
     pub fn new(record: RunRecord) -> Self {
+        Self::with_consumers(record, Vec::new())
+    }
+
+    /// Like [`RunResult::new`], for a run with consumers.
+    pub fn with_consumers(record: RunRecord, consumers: Vec<ConsumerSummary>) -> Self {
         let RunRecord {
             settings, summary, ..
         } = record;
@@ -375,6 +410,7 @@ impl RunResult {
             replay: record.replay,
             violations: record.violations,
             stalls: record.stalls,
+            long_waits: summary.long_waits,
             duration_ns: summary.duration_ns,
             window: summary.window,
             totals,
@@ -389,11 +425,13 @@ impl RunResult {
             gap_rate: summary.gap_rate,
             fairness: summary.fairness,
             groups: summary.groups,
+            consumers,
             flow: summary.flow,
             series: summary.series,
             api_latency_ns: summary.api_latency_ns,
             api_calls: summary.api_calls,
             leader_changes: summary.leader_changes,
+            diagram: None,
             faults: summary.faults,
             lost_ranges: summary.lost_ranges,
             cost: record.cost,
@@ -588,6 +626,7 @@ pub(crate) mod tests {
                 batch,
                 at_ns: 5,
                 release: "flow ack 10".to_owned(),
+                ..Stall::default()
             });
         }
         let result = RunResult::new(twice);

@@ -36,6 +36,13 @@ pub fn table(result: &RunResult, colour: bool) -> String {
     text
 }
 
+/// The terminal summary, without colour.
+impl std::fmt::Display for RunResult {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&table(self, false))
+    }
+}
+
 /// The summary of several runs.
 pub fn set_table(set: &RunSet, colour: bool) -> String {
     let mut table = SetTable::new(colour);
@@ -240,6 +247,9 @@ fn head(result: &RunResult, paint: Painter) -> Vec<String> {
         ));
     }
     lines.extend(more(result.stalls.len(), "stalls"));
+    for (label, text) in super::verdict::explanations(result, 3) {
+        lines.push(format!("{label}  {}", printable(&text)));
+    }
     if !result.expected || result.verdict != Verdict::Pass {
         lines.push(format!("replay  {}", printable(&result.replay)));
     }
@@ -250,6 +260,7 @@ fn head(result: &RunResult, paint: Painter) -> Vec<String> {
         lines.push(format!("… and {} more", timeline.len() - MAX_EVENTS));
     }
     lines.push(String::new());
+    lines.extend(result.diagram.as_ref().map(super::diagram::text));
     lines
 }
 
@@ -304,6 +315,7 @@ fn speed(result: &RunResult) -> Vec<String> {
         result.socket_latency_ns.as_ref(),
         result.response_time(),
     ));
+    lines.extend(super::consumers::lines(result));
     let calls = api::rows(result);
     if !calls.is_empty() {
         lines.push("API latency, from the intended start:".to_owned());

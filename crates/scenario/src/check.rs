@@ -11,7 +11,7 @@ use super::load_checks::{check_payload, check_times};
 use super::path::KeyPath;
 use super::probe_checks::check_probes;
 use super::shown::shown;
-use super::sizes::check_sizes;
+use super::sizes::{MAX_LIVE_PAYLOAD, check_sizes};
 use super::subjects::{check_group_subjects, check_stream_subjects};
 use super::{
     BugOf, ClientKind, Discard, Expect, ExpectedVerdict, Gate, PersistMode, ProfileName,
@@ -29,8 +29,9 @@ const MAX_INDEXED_NAME: usize = 250;
 /// Status codes that a publisher may receive instead of an error code.
 const STATUSES: &[u16] = &[429, 503];
 /// The codes that `expect.warnings` may list.
-const WARNING_CODES: [&str; 8] = [
+const WARNING_CODES: [&str; 9] = [
     "load-not-carried",
+    "consumers-behind",
     "acknowledged-loss",
     "unacknowledged-loss",
     "fault-without-effect",
@@ -125,9 +126,10 @@ pub(super) fn check_settings(settings: &Settings) -> Checked {
         return refuse(key("publishers"), message);
     }
     for (index, fault) in settings.faults.iter().enumerate() {
-        check_fault(fault, publishers, &settings.stream, &fault_path(index))?;
+        check_fault(fault, settings, &fault_path(index))?;
     }
     check_probes(settings)?;
+    settings.check_consumers()?;
     check_defects(settings)?;
     if let Some(live) = &settings.live {
         live.check()?;
@@ -179,6 +181,7 @@ fn check_stream(stream: &StreamSettings) -> Checked {
         return refuse(path.key("name"), message);
     }
     check_stream_subjects(stream, &path.key("subjects"))?;
+    stream.check_live_settings(&path)?;
     if stream.count > 1 && stream.name.len() > MAX_INDEXED_NAME {
         let message = format!(
             "{} characters leave no room for the index suffix of {} streams; the maximum is \
@@ -230,6 +233,7 @@ fn check_group(group: &Publishers, settings: &Settings, path: &KeyPath) -> Check
     }
     let core_only = [
         ("profile", group.profile != ProfileName::Adr),
+        ("knobs", group.knobs.is_some()),
         ("ping_interval", group.ping_interval.is_some()),
         ("idle_ping", group.idle_ping.is_some()),
         ("errors_count_as_acks", group.errors_count_as_acks),
@@ -253,7 +257,7 @@ fn check_group(group: &Publishers, settings: &Settings, path: &KeyPath) -> Check
     check_pauses(group, path)?;
     check_headers(group, path)?;
     check_payload(group, path)?;
-    check_sizes(group, path)
+    check_sizes(group, MAX_LIVE_PAYLOAD, path)
 }
 
 fn check_pauses(group: &Publishers, path: &KeyPath) -> Checked {
@@ -416,12 +420,14 @@ fn check_expect(expect: &Expect) -> Checked {
         );
         return refuse(path.key("errors").index(index), message);
     }
-    let unknown = |judge: &String| !Judges::NAMES.contains(&judge.as_str());
+    client_checks::check_causes(expect, &path.key("causes"))?;
+    let judges = [Judges::NAMES.as_slice(), Judges::OF_CLIENTS].concat();
+    let unknown = |judge: &String| !judges.contains(&judge.as_str());
     if let Some(index) = expect.judges.iter().position(unknown) {
         let message = format!(
             "\"{}\" is not a judge; expected one of {}",
             shown(&expect.judges[index]),
-            Judges::NAMES.join(", ")
+            judges.join(", ")
         );
         return refuse(path.key("judges").index(index), message);
     }

@@ -7,6 +7,7 @@
 mod arrival;
 mod check;
 mod client_checks;
+mod consumers;
 mod defect;
 mod draft;
 mod environment;
@@ -24,6 +25,7 @@ mod path;
 mod payload;
 mod probe_checks;
 mod probes;
+mod profiles;
 mod publishers;
 mod read;
 mod replay;
@@ -35,6 +37,7 @@ mod sizes;
 mod slo;
 mod spelling;
 mod stream;
+mod stream_config;
 mod subjects;
 mod text;
 mod worlds;
@@ -42,13 +45,14 @@ mod worlds;
 pub use arrival::{
     Arrival, MomentOrigin, MomentShare, MomentUnit, RateChange, Timestamps, TimestampsFile,
 };
+pub use consumers::{AckPolicy, Consumers};
 pub use defect::{BugOf, Defect};
 pub use error::InputError;
 
 pub use environment::{
     DiskSettings, FlowPolicy, NetworkSettings, RaftSettings, ServerSettings, SyncPolicy,
 };
-pub use faults::{Fault, FaultAction, FaultPlace, FrameKind, RouteWay, ServerRole};
+pub use faults::{Fault, FaultAction, FaultPlace, FrameKind, RouteWay, ServerRole, Trigger};
 pub use file::{Auto, Expect, ExpectedVerdict, Scenario, Settings, WarmUp};
 pub use live::{Driver, LiveSettings};
 pub use moments::{Moments, MomentsError};
@@ -61,8 +65,12 @@ pub use publishers::{
 };
 pub use read::config_hash;
 pub use schema::{scenario_schema, workload_schema};
+pub use sizes::MAX_LIVE_PAYLOAD;
 pub use slo::{Objective, Slo, SloMetric};
-pub use stream::{Discard, PersistMode, Storage, StreamSettings};
+pub use stream::{
+    Compression, Discard, PersistMode, Placement, Retention, Storage, StreamSettings,
+};
+pub use stream_config::StreamImport;
 pub use worlds::{Lane, LiveServers, SETTINGS_OF_REAL_SERVERS, Substrate};
 
 #[cfg(test)]

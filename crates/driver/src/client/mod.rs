@@ -9,9 +9,11 @@
 mod atomic;
 mod copies;
 mod core;
+mod custom;
 mod extra;
 mod extra_atomic;
 mod jetstream;
+mod observed;
 mod port;
 mod publish;
 mod raw;
@@ -19,13 +21,15 @@ mod raw;
 pub use self::core::CoreClient;
 pub use self::raw::{
     ConnectionDriver, ConnectionEvent, Dial, Dialer, Handshake, RawConnection, RawPort, ServerInfo,
-    Session, Socket, pause_before,
+    Session, Socket, pause_before, read_control_frame,
 };
 pub use async_nats::jetstream::message::OutboundMessage as Message;
 pub use atomic::AtomicClient;
+pub use custom::{BatchOptions, CustomClient, FastBatch, Publisher, TappedFrame};
 pub use extra::ExtraClient;
 pub use extra_atomic::ExtraAtomicClient;
 pub use jetstream::JetStreamClient;
+pub use observed::ObservedBatch;
 pub use publish::PublishClient;
 
 use std::future::Future;
@@ -47,6 +51,11 @@ pub trait ClientContext {
 
     /// Emits an event. `at` must come from this clock and must not decrease.
     fn tell(&self, at: Time, event: Event);
+
+    /// Whether an injected fault makes the connection refuse this publish. Call it once per attempt.
+    fn refuses(&self, _batch: BatchNumber, _operation: Operation) -> bool {
+        false
+    }
 
     /// Registers the wire ID of a batch, before any of its messages is sent.
     fn named(&self, _batch: BatchNumber, _id: &str) {}

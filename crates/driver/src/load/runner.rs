@@ -8,7 +8,7 @@ use async_nats::jetstream::Context;
 
 use super::{ClientCode, MessageMaker, Plan, Planned, Step};
 use crate::client::{
-    AtomicClient, BatchClient, BatchEnd, BatchSettings, ClientContext, CoreClient,
+    AtomicClient, BatchClient, BatchEnd, BatchSettings, ClientContext, CoreClient, CustomClient,
     ExtraAtomicClient, ExtraClient, JetStreamClient, Next, PublishClient, RawConnection, Source,
 };
 use tidegate_core::machine::Time;
@@ -60,6 +60,7 @@ impl Transport {
 pub struct Runner<'w, W> {
     world: &'w W,
     transport: Transport,
+    custom: Option<Rc<CustomClient>>,
     plan: Plan,
     maker: MessageMaker,
     settings: BatchSettings,
@@ -88,6 +89,7 @@ impl<'w, W: World> Runner<'w, W> {
         Self {
             world,
             transport,
+            custom: None,
             plan,
             maker,
             settings: BatchSettings {
@@ -110,6 +112,13 @@ impl<'w, W: World> Runner<'w, W> {
     #[must_use]
     pub const fn at_cost(mut self, cost: Time) -> Self {
         self.cost = cost;
+        self
+    }
+
+    /// Replaces the client of an async-nats transport with a user's own.
+    #[must_use]
+    pub fn with_custom(mut self, custom: Option<Rc<CustomClient>>) -> Self {
+        self.custom = custom;
         self
     }
 
@@ -196,26 +205,42 @@ impl<'w, W: World> Runner<'w, W> {
             world: self.world,
             sent: Rc::clone(&self.sent),
         };
-        let ping_interval = self.plan.ping_interval();
+        let (ping_interval, knobs) = (self.plan.ping_interval(), self.plan.knobs());
         let (jetstream, code) = match &self.transport {
             Transport::Nats(jetstream, code) => (&**jetstream, *code),
             Transport::Cable(raw) => {
                 return match CoreClient::open_on_cable(raw, &self.settings, &tap) {
-                    Ok(client) => client.with_ping_interval(ping_interval).publish(self).await,
+                    Ok(client) => {
+                        client
+                            .with_ping_interval(ping_interval)
+                            .with_knobs(knobs)
+                            .publish(self)
+                            .await
+                    }
                     Err(end) => end,
                 };
             }
         };
         let connection = jetstream.client();
+        if let Some(custom) = self.custom.clone() {
+            let (settings, world) = (self.settings.clone(), self.world);
+            return Box::pin(custom.publish(connection, settings, tap.sent, world, self)).await;
+        }
         match code {
             ClientCode::JetstreamExtra => {
                 match ExtraClient::open(jetstream, &self.settings, &tap).await {
-                    Ok(client) => client.publish(self).await,
+                    Ok(client) => client.reporting_calls(knobs.is_some()).publish(self).await,
                     Err(end) => end,
                 }
             }
             ClientCode::Core => match CoreClient::open(&connection, &self.settings, &tap).await {
-                Ok(client) => client.with_ping_interval(ping_interval).publish(self).await,
+                Ok(client) => {
+                    client
+                        .with_ping_interval(ping_interval)
+                        .with_knobs(knobs)
+                        .publish(self)
+                        .await
+                }
                 Err(end) => end,
             },
             ClientCode::Atomic => {

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use crate::connection::connect::{Connector, PublisherConnection};
 use crate::error::LiveError;
+use crate::faults::triggers::SharedTriggers;
 use crate::generator::alarm::Alarms;
 use crate::generator::buffered::BufferedObservers;
 use crate::generator::clock::{Clock, Meter};
@@ -26,6 +27,7 @@ use tidegate_driver::load::{
     publisher_settings,
 };
 use tidegate_model::event::{BatchNumber, Event, Observer, PublisherId};
+use tidegate_model::nats::Operation;
 use tidegate_observe::measure::{
     CpuUsage, GeneratorStats, LateStarts, LatencyHistogram, latency_histogram,
 };
@@ -102,6 +104,7 @@ pub(crate) struct LiveWorld<'o> {
     stopped: Cell<Option<Time>>,
     stopping: Notify,
     alarms: Alarms,
+    pub(crate) triggers: SharedTriggers,
     /// Shows the user a status message during a wait.
     say: fn(&str),
 }
@@ -125,6 +128,7 @@ impl<'o> LiveWorld<'o> {
             stopped: Cell::new(None),
             stopping: Notify::new(),
             alarms: Alarms::default(),
+            triggers: SharedTriggers::new(&settings.faults),
             say: |_| {},
         }
     }
@@ -219,7 +223,15 @@ impl ClientContext for LiveWorld<'_> {
         Some(self.turn.get())
     }
 
+    fn refuses(&self, batch: BatchNumber, operation: Operation) -> bool {
+        let refusal = self.triggers.refusal(batch, operation);
+        refusal
+            .inspect(|event| self.tell(self.reading.get().0, *event))
+            .is_some()
+    }
+
     fn tell(&self, at: Time, event: Event) {
+        self.triggers.see(at, &event);
         self.history.borrow_mut().see(at, &event);
         if let Some(late) = &self.late_starts {
             late.borrow_mut().see(at, &event);
@@ -290,7 +302,11 @@ impl Fleet {
         connector: &Connector,
     ) -> Result<Self, LiveError> {
         let connections = settings.connections();
-        raise_descriptor_limit(connections, connector.descriptors())?;
+        // A consumer may also hold a timer.
+        raise_descriptor_limit(
+            connections + 2 * settings.consumer_connections(),
+            connector.descriptors(),
+        )?;
         let groups = (0..).zip(&settings.publishers);
         let group_of = groups.flat_map(|(index, group)| (0..group.count).map(move |_| index));
         let messages = MessagesOfRun::new(settings, run);
@@ -352,7 +368,7 @@ impl Fleet {
                 let group = &settings.publishers[member.group];
                 let publisher = member.plan.publisher();
                 let mut settings = publisher_settings(group);
-                settings.profile.ping_while_opening = member.early_pings;
+                settings.profile.ping_while_opening &= member.early_pings;
                 let (plan, maker) = (member.plan, member.maker);
                 let runner = Runner::new(world, member.transport, settings, plan, maker);
                 (publisher, &group.name, runner)
@@ -511,7 +527,7 @@ fn raise_descriptor_limit(count: u64, descriptors: u64) -> Result<(), LiveError>
         return Ok(());
     }
     Err(LiveError::system(
-        format!("the publishers need {count} connections"),
+        format!("the run needs {count} connections"),
         format!(
             "the open file limit is {}; raise it (ulimit -n), or let publishers share \
              connections (live.connections)",

@@ -2,12 +2,16 @@
 
 mod events;
 mod faults;
+mod traffic;
+mod triggers;
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::task::Waker;
 
 use bytes::{Bytes, BytesMut};
 use rand::RngExt;
+use tokio::sync::Notify;
 
 use super::kinds::{Hosts, Messages, Numbering, kind_of, reply_kind, stored_event};
 use super::links::{Direction, InFlight, Links};
@@ -15,7 +19,7 @@ use super::ports::Ports;
 use super::tally::Tally;
 use tidegate_core::machine::{Machine as _, Sink, Time};
 use tidegate_core::seed::{Generator, Seed};
-use tidegate_driver::fault::{FaultSchedule, Faults, FrameAction};
+use tidegate_driver::fault::{FaultSchedule, Faults, FrameAction, Triggers};
 use tidegate_driver::modelled::{Modelled, draw};
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, DropCause, Event, Observer, PublisherId};
@@ -34,6 +38,10 @@ pub struct ServerEndpoint {
     front: Front,
     faults: Faults,
     schedule: FaultSchedule,
+    triggers: Triggers,
+    /// Replies that count towards triggers once they are written.
+    unwritten: BTreeMap<ConnectionId, Vec<Event>>,
+    rescheduled: Rc<Notify>,
     links: Links,
     coin: Generator,
     /// Samples election timeouts.
@@ -47,6 +55,7 @@ pub struct ServerEndpoint {
     publishers: BTreeMap<ConnectionId, PublisherId>,
     observer: Box<dyn Observer>,
     tally: Tally,
+    traffic: traffic::Traffic,
     now: Time,
     ports: Ports,
     front_actions: Vec<FrontAction>,
@@ -59,7 +68,7 @@ impl ServerEndpoint {
     pub fn new(
         modelled: Modelled,
         options: Options,
-        faults: Faults,
+        mut faults: Faults,
         seed: Seed,
         observer: Box<dyn Observer>,
     ) -> Self {
@@ -67,6 +76,9 @@ impl ServerEndpoint {
         let of_raft = |action: &Action| matches!(action, Action::Raft { .. });
         Self {
             schedule: FaultSchedule::new(faults.timed()),
+            triggers: faults.take_triggers(),
+            unwritten: BTreeMap::new(),
+            rescheduled: Rc::default(),
             front: Front::new(&server, options),
             server,
             faults,
@@ -81,6 +93,7 @@ impl ServerEndpoint {
             publishers: BTreeMap::new(),
             observer,
             tally: Tally::default(),
+            traffic: traffic::Traffic::default(),
             now: Time::ZERO,
             ports: Ports::default(),
             front_actions: Vec::new(),
@@ -166,6 +179,7 @@ impl ServerEndpoint {
         self.ports.broken.remove(&id);
         self.publishers.remove(&id);
         self.links.forget_replies(id);
+        self.unwritten.remove(&id);
     }
 
     /// The read buffer of a connection, or `None` if it is closing.
@@ -184,7 +198,10 @@ impl ServerEndpoint {
                 .received(self.now, &mut self.server, id, &mut front_actions);
             for action in front_actions.drain(..) {
                 match action {
-                    FrontAction::Publish(publish) => self.up(id, Input::Publish(id, publish)),
+                    FrontAction::Publish(publish) => {
+                        self.observe_publish(id, &publish);
+                        self.up(id, Input::Publish(id, publish));
+                    }
                     FrontAction::Api { to, request } => self.up(id, Input::Api { to, request }),
                     FrontAction::Ready(_) | FrontAction::Close(..) => self.ports.emit(action),
                 }
@@ -202,6 +219,7 @@ impl ServerEndpoint {
     /// Records that the socket accepted `bytes` of output.
     pub fn written(&mut self, now: Time, id: ConnectionId, bytes: usize) {
         self.front.written(self.now.max(now), id, bytes);
+        self.trigger_on_write(now, id);
     }
 
     /// Records that the socket is full. The remaining output counts towards the slow consumer
@@ -271,6 +289,9 @@ impl ServerEndpoint {
             let publisher = self.publisher(id);
             fate = self.fate(publisher, kind_of(operation));
         }
+        if self.triggers.in_use() && self.trigger_on_input(id, &input) {
+            return self.emit_lost(&InFlight::Up(id, input), DropCause::Cut);
+        }
         let late = InFlight::Up(id, input);
         self.apply_action(late, fate, (id, Direction::Up));
     }
@@ -339,8 +360,12 @@ impl ServerEndpoint {
                 self.answer();
             }
             InFlight::Down(to, reply) => {
+                if self.triggers.in_use() {
+                    self.trigger_on_reply(to, &reply);
+                }
                 self.front
                     .send(self.now, &self.server, to, &reply, &mut self.ports);
+                self.observe_reply(to, &reply);
             }
             InFlight::Answer(to, call, answer) => {
                 self.front
@@ -394,6 +419,9 @@ impl ServerEndpoint {
     fn fact(&mut self, fact: &Fact) {
         self.tally.note(fact);
         let event = Event::of_fact(fact, |batch| self.number(batch));
+        if let Some(Event::BatchForgotten { batch, idle: true }) = event {
+            self.observe_expiry(batch);
+        }
         if let Some(event) = event.or_else(|| stored_event(fact, &mut self.messages)) {
             self.emit(&event);
         }
