@@ -72,6 +72,9 @@ pub(super) struct WorkloadArguments {
     /// Round-trip time between client and server; simulated, or added by a proxy to local servers
     #[arg(long, value_name = "TIME", help_heading = "Workload")]
     rtt: Option<String>,
+    /// Simulator timing: a file from `tidegate calibrate`, `reference` or `none` [default: reference; none for format 1]
+    #[arg(long, value_name = "FILE", help_heading = "Workload")]
+    calibration: Option<String>,
     /// Number of pull consumers; real servers only [default: none]
     #[arg(long, value_name = "N", help_heading = "Workload")]
     consumers: Option<String>,
@@ -132,7 +135,7 @@ impl Flag<'_> {
 
 impl WorkloadArguments {
     fn flags(&self) -> impl Iterator<Item = Flag<'_>> {
-        let all: [(_, _, &'static [&'static str], _); 12] = [
+        let all: [(_, _, &'static [&'static str], _); 13] = [
             ("--stream-config", None, &[], &self.stream_config),
             (
                 "--publishers",
@@ -157,6 +160,7 @@ impl WorkloadArguments {
                 &["outstanding_acks"],
                 &self.outstanding_acks,
             ),
+            ("--calibration", None, &["calibration"], &self.calibration),
             ("--consumers", None, &["consumers"], &self.consumers),
             ("--rtt", None, &["latency", "delay"], &self.rtt),
             ("--slo", None, &["slo"], &self.slo),
@@ -174,6 +178,15 @@ impl WorkloadArguments {
 
     fn flag(&self, name: &str) -> Option<Flag<'_>> {
         self.flags().find(|flag| flag.name == name)
+    }
+
+    /// Fails if the flag is given to a command that will not simulate.
+    pub(super) fn reject_calibration(&self) -> Result<(), Failure> {
+        self.flag("--calibration").map_or(Ok(()), |flag| {
+            Err(flag.error(
+                "applies to the simulator only; remove it, or use `tune --confirm` for both",
+            ))
+        })
     }
 
     /// The inputs of a command that takes several files: those files, or the flags alone.
@@ -292,6 +305,7 @@ impl WorkloadArguments {
         for flag in self.flags() {
             overrides.push(match flag.name {
                 "--publishers" => format!("publishers.*.count={}", flag.integer()?),
+                "--calibration" => format!("calibration={}", Value::from(flag.value)),
                 "--size" => format!("publishers.*.payload={}", flag.parse::<Bytes>()?),
                 "--duration" => format!("publishers.*.stop={}", flag.parse::<Span>()?),
                 "--replicas" => format!("stream.replicas={}", flag.integer()?),
