@@ -14,7 +14,7 @@ RANDOM_OPERATIONS ?= 1000000
 RANDOM_CLUSTER_OPERATIONS ?= 50000
 FUZZ_MS ?= 60000
 # Older nats-server releases to compare with the model.
-RELEASES ?= 2.14.0 2.14.1 2.14.2 2.14.3 2.14.4 2.14.5 2.14.6 2.15.0
+RELEASES ?= 2.14.0 2.14.1 2.14.2 2.14.3 2.14.4 2.14.5 2.14.6 2.15.0 2.15.3
 
 # Runs of each fault workload in `make soak-live`.
 REPEATS ?= 20

@@ -10,10 +10,8 @@ use super::files;
 use super::print;
 use super::progress::Progress;
 use crate::conform::random::{Random, Tally, explore as play};
-use crate::conform::{Against, Failed, Options, Skipped, Summary};
-use crate::nats::version::ServerVersion;
+use crate::conform::{Against, Failed, Options, Skipped, Summary, model_for};
 use crate::report::AtomicFile;
-use crate::server::ServerModel;
 
 /// Runs random operations on the model and the target, and compares the responses.
 pub(super) fn explore(
@@ -31,7 +29,7 @@ pub(super) fn explore(
         seed: arguments.seed,
         operations,
         replicas: arguments.replicas,
-        model: ServerModel::of(version(arguments.server_version.as_deref())?),
+        model: model_for(options).map_err(|stop| failure(stop, "nothing was compared"))?,
     };
     if let Some(target) = &arguments.record {
         files::check_output("--record", target, &[])?;
@@ -45,18 +43,6 @@ pub(super) fn explore(
     report(&tally, arguments, result.is_err())?;
     result.map_err(|stop| failure(stop, "the results so far are on stdout, marked partial"))?;
     verdict(&tally, &random)
-}
-
-fn version(text: Option<&str>) -> Result<ServerVersion, Failure> {
-    let Some(text) = text else {
-        return Ok(ServerVersion::default());
-    };
-    ServerVersion::from_text(text).ok_or_else(|| {
-        let known = ServerVersion::ALL.map(ServerVersion::text).join(", ");
-        Failure::Usage(format!(
-            "--server-version {text} is not modelled; choose one of {known}"
-        ))
-    })
 }
 
 fn report(tally: &Tally, arguments: &ConformArguments, partial: bool) -> Result<(), Failure> {

@@ -60,3 +60,14 @@ pub(crate) fn rerun_current_test() -> String {
     assert!(stdout.contains(" 1 passed;"), "{stdout}");
     stdout
 }
+
+/// Writes a shell script. Another process does so, because a file cannot be executed while a forked child
+/// of this process has it open for writing.
+pub(crate) fn write_script(path: &std::path::Path, body: &str) {
+    let mut writer = Command::new("sh");
+    writer.args([
+        "-c",
+        r#"printf '#!/bin/sh\n%s\n' "$1" >"$0" && chmod +x "$0""#,
+    ]);
+    assert!(writer.arg(path).arg(body).status().unwrap().success());
+}

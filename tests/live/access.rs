@@ -2,6 +2,10 @@
 //!
 //! Each test has a nats-server of its own on 127.0.0.1, and runs the binary against it.
 
+mod clusters;
+mod limits;
+mod secrets;
+
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -13,9 +17,10 @@ use rcgen::{
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tidegate::live::{Connector, LiveError};
 
 use crate::common::sandbox::until;
-use crate::common::servers::server_binary;
+use crate::common::servers::{block_on, server_binary};
 
 const SECRET: &str = "hunter2-secret";
 const FILE: &str = "about = \"A hundred messages\"\nformat = 1\n[[publishers]]\nmessages = 100\npauses = [{ after = 1, for = \"100ms\" }]\n\
@@ -38,8 +43,16 @@ struct Done {
 impl Server {
     fn start(folder: TempDir, config: &str) -> Self {
         let store = folder.path().join("store");
+        Self::without_jetstream(
+            folder,
+            &format!("{config}\njetstream {{ store_dir: {store:?}, domain: \"hub\" }}"),
+        )
+    }
+
+    fn without_jetstream(folder: TempDir, config: &str) -> Self {
         let text = format!(
-            "listen: \"127.0.0.1:-1\"\nserver_name: \"access\"\n{config}\njetstream {{ store_dir: {store:?}, domain: \"hub\" }}\n"
+            "listen: \"127.0.0.1:-1\"\nserver_name: access\nports_file_dir: {:?}\n{config}\n",
+            folder.path()
         );
         let path = folder.path().join("server.conf");
         std::fs::write(&path, text).unwrap();
@@ -74,6 +87,22 @@ impl Server {
         self.folder.path().join(name)
     }
 
+    fn url(&self) -> String {
+        format!("nats://127.0.0.1:{}", self.port)
+    }
+
+    /// Makes an API request. `login` is empty or `user:password@`.
+    fn api(&self, login: &str, subject: &str, body: &Value) -> Result<Value, LiveError> {
+        let connector = Connector::new(&[format!("nats://{login}127.0.0.1:{}", self.port)])?;
+        block_on(async {
+            connector
+                .connect()
+                .await?
+                .call("testing", subject, body)
+                .await
+        })
+    }
+
     fn live(&self, scheme: &str, arguments: &[&str], environment: &[(&str, &str)]) -> Done {
         let url = format!("{scheme}127.0.0.1:{}", self.port);
         self.run(&[&["--servers", &url], arguments].concat(), environment)
@@ -84,10 +113,8 @@ impl Server {
             .args(["live", "a.toml", "--json"])
             .args(arguments)
             .current_dir(self.folder.path())
+            .env_clear()
             .env("XDG_CONFIG_HOME", self.folder.path())
-            .env_remove("NATS_PASSWORD")
-            .env_remove("NATS_TOKEN")
-            .env_remove("NATS_URL")
             .envs(environment.iter().copied())
             .output()
             .unwrap();
@@ -113,7 +140,17 @@ impl Done {
     fn expect(self, code: i32) -> Self {
         assert_eq!(self.code, Some(code), "{}", self.all);
         assert!(!self.all.contains(SECRET), "a secret leaked: {}", self.all);
+        assert!(
+            !self.all.contains("fell back to async-nats"),
+            "{}",
+            self.all
+        );
         self
+    }
+
+    #[track_caller]
+    fn mentions(&self, text: &str) {
+        assert!(self.all.contains(text), "no {text:?} in {}", self.all);
     }
 }
 
@@ -232,15 +269,11 @@ fn jwt(issuer: &KeyPair, subject: &KeyPair, claims: &Value) -> String {
     format!("{signed}.{signature}")
 }
 
-#[test]
-fn a_credentials_file_gets_in_where_accounts_are_jwts() {
+/// A server in operator mode, and the key of an account with JetStream.
+fn operator_mode() -> (Server, KeyPair) {
     let operator = KeyPair::new_operator();
     // JetStream needs a system account as well as the user's.
-    let (account, system, user) = (
-        KeyPair::new_account(),
-        KeyPair::new_account(),
-        KeyPair::new_user(),
-    );
+    let (account, system) = (KeyPair::new_account(), KeyPair::new_account());
     let of_operator = json!({ "type": "operator", "version": 2 });
     let of_operator = jwt(&operator, &operator, &of_operator);
     let limits = json!({
@@ -249,8 +282,6 @@ fn a_credentials_file_gets_in_where_accounts_are_jwts() {
     });
     let plain = json!({ "type": "account", "version": 2 });
     let with_jetstream = json!({ "type": "account", "version": 2, "limits": limits });
-    let of_user = json!({ "type": "user", "version": 2, "subs": -1, "data": -1, "payload": -1 });
-    let of_user = jwt(&account, &user, &of_user);
     let config = format!(
         "operator: {of_operator}\nsystem_account: {}\nresolver: MEMORY\n\
          resolver_preload: {{ {}: {}, {}: {} }}\n",
@@ -260,7 +291,21 @@ fn a_credentials_file_gets_in_where_accounts_are_jwts() {
         system.public_key(),
         jwt(&operator, &system, &plain),
     );
-    let server = Server::start(folder(), &config);
+    (Server::start(folder(), &config), account)
+}
+
+fn user_jwt(account: &KeyPair, user: &KeyPair, bearer: bool) -> String {
+    let claims = json!({
+        "type": "user", "version": 2, "subs": -1, "data": -1, "payload": -1, "bearer_token": bearer,
+    });
+    jwt(account, user, &claims)
+}
+
+#[test]
+fn a_credentials_file_gets_in_where_accounts_are_jwts() {
+    let (server, account) = operator_mode();
+    let user = KeyPair::new_user();
+    let of_user = user_jwt(&account, &user, false);
     let creds = |user: &KeyPair| {
         let text = format!(
             "-----BEGIN NATS USER JWT-----\n{of_user}\n------END NATS USER JWT------\n\n\
@@ -283,7 +328,7 @@ fn a_credentials_file_gets_in_where_accounts_are_jwts() {
         .expect(2);
 }
 
-/// Writes `ca.pem` and key pairs for a server, a client and an expired server.
+/// Writes `ca.pem` and key pairs for a server, a client, an expired server and one named `localhost`.
 fn certificates(folder: &Path) {
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
     authority.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -291,10 +336,16 @@ fn certificates(folder: &Path) {
     std::fs::write(folder.join("ca.pem"), authority.pem()).unwrap();
     for (name, usage, last_year) in [
         ("server", ExtendedKeyUsagePurpose::ServerAuth, 4_000),
+        ("localhost", ExtendedKeyUsagePurpose::ServerAuth, 4_000),
         ("expired", ExtendedKeyUsagePurpose::ServerAuth, 2_001),
         ("client", ExtendedKeyUsagePurpose::ClientAuth, 4_000),
     ] {
-        let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
+        let host = if name == "localhost" {
+            name
+        } else {
+            "127.0.0.1"
+        };
+        let mut params = CertificateParams::new(vec![host.to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.extended_key_usages = vec![usage];
         params.not_before = rcgen::date_time_ymd(2000, 1, 1);

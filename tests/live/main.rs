@@ -17,6 +17,8 @@ mod generator;
 mod local_servers;
 mod random;
 #[cfg(target_os = "linux")]
+mod releases;
+#[cfg(target_os = "linux")]
 mod runs;
 mod safety;
 mod streams;

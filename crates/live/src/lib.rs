@@ -24,7 +24,10 @@ pub use interrupt::{Interrupts, hangup_counts};
 pub use monitoring::responses::{MonitorResponses, NoAnswers, lags_of};
 pub use run::{LiveOutcome, RunOptions, check_target, run, run_boxed};
 pub use servers::configuration::configuration;
-pub use servers::fetch::{DEFAULT_VERSION, SearchPaths, Server, Source, find_server};
+pub use servers::fetch::{
+    DEFAULT_VERSION, Download, SearchPaths, Server, Source, fetch_server, find_server,
+    parse_version,
+};
 pub use servers::local::{LocalServers, Options};
 pub use streams::target::Target;
 pub use verification::history::{BatchHistory, History};

@@ -13,6 +13,7 @@ use super::error::{InputError, Problem};
 use super::format::upgrade;
 use super::load_checks::check_arrivals;
 use super::path::KeyPath;
+use super::release::apply_backports;
 use super::shape::check_shape;
 use super::shown::{shown, shown_file};
 use super::spelling::normalize;
@@ -136,6 +137,7 @@ impl Draft {
             }
         }
         super::profiles::apply_defaults(&mut settings, &self.written);
+        apply_backports(&mut settings, &self.written);
         upgrade(&mut settings, &self.written);
         settings.add_probe_for_slo();
         settings.add_consumers_for_slo();

@@ -30,6 +30,7 @@ mod probes;
 mod profiles;
 mod publishers;
 mod read;
+mod release;
 mod replay;
 mod schema;
 mod set;

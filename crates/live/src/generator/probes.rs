@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::connection::connect::Connector;
+use crate::connection::connect::{Connection, Connector};
 use crate::error::LiveError;
 use crate::generator::alarm::Alarms;
 use crate::generator::clock::Clock;
@@ -163,7 +163,9 @@ impl Thread {
                 .build();
             let Ok(runtime) = runtime else { return 0 };
             runtime.block_on(async {
-                let probers = prepare(&settings, &connector).await;
+                // Kept so that they learn of servers that join.
+                let mut connections = Vec::new();
+                let probers = prepare(&settings, &connector, &mut connections).await;
                 let (probers, problem) = match probers {
                     Ok(probers) => (probers, Ok(())),
                     Err(problem) => (Vec::new(), Err(problem)),
@@ -203,10 +205,15 @@ impl Thread {
     }
 }
 
-async fn prepare(settings: &Settings, connector: &Connector) -> Result<Vec<Prober>, LiveError> {
+async fn prepare(
+    settings: &Settings,
+    connector: &Connector,
+    connections: &mut Vec<Connection>,
+) -> Result<Vec<Prober>, LiveError> {
     let mut probers = Vec::with_capacity(settings.probes.len());
     for id in 0..settings.probes.len() as u32 {
         let connection = connector.connect().await?;
+        connections.push(connection.clone());
         let prober = Prober::prepare(connection.client, &connection.api_prefix, settings, id).await;
         probers.push(prober.map_err(|reason| LiveError::Unreachable {
             servers: connector.shown().to_owned(),

@@ -36,8 +36,8 @@ pub fn latency_log(result: &RunResult) -> io::Result<Option<Vec<u8>>> {
         .begin_log_with(&mut text, &mut serializer)
         .map_err(|why| failed(&why))?;
     let measured = measured(series);
-    let together = SHORTEST_NS.div_ceil(series.bucket_ns.max(1)) as usize;
-    for first in (0..series.len()).step_by(together.max(1)) {
+    let together = buckets_per_interval(series.bucket_ns);
+    for first in (0..series.len()).step_by(together) {
         let buckets = first..(first + together).min(series.len());
         let (from, to) = (series.span_of(first).0, series.span_of(buckets.end - 1).1);
         let start = Duration::from_nanos(from);
@@ -51,6 +51,16 @@ pub fn latency_log(result: &RunResult) -> io::Result<Option<Vec<u8>>> {
         }
     }
     Ok(Some(text))
+}
+
+/// The fewest buckets whose length the log's resolution distorts by at most 1%.
+fn buckets_per_interval(bucket_ns: u64) -> usize {
+    let fits = |count: &usize| {
+        let length = bucket_ns.max(1).saturating_mul(*count as u64);
+        let excess = length % SHORTEST_NS;
+        excess.min(SHORTEST_NS - excess) <= length / 100
+    };
+    (1..).find(fits).unwrap_or(1)
 }
 
 /// Each latency series with its tag.
@@ -125,6 +135,12 @@ mod tests {
         let mut old = result;
         old.series.ack_latency_ns.hdr_histogram_v2.clear();
         assert!(latency_log(&old).unwrap().is_none());
+    }
+
+    #[test]
+    fn short_buckets_are_joined_into_whole_milliseconds() {
+        let counts = [100_000, 400_000, 1_600_000, 102_400_000].map(buckets_per_interval);
+        assert_eq!(counts, [10, 5, 5, 1]);
     }
 
     /// A short run's buckets are below the log's resolution.
