@@ -124,6 +124,15 @@ pub async fn run(
             checked = check_account(scenario, target, options.say) => checked?,
         }
     }
+    // As in the simulator, publisher 0 connects to the leader. Otherwise chance placement would add a hop to some runs.
+    if let (Some(servers), Some(stream)) = (options.own_servers, target.streams().first())
+        && let Some(leader) = servers
+            .names()
+            .iter()
+            .position(|name| Some(name) == stream.leader.as_ref())
+    {
+        target.connector().start_at(leader);
+    }
     // The stream may hold messages from other runs, even with the same seed.
     let run = xxh3_64(target.connection().client.new_inbox().as_bytes());
     let fleet = Fleet::connect(

@@ -80,6 +80,8 @@ struct Shared {
     permissions: OnceCell<Permissions>,
     /// An API call has succeeded.
     has_jetstream: AtomicBool,
+    /// The index of the server that publisher 0 tries first.
+    first_server: OnceLock<usize>,
 }
 
 impl Connector {
@@ -273,6 +275,11 @@ impl Connector {
         Ok(connection)
     }
 
+    /// Starts the round-robin assignment of publishers at this server.
+    pub(crate) fn start_at(&self, server: usize) {
+        self.shared.first_server.get_or_init(|| server);
+    }
+
     /// The servers in the order that publisher `number` tries them.
     fn addresses_for(&self, number: u32) -> Vec<ServerAddr> {
         let mut addresses = match &self.proxies {
@@ -280,7 +287,8 @@ impl Connector {
             None => &self.addresses,
         }
         .clone();
-        let first = number as usize % addresses.len().max(1);
+        let first = (number as usize + self.shared.first_server.get().unwrap_or(&0))
+            % addresses.len().max(1);
         addresses.rotate_left(first);
         addresses
     }

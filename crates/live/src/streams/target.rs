@@ -51,6 +51,8 @@ pub struct TargetStream {
     /// The configuration and state that the server reported before the run.
     pub(crate) config: Value,
     pub(crate) state: Value,
+    /// The name of the server that led it then.
+    pub(crate) leader: Option<String>,
 }
 
 impl TargetStream {
@@ -236,6 +238,7 @@ impl Target {
             },
             config: answer["config"].clone(),
             state: answer["state"].clone(),
+            leader: answer["cluster"]["leader"].as_str().map(str::to_owned),
         };
         if created && let Some(config) = config.as_object_mut() {
             // The server may normalise these, and the run has replaced the metadata.

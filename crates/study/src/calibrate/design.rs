@@ -149,7 +149,10 @@ impl Case {
         } = self;
         let window = format!("flow={flow} outstanding_acks={outstanding_acks}");
         let client = match variant {
-            Atomic => format!("client={} messages={flow} batches=0", ClientKind::Atomic.word()),
+            Atomic => format!(
+                "client={} messages={flow} batches=0",
+                ClientKind::Atomic.word()
+            ),
             Async => format!(
                 "client={} in_flight={flow}",
                 ClientKind::JetstreamAsync.word()

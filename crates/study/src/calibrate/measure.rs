@@ -187,6 +187,10 @@ pub(super) fn measure(
     cases.retain(|case| case.replicas == 1 || replicated.is_some());
     let slowest = replicated.as_ref().unwrap_or(&single);
     for case in &mut cases {
+        // On an existing cluster, whether a lone publisher connects to the leader is a matter of chance.
+        if replicated.is_some() && lab.runner.servers() == Some(LiveServers::Given) {
+            case.publishers = case.publishers.max(3);
+        }
         if let Variant::Poisson(percent) = case.variant {
             let pilot = if case.replicas == 1 { &single } else { slowest };
             case.variant = Variant::Poisson(
