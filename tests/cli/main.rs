@@ -7,6 +7,7 @@ mod common;
 
 use common::sandbox;
 
+mod calibrate;
 mod compare;
 mod compatibility;
 mod conform;

@@ -6,6 +6,7 @@
 mod common;
 
 mod api_latency;
+mod calibration;
 mod clients;
 mod cluster_random;
 mod determinism;
@@ -20,3 +21,4 @@ mod load;
 mod offered;
 mod raft;
 mod scenarios;
+mod timing;

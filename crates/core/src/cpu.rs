@@ -11,6 +11,9 @@ use crate::seed::Seed;
 const QUANTUM: Time = Time::from_millis(3);
 /// The longest that one job keeps short jobs waiting: Go's preemption interval.
 const PREEMPTION: Time = Time::from_millis(10);
+/// Schedulers are not ideal at shorter time scales: a woken thread may wait this long while another core is idle,
+/// and with less backlog than this, runtimes park their threads. Chosen by comparing fits to a real cluster.
+const BALANCING: Time = Time::from_millis(1);
 /// The host's speed changes at this interval.
 const PERIOD: Time = Time::from_millis(25);
 /// The fixed-point representation of 1.
@@ -27,7 +30,7 @@ const EXPONENTIAL: [u64; 16] = [
 pub struct CpuModel {
     /// Number of cores.
     pub cores: u16,
-    /// The cost of waking a thread on an idle core.
+    /// The cost of waking a thread on an idle core. It falls to zero as the backlog grows.
     pub wake: Time,
     /// The share of each service time that varies, in thousandths.
     pub variation_permille: u16,
@@ -109,7 +112,7 @@ impl Cpu {
         Job { start, end }
     }
 
-    /// Queues a job for the core that can start it first.
+    /// Queues a job for a core.
     fn dispatch(&mut self, now: Time, thread: &mut Thread, cost: Time) -> Job {
         if cost == Time::ZERO {
             let start = now.max(thread.done);
@@ -119,7 +122,8 @@ impl Cpu {
             self.begin_period(now);
         }
         self.dispatches += 1;
-        let uniform = self.random(0, self.dispatches) % (2 * ONE + 1);
+        let random = self.random(0, self.dispatches);
+        let uniform = random % (2 * ONE + 1);
         let slowdown = self.slowdown * self.varied(uniform) / ONE;
         let start_on = |core: &Core| {
             now.max(if cost > PREEMPTION {
@@ -129,16 +133,24 @@ impl Cpu {
             })
         };
         let cores = self.cores.iter().enumerate();
-        let index = cores
+        let earliest = cores
             .min_by_key(|(_, core)| (start_on(core), core.idle))
             .map_or(0, |(index, _)| index);
+        let (wakes, drawn) = (
+            thread.done < now,
+            (random >> 32) as usize % self.cores.len(),
+        );
+        let is_tolerated =
+            start_on(&self.cores[drawn]) < start_on(&self.cores[earliest]) + BALANCING;
+        let index = if wakes && is_tolerated && self.model.variation_permille > 0 {
+            drawn
+        } else {
+            earliest
+        };
         let core = &mut self.cores[index];
         let start = start_on(core).max(thread.done);
-        let wake = if core.idle.max(thread.done) < now {
-            self.model.wake
-        } else {
-            Time::ZERO
-        };
+        let parked = (BALANCING - (start - now)).as_nanos() * ONE / BALANCING.as_nanos();
+        let wake = scaled(self.model.wake, if wakes { parked } else { 0 });
         // Over a long job, variation averages out.
         let varying = cost.min(PREEMPTION);
         let service = scaled(wake + varying, slowdown) + (cost - varying);

@@ -15,8 +15,7 @@ pub struct CpuSettings {
     pub cores: u16,
     /// Whether all servers and publishers share one host, as with `--local`.
     pub shared: bool,
-    /// Servers over which publishers and streams are spread. By default there is one per replica, and the first
-    /// publisher connects to the leader.
+    /// Servers over which publishers and streams are spread. By default there is one per replica.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub servers: Option<u8>,

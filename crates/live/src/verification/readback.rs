@@ -438,6 +438,7 @@ mod tests {
             let text = format!("format = 1\nabout = \"test\"\n{text}");
             let settings = Scenario::parse("test.toml", &text).unwrap().settings;
             let stream = TargetStream {
+                leader: None,
                 name: String::new(),
                 created: true,
                 last_sequence: 0,

@@ -31,11 +31,6 @@ impl Servers {
         }
     }
 
-    /// Connects the first client to the last server: a real client most likely lands on a follower.
-    pub(super) fn start_at_last(&mut self) {
-        self.homes.rotate_right(1);
-    }
-
     /// The server of a client.
     pub(super) fn home(&self, connection: ConnectionId) -> u8 {
         self.homes[connection.0 as usize % self.homes.len()]

@@ -71,7 +71,7 @@ pub(super) enum Destination {
 /// One direction of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 struct Socket {
-    /// Frames that are ready before this time share the pending write.
+    /// Frames that are sent before this time share the pending write.
     flushed: Time,
     delivered: Time,
 }
@@ -335,7 +335,7 @@ impl Hardware {
     ) -> (usize, usize, End) {
         let (number, servers) = (client.0 % self.model.connections, self.servers as u32);
         let home = match (target, self.model.servers) {
-            (Some(_), Some(_)) => (number + servers - 1) % servers,
+            (Some(_), Some(_)) => number % servers,
             _ => home.into(),
         };
         let own = End {
@@ -378,7 +378,7 @@ impl Hardware {
     ) -> Time {
         let proxy = self.server_end(self.servers, self.threads.len() - 1);
         let socket = &mut self.sockets[socket];
-        let starts_write = ready >= socket.flushed;
+        let starts_write = now >= socket.flushed;
         let mut cost = self.model.frame + per_kibibyte(self.model.frame_kibibyte, bytes);
         if starts_write {
             cost += self.model.socket;

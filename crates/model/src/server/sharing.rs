@@ -21,9 +21,6 @@ pub(super) struct StreamIndex {
 impl Server {
     /// Makes streams and clients compete for this hardware. Call it before the first message.
     pub fn install_hardware(&mut self, model: HardwareModel, seed: Seed) {
-        if model.servers.is_some() {
-            self.servers.start_at_last();
-        }
         self.hardware = Some(Box::new(Hardware::new(model, &self.model, seed)));
     }
 

@@ -153,7 +153,14 @@ pub(super) fn measure(
     let rounds = lab.repeats.unwrap_or(DEFAULT_ROUNDS);
     let is_single = lab.runner.servers() == Some(LiveServers::Own(1));
     let mut cases: Vec<Case> = design.iter().copied().map(Case::new).collect();
-    cases.retain(|case| case.replicas == 1 || !is_single);
+    // Without a cluster, a fit needs fewer cases, but a check should keep its size.
+    let without_replicas = |cases: &mut Vec<Case>| {
+        cases.retain_mut(|case| std::mem::replace(&mut case.replicas, 1) == 1 || options.unseen);
+        cases.dedup();
+    };
+    if is_single {
+        without_replicas(&mut cases);
+    }
     let length = Time::from_nanos(MIN_WARM_UP.as_nanos() * LENGTH_IN_WARM_UPS);
     let mut forecast = Forecast::default();
     for case in &mut cases {
@@ -184,7 +191,9 @@ pub(super) fn measure(
         }
         other => other?,
     };
-    cases.retain(|case| case.replicas == 1 || replicated.is_some());
+    if replicated.is_none() {
+        without_replicas(&mut cases);
+    }
     let slowest = replicated.as_ref().unwrap_or(&single);
     for case in &mut cases {
         // On an existing cluster, whether a lone publisher connects to the leader is a matter of chance.

@@ -1,0 +1,138 @@
+//! `calibrate`, `--calibration` and `tune --confirm`. `tests/sim/calibration.rs` checks the fit itself.
+
+use serde_json::{Value, json};
+
+use crate::sandbox::{Done, Sandbox};
+
+/// A file of format 1, which every later version must read.
+const SLOW: &str = "format = 1\n[cpu]\nvariation = 0\npause = '0s'\n[server]\nmessage_cost = '1ms'\n[measured]\n\
+    server_version = '2.15.1'\nhardware = 'a slow host'\nreplicas = [1]\nmax_publishers = 10\nmax_streams = 1\n\
+    max_payload = '4KiB'\n";
+
+fn run(sandbox: &Sandbox, command: &str) -> Done {
+    sandbox.run(&command.split(' ').collect::<Vec<_>>())
+}
+
+/// A report of one setting with these live throughputs.
+fn report(is_check: bool, rates: &[f64]) -> String {
+    let run =
+        |rate| json!({ "throughput_per_second": rate, "p50_ns": 4e9 / rate, "p99_ns": 9e9 / rate });
+    json!({ "is_check": is_check, "measurements": {
+        "server_version": "2.15.1", "fastest_ack": "1ms", "warm_up": "200ms",
+        "hosts": { "description": "a \"quoted\" <host>", "shared": false, "cores": null },
+        "observations": [{
+            "replicas": 1, "publishers": 1, "payload": "1KiB", "flow": 2, "outstanding_acks": 2, "variant": "plain",
+            "runs": rates.iter().map(run).collect::<Vec<Value>>(),
+        }],
+    }})
+    .to_string()
+}
+
+#[test]
+fn a_calibration_sets_the_timing_and_is_named() {
+    let old = "format = 1\n[[publishers]]\nmessages = 2000";
+    let sandbox = Sandbox::with(&[("slow.toml", SLOW), ("old.toml", old)]);
+    let result = run(&sandbox, "sim old.toml --calibration slow.toml --json")
+        .expect(0)
+        .document();
+    let rate = result["throughput"]["messages_per_second"]
+        .as_f64()
+        .unwrap();
+    assert!((950.0..1_000.0).contains(&rate), "{rate}");
+    assert_eq!(result["warnings"], json!([]));
+    for command in ["sim", "sweep --vary flow=2,4", "tune", "capacity"] {
+        let done = run(
+            &sandbox,
+            &format!("{command} --size 8KiB --flow 5 --calibration slow.toml --duration 1s --json"),
+        );
+        let output = done.expect(0).document().to_string();
+        assert!(
+            output.contains("calibration slow.toml (nats-server 2.15.1; a slow host)"),
+            "{command}"
+        );
+        assert!(
+            output.contains("\"extrapolated\"") && output.contains("measured up to 4KiB"),
+            "{command}"
+        );
+    }
+}
+
+#[test]
+fn a_fit_keeps_the_previous_file_and_passes_its_check() {
+    let [fit, check] = [false, true].map(|is_check| report(is_check, &[1_950.0, 2_000.0, 2_050.0]));
+    let sandbox = Sandbox::with(&[("fit.json", &fit), ("check.json", &check), ("c.toml", SLOW)]);
+    run(&sandbox, "calibrate --reuse fit.json --out c.toml --json").expect(0);
+    run(
+        &sandbox,
+        "calibrate --reuse check.json --check c.toml --out report",
+    )
+    .expect(0);
+    let page = std::fs::read_to_string(sandbox.path("report/check.html")).unwrap();
+    assert!(page.contains("&lt;host&gt;") && !page.contains("<host>"));
+    let stale = run(
+        &sandbox,
+        "calibrate --reuse check.json --check c.toml.1 --json",
+    )
+    .expect(1);
+    assert!(
+        stale.document()["problem"]
+            .as_str()
+            .unwrap()
+            .contains("calibrate again")
+    );
+}
+
+#[test]
+fn noisy_measurements_yield_no_calibration() {
+    let sandbox = Sandbox::with(&[("fit.json", &report(false, &[1_000.0, 2_000.0, 4_000.0]))]);
+    let done = run(&sandbox, "calibrate --reuse fit.json --out c.toml --json").expect(1);
+    assert!(
+        done.document()["problem"]
+            .as_str()
+            .unwrap()
+            .contains("too noisy")
+    );
+    assert!(!sandbox.path("c.toml").exists());
+}
+
+#[test]
+fn bad_input_is_rejected_before_any_load() {
+    let sandbox = Sandbox::with(&[
+        ("bad.toml", &SLOW.replace("pause", "pauses")),
+        ("s.toml", "[[publishers]]"),
+    ]);
+    for (command, expected) in [
+        ("calibrate", "--local 3"),
+        ("calibrate --local 1 --out .", "is a folder"),
+        (
+            "calibrate --local 1 --check bad.toml",
+            "bad.toml:4: cpu.pauses: unknown key; did you mean `pause`?",
+        ),
+        ("calibrate --reuse s.toml", "expected the calibrate.json"),
+        ("sim --calibration s.toml", "is not a calibration"),
+        (
+            "sim --calibration missing.toml",
+            "missing.toml: cannot be read",
+        ),
+        ("live --local 1 --calibration reference", "simulator only"),
+        ("tune --confirm", "needs real servers"),
+    ] {
+        let done = run(&sandbox, command).expect(2);
+        assert!(done.stderr.contains(expected), "{command}: {}", done.stderr);
+    }
+}
+
+#[test]
+fn tune_measures_only_the_simulators_finalists() {
+    let command =
+        "tune --confirm --local 1 --messages 300 --set publishers.0.start=1ms --repeats 1 --json";
+    let found = run(&Sandbox::new(), command).expect(0).document();
+    let measured = found["candidates"].as_array().unwrap().len();
+    assert_eq!(found["world"], "live");
+    assert!((3..=6).contains(&measured) && found["simulated"]["searched"].as_u64() > Some(40));
+    assert_eq!(
+        found["simulated"]["candidates"].as_array().unwrap().len(),
+        measured
+    );
+    assert_eq!(found["current"]["flow"], 100);
+}
