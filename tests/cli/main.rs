@@ -15,6 +15,7 @@ mod diagram;
 mod examples;
 mod first_run;
 mod fixtures;
+mod hunt;
 mod input;
 mod live;
 mod output;
