@@ -118,7 +118,7 @@ fn bad_input_is_rejected_before_any_load() {
         ("tune --confirm", "needs real servers"),
     ] {
         let done = run(&sandbox, command).expect(2);
-        assert!(done.stderr.contains(expected), "{command}: {}", done.stderr);
+        assert!(done.err.contains(expected), "{command}: {}", done.err);
     }
 }
 
