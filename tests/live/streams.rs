@@ -161,7 +161,7 @@ fn written_keys_needed_features_and_subjects_must_match() {
         &application.live(EVENTS, "").expect(2).err,
         "does not allow fast batches",
     );
-    application.publish();
+    application.add_consumer();
     for (flags, error) in [
         ("--set stream.max_age=7d", r#"max_age is "1h", not "168h""#),
         ("--set stream.max_messages=-1", "change stream.max_messages"),
@@ -179,7 +179,7 @@ fn written_keys_needed_features_and_subjects_must_match() {
             error,
         );
     }
-    assert_eq!(application.info()["state"]["last_seq"], 1);
+    assert_eq!(application.info()["state"]["last_seq"], 0);
 }
 
 #[test]
@@ -188,7 +188,9 @@ fn expiry_and_retention_are_not_loss() {
         "--set stream.retention=interest",
         "--set stream.max_age=100ms --rate 200",
     ] {
-        let totals = &live(EVENTS, flags).expect(0).document()["totals"];
+        let totals = &live(&format!("format = 1\n{EVENTS}"), flags)
+            .expect(0)
+            .document()["totals"];
         assert_eq!([&totals["stored"], &totals["lost"]], [200, 0], "{flags}");
     }
 }
@@ -250,7 +252,8 @@ fn limits_of_the_model_bind_only_the_simulator() {
     let restart = "format = 1\n[stream]\nreplicas = 3\nstorage = 'memory'\n[[publishers]]\nclient = 'jetstream-sync'\n\
                    ack_timeout = '1s'\narrival = 'constant'\nrate_per_second = 100\nbatches = 0\nstop = '2s'\n\
                    [[faults]]\naction = 'rolling-restart'\nfrom = '500ms'\ndown_for = '200ms'";
-    for text in [large, restart] {
+    let unsynced = "[stream]\npersist_mode = 'async'\n[[publishers]]\n[[faults]]\naction = 'kill'\nfrom = '1s'";
+    for text in [large, restart, unsynced] {
         assert_mentions(
             &Sandbox::with(&[("a.toml", text)])
                 .run(&["sim", "a.toml"])

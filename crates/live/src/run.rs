@@ -28,7 +28,7 @@ use tidegate_driver::client::ClientContext;
 use tidegate_driver::load::PayloadContent;
 use tidegate_model::event::Observer;
 use tidegate_observe::measure::{ConsumerSummary, GeneratorStats, ServerSeries};
-use tidegate_scenario::{IDENTIFIED, LiveSettings, Publishers, Scenario};
+use tidegate_scenario::{Fault, IDENTIFIED, LiveSettings, Publishers, Scenario};
 
 /// How long to tolerate having no server, outside injected faults. This is enough for a restart.
 const WITHOUT_SERVER: Duration = Duration::from_secs(10);
@@ -295,6 +295,11 @@ async fn play(
     let mut found = None;
     let is_interrupted = matches!(ended, Ended::Signal(_));
     let settling = async {
+        // Consumers must not drain their backlog on a faster network than the load had.
+        let only_slows = |fault: &Fault| fault.delay.is_some() || fault.bandwidth.is_some();
+        if !is_interrupted && settings.faults.iter().all(only_slows) {
+            consumers.drained().await;
+        }
         if let Some(chaos) = &chaos {
             heal(chaos, target).await?;
         }

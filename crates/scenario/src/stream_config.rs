@@ -181,7 +181,12 @@ impl StreamImport {
 
     /// Formats the value of a server setting as a scenario would write it.
     pub fn toml_value(setting: &str, value: &Value) -> String {
-        match (setting, value.as_u64()) {
+        // Tools such as jq write large integers with an exponent.
+        let float = value
+            .as_f64()
+            .filter(|number| *number >= 0.0)
+            .map(|number| number as u64);
+        match (setting, value.as_u64().or(float)) {
             ("max_age" | "duplicate_window", Some(nanos)) => {
                 format!("\"{}\"", Span(Time::from_nanos(nanos)))
             }

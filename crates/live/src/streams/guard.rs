@@ -24,11 +24,14 @@ pub(crate) struct Removal {
 }
 
 impl Removal {
-    /// Inspects a stream info response. Limits are ignored if the stream is empty.
+    /// Inspects a stream info response. Limits are ignored if the stream has no messages and no consumers.
     pub(crate) fn from_stream(info: &Value) -> Self {
         let config = &info["config"];
         let is_set = |limit: &str| config[limit].as_i64() > Some(0);
-        let has_messages = info["state"]["messages"].as_u64() > Some(0);
+        // A busy work queue is often empty.
+        let is_in_use = ["messages", "consumer_count"]
+            .iter()
+            .any(|count| info["state"][count].as_u64() > Some(0));
         let drops_oldest = config["discard"] != "new";
         let mut limits = LIMITS.into_iter().filter(|_| drops_oldest);
         let of_subjects = config["discard_new_per_subject"] != true;
@@ -37,9 +40,7 @@ impl Removal {
             .or_else(|| Some(LIMIT_OF_SUBJECTS).filter(|name| of_subjects && is_set(name)));
         Self {
             rollups: config["allow_rollup_hdrs"] == true,
-            limit: limit
-                .filter(|_| has_messages)
-                .and_then(StreamSettings::key_of),
+            limit: limit.filter(|_| is_in_use).and_then(StreamSettings::key_of),
         }
     }
 

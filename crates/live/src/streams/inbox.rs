@@ -20,6 +20,7 @@ use tidegate_model::nats::wire::put_publish;
 /// The read buffer starts small, since there may be thousands, and doubles whenever a read fills it.
 const MIN_READ_BYTES: usize = 4 << 10;
 const MAX_READ_BYTES: usize = 256 << 10;
+const MAX_READ_BYTES_PER_CLIENT: usize = 16 << 10;
 /// Bounds the memory that a faulty server can make a client use.
 const MAX_FRAME_BYTES: usize = 128 << 20;
 
@@ -51,6 +52,7 @@ struct Raw {
     /// The length of the prefix of `input` that has been parsed.
     parsed: usize,
     read_bytes: usize,
+    max_read_bytes: usize,
     output: BytesMut,
 }
 
@@ -88,9 +90,12 @@ impl Inbox {
         control: &Connection,
         route: Route,
     ) -> Result<Self, LiveError> {
-        let session = match route {
-            Route::Direct => connector.session().await,
-            Route::Client(number) => connector.client_session(number).await,
+        let (session, max_read_bytes) = match route {
+            Route::Direct => (connector.session().await, MAX_READ_BYTES),
+            Route::Client(number) => (
+                connector.client_session(number).await,
+                MAX_READ_BYTES_PER_CLIENT,
+            ),
         };
         let backend = match session {
             Ok(mut session) => Backend::Raw(Raw {
@@ -98,6 +103,7 @@ impl Inbox {
                 input: session.decoder.buffer().split(),
                 parsed: 0,
                 read_bytes: MIN_READ_BYTES,
+                max_read_bytes,
                 output: BytesMut::new(),
             }),
             // async-nats either succeeds or gives a better error.
@@ -229,7 +235,7 @@ impl Raw {
         self.input.reserve(self.read_bytes);
         let read = self.socket.read_buf(&mut self.input).await?;
         if read >= self.read_bytes {
-            self.read_bytes = MAX_READ_BYTES.min(2 * self.read_bytes);
+            self.read_bytes = self.max_read_bytes.min(2 * self.read_bytes);
         }
         Ok(read)
     }

@@ -97,9 +97,11 @@ impl Verifier<'_> {
         let mut is_settled = true;
         for (stream, (least, most)) in streams.iter().zip(own).filter(|(stream, _)| stream.created)
         {
-            // Deletion would fail too, and reports why.
-            let Ok(state) = self.target.state_of(stream).await else {
-                return;
+            let state = match self.target.state_of(stream).await {
+                Ok(state) => state,
+                Err(_) if may_read => return self.target.keep(false),
+                // The run has already failed. Deletion fails too, and reports the remaining streams.
+                Err(_) => return,
             };
             let added = state["last_seq"]
                 .as_u64()
