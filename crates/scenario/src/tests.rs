@@ -330,8 +330,8 @@ fn keys_that_contradict_each_other_are_refused() {
             "stream.persist_mode: \"async\" needs replicas = 1",
         ),
         (
-            "[stream]\npersist_mode = \"async\"\n[[faults]]\naction = \"kill\"\nfrom = \"1s\"\nuntil = \"2s\"",
-            "faults[0].action: \"kill\" needs stream.persist_mode = \"default\"",
+            "[stream]\nmax_age = \"1s\"\nduplicate_window = \"2s\"",
+            "stream.duplicate_window: 2s must not exceed max_age",
         ),
         (
             "[stream]\npersist_mode = \"async\"\nallow_atomic = true",
@@ -859,6 +859,7 @@ fn every_quantity_of_the_schema_is_held_to_its_range() {
     each_key(settings_schema(), "", &mut |path, outer, inner| {
         let name = outer["$ref"].as_str().unwrap_or_default();
         let beyond = match name {
+            "#/$defs/Span" if path.starts_with("stream.") => "876001h",
             "#/$defs/Span" | "#/$defs/WarmUp" => "25h",
             "#/$defs/Bytes" | "#/$defs/PayloadSize" => "1073741825GiB",
             "#/$defs/BitRate" => "1bit/s",

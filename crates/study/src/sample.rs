@@ -53,6 +53,9 @@ pub struct Sample {
     pub(crate) lost: Option<u64>,
     pub(crate) gap_rate: f64,
     pub(crate) granted_flow: Option<f64>,
+    /// Of the slowest consumer group, if there are consumers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) end_to_end_p99_ns: Option<f64>,
     /// The measured value of each objective.
     pub(crate) slo_values: Vec<Option<f64>>,
     /// The worst objective's value relative to its bound; above 1 it is missed.
@@ -109,6 +112,7 @@ impl Sample {
                 )
             }),
             granted_flow: result.granted_flow(),
+            end_to_end_p99_ns: result.measure(SloMetric::EndToEnd(0.99)),
             slo_values: checks.iter().map(|check| check.measured).collect(),
             slo_ratio: ratios.fold(0.0, f64::max),
             warnings: result

@@ -143,6 +143,10 @@ impl<'a> Cluster<'a> {
             let subject = format!("{}.STREAM.INFO.{stream}", self.api_prefix);
             let requests = self.clients.iter().map(|client| request(client, &subject));
             let answers = futures_util::future::join_all(requests).await;
+            // A restart erases a single server's memory stream, so there is nothing to wait for.
+            if matches!(&answers[..], [Some(answer)] if answer["error"]["code"] == 404) {
+                continue;
+            }
             let mut leaders = answers
                 .iter()
                 .map(|answer| answer.as_ref()?["cluster"]["leader"].as_str());

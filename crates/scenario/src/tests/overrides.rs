@@ -91,7 +91,7 @@ fn overrides_repair_a_file_and_are_not_blamed_for_its_errors() {
 #[test]
 fn a_replay_file_sets_length_and_sizes_and_is_read_once() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, "time,size\n0,20\n3600,1MiB\n").unwrap();
+    std::fs::write(&file, "time,size\n0,20\n3600,64MiB\n").unwrap();
     let group = format!(
         "arrival = 'replay'\ntimestamps = '{}'",
         file.path().display()

@@ -46,6 +46,22 @@ impl Study for Capacity {
                 .tables
                 .push(Table::new("Headroom", &headings, rows));
         }
+        if headroom
+            .iter()
+            .any(|row| row.probe.sample.end_to_end_p99_ns.is_some())
+        {
+            let rows = headroom.iter().map(|row| {
+                vec![
+                    percent(row.utilisation),
+                    or_dash(row.probe.sample.end_to_end_p99_ns, nanoseconds),
+                ]
+            });
+            document.tables.push(Table::new(
+                "Consumers",
+                &["utilisation", "end-to-end p99"],
+                rows,
+            ));
+        }
         if !range.bottleneck.upgrades.is_empty() {
             let rows = range
                 .bottleneck
