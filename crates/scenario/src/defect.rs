@@ -62,7 +62,7 @@ pub enum Defect {
     /// In gap mode ok, rejected messages do not advance flow acks, so a fully rejected window
     /// stalls. In every version.
     ErrWindowStall,
-    /// On a single server, a message rejected for a wrong expected last message ID stays pending in
+    /// With or without replicas, a message rejected for a wrong expected last message ID stays pending in
     /// its batch. In every version.
     #[serde(rename = "last-msg-id-leak-r1")]
     LastMsgIdLeakR1,

@@ -13,6 +13,7 @@ use super::{Stream, StreamContext};
 use crate::batch::message::{Publish, SubjectId};
 use crate::nats::StreamSequence;
 use crate::nats::error_code::{ApiError, Detail, ErrorCode};
+use crate::nats::header::Headers;
 use crate::nats::subject::check_publish;
 use crate::nats::version::ServerVersion;
 
@@ -235,20 +236,7 @@ impl Stream {
 
     /// Checks the expected last message id. For batches, this happens only at store time.
     pub(super) fn check_last_message_id(&self, asked: &HeaderDirectives<'_>) -> Checked {
-        let Some(expected) = asked.last_message_id else {
-            return Ok(());
-        };
-        let headers = self.last_headers.as_deref();
-        let last = headers.map_or("", |headers| {
-            HeaderDirectives::read(headers)
-                .message_id
-                .unwrap_or_default()
-        });
-        if expected == last {
-            Ok(())
-        } else {
-            refuse_text(ErrorCode::WrongLastMessageId, last)
-        }
+        check_id_of(self.last_headers.as_deref(), asked)
     }
 
     fn check_rollup(&self, asked: &HeaderDirectives<'_>) -> Checked {
@@ -377,6 +365,23 @@ impl Stream {
         let header_bytes = headers.map_or(0, |headers| headers.wire_bytes() as u32);
         let payload = self.log.get(first).map_or(0, |record| record.payload.bytes);
         self.log.record_bytes(text, header_bytes, payload)
+    }
+}
+
+/// Checks the expected last message id against the headers of the preceding message.
+pub(super) fn check_id_of(headers: Option<&Headers>, asked: &HeaderDirectives<'_>) -> Checked {
+    let Some(expected) = asked.last_message_id else {
+        return Ok(());
+    };
+    let last = headers.map_or("", |headers| {
+        HeaderDirectives::read(headers)
+            .message_id
+            .unwrap_or_default()
+    });
+    if expected == last {
+        Ok(())
+    } else {
+        refuse_text(ErrorCode::WrongLastMessageId, last)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::ahead::Ahead;
-use super::check::{RejectReason, header_bytes};
+use super::check::{RejectReason, check_id_of, header_bytes};
 use super::directives::{self, HeaderDirectives};
 use super::keep::{Incoming, Sender};
 use super::{BatchOrigins, Effect, Stream, StreamContext};
@@ -225,10 +225,9 @@ impl Stream {
         out: &mut impl Sink<Effect>,
     ) -> bool {
         let header_bytes = header_bytes(publish);
-        let store_refuses = around.last_id_leaks || self.is_replicated();
         let mut checked = self.check_batched(around, publish, asked, header_bytes, None);
-        if checked.is_ok() && !store_refuses {
-            checked = self.check_last_message_id(asked);
+        if checked.is_ok() && !around.last_id_leaks {
+            checked = check_id_of(self.newest_headers(), asked);
         }
         let over = match checked {
             Err(rejection) => self.handle_rejection(publish, fast, slot, rejection, around, out),

@@ -5,6 +5,7 @@
 //! [fast.leader.survive]; nats-server's `applyStreamMsgOp`, `processStreamLeaderChange`.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use super::ahead::Ahead;
 use super::atomic::forgotten;
@@ -18,6 +19,7 @@ use super::proposal::{CallResult, Called, Proposal, Proposed};
 use super::{Effect, Stream, StreamContext};
 use crate::batch::message::{BatchHandle, Control, Fact, Publish, Reply};
 use crate::nats::ack::PubAck;
+use crate::nats::header::Headers;
 use crate::nats::{BatchSequence, Operation, StreamSequence};
 use tidegate_core::machine::Sink;
 
@@ -29,6 +31,8 @@ pub(super) struct Replicated {
     pub(super) retained_pub_acks: VecDeque<RetainedPubAck>,
     /// On the leader: proposed and not applied.
     in_flight: Ahead,
+    /// The headers of the last message in flight.
+    last_proposed: Option<Arc<Headers>>,
     /// Proposals not yet handed to Raft.
     pub(super) outbox: Vec<Proposal>,
     /// Applied messages of an incomplete atomic batch.
@@ -66,6 +70,14 @@ impl Stream {
 
     pub(super) fn in_flight(&self) -> Option<&Ahead> {
         self.replicated.as_ref().map(|own| &own.in_flight)
+    }
+
+    /// The headers of the message that the next one will follow.
+    pub(super) fn newest_headers(&self) -> Option<&Headers> {
+        match &self.replicated {
+            Some(own) if own.in_flight.messages() > 0 => own.last_proposed.as_deref(),
+            _ => self.last_headers.as_deref(),
+        }
     }
 
     /// Becomes leader after all earlier commits are applied. Each fast batch resumes from its
@@ -211,6 +223,7 @@ impl Stream {
         let bytes = self.record_bytes(around.subjects, publish, header_bytes(publish));
         if let Some(own) = &mut self.replicated {
             own.in_flight.add(asked, bytes);
+            own.last_proposed.clone_from(&publish.headers);
             self.subject_mut(publish.subject).in_flight += 1;
         }
     }
