@@ -52,7 +52,17 @@ fn drawn(seed: Seed, defects: RaftDefects) -> World {
 
 /// A random world with power loss as its only fault, and no syncing.
 fn blackouts(seed: Seed, defects: RaftDefects) -> World {
+    blackouts_of(Plan::drawn(seed), seed, defects)
+}
+
+/// A replica with a snapshot discards lost commits on purpose, which would hide a regression.
+fn blackouts_without_snapshots(seed: Seed, defects: RaftDefects) -> World {
     let mut plan = Plan::drawn(seed);
+    plan.snapshot_every = 0;
+    blackouts_of(plan, seed, defects)
+}
+
+fn blackouts_of(mut plan: Plan, seed: Seed, defects: RaftDefects) -> World {
     plan.settings.members = 3;
     plan.settings.sync_always = false;
     plan.faults = vec![Fault::Blackout, Fault::PowerLoss, Fault::Kill];
@@ -203,7 +213,7 @@ fn each_defect_is_found() {
         (
             RaftDefect::CommitRegression,
             200,
-            blackouts,
+            blackouts_without_snapshots,
             &["commits-never-go-back"],
         ),
         (

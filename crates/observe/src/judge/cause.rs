@@ -35,6 +35,12 @@ causes! {
         "the server processed the whole window without sending the flow ack that was due",
     PUB_ACK_NEVER_SENT = "pub-ack-never-sent":
         "the server received the end of the batch but sent no PubAck",
+    FLOW_ERROR_NEVER_SENT = "flow-error-never-sent":
+        "the server rejected a message with a final error instead of a flow error, and kept the batch open",
+    PING_OPENED_BATCH = "ping-opened-batch":
+        "the server answered a ping for an unknown batch by opening it",
+    BATCH_ENDED_SILENTLY = "batch-ended-silently":
+        "the server ended the batch before its commit, without a gap report or flow error",
     MESSAGES_NOT_STORED = "messages-not-stored":
         "the server accepted messages that it did not store",
     NO_LEADER = "no-leader":

@@ -15,6 +15,7 @@ mod liveness;
 mod once;
 mod pub_ack;
 pub mod raft;
+mod server;
 mod waits;
 
 use std::collections::BTreeSet;
@@ -22,6 +23,7 @@ use std::collections::BTreeSet;
 use client::{ClientJudges, Rule};
 use environment::Environment;
 use raft::RaftJudges;
+use server::ServerJudge;
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, BatchTable, Event, Observer, PublisherId};
 use tidegate_model::nats::GapMode;
@@ -199,6 +201,7 @@ struct Case {
     gate: NothingSentThroughAShutGate,
     liveness: EveryPublisherEnds,
     client: Option<ClientJudges>,
+    server: ServerJudge,
     waits: Waits,
 }
 
@@ -218,6 +221,7 @@ impl Case {
                 .checked_after_publish(checks != ClientChecks::Off),
             liveness: EveryPublisherEnds::new(start),
             client: ClientJudges::new(start, checks),
+            server: ServerJudge::default(),
             waits: Waits::new(start),
         }
     }
@@ -251,6 +255,9 @@ impl Case {
         if let Some(client) = &mut self.client {
             let stored = (check.server_told && !self.rewound).then(|| self.pub_ack.stored());
             client.see(event, stored, check);
+            if stored.is_some() {
+                self.server.see(event, check);
+            }
         }
     }
 
@@ -322,7 +329,8 @@ impl Judges {
     ];
 
     /// The names of the judges that [`Judges::with_clients`] enables.
-    pub const OF_CLIENTS: &'static [&'static str] = &[client::RESULTS.0, client::PROTOCOL.0];
+    pub const OF_CLIENTS: &'static [&'static str] =
+        &[client::RESULTS.0, client::PROTOCOL.0, server::PROTOCOL.0];
 
     /// The judge that reports when the stream, read back after a live run, contradicts the replies
     /// that publishers received. The `live` crate implements it.
