@@ -104,6 +104,19 @@ fn unavoidable_stalls_are_outages() {
 }
 
 #[test]
+fn a_refused_publish_has_only_its_own_cause() {
+    for nth in 2..=6 {
+        let result = run(&format!(
+            "[[publishers]]\nprofile = 'javascript'\ngap = 'ok'\nflow = 5\noutstanding_acks = 1\n\
+             messages = 6\n{}refused = true",
+            lose("message", nth)
+        ));
+        assert_eq!(violations(&result), [cause::SEQUENCE_SKIPPED], "{nth}");
+        assert_eq!(result.stalls, [], "{nth}");
+    }
+}
+
+#[test]
 fn a_long_wait_is_split_into_its_causes() {
     let result = run(
         "format = 1\n[stream]\nreplicas = 3\n[[publishers]]\ngap = 'ok'\nflow = 5\nmessages = 50\n\

@@ -148,7 +148,7 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
             {
                 self.machine.step(now, input, &mut self.actions);
             } else {
-                self.machine.refused(now, input, &mut self.actions);
+                self.machine.refused(input, &mut self.actions);
             }
             now = self.perform(now).await?;
             if !self.machine.is_ready() {

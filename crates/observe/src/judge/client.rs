@@ -159,6 +159,7 @@ impl ClientJudges {
             Event::GapSent {
                 expected, received, ..
             } if self.eob_received
+                && self.pinged_after_commit
                 && expected == self.sent.next()
                 && received == expected.next() =>
             {
@@ -240,7 +241,7 @@ impl ClientJudges {
         self.pinged_after_commit = self.commit.is_some();
         if sequence > self.sent && self.commit != Some(Operation::CommitEob) {
             let message = format!(
-                "a ping carried sequence {sequence} when only {} messages were sent, which the \
+                "a ping carried sequence {sequence} when the last message sent was {}, which the \
                  server reads as a gap",
                 self.sent
             );
@@ -265,7 +266,8 @@ impl ClientJudges {
             && self.gap == GapMode::Fail
         {
             let message = format!(
-                "commit returned success in gap mode fail, but only {stored} of {} messages were stored",
+                "commit returned success in gap mode fail, but the stream has the batch only up to \
+                 message {stored} of {}",
                 self.sent
             );
             self.report(
@@ -285,7 +287,7 @@ impl ClientJudges {
         let sent = self.sent;
         if self.count_seen >= Some(sent) {
             let message = format!(
-                "commit failed, although the client received a PubAck that covers all {sent} messages"
+                "commit failed, although the client received a PubAck for the whole batch of {sent}"
             );
             self.report(RESULTS, cause::FAILURE_FOR_COMMITTED_BATCH, message, check);
         }
@@ -383,7 +385,7 @@ impl ClientJudges {
             && given < count
         {
             let message = format!(
-                "the failed batch stored {count} messages, but the client discarded that count and \
+                "the failed batch has a final count of {count}, but the client discarded it and \
                  reported only {given}, so a retry would store duplicates"
             );
             self.report(RESULTS, cause::FINAL_COUNT_DISCARDED, message, check);

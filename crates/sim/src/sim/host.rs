@@ -248,7 +248,7 @@ impl Host {
         if open.core.attempt(input, refuses) {
             self.act(shared, |core, now, sink| core.step(now, input, sink));
         } else {
-            self.act(shared, |core, now, sink| core.refused(now, input, sink));
+            self.act(shared, |core, _, sink| core.refused(input, sink));
         }
     }
 

@@ -15,8 +15,8 @@ pub(super) struct Evidence {
     ack_sent: bool,
     ack_seen: bool,
     end_seen: bool,
-    /// The idle timeout removed the batch, which is a consequence of waiting without pings.
-    expired: bool,
+    /// When the idle timeout removed the batch. During a wait, that follows from not pinging.
+    expired_at: Option<Time>,
     frame_lost: bool,
     /// A reset loses the bytes in flight, for which the wire lane has no event.
     link_failed: bool,
@@ -44,7 +44,7 @@ impl Evidence {
             Event::AckSeen { .. } => self.ack_seen = true,
             Event::PubAckSeen { .. } => self.end_seen = true,
             Event::RefusalSeen { code, .. } => self.end_seen |= ends_batch(code, !self.ack_seen),
-            Event::BatchForgotten { idle, .. } => self.expired = idle,
+            Event::BatchForgotten { idle, .. } => self.expired_at = idle.then_some(at),
             Event::Dropped { .. } => self.frame_lost = true,
             Event::Fault { fault, .. } => {
                 self.link_failed |= matches!(check.environment.fault(fault).1, FaultScope::Link(_));
@@ -64,7 +64,7 @@ impl EveryPublisherEnds {
         check: &CheckContext<'_>,
     ) -> (&'static str, bool) {
         let (evidence, environment) = (&self.evidence, check.environment);
-        let cause = self.cause(wait, evidence.pinged_at > Some(since), check);
+        let cause = self.cause(wait, since, check);
         let undisturbed = !evidence.frame_lost && environment.is_calm_since(evidence.started_at);
         let is_bug = match cause {
             cause::WINDOW_DEADLOCK | cause::BLOCKED_AFTER_END | cause::START_ERROR_IGNORED => true,
@@ -86,8 +86,9 @@ impl EveryPublisherEnds {
         (cause, !is_bug)
     }
 
-    fn cause(&self, wait: Wait, pinged: bool, check: &CheckContext<'_>) -> &'static str {
+    fn cause(&self, wait: Wait, since: Time, check: &CheckContext<'_>) -> &'static str {
         let evidence = &self.evidence;
+        let pinged = evidence.pinged_at > Some(since);
         let unless_pinged = |cause| {
             if pinged {
                 cause::PINGS_UNANSWERED
@@ -111,7 +112,9 @@ impl EveryPublisherEnds {
             _ if !check.server_told => cause::REJECTED_WINDOW,
             _ if self.pub_ack_sent => cause::PUB_ACK_LOST,
             _ if check.environment.leaderless => cause::NO_LEADER,
-            _ if self.forgotten && (pinged || !evidence.expired) => cause::BATCH_FORGOTTEN,
+            _ if self.forgotten && (pinged || evidence.expired_at <= Some(since)) => {
+                cause::BATCH_FORGOTTEN
+            }
             _ if !self.opened => cause::START_LOST,
             Wait::FirstReply if !evidence.ack_sent => cause::FIRST_ACK_NEVER_SENT,
             Wait::FirstReply => unless_pinged(cause::FIRST_ACK_LOST_NO_PING),

@@ -40,11 +40,11 @@ impl Publisher {
     }
 
     /// Handles a call that the connection refused.
-    pub fn refused(&mut self, now: Time, call: Input, out: &mut dyn Sink<Action>) {
+    pub fn refused(&mut self, call: Input, out: &mut dyn Sink<Action>) {
         let skips = self.knobs.on_refused_publish == OnRefusedPublish::SkipSequence;
         if skips && call == Input::Offer && self.state == State::Open {
             self.sent = self.sent.next();
-            self.after_publish(now, out);
+            self.resume(out);
         } else {
             self.end(Outcome::ClientError, 0, None, out);
         }
