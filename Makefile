@@ -14,7 +14,7 @@ RANDOM_OPERATIONS ?= 1000000
 RANDOM_CLUSTER_OPERATIONS ?= 50000
 FUZZ_MS ?= 60000
 # Older nats-server releases to compare with the model.
-RELEASES ?= 2.14.0 2.14.1 2.14.2 2.14.3 2.14.4 2.14.5 2.14.6 2.15.0
+RELEASES ?= 2.14.0 2.14.1 2.14.2 2.14.3 2.14.4 2.14.5 2.14.6 2.15.0 2.15.3
 
 # Runs of each fault workload in `make soak-live`.
 REPEATS ?= 20
@@ -75,6 +75,7 @@ soak: release soak-timing soak-clients ## Run the randomised tests and fuzz targ
 	TIDEGATE_RAFT_SEEDS=$(RAFT_SEEDS) TIDEGATE_CLUSTER_SEEDS=$(CLUSTER_SEEDS) \
 	  TIDEGATE_SCENARIO_SEEDS=$(SCENARIO_SEEDS) TIDEGATE_LANE_SEEDS=$(LANE_SEEDS) \
 	  TIDEGATE_TURMOIL_STEPS=1000000000 $(CARGO) test --locked --release --test sim --test wire
+	$(CARGO) test --locked --release --test sim hunt:: -- --ignored --nocapture
 	TIDEGATE_RANDOM_OPERATIONS=$(RANDOM_OPERATIONS) TIDEGATE_RANDOM_CLUSTER_OPERATIONS=$(RANDOM_CLUSTER_OPERATIONS) \
 	  $(CARGO) test --locked --release --test live random::
 	for version in $(RELEASES); do for replicas in 1 3; do \
@@ -86,6 +87,17 @@ soak: release soak-timing soak-clients ## Run the randomised tests and fuzz targ
 
 soak-clients: ## Compare the client profiles with the real packages; needs Go, Node.js and python3.13
 	$(CARGO) test --locked --test cli profiles:: -- --ignored
+
+EXAMPLE_TEST = $(CARGO) test --target-dir $(abspath $(TARGET_DIR))/example
+
+.PHONY: soak-example
+soak: soak-example
+soak-example: ## Test examples/own-publisher outside the workspace, with and without the tokio patch
+	cp Cargo.lock examples/own-publisher
+	cd examples/own-publisher && $(EXAMPLE_TEST)
+	copy=$$(mktemp -d) && trap 'rm -rf "$$copy"' EXIT && cp -R Cargo.lock examples/own-publisher/src "$$copy" && \
+	  sed '/^\[patch/,$$d; s|"../.."|"$(CURDIR)"|' examples/own-publisher/Cargo.toml > "$$copy/Cargo.toml" && \
+	  cd "$$copy" && $(EXAMPLE_TEST) 2>&1 | grep "built without tidegate's tokio patch"
 
 soak-timing: ## Also assert on wall time and CPU share; needs an idle machine
 	TIDEGATE_TIMING_CHECKS=1 $(CARGO) test --locked --release --test cli --test live -- --test-threads 1

@@ -13,8 +13,10 @@ mod exit;
 mod explore;
 mod files;
 mod folder;
+mod hunt;
 mod init;
 mod interrupt;
+mod job;
 mod lane;
 mod live;
 mod live_progress;
@@ -23,6 +25,7 @@ mod print;
 mod progress;
 mod report;
 mod results;
+mod scale;
 mod serve;
 mod server;
 mod sim;
@@ -30,6 +33,7 @@ mod source;
 mod study;
 mod target;
 mod trace;
+mod worker;
 mod worker_pool;
 mod workload;
 
@@ -53,6 +57,8 @@ Examples:
   tidegate tune --publishers 40 --rtt 8ms
   # Find the highest rate that meets an SLO
   tidegate capacity --publishers 16 --slo 'p99<50ms'
+  # Find what breaks a client
+  tidegate hunt --profile go --budget 10s
   # Reproduce a publisher stall
   tidegate sim example:window-of-one
   # Load-test a local three-node cluster
@@ -93,6 +99,8 @@ enum Command {
     Sweep(study::SweepArguments),
     /// Fit the simulator's timing to real servers, or check its accuracy
     Calibrate(study::CalibrateArguments),
+    /// Search for stalls and violations, and shrink each to a small scenario
+    Hunt(hunt::HuntArguments),
     /// Run a scenario in the deterministic simulator
     Sim(sim::SimArguments),
     /// Run a scenario against real NATS servers
@@ -107,6 +115,8 @@ enum Command {
     Report(report::ReportArguments),
     /// Compare runs with a baseline and detect regressions
     Compare(compare::CompareArguments),
+    /// Run simulations and live load for commands on other machines
+    Worker(worker::WorkerArguments),
     /// Find or download the nats-server binary for local runs
     Server(server::ServerArguments),
     /// Print shell completions
@@ -146,6 +156,7 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Capacity(arguments) => study::capacity(arguments),
         Command::Sweep(arguments) => study::sweep(arguments),
         Command::Calibrate(arguments) => study::calibrate(arguments),
+        Command::Hunt(arguments) => hunt::hunt(arguments),
         Command::Sim(arguments) => sim::sim(arguments),
         Command::Live(arguments) => live::live(arguments),
         Command::Init(arguments) => init::init(arguments),
@@ -160,6 +171,7 @@ fn run(command: &Command) -> Result<(), Failure> {
             Interrupt::end_at_once()?;
             compare::run(arguments)
         }
+        Command::Worker(arguments) => worker::worker(arguments),
         Command::Server(arguments) => server::server(arguments),
         Command::Completions { shell } => {
             let command = &mut Arguments::command();

@@ -7,12 +7,15 @@ mod common;
 
 use common::sandbox;
 
+mod calibrate;
 mod compare;
 mod compatibility;
 mod conform;
+mod diagram;
 mod examples;
 mod first_run;
 mod fixtures;
+mod hunt;
 mod input;
 mod live;
 mod output;
@@ -21,8 +24,10 @@ mod raw;
 mod readme;
 mod report;
 mod results;
+mod scale;
 mod serve;
 mod serve_clients;
+mod serve_exec;
 mod serve_guide;
 mod serve_hostile;
 mod serve_live;

@@ -6,12 +6,14 @@
 mod common;
 
 mod api_latency;
+mod calibration;
 mod clients;
 mod cluster_random;
 mod determinism;
 mod disks;
 mod faults;
 mod flow_policies;
+mod hunt;
 mod judges;
 mod known_bugs;
 mod lawful;
@@ -20,3 +22,4 @@ mod load;
 mod offered;
 mod raft;
 mod scenarios;
+mod timing;

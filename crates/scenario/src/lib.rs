@@ -25,11 +25,13 @@ mod moments;
 mod only;
 mod path;
 mod payload;
+mod portable;
 mod probe_checks;
 mod probes;
 mod profiles;
 mod publishers;
 mod read;
+mod release;
 mod replay;
 mod schema;
 mod set;
@@ -42,6 +44,7 @@ mod stream;
 mod stream_config;
 mod subjects;
 mod text;
+mod variant;
 mod worlds;
 
 pub use arrival::{
@@ -62,6 +65,7 @@ pub use live::{Driver, LiveSettings};
 pub use moments::{Moments, MomentsError};
 pub use only::RunsIn;
 pub use payload::{IDENTIFIED, PayloadSize, SizeRange, SizeSpread, WeightedSize};
+pub use portable::PortableScenario;
 pub use probes::{Probe, ProbeOperation};
 pub use publishers::{
     ClientKind, Commit, GapSetting, Gate, HeaderRule, Pause, ProfileName, Publishers,
