@@ -140,6 +140,10 @@ impl Stream {
             }
             return;
         }
+        // After a restart or expiry, a note cannot restore the stream sequence for the PubAck.
+        if known.is_none() && note.sequence > BatchSequence(1) {
+            return;
+        }
         let slot =
             known.unwrap_or_else(|| self.open_follower(note.batch, note.flow, note.gap, around));
         self.batches.restart_timer(slot, around.now);

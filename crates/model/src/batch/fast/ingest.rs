@@ -151,10 +151,11 @@ impl Ingest {
         self.reply
     }
 
-    /// Applies progress that the leader replicated without a stored message.
+    /// Applies progress that the leader replicated without a stored message. A former leader may
+    /// have received later messages, but those are lost unless the log has them too.
     pub fn catch_up(&mut self, sequence: BatchSequence) {
-        self.received = self.received.max(sequence);
-        self.persisted = self.received;
+        self.received = sequence;
+        self.persisted = sequence;
     }
 
     /// Applies a message on a follower, which knows what was stored but not what was received. See
