@@ -217,6 +217,33 @@ fn all_repaired_keeps_only_the_listed_defects() {
     }
 }
 
+/// Leadership moves away and back at each stage of replicating a duplicate or a rejection.
+#[test]
+fn a_repaired_server_accounts_for_unstored_messages_across_leader_changes() {
+    for (gap, header) in [("fail", "Nats-Msg-Id"), ("ok", "Nats-Expected-Last-Msg-Id")] {
+        for ms in (10..200).step_by(10) {
+            let text = format!(
+                "stream.replicas = 2\nserver.all_repaired = true\n\
+                 faults = [{{ action = 'slow-disk', delay = '50ms', from = '0s' }},\
+                 {{ action = 'step-down', from = '{ms}ms' }},\
+                 {{ action = 'step-down', after = 'leader-elected' }}]\n\
+                 [[publishers]]\ngap = '{gap}'\nflow = 4\nmessages = 8\narrival = 'constant'\n\
+                 rate_per_second = 50\npauses = [{{ after = 6, for = '3s' }}]\n\
+                 headers = [{{ from = 1, to = 3, name = '{header}', value = 'x' }}]"
+            );
+            assert_eq!(common::run(&text, 1).seen.findings.violations, [], "{text}");
+        }
+    }
+}
+
+#[test]
+fn rejections_may_overtake_the_acks_of_earlier_messages() {
+    let text = "stream = { replicas = 3, discard = 'new', max_messages = 3 }\n\
+                network.route_latency = '40ms'\n\
+                [[publishers]]\ngap = 'ok'\nflow = 2\noutstanding_acks = 3\nmessages = 5";
+    assert_eq!(common::run(text, 1).seen.findings.violations, []);
+}
+
 #[test]
 fn invalid_triggers_and_refusals_name_their_key() {
     for (keys, key) in [

@@ -171,6 +171,14 @@ fn cluster(settings: &Settings) -> ClusterModel {
     }
 }
 
+/// Whether the scenario repairs `tail-dup-false-gap`, which every version has.
+pub(crate) fn replicates_duplicates(settings: &Settings) -> bool {
+    let bug = &Defect::TailDupFalseGap;
+    settings.server.as_ref().is_some_and(|server| {
+        server.repaired.contains(bug) || (server.all_repaired && !server.defects.contains(bug))
+    })
+}
+
 /// The enabled Raft bugs: those of the server version, adjusted by the scenario.
 fn raft_defects(settings: &Settings) -> RaftDefects {
     let server = settings.server.clone().unwrap_or_default();

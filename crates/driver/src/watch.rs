@@ -35,7 +35,9 @@ pub fn judges(settings: &Settings, server_watched: bool) -> Judges {
         .with_clients(clients)
         .with_faults(faults.collect());
     match modelled::raft(settings).filter(|_| server_watched) {
-        Some(raft) => judges.over_replicas(&raft),
+        Some(raft) => judges
+            .over_replicas(&raft)
+            .replicating_duplicates(modelled::replicates_duplicates(settings)),
         None => judges,
     }
 }

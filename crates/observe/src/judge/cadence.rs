@@ -14,9 +14,9 @@ pub struct AcksComeAsOftenAsPromised {
     acked: BatchSequence,
     stored: BatchSequence,
     jumped: bool,
-    /// The end of the last gap. A replicated stream reports a gap before it acks the preceding
+    /// The end of the last jump. A replicated stream detects a jump before it acks the preceding
     /// messages.
-    gap_end: BatchSequence,
+    jump_end: BatchSequence,
 }
 
 impl Judge for AcksComeAsOftenAsPromised {
@@ -32,7 +32,7 @@ impl Judge for AcksComeAsOftenAsPromised {
             acked: zero,
             stored: zero,
             jumped: false,
-            gap_end: zero,
+            jump_end: zero,
         }
     }
 
@@ -44,11 +44,14 @@ impl Judge for AcksComeAsOftenAsPromised {
                 self.jumped |= sequence != self.stored.next();
                 self.stored = sequence;
             }
-            Event::GapSent { received, .. } => {
-                self.jumped = true;
-                self.gap_end = received;
+            Event::GapSent {
+                received: sequence, ..
             }
-            Event::Deduplicated { .. } | Event::Rejected { .. } => self.jumped = true,
+            | Event::Deduplicated { sequence, .. }
+            | Event::Rejected { sequence, .. } => {
+                self.jumped = true;
+                self.jump_end = self.jump_end.max(sequence);
+            }
             // Acks may have been lost with the old leader, and the new one starts its own cadence.
             Event::LeaderChanged { .. } => self.jumped = true,
             Event::AckSent { flow, sequence, .. } => self.judge(flow, sequence, check),
@@ -82,7 +85,7 @@ impl AcksComeAsOftenAsPromised {
             ));
         }
         if sequence > self.acked {
-            self.jumped = sequence < self.gap_end;
+            self.jumped = sequence < self.jump_end;
         }
         // An ack from a former leader may arrive late over a slow route.
         if sequence >= self.acked {

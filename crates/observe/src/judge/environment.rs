@@ -24,6 +24,7 @@ pub(super) struct Environment {
     /// The name and scope of each fault, in scenario order.
     pub(super) faults: Vec<(&'static str, FaultScope)>,
     pub(super) replicated: bool,
+    pub(super) replicates_duplicates: bool,
     pub(super) leaderless: bool,
     /// A fault other than a step-down has occurred.
     pub(super) had_outage: bool,

@@ -382,6 +382,14 @@ impl Judges {
         self
     }
 
+    /// States whether the leader replicates duplicates, which nats-server does not. If so, a leader
+    /// change may lose them like any other message in flight.
+    #[must_use]
+    pub const fn replicating_duplicates(mut self, replicates: bool) -> Self {
+        self.environment.replicates_duplicates = replicates;
+        self
+    }
+
     /// Also judges the clients, indexed by publisher.
     #[must_use]
     pub fn with_clients(mut self, clients: Vec<ClientChecks>) -> Self {

@@ -16,6 +16,10 @@ pub struct PubAckAgreesWithTheStream {
     commit: Option<BatchSequence>,
     commit_refused: bool,
     last_stored: StreamSequence,
+    /// The batch sequence of that message.
+    stored_to: BatchSequence,
+    /// The duplicates up to here may have been in flight at a leader change.
+    uncertain_to: BatchSequence,
     /// The server has discarded the batch. Its PubAck may still be queued, but later messages do
     /// not belong to it.
     over: bool,
@@ -34,6 +38,8 @@ impl Judge for PubAckAgreesWithTheStream {
             commit: None,
             commit_refused: false,
             last_stored: StreamSequence(0),
+            stored_to: BatchSequence(0),
+            uncertain_to: BatchSequence(0),
             over: false,
         }
     }
@@ -49,6 +55,7 @@ impl Judge for PubAckAgreesWithTheStream {
                 self.contiguous.stored(sequence);
                 self.met(sequence);
                 self.last_stored = stream_sequence;
+                self.stored_to = sequence;
             }
             Event::Deduplicated { sequence, .. } => {
                 self.contiguous.duplicate(sequence);
@@ -63,6 +70,9 @@ impl Judge for PubAckAgreesWithTheStream {
                 sequence,
                 ..
             } => self.commit = Some(sequence),
+            Event::LeaderChanged { .. } if check.environment.replicates_duplicates => {
+                self.uncertain_to = self.highest;
+            }
             Event::BatchForgotten { .. } => self.over = true,
             // A gap detected by an end of batch or a ping advances the count to the preceding
             // sequence.
@@ -96,7 +106,8 @@ impl PubAckAgreesWithTheStream {
             GapMode::Ok if self.commit_refused => BatchSequence(self.highest.0.saturating_sub(1)),
             GapMode::Ok => self.highest,
         };
-        if count != right {
+        let lost_duplicates = (self.stored_to..right.min(self.uncertain_to)).contains(&count);
+        if count != right && !lost_duplicates {
             check.report::<Self>(format!(
                 "the PubAck counts {count}, but the batch reached {right}"
             ));
