@@ -315,6 +315,11 @@ async fn play(
                     // The measurements are still valid, and an interrupted run is already partial.
                     Err(error) if is_interrupted || matches!(error, LiveError::Permission(_)) => {
                         unread = Some(format!("the stream was not read back: {error}"));
+                        if !matches!(error, LiveError::Permission(_)) {
+                            // Do not make the user wait for an unresponsive server again.
+                            guard_quickly(probed).await;
+                            return Ok(());
+                        }
                     }
                     Err(error) => return Err(error),
                 },
