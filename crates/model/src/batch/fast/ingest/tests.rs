@@ -496,3 +496,19 @@ fn the_defects_show() {
     bench.send(START, 1);
     assert_eq!(bench.send(COMMIT, 2), ["pub 102 count 3"]);
 }
+
+#[test]
+fn a_re_elected_leader_does_not_ack_what_it_had_only_received() {
+    let rules = Fixture::new(10, GapMode::Fail).rules;
+    let mut batch = Ingest::open(10, GapMode::Fail, rules);
+    let mut answers: Vec<Answer> = Vec::new();
+    batch.arrive(START, BatchSequence(1), rules, &mut answers);
+    batch.arrive(APPEND, BatchSequence(2), rules, &mut answers);
+    batch.catch_up(BatchSequence(1));
+    batch.reset(rules, &mut answers);
+    let ack = FlowAck {
+        sequence: BatchSequence(1),
+        messages: 10,
+    };
+    assert_eq!(answers.last(), Some(&Answer::Ack(ack)));
+}
