@@ -3,6 +3,7 @@
 use super::contiguous::Contiguous;
 use super::{CheckContext, Judge, Start};
 use tidegate_model::event::Event;
+use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_model::nats::{BatchSequence, GapMode, Operation, StreamSequence};
 
 /// `seq` is the stream sequence of the batch's last stored message. `count` is the batch sequence
@@ -61,7 +62,9 @@ impl Judge for PubAckAgreesWithTheStream {
                 self.contiguous.duplicate(sequence);
                 self.met(sequence);
             }
-            Event::Rejected { sequence, .. } if !self.over => {
+            Event::Rejected { sequence, code, .. }
+                if !self.over && code != ErrorCode::BatchUnknown.number() =>
+            {
                 self.met(sequence);
                 self.commit_refused |= self.commit == Some(sequence);
             }
@@ -70,8 +73,12 @@ impl Judge for PubAckAgreesWithTheStream {
                 sequence,
                 ..
             } => self.commit = Some(sequence),
-            Event::LeaderChanged { .. } if check.environment.replicates_duplicates => {
-                self.uncertain_to = self.highest;
+            Event::LeaderChanged { .. } => {
+                // Each replica has its own idle timer, so the next leader may still know the batch.
+                self.over = false;
+                if check.environment.replicates_duplicates {
+                    self.uncertain_to = self.highest;
+                }
             }
             Event::BatchForgotten { .. } => self.over = true,
             // A gap detected by an end of batch or a ping advances the count to the preceding
