@@ -99,6 +99,19 @@ soak-example: ## Test examples/own-publisher outside the workspace, with and wit
 	  sed '/^\[patch/,$$d; s|"../.."|"$(CURDIR)"|' examples/own-publisher/Cargo.toml > "$$copy/Cargo.toml" && \
 	  cd "$$copy" && $(EXAMPLE_TEST) 2>&1 | grep "built without tidegate's tokio patch"
 
+XTASK = $(CARGO) run --locked --release --quiet --example xtask --
+
+.PHONY: study
+study: release ## Repeat the study in docs/choosing-settings.md; needs an idle machine
+	$(XTASK) settings
+	$(XTASK) settings-live
+	for vary in publishers=1,4,16,64,256 size=128..32KiB:x4 rtt=200us,2ms,10ms,30ms replicas=1,3; do \
+	  out=$$(mktemp -d) && $(TARGET_DIR)/release/tidegate capacity --publishers 16 --replicas 3 --slo 'p99<100ms' \
+	    --duration 2s --set warm_up=400ms --vary $$vary --out $$out && \
+	  cp $$out/capacity-scaling.svg results/capacity/$${vary%%=*}.svg && \
+	  cp $$out/capacity.csv results/capacity/$${vary%%=*}.csv && rm -r $$out || exit; \
+	done
+
 soak-timing: ## Also assert on wall time and CPU share; needs an idle machine
 	TIDEGATE_TIMING_CHECKS=1 $(CARGO) test --locked --release --test cli --test live -- --test-threads 1
 
