@@ -108,7 +108,7 @@ study: release ## Repeat the study in docs/choosing-settings.md; needs an idle m
 	for vary in publishers=1,4,16,64,256 size=128..32KiB:x4 rtt=200us,2ms,10ms,30ms replicas=1,3; do \
 	  out=$$(mktemp -d) && $(TARGET_DIR)/release/tidegate capacity --publishers 16 --replicas 3 --slo 'p99<100ms' \
 	    --duration 2s --set warm_up=400ms --vary $$vary --out $$out && \
-	  cp $$out/capacity-scaling.svg results/capacity/$${vary%%=*}.svg && \
+	  cp $$out/capacity-capacity.svg results/capacity/$${vary%%=*}.svg && \
 	  cp $$out/capacity.csv results/capacity/$${vary%%=*}.csv && rm -r $$out || exit; \
 	done
 

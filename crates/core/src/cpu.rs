@@ -15,7 +15,7 @@ const PREEMPTION: Time = Time::from_millis(10);
 /// and with less backlog than this, runtimes park their threads. Chosen by comparing fits to a real cluster.
 const BALANCING: Time = Time::from_millis(1);
 /// The host's speed changes at this interval.
-const PERIOD: Time = Time::from_millis(25);
+const PERIOD: Time = Time::from_micros(12_500);
 /// The fixed-point representation of 1.
 const ONE: u64 = 1 << 10;
 /// The means of 16 equally likely strata of the unit exponential distribution. Periods take them in shuffled
@@ -177,7 +177,10 @@ impl Cpu {
             (PERIOD + (now - self.period_end)).as_nanos() / ONE * self.cores.len() as u64;
         let load = (std::mem::take(&mut self.work).as_nanos() / capacity).min(ONE);
         self.period_end = Time::from_nanos(period * PERIOD.as_nanos()) + PERIOD;
-        self.slowdown = self.varied(self.exponential(1, period));
+        // Fast periods do more than their share of the work, so it is the mean speed that must be 1.
+        let speeds = EXPONENTIAL.map(|sample| ONE * ONE / self.varied(sample));
+        let mean_speed = speeds.iter().sum::<u64>() / speeds.len() as u64;
+        self.slowdown = self.varied(self.exponential(1, period)) * mean_speed / ONE;
         let pause = scaled(self.model.pause, self.exponential(2, period) * load / ONE);
         for core in self.cores.iter_mut().filter(|_| pause > Time::ZERO) {
             core.available = core.available.max(now) + pause;
@@ -254,15 +257,16 @@ mod tests {
     }
 
     #[test]
-    fn variation_keeps_the_mean_and_adds_a_tail() {
-        let mut cpu = cpu(1, 500);
-        let service = |index| {
-            let job = cpu.run(Time::from_millis(5 * index), &mut Thread::default(), MS);
-            (job.end - job.start).as_nanos()
+    fn variation_keeps_the_throughput_and_adds_a_tail() {
+        let mut cpu = cpu(1, 400);
+        let mut thread = Thread::default();
+        let mut service = || {
+            let job = cpu.run(thread.done, &mut thread, QUANTUM);
+            (job.end - job.start).as_secs_f64() / QUANTUM.as_secs_f64()
         };
-        let times: Vec<u64> = (0..8_000).map(service).collect();
-        assert!((times.iter().sum::<u64>() / 8_000).abs_diff(1_000_000) < 20_000);
-        assert!(times.iter().any(|time| *time > 3_000_000));
+        let factors: Vec<f64> = (0..8_000).map(|_| service()).collect();
+        assert!((factors.iter().sum::<f64>() / 8_000.0 - 1.0).abs() < 0.05);
+        assert!(factors.iter().any(|factor| *factor > 2.5));
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub struct CpuSettings {
     /// Time to create and remove the staging store of an atomic batch on an R1 file stream.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub stage_file_cost: Span,
-    /// Mean time for which a fully loaded host stops in every 25 ms.
+    /// Mean time for which a fully loaded host stops in every 12.5 ms.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub pause: Span,
     /// The share of each service time that is random, 0 to 1.

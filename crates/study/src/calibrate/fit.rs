@@ -17,8 +17,8 @@ const PRIOR: f64 = 0.05;
 /// Larger errors count less than quadratically (pseudo-Huber loss), so that one outlier cannot bend the fit.
 const OUTLIER: f64 = 0.25;
 /// Finite differences must exceed the simulation's own noise.
-const STEP: f64 = 0.35;
-const ITERATIONS: usize = 3;
+const STEP: f64 = 0.3;
+const ITERATIONS: usize = 4;
 const SCALING_PASSES: usize = 2;
 /// The core counts that are tried when the real one is unknown.
 const CORES: [u16; 5] = [4, 1, 2, 8, 16];
@@ -44,7 +44,7 @@ pub(super) fn fit(
 ) -> Result<Vec<Entry>, StudyError> {
     let parameters = Parameter::all(measurements);
     let count = parameters.len();
-    let length = Time::from_nanos(measurements.length().as_nanos() * 3 / 4);
+    let length = Time::from_nanos(measurements.length().as_nanos() / 2);
     let scenarios = measurements.observations.iter().map(|one| {
         one.case
             .scenario(lab.scenario, measurements.warm_up.0, length)
@@ -65,8 +65,8 @@ pub(super) fn fit(
             .collect(),
         cores: measurements.hosts.cores.unwrap_or(CORES[0]),
         config: MPConfig {
-            ftol: 0.01,
-            xtol: 0.01,
+            ftol: 0.003,
+            xtol: 0.003,
             step_factor: 1.0,
             max_iter: ITERATIONS + 1,
             max_fev: MPMaxFev::Limited(ITERATIONS * (count + 3)),

@@ -63,7 +63,7 @@ const PARAMETERS: [Parameter; 20] = [
         "per atomic batch staged in a file",
         ATOMIC,
     ),
-    parameter("cpu.pause", "mean pause per 25 ms at full load", ALL),
+    parameter("cpu.pause", "mean pause per 12.5 ms at full load", ALL),
     parameter("cpu.variation", "random share of each service time", ALL),
     parameter("server.message_cost", "validating a message", ALL),
     parameter("server.kibibyte_cost", "storing a KiB", ALL),
