@@ -70,13 +70,13 @@ fn storage_limits_name_the_stream_key() {
     );
     run(&server, "").expect(2).mentions("set stream.max_bytes");
     run(&server, "--set stream.max_bytes=1GB")
-        .expect(2)
+        .expect(3)
         .mentions("lower stream.max_bytes");
     run(
         &server,
         "--set stream.max_bytes=1MB --set stream.storage=memory",
     )
-    .expect(2)
+    .expect(3)
     .mentions("stream.storage");
     run(
         &server,

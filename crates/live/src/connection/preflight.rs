@@ -76,18 +76,36 @@ pub(crate) async fn check_cleanup(target: &Target, stream: &str) -> Result<(), L
     Ok(())
 }
 
-/// The remedy for a stream creation that failed on an account or server limit with this `err_code`.
-pub(crate) const fn limit_advice(code: u64) -> Option<&'static str> {
-    Some(match code {
-        10_113 => "set stream.max_bytes, for example with --set stream.max_bytes=1GiB",
-        10_122 => "lower stream.max_bytes",
+/// Adds the remedy to a stream creation that failed on a limit. Exhausted resources remain a failure of the
+/// environment; a configuration that the account never accepts is a refusal.
+pub(crate) fn explain_limit(stream: &str, error: LiveError) -> LiveError {
+    let LiveError::Api {
+        call,
+        code,
+        ref description,
+    } = error
+    else {
+        return error;
+    };
+    let refused = |advice| LiveError::RefusedStream {
+        stream: stream.to_owned(),
+        reason: format!("{description}; {advice}"),
+    };
+    let exhausted = |advice| LiveError::Api {
+        call,
+        code,
+        description: format!("{description}; {advice}"),
+    };
+    match code {
+        10_113 => refused("set stream.max_bytes, for example with --set stream.max_bytes=1GiB"),
+        10_120 => refused("set stream.replicas to a tier that the account has"),
+        10_122 => refused("lower stream.max_bytes"),
         10_002 | 10_023 | 10_028 | 10_047 => {
-            "lower stream.max_bytes or stream.replicas, or change stream.storage"
+            exhausted("lower stream.max_bytes or stream.replicas, or change stream.storage")
         }
-        10_027 => "lower stream.count, or raise the account's max_streams",
-        10_120 => "set stream.replicas to a tier that the account has",
-        _ => return None,
-    })
+        10_027 => exhausted("lower stream.count, or raise the account's max_streams"),
+        _ => error,
+    }
 }
 
 /// The largest message on the wire, including the headers that the client adds.
