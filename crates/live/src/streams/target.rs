@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::connection::connect::{Connection, Connector};
-use crate::connection::preflight::{check_cleanup, limit_advice};
+use crate::connection::preflight::{check_cleanup, explain_limit};
 use crate::error::{LiveError, clean};
 use crate::interrupt::Interrupts;
 use crate::streams::existing::compare;
@@ -431,10 +431,7 @@ async fn explain(
             format!("{description}; change stream.placement")
         }
         INVALID | INVALID_JSON => description.clone(),
-        code => match limit_advice(code) {
-            Some(advice) => format!("{description}; {advice}"),
-            None => return error,
-        },
+        _ => return explain_limit(&settings.name, error),
     };
     LiveError::RefusedStream {
         stream: settings.name.clone(),
