@@ -244,6 +244,19 @@ fn rejections_may_overtake_the_acks_of_earlier_messages() {
     assert_eq!(common::run(text, 1).seen.findings.violations, []);
 }
 
+/// An election restarts the idle timer, but only on the new leader.
+#[test]
+fn a_batch_may_expire_on_the_leader_and_continue_on_its_successor() {
+    let text = "stream.replicas = 3\nserver.all_repaired = true\n\
+                faults = [{ action = 'cut-routes', from = '2s' }]\n\
+                [[publishers]]\ncount = 2\ngap = 'ok'\nmessages = 6\n\
+                pauses = [{ after = 3, for = '12s' }]\n\
+                headers = [{ from = 4, to = 6, name = 'Nats-Expected-Stream', value = 'x' }]";
+    for seed in 1..=5 {
+        assert_eq!(common::run(text, seed).seen.findings.violations, []);
+    }
+}
+
 #[test]
 fn invalid_triggers_and_refusals_name_their_key() {
     for (keys, key) in [

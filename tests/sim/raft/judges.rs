@@ -52,17 +52,7 @@ fn drawn(seed: Seed, defects: RaftDefects) -> World {
 
 /// A random world with power loss as its only fault, and no syncing.
 fn blackouts(seed: Seed, defects: RaftDefects) -> World {
-    blackouts_of(Plan::drawn(seed), seed, defects)
-}
-
-/// A replica with a snapshot discards lost commits on purpose, which would hide a regression.
-fn blackouts_without_snapshots(seed: Seed, defects: RaftDefects) -> World {
     let mut plan = Plan::drawn(seed);
-    plan.snapshot_every = 0;
-    blackouts_of(plan, seed, defects)
-}
-
-fn blackouts_of(mut plan: Plan, seed: Seed, defects: RaftDefects) -> World {
     plan.settings.members = 3;
     plan.settings.sync_always = false;
     plan.faults = vec![Fault::Blackout, Fault::PowerLoss, Fault::Kill];
@@ -187,6 +177,28 @@ fn asked_again(seed: Seed, defects: RaftDefects) -> World {
     world
 }
 
+/// Both followers lose a committed entry in a power failure, and replace it while the leader is
+/// partitioned.
+fn lost_commit(seed: Seed, defects: RaftDefects) -> World {
+    let mut plan = Plan::calm();
+    plan.sync_every = Time::from_secs(600);
+    let (mut world, [leader, one, two]) = settled(plan, seed, defects);
+    world.fall_silent();
+    world.run_for(Time::from_secs(1));
+    for node in world.everybody() {
+        world.step(node, tidegate::raft::Input::Synced);
+    }
+    world.propose(1);
+    world.run_for(Time::from_millis(20));
+    for follower in [one, two] {
+        world.cut(leader, follower, Time::from_secs(20));
+        world.cut(follower, leader, Time::from_secs(20));
+        world.crash(follower, Restart::AfterPowerLoss, Time::from_millis(100));
+    }
+    world.run_for(Time::from_secs(60));
+    world
+}
+
 // -- judges ----------------------------------------------------------------------------------
 
 #[test]
@@ -212,8 +224,8 @@ fn each_defect_is_found() {
         ),
         (
             RaftDefect::CommitRegression,
-            200,
-            blackouts_without_snapshots,
+            3,
+            lost_commit,
             &["commits-never-go-back"],
         ),
         (

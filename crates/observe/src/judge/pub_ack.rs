@@ -74,13 +74,14 @@ impl Judge for PubAckAgreesWithTheStream {
                 ..
             } => self.commit = Some(sequence),
             Event::LeaderChanged { .. } => {
-                // Each replica has its own idle timer, so the next leader may still know the batch.
+                // The next leader may not know that the batch has ended.
                 self.over = false;
                 if check.environment.replicates_duplicates {
                     self.uncertain_to = self.highest;
                 }
             }
-            Event::BatchForgotten { .. } => self.over = true,
+            // An expiry proves nothing, because a deposed leader has its own idle timer.
+            Event::BatchForgotten { idle: false, .. } => self.over = true,
             // A gap detected by an end of batch or a ping advances the count to the preceding
             // sequence.
             Event::GapSent { received, .. } if received.0 > 0 => {
