@@ -81,7 +81,7 @@ fn ordered(table: &Value) -> impl Iterator<Item = (&str, &Value)> {
 
 fn assignments(path: &str, value: &Value) -> String {
     match value {
-        Value::Object(_) => ordered(value)
+        Value::Object(_) if !path.ends_with(".expect") => ordered(value)
             .map(|(key, value)| assignments(&format!("{path}.{key}"), value))
             .collect(),
         Value::Array(list) if list.is_empty() => String::new(),

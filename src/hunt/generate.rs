@@ -59,11 +59,20 @@ pub(super) fn edits(fixed: &Value, settings: &Settings, seed: u64, synthetic: bo
         settings,
         edits: Vec::new(),
     };
+    let replicas = sampler.number(
+        Table("stream"),
+        "replicas",
+        &[1, 1, 1, 1, 3, 3, 3, 3, 3, 3, 3, 5],
+    );
     let loads: Vec<_> = (0..settings.publishers.len())
-        .map(|index| sampler.group(index))
+        .map(|index| sampler.group(index, replicas))
         .collect();
     let load = sampler.pick(&loads);
-    let cluster = sampler.cluster(load, synthetic);
+    let cluster = sampler.cluster(replicas, load, synthetic);
+    if sampler.one_in(10) {
+        sampler.lose_in_flight(load);
+        return sampler.edits;
+    }
     let frame_faults = synthetic && sampler.one_in(2);
     for _ in 0..sampler.pick(&[0, 1, 1, 1, 1, 2, 2, 2, 3, 5]) {
         let fault = match frame_faults && !sampler.one_in(4) {
@@ -103,7 +112,7 @@ struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
-    fn group(&mut self, index: usize) -> Load {
+    fn group(&mut self, index: usize, replicas: u64) -> Load {
         let (section, group) = (Group(index), &self.settings.publishers[index]);
         let (mut flow, mut acks) = (10, 2);
         if group.client.is_fast_ingest() {
@@ -173,7 +182,7 @@ impl Sampler<'_> {
             || json!({ "outside_stream": true, "subject": "no-stream" }),
         );
         if self.one_in(4) {
-            let rule = self.header_rule(messages, window);
+            let rule = self.header_rule(messages, window, replicas);
             self.set(section, json!({ "headers": [rule] }));
         } else {
             self.sometimes(12, section, || json!({ "message_ids": true }));
@@ -189,20 +198,25 @@ impl Sampler<'_> {
     }
 
     /// A header that makes the server reject or deduplicate a range of messages.
-    fn header_rule(&mut self, messages: u64, window: u64) -> Value {
-        let (name, value) = self.pick(&[
+    fn header_rule(&mut self, messages: u64, window: u64, replicas: u64) -> Value {
+        let headers = [
             ("Nats-Expected-Last-Sequence", "999999999"),
-            ("Nats-Expected-Last-Msg-Id", "unknown"),
             ("Nats-Msg-Id", "duplicate"),
-        ]);
+            ("Nats-Expected-Last-Msg-Id", "unknown"),
+        ];
+        // The model's handling of the last one is validated only for a single server.
+        let (name, value) = self.pick(if replicas == 1 {
+            &headers
+        } else {
+            &headers[..2]
+        });
         let from = self.position(messages);
         let to = messages.min(from + self.pick(&[0, 1, window, messages]));
         json!({ "from": from, "to": to, "name": name, "value": value })
     }
 
-    fn cluster(&mut self, load: Load, synthetic: bool) -> Cluster {
+    fn cluster(&mut self, replicas: u64, load: Load, synthetic: bool) -> Cluster {
         let (stream, server, network) = (Table("stream"), Table("server"), Table("network"));
-        let replicas = self.number(stream, "replicas", &[1, 1, 1, 1, 3, 3, 3, 3, 3, 3, 3, 5]);
         let limit = self.position(load.messages);
         self.sometimes(
             25,
@@ -248,6 +262,18 @@ impl Sampler<'_> {
             replicas,
             syncs: syncs && self.table(stream)["persist_mode"] != "async",
         }
+    }
+
+    /// Cuts a slow link while a request or its reply is halfway across. The margins are wide enough
+    /// to lose the same frames on real servers.
+    fn lose_in_flight(&mut self, load: Load) {
+        let trigger = self.pick(&["message", "message", "commit"]);
+        let (nth, from) = (self.occurrence(trigger, load), self.pick(&["25ms", "75ms"]));
+        let faults = [
+            json!({ "action": "slow", "from": "0s", "delay": "50ms" }),
+            json!({ "action": "cut", "after": trigger, "nth": nth, "from": from, "until": "200ms" }),
+        ];
+        self.edits.extend(faults.map(|fault| Edit(Faults, fault)));
     }
 
     fn frame_fault(&mut self, load: Load) -> Value {

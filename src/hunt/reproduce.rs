@@ -5,13 +5,14 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use tidegate_hunt::{Problem, Reproduction};
+use tidegate_observe::judge::cause;
 
 use super::NatsSpace;
 use super::document::{entries, items_mut, remove, to_toml};
 use crate::nats::version::ServerVersion;
 use crate::report::page;
 use crate::scenario::{LiveServers, RunsIn, Settings};
-use crate::{RunOptions, RunResult, Scenario, Target};
+use crate::{RunOptions, RunResult, Scenario, Target, Verdict};
 
 /// The length limit of a scenario's `about`.
 const MAX_ABOUT: usize = 200;
@@ -22,22 +23,24 @@ pub(super) fn reproduce(
     problem: &Problem,
 ) -> Result<Reproduction, Box<dyn Error>> {
     document["about"] = about(&problem.cause).into();
-    let resolvable = document.clone();
-    make_paths_absolute(&mut document, &space.scenario)?;
     let cause = problem.id.split('/').next().unwrap_or_default();
     document["expect"] = match problem.kind.as_str() {
         "stall" | "violation" => json!({ "verdict": problem.kind, "causes": [cause] }),
         "failed" => json!({ "verdict": "failed" }),
         // The run does not finish, so it has no verdict.
-        _ => return Ok(Reproduction::new(to_toml(&document))),
+        _ => {
+            make_paths_absolute(&mut document, &space.scenario)?;
+            return Ok(Reproduction::new(to_toml(&document)));
+        }
     };
     let settings = space
         .scenario
-        .variant(&resolvable)
+        .variant(&document)
         .ok_or("the scenario is invalid")?;
-    let mut notes: Vec<_> = diagnosis(space, &resolvable, &settings, cause)
+    let mut notes: Vec<_> = diagnosis(space, &document, &settings, cause)
         .into_iter()
         .collect();
+    make_paths_absolute(&mut document, &space.scenario)?;
     if space.publisher.is_none() {
         notes.extend(prepare_for_live(&mut document, &settings));
     }
@@ -157,7 +160,14 @@ fn prepare_for_live(document: &mut Value, settings: &Settings) -> Option<String>
             portable["only"]["sim"]["server"][key] = value.clone();
         }
     }
-    let servers = settings.stream.replicas.min(3);
+    // Without the server's view, most stalls look like any other timeout.
+    let expect = &settings.expect;
+    let is_visible =
+        |id: &String| [cause::WINDOW_DEADLOCK, cause::REJECTED_WINDOW].contains(&id.as_str());
+    if expect.verdict == Verdict::Stall && !expect.causes.iter().any(is_visible) {
+        portable["only"]["live"]["expect"] = json!({ "verdict": "failed", "causes": [] });
+    }
+    let servers = if settings.stream.replicas == 1 { 1 } else { 3 };
     let live = Scenario::parse_for("", &to_toml(&portable), RunsIn::Live).ok()?;
     live.check_live(LiveServers::Own(servers), false).ok()?;
     *document = portable;

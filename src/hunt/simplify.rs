@@ -55,10 +55,15 @@ pub(super) fn variants(document: &Value, fixed: &Value) -> Vec<Value> {
     for table in ["stream", "server", "network", "disk", "raft"] {
         variants.remove_keys(&format!("/{table}"), |key| fixed[table][key].is_null());
     }
-    for key in ["replicas", "max_messages"] {
-        if fixed["stream"][key].is_null() {
-            variants.lower(&format!("/stream/{key}"));
-        }
+    if fixed["stream"]["max_messages"].is_null() {
+        variants.lower("/stream/max_messages");
+    }
+    if fixed["stream"]["replicas"].is_null() {
+        variants.add(|variant| {
+            update(variant.pointer_mut("/stream/replicas"), |replicas| {
+                replicas.min(3)
+            })
+        });
     }
     for index in 0..items(&document["faults"]).len() {
         let path = format!("/faults/{index}");

@@ -4,12 +4,12 @@ use std::cell::OnceCell;
 
 use serde_json::Value;
 use tidegate_hunt::{Problem, Reproduction, Size, Space, Trial};
-use tidegate_observe::judge::{Findings, Judge as _, PubAckAgreesWithTheStream};
+use tidegate_observe::judge::{Findings, Judge as _, PubAckAgreesWithTheStream, cause};
 use tidegate_sim::sim::{Coverage, SimError, check};
 
 use super::document::{items_mut, remove};
 use super::{generate, reproduce, simplify};
-use crate::scenario::{RunsIn, Settings};
+use crate::scenario::{Fault, FaultAction, FrameKind, RunsIn, Settings};
 use crate::{Error, Publisher, Scenario};
 
 /// A run cannot be interrupted, so this bounds how far a search overruns its budget.
@@ -18,8 +18,8 @@ const MAX_MESSAGES: u64 = 5_000_000;
 const BOUNDED_BATCHES: u32 = 3;
 /// Symptoms that several server bugs share. They are grouped by the bug as well.
 const SHARED_SYMPTOMS: [&str; 3] = [
-    "pub-ack-never-sent",
-    "messages-not-stored",
+    cause::PUB_ACK_NEVER_SENT,
+    cause::MESSAGES_NOT_STORED,
     PubAckAgreesWithTheStream::NAME,
 ];
 
@@ -111,6 +111,13 @@ impl NatsSpace {
     /// Simulates `settings`. The problems are not yet attributed to server bugs.
     pub(super) fn run(&self, settings: &Settings) -> (Vec<Problem>, Coverage) {
         match check(settings, self.publisher.as_ref()) {
+            // ADR-50 cannot tell a late copy of a first message from a new batch, so this is nobody's bug.
+            Ok((_, coverage))
+                if coverage.reopened_a_batch()
+                    && settings.faults.iter().any(duplicates_messages) =>
+            {
+                (Vec::new(), coverage)
+            }
             Ok((findings, coverage)) => (problems(findings, coverage), coverage),
             Err(error) => (
                 vec![Problem::from_message("error", &error.message)],
@@ -209,6 +216,12 @@ impl Space for NatsSpace {
             .map(|(seed, (client, route))| {
                 let mut document = case.document.clone();
                 document["seed"] = seed.into();
+                // Real publishers do not start in lockstep.
+                for group in items_mut(&mut document, "publishers")
+                    .filter(|group| group["stagger"].is_null())
+                {
+                    group["stagger"] = format!("{seed}ms").into();
+                }
                 for (key, latency) in [("latency", client), ("route_latency", route)] {
                     if self.fixed["network"][key].is_null() {
                         document["network"][key] = latency.into();
@@ -235,6 +248,10 @@ impl Space for NatsSpace {
         reproduce::reproduce(self, case.document.clone(), problem)
             .map_err(|error| error.to_string())
     }
+}
+
+fn duplicates_messages(fault: &Fault) -> bool {
+    fault.action == FaultAction::Duplicate && fault.frame == Some(FrameKind::Message)
 }
 
 /// One problem per cause. As in a verdict, violations outrank stalls, and stalls outrank failures.

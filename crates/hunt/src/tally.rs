@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::{Problem, Size, Trial};
 
 /// Examples kept per cause. Shrinking finds a local minimum, so several starting points do better.
-const EXAMPLES: usize = 6;
+const EXAMPLES: usize = 8;
+/// Leaves room for examples with more faults, which may depend less on timing.
+const EXAMPLES_PER_FAULT_COUNT: usize = 4;
 
 /// What a search found. Cases are stored as seeds, so a tally is only meaningful with its space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +46,11 @@ impl Group {
         self.occurrences += occurrences;
         self.examples.extend(examples);
         self.examples.sort();
-        self.examples.truncate(EXAMPLES);
+        let classes = self
+            .examples
+            .chunk_by(|a, b| a.size.faults == b.size.faults);
+        let smallest = classes.flat_map(|class| class.iter().take(EXAMPLES_PER_FAULT_COUNT));
+        self.examples = smallest.take(EXAMPLES).cloned().collect();
     }
 }
 

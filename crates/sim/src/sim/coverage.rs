@@ -49,12 +49,20 @@ states! {
 pub struct Coverage {
     reached: u64,
     open_batches: u32,
+    /// The batches that a server has opened, by their number modulo 128.
+    opened: u128,
+    reopened: bool,
 }
 
 impl Coverage {
     /// The indexes in [`Self::STATES`] that were reached.
     pub fn reached(self) -> impl Iterator<Item = usize> {
         (0..Self::STATES.len()).filter(move |state| self.reached & (1 << state) != 0)
+    }
+
+    /// Whether a server opened the same batch twice.
+    pub const fn reopened_a_batch(self) -> bool {
+        self.reopened
     }
 
     /// Whether a batch failed although there was no fault, loss or error reply.
@@ -75,7 +83,8 @@ impl Observer for Coverage {
     #[inline]
     fn see(&mut self, _: Time, event: &Event) {
         let state = match *event {
-            Event::BatchStarted { .. } => {
+            Event::BatchStarted { batch, .. } => {
+                self.opened &= !(1 << (batch.0 % u128::BITS));
                 self.open_batches += 1;
                 return;
             }
@@ -110,7 +119,15 @@ impl Observer for Coverage {
                 _ => return,
             },
             Event::Blocked { .. } => State::WindowFull,
-            Event::BatchOpened { open: 2.., .. } => State::ConcurrentBatches,
+            Event::BatchOpened { batch, open, .. } => {
+                let bit = 1 << (batch.0 % u128::BITS);
+                self.reopened |= self.opened & bit != 0;
+                self.opened |= bit;
+                if open < 2 {
+                    return;
+                }
+                State::ConcurrentBatches
+            }
             Event::GapSent { .. } => State::Gap,
             Event::Rejected { .. } | Event::ErrorSeen { .. } => State::Rejected,
             Event::Deduplicated { .. } => State::Deduplicated,
