@@ -31,6 +31,7 @@ mod probes;
 mod profiles;
 mod publishers;
 mod read;
+mod release;
 mod replay;
 mod schema;
 mod set;
