@@ -14,15 +14,18 @@ use crate::units::Span;
 
 const MILLISECOND: u64 = 1_000;
 const SECOND: u64 = 1_000_000;
+/// From this many fixed messages per run, most seeds use settings that are cheap to simulate.
+const LONG_RUN: u64 = 1_000;
 
 /// The part of a scenario that an edit applies to.
 #[derive(Clone, Copy)]
 enum Section {
+    Root,
     Table(&'static str),
     Group(usize),
     Faults,
 }
-use Section::{Faults, Group, Table};
+use Section::{Faults, Group, Root, Table};
 
 /// A fault, or keys that are only valid together.
 pub(super) struct Edit(Section, Value);
@@ -34,6 +37,7 @@ impl Edit {
 
     pub(super) fn apply(&self, document: &mut Value) {
         let table = match self.0 {
+            Root => document,
             Table(name) => &mut document[name],
             Group(index) => &mut document["publishers"][index],
             Faults => {
@@ -59,13 +63,21 @@ pub(super) fn edits(fixed: &Value, settings: &Settings, seed: u64, synthetic: bo
         settings,
         edits: Vec::new(),
     };
+    // Small flows, pacing and the CPU model each multiply the events per message.
+    let is_long = |group: &Value| {
+        group["messages"].as_u64().unwrap_or(0) * group["count"].as_u64().unwrap_or(1) >= LONG_RUN
+    };
+    let is_cheap = items(&fixed["publishers"]).iter().any(is_long) && !sampler.one_in(12);
+    if is_cheap {
+        sampler.set(Root, json!({ "calibration": "none" }));
+    }
     let replicas = sampler.number(
         Table("stream"),
         "replicas",
         &[1, 1, 1, 1, 3, 3, 3, 3, 3, 3, 3, 5],
     );
     let loads: Vec<_> = (0..settings.publishers.len())
-        .map(|index| sampler.group(index, replicas))
+        .map(|index| sampler.group(index, replicas, is_cheap))
         .collect();
     let load = sampler.pick(&loads);
     let cluster = sampler.cluster(replicas, load, synthetic);
@@ -112,11 +124,15 @@ struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
-    fn group(&mut self, index: usize, replicas: u64) -> Load {
+    fn group(&mut self, index: usize, replicas: u64, is_cheap: bool) -> Load {
         let (section, group) = (Group(index), &self.settings.publishers[index]);
         let (mut flow, mut acks) = (10, 2);
         if group.client.is_fast_ingest() {
-            flow = self.number(section, "flow", &[1, 2, 2, 3, 4, 5, 8, 10, 20, 100]);
+            let flows: &[u64] = match is_cheap {
+                true => &[25, 50, 64, 100, 100, 250],
+                false => &[1, 2, 2, 3, 4, 5, 8, 10, 20, 100],
+            };
+            flow = self.number(section, "flow", flows);
             acks = self.number(section, "outstanding_acks", &[1, 2, 2, 3]);
             self.word(section, "gap", 1, &["ok", "fail"]);
         }
@@ -154,7 +170,8 @@ impl Sampler<'_> {
                 false => microseconds(group.ack_timeout),
             };
         let pace = self.pick(&[10, 100, 1_000, 10_000]);
-        let is_paced = group.arrival == Arrival::Closed
+        let is_paced = !is_cheap
+            && group.arrival == Arrival::Closed
             && self.sometimes(
                 3,
                 section,
@@ -402,6 +419,7 @@ impl Sampler<'_> {
 
     fn table(&self, section: Section) -> &Value {
         match section {
+            Root => self.fixed,
             Table(name) => &self.fixed[name],
             Group(index) => &self.fixed["publishers"][index],
             Faults => &Value::Null,

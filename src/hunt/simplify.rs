@@ -52,6 +52,7 @@ pub(super) fn variants(document: &Value, fixed: &Value) -> Vec<Value> {
             }
         }
     }
+    variants.remove_keys("", |key| key == "calibration" && fixed[key].is_null());
     for table in ["stream", "server", "network", "disk", "raft"] {
         variants.remove_keys(&format!("/{table}"), |key| fixed[table][key].is_null());
     }
