@@ -14,7 +14,7 @@ pub struct AcksComeAsOftenAsPromised {
     acked: BatchSequence,
     stored: BatchSequence,
     jumped: bool,
-    /// The end of the last gap. A replicated stream reports a gap before it acks the preceding
+    /// The end of the last jump. A replicated stream detects a jump before it acks the preceding
     /// messages.
     gap_end: BatchSequence,
 }
@@ -46,9 +46,12 @@ impl Judge for AcksComeAsOftenAsPromised {
             }
             Event::GapSent { received, .. } => {
                 self.jumped = true;
-                self.gap_end = received;
+                self.gap_end = self.gap_end.max(received);
             }
-            Event::Deduplicated { .. } | Event::Rejected { .. } => self.jumped = true,
+            Event::Deduplicated { sequence, .. } | Event::Rejected { sequence, .. } => {
+                self.jumped = true;
+                self.gap_end = self.gap_end.max(sequence);
+            }
             // Acks may have been lost with the old leader, and the new one starts its own cadence.
             Event::LeaderChanged { .. } => self.jumped = true,
             Event::AckSent { flow, sequence, .. } => self.judge(flow, sequence, check),
