@@ -3,6 +3,7 @@
 use super::contiguous::Contiguous;
 use super::{CheckContext, Judge, Start};
 use tidegate_model::event::Event;
+use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_model::nats::{BatchSequence, GapMode, Operation, StreamSequence};
 
 /// `seq` is the stream sequence of the batch's last stored message. `count` is the batch sequence
@@ -16,6 +17,10 @@ pub struct PubAckAgreesWithTheStream {
     commit: Option<BatchSequence>,
     commit_refused: bool,
     last_stored: StreamSequence,
+    /// The batch sequence of that message.
+    stored_to: BatchSequence,
+    /// The duplicates up to here may have been in flight at a leader change.
+    uncertain_to: BatchSequence,
     /// The server has discarded the batch. Its PubAck may still be queued, but later messages do
     /// not belong to it.
     over: bool,
@@ -34,6 +39,8 @@ impl Judge for PubAckAgreesWithTheStream {
             commit: None,
             commit_refused: false,
             last_stored: StreamSequence(0),
+            stored_to: BatchSequence(0),
+            uncertain_to: BatchSequence(0),
             over: false,
         }
     }
@@ -49,12 +56,15 @@ impl Judge for PubAckAgreesWithTheStream {
                 self.contiguous.stored(sequence);
                 self.met(sequence);
                 self.last_stored = stream_sequence;
+                self.stored_to = sequence;
             }
             Event::Deduplicated { sequence, .. } => {
                 self.contiguous.duplicate(sequence);
                 self.met(sequence);
             }
-            Event::Rejected { sequence, .. } if !self.over => {
+            Event::Rejected { sequence, code, .. }
+                if !self.over && code != ErrorCode::BatchUnknown.number() =>
+            {
                 self.met(sequence);
                 self.commit_refused |= self.commit == Some(sequence);
             }
@@ -63,6 +73,13 @@ impl Judge for PubAckAgreesWithTheStream {
                 sequence,
                 ..
             } => self.commit = Some(sequence),
+            Event::LeaderChanged { .. } => {
+                // Each replica has its own idle timer, so the next leader may still know the batch.
+                self.over = false;
+                if check.environment.replicates_duplicates {
+                    self.uncertain_to = self.highest;
+                }
+            }
             Event::BatchForgotten { .. } => self.over = true,
             // A gap detected by an end of batch or a ping advances the count to the preceding
             // sequence.
@@ -96,7 +113,8 @@ impl PubAckAgreesWithTheStream {
             GapMode::Ok if self.commit_refused => BatchSequence(self.highest.0.saturating_sub(1)),
             GapMode::Ok => self.highest,
         };
-        if count != right {
+        let lost_duplicates = (self.stored_to..right.min(self.uncertain_to)).contains(&count);
+        if count != right && !lost_duplicates {
             check.report::<Self>(format!(
                 "the PubAck counts {count}, but the batch reached {right}"
             ));
