@@ -294,7 +294,7 @@ impl Sampler<'_> {
     }
 
     fn frame_fault(&mut self, load: Load) -> Value {
-        let action = self.pick(&["drop", "drop", "drop", "duplicate", "delay"]);
+        let action = self.pick(&["drop", "drop", "drop", "duplicate", "duplicate", "delay"]);
         let frame = self.pick(&[
             "message",
             "message",
@@ -313,7 +313,12 @@ impl Sampler<'_> {
             fault["count"] = self.between(2, 4).into();
         }
         if action == "delay" || (action == "duplicate" && self.one_in(2)) {
-            fault["delay"] = duration(self.magnitude(100, load.ack_timeout));
+            let end = load.end.min(load.ack_timeout);
+            let delays = [
+                self.magnitude(100, load.ack_timeout),
+                self.magnitude(end / 8, end),
+            ];
+            fault["delay"] = duration(self.pick(&delays));
         }
         fault
     }

@@ -84,6 +84,17 @@ fn the_real_rust_client_is_hunted_in_the_wire_lane() {
 }
 
 #[test]
+fn a_blocked_commit_of_the_real_client_is_not_blamed_on_the_server() {
+    let client = "[[publishers]]\nclient = 'jetstream-extra'\ncommit = 'message'\nflow = 1\ngap = 'ok'\nmessages = 3";
+    for stream in ["replicas = 3", "discard = 'new'\nmax_messages = 1"] {
+        let text = format!(
+            "toml:server.all_repaired = true\nexpect.errors = [10077]\n[stream]\n{stream}\n{client}"
+        );
+        Sandbox::new().run(&["sim", &text, "--json"]).expect(0);
+    }
+}
+
+#[test]
 fn the_reference_client_is_clean_on_a_repaired_server() {
     let done = hunt(&Sandbox::new(), "--repaired --seeds 1..1500").expect(0);
     assert!(done.out.contains("above 1 in 501 "), "{}", done.out);

@@ -12,18 +12,27 @@ use crate::common;
 const ROUNDS: [(u64, u64); 3] = [(1, 2_000), (2_001, 12_000), (12_001, 60_000)];
 
 /// A scenario with only the client, server and gap mode of `bug`. Bugs that no release has are
-/// selected by `defects`.
+/// selected by `defects`, and older clients by `knobs`.
 fn without_trigger(bug: &Scenario) -> String {
     let (group, server) = (
         &bug.settings.publishers[0],
         bug.settings.server.clone().unwrap_or_default(),
     );
+    let document = bug.document().unwrap();
+    let knobs = document["publishers"][0]["knobs"]
+        .as_object()
+        .into_iter()
+        .flatten();
+    let knobs: Vec<_> = knobs
+        .map(|(key, value)| format!("knobs.{key} = {value}"))
+        .collect();
     format!(
-        "[server]\nversion = {}\ndefects = {}\n[[publishers]]\nprofile = {}\ngap = {}\n",
+        "[server]\nversion = {}\ndefects = {}\n[[publishers]]\nprofile = {}\ngap = {}\n{}",
         json!(server.version),
         json!(server.defects),
         json!(group.profile),
-        json!(group.gap)
+        json!(group.gap),
+        knobs.join("\n")
     )
 }
 
@@ -44,9 +53,8 @@ fn known_bugs_are_found_from_profile_version_and_gap_mode() {
                 .unwrap_or_default()
                 .named_defects()
         };
-        let server_bug = defects(&bug)
-            .into_iter()
-            .find(|defect| !defects(&fix).contains(defect));
+        let mut repaired = defects(&bug);
+        repaired.retain(|defect| !defects(&fix).contains(defect));
         let result = common::simulate(&bug, bug.settings.seed, bug.settings.lane());
         let mut causes = bug.settings.expect.causes.clone();
         if causes.is_empty() {
@@ -73,11 +81,14 @@ fn known_bugs_are_found_from_profile_version_and_gap_mode() {
                     });
                 let finding = report.findings.iter().find(|finding| {
                     causes.iter().any(|cause| finding.id.starts_with(cause))
-                        && server_bug
-                            .as_ref()
-                            .is_none_or(|(_, name)| finding.notes.concat().contains(name))
+                        && (repaired.is_empty()
+                            || repaired
+                                .iter()
+                                .any(|(_, name)| finding.notes.concat().contains(name)))
+                        && finding.faults <= 3
+                        && finding.messages <= 50
                 })?;
-                assert!(finding.faults <= 3 && finding.messages <= 50, "{finding}");
+
                 Some(format!(
                     "within {last} seeds, synthetic {synthetic}, {} faults, {} messages",
                     finding.faults, finding.messages
