@@ -16,6 +16,9 @@ pub struct PubAckAgreesWithTheStream {
     /// The commit's sequence, once sent. A rejected commit does not count.
     commit: Option<BatchSequence>,
     commit_refused: bool,
+    /// The last sequence reported as sent. jetstream-extra reports a blocked commit only when it
+    /// returns, so a later sequence at the server is that commit.
+    sent: Option<BatchSequence>,
     last_stored: StreamSequence,
     /// The batch sequence of that message.
     stored_to: BatchSequence,
@@ -38,6 +41,7 @@ impl Judge for PubAckAgreesWithTheStream {
             highest: BatchSequence(0),
             commit: None,
             commit_refused: false,
+            sent: None,
             last_stored: StreamSequence(0),
             stored_to: BatchSequence(0),
             uncertain_to: BatchSequence(0),
@@ -66,13 +70,15 @@ impl Judge for PubAckAgreesWithTheStream {
                 if !self.over && code != ErrorCode::BatchUnknown.number() =>
             {
                 self.met(sequence);
-                self.commit_refused |= self.commit == Some(sequence);
+                self.commit_refused |=
+                    self.commit == Some(sequence) || self.sent.is_some_and(|sent| sequence > sent);
             }
             Event::Published {
                 operation: Operation::Commit,
                 sequence,
                 ..
             } => self.commit = Some(sequence),
+            Event::Published { sequence, .. } => self.sent = self.sent.max(Some(sequence)),
             Event::LeaderChanged { .. } => {
                 // Each replica has its own idle timer, so the next leader may still know the batch.
                 self.over = false;

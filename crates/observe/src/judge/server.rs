@@ -15,6 +15,8 @@ pub(super) const PROTOCOL: Rule = (
 pub(super) struct ServerJudge {
     /// A commit, gap report or flow error would explain a PubAck.
     may_end: bool,
+    /// A higher count includes a blocked commit, which jetstream-extra reports only when it returns.
+    sent: BatchSequence,
     pinged: bool,
     /// The stream has processed the first message since the batch was opened.
     has_start: bool,
@@ -29,7 +31,17 @@ impl ServerJudge {
     pub(super) fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         let wrong_last_id = ErrorCode::WrongLastMessageId.number();
         match *event {
-            Event::Published { operation, .. } | Event::ControlReceived { operation, .. } => {
+            Event::Published {
+                operation,
+                sequence,
+                ..
+            }
+            | Event::ControlReceived {
+                operation,
+                sequence,
+                ..
+            } => {
+                self.sent = self.sent.max(sequence);
                 self.may_end |= matches!(operation, Operation::Commit | Operation::CommitEob);
                 self.pinged |= operation == Operation::Ping;
             }
@@ -47,7 +59,9 @@ impl ServerJudge {
                     report(cause::PING_OPENED_BATCH, check);
                 }
             }
-            Event::PubAckSent { .. } if !self.may_end && !self.leader_changed => {
+            Event::PubAckSent { count, .. }
+                if count <= self.sent && !self.may_end && !self.leader_changed =>
+            {
                 report(cause::BATCH_ENDED_SILENTLY, check);
             }
             Event::Rejected { code, sequence, .. } => {

@@ -49,7 +49,8 @@ impl PublisherDefects {
         let version = server.map_or_else(ServerVersion::default, |server| server.version);
         Self {
             // With this bug, early pings would open batches.
-            early_pings: !ServerDefect::Ping1CreatesBatch.is_in(version),
+            early_pings: !ServerDefect::Ping1CreatesBatch.is_in(version)
+                || server.is_some_and(|server| server.all_repaired),
             ignores_gate: defects.contains(&Defect::PublisherIgnoresGate),
             waits_for_ever: defects.contains(&Defect::PublisherWaitsForEver),
         }
