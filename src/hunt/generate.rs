@@ -14,15 +14,18 @@ use crate::units::Span;
 
 const MILLISECOND: u64 = 1_000;
 const SECOND: u64 = 1_000_000;
+/// From this many fixed messages per run, most seeds use settings that are cheap to simulate.
+const LONG_RUN: u64 = 1_000;
 
 /// The part of a scenario that an edit applies to.
 #[derive(Clone, Copy)]
 enum Section {
+    Root,
     Table(&'static str),
     Group(usize),
     Faults,
 }
-use Section::{Faults, Group, Table};
+use Section::{Faults, Group, Root, Table};
 
 /// A fault, or keys that are only valid together.
 pub(super) struct Edit(Section, Value);
@@ -34,6 +37,7 @@ impl Edit {
 
     pub(super) fn apply(&self, document: &mut Value) {
         let table = match self.0 {
+            Root => document,
             Table(name) => &mut document[name],
             Group(index) => &mut document["publishers"][index],
             Faults => {
@@ -59,11 +63,28 @@ pub(super) fn edits(fixed: &Value, settings: &Settings, seed: u64, synthetic: bo
         settings,
         edits: Vec::new(),
     };
+    // Small flows, pacing and the CPU model each multiply the events per message.
+    let is_long = |group: &Value| {
+        group["messages"].as_u64().unwrap_or(0) * group["count"].as_u64().unwrap_or(1) >= LONG_RUN
+    };
+    let is_cheap = items(&fixed["publishers"]).iter().any(is_long) && !sampler.one_in(12);
+    if is_cheap {
+        sampler.set(Root, json!({ "calibration": "none" }));
+    }
+    let replicas = sampler.number(
+        Table("stream"),
+        "replicas",
+        &[1, 1, 1, 1, 3, 3, 3, 3, 3, 3, 3, 5],
+    );
     let loads: Vec<_> = (0..settings.publishers.len())
-        .map(|index| sampler.group(index))
+        .map(|index| sampler.group(index, replicas, is_cheap))
         .collect();
     let load = sampler.pick(&loads);
-    let cluster = sampler.cluster(load, synthetic);
+    let cluster = sampler.cluster(replicas, load, synthetic);
+    if sampler.one_in(10) {
+        sampler.lose_in_flight(load);
+        return sampler.edits;
+    }
     let frame_faults = synthetic && sampler.one_in(2);
     for _ in 0..sampler.pick(&[0, 1, 1, 1, 1, 2, 2, 2, 3, 5]) {
         let fault = match frame_faults && !sampler.one_in(4) {
@@ -103,11 +124,15 @@ struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
-    fn group(&mut self, index: usize) -> Load {
+    fn group(&mut self, index: usize, replicas: u64, is_cheap: bool) -> Load {
         let (section, group) = (Group(index), &self.settings.publishers[index]);
         let (mut flow, mut acks) = (10, 2);
         if group.client.is_fast_ingest() {
-            flow = self.number(section, "flow", &[1, 2, 2, 3, 4, 5, 8, 10, 20, 100]);
+            let flows: &[u64] = match is_cheap {
+                true => &[25, 50, 64, 100, 100, 250],
+                false => &[1, 2, 2, 3, 4, 5, 8, 10, 20, 100],
+            };
+            flow = self.number(section, "flow", flows);
             acks = self.number(section, "outstanding_acks", &[1, 2, 2, 3]);
             self.word(section, "gap", 1, &["ok", "fail"]);
         }
@@ -145,7 +170,8 @@ impl Sampler<'_> {
                 false => microseconds(group.ack_timeout),
             };
         let pace = self.pick(&[10, 100, 1_000, 10_000]);
-        let is_paced = group.arrival == Arrival::Closed
+        let is_paced = !is_cheap
+            && group.arrival == Arrival::Closed
             && self.sometimes(
                 3,
                 section,
@@ -173,7 +199,7 @@ impl Sampler<'_> {
             || json!({ "outside_stream": true, "subject": "no-stream" }),
         );
         if self.one_in(4) {
-            let rule = self.header_rule(messages, window);
+            let rule = self.header_rule(messages, window, replicas);
             self.set(section, json!({ "headers": [rule] }));
         } else {
             self.sometimes(12, section, || json!({ "message_ids": true }));
@@ -189,20 +215,25 @@ impl Sampler<'_> {
     }
 
     /// A header that makes the server reject or deduplicate a range of messages.
-    fn header_rule(&mut self, messages: u64, window: u64) -> Value {
-        let (name, value) = self.pick(&[
+    fn header_rule(&mut self, messages: u64, window: u64, replicas: u64) -> Value {
+        let headers = [
             ("Nats-Expected-Last-Sequence", "999999999"),
-            ("Nats-Expected-Last-Msg-Id", "unknown"),
             ("Nats-Msg-Id", "duplicate"),
-        ]);
+            ("Nats-Expected-Last-Msg-Id", "unknown"),
+        ];
+        // The model's handling of the last one is validated only for a single server.
+        let (name, value) = self.pick(if replicas == 1 {
+            &headers
+        } else {
+            &headers[..2]
+        });
         let from = self.position(messages);
         let to = messages.min(from + self.pick(&[0, 1, window, messages]));
         json!({ "from": from, "to": to, "name": name, "value": value })
     }
 
-    fn cluster(&mut self, load: Load, synthetic: bool) -> Cluster {
+    fn cluster(&mut self, replicas: u64, load: Load, synthetic: bool) -> Cluster {
         let (stream, server, network) = (Table("stream"), Table("server"), Table("network"));
-        let replicas = self.number(stream, "replicas", &[1, 1, 1, 1, 3, 3, 3, 3, 3, 3, 3, 5]);
         let limit = self.position(load.messages);
         self.sometimes(
             25,
@@ -250,8 +281,20 @@ impl Sampler<'_> {
         }
     }
 
+    /// Cuts a slow link while a request or its reply is halfway across. The margins are wide enough
+    /// to lose the same frames on real servers.
+    fn lose_in_flight(&mut self, load: Load) {
+        let trigger = self.pick(&["message", "message", "commit"]);
+        let (nth, from) = (self.occurrence(trigger, load), self.pick(&["25ms", "75ms"]));
+        let faults = [
+            json!({ "action": "slow", "from": "0s", "delay": "50ms" }),
+            json!({ "action": "cut", "after": trigger, "nth": nth, "from": from, "until": "200ms" }),
+        ];
+        self.edits.extend(faults.map(|fault| Edit(Faults, fault)));
+    }
+
     fn frame_fault(&mut self, load: Load) -> Value {
-        let action = self.pick(&["drop", "drop", "drop", "duplicate", "delay"]);
+        let action = self.pick(&["drop", "drop", "drop", "duplicate", "duplicate", "delay"]);
         let frame = self.pick(&[
             "message",
             "message",
@@ -270,7 +313,12 @@ impl Sampler<'_> {
             fault["count"] = self.between(2, 4).into();
         }
         if action == "delay" || (action == "duplicate" && self.one_in(2)) {
-            fault["delay"] = duration(self.magnitude(100, load.ack_timeout));
+            let end = load.end.min(load.ack_timeout);
+            let delays = [
+                self.magnitude(100, load.ack_timeout),
+                self.magnitude(end / 8, end),
+            ];
+            fault["delay"] = duration(self.pick(&delays));
         }
         fault
     }
@@ -376,6 +424,7 @@ impl Sampler<'_> {
 
     fn table(&self, section: Section) -> &Value {
         match section {
+            Root => self.fixed,
             Table(name) => &self.fixed[name],
             Group(index) => &self.fixed["publishers"][index],
             Faults => &Value::Null,
