@@ -346,9 +346,11 @@ impl<'s> Explainer<'s> {
         if matches!(kind, Kind::Processed(_)) {
             self.processed = BatchSequence(sequence);
         }
+        // An effect must not move above the request that caused it.
+        let is_cause = |row: &Row| row.kind != kind && matches!(row.kind, Kind::Request(_));
         let recent = self.pending.iter_mut().rev().take(3);
         let same = recent
-            .take_while(|row| row.kind.is_range())
+            .take_while(|row| row.kind.is_range() && !is_cause(row))
             .find(|row| row.kind == kind);
         match same {
             Some(row) if row.lost.is_none() && row.last.checked_add(1) == Some(sequence) => {
