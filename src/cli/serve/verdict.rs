@@ -132,6 +132,12 @@ impl Evidence {
             })
             .map(|(index, fault)| format!("fault {index} ({}) never fired", fault.word()))
             .collect();
+        if served.seen.unheard > 0 && served.seen.batches == 0 {
+            notes.push(format!(
+                "check the subject: {}",
+                super::served(&settings.stream)
+            ));
+        }
         if expect != settings.expect {
             notes.push("[expect] only permits errors and gaps; add --expect to enforce its verdict and counts".to_owned());
         }
