@@ -112,7 +112,7 @@ pub enum Next {
 }
 
 /// The result of a batch, as seen by its publisher.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub struct BatchEnd {
     /// How it ended.
     pub outcome: Outcome,
@@ -189,6 +189,10 @@ impl<'w, W: ClientContext> Emitter<'w, W> {
 
     fn tell(&self, at: Time, event: Event) {
         self.world.tell(at, event);
+    }
+
+    fn refuses(&self, operation: Operation) -> bool {
+        self.world.refuses(self.batch, operation)
     }
 
     fn blocked(&self, at: Time) {
