@@ -14,6 +14,7 @@ mod diagram;
 mod examples;
 mod first_run;
 mod fixtures;
+mod hunt;
 mod input;
 mod live;
 mod output;
