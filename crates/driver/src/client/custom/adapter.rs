@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use async_nats::{Client, Error};
 use bytes::Bytes;
+use tokio::sync::Notify;
 
 use super::{BatchOptions, Call, Publisher};
 use crate::client::{
@@ -47,6 +48,7 @@ pub struct CustomClient {
     id: PublisherId,
     /// The current batch, and earlier ones whose messages the connection may still be buffering.
     batches: RefCell<BTreeMap<BatchNumber, Batch>>,
+    replied: Notify,
     misuse: OnceCell<String>,
     /// The first violation that events cannot express.
     violation: OnceCell<Violation>,
@@ -63,8 +65,6 @@ struct Batch {
     offered: u64,
     /// The count in the PubAck.
     counted: Option<BatchSequence>,
-    /// Whether a call is waiting.
-    waiting: bool,
     /// When a call last started or a reply last arrived.
     last_input: Time,
     ended: bool,
@@ -77,6 +77,7 @@ impl CustomClient {
             publisher,
             batches: RefCell::new(BTreeMap::new()),
             id,
+            replied: Notify::const_new(),
             misuse: OnceCell::new(),
             violation: OnceCell::new(),
         }
@@ -225,10 +226,7 @@ impl CustomClient {
             }
             batch.last_input = world.now();
             world.tell(world.now(), batch.observed.receive(frame));
-            // The first call may go on to wait for the window.
-            if batch.waiting && batch.observed.may_be_full() {
-                emit(world, batch.observed.block());
-            }
+            self.replied.notify_waiters();
         }
     }
 
@@ -259,7 +257,6 @@ impl CustomClient {
             sent,
             offered: 0,
             counted: None,
-            waiting: false,
             last_input: world.now(),
             ended: false,
         };
@@ -329,22 +326,22 @@ impl CustomClient {
     }
 
     /// Runs a call, and reports the publisher as blocked while it waits.
-    async fn call<T>(&self, world: &impl Timed, mut call: Call<'_, T>) -> Result<T, Error> {
+    async fn call<T>(&self, world: &impl Timed, call: Call<'_, T>) -> Result<T, Error> {
         self.current(|batch| batch.last_input = world.now());
-        tokio::select! {
+        let watch = async {
+            loop {
+                world.until(world.now() + SETTLE).await;
+                self.current(|batch| emit(world, batch.observed.block()));
+                // The wait for the first reply may turn into a wait for the window.
+                self.replied.notified().await;
+            }
+        };
+        let value = tokio::select! {
             biased;
-            result = &mut call => return result,
-            () = world.until(world.now() + SETTLE) => {}
-        }
-        self.current(|batch| {
-            batch.waiting = true;
-            emit(world, batch.observed.block());
-        });
-        let value = call.await?;
-        self.current(|batch| {
-            batch.waiting = false;
-            emit(world, batch.observed.unblock());
-        });
+            result = call => result?,
+            never = watch => never,
+        };
+        self.current(|batch| emit(world, batch.observed.unblock()));
         Ok(value)
     }
 
