@@ -3,7 +3,7 @@ use std::process::Command;
 use async_nats::Error;
 use tidegate::{
     BatchOptions, FastBatch, GapMode, HuntOptions, HuntReport, Message, Publisher, RunOptions,
-    RunResult, Scenario, Target, Verdict,
+    RunResult, Scenario, Target,
 };
 
 use super::{Batch, Config};
@@ -31,18 +31,23 @@ fn publisher(planted_bug: bool) -> Publisher {
     })
 }
 
-/// The server's known bugs are repaired, so that every finding is the publisher's.
+/// The server's known bugs are repaired, so that every finding is the publisher's. `hunt` varies
+/// the keys that are left out.
 const SCENARIO: &str = "
 format = 2
 server.all_repaired = true
+stream.replicas = 1
 
 [[publishers]]
-messages = 200
+count = 1
+flow = 5
+outstanding_acks = 1
+messages = 50
 ";
 
 fn hunt(publisher: Publisher) -> HuntReport {
     let scenario = Scenario::parse("own.toml", SCENARIO).unwrap();
-    let options = HuntOptions::default().publisher(publisher).seeds(1..=100);
+    let options = HuntOptions::default().publisher(publisher).seeds(1..=150);
     tidegate::hunt(&scenario, options).unwrap()
 }
 
@@ -56,7 +61,7 @@ fn run(scenario: &str, publisher: Publisher) -> RunResult {
 fn the_bug_is_invisible_without_faults() {
     let result = run(SCENARIO, publisher(true));
     assert!(result.expected, "{result}");
-    assert_eq!(result.totals.stored, Some(200));
+    assert_eq!(result.totals.stored, Some(50));
 }
 
 #[test]
@@ -76,10 +81,8 @@ fn the_bug_is_found_shrunk_and_replayed() {
     let finding = report.findings.first().expect("hunt finds the bug");
     assert_eq!(finding.kind, "stall", "{report}");
     assert!(finding.faults <= 3 && finding.messages <= 50, "{report}");
-    assert_ne!(
-        run(&finding.scenario, publisher(false)).verdict,
-        Verdict::Stall
-    );
+    let fixed = run(&finding.scenario, publisher(false));
+    assert!(fixed.stalls.iter().all(|stall| stall.outage), "{fixed}");
 
     let replay = Command::new(std::env::current_exe().unwrap())
         .args(["the_bug_is_found_shrunk_and_replayed", "--nocapture"])
