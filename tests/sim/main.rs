@@ -6,6 +6,7 @@
 mod common;
 
 mod api_latency;
+mod calibration;
 mod clients;
 mod cluster_random;
 mod determinism;
@@ -21,3 +22,4 @@ mod load;
 mod offered;
 mod raft;
 mod scenarios;
+mod timing;
