@@ -11,6 +11,7 @@ mod facade;
 mod frames;
 mod lanes;
 mod lanes_random;
+mod own_publisher;
 mod scripted;
 mod slow_consumers;
 mod substrate;
