@@ -11,8 +11,11 @@ use super::SERVER;
 use crate::sim::SimError;
 
 const MISSING: &str = "async-nats was built without tidegate's tokio patch, so it cannot use the simulated \
-network. Add this to the Cargo.toml at the root of your workspace, with the same path or git source as your \
-tidegate dependency, and run `cargo update tokio`:
+network. Add both entries to the Cargo.toml at the root of your workspace, then delete Cargo.lock, which \
+still selects the original tokio:
+
+[dependencies]
+tokio = { version = \"1\", path = \"PATH/TO/tidegate/crates/tokio-facade\" }
 
 [patch.crates-io]
 tokio = { path = \"PATH/TO/tidegate/crates/tokio-facade\" }";
