@@ -96,7 +96,7 @@ soak-example: ## Test examples/own-publisher outside the workspace, with and wit
 	cp Cargo.lock examples/own-publisher
 	cd examples/own-publisher && $(EXAMPLE_TEST)
 	copy=$$(mktemp -d) && trap 'rm -rf "$$copy"' EXIT && cp -R Cargo.lock examples/own-publisher/src "$$copy" && \
-	  sed '/^\[patch/,$$d; s|"../.."|"$(CURDIR)"|' examples/own-publisher/Cargo.toml > "$$copy/Cargo.toml" && \
+	  sed '/^\[patch/,$$d; s|"\.\./\.\.|"$(CURDIR)|' examples/own-publisher/Cargo.toml > "$$copy/Cargo.toml" && \
 	  cd "$$copy" && $(EXAMPLE_TEST) 2>&1 | grep "built without tidegate's tokio patch"
 
 XTASK = $(CARGO) run --locked --release --quiet --example xtask --
