@@ -17,6 +17,7 @@ use super::error::{InputError, Problem};
 use super::lines::{Lines, line_at, value_and_lines};
 use super::only::{Merged, ONLY, RunsIn, merged};
 use super::path::KeyPath;
+use super::protocol::{NATS, take_protocol};
 use super::shown::{shown, shown_file};
 use super::spelling::normalize;
 use super::{Scenario, Settings};
@@ -47,21 +48,7 @@ impl Scenario {
     /// The file is unreadable, not text or larger than 1 MiB; the scenario or an override is
     /// invalid; or a replay file is missing or invalid.
     pub fn load(path: &str, world: RunsIn, overrides: &[String]) -> Result<Self, InputError> {
-        let error = |line, message: &str| {
-            Problem::new(KeyPath::root(), message).into_error(&shown_file(path), line)
-        };
-        let mut bytes = Vec::new();
-        File::open(path)
-            .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
-            .map_err(|why| error(None, &format!("cannot be read: {why}")))?;
-        if bytes.len() as u64 > MAX_FILE_BYTES {
-            return Err(error(
-                None,
-                "is larger than 1 MiB, the largest file allowed",
-            ));
-        }
-        let text =
-            super::text::decode(&bytes).map_err(|line| error(Some(line), "is not UTF-8 text"))?;
+        let text = read_text(path)?;
         let folder = Path::new(path).parent().unwrap_or_else(|| Path::new(""));
         Self::from_text(path, &text, world, overrides, Replays::relative_to(folder))
     }
@@ -203,14 +190,8 @@ impl Scenario {
         replays: Replays,
     ) -> Result<Self, InputError> {
         let file = shown_file(file);
-        let document = toml_edit::Document::parse(text).map_err(|error| InputError {
-            file: file.clone(),
-            line: error.span().map(|span| line_at(text, span.start)),
-            key: None,
-            message: format!("is not valid TOML: {}", syntax_advice(text, &error)),
-        })?;
-        let (mut base, lines) = value_and_lines(text, document.as_table())
-            .map_err(|(problem, line)| problem.into_error(&file, Some(line)))?;
+        let (mut base, lines) = parse(&file, text)?;
+        take_protocol(&mut base, &lines, &file, NATS)?;
         let only = base.as_object_mut().and_then(|base| base.remove(ONLY));
         let source = Arc::new(Source { base, only, lines });
         let edits = as_edits(overrides);
@@ -293,6 +274,36 @@ impl Scenario {
     }
 }
 
+pub(super) fn read_text(path: &str) -> Result<String, InputError> {
+    let error = |line, message: &str| {
+        Problem::new(KeyPath::root(), message).into_error(&shown_file(path), line)
+    };
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
+        .map_err(|why| error(None, &format!("cannot be read: {why}")))?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(error(
+            None,
+            "is larger than 1 MiB, the largest file allowed",
+        ));
+    }
+    let text =
+        super::text::decode(&bytes).map_err(|line| error(Some(line), "is not UTF-8 text"))?;
+    Ok(text.into_owned())
+}
+
+pub(super) fn parse(file: &str, text: &str) -> Result<(Value, Lines), InputError> {
+    let document = toml_edit::Document::parse(text).map_err(|error| InputError {
+        file: file.to_owned(),
+        line: error.span().map(|span| line_at(text, span.start)),
+        key: None,
+        message: format!("is not valid TOML: {}", syntax_advice(text, &error)),
+    })?;
+    value_and_lines(text, document.as_table())
+        .map_err(|(problem, line)| problem.into_error(file, Some(line)))
+}
+
 fn as_edits<S: AsRef<str>>(overrides: &[S]) -> Vec<Edit> {
     overrides
         .iter()
@@ -323,8 +334,12 @@ fn serialized(settings: &Settings) -> Value {
 ///
 /// Two runs with the same hash had the same configuration, including defaults.
 pub fn config_hash(settings: &Settings) -> u64 {
+    hash_of(&serialized(settings))
+}
+
+pub(super) fn hash_of(value: &Value) -> u64 {
     let mut text = String::new();
-    write_sorted(&serialized(settings), &mut text);
+    write_sorted(value, &mut text);
     xxh3_64(text.as_bytes())
 }
 

@@ -42,6 +42,10 @@ pub fn scenario_schema() -> &'static Value {
             )
         });
         let worlds = Value::from(Map::from_iter(worlds));
+        schema["properties"]["protocol"] = serde_json::json!({
+            "description": "The protocol. This schema describes NATS scenarios.",
+            "type": "string", "enum": ["nats"], "default": "nats",
+        });
         schema["properties"][ONLY] = table("Overrides for simulated or live runs only.", worlds);
         schema
     })
@@ -76,7 +80,7 @@ pub fn workload_schema() -> Value {
 }
 
 /// Removes `null`, which TOML expresses by omitting the key.
-fn without_null(value: &mut Value) {
+pub(super) fn without_null(value: &mut Value) {
     match value {
         Value::Object(object) => {
             object.retain(|name, value| name != "default" || !value.is_null());

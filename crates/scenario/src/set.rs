@@ -11,11 +11,23 @@ use super::shown::shown;
 
 /// Applies `key=value` to `file` and returns the paths assigned.
 pub(super) fn change(file: &mut Value, change: &str) -> Result<Vec<KeyPath>, Problem> {
+    change_in(file, settings_schema(), change)
+}
+
+/// Like [`change`], for the schema of any protocol.
+pub(super) fn change_in(
+    file: &mut Value,
+    schema: &Value,
+    change: &str,
+) -> Result<Vec<KeyPath>, Problem> {
     let parts = change
         .split_once('=')
         .and_then(|(key, value)| Some((KeyPath::parse(key)?, value)));
     let Some((path, text)) = parts else {
-        let message = "is not key=value; write for example publishers.0.flow=50";
+        let example = schema["properties"]
+            .get("publishers")
+            .map_or("seed=2", |_| "publishers.0.flow=50");
+        let message = format!("is not key=value; write for example {example}");
         return Err(Problem::new(KeyPath::root(), message));
     };
     if let [Step::Key(first), ..] = path.steps()
@@ -25,7 +37,7 @@ pub(super) fn change(file: &mut Value, change: &str) -> Result<Vec<KeyPath>, Pro
         return Err(Problem::new(path, message));
     }
     let new = value_of(text).map_err(|problem| Problem::new(path.clone(), problem))?;
-    assign(file, settings_schema(), KeyPath::root(), &path, &new)
+    assign(file, schema, KeyPath::root(), &path, &new)
 }
 
 /// Parses a TOML value, falling back to a bare string. Fails on a nested date or non-finite number.
@@ -52,7 +64,7 @@ fn value_of(text: &str) -> Result<Value, String> {
 /// Assigns `new` at `path`, continuing from `value` at `here` and creating missing tables.
 fn assign(
     value: &mut Value,
-    schema: &'static Value,
+    schema: &Value,
     here: KeyPath,
     path: &KeyPath,
     new: &Value,
@@ -129,14 +141,14 @@ fn no_such_key(here: &KeyPath, path: &KeyPath, why: &str) -> Problem {
 }
 
 /// The item schema of a list, or of the list alternative of a union.
-fn items_of(schema: &'static Value) -> Option<&'static Value> {
+fn items_of(schema: &Value) -> Option<&Value> {
     let schema = resolved(schema);
     let mut choices = schema["anyOf"].as_array().into_iter().flatten();
     schema.get("items").or_else(|| choices.find_map(items_of))
 }
 
 /// The keys of a table. For a union, prefers the first alternative that has `name`.
-fn table_of(schema: &'static Value, name: &str) -> Option<&'static Map<String, Value>> {
+fn table_of<'a>(schema: &'a Value, name: &str) -> Option<&'a Map<String, Value>> {
     let schema = resolved(schema);
     if let Some(choices) = schema["anyOf"].as_array() {
         let mut tables = choices.iter().filter_map(|choice| table_of(choice, name));

@@ -58,7 +58,8 @@ pub(super) fn normalize(document: &mut Value) {
     walk(document, settings_schema());
 }
 
-fn walk(value: &mut Value, schema: &Value) {
+/// Normalizes `value` by its schema alone.
+pub(super) fn walk(value: &mut Value, schema: &Value) {
     let definition = resolved(schema);
     if let Some(choices) = definition["anyOf"].as_array() {
         if let Some(word) = choices
@@ -120,7 +121,7 @@ fn matching_word(value: &Value, schema: &Value) -> Option<Value> {
         .cloned()
 }
 
-fn keyword(text: &str) -> String {
+pub(super) fn keyword(text: &str) -> String {
     text.trim()
         .to_lowercase()
         .replace(['_', ' '], "-")

@@ -1,6 +1,7 @@
 //! Runs every combination of the values of some keys.
 
 mod journal;
+mod protocol;
 mod report;
 
 use std::path::Path;
@@ -10,6 +11,7 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use self::journal::Journal;
+pub use self::protocol::ProtocolSweep;
 use crate::lab::Header;
 use crate::sample::Summary;
 use crate::vary::{MAX_VALUES, variant};
@@ -54,24 +56,16 @@ pub fn run(
     lab.header.workload =
         workload::describe(lab.header.world, &[scenario(0)?, scenario(points - 1)?]);
 
-    // Each round runs every point once, so drift of a live cluster affects all points alike.
-    let mut samples: Vec<Vec<Sample>> = (0..points).map(|_| Vec::with_capacity(repeats)).collect();
-    let mut journal =
+    let journal =
         journal.map(|folder| Journal::new(folder, &json!([lab.header, lab.runner.target()])));
-    let mut resumed = 0;
-    if let Some(journal) = &mut journal {
-        journal.replay(points * repeats, |sample| {
-            samples[resumed % points].push(sample);
-            resumed += 1;
-        })?;
-    }
+    let mut rounds = Rounds::resume(points, repeats, journal)?;
+    let resumed = rounds.resumed;
     let mut forecast = Forecast::default();
-    for (point, finished) in samples.iter().enumerate() {
+    for (point, finished) in rounds.samples.iter().enumerate() {
         let scenario = scenario(point)?;
         lab.check(&scenario)?;
         forecast.add(&scenario, repeats - finished.len());
     }
-    lab.header.runs = resumed;
     lab.runner.begin(forecast);
     let trial = |index| {
         Ok(Trial::new(
@@ -81,39 +75,106 @@ pub fn run(
     };
     let outcome = lab
         .runner
-        .run(forecast.runs, &lab.slo, &trial, &mut |index, sample| {
-            journal
-                .as_mut()
-                .map_or(Ok(()), |journal| journal.append(&sample))?;
-            samples[(resumed + index) % points].push(sample);
-            lab.header.runs += 1;
-            Ok(())
+        .run(forecast.runs, &lab.slo, &trial, &mut |_, sample| {
+            rounds.record(sample)
         });
+    lab.header.runs = rounds.runs;
+    let latency = workload::latency_name(&scenario(0)?.settings);
+    Ok(rounds.finish(lab.finish(outcome)?, dimensions, latency))
+}
 
-    let mut header = lab.finish(outcome)?;
-    header.notes.extend(
-        (resumed > 0).then(|| format!("Resumed after {resumed} runs of an interrupted sweep.")),
-    );
-    header.notes.push(format!("Runs per point: {repeats}. Figures are means, ± their 95 % confidence interval; the status is that of the worst run."));
-    if journal.take_if(|_| header.partial).is_some() {
-        header
-            .notes
-            .push("Run the same command again to resume.".to_owned());
+/// The samples of a sweep. Each round runs every point once, so drift of a live cluster affects all
+/// points alike.
+struct Rounds {
+    /// By point.
+    samples: Vec<Vec<Sample>>,
+    repeats: usize,
+    journal: Option<Journal>,
+    resumed: usize,
+    runs: usize,
+}
+
+impl Rounds {
+    fn resume(
+        points: usize,
+        repeats: usize,
+        mut journal: Option<Journal>,
+    ) -> Result<Self, StudyError> {
+        let mut samples: Vec<_> = (0..points).map(|_| Vec::with_capacity(repeats)).collect();
+        let mut resumed = 0;
+        if let Some(journal) = &mut journal {
+            journal.replay(points * repeats, |sample| {
+                samples[resumed % points].push(sample);
+                resumed += 1;
+            })?;
+        }
+        Ok(Self {
+            samples,
+            repeats,
+            journal,
+            resumed,
+            runs: resumed,
+        })
     }
-    let finished = samples
-        .into_iter()
-        .take_while(|samples| !samples.is_empty());
-    Ok(Box::new(Sweep {
-        header,
-        journal,
-        keys: dimensions.iter().map(|vary| vary.key.clone()).collect(),
-        repeats,
-        latency: workload::latency_name(&scenario(0)?.settings),
-        points: Grid {
-            dimensions: dimensions.to_vec(),
-            summaries: finished.map(|samples| Summary::of(&samples)).collect(),
-        },
-    }))
+
+    fn record(&mut self, sample: Sample) -> Result<(), StudyError> {
+        if let Some(journal) = &mut self.journal {
+            journal.append(&sample)?;
+        }
+        let point = self.runs % self.samples.len();
+        self.samples[point].push(sample);
+        self.runs += 1;
+        Ok(())
+    }
+
+    fn finish(
+        self,
+        mut header: Header,
+        dimensions: &[Vary],
+        latency: &'static str,
+    ) -> Box<dyn Study> {
+        let Self {
+            samples,
+            repeats,
+            mut journal,
+            resumed,
+            ..
+        } = self;
+        header.notes.extend(
+            (resumed > 0).then(|| format!("Resumed after {resumed} runs of an interrupted sweep.")),
+        );
+        header.notes.push(format!("Runs per point: {repeats}. Figures are means, ± their 95 % confidence interval; the status is that of the worst run."));
+        if journal.take_if(|_| header.partial).is_some() {
+            header
+                .notes
+                .push("Run the same command again to resume.".to_owned());
+        }
+        let finished = samples
+            .into_iter()
+            .take_while(|samples| !samples.is_empty());
+        let mut summaries: Vec<_> = finished.map(|samples| Summary::of(&samples)).collect();
+        if header.protocol.is_some() {
+            // These are not measured, rather than zero.
+            for summary in &mut summaries {
+                (
+                    summary.bytes_per_second,
+                    summary.longest_wait_ns,
+                    summary.gap_rate,
+                ) = (None, None, None);
+            }
+        }
+        Box::new(Sweep {
+            header,
+            journal,
+            keys: dimensions.iter().map(|vary| vary.key.clone()).collect(),
+            repeats,
+            latency,
+            points: Grid {
+                dimensions: dimensions.to_vec(),
+                summaries,
+            },
+        })
+    }
 }
 
 fn count_points(dimensions: &[Vary], repeats: usize) -> Result<usize, StudyError> {

@@ -124,7 +124,10 @@ impl Sweep {
     fn table(&self) -> Table {
         let summaries = &self.points.summaries;
         let mut headings: Vec<&str> = self.keys.iter().map(String::as_str).collect();
-        headings.extend(["throughput", "p50", "p99", "granted flow", "lost", "status"]);
+        // Only NATS has the last two figures.
+        let shown = if self.header.protocol.is_none() { 5 } else { 3 };
+        headings.extend(&["throughput", "p50", "p99", "granted flow", "lost"][..shown]);
+        headings.push("status");
         let rows = summaries
             .iter()
             .enumerate()
@@ -138,9 +141,13 @@ impl Sweep {
                     show(summary.p99_ns, nanoseconds),
                     or_dash(summary.granted_flow, short),
                     show(summary.lost, short),
-                    status.collect::<Vec<_>>().join(", "),
                 ];
-                self.values(point).cloned().chain(figures).collect()
+                let status = status.collect::<Vec<_>>().join(", ");
+                self.values(point)
+                    .cloned()
+                    .chain(figures.into_iter().take(shown))
+                    .chain([status])
+                    .collect()
             });
         let title = match summaries.len() > MAX_ROWS {
             true => format!(
