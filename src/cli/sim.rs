@@ -1,5 +1,7 @@
 //! `tidegate sim`: runs scenarios in the simulator.
 
+mod protocol;
+
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
@@ -13,6 +15,7 @@ use super::interrupt::Interrupt;
 use super::lane::LaneArguments;
 use super::output::{Output, Wanted};
 use super::progress::Progress;
+use super::protocol::dispatch;
 use super::trace::Trace;
 use super::worker_pool;
 use super::workload::WorkloadArguments;
@@ -31,6 +34,8 @@ Examples:
   tidegate sim example:window-of-one --trace events.txt
   tidegate sim example:lost-flow-ack --seeds 1..20 --set network.jitter=1ms --json
   tidegate sim example:quickstart --check-determinism
+  tidegate sim example:window-of-one --exhaustive
+  tidegate sim example:fm-04-hold-instead-of-return
 
 Workload flags override the scenario file. With no file, --duration or --messages, each publisher
 sends 10,000 messages.
@@ -69,6 +74,15 @@ pub(super) struct SimArguments {
     /// Check that two threads and a second process produce identical events; writes no result
     #[arg(long, conflicts_with_all = ["out", "trace"])]
     check_determinism: bool,
+    /// Check every interleaving of a small scenario with a model checker
+    #[arg(long, conflicts_with_all = ["seed", "seeds", "jobs", "trace", "check_determinism", "lane", "substrate"])]
+    exhaustive: bool,
+    /// State limit of --exhaustive; memory grows with it [default: 5M]
+    #[arg(long, value_name = "N", requires = "exhaustive", value_parser = protocol::parse_states)]
+    max_states: Option<u64>,
+    /// Frames that --exhaustive may lose in a NATS scenario [default: 1]
+    #[arg(long, value_name = "N", requires = "exhaustive")]
+    max_lost: Option<u8>,
     /// Treat warnings as errors
     #[arg(long)]
     strict: bool,
@@ -151,6 +165,12 @@ impl Jobs {
 
 /// Runs the command.
 pub(super) fn sim(arguments: &SimArguments) -> Result<(), Failure> {
+    if let Some(result) = dispatch(&arguments.files, arguments) {
+        return result;
+    }
+    if arguments.exhaustive {
+        return protocol::search_nats(arguments);
+    }
     let jobs = Jobs::read(arguments)?;
     let interrupt = Interrupt::catch()?;
     if arguments.check_determinism {

@@ -1,13 +1,15 @@
 //! The FILE argument: a path, `-` for stdin, `example:NAME`, `toml:TEXT`, or nothing.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use super::{Failure, files, init, print};
 use crate::report::shell_word;
-use crate::scenario::{InputError, RunsIn, Scenario};
+use crate::scenario::{InputError, RunsIn, Scenario, ScenarioText};
 
 /// The scenario that workload flags modify when there is no file.
 const BASE: &str = "format = 2\nabout = \"Workload from the command line\"\n[[publishers]]\n";
@@ -39,10 +41,21 @@ impl<'a> Source<'a> {
                         "{path}: no such file; for the built-in example, write example:{path}"
                     )));
                 }
+                _ if std::fs::metadata(path).is_ok_and(|file| file.file_type().is_fifo()) => {
+                    (path, pipe(path)?.into())
+                }
                 _ => return Ok(Self::File(path)),
             },
         };
         Ok(Self::Text { name, text })
+    }
+
+    /// Parses the TOML without interpreting its keys.
+    pub(super) fn text(&self) -> Result<ScenarioText, InputError> {
+        match self {
+            Self::File(path) => ScenarioText::read(path),
+            Self::Text { name, text } => ScenarioText::parse(name, text),
+        }
     }
 
     /// Parses the scenario, applies the overrides and validates the result.
@@ -52,6 +65,17 @@ impl<'a> Source<'a> {
             Self::Text { name, text } => Scenario::load_text(name, text, world, overrides),
         }
     }
+}
+
+/// The text of a pipe, such as `<(command)`, which can be read only once.
+fn pipe(path: &str) -> Result<String, Failure> {
+    static TEXTS: Mutex<BTreeMap<String, Result<String, String>>> = Mutex::new(BTreeMap::new());
+    let mut texts = TEXTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let text = texts
+        .entry(path.to_owned())
+        .or_insert_with(|| files::read_file(Path::new(path), 1));
+    text.clone()
+        .map_err(|why| Failure::Usage(format!("{path}: {why}")))
 }
 
 /// The text on stdin. It is read once, because a scenario may be loaded several times.
@@ -79,6 +103,11 @@ pub(super) fn replay(file: Option<&Path>) -> String {
         Some(path) => path.to_owned(),
     };
     format!(" {}", shell_word(&word))
+}
+
+/// A scenario as a `toml:TEXT` shell word.
+pub(super) fn inline(text: &str) -> String {
+    shell_word(&format!("toml:{}", escape(text)))
 }
 
 fn without_comment_lines(text: &str) -> String {

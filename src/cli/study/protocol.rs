@@ -1,0 +1,68 @@
+//! `tidegate sweep` for the protocols other than NATS.
+
+use tidegate_core::protocol::Protocol;
+use tidegate_study::StudyError;
+use tidegate_study::sweep::ProtocolSweep;
+
+use super::SweepArguments;
+use super::output::Output;
+use crate::cli::progress::Progress;
+use crate::cli::protocol::{ProtocolCommand, load, refuse_nats_options};
+use crate::cli::{Failure, Interrupt, worker_pool};
+
+impl ProtocolCommand for SweepArguments {
+    fn run<P: Protocol>(&self) -> Result<(), Failure> {
+        let Self { vary, study } = self;
+        if let Some(flag) = study.target.replay().split_whitespace().next() {
+            refuse_nats_options(&[(flag, true)])?;
+        }
+        let scenario = load::<P>(study.file.as_deref(), &study.workload)?.with(
+            "--set",
+            study.seed.map(|seed| format!("seed={seed}")).as_slice(),
+        )?;
+        let interrupt = Interrupt::catch()?;
+        let output = Output::open(study, "sweep", scenario.file(), false)?;
+        let repeats = study.repeats.map(|repeats| repeats as usize);
+        let mut sweep = ProtocolSweep::new(
+            &scenario,
+            vary,
+            repeats,
+            &study.replay("sweep", vary),
+            output.folder(),
+        )
+        .map_err(|error| study.failure(error, &interrupt, None))?;
+        let (runs, execute) = sweep.remaining(interrupt.flag());
+        let progress = Progress::of(runs, "runs");
+        let ended = worker_pool::in_order(
+            runs,
+            worker_pool::threads(study.jobs).min(runs),
+            |index| Some(execute(index)),
+            |sample| {
+                progress.done(1);
+                sweep.record(sample?)
+            },
+        );
+        progress.finish();
+        let Some(result) = sweep.finish() else {
+            return Err(study.failure(
+                ended.err().unwrap_or(StudyError::Cancelled),
+                &interrupt,
+                None,
+            ));
+        };
+        let document = result.document();
+        output.write(&*result, &document)?;
+        ended.map_err(|error| {
+            study.failure(
+                error,
+                &interrupt,
+                Some("the finished runs are kept, marked partial".to_owned()),
+            )
+        })?;
+        if document.success {
+            Ok(())
+        } else {
+            Err(Failure::Unexpected(document.answer))
+        }
+    }
+}
