@@ -78,7 +78,7 @@ impl ScenarioText {
     /// It is not TOML.
     pub fn parse(name: &str, text: &str) -> Result<Self, InputError> {
         let file = shown_file(name);
-        let (document, lines) = read::parse(&file, text)?;
+        let (document, lines) = read::parse_toml(&file, text)?;
         Ok(Self {
             file,
             document,

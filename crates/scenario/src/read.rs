@@ -20,7 +20,7 @@ use super::path::KeyPath;
 use super::protocol::{NATS, take_protocol};
 use super::shown::{shown, shown_file};
 use super::spelling::normalize;
-use super::{Scenario, Settings};
+use super::{Calibration, Scenario, Settings};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
@@ -154,13 +154,36 @@ impl Scenario {
     /// # Errors
     /// A change or a replay file is invalid in that world.
     pub fn for_world(&self, world: RunsIn) -> Result<Self, InputError> {
-        if world == self.runs_in || self.source.only.is_none() {
+        let has_same_defaults =
+            self.source.only.is_none() && Calibration::selected(&self.draft.written).is_none();
+        if world == self.runs_in || has_same_defaults {
+            let draft = match world == self.runs_in {
+                true => Arc::clone(&self.draft),
+                false => Arc::new(Draft {
+                    is_live: world == RunsIn::Live,
+                    ..Draft::clone(&self.draft)
+                }),
+            };
             return Ok(Self {
                 runs_in: world,
+                draft,
                 ..self.clone()
             });
         }
-        let draft = self.current_draft()?;
+        let mut draft = self.current_draft()?;
+        if self.source.only.is_none() {
+            draft.is_live = world == RunsIn::Live;
+            let settings = draft
+                .resolve()
+                .map_err(|why| blame_overrides(why, &self.file, &[]))?;
+            return Ok(Self {
+                resolved: Arc::new(serialized(&settings)),
+                settings,
+                runs_in: world,
+                draft: Arc::new(draft),
+                ..self.clone()
+            });
+        }
         Self::from_source(&self.file, &self.source, world, &draft.edits, draft.replays)
     }
 
@@ -190,7 +213,7 @@ impl Scenario {
         replays: Replays,
     ) -> Result<Self, InputError> {
         let file = shown_file(file);
-        let (mut base, lines) = parse(&file, text)?;
+        let (mut base, lines) = parse_toml(&file, text)?;
         take_protocol(&mut base, &lines, &file, NATS)?;
         let only = base.as_object_mut().and_then(|base| base.remove(ONLY));
         let source = Arc::new(Source { base, only, lines });
@@ -220,6 +243,7 @@ impl Scenario {
         let in_file = |problem| source.locate(Merged::in_file(&keys, world, problem), file);
         let mut original = Draft {
             written: value,
+            is_live: world == RunsIn::Live,
             replays,
             ..Draft::default()
         };
@@ -274,6 +298,7 @@ impl Scenario {
     }
 }
 
+/// Reads a text file of at most 1 MiB.
 pub(super) fn read_text(path: &str) -> Result<String, InputError> {
     let error = |line, message: &str| {
         Problem::new(KeyPath::root(), message).into_error(&shown_file(path), line)
@@ -290,10 +315,11 @@ pub(super) fn read_text(path: &str) -> Result<String, InputError> {
     }
     let text =
         super::text::decode(&bytes).map_err(|line| error(Some(line), "is not UTF-8 text"))?;
-    Ok(text.into_owned())
+    Ok(text.to_string())
 }
 
-pub(super) fn parse(file: &str, text: &str) -> Result<(Value, Lines), InputError> {
+/// Parses TOML, keeping the line of each key.
+pub(super) fn parse_toml(file: &str, text: &str) -> Result<(Value, Lines), InputError> {
     let document = toml_edit::Document::parse(text).map_err(|error| InputError {
         file: file.to_owned(),
         line: error.span().map(|span| line_at(text, span.start)),
