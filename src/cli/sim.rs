@@ -80,9 +80,9 @@ pub(super) struct SimArguments {
     /// State limit of --exhaustive; memory grows with it [default: 5M]
     #[arg(long, value_name = "N", requires = "exhaustive", value_parser = protocol::parse_states)]
     max_states: Option<u64>,
-    /// Frames that --exhaustive may lose in a NATS scenario [default: 1]
+    /// Lost frames and early timers that --exhaustive injects into a NATS scenario [default: 1]
     #[arg(long, value_name = "N", requires = "exhaustive")]
-    max_lost: Option<u8>,
+    max_faults: Option<u8>,
     /// Treat warnings as errors
     #[arg(long)]
     strict: bool,

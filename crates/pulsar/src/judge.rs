@@ -15,7 +15,8 @@ use crate::variant::Variant;
 use crate::wait_for;
 use crate::world::World;
 
-pub(crate) const JUDGES: [&str; 16] = [
+/// The names that findings and `expect.judges` use.
+pub const JUDGES: [&str; 16] = [
     "order",
     "prefix",
     "exclusive",

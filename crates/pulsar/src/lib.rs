@@ -20,6 +20,7 @@ mod variant;
 mod wait_for;
 mod world;
 
+pub use judge::JUDGES;
 pub use settings::Settings;
 
 use tidegate_core::protocol::{Control, InvalidKey, Outcome, Protocol, SearchLimits};

@@ -102,7 +102,8 @@ fn canonical(value: &Value, schema: &Value) -> Option<Value> {
             .filter(|n| n.fract() == 0.0 && n.abs() < EXACT)
             .map(|n| n as i64)
     };
-    match definition_name(&schema["$ref"]).or_else(|| schema["type"].as_str())? {
+    let kind = definition_name(&schema["$ref"]).or_else(|| schema["type"].as_str());
+    match kind.unwrap_or_default() {
         "integer" => integer().map(Value::from),
         "number" if value.is_string() => number().map(Value::from),
         "boolean" => keyword(value.as_str()?).parse().ok().map(Value::Bool),

@@ -216,6 +216,11 @@ impl ProtocolRun {
                     ]);
                     lines.extend(rest.iter().map(|next| format!("  waits for {next}")));
                 }
+                _ if self
+                    .outcome
+                    .diagram
+                    .as_ref()
+                    .is_some_and(|diagram| diagram.cause == finding.message) => {}
                 _ => lines.push(format!("{}: {}", finding.judge, finding.message)),
             }
         }

@@ -44,7 +44,7 @@ impl ProtocolCommand for SimArguments {
         refuse_nats_options(&[
             ("--lane or --substrate", !self.lane.words().is_empty()),
             ("--check-determinism", self.check_determinism),
-            ("--max-lost", self.max_lost.is_some()),
+            ("--max-faults", self.max_faults.is_some()),
             ("--trace in Perfetto format", is_perfetto),
         ])?;
         let scenarios = self
@@ -106,8 +106,12 @@ pub(super) fn search_nats(arguments: &SimArguments) -> Result<(), Failure> {
             events,
             findings,
             ..
-        } = exhaustive::search(&scenario.settings, arguments.max_lost.unwrap_or(1), limits)
-            .map_err(|error| arguments.workload.attribute(scenario.locate(error)))?;
+        } = exhaustive::search(
+            &scenario.settings,
+            arguments.max_faults.unwrap_or(1),
+            limits,
+        )
+        .map_err(|error| arguments.workload.attribute(scenario.locate(error)))?;
         let violations: Vec<_> = findings.violations.into_iter().map(Into::into).collect();
         let stalls: Vec<_> = findings.stalls.into_iter().map(Into::into).collect();
         outcome.diagram =
@@ -146,7 +150,10 @@ impl SimArguments {
             self.max_states
                 .map(|states| format!(" --max-states {states}")),
         );
-        command.extend(self.max_lost.map(|lost| format!(" --max-lost {lost}")));
+        command.extend(
+            self.max_faults
+                .map(|faults| format!(" --max-faults {faults}")),
+        );
         command
     }
 

@@ -42,24 +42,24 @@ pub struct Searched {
     pub findings: Findings,
 }
 
-/// Searches a scenario in which up to `max_lost` frames are lost.
+/// Searches a scenario with up to `max_faults` lost frames and early timers.
 ///
 /// # Errors
 /// The scenario needs more than one server, one batch per publisher or the core client.
 pub fn search(
     settings: &Settings,
-    max_lost: u8,
+    max_faults: u8,
     limits: &SearchLimits,
 ) -> Result<Searched, InvalidKey> {
-    let mut state = State::new(&untimed(settings)?, max_lost)?;
+    let mut state = State::new(&untimed(settings)?, max_faults)?;
     let expected = match settings.expect.verdict {
         ExpectedVerdict::Pass | ExpectedVerdict::Failed => Verdict::Pass,
         ExpectedVerdict::Stall => Verdict::Stall,
         ExpectedVerdict::Violation => Verdict::Violation,
     };
     let scope = format!(
-        "Publishes and frames happen in every order, up to {max_lost} of the frames are lost, and a timer may \
-         fire once while frames are in flight. The scenario's faults, probes, rates and costs are ignored. An \
+        "Publishes and frames happen in every order. A fault (at most {max_faults}) loses a frame, or fires a \
+         timer while frames are in flight. The scenario's own faults, probes, rates and costs are ignored. An \
          error or timeout that a lost frame makes unavoidable is not a finding."
     );
     let (outcome, path) = tidegate_check::search(state.clone(), limits, scope, expected);
@@ -127,6 +127,7 @@ fn untimed(settings: &Settings) -> Result<Settings, InvalidKey> {
     let mut settings = settings.clone();
     settings.faults.clear();
     settings.probes.clear();
+    settings.cpu = None;
     settings.stream.storage = Storage::Memory;
     settings.stream.persist_mode = tidegate_scenario::PersistMode::Default;
     let server = settings.server.get_or_insert_default();
@@ -176,14 +177,13 @@ struct State {
     server: Arc<Server>,
     clients: Vec<Arc<Client>>,
     judges: Judges,
-    losses_left: u8,
-    may_tick_early: bool,
+    faults_left: u8,
     finding: Option<Box<Finding>>,
 }
 
 impl State {
-    fn new(settings: &Settings, max_lost: u8) -> Result<Self, InvalidKey> {
-        let mut server = model::server(settings, Lane::Event)
+    fn new(settings: &Settings, max_faults: u8) -> Result<Self, InvalidKey> {
+        let mut server = model::server(settings, Seed(settings.seed), Lane::Event)
             .map_err(|error| InvalidKey::new(error.key, error.message))?
             .server;
         let groups = settings
@@ -220,13 +220,12 @@ impl State {
         let mut state = Self {
             now: Time::ZERO,
             horizon: Time::from_nanos(
-                (HORIZON + u64::from(max_lost)) * timeouts.max().unwrap_or(0),
+                (HORIZON + u64::from(max_faults)) * timeouts.max().unwrap_or(0),
             ),
             server: Arc::new(server),
             clients,
             judges: tidegate_driver::watch::judges(settings, true),
-            losses_left: max_lost,
-            may_tick_early: true,
+            faults_left: max_faults,
             finding: None,
         };
         state.judge(&state.starts());
@@ -276,7 +275,7 @@ impl State {
                 let (operation, sequence) =
                     self.client(id).up.pop_front().expect("the step is enabled");
                 if lost {
-                    self.losses_left -= 1;
+                    self.faults_left -= 1;
                     events.push(dropped(id, Some(operation), sequence));
                 } else {
                     let publish = self.client(id).load.publish(id, operation, sequence);
@@ -291,7 +290,7 @@ impl State {
                 let client = self.client(id);
                 let (frame, answers_commit) = client.down.pop_front().expect("the step is enabled");
                 if lost {
-                    self.losses_left -= 1;
+                    self.faults_left -= 1;
                     events.push(dropped(id, None, reply_sequence(frame)));
                 } else if client
                     .publisher
@@ -305,7 +304,7 @@ impl State {
                 }
             }
             Step::Tick { early } => {
-                self.may_tick_early &= !early;
+                self.faults_left -= u8::from(early);
                 self.tick(&mut events);
             }
         }
@@ -522,7 +521,7 @@ impl System for State {
             );
             for lost in [false]
                 .into_iter()
-                .chain((self.losses_left > 0).then_some(true))
+                .chain((self.faults_left > 0).then_some(true))
             {
                 steps.extend(client.up.front().map(|_| Step::ToServer { id, lost }));
                 steps.extend(client.down.front().map(|_| Step::ToPublisher { id, lost }));
@@ -531,7 +530,7 @@ impl System for State {
         let early = !steps.is_empty();
         if self
             .publishers()
-            .any(|publisher| !early || (self.may_tick_early && publisher.due() < self.horizon))
+            .any(|publisher| !early || (self.faults_left > 0 && publisher.due() < self.horizon))
         {
             steps.push(Step::Tick { early });
         }
