@@ -312,16 +312,23 @@ fn hunt(set: &[&str], seeds: u64) -> Report {
 
 #[test]
 fn a_hunt_finds_and_shrinks_both_deadlocks() {
-    for variant in [
-        "variants=hold-instead-of-return",
-        "variants=broker-set-membership",
+    for (variant, id) in [
+        ("variants=hold-instead-of-return", "deadlock-draining"),
+        ("variants=broker-set-membership", "deadlock-retrying"),
     ] {
         let report = hunt(&[variant], 1_500);
         let found = report
             .findings
             .iter()
-            .find(|finding| finding.id == "deadlock")
+            .find(|finding| finding.id == id)
             .unwrap();
+        assert!(
+            report
+                .findings
+                .iter()
+                .all(|finding| finding.kind == "stall"),
+            "{report}"
+        );
         assert!(found.messages <= 4 && found.faults <= 2, "{report}");
     }
 }

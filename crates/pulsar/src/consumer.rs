@@ -340,7 +340,7 @@ impl Consumer {
 
     /// A held entry frees its permits, which is the best case for the designs that hold.
     fn hold(&mut self, delivery: Delivery, out: Out<'_>) {
-        self.flow.free(delivery.permits());
+        self.flow.refund(delivery.permits());
         self.held.push(delivery);
         out.emit(Event::Held(self.id, delivery.position));
     }
@@ -349,16 +349,20 @@ impl Consumer {
         if self.plan.has(Variant::PauseHoldsFetched) && self.flow.is_paused() {
             return;
         }
-        let mut released: Vec<Delivery>;
+        let released: Vec<Delivery>;
         (self.held, released) = self
             .held
             .iter()
             .copied()
             .partition(|held| self.is_guarded(held.position));
-        released.sort_by_key(|delivery| delivery.position);
-        for delivery in released.into_iter().rev() {
+        for delivery in released {
             self.flow.free(-delivery.permits());
-            self.queue.push_front(delivery);
+            let earlier = self.queue.iter().rposition(|queued| {
+                queued.position < delivery.position
+                    && self.plan.key(queued.position) == self.plan.key(delivery.position)
+            });
+            self.queue
+                .insert(earlier.map_or(0, |index| index + 1), delivery);
         }
     }
 

@@ -9,10 +9,10 @@ use tidegate_core::seed::{Generator, Seed};
 use tidegate_core::units::Span;
 use tidegate_hunt::{Huntable, Problem, Reproduction, Size, Space, Trial, Writer, smaller};
 
-use crate::Settings;
 use crate::event::{Disarm, Event, Requeue};
 use crate::run::drive;
 use crate::settings::{Action, Expect, Fault, KeySettings, Messages, Mode, Style, millis};
+use crate::{Settings, wait_for};
 
 const STATES: [&str; 10] = [
     "retrying hash",
@@ -217,11 +217,11 @@ impl Space for Cases {
             .first()
             .filter(|finding| finding.kind != Verdict::Failed)
         {
-            trial.report(Problem::new(
-                finding.kind.word(),
-                &finding.judge,
-                &finding.message,
-            ));
+            let id = match wait_for::mechanism(&world) {
+                Some(mechanism) if finding.judge == "deadlock" => format!("deadlock-{mechanism}"),
+                _ => finding.judge.clone(),
+            };
+            trial.report(Problem::new(finding.kind.word(), id, &finding.message));
         }
         trial
     }

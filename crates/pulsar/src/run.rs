@@ -218,7 +218,7 @@ impl Recorder {
             }
         }
         outcome.latency_ns = Percentiles::of(other.iter().map(|(_, latency)| *latency).collect());
-        for (label, samples) in [("other keys", other), ("failing keys", failing)] {
+        for (label, samples) in [("failing keys", failing), ("other keys", other)] {
             if with_series && samples.windows(2).any(|pair| pair[0].0 != pair[1].0) {
                 let slices = samples.chunks(samples.len().div_ceil(SERIES_POINTS));
                 let slowest = slices

@@ -108,7 +108,8 @@ impl Wait {
     }
 }
 
-pub(crate) fn explain(world: &World, position: Position) -> Finding {
+/// The cycle that a position waits for, or else the whole chain, and the judge that reports it.
+fn follow(world: &World, position: Position) -> (Vec<Wait>, &'static str) {
     let (mut chain, mut judge) = (Vec::new(), "progress");
     for wait in std::iter::successors(Some(Wait::Ack(position)), |wait| wait.waits_for(world)) {
         let cycle = chain.iter().position(|earlier| *earlier == wait);
@@ -119,6 +120,25 @@ pub(crate) fn explain(world: &World, position: Position) -> Finding {
             break;
         }
     }
+    (chain, judge)
+}
+
+/// The mechanism behind a stall at rest, so that a hunt keeps different cycles apart.
+pub(crate) fn mechanism(world: &World) -> Option<&'static str> {
+    let (chain, _) = follow(world, world.judges.unacked().next()?);
+    chain.iter().find_map(|wait| match wait {
+        Wait::Drain(..) => Some("draining"),
+        Wait::Release(_) => Some("retrying"),
+        Wait::Ceiling(_) => Some("ceiling"),
+        Wait::LookAhead(_) => Some("look-ahead"),
+        Wait::UnackedLimit(..) => Some("unacked-limit"),
+        Wait::Permits(_) => Some("permits"),
+        _ => None,
+    })
+}
+
+pub(crate) fn explain(world: &World, position: Position) -> Finding {
+    let (chain, judge) = follow(world, position);
     let chain: Vec<String> = chain
         .iter()
         .map(|wait| wait.describe(&world.plan))

@@ -13,7 +13,10 @@ use crate::cli::{Failure, Interrupt, worker_pool};
 impl ProtocolCommand for SweepArguments {
     fn run<P: Protocol>(&self) -> Result<(), Failure> {
         let Self { vary, study } = self;
-        if let Some(flag) = study.target.replay().split_whitespace().next() {
+        if let Some(flag) = (study.target.replay() + &study.scale.replay())
+            .split_whitespace()
+            .next()
+        {
             refuse_nats_options(&[(flag, true)])?;
         }
         let scenario = load::<P>(study.file.as_deref(), &study.workload)?.with(
