@@ -29,7 +29,7 @@ use tidegate_driver::client::ClientContext;
 use tidegate_driver::load::PayloadContent;
 use tidegate_model::event::Observer;
 use tidegate_observe::measure::{ConsumerSummary, GeneratorStats, ServerSeries};
-use tidegate_scenario::{IDENTIFIED, LiveSettings, Publishers, Scenario};
+use tidegate_scenario::{Fault, IDENTIFIED, LiveSettings, Publishers, Scenario};
 
 /// How long to tolerate having no server, outside injected faults. This is enough for a restart.
 const WITHOUT_SERVER: Duration = Duration::from_secs(10);
@@ -162,6 +162,15 @@ async fn execute(
             signal = interrupts.next() => return Ok(cut_short(target, signal)),
             checked = check_account(scenario, target, options.say) => checked?,
         }
+    }
+    // As in the simulator, publisher 0 connects to the leader. Otherwise chance placement would add a hop to some runs.
+    if let (Some(servers), Some(stream)) = (options.own_servers, target.streams().first())
+        && let Some(leader) = servers
+            .names()
+            .iter()
+            .position(|name| Some(name) == stream.leader.as_ref())
+    {
+        target.connector().start_at(leader);
     }
     // The stream may hold messages from other runs, even with the same seed.
     let run = xxh3_64(target.connection().client.new_inbox().as_bytes());
@@ -351,6 +360,11 @@ async fn play(
     let mut found = None;
     let is_interrupted = matches!(ended, Ended::Signal(_));
     let settling = async {
+        // Consumers must not drain their backlog on a faster network than the load had.
+        let only_slows = |fault: &Fault| fault.delay.is_some() || fault.bandwidth.is_some();
+        if !is_interrupted && settings.faults.iter().all(only_slows) {
+            consumers.drained().await;
+        }
         if let Some(chaos) = &chaos {
             heal(chaos, target).await?;
         }
