@@ -358,7 +358,7 @@ impl Consumer {
         for delivery in released {
             self.flow.free(-delivery.permits());
             let earlier = self.queue.iter().rposition(|queued| {
-                queued.position < delivery.position
+                queued.first() < delivery.first()
                     && self.plan.key(queued.position) == self.plan.key(delivery.position)
             });
             self.queue

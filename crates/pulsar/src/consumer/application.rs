@@ -7,6 +7,7 @@ use tidegate_core::machine::Time;
 use super::{Consumer, State, Timer};
 use crate::event::{Command, Delivery, Event, Key, MessageId, Out, Position};
 use crate::settings::Style;
+use crate::variant::Variant;
 
 /// The copies that the application owns. Each is a single message.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
@@ -109,6 +110,10 @@ impl Consumer {
         let mut returned = None;
         if self.style() != Style::Admission || self.acquire(message.first(), &queue, out) {
             self.start(message, out);
+        } else if self.plan.has(Variant::HoldInsteadOfReturn) && self.is_guarded(message.position) {
+            // The hand-off has already freed the permit.
+            self.flow.free(-1);
+            self.hold(message, out);
         } else {
             // The unit of return is the entry, so the rest of this copy goes with it.
             let mut last = message.first();
