@@ -112,6 +112,13 @@ study: release ## Repeat the study in docs/choosing-settings.md; needs an idle m
 	  cp $$out/capacity.csv results/capacity/$${vary%%=*}.csv && rm -r $$out || exit; \
 	done
 
+.PHONY: soak-pulsar
+soak: soak-pulsar
+soak-pulsar: release ## Hunt the amended PIP-493 design, and run the larger exhaustive searches
+	$(TIDEGATE) hunt sims/pulsar/open-amended.toml --seeds 1..200000
+	$(TIDEGATE) sim sims/pulsar/pip-493.toml --exhaustive --set 'messages.*.fails=1'
+	$(TIDEGATE) sim sims/nats/exhaustive.toml --exhaustive
+
 soak-timing: ## Also assert on wall time and CPU share; needs an idle machine
 	TIDEGATE_TIMING_CHECKS=1 $(CARGO) test --locked --release --test cli --test live -- --test-threads 1
 

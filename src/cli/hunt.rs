@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, ValueHint};
-use tidegate_hunt::{Limits, Report, Space, Tally};
+use tidegate_core::protocol::Protocol;
+use tidegate_hunt::{Huntable, Limits, Report, Space, Tally};
 
 use super::folder::{self, Folder};
 use super::interrupt::Interrupt;
+use super::protocol::{self, ProtocolCommand};
 use super::workload::WorkloadArguments;
 use super::{Failure, files, print, progress};
 use crate::hunt::NatsSpace;
@@ -139,6 +141,9 @@ fn parse_version(text: &str) -> Result<ServerVersion, String> {
 
 /// Runs the command.
 pub(super) fn hunt(arguments: &HuntArguments) -> Result<(), Failure> {
+    if let Some(result) = protocol::dispatch(arguments.file.as_slice(), arguments) {
+        return result;
+    }
     let mut options = arguments.workload.options();
     if let Some((flag, _)) = options.find(|(flag, _)| ["--slo", "--duration"].contains(flag)) {
         return Err(Failure::Usage(format!(
@@ -157,6 +162,25 @@ pub(super) fn hunt(arguments: &HuntArguments) -> Result<(), Failure> {
         name,
         arguments,
     )
+}
+
+impl ProtocolCommand for HuntArguments {
+    fn run<P: Protocol + Huntable>(&self) -> Result<(), Failure> {
+        protocol::refuse_nats_options(&[
+            ("--synthetic", self.synthetic),
+            ("--profile", self.nats.profile.is_some()),
+            ("--server-version", self.nats.server_version.is_some()),
+            ("--gap", self.nats.gap.is_some()),
+            ("--repaired", self.nats.repaired),
+        ])?;
+        let scenario = protocol::load::<P>(self.file.as_deref(), &self.workload)?;
+        let is_explicit = |key: &str| scenario.is_explicit(key);
+        run(
+            &scenario.settings.space(&is_explicit, protocol::reproduce),
+            scenario.file(),
+            self,
+        )
+    }
 }
 
 /// Hunts in the space of any protocol. `file` names the default output folder.

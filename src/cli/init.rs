@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueHint};
 
 use super::{Failure, files, print, source};
-use crate::scenario::{LiveServers, RunsIn, Scenario};
+use crate::scenario::{LiveServers, RunsIn, Scenario, ScenarioText};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -37,6 +37,7 @@ const EMBEDDED: &[Example] = embed! {
         "quickstart", "window-of-one", "rust-window-of-one", "reject-the-window", "lost-first-ack",
         "lost-flow-ack", "gap-fail", "gap-ok", "bug-false-gap", "api-under-load",
     ],
+    "../../sims/pulsar": ["pip-493", "fm-04-hold-instead-of-return"],
     "../../workloads": [
         "steady-rate", "rate-ramp", "bursts", "payload-mix", "many-fast-publishers", "api-latency",
         "baseline-async", "baseline-atomic", "baseline-fast", "leader-kill-gap-ok",
@@ -110,13 +111,12 @@ pub(super) fn init(arguments: &InitArguments) -> Result<(), Failure> {
 
 fn list() -> Result<(), Failure> {
     for Example { name, text } in EMBEDDED {
-        let scenario = Scenario::parse_for(name, text, RunsIn::Live)?;
-        let worlds = scenario
-            .check_live(LiveServers::Own(3), false)
+        let worlds = Scenario::parse_for(name, text, RunsIn::Live)
+            .and_then(|scenario| scenario.check_live(LiveServers::Own(3), false))
             .map_or("sim", |_| "sim, live");
         print::out(&format!(
-            "{name:24}{worlds:11}{}\n",
-            scenario.settings.about
+            "{name:30}{worlds:11}{}\n",
+            ScenarioText::parse(name, text)?.about()
         ))?;
     }
     Ok(())

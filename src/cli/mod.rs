@@ -23,6 +23,7 @@ mod live_progress;
 mod output;
 mod print;
 mod progress;
+mod protocol;
 mod report;
 mod results;
 mod scale;

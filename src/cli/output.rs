@@ -100,8 +100,8 @@ struct Several {
 /// What was written, for the exit status.
 #[derive(Default)]
 pub(super) struct Written {
-    left: Option<String>,
-    unexpected: Vec<String>,
+    pub(super) left: Option<String>,
+    pub(super) unexpected: Vec<String>,
 }
 
 impl Output {

@@ -6,6 +6,7 @@ use clap::{Args, ValueEnum, ValueHint};
 
 use super::Failure;
 use super::print;
+use super::protocol;
 use super::results;
 use crate::report::chart::{self, ChartError};
 use crate::report::{
@@ -78,9 +79,11 @@ pub(super) enum ChartFiles {
 pub(super) fn run(arguments: &ReportArguments) -> Result<(), Failure> {
     // Files are validated now and read again below. A pipe can only be read once, so its runs are kept.
     let mut inputs = Vec::new();
+    let mut protocol_runs = Vec::new();
     for path in &arguments.results {
         let mut piped = (!path.is_file() && !path.is_dir()).then(Vec::new);
-        let files = results::files(path)?;
+        let mut files = results::files(path)?;
+        protocol_runs.extend(protocol::take_results(&mut files)?);
         results::for_each_run(&files, |run| {
             if let Some(runs) = &mut piped {
                 runs.push(run);
@@ -105,6 +108,16 @@ pub(super) fn run(arguments: &ReportArguments) -> Result<(), Failure> {
             None => results::for_each_run(&files, &mut write)?,
         }
     }
+    for run in protocol_runs {
+        let name = format!("{}-{}", stem_of(Path::new(&run.file)), run.label());
+        let page = write_document(
+            &run.document(),
+            &arguments.out.join(names.take(&name)),
+            arguments.charts,
+        )?;
+        print::out(&format!("{}\n", page.display()))?;
+        pages += 1;
+    }
     let word = if pages == 1 { "page" } else { "pages" };
     print::note(&format!("{pages} {word} in {}", arguments.out.display()));
     Ok(())
@@ -117,10 +130,28 @@ pub(super) fn write_run(
     base: &Path,
     charts: ChartFiles,
 ) -> Result<PathBuf, Failure> {
+    write_page(&chart::all(run), page(run), base, charts)
+}
+
+/// Like [`write_run`], for a run of another protocol or an exhaustive search.
+pub(super) fn write_document(
+    document: &tidegate_study::Document,
+    base: &Path,
+    charts: ChartFiles,
+) -> Result<PathBuf, Failure> {
+    write_page(&document.charts, document.html(), base, charts)
+}
+
+fn write_page(
+    all: &[chart::Chart],
+    page: Result<String, ChartError>,
+    base: &Path,
+    charts: ChartFiles,
+) -> Result<PathBuf, Failure> {
     let cannot = |path: &Path, why: &dyn std::fmt::Display| {
         Failure::Surroundings(format!("cannot write {}: {why}", path.display()))
     };
-    for chart in chart::all(run) {
+    for chart in all {
         let name = |extension: &str| with_suffix(base, &format!("-{}.{extension}", chart.name));
         if matches!(charts, ChartFiles::All | ChartFiles::Svg) {
             let path = name("svg");
@@ -133,7 +164,7 @@ pub(super) fn write_run(
         }
     }
     let path = with_suffix(base, ".html");
-    let text = page(run).map_err(|why: ChartError| cannot(&path, &why))?;
+    let text = page.map_err(|why: ChartError| cannot(&path, &why))?;
     write_atomically(&path, text.as_bytes()).map_err(|why| cannot(&path, &why))?;
     Ok(path)
 }

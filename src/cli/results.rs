@@ -28,6 +28,11 @@ pub(super) fn for_each_run(
             path.push(RESULT_FILE);
         }
         let name = path.display().to_string();
+        if super::protocol::is_result(&path) {
+            return Err(Failure::Usage(format!(
+                "{name}: this command takes NATS runs; `tidegate report` renders this result, and `tidegate sweep` compares settings"
+            )));
+        }
         let file = File::open(&path).map_err(|why| InputError {
             file: name.clone(),
             line: None,

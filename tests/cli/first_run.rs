@@ -147,6 +147,15 @@ fn init_writes_every_example_and_never_overwrites() {
         let name = line.split(' ').next().unwrap();
         sandbox.run(&["init", name]).expect(0);
         let path = sandbox.path(&format!("{name}.toml"));
+        if fs::read_to_string(&path)
+            .unwrap()
+            .contains("protocol = \"pulsar\"")
+        {
+            sandbox
+                .run(&["sim", path.to_str().unwrap(), "--json"])
+                .expect(0);
+            continue;
+        }
         let scenario = tidegate::Scenario::read(path.to_str().unwrap()).unwrap();
         scenario
             .check_simulatable(scenario.settings.lane())

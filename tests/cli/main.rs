@@ -20,6 +20,7 @@ mod input;
 mod live;
 mod output;
 mod profiles;
+mod protocol;
 mod raw;
 mod readme;
 mod report;

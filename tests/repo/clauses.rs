@@ -374,7 +374,7 @@ fn tree() -> Known {
             learn_source(&mut known, name, &read(name));
         }
     }
-    for name in files("sims", "toml") {
+    for name in files("sims/nats", "toml") {
         learn_scenario(&mut known, &name, &read(&name));
     }
     for name in files("tests/vectors", "json") {

@@ -20,6 +20,7 @@ mod lawful;
 mod leader_changes;
 mod load;
 mod offered;
+mod pulsar;
 mod raft;
 mod scenarios;
 mod timing;

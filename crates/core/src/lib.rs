@@ -4,6 +4,7 @@ pub mod cpu;
 pub mod diagram;
 pub mod machine;
 pub mod net;
+pub mod protocol;
 pub mod queue;
 pub mod seed;
 pub mod tournament;

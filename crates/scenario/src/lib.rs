@@ -29,6 +29,7 @@ mod portable;
 mod probe_checks;
 mod probes;
 mod profiles;
+mod protocol;
 mod publishers;
 mod read;
 mod release;
@@ -67,6 +68,7 @@ pub use only::RunsIn;
 pub use payload::{IDENTIFIED, PayloadSize, SizeRange, SizeSpread, WeightedSize};
 pub use portable::PortableScenario;
 pub use probes::{Probe, ProbeOperation};
+pub use protocol::{ProtocolScenario, ScenarioText};
 pub use publishers::{
     ClientKind, Commit, GapSetting, Gate, HeaderRule, Pause, ProfileName, Publishers,
     SubjectChoice, SubjectTemplate, Subjects,

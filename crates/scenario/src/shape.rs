@@ -14,8 +14,12 @@ use tidegate_core::units::{BitRate, Bytes, Span};
 
 /// Checks a whole file.
 pub(super) fn check_shape(file: &Value) -> Result<(), Problem> {
+    check_against(file, settings_schema())
+}
+
+/// Checks a file of any protocol. References in `schema` resolve against the NATS definitions.
+pub(super) fn check_against(file: &Value, schema: &Value) -> Result<(), Problem> {
     check_format(file)?;
-    let schema = settings_schema();
     walk(file, schema, schema, &KeyPath::root())
 }
 
@@ -96,7 +100,9 @@ fn check_object(
             // Serialized settings represent an omitted key as null.
             Some(_) if value.is_null() => {}
             Some(schema) => walk(value, schema, schema, &path.key(name))?,
-            None if path.is_root() => return Err(unknown(name, &with_only(known), path)),
+            None if std::ptr::eq(schema, settings_schema()) => {
+                return Err(unknown(name, &with_only(known), path));
+            }
             None => return Err(unknown(name, known, path)),
         }
     }

@@ -2,9 +2,10 @@
 
 use std::io::{self, Write};
 
+use tidegate_core::diagram::Diagram;
 use tidegate_report::chart::{Caption, Chart, ChartError};
 use tidegate_report::text::{count, duration, escape_html, printable, short};
-use tidegate_report::{Column, STYLE, World};
+use tidegate_report::{Column, STYLE, World, diagram};
 
 use crate::lab::Header;
 
@@ -44,6 +45,7 @@ pub struct Document {
     pub charts: Vec<Chart>,
     pub(crate) details: Vec<String>,
     pub(crate) tiles: Vec<(String, String)>,
+    pub(crate) diagram: Option<Diagram>,
     pub(crate) tables: Vec<Table>,
     /// Tables that only the page shows.
     pub(crate) appendix: Vec<Table>,
@@ -117,6 +119,7 @@ impl Document {
             charts: Vec::new(),
             details: Vec::new(),
             tiles: Vec::new(),
+            diagram: None,
             tables: Vec::new(),
             appendix: Vec::new(),
         }
@@ -127,6 +130,10 @@ impl Document {
         let mut lines = vec![self.headline(), self.header.subject()];
         lines.extend((!self.details.is_empty()).then(String::new));
         lines.extend(self.details.iter().cloned());
+        if let Some(diagram) = &self.diagram {
+            lines.push(String::new());
+            lines.extend(diagram::text(diagram).lines().map(str::to_owned));
+        }
         lines.extend(self.tables.iter().flat_map(Table::text));
         lines.push(String::new());
         lines.extend(self.notes().iter().map(|note| format!("note  {note}")));
@@ -177,6 +184,7 @@ impl Document {
             answer = escape_html(&self.headline()),
             details = elements("p", &self.details),
             tiles = tiles.collect::<String>(),
+            diagram = self.diagram.as_ref().map(diagram::html).unwrap_or_default(),
             charts = charts.collect::<Result<String, ChartError>>()?,
             tables = tables.chain(appendix).collect::<String>(),
             notes = elements("li", &self.notes()),
@@ -193,19 +201,20 @@ impl Document {
     }
 
     fn notes(&self) -> Vec<String> {
-        let caveat = (self.header.world == World::Sim).then(|| {
-            let costs = self
-                .header
-                .calibration
-                .as_deref()
-                .unwrap_or("uncalibrated costs");
-            let caveat = if self.header.is_calibrated {
-                ""
-            } else {
-                MODEL_CAVEAT
-            };
-            format!("Simulated with {costs}.{caveat}")
-        });
+        let caveat =
+            (self.header.world == World::Sim && self.header.protocol.is_none()).then(|| {
+                let costs = self
+                    .header
+                    .calibration
+                    .as_deref()
+                    .unwrap_or("uncalibrated costs");
+                let caveat = if self.header.is_calibrated {
+                    ""
+                } else {
+                    MODEL_CAVEAT
+                };
+                format!("Simulated with {costs}.{caveat}")
+            });
         self.header.notes.iter().cloned().chain(caveat).collect()
     }
 }
@@ -231,7 +240,8 @@ impl Header {
             ..
         } = self;
         format!(
-            "{file} · {runs} runs · seed {seed} · config {config_hash} · tidegate {}",
+            "{file} · {runs} run{} · seed {seed} · config {config_hash} · tidegate {}",
+            if *runs == 1 { "" } else { "s" },
             env!("CARGO_PKG_VERSION")
         )
     }

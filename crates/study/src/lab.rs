@@ -123,6 +123,32 @@ pub(crate) struct Header {
     pub(crate) runs: usize,
     pub(crate) partial: bool,
     pub(crate) notes: Vec<String>,
+    /// `None` for NATS load, whose reports add figures and caveats of their own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) protocol: Option<String>,
+}
+
+impl Header {
+    /// A header for simulations of `protocol`, before the first run.
+    pub(crate) fn simulated(protocol: &str, file: &str, config_hash: &str, replay: &str) -> Self {
+        Self {
+            format: FORMAT,
+            tool_version: env!("CARGO_PKG_VERSION"),
+            world: World::Sim,
+            file: file.to_owned(),
+            workload: String::new(),
+            seed: 0,
+            config_hash: config_hash.to_owned(),
+            slo: None,
+            replay: replay.to_owned(),
+            runs: 0,
+            partial: false,
+            notes: Vec::new(),
+            calibration: None,
+            is_calibrated: false,
+            protocol: Some(protocol.to_owned()),
+        }
+    }
 }
 
 impl<'a> Lab<'a> {
@@ -158,6 +184,7 @@ impl<'a> Lab<'a> {
             replay,
             runs: 0,
             partial: false,
+            protocol: None,
             notes: outside
                 .into_iter()
                 .chain(ignored)

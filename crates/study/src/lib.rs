@@ -8,6 +8,7 @@ pub mod capacity;
 mod document;
 mod estimate;
 mod lab;
+mod protocol;
 mod sample;
 pub mod sweep;
 pub mod tune;
@@ -16,5 +17,6 @@ mod workload;
 
 pub use document::{Document, Study};
 pub use lab::{Forecast, Lab, Runner, StudyError, Trial};
+pub use protocol::ProtocolRun;
 pub use sample::Sample;
 pub use vary::Vary;

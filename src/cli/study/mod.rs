@@ -2,6 +2,7 @@
 
 mod calibrate;
 mod output;
+mod protocol;
 mod runner;
 
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ pub(super) use self::calibrate::{CalibrateArguments, calibrate};
 use self::output::Output;
 use self::runner::StudyRunner;
 use super::interrupt::Interrupt;
+use super::protocol::dispatch;
 use super::scale::ScaleArguments;
 use super::target::TargetArguments;
 use super::workload::WorkloadArguments;
@@ -156,7 +158,11 @@ pub(super) fn capacity(
     })
 }
 
-pub(super) fn sweep(SweepArguments { vary, study }: &SweepArguments) -> Result<(), Failure> {
+pub(super) fn sweep(arguments: &SweepArguments) -> Result<(), Failure> {
+    let SweepArguments { vary, study } = arguments;
+    if let Some(result) = dispatch(study.file.as_slice(), arguments) {
+        return result;
+    }
     let is_given = |flag| study.workload.options().any(|(name, _)| name == flag);
     let fix_totals = |vary: &Vary| {
         vary.clone()
@@ -187,7 +193,7 @@ impl StudyArguments {
         let scenario = self.load(cluster.as_ref().map(Cluster::kind))?;
         let interrupt = Interrupt::catch()?;
         let name = command.split_once(' ').map_or(command, |(name, _)| name);
-        let output = Output::open(self, name, &scenario, cluster.is_some())?;
+        let output = Output::open(self, name, &scenario.file, cluster.is_some())?;
         let mut runner = StudyRunner::new(
             cluster,
             worker_pool::threads(self.jobs),
@@ -195,12 +201,7 @@ impl StudyArguments {
             &interrupt.cancel,
         )
         .scaled(&self.scale)?;
-        let failure = |error, left| match (error, interrupt.signal()) {
-            (StudyError::Cancelled, Some(number)) => Failure::Signal { number, left },
-            (StudyError::Input(error), _) => self.workload.attribute(error),
-            (StudyError::Usage(message), _) => Failure::Usage(message),
-            (error, _) => Failure::Surroundings(error.to_string()),
-        };
+        let failure = |error, left| self.failure(error, &interrupt, left);
         let repeats = self.repeats.map(|repeats| repeats as usize);
         let conducted = Lab::new(&scenario, &mut runner, repeats, self.replay(command, vary))
             .and_then(|mut lab| {
@@ -231,6 +232,15 @@ impl StudyArguments {
                 "--strict: the result has the warning {code}"
             ))),
             None => Ok(()),
+        }
+    }
+
+    fn failure(&self, error: StudyError, interrupt: &Interrupt, left: Option<String>) -> Failure {
+        match (error, interrupt.signal()) {
+            (StudyError::Cancelled, Some(number)) => Failure::Signal { number, left },
+            (StudyError::Input(error), _) => self.workload.attribute(error),
+            (StudyError::Usage(message), _) => Failure::Usage(message),
+            (error, _) => Failure::Surroundings(error.to_string()),
         }
     }
 

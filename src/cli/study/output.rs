@@ -7,7 +7,6 @@ use std::path::Path;
 use tidegate_study::{Document, Study};
 
 use super::StudyArguments;
-use crate::Scenario;
 use crate::cli::folder::{self, Folder};
 use crate::cli::{Failure, print};
 use crate::report::{AtomicFile, csv, parquet, write_atomically};
@@ -23,12 +22,12 @@ impl<'a> Output<'a> {
     pub(super) fn open(
         arguments: &StudyArguments,
         command: &'a str,
-        scenario: &Scenario,
+        file: &str,
         live: bool,
     ) -> Result<Self, Failure> {
         let name = format!(
             "{}-{command}-{}",
-            folder::stem(&scenario.file),
+            folder::stem(file),
             if live { "live" } else { "sim" }
         );
         Self::named(command, &name, arguments.out.as_deref(), arguments.json)

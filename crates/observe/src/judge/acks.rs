@@ -7,7 +7,7 @@ use tidegate_model::nats::{BatchSequence, GapMode};
 
 /// In gap mode `fail`, a flow ack means that every message up to its sequence is stored or
 /// deduplicated. In gap mode `ok`, it only must not exceed the highest sequence received.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct AcksCoverWhatTheyClaim {
     gap: GapMode,
     /// The contiguous prefix of stored or deduplicated messages.

@@ -7,7 +7,7 @@ use tidegate_model::nats::BatchSequence;
 /// Each flow ack announces the maximum number of messages until the next. Only a jump (a gap,
 /// rejected messages or duplicates) lets an ack span several intervals, and a commit on the
 /// boundary gets only its PubAck. The granted flow never exceeds the requested one.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct AcksComeAsOftenAsPromised {
     asked: u16,
     flow: u16,

@@ -42,7 +42,7 @@ pub enum ClientChecks {
     Calls,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(super) struct ClientJudges {
     sees_calls: bool,
     gap: GapMode,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use tidegate_model::nats::BatchSequence;
 
 /// The highest batch sequence up to which everything is stored or a duplicate.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Contiguous {
     up_to: u64,
     /// Duplicates beyond the prefix.

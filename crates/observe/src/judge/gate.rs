@@ -9,7 +9,7 @@ use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 /// No message is sent while the window is full according to the latest ack received. A shrinking
 /// flow may leave a publisher above its window, which is allowed as long as it does not send. Pings
 /// are exempt. The second message must wait for the first reply.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct NothingSentThroughAShutGate {
     window: Window,
     opened: bool,
@@ -22,7 +22,7 @@ pub struct NothingSentThroughAShutGate {
 
 /// The sample code of ADR-50 checks the window after each publish but the first. An ack that
 /// lowers the flow between two calls therefore cannot stop the next message.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Hash)]
 struct Allowance {
     sent: BatchSequence,
     /// The window has been open since that message.

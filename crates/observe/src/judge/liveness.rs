@@ -33,7 +33,7 @@ pub struct Stall {
     pub outage: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Wait {
     FirstReply,
     Gate,
@@ -42,7 +42,7 @@ enum Wait {
 
 /// No wait outlasts the publisher's ack timeout, and a wait for a reply that will never arrive is a
 /// stall.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct EveryPublisherEnds {
     ack_timeout: Time,
     gap: GapMode,

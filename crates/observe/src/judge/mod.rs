@@ -20,6 +20,7 @@ mod server;
 mod waits;
 
 use std::collections::BTreeSet;
+use std::hash::{Hash, Hasher};
 
 use client::{ClientJudges, Rule};
 use environment::Environment;
@@ -449,6 +450,11 @@ impl Judges {
         }
     }
 
+    /// The findings so far.
+    pub const fn findings(&self) -> &Findings {
+        &self.findings
+    }
+
     /// Returns the findings at the end of the run. A batch that is still open counts as one.
     pub fn finish(mut self, at: Time) -> Findings {
         for (batch, case) in self.cases.iter().filter(|(_, case)| !case.ended) {
@@ -474,6 +480,17 @@ impl Judges {
             self.findings.excused = found.lost_to_power;
         }
         self.findings
+    }
+}
+
+/// Hashes what decides future verdicts on one server without faults, so that a search can merge states.
+impl Hash for Judges {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        for (batch, case) in self.cases.iter() {
+            (batch, case.ended, case.open_at_server).hash(hasher);
+            (&case.acks, &case.pub_ack, &case.once, &case.cadence).hash(hasher);
+            (&case.gate, &case.liveness, &case.client, &case.server).hash(hasher);
+        }
     }
 }
 

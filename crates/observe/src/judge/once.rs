@@ -6,7 +6,7 @@ use tidegate_model::nats::BatchSequence;
 
 /// Within a batch, messages go into the stream in the order of their sequences and each at most
 /// once, in either gap mode.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct NothingStoredTwice {
     last: BatchSequence,
 }

@@ -8,7 +8,7 @@ use tidegate_model::nats::{BatchSequence, GapMode, Operation, StreamSequence};
 
 /// `seq` is the stream sequence of the batch's last stored message. `count` is the batch sequence
 /// reached: the end of the contiguous prefix in gap mode `fail`, the highest in gap mode `ok`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct PubAckAgreesWithTheStream {
     gap: GapMode,
     contiguous: Contiguous,

@@ -11,7 +11,7 @@ pub(super) const PROTOCOL: Rule = (
     "fast.gap.backward, fast.check.ok, fast.error.unknown-ping: the server reports what it does to a batch",
 );
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct ServerJudge {
     /// A commit, gap report or flow error would explain a PubAck.
     may_end: bool,

@@ -3,6 +3,7 @@
 mod check;
 mod coverage;
 pub mod determinism;
+pub mod exhaustive;
 mod fabric;
 mod host;
 mod leak;

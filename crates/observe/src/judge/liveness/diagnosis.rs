@@ -8,7 +8,7 @@ use tidegate_model::event::Event;
 use tidegate_model::nats::Operation;
 
 /// The history of a batch that only a diagnosis needs.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Evidence {
     started_at: Time,
     pinged_at: Option<Time>,
