@@ -58,7 +58,8 @@ pub(super) fn normalize(document: &mut Value) {
     walk(document, settings_schema());
 }
 
-fn walk(value: &mut Value, schema: &Value) {
+/// Normalizes `value` by its schema alone.
+pub(super) fn walk(value: &mut Value, schema: &Value) {
     let definition = resolved(schema);
     if let Some(choices) = definition["anyOf"].as_array() {
         if let Some(word) = choices
@@ -101,7 +102,8 @@ fn canonical(value: &Value, schema: &Value) -> Option<Value> {
             .filter(|n| n.fract() == 0.0 && n.abs() < EXACT)
             .map(|n| n as i64)
     };
-    match definition_name(&schema["$ref"]).or_else(|| schema["type"].as_str())? {
+    let kind = definition_name(&schema["$ref"]).or_else(|| schema["type"].as_str());
+    match kind.unwrap_or_default() {
         "integer" => integer().map(Value::from),
         "number" if value.is_string() => number().map(Value::from),
         "boolean" => keyword(value.as_str()?).parse().ok().map(Value::Bool),
@@ -120,7 +122,7 @@ fn matching_word(value: &Value, schema: &Value) -> Option<Value> {
         .cloned()
 }
 
-fn keyword(text: &str) -> String {
+pub(super) fn keyword(text: &str) -> String {
     text.trim()
         .to_lowercase()
         .replace(['_', ' '], "-")
