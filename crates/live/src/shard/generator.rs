@@ -47,7 +47,7 @@ impl Generator {
             && (sharding.workers.is_some() || sharding.threads.is_some_and(is_shared))
         {
             return Err(refuse(format!(
-                "faults[{fault}]: counts the publishers' events, which needs a single thread; remove --threads and --control, or start the fault with `at`"
+                "faults[{fault}]: counts the publishers' events, which needs a single thread; remove --threads and --control, or replace `after` with `from`"
             )));
         }
         if let Some(workers) = &sharding.workers {
