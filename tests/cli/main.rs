@@ -7,6 +7,7 @@ mod common;
 
 use common::sandbox;
 
+mod calibrate;
 mod compare;
 mod compatibility;
 mod conform;
@@ -14,6 +15,7 @@ mod diagram;
 mod examples;
 mod first_run;
 mod fixtures;
+mod hunt;
 mod input;
 mod live;
 mod output;

@@ -31,6 +31,7 @@ mod probes;
 mod profiles;
 mod publishers;
 mod read;
+mod release;
 mod replay;
 mod schema;
 mod set;
@@ -43,6 +44,7 @@ mod stream;
 mod stream_config;
 mod subjects;
 mod text;
+mod variant;
 mod worlds;
 
 pub use arrival::{
