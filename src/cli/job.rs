@@ -1,14 +1,17 @@
 //! Simulation jobs: how commands describe them, and how a worker runs them.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use serde::{Deserialize, Serialize};
 use tidegate_control::{Bytes, Coordinator, JobError, decode, encode};
+use tidegate_hunt::{ChunkedSearch, Limits, Tally};
 use tidegate_scenario::PortableScenario;
 use tidegate_study::{Sample, StudyError, Trial};
 
 use super::Failure;
+use crate::hunt::NatsSpace;
 use crate::scenario::{RunsIn, Slo};
 use crate::{Cancel, InputError, RunOptions, Target};
 
@@ -17,11 +20,56 @@ use crate::{Cancel, InputError, RunOptions, Target};
 pub(super) enum Job {
     /// One run of a study. Its result is a [`Sample`].
     Trial {
-        scenario: PortableScenario,
+        scenario: Box<PortableScenario>,
         seed: u64,
         slo: Option<String>,
         strict: bool,
     },
+    /// Some seeds of a hunt. Its result is a [`Tally`].
+    Search(SearchSpace, RangeInclusive<u64>),
+}
+
+/// What determines the cases of a hunt.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum SearchSpace {
+    Nats {
+        scenario: Box<PortableScenario>,
+        synthetic: bool,
+    },
+}
+
+impl SearchSpace {
+    fn search(self, limits: &Limits) -> Result<Tally, JobError> {
+        match self {
+            Self::Nats {
+                scenario,
+                synthetic,
+            } => {
+                let scenario = scenario.restore(RunsIn::Sim).map_err(invalid)?;
+                let space = NatsSpace::new(&scenario, synthetic, None).map_err(invalid)?;
+                Ok(tidegate_hunt::search(&space, limits))
+            }
+        }
+    }
+
+    /// Searches on the workers. A failure after the first results is returned with the partial tally.
+    pub(super) fn distribute(
+        &self,
+        coordinator: &Coordinator,
+        limits: &Limits,
+    ) -> Result<(Tally, Option<JobError>), JobError> {
+        let search = ChunkedSearch::new(limits);
+        let jobs = search
+            .chunks()
+            .map(|seeds| Job::Search(self.clone(), seeds));
+        let ended = coordinator
+            .map(jobs, || search.is_over())
+            .try_for_each(|tally| tally.map(|tally| search.record(tally)));
+        match ended {
+            Err(error) if !search.has_seeds() => Err(error),
+            ended => Ok((search.finish(ended.is_err()), ended.err())),
+        }
+    }
 }
 
 impl Job {
@@ -30,7 +78,7 @@ impl Job {
         // Only here can an error name the file and line.
         scenario.check_simulatable(scenario.settings.lane())?;
         Ok(Self::Trial {
-            scenario: scenario.portable()?,
+            scenario: Box::new(scenario.portable()?),
             seed: trial.seed,
             slo: (!slo.objectives.is_empty()).then(|| slo.to_string()),
             strict,
@@ -59,6 +107,13 @@ pub(super) fn simulate(job: &[u8], stop: &Arc<AtomicBool>) -> Result<Bytes, JobE
                 .cancel(&Cancel::from_flag(Arc::clone(stop)));
             let result = crate::run(&scenario, Target::Simulator, options).map_err(invalid)?;
             Ok(success(&Sample::of(&result, &slo.unwrap_or_default())))
+        }
+        Job::Search(space, seeds) => {
+            let limits = Limits::default()
+                .seeds(seeds)
+                .jobs(1)
+                .stop(Arc::clone(stop));
+            Ok(success(&space.search(&limits)?))
         }
     }
 }

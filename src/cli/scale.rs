@@ -41,10 +41,16 @@ impl ControlArguments {
         if self.control.is_empty() && self.control_context.is_none() {
             return Ok(None);
         }
+        let creds = if self.control_creds.is_some() {
+            "--control-creds"
+        } else {
+            "NATS_CREDS"
+        };
         self.resolve().map_err(|failure| {
             Failure::Usage(
                 failure
                     .to_string()
+                    .replace("NATS_CREDS", creds)
                     .replace("NATS_", PREFIX)
                     .replace("--servers", "--control"),
             )

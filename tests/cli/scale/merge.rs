@@ -8,12 +8,12 @@ use tidegate::seed::Seed;
 use tidegate::watch::{Observers, ShardObservations};
 use tidegate::{Lane, Scenario};
 use tidegate_control::{decode, encode};
-use tidegate_observe::measure::{CpuUsage, GeneratorStats, latency_histogram};
+use tidegate_observe::measure::{CpuUsage, GeneratorStats, Series, latency_histogram};
 use tidegate_scenario::PortableScenario;
 
 use crate::common::{files, run_in};
 
-/// Bursts, late messages, gaps and a stall, from publishers that end at very different times.
+/// Bursts, late messages, a gap and a long wait, from publishers that end at very different times.
 const MIXED: &str = r#"
 format = 1
 [[publishers]]
@@ -77,18 +77,38 @@ impl Observer for ClientEvents {
     }
 }
 
+/// The bucket, value and count of every sample. Encodings differ, since they include the allocated range.
+fn take_histograms(series: &mut Series) -> Vec<(usize, u64, u64)> {
+    let mut samples = Vec::new();
+    for column in [&mut series.ack_latency_ns, &mut series.response_time_ns] {
+        for bucket in 0..column.max.len() {
+            if let Some(histogram) = column.histogram(bucket).unwrap() {
+                samples.extend(
+                    histogram
+                        .iter_recorded()
+                        .map(|it| (bucket, it.value_iterated_to(), it.count_at_value())),
+                );
+            }
+        }
+        column.hdr_histogram_v2.clear();
+    }
+    samples
+}
+
 #[test]
 fn merged_shards_equal_one_observer() {
     for (shards, warm_up) in [(2, "0s"), (3, "auto"), (6, "1ms"), (6, "auto")] {
-        let scenario = Scenario::parse("mixed", &format!("warm_up = '{warm_up}'{MIXED}")).unwrap();
-        let observers = || Observers::new(&scenario.settings, false, None);
+        let scenario = Scenario::parse("mixed", MIXED).unwrap();
+        let mut settings = scenario.settings.clone();
+        settings.warm_up = serde_json::from_value(warm_up.into()).unwrap();
+        let observers = || Observers::new(&settings, false, None);
         let mut seen = ClientEvents::default();
         let end = run_in(&scenario, shards.into(), Lane::Event, Some(&mut seen)).end;
         let mut whole = observers();
         for (_, (at, event)) in &seen.events {
             whole.see(*at, event);
         }
-        let whole = whole.finish(end);
+        let mut whole = whole.finish(end);
         assert!(whole.summary.totals.gaps > 0 && !whole.findings.long_waits.is_empty());
 
         let parts = (0..shards).map(|shard| {
@@ -106,6 +126,10 @@ fn merged_shards_equal_one_observer() {
         let peaks = &whole.summary.series.in_flight_max;
         let bounds = std::mem::replace(&mut merged.summary.series.in_flight_max, peaks.clone());
         assert!(bounds.iter().zip(peaks).all(|(bound, peak)| bound >= peak));
+        assert_eq!(
+            take_histograms(&mut merged.summary.series),
+            take_histograms(&mut whole.summary.series)
+        );
         assert_eq!(merged.summary, whole.summary);
         assert_eq!(merged.findings, whole.findings);
     }

@@ -190,9 +190,9 @@ fn assert_complete(result: &Value, messages: u64, threads: usize) {
 
 #[test]
 fn threads_share_groups_streams_and_connections() {
-    let file = "warm_up = '0s'\nstream.count = 2\nlive.connections = 4\n\
-                [[publishers]]\ncount = 6\nmessages = 100\nbatches = 3\n\
-                [[publishers]]\nclient = 'jetstream-extra'\nmessages = 200";
+    let file = "warm_up = '0s'\nstream = { count = 2, subjects = ['load.{stream}.>'] }\nlive.connections = 4\n\
+                [[publishers]]\nsubject = 'load.{stream}.a'\ncount = 6\nmessages = 100\nbatches = 3\n\
+                [[publishers]]\nsubject = 'load.{stream}.b'\nclient = 'jetstream-extra'\nmessages = 200";
     let sandbox = Sandbox::with(&[("load.toml", file)]);
     for (requested, used) in [(3, 3), (64, 4)] {
         let done = sandbox.run(&words(&format!(
@@ -300,7 +300,7 @@ fn a_worker_loads_only_its_own_target() {
         let _worker = pool.worker("a", &options);
         let done = pool
             .run(&format!(
-                "live --json --workers 1 {}",
+                "live --messages 5 --json --workers 1 {}",
                 servers(&pool.control)
             ))
             .expect(3);
@@ -373,16 +373,26 @@ fn a_distributed_sweep_equals_a_local_one() {
 }
 
 #[test]
+fn a_distributed_hunt_equals_a_local_one() {
+    let hunt = Pool::new().compare_despite_a_kill("hunt --profile jetstream-extra --publishers 1 --messages 60 --replicas 1 --seeds 1..16 --json");
+    assert_eq!(hunt["seeds"], 16);
+    assert_ne!(hunt["findings"], json!([]));
+}
+
+#[test]
 fn conflicting_options_are_explained() {
     for (line, advice) in [
         ("worker", "needs --control"),
-        ("live --workers 2", "needs --control"),
-        ("live --control 127.0.0.1:1 --workers 2", "--servers"),
+        ("live --messages 5 --workers 2", "needs --control"),
         (
-            "live --control 127.0.0.1:1 --servers 127.0.0.1:1",
+            "live --messages 5 --control 127.0.0.1:1 --workers 2",
+            "--servers",
+        ),
+        (
+            "live --messages 5 --control 127.0.0.1:1 --servers 127.0.0.1:1",
             "needs --workers",
         ),
-        ("tune --threads 2", "--jobs"),
+        ("tune --publishers 2 --threads 2", "--jobs"),
         (
             "worker --control nats://user:hunter2@127.0.0.1:1",
             "TIDEGATE_CONTROL_URL",
