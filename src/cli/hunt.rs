@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, ValueHint};
-use tidegate_hunt::{Limits, Report, Space, Tally};
+use tidegate_hunt::{Limits, Report, Space};
 
 use super::folder::{self, Folder};
 use super::interrupt::Interrupt;
+use super::job::SearchSpace;
+use super::scale::PoolArguments;
 use super::workload::WorkloadArguments;
 use super::{Failure, files, print, progress};
 use crate::hunt::NatsSpace;
@@ -64,6 +66,8 @@ pub(super) struct HuntArguments {
     pub(super) nats: NatsArguments,
     #[command(flatten)]
     pub(super) workload: WorkloadArguments,
+    #[command(flatten)]
+    pool: PoolArguments,
 }
 
 #[derive(Args, Debug, Default, PartialEq, Eq)]
@@ -154,6 +158,10 @@ pub(super) fn hunt(arguments: &HuntArguments) -> Result<(), Failure> {
     };
     run(
         &NatsSpace::new(&scenario, arguments.synthetic, None)?,
+        &SearchSpace::Nats {
+            scenario: Box::new(scenario.portable()?),
+            synthetic: arguments.synthetic,
+        },
         name,
         arguments,
     )
@@ -162,6 +170,7 @@ pub(super) fn hunt(arguments: &HuntArguments) -> Result<(), Failure> {
 /// Hunts in the space of any protocol. `file` names the default output folder.
 pub(super) fn run<S: Space>(
     space: &S,
+    for_workers: &SearchSpace,
     file: &str,
     arguments: &HuntArguments,
 ) -> Result<(), Failure> {
@@ -178,7 +187,14 @@ pub(super) fn run<S: Space>(
         limits = limits.budget(budget);
     }
     print_each_panic_once();
-    let mut report = tidegate_hunt::conclude(space, &search(space, &limits), &limits);
+    let (tally, failure) = match arguments.pool.coordinator()? {
+        Some(workers) => with_progress(&limits, |limits| for_workers.distribute(&workers, limits))?,
+        None => (
+            with_progress(&limits, |limits| tidegate_hunt::search(space, limits)),
+            None,
+        ),
+    };
+    let mut report = tidegate_hunt::conclude(space, &tally, &limits);
     // If saving fails, the printed report contains the scenarios instead.
     let saved = save(&mut report, &folder.path, arguments.file.as_deref());
     print::out(&if arguments.json {
@@ -187,6 +203,7 @@ pub(super) fn run<S: Space>(
         text(&report)
     })?;
     saved.map_err(|error| files::cannot_write(&folder.path, &error))?;
+    failure.map_or(Ok(()), Err)?;
     let location = format!("see {}", folder.path.display());
     match (interrupt.signal(), report.findings.len()) {
         (Some(number), _) => Err(Failure::Signal {
@@ -200,7 +217,7 @@ pub(super) fn run<S: Space>(
 }
 
 /// Searches with a progress line.
-fn search<S: Space>(space: &S, limits: &Limits) -> Tally {
+fn with_progress<T>(limits: &Limits, search: impl FnOnce(&Limits) -> T) -> T {
     let bar = progress::bar(progress::can_draw());
     progress::set_template(&bar, "{elapsed:>4} {spinner} {human_pos} seeds{msg}");
     let (shown, causes) = (bar.clone(), Mutex::new(BTreeSet::new()));
@@ -213,7 +230,7 @@ fn search<S: Space>(space: &S, limits: &Limits) -> Tally {
             }
         }
     });
-    let tally = tidegate_hunt::search(space, &limits);
+    let tally = search(&limits);
     bar.finish_and_clear();
     tally
 }

@@ -7,6 +7,7 @@
 //! 2. [`conclude`] regenerates the smallest cases of each cause, shrinks them, and returns a
 //!    [`Report`] with a scenario for each.
 
+mod chunked;
 mod limits;
 mod report;
 mod search;
@@ -16,6 +17,7 @@ mod tally;
 #[cfg(test)]
 mod tests;
 
+pub use chunked::ChunkedSearch;
 pub use limits::Limits;
 pub use report::{Coverage, Finding, Report};
 pub use search::search;
