@@ -7,6 +7,7 @@
 //! 2. [`conclude`] regenerates the smallest cases of each cause, shrinks them, and returns a
 //!    [`Report`] with a scenario for each.
 
+mod chunked;
 mod huntable;
 mod limits;
 mod report;
@@ -17,6 +18,7 @@ mod tally;
 #[cfg(test)]
 mod tests;
 
+pub use chunked::ChunkedSearch;
 pub use huntable::{Huntable, Writer};
 pub use limits::Limits;
 pub use report::{Coverage, Finding, Report};
