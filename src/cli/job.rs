@@ -6,8 +6,11 @@ use std::sync::atomic::AtomicBool;
 
 use serde::{Deserialize, Serialize};
 use tidegate_control::{Bytes, Coordinator, JobError, decode, encode};
-use tidegate_hunt::{ChunkedSearch, Limits, Tally};
+use tidegate_core::protocol::Protocol;
+use tidegate_core::seed::Seed;
+use tidegate_hunt::{ChunkedSearch, Huntable, Limits, Tally};
 use tidegate_scenario::PortableScenario;
+use tidegate_study::sweep::ProtocolSweep;
 use tidegate_study::{Sample, StudyError, Trial};
 
 use super::Failure;
@@ -25,8 +28,37 @@ pub(super) enum Job {
         slo: Option<String>,
         strict: bool,
     },
+    /// The same for another protocol than NATS, with its seed.
+    ProtocolTrial(ProtocolSettings, u64),
     /// Some seeds of a hunt. Its result is a [`Tally`].
     Search(SearchSpace, RangeInclusive<u64>),
+}
+
+/// The resolved settings of another protocol than NATS.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct ProtocolSettings {
+    protocol: String,
+    settings: serde_json::Value,
+}
+
+impl ProtocolSettings {
+    pub(super) fn of<P: Protocol>(settings: &P) -> Self {
+        Self {
+            protocol: P::NAME.to_owned(),
+            settings: serde_json::json!(settings),
+        }
+    }
+
+    fn restore(self) -> Result<tidegate_pulsar::Settings, JobError> {
+        match self.protocol.as_str() {
+            tidegate_pulsar::Settings::NAME => {
+                serde_json::from_value(self.settings).map_err(invalid)
+            }
+            other => Err(invalid(format!(
+                "workers do not support the protocol {other}"
+            ))),
+        }
+    }
 }
 
 /// What determines the cases of a hunt.
@@ -35,6 +67,10 @@ pub(super) enum SearchSpace {
     Nats {
         scenario: Box<PortableScenario>,
         synthetic: bool,
+    },
+    Protocol {
+        settings: ProtocolSettings,
+        fixed_keys: Vec<String>,
     },
 }
 
@@ -47,6 +83,15 @@ impl SearchSpace {
             } => {
                 let scenario = scenario.restore(RunsIn::Sim).map_err(invalid)?;
                 let space = NatsSpace::new(&scenario, synthetic, None).map_err(invalid)?;
+                Ok(tidegate_hunt::search(&space, limits))
+            }
+            Self::Protocol {
+                settings,
+                fixed_keys,
+            } => {
+                let settings = settings.restore()?;
+                let is_explicit = |key: &str| fixed_keys.iter().any(|fixed| fixed == key);
+                let space = settings.space(&is_explicit, super::protocol::reproduce);
                 Ok(tidegate_hunt::search(&space, limits))
             }
         }
@@ -107,6 +152,10 @@ pub(super) fn simulate(job: &[u8], stop: &Arc<AtomicBool>) -> Result<Bytes, JobE
                 .cancel(&Cancel::from_flag(Arc::clone(stop)));
             let result = crate::run(&scenario, Target::Simulator, options).map_err(invalid)?;
             Ok(success(&Sample::of(&result, &slo.unwrap_or_default())))
+        }
+        Job::ProtocolTrial(settings, seed) => {
+            let sample = ProtocolSweep::execute(&settings.restore()?, Seed(seed), stop);
+            Ok(success(&sample.map_err(invalid)?))
         }
         Job::Search(space, seeds) => {
             let limits = Limits::default()

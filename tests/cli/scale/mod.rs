@@ -380,6 +380,25 @@ fn a_distributed_hunt_equals_a_local_one() {
 }
 
 #[test]
+fn workers_run_other_protocols() {
+    let pool = Pool::new();
+    let _worker = pool.worker("a", "");
+    std::fs::write(
+        pool.sandbox.path("p.toml"),
+        "protocol = 'pulsar'\nconsumers.count = 3",
+    )
+    .unwrap();
+    for line in [
+        "sweep p.toml --vary broker.look_ahead=25,50 --json",
+        "hunt p.toml --seeds 1..12 --json",
+    ] {
+        let local = pool.sandbox.run(&words(line)).document();
+        assert_eq!(pool.run(line).document(), local);
+    }
+    assert!(pool.consumer()["delivered"]["stream_seq"].as_u64() > Some(10));
+}
+
+#[test]
 fn conflicting_options_are_explained() {
     for (line, advice) in [
         ("worker", "needs --control"),
