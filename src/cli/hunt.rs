@@ -14,7 +14,7 @@ use tidegate_hunt::{Huntable, Limits, Report, Space};
 
 use super::folder::{self, Folder};
 use super::interrupt::Interrupt;
-use super::job::SearchSpace;
+use super::job::{ProtocolSettings, SearchSpace};
 use super::protocol::{self, ProtocolCommand};
 use super::scale::PoolArguments;
 use super::workload::WorkloadArguments;
@@ -182,12 +182,21 @@ impl ProtocolCommand for HuntArguments {
             ("--repaired", self.nats.repaired),
         ])?;
         let scenario = protocol::load::<P>(self.file.as_deref(), &self.workload)?;
-        let is_explicit = |key: &str| scenario.is_explicit(key);
-        run(
-            &scenario.settings.space(&is_explicit, protocol::reproduce),
-            scenario.file(),
-            self,
-        )
+        // Workers need the answers that shape the space.
+        let fixed_keys = std::cell::RefCell::new(Vec::new());
+        let is_explicit = |key: &str| {
+            let is_fixed = scenario.is_explicit(key);
+            fixed_keys
+                .borrow_mut()
+                .extend(is_fixed.then(|| key.to_owned()));
+            is_fixed
+        };
+        let space = scenario.settings.space(&is_explicit, protocol::reproduce);
+        let for_workers = SearchSpace::Protocol {
+            settings: ProtocolSettings::of(&scenario.settings),
+            fixed_keys: fixed_keys.take(),
+        };
+        run(&space, &for_workers, scenario.file(), self)
     }
 }
 

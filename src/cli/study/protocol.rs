@@ -6,6 +6,7 @@ use tidegate_study::sweep::ProtocolSweep;
 
 use super::SweepArguments;
 use super::output::Output;
+use crate::cli::job::{self, Job, ProtocolSettings};
 use crate::cli::progress::Progress;
 use crate::cli::protocol::{ProtocolCommand, load, refuse_nats_options};
 use crate::cli::{Failure, Interrupt, worker_pool};
@@ -13,10 +14,7 @@ use crate::cli::{Failure, Interrupt, worker_pool};
 impl ProtocolCommand for SweepArguments {
     fn run<P: Protocol>(&self) -> Result<(), Failure> {
         let Self { vary, study } = self;
-        if let Some(flag) = (study.target.replay() + &study.scale.replay())
-            .split_whitespace()
-            .next()
-        {
+        if let Some(flag) = study.target.replay().split_whitespace().next() {
             refuse_nats_options(&[(flag, true)])?;
         }
         let scenario = load::<P>(study.file.as_deref(), &study.workload)?.with(
@@ -34,17 +32,35 @@ impl ProtocolCommand for SweepArguments {
             output.folder(),
         )
         .map_err(|error| study.failure(error, &interrupt, None))?;
-        let (runs, execute) = sweep.remaining(interrupt.flag());
+        let (runs, trial) = sweep.remaining();
+        let workers = study.scale.simulators()?;
         let progress = Progress::of(runs, "runs");
-        let ended = worker_pool::in_order(
-            runs,
-            worker_pool::threads(study.jobs).min(runs),
-            |index| Some(execute(index)),
-            |sample| {
-                progress.done(1);
-                sweep.record(sample?)
-            },
-        );
+        let mut record = |sample| {
+            progress.done(1);
+            sweep.record(sample)
+        };
+        let ended = match workers {
+            Some(workers) => {
+                let job = |index| {
+                    trial(index).map(|(settings, seed)| {
+                        Job::ProtocolTrial(ProtocolSettings::of(&settings), seed.0)
+                    })
+                };
+                job::samples(&workers, runs, job, &interrupt.cancel, |_, sample| {
+                    record(sample)
+                })
+            }
+            None => worker_pool::in_order(
+                runs,
+                worker_pool::threads(study.jobs).min(runs),
+                |index| {
+                    Some(trial(index).and_then(|(settings, seed)| {
+                        ProtocolSweep::execute(&settings, seed, interrupt.flag())
+                    }))
+                },
+                |sample| record(sample?),
+            ),
+        };
         progress.finish();
         let Some(result) = sweep.finish() else {
             return Err(study.failure(

@@ -62,17 +62,16 @@ impl<'a, P: Protocol> ProtocolSweep<'a, P> {
         })
     }
 
-    /// The number of runs left, and a function that executes the one with a given index.
+    /// The number of runs left, and a function that returns the settings and seed of each.
     pub fn remaining(
         &self,
-        stop: &'a AtomicBool,
     ) -> (
         usize,
-        impl Fn(usize) -> Result<Sample, StudyError> + Sync + use<'a, P>,
+        impl Fn(usize) -> Result<(P, Seed), StudyError> + Sync + use<'a, P>,
     ) {
         let (base, dimensions) = (self.base, self.dimensions);
         let (points, done) = (self.rounds.samples.len(), self.rounds.runs);
-        let execute = move |index: usize| {
+        let trial = move |index: usize| {
             let settings = variant(base, dimensions, (done + index) % points)?;
             let seed = Seed(
                 settings
@@ -80,16 +79,24 @@ impl<'a, P: Protocol> ProtocolSweep<'a, P> {
                     .0
                     .wrapping_add(((done + index) / points) as u64),
             );
-            let mut control = Control::default();
-            control.stop = Some(stop);
-            let outcome = settings.simulate(seed, control);
-            if outcome.partial {
-                Err(StudyError::Cancelled)
-            } else {
-                Ok(sample(&outcome))
-            }
+            Ok((settings, seed))
         };
-        (points * self.rounds.repeats - done, execute)
+        (points * self.rounds.repeats - done, trial)
+    }
+
+    /// Executes one run.
+    ///
+    /// # Errors
+    /// It was stopped.
+    pub fn execute(settings: &P, seed: Seed, stop: &AtomicBool) -> Result<Sample, StudyError> {
+        let mut control = Control::default();
+        control.stop = Some(stop);
+        let outcome = settings.simulate(seed, control);
+        if outcome.partial {
+            Err(StudyError::Cancelled)
+        } else {
+            Ok(sample(&outcome))
+        }
     }
 
     /// Records the next run.
