@@ -261,7 +261,7 @@ fn main() -> Result<()> {
         return Ok(());
     };
     let server = find_server(None, &SearchPaths::of_process(), &mut |text| {
-        eprintln!("{text}")
+        eprintln!("{text}");
     })?;
     let version = String::from_utf8_lossy(&version.stdout);
     println!(

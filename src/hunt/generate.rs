@@ -360,15 +360,15 @@ impl Sampler<'_> {
             RollingRestart => fault["down_for"] = duration(length),
             _ => {
                 fault["until"] =
-                    duration((from + length).next_multiple_of(10_u64.pow(length.ilog10())))
+                    duration((from + length).next_multiple_of(10_u64.pow(length.ilog10())));
             }
         }
         match action {
             Slow | SlowRoutes | SlowDisk => {
-                fault["delay"] = duration(self.magnitude(MILLISECOND, SECOND))
+                fault["delay"] = duration(self.magnitude(MILLISECOND, SECOND));
             }
             Limit | LimitRoutes => {
-                fault["bandwidth"] = self.pick(&["256kbit/s", "10Mbit/s"]).into()
+                fault["bandwidth"] = self.pick(&["256kbit/s", "10Mbit/s"]).into();
             }
             _ => {}
         }

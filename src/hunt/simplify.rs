@@ -63,7 +63,7 @@ pub(super) fn variants(document: &Value, fixed: &Value) -> Vec<Value> {
         variants.add(|variant| {
             update(variant.pointer_mut("/stream/replicas"), |replicas| {
                 replicas.min(3)
-            })
+            });
         });
     }
     for index in 0..items(&document["faults"]).len() {
@@ -143,7 +143,7 @@ impl<'a> Variants<'a> {
             self.add(|variant| {
                 renumber(variant, index, |position| {
                     position.saturating_sub(old - new).max(1)
-                })
+                });
             });
             self.add(|variant| {
                 renumber(variant, index, scale);

@@ -70,7 +70,7 @@ pub(super) fn run(scenario: &Scenario, options: RunOptions<'_>) -> Result<RunRes
                 stop.store(
                     now > until || options.cancel.is_cancelled(),
                     Ordering::Relaxed,
-                )
+                );
             },
             observer: Some(&mut explainer),
         })?;

@@ -201,7 +201,7 @@ fn a_purge_is_not_mistaken_for_expiry() {
         json!({ "max_age": 46_800_000_000_000_u64, "allow_batched": true }),
     );
     let result = application.during_run(EVENTS, "", || {
-        drop(application.call("STREAM.PURGE.EVENTS", &json!({})).unwrap())
+        drop(application.call("STREAM.PURGE.EVENTS", &json!({})).unwrap());
     });
     assert_eq!(result["verdict"], "violation");
 }

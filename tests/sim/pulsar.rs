@@ -44,7 +44,7 @@ fn traced(set: &[&str], prefix: &str) -> Vec<String> {
         lines.extend(
             line.strip_prefix(prefix)
                 .map(|rest| format!("{}{rest}", at.as_nanos() / 1_000_000)),
-        )
+        );
     };
     let mut control = Control::default();
     control.trace = Some(&mut trace);

@@ -169,7 +169,7 @@ pub(crate) async fn retry<T, F: Future<Output = Result<T, JobError>>>(
     loop {
         match operation().await {
             Err(JobError::Failed(_)) if started.elapsed() < PATIENCE => {
-                tokio::time::sleep(HEARTBEAT).await
+                tokio::time::sleep(HEARTBEAT).await;
             }
             outcome => return outcome,
         }

@@ -301,7 +301,7 @@ impl Machine for Broker {
                 match timer {
                     Timer::Send => self.send(out),
                     Timer::Retry(from, position) if self.unacked[position] != 0 => {
-                        self.requeue(from, position, Requeue::Request, out)
+                        self.requeue(from, position, Requeue::Request, out);
                     }
                     Timer::Retry(..) | Timer::Unblock => {}
                 }

@@ -134,7 +134,7 @@ impl Consumer {
             (Mode::Disabled, _) | (Mode::BestEffort, false) => self.state = State::Legacy,
             (_, true) => self.state = State::Ordered,
             (Mode::Required, false) if self.state == State::Unsubscribed => {
-                out.emit(Event::SubscribeFailed(self.id))
+                out.emit(Event::SubscribeFailed(self.id));
             }
             (Mode::Required, false) => {
                 self.state = State::Suspended;

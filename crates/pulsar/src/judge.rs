@@ -112,7 +112,7 @@ impl Judges {
             Event::Queued(consumer, id)
                 if plan.settings.consumers.application == Style::KeyQueues =>
             {
-                self.check_order(consumer, id)
+                self.check_order(consumer, id);
             }
             Event::Started(consumer, id) => {
                 self.bounces.clear();
@@ -137,7 +137,7 @@ impl Judges {
                 match why {
                     Requeue::Return => self.bounce(position),
                     Requeue::Request | Requeue::Disconnect => {
-                        self.entries[position].awaits_request = false
+                        self.entries[position].awaits_request = false;
                     }
                 }
             }

@@ -134,7 +134,7 @@ pub(crate) fn diagram(plan: &Plan, history: &[(Time, Event)], finding: &Finding)
         match (event, recipient(event)) {
             (Event::Acked(_), _) => {}
             (Event::Connected(_) | Event::Disconnected(_) | Event::Moved { .. }, _) => {
-                diagram.alert(at, from, text)
+                diagram.alert(at, from, text);
             }
             (_, None) => diagram.note(at, from, text),
             (_, Some(to)) => {

@@ -168,7 +168,7 @@ impl World {
                     .up
                     .push_back((now + latency(), command.clone())),
                 Event::Dispatched(id, delivery) => {
-                    self.links[id].down.push_back((now + latency(), delivery))
+                    self.links[id].down.push_back((now + latency(), delivery));
                 }
                 Event::Disconnected(id) => {
                     self.links[id] = Link::default();
@@ -184,7 +184,7 @@ impl World {
                 }
                 Event::Failed(_, id) => self.downstream[id.position].failures += 1,
                 Event::Succeeded(_, id) | Event::DeadLettered(_, id) => {
-                    self.downstream[id.position].processed |= id.bit()
+                    self.downstream[id.position].processed |= id.bit();
                 }
                 _ => {}
             }
@@ -249,7 +249,7 @@ impl World {
             Step::Broker(timer) => self.broker().step(now, broker::Input::Timer(timer), out),
             Step::Consumer(id, timer) => {
                 self.consumer(id)
-                    .step(now, consumer::Input::Timer(timer), out)
+                    .step(now, consumer::Input::Timer(timer), out);
             }
             Step::Finish {
                 consumer,

@@ -124,7 +124,7 @@ impl<W: Write> PerfettoWriter<W> {
                 ..
             } if operation.stores() => batch.sent = sequence.0,
             Event::AckSeen { sequence, .. } | Event::MessageAckSeen { sequence, .. } => {
-                batch.acked = batch.acked.max(sequence.0)
+                batch.acked = batch.acked.max(sequence.0);
             }
             Event::BatchEnded { .. } => batch.acked = batch.sent,
             _ => {}
@@ -168,7 +168,7 @@ impl<W: Write> PerfettoWriter<W> {
                 self.close(client, 0);
             }
             Event::AckSent { flow, .. } => {
-                self.write(server, 'C', "flow", &json!({"messages": flow}))
+                self.write(server, 'C', "flow", &json!({"messages": flow}));
             }
             Event::BatchForgotten { idle: true, .. } => self.mark(server, "batch expires"),
             Event::Dropped {

@@ -82,7 +82,7 @@ pub(super) fn apply_defaults(settings: &mut Settings, written: &Value) {
         match group.profile {
             ProfileName::Javascript if omits("flow") => group.flow = 10,
             ProfileName::Java if omits("ack_timeout") => {
-                group.ack_timeout = Span(Time::from_secs(2))
+                group.ack_timeout = Span(Time::from_secs(2));
             }
             _ => {}
         }

@@ -111,7 +111,7 @@ pub(super) fn from_context<'e>(
             (_, Value::String(text)) if text.is_empty() => continue,
             // The variable may hold a reference instead of a path.
             ("creds" | "nkey", Value::String(text)) if text.starts_with('$') => {
-                setting.text = environment.expand(text)
+                setting.text = environment.expand(text);
             }
             (_, Value::String(text)) => setting.text.clone_from(text),
             _ => return Err(setting.error("expected a string").into()),

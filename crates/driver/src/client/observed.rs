@@ -137,10 +137,10 @@ impl ObservedBatch {
                 }
             }
             ControlFrame::Status(code) if *code == Status::NO_RESPONDERS.code => {
-                self.fail(Outcome::NoResponders, *code)
+                self.fail(Outcome::NoResponders, *code);
             }
             ControlFrame::Refused(code) | ControlFrame::Status(code) => {
-                self.fail(Outcome::Refused, *code)
+                self.fail(Outcome::Refused, *code);
             }
             ControlFrame::Ack(_) | ControlFrame::Gap(_) | ControlFrame::Error { .. } => {}
         }

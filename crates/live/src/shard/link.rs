@@ -228,7 +228,7 @@ impl Shards {
             match report {
                 _ if *phase == Phase::Completed => {}
                 Report::Ready(notice) => {
-                    (*phase, self.notice) = (Phase::Ready, self.notice.max(notice))
+                    (*phase, self.notice) = (Phase::Ready, self.notice.max(notice));
                 }
                 Report::Finished => *phase = Phase::Finished,
                 Report::Completed(result) => {

@@ -69,7 +69,7 @@ impl Verifier<'_> {
         probed: Option<u64>,
     ) -> Result<ReadBack, LiveError> {
         self.read(world, probed, |event| {
-            world.tell(world.now_roughly(), event)
+            world.tell(world.now_roughly(), event);
         })
         .await
     }

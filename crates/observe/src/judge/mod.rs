@@ -444,7 +444,7 @@ impl Judges {
                 self.provisional.insert(batch);
             }
             Event::Stored { .. } if self.provisional.remove(&batch) => {
-                stalls.retain(|stall| stall.batch != batch)
+                stalls.retain(|stall| stall.batch != batch);
             }
             _ => {}
         }

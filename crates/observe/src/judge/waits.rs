@@ -141,7 +141,7 @@ impl Waits {
             }
             Event::Blocked { .. } => self.begin(check.at),
             Event::GapSeen { .. } | Event::ErrorSeen { .. } if self.gap == GapMode::Fail => {
-                self.begin(check.at)
+                self.begin(check.at);
             }
             Event::Unblocked { .. } => self.finish(check),
             Event::AckSeen { .. } if self.opening => {

@@ -251,11 +251,11 @@ impl<'s> Explainer<'s> {
             }
             Event::Stored { sequence, .. } => self.add(at, Kind::Processed("stores"), sequence),
             Event::Deduplicated { sequence, .. } => {
-                self.add(at, Kind::Processed("deduplicates"), sequence)
+                self.add(at, Kind::Processed("deduplicates"), sequence);
             }
             Event::Rejected { sequence, .. } => self.add(at, Kind::Processed("rejects"), sequence),
             Event::ErrorSent { code, sequence, .. } => {
-                self.add(at, Kind::FlowErrors(code), sequence)
+                self.add(at, Kind::FlowErrors(code), sequence);
             }
             Event::Dropped {
                 cause,
@@ -354,7 +354,7 @@ impl<'s> Explainer<'s> {
             .find(|row| row.kind == kind);
         match same {
             Some(row) if row.lost.is_none() && row.last.checked_add(1) == Some(sequence) => {
-                row.last = sequence
+                row.last = sequence;
             }
             _ => self.push(at, self.leader, kind, sequence),
         }
@@ -455,7 +455,7 @@ impl<'s> Explainer<'s> {
                     format!("{} {range}", labels::operation(operation)),
                 ),
                 Kind::FlowErrors(code) => {
-                    arrow(column, PUBLISHER, format!("error {code} for {range}"))
+                    arrow(column, PUBLISHER, format!("error {code} for {range}"));
                 }
                 Kind::Reply(text) => arrow(column, PUBLISHER, text),
                 Kind::Processed(verb) => diagram.note(at, column, format!("{verb} {range}")),

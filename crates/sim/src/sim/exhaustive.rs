@@ -299,7 +299,7 @@ impl State {
                 {
                     events.push(Event::seen(BatchNumber(id), frame));
                     client.act(now, BatchNumber(id), &mut events, |publisher, out| {
-                        publisher.receive(now, frame, answers_commit, out)
+                        publisher.receive(now, frame, answers_commit, out);
                     });
                 }
             }
@@ -328,7 +328,7 @@ impl State {
                 false => self
                     .client(id)
                     .act(now, BatchNumber(id), events, |publisher, out| {
-                        publisher.wake(now, out)
+                        publisher.wake(now, out);
                     }),
             }
         }
@@ -426,7 +426,7 @@ impl Client {
         };
         self.offered += 1;
         self.act(now, batch, events, |publisher, out| {
-            publisher.step(now, input, out)
+            publisher.step(now, input, out);
         });
     }
 

@@ -196,7 +196,7 @@ impl Host {
         shared.fabric.tell(&Event::seen(batch, frame));
         let answers_commit = shared.fabric.commit_answered[self.id.0 as usize] == Some(batch);
         self.act(shared, |core, now, sink| {
-            core.receive(now, frame, answers_commit, sink)
+            core.receive(now, frame, answers_commit, sink);
         });
     }
 

@@ -186,7 +186,7 @@ impl Problem<'_, '_> {
             Trial::new(scenario, missing[index])
         };
         self.lab.run(missing.len(), trial, |index, sample| {
-            figures[missing[index]] = Some(Figures::of(&sample))
+            figures[missing[index]] = Some(Figures::of(&sample));
         })?;
         let figures: Vec<Figures> = figures.into_iter().flatten().collect();
         self.evaluated.push((offsets.to_vec(), figures.clone()));

@@ -149,7 +149,10 @@ pub(super) fn measure(
     design: &[Row],
     options: &Options,
 ) -> Result<Measurements, StudyError> {
-#[expect(clippy::disallowed_methods, reason = "live runs have a budget of wall time")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "live runs have a budget of wall time"
+    )]
     let started = Instant::now();
     let rounds = lab.repeats.unwrap_or(DEFAULT_ROUNDS);
     let is_single = lab.runner.servers() == Some(LiveServers::Own(1));

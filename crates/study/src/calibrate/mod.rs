@@ -154,7 +154,7 @@ fn compare(
         )
     };
     lab.run(scenarios.len() * SIMULATED_REPEATS, trial, |_, sample| {
-        simulated.push(Figures::of(&sample))
+        simulated.push(Figures::of(&sample));
     })?;
     let pairs = observations.iter().zip(simulated.chunks(SIMULATED_REPEATS));
     let points: Vec<Point> = pairs

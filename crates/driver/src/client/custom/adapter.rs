@@ -146,10 +146,10 @@ impl CustomClient {
                     Parsed::NotFast => {}
                     Parsed::Fast(reply) => self.sent(reply, &publish.payload, world),
                     Parsed::BadPattern(rule) => {
-                        self.reject(format!("sent a malformed reply subject: {rule}"))
+                        self.reject(format!("sent a malformed reply subject: {rule}"));
                     }
                     Parsed::BadBatchId => {
-                        self.reject("sent a batch ID of more than 64 bytes".to_owned())
+                        self.reject("sent a batch ID of more than 64 bytes".to_owned());
                     }
                 }
             }
