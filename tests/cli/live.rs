@@ -136,6 +136,10 @@ fn scenarios_without_faults_do_live_what_they_expect() {
         let index = files.iter().position(|file| file.contains(name)).unwrap();
         document["runs"][index].clone()
     };
+    assert_eq!(
+        run("rust-503")["totals"]["batches"]["endings"][0]["outcome"],
+        "client-error"
+    );
     let refused = run("too-many-batches");
     assert_eq!(refused["totals"]["errors"]["10211"], 1);
     let notes = refused["notes"].to_string();

@@ -44,7 +44,10 @@ impl Copies {
     /// Fails if the subscription fails.
     pub(super) async fn of(connection: &Client, inbox: &str) -> Result<Self, SubscribeError> {
         Ok(Self {
-            inbox: connection.subscribe(format!("{inbox}.>")).await?,
+            // The server sends status 503 to one plain subscription only, which must be the client's.
+            inbox: connection
+                .queue_subscribe(format!("{inbox}.>"), "mirror".to_owned())
+                .await?,
             received: Received::default(),
         })
     }

@@ -126,7 +126,7 @@ async fn serve(stream: TcpStream, late: bool) -> std::io::Result<()> {
         let words: Vec<_> = line.split_whitespace().collect();
         match words.as_slice() {
             ["PING"] => stream.get_mut().write_all(b"PONG\r\n").await?,
-            ["SUB", _, id] => subscriptions.push((*id).to_owned()),
+            ["SUB", _, .., id] => subscriptions.push((*id).to_owned()),
             ["PUB", _, reply, bytes] => {
                 let mut payload = vec![0; bytes.parse::<usize>().unwrap() + 2];
                 stream.read_exact(&mut payload).await?;
