@@ -104,7 +104,13 @@ impl NatsSpace {
 
     fn resolve<'a>(&self, case: &'a Case) -> Option<&'a Settings> {
         case.settings
-            .get_or_init(|| self.scenario.variant(&case.document))
+            .get_or_init(|| {
+                let settings = self.scenario.variant(&case.document)?;
+                settings
+                    .not_simulated(settings.lane())
+                    .is_none()
+                    .then_some(settings)
+            })
             .as_ref()
     }
 
