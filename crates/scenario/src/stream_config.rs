@@ -73,10 +73,18 @@ impl StreamSettings {
             .find_map(|(known, key)| (known == setting).then_some(key))
     }
 
-    /// Rejects entries of `extra` that duplicate a key.
+    /// Rejects entries of `extra` that duplicate a key or connect the stream to others.
     pub(super) fn check_extra(&self, path: &KeyPath) -> Checked {
         for setting in self.extra.keys() {
-            if let Some(key) = Self::key_of(setting) {
+            // The server matches keys by Unicode case folding.
+            let folded = setting.to_uppercase().to_lowercase();
+            if LINKS.contains(&folded.as_str()) || folded == "mirror" {
+                return refuse(
+                    path.key(setting),
+                    "could drain or fill other streams; create such a stream yourself, and name it in stream.name",
+                );
+            }
+            if let Some(key) = Self::key_of(&folded) {
                 return refuse(
                     path.key(setting),
                     format!("has its own key; write stream.{key}"),
@@ -250,6 +258,15 @@ fn inline_table(table: &Map<String, Value>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn extra_settings_cannot_reach_other_streams() {
+        for key in ["sources", "Mirror", "republi\u{17f}h", "NAME"] {
+            let text = format!("stream.extra.'{key}' = 'JOBS'\n[[publishers]]");
+            let error = Scenario::parse("s.toml", &text).unwrap_err();
+            assert!(error.message.contains("stream.name"), "{error}");
+        }
+    }
     use crate::RunsIn;
     use crate::tests::fragments;
 
