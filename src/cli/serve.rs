@@ -92,7 +92,7 @@ pub(super) struct ServeArguments {
     /// Speed of the model's clock relative to real time; 0.5 is half speed
     #[arg(long, value_name = "X", default_value = "1", value_parser = parse_speed)]
     speed: u64,
-    /// Write every event to this file, one per line; a name ending in .json selects Perfetto format
+    /// Write every event to this file, one per line; a name ending in perfetto.json selects Perfetto format
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     trace: Option<PathBuf>,
     /// Print the summary as JSON on stdout, and the address on stderr

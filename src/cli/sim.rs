@@ -68,7 +68,7 @@ pub(super) struct SimArguments {
     /// Print one JSON document on stdout instead of a table
     #[arg(long)]
     pub(super) json: bool,
-    /// Write every event of a single run to this file, one per line; a name ending in .json selects Perfetto format
+    /// Write every event of a single run to this file, one per line; a name ending in perfetto.json selects Perfetto format
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     trace: Option<PathBuf>,
     /// Check that two threads and a second process produce identical events; writes no result

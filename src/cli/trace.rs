@@ -23,13 +23,17 @@ enum Writer {
 }
 
 impl Trace {
-    /// Starts a Perfetto trace if `path` ends in `.json`, and otherwise one with a line per event.
+    /// Starts a Perfetto trace if `path` ends in `perfetto.json`, and otherwise one with a line per event.
     pub(super) fn create(path: &Path, settings: &Settings) -> Result<Self, Failure> {
         let file = AtomicFile::create(path).map_err(|error| cannot_write(path, &error))?;
         let out = BufWriter::new(file);
-        let is_json = path
-            .extension()
-            .is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
+        let name = path.to_string_lossy().to_lowercase();
+        let is_json = name.ends_with("perfetto.json");
+        if name.ends_with(".json") && !is_json {
+            super::print::note(
+                "writing one line per event; for Perfetto, name the trace NAME.perfetto.json",
+            );
+        }
         Ok(Self {
             writer: match is_json {
                 true => Writer::Perfetto(PerfettoWriter::new(out, &settings.faults)),

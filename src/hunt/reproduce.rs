@@ -177,9 +177,9 @@ fn prepare_for_live(document: &mut Value, settings: &Settings) -> Option<String>
         .map(|server| server.version)
         .filter(|version| *version != ServerVersion::default());
     let version = version
-        .map(|version| format!(" --server-version {version}"))
+        .map(|version| format!("NATS_SERVER=$(tidegate server fetch --version {version}) "))
         .unwrap_or_default();
     Some(format!(
-        "To try it on real servers: tidegate live FILE --local {servers}{version}"
+        "To try it on real servers: {version}tidegate live FILE --local {servers}"
     ))
 }

@@ -83,6 +83,24 @@ fn a_fit_keeps_the_previous_file_and_passes_its_check() {
 }
 
 #[test]
+fn a_long_round_trip_is_not_mistaken_for_slow_processors() {
+    let distant = report(false, &[198.0]).replace("\"1ms\"", "\"20100us\"");
+    let sandbox = Sandbox::with(&[("fit.json", &distant)]);
+    run(&sandbox, "calibrate --reuse fit.json --out c.toml --json").expect(0);
+    let result = run(
+        &sandbox,
+        "sim --publishers 10 --duration 2s --calibration c.toml --json",
+    )
+    .expect(0)
+    .document();
+    // The windows hold 1,000 messages.
+    let rate = result["throughput"]["messages_per_second"]
+        .as_f64()
+        .unwrap();
+    assert!((35_000.0..55_000.0).contains(&rate), "{rate}");
+}
+
+#[test]
 fn noisy_measurements_yield_no_calibration() {
     let sandbox = Sandbox::with(&[("fit.json", &report(false, &[1_000.0, 2_000.0, 4_000.0]))]);
     let done = run(&sandbox, "calibrate --reuse fit.json --out c.toml --json").expect(1);

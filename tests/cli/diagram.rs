@@ -39,9 +39,9 @@ fn a_json_trace_has_balanced_slices_in_time_order() {
     let sandbox = Sandbox::new();
     let file = project("sims/nats/leader-killed-gap-fail.toml");
     sandbox
-        .run(&["sim", &file, "--json", "--trace", "t.json"])
+        .run(&["sim", &file, "--json", "--trace", "t.perfetto.json"])
         .expect(0);
-    let trace = sandbox.json("t.json");
+    let trace = sandbox.json("t.perfetto.json");
     let events = trace["traceEvents"].as_array().unwrap();
     assert!(events.is_sorted_by_key(|event| event["ts"].as_f64()));
     let mut depths = BTreeMap::new();

@@ -14,7 +14,7 @@ use crate::cli::interrupt::Interrupt;
 use crate::cli::target::TargetArguments;
 use crate::cli::{Failure, files, folder, print, worker_pool};
 use crate::report::{AtomicFile, shell_word, write_atomically};
-use crate::scenario::RunsIn;
+use crate::scenario::{LiveServers, RunsIn};
 use crate::{Cluster, Scenario};
 
 const HELP: &str = "\
@@ -49,6 +49,9 @@ pub(in crate::cli) struct CalibrateArguments {
     /// Cores of each server's host [default: this machine's for local servers, otherwise estimated]
     #[arg(long, value_name = "N", conflicts_with_all = ["check", "reuse"], value_parser = clap::value_parser!(u16).range(1..=1024))]
     cores: Option<u16>,
+    /// Load generator threads [default: as for `live`; with --check, those of the calibration]
+    #[arg(long, value_name = "N", conflicts_with_all = ["check", "reuse"], value_parser = clap::value_parser!(u16).range(1..=1024))]
+    threads: Option<u16>,
     /// Limit the publishers of each run, for accounts with a connection limit [default: 750]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(30..=100_000))]
     max_publishers: Option<u32>,
@@ -135,9 +138,23 @@ pub(in crate::cli) fn calibrate(arguments: &CalibrateArguments) -> Result<(), Fa
         Source::Servers(cluster, scenario) => {
             let mut options = Options::default();
             options.hosts = hosts(&cluster, arguments.cores);
+            let local = match cluster.kind() {
+                LiveServers::Own(count) => count.into(),
+                LiveServers::Given => 0,
+            };
+            let calibrated = simulated
+                .settings
+                .cpu
+                .as_ref()
+                .filter(|_| is_check)
+                .map(|cpu| cpu.client_threads);
+            let threads = calibrated
+                .or(arguments.threads)
+                .unwrap_or_else(|| crate::run::default_threads(local).get() as u16);
+            options.hosts.client_threads = Some(threads);
             options.unseen = is_check;
             options.max_publishers = arguments.max_publishers;
-            let mut runner = runner(Some(*cluster)).without_read_back();
+            let mut runner = runner(Some(cluster.threads(threads.into()))).without_read_back();
             let measured = Lab::new(
                 &scenario,
                 &mut runner,
@@ -227,6 +244,7 @@ impl CalibrateArguments {
                 self.reuse.as_ref().map(|path| path.display().to_string()),
             ),
             ("repeats", self.repeats.map(|count| count.to_string())),
+            ("threads", self.threads.map(|count| count.to_string())),
             ("cores", self.cores.map(|count| count.to_string())),
             (
                 "max-publishers",

@@ -190,7 +190,14 @@ impl StudyArguments {
         if cluster.is_some() && command != CONFIRM {
             self.workload.reject_calibration()?;
         }
-        let scenario = self.load(cluster.as_ref().map(Cluster::kind))?;
+        let mut scenario = self.load(cluster.as_ref().map(Cluster::kind))?;
+        // Several streams default to the reference even in format 1, and all points need the same timing.
+        let varies_streams = vary
+            .iter()
+            .any(|vary| vary.to_string().starts_with("stream.count="));
+        if varies_streams && cluster.is_none() && scenario.settings.calibration.is_none() {
+            scenario.apply_set(&["calibration=reference"])?;
+        }
         let interrupt = Interrupt::catch()?;
         let name = command.split_once(' ').map_or(command, |(name, _)| name);
         let output = Output::open(self, name, &scenario.file, cluster.is_some())?;

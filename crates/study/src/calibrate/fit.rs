@@ -6,7 +6,7 @@ use rmpfit::{MPConfig, MPError, MPFitter, MPMaxFev, MPPar, MPResult};
 use tidegate_core::machine::Time;
 use tidegate_scenario::Scenario;
 
-use super::measure::{Figures, Measurements, Metric, P50, P99, THROUGHPUT, median};
+use super::measure::{Figures, Measurements, Metric, Observation, P50, P99, THROUGHPUT, median};
 use super::parameters::{Entry, Parameter, deployment};
 use crate::{Forecast, Lab, StudyError, Trial};
 
@@ -124,7 +124,19 @@ impl Problem<'_, '_> {
     fn scale(&mut self, origin: &[f64]) -> Result<(), StudyError> {
         for _ in 0..SCALING_PASSES {
             let simulated = self.simulate(origin)?;
-            let pairs = simulated.iter().zip(&self.measurements.observations);
+            // A case that mostly waits for the network says little about the processors.
+            let round_trip = self.measurements.fastest_ack.0.as_nanos() as f64;
+            let is_queued = |one: &Observation| {
+                self.measurements.hosts.shared || one.median().p50_ns > 2.0 * round_trip
+            };
+            let pairs = simulated
+                .iter()
+                .zip(&self.measurements.observations)
+                .filter(|(_, one)| is_queued(one));
+            if pairs.clone().next().is_none() {
+                self.evaluated.clear();
+                break;
+            }
             let factor = median(
                 pairs.map(|(simulated, one)| THROUGHPUT(simulated) / THROUGHPUT(&one.median())),
             );
@@ -143,7 +155,9 @@ impl Problem<'_, '_> {
 
     fn choose_cores(&mut self, origin: &[f64]) -> Result<(), StudyError> {
         let mut best = (f64::INFINITY, self.cores, self.start.clone());
+        let start = self.start.clone();
         for cores in CORES {
+            self.start.clone_from(&start);
             self.cores = cores;
             self.scale(origin)?;
             let loss: f64 = self

@@ -10,7 +10,7 @@ use tidegate_scenario::LiveServers;
 use super::design::{Case, Row, Variant};
 use super::{Hosts, Options};
 use crate::sample::Status;
-use crate::{Forecast, Lab, Sample, StudyError, Trial};
+use crate::{Forecast, Lab, Sample, StudyError};
 
 const DEFAULT_ROUNDS: usize = 6;
 /// Unless the user sets the repeats, no round starts that would end after this.
@@ -87,6 +87,7 @@ pub struct Measurements {
     pub(super) server_version: String,
     pub(super) hosts: Hosts,
     pub(super) fastest_ack: Span,
+    pub(super) fastest_replicated_ack: Option<Span>,
     pub(super) warm_up: Span,
     pub(super) observations: Vec<Observation>,
 }
@@ -218,6 +219,9 @@ pub(super) fn measure(
         fastest_ack: Span(Time::from_nanos(
             single.min_ack_latency_ns.unwrap_or(0.0) as u64
         )),
+        fastest_replicated_ack: replicated
+            .as_ref()
+            .and_then(|pilot| Some(Span(Time::from_nanos(pilot.min_ack_latency_ns? as u64)))),
         warm_up: Span(MIN_WARM_UP.max(Time::from_millis((settled / 1e6) as u64))),
         observations: cases
             .iter()
@@ -233,15 +237,28 @@ pub(super) fn measure(
     let scenarios = scenarios.collect::<Result<Vec<_>, _>>()?;
     let mut problems = vec![None; cases.len()];
     for round in 0..rounds {
-        let trial = |index: usize| Trial::new(scenarios[index].clone(), round);
-        lab.run(cases.len(), trial, |index, sample| {
-            match sample.status >= Status::Failed {
-                true => problems[index] = sample.problem,
-                false => measurements.observations[index]
-                    .runs
-                    .push(Figures::of(&sample)),
+        let mut failed = 0;
+        for (index, scenario) in scenarios.iter().enumerate() {
+            // An account may forbid some cases, such as memory storage or many streams.
+            let why = match lab.run_one(scenario, round) {
+                Ok(sample) if sample.status < Status::Failed => {
+                    measurements.observations[index]
+                        .runs
+                        .push(Figures::of(&sample));
+                    continue;
+                }
+                Ok(sample) => sample.problem.unwrap_or_default(),
+                Err(StudyError::Cancelled) => return Err(StudyError::Cancelled),
+                Err(error) => error.to_string(),
+            };
+            failed += 1;
+            if 4 * failed > cases.len() {
+                return Err(StudyError::Environment(format!(
+                    "more than a quarter of the settings failed on these servers: {why}"
+                )));
             }
-        })?;
+            problems[index] = Some(why);
+        }
         let done = round as u32 + 1;
         if lab.is_live() && lab.repeats.is_none() && started.elapsed() / done * (done + 1) > BUDGET
         {
@@ -256,14 +273,7 @@ pub(super) fn measure(
         );
     }
     measurements.observations.retain(|one| !one.runs.is_empty());
-    match problems.into_iter().flatten().next() {
-        Some(why) if 4 * measurements.observations.len() < 3 * cases.len() => {
-            Err(StudyError::Environment(format!(
-                "more than a quarter of the settings failed on these servers: {why}"
-            )))
-        }
-        _ => Ok(measurements),
-    }
+    Ok(measurements)
 }
 
 /// Zero for no values.

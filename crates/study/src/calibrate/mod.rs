@@ -14,6 +14,7 @@ use tidegate_scenario::Scenario;
 use self::accuracy::{Accuracy, Point};
 pub use self::measure::Measurements;
 use self::measure::{Figures, THROUGHPUT};
+pub(crate) use self::parameters::one_way_latency;
 use crate::lab::Header;
 use crate::{Forecast, Lab, StudyError, Trial};
 
@@ -37,6 +38,8 @@ pub struct Hosts {
     pub shared: bool,
     /// Cores per host. If unknown, the count that fits best is chosen.
     pub cores: Option<u16>,
+    /// Threads of the load generator; one by default.
+    pub client_threads: Option<u16>,
 }
 
 /// What to measure.

@@ -112,7 +112,13 @@ impl Parameter {
     /// The starting value: nanoseconds, or a share.
     pub(super) fn start(self, reference: &Settings, measurements: &Measurements) -> f64 {
         if self.key == "network.latency" {
-            return (measurements.fastest_ack.0.as_nanos() as f64 / 3.0).max(1e4);
+            return one_way_latency(measurements.fastest_ack.0.as_nanos() as f64);
+        }
+        // An R3 ack also waits for a round trip between servers.
+        if let ("network.route_latency", Some(replicated)) =
+            (self.key, measurements.fastest_replicated_ack)
+        {
+            return one_way_latency((replicated.0 - measurements.fastest_ack.0).as_nanos() as f64);
         }
         let settings = json!(reference.with_modelled_defaults());
         let value = self
@@ -142,6 +148,11 @@ impl Parameter {
             meaning: self.meaning,
         }
     }
+}
+
+/// Estimates the network's one-way latency from the fastest ack, of which the hosts take up to about 100 µs.
+pub(crate) fn one_way_latency(fastest_ack_ns: f64) -> f64 {
+    ((fastest_ack_ns - 1e5) / 2.0).max(1e4)
 }
 
 /// A line of a calibration file.
@@ -183,7 +194,7 @@ pub(super) fn deployment(measurements: &Measurements, cores: u16) -> Vec<Entry> 
         ),
         entry(
             "cpu.client_threads",
-            json!(1),
+            json!(measurements.hosts.client_threads.unwrap_or(1)),
             "threads of the load generator",
         ),
         entry(

@@ -52,6 +52,9 @@ pub fn run(
     let points = count_points(dimensions, repeats)?;
     let base = lab.scenario;
     let scenario = |point| variant(base, dimensions, &indices(dimensions, point));
+    if scenario(0)?.calibration() != scenario(points - 1)?.calibration() {
+        lab.header.calibration = Some("each point's own calibration".to_owned());
+    }
     // The extremes are the likeliest to be invalid, so a large grid fails quickly.
     lab.header.workload =
         workload::describe(lab.header.world, &[scenario(0)?, scenario(points - 1)?]);

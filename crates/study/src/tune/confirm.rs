@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use tidegate_core::machine::Time;
+use tidegate_scenario::LiveServers;
 
 use super::ranking::Candidate;
 use super::search::Search;
 use super::setting::{OUTSTANDING_ACKS, Setting};
 use super::{Tuning, forecast, prepare};
+use crate::calibrate::one_way_latency;
 use crate::document::{Table, change, nanoseconds, rate};
 use crate::sample::Status;
 use crate::{Forecast, Lab, Study, StudyError};
@@ -26,6 +29,25 @@ pub(super) struct Prediction {
 /// The scenario has no fast-ingest publisher, the search failed, or the first live run failed.
 pub fn confirm(simulator: &mut Lab<'_>, live: &mut Lab<'_>) -> Result<Box<dyn Study>, StudyError> {
     let (mut simulated, mut measured) = (prepare(simulator)?, prepare(live)?);
+    let knows_network =
+        simulator.header.is_calibrated || simulator.scenario.is_explicit("network.latency");
+    if live.runner.servers() == Some(LiveServers::Given)
+        && !knows_network
+        && let Some(fastest) = live.run_one(&measured.scenario, 0)?.min_ack_latency_ns
+    {
+        let latency = one_way_latency(fastest);
+        simulated
+            .scenario
+            .settings
+            .network
+            .get_or_insert_default()
+            .latency
+            .0 = Time::from_nanos(latency as u64);
+        live.header.notes.push(format!(
+            "The search assumed a round trip of {}, from a first live run.",
+            nanoseconds(2.0 * latency)
+        ));
+    }
     simulator.runner.begin(forecast(&simulated));
     simulated.run(simulator)?;
     let finalists: BTreeSet<Setting> = shortlist(&simulated).chain(measured.baselines).collect();
