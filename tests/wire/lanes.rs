@@ -6,7 +6,7 @@ use crate::common;
 use crate::frames::{Answer, Batch, Frames};
 use tidegate::machine::Time;
 use tidegate::report::{RunResult, Verdict};
-use tidegate::scenario::{FaultAction, Lane, Scenario, Settings, Substrate};
+use tidegate::scenario::{FaultAction, Lane, RunsIn, Scenario, Settings, Substrate};
 use tidegate::{RunOptions, Target};
 
 const WIRE: Lane = Lane::Wire(Substrate::Event);
@@ -29,10 +29,14 @@ fn ran(scenario: &Scenario, seed: u64, lane: Lane) -> Ran {
     }
 }
 
-/// The scenarios that use only the built-in client.
-fn core_scenarios() -> Vec<Scenario> {
+/// The scenarios that use only the built-in client. Random service times differ between the lanes, so exact
+/// comparisons need the calibration `none`.
+fn core_scenarios(calibration: &str) -> Vec<Scenario> {
     let files = common::files("sims/nats");
-    let scenarios = files.iter().map(|file| Scenario::read(file).unwrap());
+    let timing = [format!("calibration={calibration}")];
+    let scenarios = files
+        .iter()
+        .map(|file| Scenario::load(file, RunsIn::Sim, &timing).unwrap());
     scenarios
         .filter(|scenario| scenario.settings.lane() == Lane::Event)
         .chain([many_replies_at_once()])
@@ -124,7 +128,7 @@ fn rolls(settings: &Settings) -> bool {
 /// replicas.
 #[test]
 fn scenarios_give_the_same_frames_in_both_lanes() {
-    let scenarios = core_scenarios();
+    let scenarios = core_scenarios("none");
     assert!(scenarios.len() >= 14);
     for scenario in scenarios.iter().filter(|one| !rolls(&one.settings)) {
         let file = &scenario.file;
@@ -155,7 +159,7 @@ fn scenarios_give_the_same_frames_in_both_lanes() {
 /// The verdict, and the counts that `[expect]` can name.
 #[test]
 fn scenarios_come_to_the_same_in_both_lanes() {
-    for scenario in &core_scenarios() {
+    for scenario in &core_scenarios("none") {
         let [event, wire] = [Lane::Event, WIRE].map(|lane| ran(scenario, 1, lane).result);
         let counts = |result: &RunResult| {
             let totals = &result.totals;
@@ -180,6 +184,14 @@ fn scenarios_come_to_the_same_in_both_lanes() {
             releases.collect::<Vec<_>>()
         };
         assert_eq!(released(&event), released(&wire), "{file}");
+    }
+}
+
+#[test]
+fn calibrated_scenarios_have_the_same_verdict_in_both_lanes() {
+    for scenario in &core_scenarios("reference") {
+        let [event, wire] = [Lane::Event, WIRE].map(|lane| ran(scenario, 1, lane).result.verdict);
+        assert_eq!(event, wire, "{}", scenario.file);
     }
 }
 

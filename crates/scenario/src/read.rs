@@ -360,7 +360,11 @@ fn serialized(settings: &Settings) -> Value {
 ///
 /// Two runs with the same hash had the same configuration, including defaults.
 pub fn config_hash(settings: &Settings) -> u64 {
-    hash_of(&serialized(settings))
+    // A calibration counts through its values, not through the spelling of its path.
+    hash_of(&serialized(&Settings {
+        calibration: None,
+        ..settings.clone()
+    }))
 }
 
 pub(super) fn hash_of(value: &Value) -> u64 {

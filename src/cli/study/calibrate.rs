@@ -150,7 +150,7 @@ pub(in crate::cli) fn calibrate(arguments: &CalibrateArguments) -> Result<(), Fa
                 .map(|cpu| cpu.client_threads);
             let threads = calibrated
                 .or(arguments.threads)
-                .unwrap_or_else(|| crate::run::default_threads(local).get() as u16);
+                .unwrap_or_else(|| tidegate_live::shard::default_threads(local).get() as u16);
             options.hosts.client_threads = Some(threads);
             options.unseen = is_check;
             options.max_publishers = arguments.max_publishers;

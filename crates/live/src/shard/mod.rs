@@ -89,7 +89,7 @@ impl Shard {
 
 /// Leaves one core for the rest of the run. A server spends several times the generator's CPU time on a
 /// message, so each local server is left three cores per thread.
-fn default_threads(local_servers: usize) -> NonZero<u32> {
+pub fn default_threads(local_servers: usize) -> NonZero<u32> {
     let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
     let threads = (cores / (1 + 3 * local_servers))
         .min(cores - 1)
