@@ -24,7 +24,7 @@ pub enum Next<E> {
 /// Channels and timers are numbered independently from 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Queue<E> {
-    channels: Channels<(Time, E)>,
+    channels: Channels<E>,
     /// Earliest delivery time per channel. Empty until a channel is held.
     held_until: Vec<Time>,
     /// Tree leaf of each channel, then of each timer.
@@ -85,17 +85,25 @@ impl<E> Queue<E> {
 
     /// Appends an item to a channel. `at` must not precede the channel's last item.
     pub fn push(&mut self, channel: usize, at: Time, item: E) {
+        self.push_with(channel, at, || item);
+    }
+
+    /// Like [`Queue::push`], but builds the item in place, which is faster for a large one.
+    #[inline(always)]
+    pub fn push_with(&mut self, channel: usize, at: Time, make: impl FnOnce() -> E) {
         debug_assert!(
             self.last_at(channel) <= at,
             "channel timestamps must not decrease"
         );
-        if self.channels.push(channel, (at, item)) {
+        self.channels.push(channel, at, make);
+        if self.count(channel) == 1 {
             let head = self.leaves_at(channel, at);
             self.tree.set(self.leaf[channel] as usize, head);
         }
     }
 
     /// Sets a timer to `at`; [`Time::NEVER`] disarms it.
+    #[inline(always)]
     pub fn arm(&mut self, wake: usize, at: Time) {
         if let Some(hot) = &mut self.hot
             && hot.wake == wake
@@ -140,7 +148,7 @@ impl<E> Queue<E> {
 
     /// A channel's items, in order.
     pub fn items(&self, channel: usize) -> impl Iterator<Item = &E> {
-        self.channels.items(channel).map(|(_, item)| item)
+        self.channels.items(channel)
     }
 
     /// The number of items in a channel.
@@ -156,9 +164,7 @@ impl<E> Queue<E> {
 
     /// The timestamp of a channel's last item; zero if it is empty.
     pub fn last_at(&self, channel: usize) -> Time {
-        self.channels
-            .last(channel)
-            .map_or(Time::ZERO, |(at, _)| *at)
+        self.channels.last_at(channel).unwrap_or(Time::ZERO)
     }
 
     /// Pops the earliest event. A timer is disarmed when it fires.
@@ -168,6 +174,17 @@ impl<E> Queue<E> {
 
     /// Pops the earliest event if it is due by `limit`.
     pub fn pop_by(&mut self, limit: Time) -> Option<(Time, Next<E>)> {
+        Some(match self.advance(limit)? {
+            (at, Next::Item(channel, _)) => {
+                (at, Next::Item(channel, self.channels.unlinked().take()?))
+            }
+            (at, Next::Wake(wake)) => (at, Next::Wake(wake)),
+        })
+    }
+
+    /// Like [`Queue::pop_by`], but lends the item instead of moving it. The queue drops it later.
+    #[inline(always)]
+    pub fn advance(&mut self, limit: Time) -> Option<(Time, Next<&mut E>)> {
         self.settle();
         let (at, leaf) = self.tree.winner();
         if let Some(hot) = &mut self.hot
@@ -186,11 +203,11 @@ impl<E> Queue<E> {
             self.fired = Some(leaf as u32);
             return Some((at, Next::Wake(wake)));
         }
-        let (_, item) = self.channels.pop(owner)?;
-        let next = self.channels.first(owner);
-        let head = next.map_or(Time::NEVER, |(next, _)| self.leaves_at(owner, *next));
+        self.channels.unlink(owner);
+        let next = self.channels.first_at(owner);
+        let head = next.map_or(Time::NEVER, |next| self.leaves_at(owner, next));
         self.tree.set(leaf, head);
-        Some((at, Next::Item(owner, item)))
+        Some((at, Next::Item(owner, self.channels.unlinked().as_mut()?)))
     }
 
     /// Delivery time of an item due at `at`, allowing for holds.
@@ -205,8 +222,8 @@ impl<E> Queue<E> {
         if kept.is_empty() {
             self.tree.set(self.leaf[channel] as usize, Time::NEVER);
         }
-        for item in kept {
-            self.channels.push(channel, item);
+        for (at, item) in kept {
+            self.channels.push(channel, at, || item);
         }
         lost.into_iter().map(|(_, item)| item).collect()
     }
@@ -215,8 +232,8 @@ impl<E> Queue<E> {
     pub fn hold(&mut self, channel: usize, until: Time) {
         self.held_until.resize(self.channels.count(), Time::ZERO);
         self.held_until[channel] = self.leaves_at(channel, until);
-        if let Some((first, _)) = self.channels.first(channel) {
-            let head = self.leaves_at(channel, *first);
+        if let Some(first) = self.channels.first_at(channel) {
+            let head = self.leaves_at(channel, first);
             self.tree.set(self.leaf[channel] as usize, head);
         }
     }

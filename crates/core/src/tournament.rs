@@ -67,6 +67,7 @@ impl Tournament {
     ///
     /// # Panics
     /// If the leaf is out of range. The same applies to [`Tournament::set`].
+    #[inline]
     pub fn time(&self, leaf: usize) -> Time {
         self.time_of(self.matches[self.last_row + leaf / SIDES][leaf % SIDES])
     }

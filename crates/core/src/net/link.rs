@@ -10,6 +10,7 @@ use crate::machine::Time;
 /// As in TCP, bytes occupy the window until acknowledged, one latency after their arrival. A frame
 /// that does not fit waits.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[repr(align(64))]
 pub struct Link {
     latency: Time,
     picoseconds_per_byte: u64,
@@ -141,16 +142,18 @@ impl Link {
 
     /// Sends a frame of `bytes` with `extra` latency (jitter or a fault) and returns its arrival
     /// time. Arrival times never decrease.
-    #[inline]
+    #[inline(always)]
     pub fn pass(&mut self, now: Time, bytes: u64, extra: Time) -> Time {
         self.passage(now, bytes, extra).arrival
     }
 
     /// Like [`Link::pass`], but returns the timing that [`Link::limit`] needs.
+    #[inline(always)]
     pub fn passage(&mut self, now: Time, bytes: u64, extra: Time) -> Passage {
-        let never_shuts = self.round_trip_bytes.saturating_add(bytes) <= self.window;
-        if self.counted.is_none() && (extra > Time::ZERO || !never_shuts) {
-            self.counted = Some(Box::default());
+        let may_fill =
+            extra > Time::ZERO || self.round_trip_bytes.saturating_add(bytes) > self.window;
+        if may_fill && self.counted.is_none() {
+            self.count_window();
         }
         let mut start = now.max(self.free);
         if let Some(counted) = &mut self.counted {
@@ -164,8 +167,7 @@ impl Link {
         let arrival = (self.free + rest).max(self.last_arrival);
         self.last_arrival = arrival;
         if let Some(counted) = &mut self.counted {
-            counted.bytes += bytes;
-            counted.frames.push_back((arrival + self.latency, bytes));
+            counted.occupy(arrival + self.latency, bytes);
         }
         Passage {
             begins: start,
@@ -174,6 +176,11 @@ impl Link {
             arrival,
             bytes,
         }
+    }
+
+    #[cold]
+    fn count_window(&mut self) {
+        self.counted = Some(Box::default());
     }
 }
 
@@ -191,6 +198,11 @@ impl Passage {
 }
 
 impl Counted {
+    fn occupy(&mut self, until: Time, bytes: u64) {
+        self.bytes += bytes;
+        self.frames.push_back((until, bytes));
+    }
+
     /// The earliest time from `start` at which the frame fits. A frame larger than the window is
     /// sent alone.
     fn wait_for_room(&mut self, mut start: Time, bytes: u64, window: u64) -> Time {

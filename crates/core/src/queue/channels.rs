@@ -3,10 +3,12 @@
 //! Thousands of channels hold a few items each. The most recently freed slot is reused first, so
 //! memory and cache footprint scale with the items in flight rather than the channel count.
 
+use crate::machine::Time;
+
 /// Terminates a channel's list or the free list.
 const NONE: u32 = u32::MAX;
 
-/// FIFO channels, numbered from 0.
+/// FIFO channels of timestamped items, numbered from 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Channels<T> {
     channels: Vec<Channel>,
@@ -24,10 +26,12 @@ struct Channel {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[repr(align(64))]
 struct Slot<T> {
     /// The next slot in the channel or free list.
     next: u32,
-    /// `None` while the slot is free.
+    at: Time,
+    /// A free slot may keep its last item until it is reused.
     item: Option<T>,
 }
 
@@ -49,9 +53,19 @@ impl<T> Channels<T> {
         self.channels.len()
     }
 
-    /// Appends an item. Returns true if the channel was empty.
-    pub(super) fn push(&mut self, channel: usize, item: T) -> bool {
-        let slot = self.fill(item);
+    /// Appends the item that `make` builds.
+    #[inline(always)]
+    pub(super) fn push(&mut self, channel: usize, at: Time, make: impl FnOnce() -> T) {
+        if self.free == NONE {
+            self.grow();
+        }
+        let slot = self.free;
+        let vacant = &mut self.slots[slot as usize];
+        self.free = std::mem::replace(&mut vacant.next, NONE);
+        vacant.at = at;
+        // Dropping the old item first lets the new one be built in place. Only `None` is forgotten.
+        vacant.item = None;
+        std::mem::forget(vacant.item.replace(make()));
         let channel = &mut self.channels[channel];
         channel.items += 1;
         let last = std::mem::replace(&mut channel.last, slot);
@@ -60,21 +74,32 @@ impl<T> Channels<T> {
         } else {
             self.slots[last as usize].next = slot;
         }
-        last == NONE
     }
 
     /// Removes a channel's first item.
-    pub(super) fn pop(&mut self, channel: usize) -> Option<T> {
+    pub(super) fn pop(&mut self, channel: usize) -> Option<(Time, T)> {
+        let at = self.first_at(channel)?;
+        self.unlink(channel);
+        Some((at, self.unlinked().take()?))
+    }
+
+    /// Frees the first slot of a non-empty channel without moving its item.
+    #[inline(always)]
+    pub(super) fn unlink(&mut self, channel: usize) {
         let channel = &mut self.channels[channel];
-        let slot = self.slots.get_mut(channel.first as usize)?;
-        let item = slot.item.take();
+        let slot = &mut self.slots[channel.first as usize];
         let next = std::mem::replace(&mut slot.next, self.free);
         self.free = std::mem::replace(&mut channel.first, next);
         if next == NONE {
             channel.last = NONE;
         }
         channel.items -= 1;
-        item
+    }
+
+    /// The item that was just unlinked.
+    #[inline(always)]
+    pub(super) fn unlinked(&mut self) -> &mut Option<T> {
+        &mut self.slots[self.free as usize].item
     }
 
     /// The number of items in a channel.
@@ -82,14 +107,14 @@ impl<T> Channels<T> {
         self.channels[channel].items as usize
     }
 
-    /// A channel's first item.
-    pub(super) fn first(&self, channel: usize) -> Option<&T> {
-        self.item(self.channels[channel].first)
+    /// The timestamp of a channel's first item.
+    pub(super) fn first_at(&self, channel: usize) -> Option<Time> {
+        self.at(self.channels[channel].first)
     }
 
-    /// A channel's last item.
-    pub(super) fn last(&self, channel: usize) -> Option<&T> {
-        self.item(self.channels[channel].last)
+    /// The timestamp of a channel's last item.
+    pub(super) fn last_at(&self, channel: usize) -> Option<Time> {
+        self.at(self.channels[channel].last)
     }
 
     /// A channel's items, in order.
@@ -102,28 +127,19 @@ impl<T> Channels<T> {
         })
     }
 
-    fn item(&self, slot: u32) -> Option<&T> {
-        self.slots.get(slot as usize)?.item.as_ref()
+    fn at(&self, slot: u32) -> Option<Time> {
+        Some(self.slots.get(slot as usize)?.at)
     }
 
-    fn fill(&mut self, item: T) -> u32 {
-        let filled = Slot {
+    #[cold]
+    fn grow(&mut self) {
+        // Memory runs out before the index overflows.
+        self.free = self.slots.len() as u32;
+        self.slots.push(Slot {
             next: NONE,
-            item: Some(item),
-        };
-        let index = self.free;
-        match self.slots.get_mut(index as usize) {
-            Some(slot) => {
-                self.free = slot.next;
-                *slot = filled;
-                index
-            }
-            None => {
-                self.slots.push(filled);
-                // Memory runs out before the index overflows.
-                self.slots.len() as u32 - 1
-            }
-        }
+            at: Time::ZERO,
+            item: None,
+        });
     }
 }
 
@@ -134,25 +150,38 @@ mod tests {
     #[test]
     fn lanes_keep_their_order_and_share_places() {
         let mut channels = Channels::new(2);
+        let (early, late) = (Time::from_secs(1), Time::from_secs(2));
         for round in 0..1_000 {
-            assert!(channels.push(0, round));
-            assert!(channels.push(1, -round));
-            assert!(!channels.push(0, round + 1));
+            channels.push(0, early, || round);
+            channels.push(1, early, || -round);
+            channels.push(0, late, || round + 1);
             assert_eq!(
                 channels.items(0).copied().collect::<Vec<_>>(),
                 [round, round + 1]
             );
             assert_eq!(
-                (channels.first(0), channels.last(0), channels.len(0)),
-                (Some(&round), Some(&(round + 1)), 2)
+                (channels.first_at(0), channels.last_at(0), channels.len(0)),
+                (Some(early), Some(late), 2)
             );
-            assert_eq!(channels.pop(0), Some(round));
-            assert_eq!(channels.pop(1), Some(-round));
+            assert_eq!(channels.pop(0), Some((early, round)));
+            assert_eq!(channels.pop(1), Some((early, -round)));
             assert_eq!(channels.pop(1), None);
-            assert_eq!(channels.pop(0), Some(round + 1));
-            assert_eq!((channels.first(0), channels.last(0)), (None, None));
+            assert_eq!(channels.pop(0), Some((late, round + 1)));
+            assert_eq!((channels.first_at(0), channels.last_at(0)), (None, None));
             assert_eq!((channels.len(0), channels.len(1)), (0, 0));
         }
         assert_eq!(channels.slots.len(), 3);
+    }
+
+    #[test]
+    fn an_unlinked_item_is_dropped_when_its_slot_is_reused() {
+        let item = std::rc::Rc::new(());
+        let mut channels = Channels::new(1);
+        for _ in 0..3 {
+            channels.push(0, Time::ZERO, || item.clone());
+            channels.unlink(0);
+            assert_eq!(channels.items(0).count(), 0);
+            assert_eq!(std::rc::Rc::strong_count(&item), 2);
+        }
     }
 }
