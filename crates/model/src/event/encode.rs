@@ -19,7 +19,7 @@ const fn head(tag: u64, small: u64, middle: u64, number: u32) -> u64 {
 
 impl Event {
     /// The canonical encoding of this event at `at`.
-    #[inline]
+    #[inline(always)]
     pub fn encode(&self, at: Time) -> EncodedEvent {
         let at = at.as_nanos();
         match *self {
@@ -339,7 +339,7 @@ impl TraceHasher {
 }
 
 impl Observer for TraceHasher {
-    #[inline]
+    #[inline(always)]
     fn see(&mut self, at: Time, event: &Event) {
         let place = &mut self.gathered[self.waiting];
         for (bytes, word) in place.as_chunks_mut().0.iter_mut().zip(event.encode(at)) {

@@ -305,6 +305,7 @@ pub enum Event {
 
 impl Event {
     /// The event for a publisher receiving `frame` on the control channel of `batch`.
+    #[inline(always)]
     pub fn seen(batch: BatchNumber, frame: ControlFrame) -> Self {
         match frame {
             ControlFrame::Ack(ack) => Self::AckSeen {
@@ -335,7 +336,7 @@ impl Event {
     }
 
     /// The batch that this event concerns, if any.
-    #[inline]
+    #[inline(always)]
     pub const fn batch(&self) -> Option<BatchNumber> {
         match *self {
             Self::BatchStarted { batch, .. }

@@ -6,7 +6,7 @@ use crate::batch::message::{BatchHandle, Fact, Loss, Publish, Reply};
 
 impl ControlFrame {
     /// Converts a reply, or returns `None` if fast publishers never receive its type.
-    #[inline]
+    #[inline(always)]
     pub fn of(reply: &Reply) -> Option<Self> {
         Some(match reply {
             Reply::Empty => return None,
@@ -36,6 +36,7 @@ impl From<Loss> for DropCause {
 
 impl Event {
     /// The event for the server sending `frame` on the control channel of `batch`.
+    #[inline(always)]
     pub fn sent(batch: BatchNumber, frame: ControlFrame) -> Self {
         match frame {
             ControlFrame::Ack(ack) => Self::AckSent {
@@ -80,7 +81,7 @@ impl Event {
     }
 
     /// The event for a server fact, if it has one. `number` maps batch handles to batch numbers.
-    #[inline]
+    #[inline(always)]
     pub fn of_fact(fact: &Fact, number: impl FnOnce(BatchHandle) -> BatchNumber) -> Option<Self> {
         Some(match *fact {
             Fact::BatchOpened { batch, open, flow } => Self::BatchOpened {

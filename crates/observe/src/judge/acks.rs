@@ -29,7 +29,7 @@ impl Judge for AcksCoverWhatTheyClaim {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         match *event {
             Event::Stored { sequence, .. } => {
@@ -50,6 +50,7 @@ impl Judge for AcksCoverWhatTheyClaim {
 }
 
 impl AcksCoverWhatTheyClaim {
+    #[inline(always)]
     fn judge(&self, sequence: BatchSequence, check: &mut CheckContext<'_>) {
         let (covered, what) = match self.gap {
             GapMode::Fail => (self.contiguous.up_to(), "is stored contiguously only up to"),

@@ -36,7 +36,7 @@ impl Judge for AcksComeAsOftenAsPromised {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         match *event {
             Event::BatchOpened { flow, .. } => self.flow = flow,
@@ -71,6 +71,7 @@ impl AcksComeAsOftenAsPromised {
         self.acked.0 + u64::from(self.flow)
     }
 
+    #[inline(always)]
     fn judge(&mut self, flow: u16, sequence: BatchSequence, check: &mut CheckContext<'_>) {
         if flow > self.asked {
             check.report::<Self>(format!(

@@ -101,7 +101,7 @@ impl ClientJudges {
     }
 
     /// `stored` is the batch's contiguous prefix in the stream, if that is known.
-    #[inline]
+    #[inline(always)]
     pub(super) fn see(
         &mut self,
         event: &Event,

@@ -21,6 +21,7 @@ impl Contiguous {
     }
 
     /// A message was stored.
+    #[inline(always)]
     pub(super) fn stored(&mut self, sequence: BatchSequence) {
         if sequence.0 == self.up_to + 1 {
             self.up_to = sequence.0;

@@ -45,7 +45,7 @@ impl Judge for NothingSentThroughAShutGate {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         match *event {
             Event::Published {
@@ -87,6 +87,7 @@ impl NothingSentThroughAShutGate {
         self
     }
 
+    #[inline(always)]
     fn judge(&self, sequence: BatchSequence, check: &mut CheckContext<'_>) {
         let sent = BatchSequence(sequence.0.saturating_sub(1));
         let has_room =
@@ -94,6 +95,11 @@ impl NothingSentThroughAShutGate {
         if self.flow_unknown || sent.0 == 0 || (self.opened && has_room) {
             return;
         }
+        self.report(sequence, sent, check);
+    }
+
+    #[cold]
+    fn report(&self, sequence: BatchSequence, sent: BatchSequence, check: &mut CheckContext<'_>) {
         let (acked, flow) = (self.window.acked(), self.window.flow());
         let message = if self.opened {
             format!(

@@ -196,7 +196,7 @@ impl Judge for EveryPublisherEnds {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         let at = check.at();
         self.evidence.see(event, check);
@@ -277,6 +277,7 @@ impl Judge for EveryPublisherEnds {
 }
 
 impl EveryPublisherEnds {
+    #[inline(always)]
     fn published(&mut self, at: Time, operation: Operation, sequence: BatchSequence) {
         if operation.stores() {
             self.published = sequence;

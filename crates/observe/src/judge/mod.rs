@@ -27,7 +27,7 @@ use raft::RaftJudges;
 use server::ServerJudge;
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, BatchTable, Event, Observer, PublisherId};
-use tidegate_model::nats::GapMode;
+use tidegate_model::nats::{GapMode, Operation};
 use tidegate_model::raft::{NodeId, Settings};
 use waits::Waits;
 
@@ -133,10 +133,12 @@ impl CheckContext<'_> {
     }
 
     /// Reports a violation found by `J`.
+    #[cold]
     pub fn report<J: Judge>(&mut self, message: String) {
         self.violation((J::NAME, J::CLAUSE), J::NAME, message);
     }
 
+    #[cold]
     fn violation(&mut self, (judge, clause): Rule, cause: &'static str, message: String) {
         if self.findings.violations.len() == KEPT {
             self.findings.violations_left_out += 1;
@@ -230,6 +232,7 @@ impl Case {
         }
     }
 
+    #[inline(always)]
     fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         if !self.rewound {
             self.once.see(event, check);
@@ -246,7 +249,7 @@ impl Case {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn see_fast(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         if !self.rewound {
             self.acks.see(event, check);
@@ -432,6 +435,7 @@ impl Judges {
     }
 
     /// Withdraws a stall if the same leader goes on to store the batch: the reply was only late.
+    #[inline(always)]
     fn review_stalls(&mut self, batch: BatchNumber, event: &Event) {
         let stalls = &mut self.findings.stalls;
         match event {
@@ -479,6 +483,41 @@ impl Judges {
 
 impl Observer for Judges {
     fn see(&mut self, at: Time, event: &Event) {
+        self.dispatch(at, event);
+    }
+
+    fn see_all(&mut self, events: &[(Time, Event)]) {
+        for (at, event) in events {
+            self.dispatch(*at, event);
+        }
+    }
+}
+
+impl Judges {
+    /// Inlines the judges once for each frequent event. Rebuilding the event makes its variant a
+    /// constant, so that the compiler resolves every judge's own `match`.
+    #[inline(always)]
+    fn dispatch(&mut self, at: Time, event: &Event) {
+        macro_rules! specialize {
+            ($($variant:ident $fields:tt,)*) => {
+                match *event {
+                    $(Event::$variant $fields => self.see_batch(at, &Event::$variant $fields),)*
+                    _ => self.see_rare(at, event),
+                }
+            };
+        }
+        specialize! {
+            Published { operation: Operation::Append, batch, bytes, sequence, intended },
+            Stored { batch, bytes, digest, sequence, stream_sequence },
+            AckSent { batch, flow, sequence },
+            AckSeen { batch, flow, sequence },
+            Blocked { batch },
+            Unblocked { batch },
+        }
+    }
+
+    #[inline(never)]
+    fn see_rare(&mut self, at: Time, event: &Event) {
         if let Event::Raft { replica, event } = event {
             if let Some(raft) = &mut self.raft {
                 raft.see(at, NodeId(*replica), event);
@@ -520,6 +559,11 @@ impl Observer for Judges {
         ) {
             return self.see_environment(at, event);
         }
+        self.see_batch(at, event);
+    }
+
+    #[inline(always)]
+    fn see_batch(&mut self, at: Time, event: &Event) {
         let Some(batch) = event.batch() else { return };
         if let Some(case) = self.cases.get_mut(batch) {
             let mut check = case.check(

@@ -22,7 +22,7 @@ impl Judge for NothingStoredTwice {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         if let Event::Stored {
             sequence,

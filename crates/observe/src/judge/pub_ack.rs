@@ -44,7 +44,7 @@ impl Judge for PubAckAgreesWithTheStream {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         match *event {
             Event::Stored {

@@ -25,7 +25,7 @@ pub(super) struct ServerJudge {
 }
 
 impl ServerJudge {
-    #[inline]
+    #[inline(always)]
     pub(super) fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         let wrong_last_id = ErrorCode::WrongLastMessageId.number();
         match *event {

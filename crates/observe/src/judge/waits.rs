@@ -117,7 +117,7 @@ impl Waits {
     }
 
     /// Must see an event before the environment does, and after the liveness judge.
-    #[inline]
+    #[inline(always)]
     pub(super) fn see(&mut self, event: &Event, check: &mut CheckContext<'_>) {
         match *event {
             Event::Stored { .. } => self.before_ping = None,

@@ -24,7 +24,7 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
-    #[inline]
+    #[inline(always)]
     pub(super) fn see(&mut self, event: &Event, check: &CheckContext<'_>) {
         let at = check.at;
         match *event {
