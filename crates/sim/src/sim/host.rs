@@ -8,9 +8,9 @@ use std::sync::Arc;
 use self::frames::HostSink;
 pub(super) use self::subjects::HostSubjects;
 use super::fabric::{Fabric, UpFrame, Wake};
-use tidegate_core::machine::{Machine, Sink, Time};
+use tidegate_core::machine::{Machine, Time};
 use tidegate_driver::load::{PayloadContent, Plan, Planned, Step};
-use tidegate_model::batch::fast::publisher::{self, Action, ControlFrame, End, Outcome, Publisher};
+use tidegate_model::batch::fast::publisher::{self, ControlFrame, End, Outcome, Publisher};
 use tidegate_model::event::{BatchNumber, Event, PublisherId};
 use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 use tidegate_model::server::Server;
@@ -37,6 +37,8 @@ pub(super) struct Host {
     pub(super) plan: Plan,
     pub(super) subjects: HostSubjects,
     pub(super) done: bool,
+    /// When the timer in the queue fires. It may be early, so most steps leave it alone.
+    timer_at: Time,
     /// The open batch.
     open: Option<Open>,
 }
@@ -83,6 +85,29 @@ pub(super) struct Shared<'w, 'o> {
     pub(super) at_rest: bool,
 }
 
+/// Converts a publisher's frame to a server input, taking its headers.
+#[inline(always)]
+pub(super) fn unpack(connection: ConnectionId, frame: &mut UpFrame) -> Publish {
+    let commits = matches!(frame.operation, Operation::Commit | Operation::CommitEob);
+    Publish {
+        subject: frame.subject,
+        reply: Some(ReplyTo {
+            connection,
+            tag: u64::from(frame.batch.0) | if commits { COMMIT_TAG } else { 0 },
+        }),
+        control: Control::Fast {
+            batch: BatchHandle(frame.batch.0),
+            flow: frame.flow,
+            gap: frame.gap,
+            sequence: frame.sequence,
+            operation: frame.operation,
+        },
+        payload: frame.payload,
+        headers: frame.headers.take(),
+        wire_bytes: frame.wire_bytes,
+    }
+}
+
 impl Host {
     pub(super) const fn new(
         id: PublisherId,
@@ -96,6 +121,7 @@ impl Host {
             plan,
             subjects,
             done: false,
+            timer_at: Time::NEVER,
             open: None,
         }
     }
@@ -111,30 +137,8 @@ impl Host {
         })
     }
 
-    /// Converts one of this host's frames to a server input.
-    pub(super) fn publish(&self, frame: UpFrame) -> Publish {
-        let settings = &self.group.settings;
-        let commits = matches!(frame.operation, Operation::Commit | Operation::CommitEob);
-        Publish {
-            subject: frame.subject,
-            reply: Some(ReplyTo {
-                connection: ConnectionId(self.id.0),
-                tag: u64::from(frame.batch.0) | if commits { COMMIT_TAG } else { 0 },
-            }),
-            control: Control::Fast {
-                batch: BatchHandle(frame.batch.0),
-                flow: settings.flow,
-                gap: settings.gap,
-                sequence: frame.sequence,
-                operation: frame.operation,
-            },
-            payload: frame.payload,
-            headers: frame.headers,
-            wire_bytes: frame.wire_bytes,
-        }
-    }
-
     /// Executes the plan's next step.
+    #[inline(never)]
     pub(super) fn ready(&mut self, shared: &mut Shared<'_, '_>) {
         // The server may have ended the batch since the publisher became ready.
         if self.open.as_ref().is_some_and(|open| !open.core.is_ready()) {
@@ -176,10 +180,12 @@ impl Host {
 
     /// Fires the state machine's timer.
     pub(super) fn timer(&mut self, shared: &mut Shared<'_, '_>) {
+        self.timer_at = Time::NEVER;
         self.act(shared, |core, now, sink| core.wake(now, sink));
     }
 
     /// Handles a reply. Replies to an ended batch are dropped, since its subscription is gone.
+    #[inline(always)]
     pub(super) fn reply(
         &mut self,
         batch: BatchNumber,
@@ -194,7 +200,8 @@ impl Host {
             return;
         }
         shared.fabric.tell(&Event::seen(batch, frame));
-        let answers_commit = shared.fabric.commit_answered[self.id.0 as usize] == Some(batch);
+        let answers_commit = matches!(frame, ControlFrame::PubAck(_))
+            && shared.fabric.commit_answered[self.id.0 as usize] == Some(batch);
         self.act(shared, |core, now, sink| {
             core.receive(now, frame, answers_commit, sink)
         });
@@ -220,6 +227,7 @@ impl Host {
         }
     }
 
+    #[inline(never)]
     fn start_batch(&mut self, planned: Planned, shared: &mut Shared<'_, '_>) {
         let number = BatchNumber(*shared.next_batch);
         *shared.next_batch += 1;
@@ -242,43 +250,46 @@ impl Host {
         });
     }
 
+    #[inline(always)]
     fn step(&mut self, input: publisher::Input, shared: &mut Shared<'_, '_>) {
         let Some(open) = &self.open else { return };
         let refuses = |operation| shared.fabric.refuses(self.id, operation);
         if open.core.attempt(input, refuses) {
-            self.act(shared, |core, now, sink| core.step(now, input, sink));
+            self.act(shared, |core, now, sink| core.step_inline(now, input, sink));
         } else {
             self.act(shared, |core, _, sink| core.refused(input, sink));
         }
     }
 
     /// Steps the state machine and performs its actions.
+    #[inline(always)]
     fn act(
         &mut self,
         shared: &mut Shared<'_, '_>,
-        act: impl FnOnce(&mut Publisher, Time, &mut dyn Sink<Action>),
+        act: impl FnOnce(&mut Publisher, Time, &mut HostSink<'_, '_, '_>),
     ) {
         let now = shared.fabric.now;
         let Some(open) = &mut self.open else { return };
+        let mut end = None;
         let mut sink = HostSink {
             id: self.id,
             group: &self.group,
             subjects: &self.subjects,
             batch: open.number,
-            batch_of_publisher: open.planned.map_or(0, |planned| planned.batch),
-            planned: open.planned,
+            planned: open.planned.as_ref(),
             home: open.home,
             shared,
             ready: false,
-            end: None,
+            end: &mut end,
         };
         act(&mut open.core, now, &mut sink);
-        let (ready, end) = (sink.ready, sink.end);
+        let ready = sink.ready;
         let due = open.core.due();
-        shared.fabric.queue.arm_by(
-            Wake::Timer(self.id.0 as usize).index(shared.publishers),
-            due,
-        );
+        if due < self.timer_at {
+            self.timer_at = due;
+            let timer = Wake::Timer(self.id.0 as usize).index(shared.publishers);
+            shared.fabric.queue.arm(timer, due);
+        }
         if ready {
             self.arm_ready(shared, now + self.group.publish_cost);
         }
@@ -287,6 +298,7 @@ impl Host {
         }
     }
 
+    #[inline(never)]
     fn ended(&mut self, end: End, shared: &mut Shared<'_, '_>) {
         let Some(open) = self.open.take() else { return };
         let batch = open.number;
@@ -324,6 +336,7 @@ impl Host {
             code: 0,
             acknowledged,
         });
+        self.timer_at = Time::NEVER;
         shared.fabric.queue.arm(
             Wake::Timer(self.id.0 as usize).index(shared.publishers),
             Time::NEVER,
@@ -344,6 +357,7 @@ impl Host {
         self.arm_ready(shared, at);
     }
 
+    #[inline(always)]
     fn arm_ready(&self, shared: &mut Shared<'_, '_>, at: Time) {
         shared
             .fabric

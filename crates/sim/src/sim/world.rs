@@ -2,11 +2,12 @@
 
 mod faults;
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use super::SimError;
-use super::fabric::{Fabric, Frame, UpFrame, Wake};
-use super::host::{Group, Host, HostSubjects, Shared};
+use super::fabric::{Fabric, Frame, Wake, owner};
+use super::host::{Group, Host, HostSubjects, Shared, unpack};
 use super::model;
 use super::probes::ProbeHost;
 use super::queue::Next;
@@ -119,6 +120,7 @@ impl<'a> World<'a> {
         for probe in &mut probes {
             probe.begin(clients, &mut fabric);
         }
+        fabric.flush_events();
         let content = PayloadContent::new(seed.0);
         let time_limit = settings.time_limit.0;
         Ok(Self {
@@ -153,8 +155,16 @@ impl<'a> World<'a> {
         &self.server
     }
 
-    /// Handles up to `budget` queue events.
+    /// Handles up to `budget` queue events. The observer has seen their events on return.
     pub fn run(&mut self, budget: u64) -> Progress {
+        // If an invariant fails, a trace needs the events that led to it.
+        let progress = catch_unwind(AssertUnwindSafe(|| self.advance(budget)));
+        self.fabric.flush_events();
+        progress.unwrap_or_else(|panic| resume_unwind(panic))
+    }
+
+    #[inline(never)]
+    fn advance(&mut self, budget: u64) -> Progress {
         for _ in 0..budget {
             // Drain the messages that are still in flight when the last publisher finishes.
             if self.done == self.hosts.len()
@@ -164,7 +174,7 @@ impl<'a> World<'a> {
             {
                 return Progress::Done;
             }
-            let Some((at, next)) = self.fabric.queue.pop_by(self.time_limit) else {
+            let Some((at, next)) = self.fabric.queue.advance(self.time_limit) else {
                 return Progress::Over;
             };
             // Overdue events run immediately.
@@ -172,22 +182,23 @@ impl<'a> World<'a> {
             self.events += 1;
             match next {
                 Next::Item(lane, Frame::Up(frame)) => {
-                    let host = self.fabric.owner(lane);
-                    self.arrive(host, frame);
+                    let connection = ConnectionId(owner(lane, self.clients) as u32);
+                    let publish = unpack(connection, frame);
+                    self.arrive(connection, &publish);
                 }
-                Next::Item(lane, Frame::Down(batch, frame)) => {
-                    self.fabric.delivered(lane);
-                    let host = self.fabric.owner(lane);
-                    self.with_host(host, false, |host, shared| host.reply(batch, frame, shared));
+                // A separate arm lets the compiler specialize for flow acks.
+                Next::Item(lane, &mut Frame::Down(batch, ControlFrame::Ack(ack))) => {
+                    self.reply(lane, batch, ControlFrame::Ack(ack))
                 }
-                Next::Item(lane, Frame::ProbeRequest(number, request)) => {
-                    let probe = self.fabric.owner(lane) - self.hosts.len();
+                Next::Item(lane, &mut Frame::Down(batch, frame)) => self.reply(lane, batch, frame),
+                Next::Item(lane, &mut Frame::ProbeRequest(number, request)) => {
+                    let probe = owner(lane, self.clients) - self.hosts.len();
                     let input = self.probes[probe].input(number, request);
                     self.serve(|server, now, sink| server.step(now, input, sink));
                 }
-                Next::Item(lane, Frame::ProbeReply(number, reply)) => {
+                Next::Item(lane, &mut Frame::ProbeReply(number, reply)) => {
                     self.fabric.delivered(lane);
-                    let probe = self.fabric.owner(lane) - self.hosts.len();
+                    let probe = owner(lane, self.clients) - self.hosts.len();
                     self.probes[probe].answered(number, reply, self.clients, &mut self.fabric);
                 }
                 Next::Wake(wake) => self.wake(Wake::from_index(wake, self.clients)),
@@ -207,6 +218,7 @@ impl<'a> World<'a> {
             let at_rest = self.is_quiescent(host);
             self.with_host(host, at_rest, |host, shared| host.interrupt(shared));
         }
+        self.fabric.flush_events();
         self.done < self.hosts.len()
     }
 
@@ -235,33 +247,45 @@ impl<'a> World<'a> {
         }
     }
 
+    /// A publisher and the state that it shares with the others.
+    #[inline(always)]
+    fn host(&mut self, host: usize, at_rest: bool) -> (&mut Host, Shared<'_, 'a>) {
+        let shared = Shared {
+            fabric: &mut self.fabric,
+            server: &mut self.server,
+            content: &self.content,
+            next_batch: &mut self.next_batch,
+            publishers: self.clients,
+            at_rest,
+        };
+        (&mut self.hosts[host], shared)
+    }
+
     fn with_host(
         &mut self,
         host: usize,
         at_rest: bool,
         act: impl FnOnce(&mut Host, &mut Shared<'_, 'a>),
     ) {
-        let publishers = self.clients;
-        let mut shared = Shared {
-            fabric: &mut self.fabric,
-            server: &mut self.server,
-            content: &self.content,
-            next_batch: &mut self.next_batch,
-            publishers,
-            at_rest,
-        };
-        act(&mut self.hosts[host], &mut shared);
+        let (host, mut shared) = self.host(host, at_rest);
+        act(host, &mut shared);
     }
 
-    /// Delivers a publisher's frame to the server.
-    fn arrive(&mut self, host: usize, frame: UpFrame) {
+    /// Delivers a reply to its publisher.
+    #[inline(always)]
+    fn reply(&mut self, lane: usize, batch: BatchNumber, frame: ControlFrame) {
+        self.fabric.delivered(lane);
+        let (host, mut shared) = self.host(owner(lane, self.clients), false);
+        host.reply(batch, frame, &mut shared);
+    }
+
+    /// Delivers a publisher's message to the server.
+    fn arrive(&mut self, connection: ConnectionId, publish: &Publish) {
         self.fabric.arrived();
-        let publish = self.hosts[host].publish(frame);
-        if let Some(event) = Event::received(&publish, |batch| BatchNumber(batch.0)) {
+        if let Some(event) = Event::received(publish, |batch| BatchNumber(batch.0)) {
             self.fabric.tell(&event);
         }
-        let input = Input::Publish(ConnectionId(host as u32), publish);
-        self.serve(|server, now, sink| server.step(now, input, sink));
+        self.serve(|server, now, sink| server.publish(now, connection, publish, sink));
     }
 
     /// Runs `act` on the server and supplies the random values that it requests.
@@ -291,15 +315,21 @@ impl<'a> World<'a> {
             self.server.step(now, Input::Chosen(source), &mut sink);
         }
         if !self.replies.is_empty() {
-            for (publisher, batch, frame) in self.replies.drain(..) {
-                let departure =
-                    self.server
-                        .charge_reply(now, ConnectionId(publisher.0), REPLY_FRAME_BYTES);
-                self.fabric.send_down(departure, publisher, batch, frame);
-            }
+            self.send_replies();
         }
         let due = self.server.due();
         self.fabric.queue.arm(Wake::Server.index(self.clients), due);
+    }
+
+    /// Charges the server for its pending replies, and sends them.
+    fn send_replies(&mut self) {
+        let now = self.fabric.now;
+        for (publisher, batch, frame) in self.replies.drain(..) {
+            let departure =
+                self.server
+                    .charge_reply(now, ConnectionId(publisher.0), REPLY_FRAME_BYTES);
+            self.fabric.send_down(departure, publisher, batch, frame);
+        }
     }
 
     /// Whether nothing in flight could unblock this publisher: no message of its batch is heading

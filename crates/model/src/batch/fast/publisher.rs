@@ -149,6 +149,26 @@ impl Publisher {
         }
     }
 
+    /// Like [`Machine::step`], but inlines the sink for the common case: an append that is sent at
+    /// once.
+    #[inline(always)]
+    pub fn step_inline(&mut self, now: Time, input: Input, out: &mut impl Sink<Action>) {
+        let appends = matches!((input, &self.state), (Input::Offer, State::Open))
+            && self.sent > BatchSequence(0)
+            && self.deferred.failure.is_none()
+            && (!self.checks_before_sending() || self.has_room());
+        if !appends {
+            return self.step(now, input, out);
+        }
+        self.sent = self.sent.next();
+        self.last_sent = now;
+        out.emit(Action::Publish {
+            operation: Operation::Append,
+            sequence: self.sent,
+        });
+        self.after_publish(now, out);
+    }
+
     /// Highest batch sequence sent, excluding an EOB.
     pub const fn sent(&self) -> BatchSequence {
         self.sent
@@ -179,6 +199,7 @@ impl Publisher {
         matches!(self.state, State::Idle | State::Open)
     }
 
+    #[inline]
     fn wait(&self, now: Time, pings: bool) -> Wait {
         if self.settings.profile.waits_for_ever {
             return Wait {
@@ -206,6 +227,7 @@ impl Publisher {
     }
 
     /// The configured interval, or a third of the ack timeout subject to the profile's minimum.
+    #[inline]
     fn ping_interval(&self) -> Time {
         let third = Time::from_nanos(self.settings.ack_timeout.as_nanos() / 3);
         let default = third.max(self.settings.profile.ping_interval_min);
@@ -264,7 +286,8 @@ impl Publisher {
     }
 
     /// Checks the window after a send, and either becomes ready or blocks.
-    fn after_publish(&mut self, now: Time, out: &mut dyn Sink<Action>) {
+    #[inline(always)]
+    fn after_publish(&mut self, now: Time, out: &mut (impl Sink<Action> + ?Sized)) {
         if self.is_window_full() {
             self.block(now, out);
         } else {
@@ -273,12 +296,14 @@ impl Publisher {
     }
 
     /// Returns success from the current `add`.
-    fn resume(&mut self, out: &mut dyn Sink<Action>) {
+    #[inline(always)]
+    fn resume(&mut self, out: &mut (impl Sink<Action> + ?Sized)) {
         self.state = State::Open;
         out.emit(Action::Ready);
     }
 
     /// Whether the window is full, for profiles that check after sending.
+    #[inline]
     fn is_window_full(&self) -> bool {
         !self.checks_before_sending() && !self.has_room()
     }
@@ -291,6 +316,7 @@ impl Publisher {
     }
 
     /// Whether the client's own arithmetic allows another message.
+    #[inline]
     fn has_room(&self) -> bool {
         let counted = match self.knobs.window_check {
             WindowCheck::BeforePublish => self.sent.next(),
@@ -299,7 +325,8 @@ impl Publisher {
         self.window.is_open_at(counted) || self.settings.profile.ignores_gate
     }
 
-    fn block(&mut self, now: Time, out: &mut dyn Sink<Action>) {
+    #[inline(always)]
+    fn block(&mut self, now: Time, out: &mut (impl Sink<Action> + ?Sized)) {
         self.state = State::Blocked {
             wait: self.wait(now, self.knobs.ping_while_blocked),
             held: None,

@@ -19,15 +19,15 @@ pub(super) struct HostSink<'h, 'w, 'o> {
     pub(super) group: &'h Group,
     pub(super) subjects: &'h HostSubjects,
     pub(super) batch: BatchNumber,
-    pub(super) batch_of_publisher: u32,
-    pub(super) planned: Option<Planned>,
+    pub(super) planned: Option<&'h Planned>,
     pub(super) home: (SubjectId, u32),
     pub(super) shared: &'h mut Shared<'w, 'o>,
     pub(super) ready: bool,
-    pub(super) end: Option<End>,
+    pub(super) end: &'h mut Option<End>,
 }
 
 impl Sink<Action> for HostSink<'_, '_, '_> {
+    #[inline(always)]
     fn emit(&mut self, action: Action) {
         let batch = self.batch;
         match action {
@@ -42,12 +42,13 @@ impl Sink<Action> for HostSink<'_, '_, '_> {
             Action::Ready => self.ready = true,
             Action::Blocked => self.shared.fabric.tell(&Event::Blocked { batch }),
             Action::Unblocked => self.shared.fabric.tell(&Event::Unblocked { batch }),
-            Action::Ended(end) => self.end = Some(end),
+            Action::Ended(end) => *self.end = Some(end),
         }
     }
 }
 
 impl HostSink<'_, '_, '_> {
+    #[inline(always)]
     fn publish(&mut self, operation: Operation, sequence: BatchSequence) {
         let now = self.shared.fabric.now;
         let planned = self.planned.filter(|_| operation.stores());
@@ -57,11 +58,11 @@ impl HostSink<'_, '_, '_> {
         };
         let bytes = planned.map_or(0, |planned| planned.bytes);
         let intended = planned.map_or(now, |planned| planned.intended);
-        let headers = planned.and_then(|_| self.headers(sequence));
-        let payload = Payload {
-            bytes,
-            digest: planned.map_or(0, |planned| self.digest(planned)),
-        };
+        let has_headers = self.group.message_ids || !self.group.headers.is_empty();
+        let headers = planned
+            .filter(|_| has_headers)
+            .and_then(|planned| self.headers(planned, sequence));
+        let digest = planned.map_or(0, |planned| self.digest(planned));
         let event = Event::Published {
             batch: self.batch,
             operation,
@@ -78,12 +79,15 @@ impl HostSink<'_, '_, '_> {
             .as_ref()
             .map_or(0, |headers| headers.wire_bytes() as u32);
         let wire_bytes = subject_bytes + reply_bytes + header_bytes + bytes;
-        let frame = UpFrame {
-            batch: self.batch,
+        let batch = self.batch;
+        let frame = move |headers| UpFrame {
+            batch,
+            flow: settings.flow,
+            gap: settings.gap,
             operation,
             sequence,
             subject,
-            payload,
+            payload: Payload { bytes, digest },
             headers,
             wire_bytes,
         };
@@ -93,10 +97,15 @@ impl HostSink<'_, '_, '_> {
             subject,
             wire_bytes.into(),
         );
-        self.shared.fabric.send_up(departure, self.id, frame);
+        let fabric = &mut *self.shared.fabric;
+        match headers {
+            // With nothing to drop, the frame's fields stay in registers.
+            None => fabric.send_up_with(departure, self.id, wire_bytes, || frame(None)),
+            Some(_) => fabric.send_up(departure, self.id, frame(headers)),
+        }
     }
 
-    fn digest(&self, planned: Planned) -> u32 {
+    fn digest(&self, planned: &Planned) -> u32 {
         let sequence = planned.sequence.0 as u32;
         let identity = Identity {
             publisher: self.id.0,
@@ -107,14 +116,11 @@ impl HostSink<'_, '_, '_> {
     }
 
     /// Builds a message's headers from the group's rules, with a message ID if enabled.
-    fn headers(&self, sequence: BatchSequence) -> Option<Arc<Headers>> {
+    fn headers(&self, planned: &Planned, sequence: BatchSequence) -> Option<Arc<Headers>> {
         let group = self.group;
-        if !group.message_ids && group.headers.is_empty() {
-            return None;
-        }
         let mut lines = Vec::new();
         if group.message_ids {
-            let id = format!("{}-{}-{sequence}", self.id.0, self.batch_of_publisher);
+            let id = format!("{}-{}-{sequence}", self.id.0, planned.batch);
             lines.push((MESSAGE_ID.to_owned(), id));
         }
         let hits =

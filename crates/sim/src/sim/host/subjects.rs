@@ -11,6 +11,8 @@ const MAX_REPLICATED: u64 = 1_000_000;
 
 /// The subjects of one publisher.
 pub(in crate::sim) struct HostSubjects {
+    /// A copy of `prepared[0]`, which saves a cache miss for publishers with one subject.
+    first: Option<(SubjectId, u32)>,
     prepared: Vec<(SubjectId, u32)>,
     template: SubjectTemplate,
 }
@@ -34,17 +36,24 @@ impl HostSubjects {
         prepared: usize,
         server: &mut Server,
     ) -> Self {
-        let prepared = template
+        let prepared: Vec<_> = template
             .names()
             .take(prepared)
             .map(|name| intern(&name, server))
             .collect();
-        Self { prepared, template }
+        Self {
+            first: prepared.first().copied(),
+            prepared,
+            template,
+        }
     }
 
     /// The ID and length in bytes of a subject.
     #[inline]
     pub(super) fn get(&self, index: u32, server: &mut Server) -> (SubjectId, u32) {
+        if let (0, Some(first)) = (index, self.first) {
+            return first;
+        }
         match self.prepared.get(index as usize) {
             Some(subject) => *subject,
             None => intern(&self.template.name(index), server),
