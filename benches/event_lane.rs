@@ -3,6 +3,9 @@
 //! Prints each result beside its target. Cases are interleaved and the best round counts, since
 //! background load only slows a round. `-- --quick` runs fewer messages; `-- --only R3` selects
 //! cases by prefix.
+//!
+//! `-- --ratios` prints the speed of calibrated against uncalibrated timing instead. `-- --baseline
+//! BINARY` adds the speed against another build of tidegate, whose trace hashes must be the same.
 
 use std::process::Command;
 use std::sync::atomic::AtomicBool;
@@ -13,6 +16,8 @@ use tidegate::seed::Seed;
 use tidegate::sim::{RunControl, run};
 
 const ROUNDS: usize = 5;
+/// Interleaved pairs of runs per ratio.
+const PAIRS: usize = 9;
 
 struct Case {
     name: &'static str,
@@ -88,6 +93,10 @@ fn main() {
         return;
     }
     let scale = if quick { 10 } else { 1 };
+    let baseline = argument_after("--baseline");
+    if baseline.is_some() || std::env::args().any(|argument| argument == "--ratios") {
+        return ratios(baseline.as_deref(), scale);
+    }
     let mut cases = vec![
         Case {
             name: "10 publishers, flow 100",
@@ -161,6 +170,68 @@ fn main() {
     memory("memory, 900", &publishers(900, messages), 250.0);
     // 24 bytes for each message, all replicas together.
     memory("memory, R3, 900", &replicated(900, messages), 229.0);
+}
+
+/// Prints speed ratios between runs of the command line.
+fn ratios(baseline: Option<&str>, scale: u32) {
+    let own = env!("CARGO_BIN_EXE_tidegate");
+    for (replicas, count, messages, target) in [
+        (1, 10, 100_000, 1.3),
+        (1, 900, 700, 1.3),
+        (3, 100, 5_000, 2.0),
+    ] {
+        let messages = messages / scale;
+        let stream = format!("[stream]\nreplicas = {replicas}\n");
+        println!("R{replicas}, {count} publishers");
+        if let Some(baseline) = baseline {
+            let file = publishers(count, messages) + &stream;
+            let ratio = speed_ratio((own, &file), (baseline, &file));
+            println!("  format 1 against the baseline    {ratio}, target {target:.1}x");
+        }
+        let calibrated = format!(
+            "format = 2\nabout = \"benchmark\"\ntime_limit = \"1h\"\n{stream}\
+             [[publishers]]\ncount = {count}\nmessages = {messages}\n"
+        );
+        let uncalibrated = format!("calibration = \"none\"\n{calibrated}");
+        let ratio = speed_ratio((own, &calibrated), (own, &uncalibrated));
+        println!("  calibrated against uncalibrated  {ratio}");
+    }
+}
+
+/// The median and range of the speed of one binary and scenario relative to another.
+fn speed_ratio(measured: (&str, &str), reference: (&str, &str)) -> String {
+    let mut ratios = [(); PAIRS].map(|()| {
+        let [ours, theirs] = [measured, reference].map(simulate);
+        if measured.1 == reference.1 {
+            assert_eq!(ours["trace_hash"], theirs["trace_hash"]);
+        }
+        let [ours, theirs] = [ours, theirs].map(|result| {
+            let speed = result["cost"]["messages_per_wall_second"].as_f64();
+            speed.expect("a result includes its cost")
+        });
+        ours / theirs
+    });
+    ratios.sort_by(f64::total_cmp);
+    let [lowest, .., highest] = ratios;
+    format!("{:.2}x ({lowest:.2} to {highest:.2})", ratios[PAIRS / 2])
+}
+
+/// The result of `tidegate sim`.
+fn simulate((binary, scenario): (&str, &str)) -> serde_json::Value {
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
+    let file = folder.path().join("bench.toml");
+    std::fs::write(&file, scenario).expect("the temporary folder is writable");
+    let out = Command::new(binary)
+        .args(["sim", "--json"])
+        .arg(file)
+        .output();
+    let out = out.unwrap_or_else(|error| panic!("cannot run {binary}: {error}"));
+    assert!(
+        out.status.success(),
+        "{binary}: {}",
+        String::from_utf8_lossy(&out.stderr)
+    );
+    serde_json::from_slice(&out.stdout).expect("the result is JSON")
 }
 
 /// Peak memory of a process that does this run and nothing else.
