@@ -9,10 +9,14 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, ValueHint};
-use tidegate_hunt::{Limits, Report, Space, Tally};
+use tidegate_core::protocol::Protocol;
+use tidegate_hunt::{Huntable, Limits, Report, Space};
 
 use super::folder::{self, Folder};
 use super::interrupt::Interrupt;
+use super::job::{ProtocolSettings, SearchSpace};
+use super::protocol::{self, ProtocolCommand};
+use super::scale::PoolArguments;
 use super::workload::WorkloadArguments;
 use super::{Failure, files, print, progress};
 use crate::hunt::NatsSpace;
@@ -64,6 +68,8 @@ pub(super) struct HuntArguments {
     pub(super) nats: NatsArguments,
     #[command(flatten)]
     pub(super) workload: WorkloadArguments,
+    #[command(flatten)]
+    pool: PoolArguments,
 }
 
 #[derive(Args, Debug, Default, PartialEq, Eq)]
@@ -139,6 +145,9 @@ fn parse_version(text: &str) -> Result<ServerVersion, String> {
 
 /// Runs the command.
 pub(super) fn hunt(arguments: &HuntArguments) -> Result<(), Failure> {
+    if let Some(result) = protocol::dispatch(arguments.file.as_slice(), arguments) {
+        return result;
+    }
     let mut options = arguments.workload.options();
     if let Some((flag, _)) = options.find(|(flag, _)| ["--slo", "--duration"].contains(flag)) {
         return Err(Failure::Usage(format!(
@@ -154,14 +163,47 @@ pub(super) fn hunt(arguments: &HuntArguments) -> Result<(), Failure> {
     };
     run(
         &NatsSpace::new(&scenario, arguments.synthetic, None)?,
+        &SearchSpace::Nats {
+            scenario: Box::new(scenario.portable()?),
+            synthetic: arguments.synthetic,
+        },
         name,
         arguments,
     )
 }
 
+impl ProtocolCommand for HuntArguments {
+    fn run<P: Protocol + Huntable>(&self) -> Result<(), Failure> {
+        protocol::refuse_nats_options(&[
+            ("--synthetic", self.synthetic),
+            ("--profile", self.nats.profile.is_some()),
+            ("--server-version", self.nats.server_version.is_some()),
+            ("--gap", self.nats.gap.is_some()),
+            ("--repaired", self.nats.repaired),
+        ])?;
+        let scenario = protocol::load::<P>(self.file.as_deref(), &self.workload)?;
+        // Workers need the answers that shape the space.
+        let fixed_keys = std::cell::RefCell::new(Vec::new());
+        let is_explicit = |key: &str| {
+            let is_fixed = scenario.is_explicit(key);
+            fixed_keys
+                .borrow_mut()
+                .extend(is_fixed.then(|| key.to_owned()));
+            is_fixed
+        };
+        let space = scenario.settings.space(&is_explicit, protocol::reproduce);
+        let for_workers = SearchSpace::Protocol {
+            settings: ProtocolSettings::of(&scenario.settings),
+            fixed_keys: fixed_keys.take(),
+        };
+        run(&space, &for_workers, scenario.file(), self)
+    }
+}
+
 /// Hunts in the space of any protocol. `file` names the default output folder.
 pub(super) fn run<S: Space>(
     space: &S,
+    for_workers: &SearchSpace,
     file: &str,
     arguments: &HuntArguments,
 ) -> Result<(), Failure> {
@@ -178,7 +220,14 @@ pub(super) fn run<S: Space>(
         limits = limits.budget(budget);
     }
     print_each_panic_once();
-    let mut report = tidegate_hunt::conclude(space, &search(space, &limits), &limits);
+    let (tally, failure) = match arguments.pool.coordinator()? {
+        Some(workers) => with_progress(&limits, |limits| for_workers.distribute(&workers, limits))?,
+        None => (
+            with_progress(&limits, |limits| tidegate_hunt::search(space, limits)),
+            None,
+        ),
+    };
+    let mut report = tidegate_hunt::conclude(space, &tally, &limits);
     // If saving fails, the printed report contains the scenarios instead.
     let saved = save(&mut report, &folder.path, arguments.file.as_deref());
     print::out(&if arguments.json {
@@ -187,6 +236,7 @@ pub(super) fn run<S: Space>(
         text(&report)
     })?;
     saved.map_err(|error| files::cannot_write(&folder.path, &error))?;
+    failure.map_or(Ok(()), Err)?;
     let location = format!("see {}", folder.path.display());
     match (interrupt.signal(), report.findings.len()) {
         (Some(number), _) => Err(Failure::Signal {
@@ -200,7 +250,7 @@ pub(super) fn run<S: Space>(
 }
 
 /// Searches with a progress line.
-fn search<S: Space>(space: &S, limits: &Limits) -> Tally {
+fn with_progress<T>(limits: &Limits, search: impl FnOnce(&Limits) -> T) -> T {
     let bar = progress::bar(progress::can_draw());
     progress::set_template(&bar, "{elapsed:>4} {spinner} {human_pos} seeds{msg}");
     let (shown, causes) = (bar.clone(), Mutex::new(BTreeSet::new()));
@@ -213,7 +263,7 @@ fn search<S: Space>(space: &S, limits: &Limits) -> Tally {
             }
         }
     });
-    let tally = tidegate_hunt::search(space, &limits);
+    let tally = search(&limits);
     bar.finish_and_clear();
     tally
 }

@@ -52,13 +52,19 @@ pub(super) fn variants(document: &Value, fixed: &Value) -> Vec<Value> {
             }
         }
     }
+    variants.remove_keys("", |key| key == "calibration" && fixed[key].is_null());
     for table in ["stream", "server", "network", "disk", "raft"] {
         variants.remove_keys(&format!("/{table}"), |key| fixed[table][key].is_null());
     }
-    for key in ["replicas", "max_messages"] {
-        if fixed["stream"][key].is_null() {
-            variants.lower(&format!("/stream/{key}"));
-        }
+    if fixed["stream"]["max_messages"].is_null() {
+        variants.lower("/stream/max_messages");
+    }
+    if fixed["stream"]["replicas"].is_null() {
+        variants.add(|variant| {
+            update(variant.pointer_mut("/stream/replicas"), |replicas| {
+                replicas.min(3)
+            });
+        });
     }
     for index in 0..items(&document["faults"]).len() {
         let path = format!("/faults/{index}");
@@ -137,7 +143,7 @@ impl<'a> Variants<'a> {
             self.add(|variant| {
                 renumber(variant, index, |position| {
                     position.saturating_sub(old - new).max(1)
-                })
+                });
             });
             self.add(|variant| {
                 renumber(variant, index, scale);

@@ -7,6 +7,8 @@
 //! 2. [`conclude`] regenerates the smallest cases of each cause, shrinks them, and returns a
 //!    [`Report`] with a scenario for each.
 
+mod chunked;
+mod huntable;
 mod limits;
 mod report;
 mod search;
@@ -16,6 +18,8 @@ mod tally;
 #[cfg(test)]
 mod tests;
 
+pub use chunked::ChunkedSearch;
+pub use huntable::{Huntable, Writer};
 pub use limits::Limits;
 pub use report::{Coverage, Finding, Report};
 pub use search::search;

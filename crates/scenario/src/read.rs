@@ -17,6 +17,7 @@ use super::error::{InputError, Problem};
 use super::lines::{Lines, line_at, value_and_lines};
 use super::only::{Merged, ONLY, RunsIn, merged};
 use super::path::KeyPath;
+use super::protocol::{NATS, take_protocol};
 use super::shown::{shown, shown_file};
 use super::spelling::normalize;
 use super::{Calibration, Scenario, Settings};
@@ -213,6 +214,7 @@ impl Scenario {
     ) -> Result<Self, InputError> {
         let file = shown_file(file);
         let (mut base, lines) = parse_toml(&file, text)?;
+        take_protocol(&mut base, &lines, &file, NATS)?;
         let only = base.as_object_mut().and_then(|base| base.remove(ONLY));
         let source = Arc::new(Source { base, only, lines });
         let edits = as_edits(overrides);
@@ -358,8 +360,12 @@ fn serialized(settings: &Settings) -> Value {
 ///
 /// Two runs with the same hash had the same configuration, including defaults.
 pub fn config_hash(settings: &Settings) -> u64 {
+    hash_of(&serialized(settings))
+}
+
+pub(super) fn hash_of(value: &Value) -> u64 {
     let mut text = String::new();
-    write_sorted(&serialized(settings), &mut text);
+    write_sorted(value, &mut text);
     xxh3_64(text.as_bytes())
 }
 

@@ -42,6 +42,10 @@ pub fn scenario_schema() -> &'static Value {
             )
         });
         let worlds = Value::from(Map::from_iter(worlds));
+        schema["properties"]["protocol"] = serde_json::json!({
+            "description": "The protocol. This schema describes NATS scenarios.",
+            "type": "string", "enum": ["nats"], "default": "nats",
+        });
         schema["properties"][ONLY] = table("Overrides for simulated or live runs only.", worlds);
         schema
     })

@@ -20,6 +20,7 @@ mod server;
 mod waits;
 
 use std::collections::BTreeSet;
+use std::hash::{Hash, Hasher};
 
 use client::{ClientJudges, Rule};
 use environment::Environment;
@@ -447,10 +448,15 @@ impl Judges {
                 self.provisional.insert(batch);
             }
             Event::Stored { .. } if self.provisional.remove(&batch) => {
-                stalls.retain(|stall| stall.batch != batch)
+                stalls.retain(|stall| stall.batch != batch);
             }
             _ => {}
         }
+    }
+
+    /// The findings so far.
+    pub const fn findings(&self) -> &Findings {
+        &self.findings
     }
 
     /// Returns the findings at the end of the run. A batch that is still open counts as one.
@@ -478,6 +484,17 @@ impl Judges {
             self.findings.excused = found.lost_to_power;
         }
         self.findings
+    }
+}
+
+/// Hashes what decides future verdicts on one server without faults, so that a search can merge states.
+impl Hash for Judges {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        for (batch, case) in self.cases.iter() {
+            (batch, case.ended, case.open_at_server).hash(hasher);
+            (&case.acks, &case.pub_ack, &case.once, &case.cadence).hash(hasher);
+            (&case.gate, &case.liveness, &case.client, &case.server).hash(hasher);
+        }
     }
 }
 

@@ -3,11 +3,12 @@
 use super::contiguous::Contiguous;
 use super::{CheckContext, Judge, Start};
 use tidegate_model::event::Event;
+use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_model::nats::{BatchSequence, GapMode, Operation, StreamSequence};
 
 /// `seq` is the stream sequence of the batch's last stored message. `count` is the batch sequence
 /// reached: the end of the contiguous prefix in gap mode `fail`, the highest in gap mode `ok`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct PubAckAgreesWithTheStream {
     gap: GapMode,
     contiguous: Contiguous,
@@ -15,6 +16,9 @@ pub struct PubAckAgreesWithTheStream {
     /// The commit's sequence, once sent. A rejected commit does not count.
     commit: Option<BatchSequence>,
     commit_refused: bool,
+    /// The last sequence reported as sent. jetstream-extra reports a blocked commit only when it
+    /// returns, so a later sequence at the server is that commit.
+    sent: Option<BatchSequence>,
     last_stored: StreamSequence,
     /// The batch sequence of that message.
     stored_to: BatchSequence,
@@ -37,6 +41,7 @@ impl Judge for PubAckAgreesWithTheStream {
             highest: BatchSequence(0),
             commit: None,
             commit_refused: false,
+            sent: None,
             last_stored: StreamSequence(0),
             stored_to: BatchSequence(0),
             uncertain_to: BatchSequence(0),
@@ -61,19 +66,28 @@ impl Judge for PubAckAgreesWithTheStream {
                 self.contiguous.duplicate(sequence);
                 self.met(sequence);
             }
-            Event::Rejected { sequence, .. } if !self.over => {
+            Event::Rejected { sequence, code, .. }
+                if !self.over && code != ErrorCode::BatchUnknown.number() =>
+            {
                 self.met(sequence);
-                self.commit_refused |= self.commit == Some(sequence);
+                self.commit_refused |=
+                    self.commit == Some(sequence) || self.sent.is_some_and(|sent| sequence > sent);
             }
             Event::Published {
                 operation: Operation::Commit,
                 sequence,
                 ..
             } => self.commit = Some(sequence),
-            Event::LeaderChanged { .. } if check.environment.replicates_duplicates => {
-                self.uncertain_to = self.highest;
+            Event::Published { sequence, .. } => self.sent = self.sent.max(Some(sequence)),
+            Event::LeaderChanged { .. } => {
+                // The next leader may not know that the batch has ended.
+                self.over = false;
+                if check.environment.replicates_duplicates {
+                    self.uncertain_to = self.highest;
+                }
             }
-            Event::BatchForgotten { .. } => self.over = true,
+            // An expiry proves nothing, because a deposed leader has its own idle timer.
+            Event::BatchForgotten { idle: false, .. } => self.over = true,
             // A gap detected by an end of batch or a ping advances the count to the preceding
             // sequence.
             Event::GapSent { received, .. } if received.0 > 0 => {

@@ -203,7 +203,7 @@ impl Host {
         let answers_commit = matches!(frame, ControlFrame::PubAck(_))
             && shared.fabric.commit_answered[self.id.0 as usize] == Some(batch);
         self.act(shared, |core, now, sink| {
-            core.receive(now, frame, answers_commit, sink)
+            core.receive(now, frame, answers_commit, sink);
         });
     }
 
