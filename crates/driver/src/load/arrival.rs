@@ -96,6 +96,7 @@ impl Arrivals {
     ///
     /// An open loop returns the scheduled time, which may be in the past, or [`Time::NEVER`] when
     /// exhausted. A closed loop returns `now`, or the end of the current pause.
+    #[inline]
     pub fn next(&mut self, now: Time) -> Time {
         match &mut self.kind {
             Kind::Closed => self.earliest.max(now),
@@ -123,6 +124,7 @@ impl Arrivals {
     }
 
     /// The payload size that the replay file gives for the arrival consumed last, if any.
+    #[inline]
     pub(super) fn last_size(&self) -> Option<u32> {
         match &self.kind {
             Kind::Replay(replay) => replay.last_size(),
@@ -131,6 +133,7 @@ impl Arrivals {
     }
 
     /// Whether the arrivals are exhausted.
+    #[inline]
     pub fn are_over(&self) -> bool {
         match &self.kind {
             Kind::Closed | Kind::Constant { .. } | Kind::Poisson { .. } => false,

@@ -215,7 +215,7 @@ impl Plan {
     }
 
     /// Returns the next step at `now`. Each message is offered only once.
-    #[inline]
+    #[inline(always)]
     pub fn step(&mut self, now: Time) -> Step {
         loop {
             if self.over || self.batches != 0 && self.batch >= self.batches {
@@ -254,6 +254,7 @@ impl Plan {
 
     /// The backoff before the next message. Open loops ignore it, since arrivals already limit their
     /// retries.
+    #[inline]
     fn backoff(&self) -> Time {
         if self.sequence > 0 || self.refusals < 2 {
             return Time::ZERO;
@@ -272,6 +273,7 @@ impl Plan {
     }
 
     /// The stop time or the start of the next off period, whichever is earlier.
+    #[inline]
     fn end(&self) -> Time {
         let leaves = self
             .duty_cycle
@@ -367,6 +369,7 @@ impl Plan {
 
     /// Returns the final steps before `end`. A message commit uses the oldest overdue message and never
     /// invents one. Returns `None` when no batch is open and an off period starts.
+    #[inline]
     fn step_to_the_end(&mut self, now: Time, due: Time, end: Time) -> Option<Step> {
         if end > now {
             return Some(Step::Wait(end));
@@ -381,6 +384,7 @@ impl Plan {
         Some(Step::End)
     }
 
+    #[inline(always)]
     fn offer(&mut self, intended: Time, last: bool) -> Planned {
         self.sequence += 1;
         self.left -= 1;

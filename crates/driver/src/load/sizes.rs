@@ -79,6 +79,7 @@ impl Sizes {
         Self { group, generator }
     }
 
+    #[inline]
     pub(super) fn next(&mut self) -> u32 {
         match (&self.group, &mut self.generator) {
             (SizeDistribution::Fixed(bytes), _) => *bytes,

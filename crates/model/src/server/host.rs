@@ -25,8 +25,8 @@ struct Slice {
 }
 
 impl Slice {
-    fn push(&mut self, publish: Publish) {
-        let (bytes, writes) = (u64::from(publish.wire_bytes), writes(&publish));
+    fn push(&mut self, publish: &Publish) {
+        let (bytes, writes) = (u64::from(publish.wire_bytes), writes(publish));
         self.work.bytes += bytes;
         self.work.writes += writes;
         self.work.write_bytes += writes * bytes;
@@ -34,7 +34,9 @@ impl Slice {
             self.work.staged += 1;
             self.work.atomic_batches += u64::from(sequence == 1);
         }
-        self.messages.push(publish);
+        // Unlike `push`, this builds the copy in place.
+        self.messages
+            .extend(std::iter::once_with(|| publish.clone()));
     }
 
     fn clear(&mut self) {
@@ -88,6 +90,7 @@ pub(super) struct Effects<'a, S: ?Sized> {
 }
 
 impl<S: Sink<Action> + ?Sized> Sink<Effect> for Effects<'_, S> {
+    #[inline(always)]
     fn emit(&mut self, effect: Effect) {
         match effect {
             Effect::Answer(to, reply) => self.queue.push_back((to, reply)),
@@ -162,7 +165,7 @@ impl Host {
     pub(super) fn receive(
         &mut self,
         now: Time,
-        publish: Publish,
+        publish: &Publish,
         model: &ServerModel,
         out: &mut dyn Sink<Action>,
     ) {
@@ -172,15 +175,16 @@ impl Host {
         self.push(now, publish, model, out);
     }
 
+    #[inline(never)]
     fn receive_in_trouble(
         &mut self,
         now: Time,
-        publish: Publish,
+        publish: &Publish,
         model: &ServerModel,
         out: &mut dyn Sink<Action>,
     ) {
-        if let Some(publish) = self.let_in(now, publish, out) {
-            self.push(now, publish, model, out);
+        if let Some(publish) = self.let_in(now, publish.clone(), out) {
+            self.push(now, &publish, model, out);
         }
     }
 
@@ -214,7 +218,7 @@ impl Host {
     pub(super) fn push(
         &mut self,
         now: Time,
-        publish: Publish,
+        publish: &Publish,
         model: &ServerModel,
         out: &mut dyn Sink<Action>,
     ) {
@@ -222,7 +226,7 @@ impl Host {
         let full = self.ingest.messages.len() >= model.ingest_messages as usize
             || self.ingest.work.bytes.saturating_add(bytes) > model.ingest_bytes;
         if full {
-            overflow(&publish, out);
+            overflow(publish, out);
             return;
         }
         self.ingest.push(publish);
@@ -266,9 +270,8 @@ impl Host {
             queue: &mut self.out,
             out: &mut *out,
         };
-        for publish in &self.turn.messages {
-            self.stream.take(publish, context, &mut effects);
-        }
+        self.stream
+            .take_all(&self.turn.messages, context, &mut effects);
         self.turn.clear();
         self.go_on(now, model, out)
     }
@@ -338,6 +341,7 @@ impl Host {
     }
 
     /// Drains the ingest queue, freeing its capacity immediately.
+    #[inline(never)]
     fn begin_turn(&mut self, now: Time, model: &ServerModel) {
         std::mem::swap(&mut self.ingest, &mut self.turn);
         self.turn_begin = now;
@@ -405,6 +409,7 @@ impl Host {
     /// The next event on a standalone server. Timers win ties.
     ///
     /// Called several times per message.
+    #[inline]
     pub(super) fn next(&self) -> (Time, Coming) {
         let timers = self.stream.due();
         let next = if timers <= self.turn_end {
@@ -524,6 +529,7 @@ impl Host {
 }
 
 /// Drops a message on overflow and notifies its sender directly, bypassing the outbound queue.
+#[cold]
 fn overflow(publish: &Publish, out: &mut dyn Sink<Action>) {
     match publish.control {
         Control::Fast {

@@ -79,6 +79,7 @@ impl HostedStream {
     }
 
     /// The next event and its time.
+    #[inline(always)]
     pub(super) fn next(&self) -> (Time, Coming) {
         match self {
             Self::Alone(host) => host.next(),

@@ -279,11 +279,12 @@ impl Server {
         self.places.iter().flatten().any(HostedStream::is_busy)
     }
 
-    fn publish(
+    /// Like [`Input::Publish`], but borrows the message, which saves moving it through each layer.
+    pub fn publish(
         &mut self,
         now: Time,
         from: ConnectionId,
-        publish: Publish,
+        publish: &Publish,
         out: &mut dyn Sink<Action>,
     ) {
         let route = self.routes.get(publish.subject.0 as usize);
@@ -299,7 +300,7 @@ impl Server {
                     None
                 });
             }
-            _ => unheard(&publish, out),
+            _ => unheard(publish, out),
         }
     }
 
@@ -376,16 +377,18 @@ impl Server {
             elsewhere,
         };
         let mut sink = GroupSink::new(index, is_only, out);
-        group.hardware = self.hardware.take();
+        std::mem::swap(&mut group.hardware, &mut self.hardware);
         let chooses = act(group, &context, &mut sink);
-        self.hardware = group.return_hardware(now, &self.model);
+        if group.hardware.is_some() {
+            self.hardware = group.return_hardware(now, &self.model);
+        }
         group.look_ahead();
         let GroupSink {
             draws,
             leader_changed,
             ..
         } = sink;
-        let asked = group.take_asked();
+        let asked = group.has_asked().then(|| group.take_asked());
         self.reschedule(now, index);
         if leader_changed {
             self.report_leader(out);
@@ -396,7 +399,7 @@ impl Server {
         if let Some(member) = chooses {
             self.choosing.push_back((index, member));
         }
-        if !asked.is_empty() {
+        if let Some(asked) = asked {
             for (server, request) in asked {
                 self.take_request(now, server, request, out);
             }
@@ -419,7 +422,7 @@ impl Server {
     }
 
     /// The next event and its time. Ties go to the first stream, and to API calls last.
-    #[inline]
+    #[inline(always)]
     fn next(&self) -> (Time, Due) {
         let index = self
             .index
@@ -505,14 +508,14 @@ impl Machine for Server {
 
     fn step(&mut self, now: Time, input: Input, out: &mut dyn Sink<Action>) {
         match input {
-            Input::Publish(from, publish) => self.publish(now, from, publish, out),
+            Input::Publish(from, publish) => self.publish(now, from, &publish, out),
             Input::Chosen(source) => self.chosen(now, source, out),
             Input::Drawn(span) => self.drawn(now, span, out),
             Input::Api { to, request } => self.ask(now, QueuedRequest { to, request }, out),
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn due(&self) -> Time {
         self.next().0
     }
@@ -537,7 +540,7 @@ impl Machine for Server {
                         self.places.get_mut(index as usize)
                     {
                         for publish in host.take_unread() {
-                            host.push(at, publish, &self.model, out);
+                            host.push(at, &publish, &self.model, out);
                         }
                     }
                 }

@@ -30,7 +30,7 @@ impl Server {
     }
 
     /// Charges both ends of a client's connection for a publish, and returns when it enters the link.
-    #[inline]
+    #[inline(always)]
     pub fn charge_publish(
         &mut self,
         now: Time,
@@ -62,7 +62,13 @@ impl Server {
     /// Schedules the work that a stream has just started. Call it after every change to a stream.
     #[inline]
     pub(super) fn reschedule(&mut self, now: Time, index: u32) {
-        let index = index as usize;
+        if self.hardware.is_some() || self.index.is_some() {
+            self.reschedule_shared(now, index as usize);
+        }
+    }
+
+    #[inline(never)]
+    fn reschedule_shared(&mut self, now: Time, index: usize) {
         if let Some(hardware) = &mut self.hardware
             && let Some(Some(HostedStream::Alone(host))) = self.places.get_mut(index)
             && host.needs_cpu()

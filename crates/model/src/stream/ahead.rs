@@ -20,6 +20,7 @@ pub(super) struct Ahead {
 
 impl Ahead {
     /// Counts a message that passed its checks; `bytes` is the size of its record.
+    #[inline(always)]
     pub(super) fn add(&mut self, asked: &HeaderDirectives<'_>, bytes: u64) {
         self.messages += 1;
         self.bytes += bytes;
@@ -29,6 +30,7 @@ impl Ahead {
     }
 
     /// Reverses an `add` with the same arguments, once the message is stored or lost.
+    #[inline(always)]
     pub(super) fn settle(&mut self, asked: &HeaderDirectives<'_>, bytes: u64) {
         self.messages -= 1;
         self.bytes -= bytes;

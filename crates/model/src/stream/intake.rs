@@ -37,6 +37,7 @@ pub(super) struct Answers<'a, S> {
 }
 
 impl<S: Sink<Effect>> Sink<Answer> for Answers<'_, S> {
+    #[inline(always)]
     fn emit(&mut self, answer: Answer) {
         let Some(to) = self.to else {
             return;
@@ -54,6 +55,7 @@ impl<S: Sink<Effect>> Sink<Answer> for Answers<'_, S> {
 
 impl Stream {
     /// Handles a message published to this stream.
+    #[inline(never)]
     pub fn take(
         &mut self,
         publish: &Publish,
@@ -143,14 +145,7 @@ impl Stream {
         let Some((ingest, _)) = self.batches.get_mut(slot) else {
             return;
         };
-        // With replicas, a batch that reuses an id also receives its predecessor's pending messages.
-        debug_assert!(
-            ingest.is_ordered()
-                || self.replicated.is_some()
-                || rules.defects.rewinds
-                || rules.defects.ack_before_store,
-            "acked <= persisted <= received: {ingest:?}"
-        );
+        check_order(ingest, self.replicated.is_some(), around);
         let was_committing = ingest.is_committing();
         let mut answers = Answers {
             to: publish.reply,
@@ -358,6 +353,7 @@ impl Stream {
         (ahead.saturating_mul(1_000) / BACKLOG_FULL).min(1_000) as u16
     }
 
+    #[inline(always)]
     pub(super) fn rules(&self, around: &StreamContext<'_>) -> Rules {
         Rules {
             policy: around.policy,
@@ -385,6 +381,18 @@ impl Stream {
             answer_refused(publish, error, out);
         }
     }
+}
+
+/// Runs for every message, so only in debug builds.
+pub(super) fn check_order(ingest: &Ingest, is_replicated: bool, around: &StreamContext<'_>) {
+    // With replicas, a batch that reuses an id also receives its predecessor's pending messages.
+    debug_assert!(
+        ingest.is_ordered()
+            || is_replicated
+            || around.defects.rewinds
+            || around.defects.ack_before_store,
+        "acked <= persisted <= received: {ingest:?}"
+    );
 }
 
 /// Sends an error instead of a PubAck.

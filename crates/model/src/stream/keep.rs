@@ -35,7 +35,7 @@ pub(super) enum Sender {
 }
 
 impl SubjectState {
-    fn add(&mut self, at: StreamSequence) {
+    pub(super) fn add(&mut self, at: StreamSequence) {
         debug_assert!(self.last < at.0, "a subject's sequences increase");
         if self.count == 0 {
             self.first = at.0;
@@ -216,6 +216,7 @@ impl Stream {
         }
     }
 
+    #[inline(always)]
     pub(super) fn subject_mut(&mut self, subject: SubjectId) -> &mut SubjectState {
         let index = subject.0 as usize;
         if self.subjects.len() <= index {

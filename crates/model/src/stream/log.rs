@@ -164,6 +164,7 @@ impl Log {
     }
 
     /// Appends a message and returns its sequence.
+    #[inline(always)]
     pub fn append(
         &mut self,
         now: Time,
@@ -356,17 +357,23 @@ impl Log {
         self.base + (index * CHUNK) as u64
     }
 
+    #[inline(always)]
     fn push(&mut self, entry: Entry) {
         if self.tail.len() == CHUNK {
-            let entries = Arc::new(std::mem::replace(&mut self.tail, Vec::with_capacity(CHUNK)));
-            self.chunks.push_back(Chunk {
-                entries,
-                live: self.tail_live,
-            });
-            self.tail_live = 0;
+            self.seal_tail();
         }
         self.tail.push(entry);
         self.tail_live += 1;
+    }
+
+    #[cold]
+    fn seal_tail(&mut self) {
+        let entries = Arc::new(std::mem::replace(&mut self.tail, Vec::with_capacity(CHUNK)));
+        self.chunks.push_back(Chunk {
+            entries,
+            live: self.tail_live,
+        });
+        self.tail_live = 0;
     }
 
     fn entry(&self, sequence: u64) -> Option<Entry> {
@@ -423,6 +430,7 @@ impl Log {
         self.first = self.last + 1;
     }
 
+    #[inline(always)]
     fn record_timestamp(&mut self, now: Time) {
         self.last_at = Some(now);
         let wanted = match self.timestamps.last() {

@@ -3,9 +3,10 @@
 //! `intake` is the entry point for messages; `plain` and `atomic` handle plain publishes and atomic
 //! batches. `check`, `directives` and `ahead` validate them, and `keep` stores and evicts them.
 //! `replicated` adds replication between validation and storage, using `proposal` and `note`.
-//! `purge` and `read` serve the API.
+//! `appends` is the fast path through all of these. `purge` and `read` serve the API.
 
 mod ahead;
+mod appends;
 pub mod atomic;
 mod check;
 pub mod config;
@@ -259,6 +260,7 @@ impl Stream {
     }
 
     /// When to call [`Stream::expire`] next.
+    #[inline]
     pub fn due(&self) -> Time {
         self.batches.due().min(self.staging.due())
     }

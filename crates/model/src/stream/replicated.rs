@@ -139,6 +139,7 @@ impl Stream {
     }
 
     /// Proposes a message that passed the checks.
+    #[inline(always)]
     pub(super) fn propose(
         &mut self,
         publish: &Publish,
@@ -214,6 +215,7 @@ impl Stream {
     }
 
     /// Counts a message as in flight.
+    #[inline(always)]
     fn add_in_flight(
         &mut self,
         publish: &Publish,
@@ -230,7 +232,8 @@ impl Stream {
 
     /// Removes a message from the in-flight counts. Those proposed by other leaders were never
     /// counted.
-    fn remove_in_flight(
+    #[inline(always)]
+    pub(super) fn remove_in_flight(
         &mut self,
         publish: &Publish,
         asked: &HeaderDirectives<'_>,

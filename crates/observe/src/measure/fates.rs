@@ -51,6 +51,7 @@ impl Fates {
     }
 
     /// Retracts the loss of a message that was stored after its batch ended.
+    #[cold]
     pub(super) fn stored_late(&mut self, number: BatchNumber, sequence: u64) {
         let ranges = &mut self.lost.ranges;
         let has_it = |range: &LostRange| {
@@ -86,6 +87,7 @@ impl Fates {
 }
 
 impl Recorder {
+    #[inline(always)]
     pub(super) fn store(&mut self, now: Time, number: BatchNumber, sequence: u64) {
         let Some(batch) = self.batches.get_mut(number) else {
             self.count_new(now);

@@ -100,6 +100,21 @@ pub(super) struct Times {
     pub(super) place: Option<usize>,
 }
 
+impl Times {
+    /// Clears the low bits that no histogram resolves, so that more messages have equal timings.
+    #[inline]
+    pub(super) fn rounded(mut self) -> Self {
+        /// Three significant digits take 2,048 sub-buckets.
+        const RESOLVED_BITS: u32 = 11;
+        if self.latency == self.response {
+            let unresolved = u64::MAX >> RESOLVED_BITS >> (self.latency | 1).leading_zeros();
+            self.latency &= !unresolved;
+            self.response = self.latency;
+        }
+        self
+    }
+}
+
 /// Consecutive messages with equal timings.
 pub(super) struct Run {
     of_each: Times,
@@ -107,7 +122,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    #[inline]
+    #[inline(always)]
     pub(super) fn record(&self, group: &mut GroupRecord, series: &mut SeriesRecorder) {
         let Times {
             latency,
@@ -243,4 +258,27 @@ pub(super) fn group_summaries(
         });
     }
     summaries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::measure::latency_histogram;
+
+    #[test]
+    fn rounding_keeps_a_latency_in_its_histogram_bucket() {
+        let histogram = latency_histogram();
+        for latency in (0..42).flat_map(|bit| [(1 << bit) - 1, 1 << bit, (5 << bit) / 3]) {
+            let times = Times {
+                latency,
+                response: latency,
+                socket: None,
+                place: None,
+            };
+            assert_eq!(
+                times.rounded().latency,
+                histogram.lowest_equivalent(latency)
+            );
+        }
+    }
 }

@@ -77,7 +77,7 @@ pub(super) struct InFlight {
 
 impl InFlight {
     /// Appends a message if its sequence is the highest so far, and returns whether it did.
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(&mut self, message: Message) -> bool {
         match self.ring.back_mut() {
             Some(last) if u64::from(message.sequence) < last.end() => return false,
@@ -98,7 +98,7 @@ impl InFlight {
     }
 
     /// Removes the first run of equal messages at or below `sequence`, if any.
-    #[inline]
+    #[inline(always)]
     pub(super) fn next_covered(&mut self, sequence: u64) -> Option<Stretch> {
         loop {
             let first = self.ring.front_mut()?;

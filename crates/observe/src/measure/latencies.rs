@@ -36,7 +36,7 @@ pub(super) struct Latencies(Option<BucketHistogram>);
 
 impl Latencies {
     /// Records a latency the given number of times.
-    #[inline]
+    #[inline(always)]
     pub(super) fn record(&mut self, latency_ns: u64, times: u32, spare: &mut Spare) {
         let histogram = self
             .0
@@ -97,6 +97,7 @@ impl<'de> Deserialize<'de> for Latencies {
     }
 }
 
+#[cold]
 fn empty() -> BucketHistogram {
     let mut histogram = Histogram::new_with_bounds(FINEST_NS, 8 * FINEST_NS, DIGITS)
         .expect("the bounds are constants, and valid");

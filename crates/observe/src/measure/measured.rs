@@ -112,7 +112,7 @@ pub(super) struct Credit {
 
 impl Credit {
     /// Counts it for the run, its publisher and its group.
-    #[inline]
+    #[inline(always)]
     pub(super) fn book(
         &self,
         parts: &mut Parts<Measured>,

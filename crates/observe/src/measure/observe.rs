@@ -12,12 +12,19 @@ impl Observer for Recorder {
     /// Records each burst of equal messages in one step.
     fn see_all(&mut self, mut events: &[(Time, Event)]) {
         while let [(at, event), rest @ ..] = events {
-            self.see(*at, event);
+            self.dispatch(*at, event);
             events = &rest[self.see_repeats(*at, event, rest)..];
         }
     }
 
     fn see(&mut self, at: Time, event: &Event) {
+        self.dispatch(at, event);
+    }
+}
+
+impl Recorder {
+    #[inline(always)]
+    fn dispatch(&mut self, at: Time, event: &Event) {
         self.make_room(at, event);
         match *event {
             Event::Published { .. } => self.see_publish(at, event),
@@ -206,7 +213,7 @@ impl Recorder {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn see_publish(&mut self, at: Time, event: &Event) {
         if let Event::Published {
             batch,
@@ -231,6 +238,7 @@ impl Recorder {
         }
     }
 
+    #[inline(never)]
     fn see_end(&mut self, at: Time, event: &Event) {
         if let Event::PubAckSeen {
             batch,
@@ -255,6 +263,7 @@ impl Recorder {
         }
     }
 
+    #[inline(never)]
     fn see_gap_or_error(&mut self, at: Time, event: &Event) {
         if let Event::GapSeen {
             batch,

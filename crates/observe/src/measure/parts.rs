@@ -168,7 +168,7 @@ pub(super) struct Spans(Option<Box<LatencyHistogram>>);
 
 impl Spans {
     /// Records a duration the given number of times, saturating at one hour.
-    #[inline]
+    #[inline(always)]
     pub(super) fn record(&mut self, ns: u64, times: u64) {
         let histogram = self.0.get_or_insert_with(|| Box::new(growing()));
         histogram
@@ -212,6 +212,7 @@ impl<'de> Deserialize<'de> for Spans {
     }
 }
 
+#[cold]
 fn growing() -> LatencyHistogram {
     LatencyHistogram::new(3).expect("three digits are allowed")
 }

@@ -160,6 +160,7 @@ impl Recorder {
         self.totals.published
     }
 
+    #[inline(never)]
     pub(super) fn start(
         &mut self,
         now: Time,
@@ -193,7 +194,7 @@ impl Recorder {
         });
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn publish(&mut self, now: Time, number: BatchNumber, message: Message) {
         self.totals.published += 1;
         self.totals.published_bytes += u64::from(message.bytes);
@@ -243,6 +244,7 @@ impl Recorder {
     }
 
     /// Records a flow ack.
+    #[inline(always)]
     pub(super) fn ack(
         &mut self,
         now: Time,
@@ -318,7 +320,7 @@ impl Recorder {
                 socket: arrived.map(|arrived| arrived.saturating_sub(stretch.sent)),
                 place,
             };
-            if let Some(run) = runs.next(times, stretch.messages) {
+            if let Some(run) = runs.next(times.rounded(), stretch.messages) {
                 run.record(group, &mut self.series);
             }
         }
@@ -340,6 +342,7 @@ impl Recorder {
         batch.in_flight.exclude(from, until)
     }
 
+    #[inline(always)]
     pub(super) fn block(&mut self, now: Time, number: BatchNumber) {
         if let Some(batch) = self.batches.get_mut(number)
             && batch.blocked_since.is_none()

@@ -43,10 +43,17 @@ impl Sequences {
     /// Inserts a sequence.
     #[inline]
     pub fn take(&mut self, sequence: u64) -> InsertOutcome {
+        if self.highest.checked_add(1) == Some(sequence) {
+            self.highest = sequence;
+            return InsertOutcome::First;
+        }
+        self.take_out_of_order(sequence)
+    }
+
+    #[cold]
+    fn take_out_of_order(&mut self, sequence: u64) -> InsertOutcome {
         if sequence > self.highest {
-            if sequence > self.highest + 1 {
-                self.holes.insert(self.highest + 1, sequence - 1);
-            }
+            self.holes.insert(self.highest + 1, sequence - 1);
             self.highest = sequence;
             return InsertOutcome::First;
         }

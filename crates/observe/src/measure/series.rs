@@ -141,7 +141,7 @@ impl SeriesRecorder {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn published(&mut self, now: Time) {
         self.reach(now);
         self.count_in_flight(now.as_nanos());
@@ -167,7 +167,7 @@ impl SeriesRecorder {
 
     /// Records `times` samples of latency and response time in the current bucket; see
     /// [`SeriesRecorder::reach`].
-    #[inline]
+    #[inline(always)]
     pub(super) fn latency(&mut self, latency_ns: u64, response_ns: u64, times: u32) {
         let (current, spare) = (&mut self.current, &mut self.spare);
         if latency_ns == response_ns {

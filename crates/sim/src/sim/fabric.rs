@@ -23,7 +23,7 @@ use tidegate_driver::modelled::draw;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, DropCause, Event, Observer, PublisherId};
 use tidegate_model::nats::header::Headers;
-use tidegate_model::nats::{BatchSequence, Operation};
+use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 use tidegate_model::net::outbound::SlowConsumerLimits;
 use tidegate_model::raft::Range;
 use tidegate_model::server::message::{Payload, SubjectId};
@@ -54,6 +54,8 @@ pub(super) enum Frame {
 #[derive(Clone, Debug)]
 pub(super) struct UpFrame {
     pub(super) batch: BatchNumber,
+    pub(super) flow: u16,
+    pub(super) gap: GapMode,
     pub(super) operation: Operation,
     pub(super) sequence: BatchSequence,
     pub(super) subject: SubjectId,
@@ -96,7 +98,12 @@ pub(super) struct Fabric<'a> {
     triggers: Triggers,
     /// Whether a cut resets the connection. In format 1, it only drops frames.
     pub(super) cuts_reset: bool,
-    pub(super) observer: &'a mut dyn Observer,
+    observer: &'a mut dyn Observer,
+    /// Events that the observer and the triggers have yet to see.
+    events: Vec<(Time, Event)>,
+    /// How many events to buffer. Triggers need each one at once. Otherwise a batch holds several
+    /// events per client, so that an observer finds the client's state in the CPU cache.
+    event_batch: usize,
     up: Vec<Link>,
     down: Vec<Link>,
     /// One-way latency without faults.
@@ -153,13 +160,21 @@ impl<'a> Fabric<'a> {
         let last = rank.len() as u32;
         rank.insert(lanes + Wake::Outbound.index(clients), last);
         let outbounds = Outbounds::new(limits, network);
+        let schedule = FaultSchedule::new(faults.timed());
+        let triggers = faults.take_triggers();
         Self {
             now: Time::ZERO,
             queue: Queue::new(lanes, wakes + 1, &rank).with_restless(Wake::Server.index(clients)),
             lanes,
             inbound: 0,
-            schedule: FaultSchedule::new(faults.timed()),
-            triggers: faults.take_triggers(),
+            schedule,
+            events: Vec::new(),
+            event_batch: if triggers.in_use() {
+                1
+            } else {
+                (8 * clients).clamp(512, 8_192)
+            },
+            triggers,
             cuts_reset: false,
             latency: network.latency.0,
             faults,
@@ -184,11 +199,6 @@ impl<'a> Fabric<'a> {
     /// A publisher's lanes: to the server, from the server, and any lanes for duplicates.
     pub(super) fn lanes_of(&self, publisher: usize) -> impl Iterator<Item = usize> + use<> {
         (publisher..self.lanes).step_by(self.clients.max(1))
-    }
-
-    /// The client that owns a lane.
-    pub(super) const fn owner(&self, lane: usize) -> usize {
-        lane % self.clients
     }
 
     /// Whether any frame is in flight to the server.
@@ -259,7 +269,13 @@ impl<'a> Fabric<'a> {
 
     /// Whether a fault makes the publisher's connection refuse this publish. Call it once per
     /// attempt.
+    #[inline(always)]
     pub(super) fn refuses(&mut self, publisher: PublisherId, operation: Operation) -> bool {
+        self.triggers.in_use() && self.count_attempt(publisher, operation)
+    }
+
+    #[cold]
+    fn count_attempt(&mut self, publisher: PublisherId, operation: Operation) -> bool {
         let refusal = self.triggers.refusal(publisher, operation);
         refusal.inspect(|event| self.tell(event)).is_some()
     }
@@ -316,11 +332,26 @@ impl<'a> Fabric<'a> {
     }
 
     /// Emits an event at the current time.
+    #[inline(always)]
     pub(super) fn tell(&mut self, event: &Event) {
-        self.observer.see(self.now, event);
-        if self.triggers.see(self.now, event) {
+        self.events.push((self.now, *event));
+        if self.events.len() >= self.event_batch {
+            self.flush_events();
+        }
+    }
+
+    /// Passes the buffered events to the observer.
+    #[inline(never)]
+    pub(super) fn flush_events(&mut self) {
+        let mut events = std::mem::take(&mut self.events);
+        self.observer.see_all(&events);
+        if let [(at, event)] = &events[..]
+            && self.triggers.see(*at, event)
+        {
             self.arm_triggered();
         }
+        events.clear();
+        self.events = events;
     }
 
     /// Flips a fair coin.
@@ -333,7 +364,40 @@ impl<'a> Fabric<'a> {
         draw(range, &mut self.elections)
     }
 
+    /// Whether no fault or disconnect can affect a frame on this publisher's link now.
+    #[inline(always)]
+    fn is_healthy(&self, publisher: PublisherId) -> bool {
+        let client = publisher.0 as usize;
+        !self.faults.touch_frames()
+            && !self.schedule.is_cut(publisher, self.now)
+            && self
+                .disconnected_until
+                .get(client)
+                .is_none_or(|until| *until <= self.now)
+    }
+
+    /// Like [`Self::send_up`], but builds the frame in place if the link is healthy.
+    #[inline(always)]
+    pub(super) fn send_up_with(
+        &mut self,
+        departure: Time,
+        publisher: PublisherId,
+        wire_bytes: u32,
+        frame: impl FnOnce() -> UpFrame,
+    ) {
+        if !self.is_healthy(publisher) {
+            return self.send_up(departure, publisher, frame());
+        }
+        let lane = publisher.0 as usize;
+        let bytes = u64::from(wire_bytes) + CONTROL_LINE_BYTES;
+        let jitter = self.draw_jitter(lane);
+        let arrival = self.up[lane].pass(departure, bytes, jitter);
+        self.inbound += 1;
+        self.queue.push_with(lane, arrival, || Frame::Up(frame()));
+    }
+
     /// Sends a frame to the server.
+    #[inline(never)]
     pub(super) fn send_up(&mut self, departure: Time, publisher: PublisherId, frame: UpFrame) {
         let bytes = u64::from(frame.wire_bytes) + CONTROL_LINE_BYTES;
         let lost = |cause| frame.dropped(cause);
@@ -354,7 +418,27 @@ impl<'a> Fabric<'a> {
     }
 
     /// Sends a reply to a publisher.
+    #[inline(always)]
     pub(super) fn send_down(
+        &mut self,
+        departure: Time,
+        publisher: PublisherId,
+        batch: BatchNumber,
+        frame: ControlFrame,
+    ) {
+        let client = publisher.0 as usize;
+        let lane = self.clients + client;
+        if !self.is_healthy(publisher) || self.queue.count(lane) >= self.reply_capacity {
+            return self.send_down_with_faults(departure, publisher, batch, frame);
+        }
+        let jitter = self.draw_jitter(lane);
+        let arrival = self.down[client].pass(departure, REPLY_FRAME_BYTES, jitter);
+        self.queue
+            .push_with(lane, arrival, || Frame::Down(batch, frame));
+    }
+
+    #[inline(never)]
+    fn send_down_with_faults(
         &mut self,
         departure: Time,
         publisher: PublisherId,
@@ -490,6 +574,7 @@ impl<'a> Fabric<'a> {
         self.queue.push(lane, arrival, frame);
     }
 
+    #[inline(always)]
     fn draw_jitter(&mut self, lane: usize) -> Time {
         if self.jitter == Time::ZERO {
             return Time::ZERO;
@@ -499,6 +584,16 @@ impl<'a> Fabric<'a> {
             Some(down) => &mut self.down_jitters[down],
         };
         Time::from_nanos(generator.random_range(0..=self.jitter.as_nanos()))
+    }
+}
+
+/// The client that owns a lane.
+pub(super) const fn owner(lane: usize, clients: usize) -> usize {
+    // Only the lanes for duplicates pay for a division.
+    match lane.checked_sub(clients) {
+        None => lane,
+        Some(client) if client < clients => client,
+        Some(_) => lane % clients,
     }
 }
 

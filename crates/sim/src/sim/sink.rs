@@ -26,6 +26,12 @@ pub(super) struct ServerSink<'s, 'o> {
 impl Sink<Action> for ServerSink<'_, '_> {
     fn emit(&mut self, action: Action) {
         match action {
+            // Separate arms let the compiler specialize for the frequent actions.
+            Action::Send {
+                to,
+                reply: Reply::Ack(ack),
+            } if probes::number_of(to).is_none() => self.send_frame(to, ControlFrame::Ack(ack)),
+            Action::Fact(ref fact @ Fact::Stored { .. }) => self.fact(fact),
             Action::Send { to, reply } => self.send(to, &reply),
             Action::Lost { to, reply, loss } => self.lost(to, &reply, loss.into()),
             Action::Fact(fact) => self.fact(&fact),
@@ -51,14 +57,19 @@ impl ServerSink<'_, '_> {
         }
     }
 
+    #[inline(never)]
     fn send(&mut self, to: ReplyTo, reply: &Reply) {
         if probes::number_of(to).is_some() {
             return self.answer(to, probes::publish_reply(reply));
         }
+        if let Some(frame) = ControlFrame::of(reply) {
+            self.send_frame(to, frame);
+        }
+    }
+
+    #[inline(always)]
+    fn send_frame(&mut self, to: ReplyTo, frame: ControlFrame) {
         let batch = BatchNumber(to.tag as u32);
-        let Some(frame) = ControlFrame::of(reply) else {
-            return;
-        };
         if to.tag & COMMIT_TAG != 0 && matches!(frame, ControlFrame::PubAck(_)) {
             let latest = &mut self.fabric.commit_answered[to.connection.0 as usize];
             *latest = Some(batch).max(*latest);
@@ -73,6 +84,7 @@ impl ServerSink<'_, '_> {
         }
     }
 
+    #[inline(never)]
     fn lost(&mut self, to: ReplyTo, reply: &Reply, cause: DropCause) {
         if probes::number_of(to).is_some() {
             return;
@@ -85,6 +97,7 @@ impl ServerSink<'_, '_> {
     }
 
     /// Plain publishes have no batch and emit no event.
+    #[inline(always)]
     fn fact(&mut self, fact: &Fact) {
         if let Some(event) = Event::of_fact(fact, |batch| BatchNumber(batch.0)) {
             self.fabric.tell(&event);

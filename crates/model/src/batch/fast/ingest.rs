@@ -232,7 +232,19 @@ impl Ingest {
         self.pending += 1;
     }
 
+    /// Combines [`Ingest::arrive`] and [`Ingest::accepted`] for an append, if it is the expected
+    /// message. Otherwise changes nothing and returns false.
+    pub(crate) fn accept_next(&mut self, sequence: BatchSequence) -> bool {
+        let is_next = !self.committing && sequence == self.received.next();
+        if is_next {
+            self.received = sequence;
+            self.accepted();
+        }
+        is_next
+    }
+
     /// Records that an accepted message was stored. Returns true if the batch ended.
+    #[inline(always)]
     pub fn stored(
         &mut self,
         sequence: BatchSequence,
@@ -399,6 +411,7 @@ impl Ingest {
         over
     }
 
+    #[inline(always)]
     fn pub_ack(&self, rules: Rules, out: &mut impl Sink<Answer>) {
         debug_assert!(self.committing, "only a batch that is ending gets a PubAck");
         out.emit(Answer::PubAck(PubAck {
@@ -412,6 +425,7 @@ impl Ingest {
         BatchSequence(self.received.0 + u64::from(rules.defects.count_one_more))
     }
 
+    #[inline(always)]
     fn repeat_ack(&self, sequence: BatchSequence, out: &mut impl Sink<Answer>) {
         debug_assert!(
             self.flow <= self.most.max(1),
@@ -424,6 +438,7 @@ impl Ingest {
     }
 
     /// Sends one ack for all completed flow intervals. Returns true if there were any.
+    #[inline(always)]
     fn advance_flow(&mut self, rules: Rules, out: &mut impl Sink<Answer>) -> bool {
         let flow = u64::from(self.flow.max(1));
         let mut reached = self.persisted.0;

@@ -156,6 +156,7 @@ impl<T> Table<T> {
     }
 
     /// Records activity on a batch and restarts its timer if stopped.
+    #[inline(always)]
     pub fn restart_timer(&mut self, id: SlotId, now: Time) {
         if let Some(Some(slot)) = self.slots.get_mut(id.0 as usize) {
             slot.last_seen = now;

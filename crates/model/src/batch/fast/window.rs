@@ -41,6 +41,7 @@ impl Window {
 
     /// Handles a cumulative ack. Stale acks change neither sequence nor flow. A flow of 0 would
     /// block forever and is treated as 1.
+    #[inline]
     pub fn on_ack(&mut self, ack: FlowAck) {
         if ack.sequence >= self.acked {
             self.acked = ack.sequence;

@@ -99,12 +99,17 @@ impl Group {
     }
 
     /// Recomputes the next event. Call this after any change to the group.
+    #[inline]
     pub(in crate::server) fn look_ahead(&mut self) {
+        if self.members.touched | self.routes.touched != 0 {
+            self.update_next();
+        }
+    }
+
+    #[inline(never)]
+    fn update_next(&mut self) {
         let members = self.members.take_touched();
         let routes = self.routes.take_touched();
-        if members == 0 && routes == 0 {
-            return;
-        }
         let servers = self.servers();
         let mut next = Coming::NOTHING;
         for server in 0..servers {

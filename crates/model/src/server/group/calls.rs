@@ -75,6 +75,11 @@ impl Group {
         std::mem::take(&mut self.asked)
     }
 
+    /// Whether [`Group::take_asked`] would return any request.
+    pub(in crate::server) fn has_asked(&self) -> bool {
+        !self.asked.is_empty()
+    }
+
     /// Routes a response to its client's server.
     pub(in crate::server) fn tell_answer(
         &mut self,

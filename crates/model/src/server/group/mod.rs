@@ -233,20 +233,16 @@ impl Group {
     pub(super) fn publish(
         &mut self,
         now: Time,
-        (from, publish): (ConnectionId, Publish),
+        (from, publish): (ConnectionId, &Publish),
         context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         let at = home(context.servers, from, self.servers());
-        let publish = if self.members.all()[at].host.is_troubled() {
-            match self.members[at].host.let_in(now, publish, out) {
-                Some(publish) => publish,
-                None => return,
-            }
-        } else {
-            publish
-        };
-        self.read(now, at, publish, context, out);
+        if !self.members[at].host.is_troubled() {
+            self.read(now, at, publish, context, out);
+        } else if let Some(publish) = self.members[at].host.let_in(now, publish.clone(), out) {
+            self.read(now, at, &publish, context, out);
+        }
     }
 
     /// A server reads a message of a client.
@@ -254,7 +250,7 @@ impl Group {
         &mut self,
         now: Time,
         at: usize,
-        publish: Publish,
+        publish: &Publish,
         context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
@@ -264,12 +260,12 @@ impl Group {
         }
         match self.members[at].interested() {
             Some(leader) => {
-                let message = Between::Publish(publish);
-                if let Err(message) = self.send(now, at, leader, message) {
-                    message.lose(Loss::RouteDown, out);
+                let (route, hardware) = self.outgoing(at, leader);
+                if !route.forward(now, publish, hardware) {
+                    lost(publish.frame(), Loss::RouteDown, out);
                 }
             }
-            None => unheard(&publish, out),
+            None => unheard(publish, out),
         }
     }
 
@@ -323,7 +319,7 @@ impl Group {
                 let member = &mut self.members[index];
                 let leads = member.term.is_some();
                 for publish in member.host.read_again(at, leads, context.model) {
-                    self.read(at, index, publish, context, out);
+                    self.read(at, index, &publish, context, out);
                 }
                 return None;
             }
@@ -361,6 +357,13 @@ impl Group {
     /// # Errors
     /// Returns the item if the route is down.
     fn send(&mut self, now: Time, from: usize, to: usize, between: Between) -> Result<(), Between> {
+        let (route, hardware) = self.outgoing(from, to);
+        route.send(now, between, hardware)
+    }
+
+    /// Borrows a route to append to it, and the hardware to charge.
+    #[inline]
+    fn outgoing(&mut self, from: usize, to: usize) -> (&mut Route, Option<&mut Hardware>) {
         let index = from * self.servers() + to;
         // Appending to a non-empty route does not change its next arrival.
         let route = if self.routes.all()[index].under_way.is_empty() {
@@ -368,7 +371,7 @@ impl Group {
         } else {
             self.routes.untouched(index)
         };
-        route.send(now, between, self.hardware.as_deref_mut())
+        (route, self.hardware.as_deref_mut())
     }
 
     fn broadcast(&mut self, now: Time, from: usize, between: &Between) {
@@ -385,8 +388,7 @@ impl Group {
         context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
-        let count = self.servers();
-        let (from, to) = (route / count, route % count);
+        let (from, to) = self.routes[route].ends;
         let Some((_, between)) = self.routes[route].under_way.pop_front() else {
             return;
         };
@@ -400,7 +402,7 @@ impl Group {
             Between::Publish(publish) if self.members[to].term.is_none() => {
                 lost(publish.frame(), Loss::NoLeader, out);
             }
-            Between::Publish(publish) => {
+            Between::Publish(ref publish) => {
                 let host = self.host_for_message(to);
                 host.push(now, publish, context.model, out);
             }
@@ -411,6 +413,7 @@ impl Group {
         }
     }
 
+    #[inline(never)]
     fn end_turn(
         &mut self,
         now: Time,

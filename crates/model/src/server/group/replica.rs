@@ -452,6 +452,7 @@ impl Group {
         member.apply_end = now + Time::from_nanos(cost.as_nanos().saturating_mul(entries as u64));
     }
 
+    #[inline(never)]
     pub(super) fn end_apply(
         &mut self,
         now: Time,
@@ -502,8 +503,20 @@ impl Group {
         let mut calls = std::mem::take(&mut self.calls);
         let now = surroundings.now;
         let (member, mut routed) = self.at_server(now, index, context.servers, out);
-        for (place, proposal) in record.content.proposed().iter().enumerate() {
+        let proposals = record.content.proposed();
+        let mut next = 0;
+        while let Some(proposal) = proposals.get(next) {
+            let place = next;
+            next += 1;
             if (at, place) < member.stable {
+                continue;
+            }
+            let appends = member.host.with_facts(&mut routed, |stream, effects| {
+                stream.apply_appends(&proposals[place..], surroundings, effects)
+            });
+            if appends > 0 {
+                next = place + appends;
+                member.stable = (at, next);
                 continue;
             }
             let called = member.host.with_facts(&mut routed, |stream, effects| {

@@ -70,18 +70,22 @@ impl Between {
         match self {
             Self::Raft(message) => message.bytes(),
             Self::Interest(_) => ROUTE_BYTES,
-            Self::Publish(publish) => ROUTE_BYTES + u64::from(publish.wire_bytes),
+            Self::Publish(publish) => routed_bytes(publish),
             Self::Answer(..) | Self::Call(_) => 3 * ROUTE_BYTES,
             Self::RoutedReply(_) => API_ANSWER_BYTES,
         }
     }
 }
 
+fn routed_bytes(publish: &Publish) -> u64 {
+    ROUTE_BYTES + u64::from(publish.wire_bytes)
+}
+
 /// One direction between two servers.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Route {
     /// Sender and receiver.
-    ends: (usize, usize),
+    pub(super) ends: (usize, usize),
     pub(super) link: Link,
     pub(super) under_way: VecDeque<(Passage, Between)>,
     /// Active cuts and delays. Holds and limits are applied to arrival times in advance.
@@ -105,7 +109,18 @@ pub(super) struct Routed<'a> {
 }
 
 impl Sink<Action> for Routed<'_> {
+    #[inline(always)]
     fn emit(&mut self, action: Action) {
+        match action {
+            Action::Fact(fact) if self.should_emit(&fact) => self.out.emit(Action::Fact(fact)),
+            Action::Fact(_) => {}
+            action => self.route(action),
+        }
+    }
+}
+
+impl Routed<'_> {
+    fn route(&mut self, action: Action) {
         match action {
             Action::Send { to, reply } => {
                 let home = home(self.servers, to.connection, self.replicas);
@@ -135,7 +150,6 @@ impl Sink<Action> for Routed<'_> {
                     self.hardware.as_deref_mut(),
                 );
             }
-            Action::Fact(fact) if !self.should_emit(&fact) => {}
             Action::Fact(_)
             | Action::Lost { .. }
             | Action::Choose
@@ -145,11 +159,10 @@ impl Sink<Action> for Routed<'_> {
             }
         }
     }
-}
 
-impl Routed<'_> {
     /// Losses are always reported, and stored messages by the first replica to apply them. Only the
     /// leader reports other facts.
+    #[inline(always)]
     fn should_emit(&mut self, fact: &Fact) -> bool {
         if matches!(fact, Fact::LostInside { .. }) {
             return true;
@@ -159,13 +172,13 @@ impl Routed<'_> {
         }
         | Fact::Atomic(AtomicFact::Stored {
             stream_sequence, ..
-        })) = fact
+        })) = *fact
         else {
             return self.leads;
         };
-        let is_new = stream_sequence > self.told;
+        let is_new = stream_sequence > *self.told;
         if is_new {
-            *self.told = *stream_sequence;
+            *self.told = stream_sequence;
         }
         is_new
     }
@@ -173,7 +186,10 @@ impl Routed<'_> {
 
 /// The replica on the server that a client is connected to.
 pub(super) fn home(servers: &Servers, client: ConnectionId, replicas: usize) -> usize {
-    usize::from(servers.home(client)) % replicas.max(1)
+    match usize::from(servers.home(client)) {
+        server if server < replicas => server,
+        server => server % replicas.max(1),
+    }
 }
 
 impl Route {
@@ -203,16 +219,45 @@ impl Route {
         between: Between,
         hardware: Option<&mut Hardware>,
     ) -> Result<(), Between> {
+        let Some(passage) = self.transmit(now, between.bytes(), hardware) else {
+            return Err(between);
+        };
+        self.under_way.push_back((passage, between));
+        Ok(())
+    }
+
+    /// Like [`Route::send`] for a client's message, which it copies only once. Returns false if the
+    /// route is cut.
+    pub(super) fn forward(
+        &mut self,
+        now: Time,
+        publish: &Publish,
+        hardware: Option<&mut Hardware>,
+    ) -> bool {
+        let Some(passage) = self.transmit(now, routed_bytes(publish), hardware) else {
+            return false;
+        };
+        self.under_way
+            .push_back((passage, Between::Publish(publish.clone())));
+        true
+    }
+
+    /// The timing of a new message, or `None` if the route is cut.
+    #[inline(always)]
+    fn transmit(
+        &mut self,
+        now: Time,
+        bytes: u64,
+        hardware: Option<&mut Hardware>,
+    ) -> Option<Passage> {
         let state = self.faults.state();
         if state.cut {
-            return Err(between);
+            return None;
         }
-        let bytes = between.bytes();
         let departure = hardware.map_or(now, |hardware| hardware.route(now, now, self.ends, bytes));
         let mut passage = self.link.passage(departure, bytes, state.delay);
         passage.arrival = passage.arrival.max(self.held_until);
-        self.under_way.push_back((passage, between));
-        Ok(())
+        Some(passage)
     }
 
     /// Holds messages in flight, and new ones, until `until`.

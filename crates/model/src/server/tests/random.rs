@@ -1,5 +1,7 @@
 //! Property tests: counts stay consistent and nothing panics on arbitrary input.
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::*;
 use crate::nats::StreamSequence;
 
@@ -35,6 +37,43 @@ fn random_traffic_keeps_the_counts_right() {
                 .sum();
             assert_eq!(open, i64::from(stream.open_batches()));
         });
+}
+
+/// A size limit that no message reaches forces the general path.
+#[test]
+fn the_fast_path_for_appends_matches_the_general_path() {
+    for seed in 0..100 {
+        let [fast, general] = [-1, 1 << 20].map(|limit| {
+            let change = |config: &mut StreamConfig| config.max_msg_size = limit;
+            let mut lab = if seed % 2 == 0 {
+                group::lab(change)
+            } else {
+                Lab::new(change)
+            };
+            let mut sent = [0_u64; 4];
+            for step in 0..60 {
+                let [kind, extra, ..] = xxh3_64(&[seed, step]).to_le_bytes();
+                let batch = extra & 3;
+                let sent = &mut sent[usize::from(batch)];
+                for _ in 0..kind >> 5 {
+                    *sent += 1;
+                    let operation = if *sent == 1 { START } else { APPEND };
+                    lab.write("t.a", lab.fast(batch.into(), operation, *sent), 1, &[]);
+                }
+                match kind & 31 {
+                    0 => *sent = 0,
+                    // Pauses, and messages of every kind.
+                    1 | 5..16 => random_move(&mut lab, kind, batch, *sent as u8 ^ 1, extra >> 2),
+                    _ => lab.pass(Time::from_micros(extra.into())),
+                }
+            }
+            let replies = lab.settle();
+            let streams = group::replicas(&lab).into_iter().chain([lab.stream()]);
+            let logs: Vec<_> = streams.map(|stream| stream.log().clone()).collect();
+            (replies, lab.facts, logs)
+        });
+        assert_eq!(fast, general, "seed {seed}");
+    }
 }
 
 fn random_move(lab: &mut Lab, kind: u8, batch: u8, sequence: u8, extra: u8) {
