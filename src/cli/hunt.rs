@@ -20,7 +20,6 @@ use super::scale::PoolArguments;
 use super::workload::WorkloadArguments;
 use super::{Failure, files, print, progress};
 use crate::hunt::NatsSpace;
-use crate::nats::version::ServerVersion;
 use crate::report::{printable, shell_word, write_atomically};
 use crate::scenario::{ProfileName, Scenario};
 use crate::units::Span;
@@ -74,12 +73,12 @@ pub(super) struct HuntArguments {
 
 #[derive(Args, Debug, Default, PartialEq, Eq)]
 pub(super) struct NatsArguments {
-    /// Client behaviour to test [default: adr-50]
+    /// Client behaviour to test; jetstream-extra is the Rust client [default: adr-50]
     #[arg(long, ignore_case = true, value_parser = PossibleValuesParser::new(ProfileName::ALL.iter().map(|profile| profile.word())))]
     profile: Option<String>,
     /// nats-server version to model, with its known bugs [default: the latest]
-    #[arg(long, value_name = "VERSION", value_parser = parse_version)]
-    server_version: Option<ServerVersion>,
+    #[arg(long, value_name = "VERSION")]
+    server_version: Option<String>,
     /// Gap mode [default: both]
     #[arg(long, value_name = "MODE", ignore_case = true, value_parser = ["ok", "fail"])]
     gap: Option<String>,
@@ -96,7 +95,9 @@ impl NatsArguments {
             (
                 "--server-version",
                 "server.version",
-                self.server_version.map(ServerVersion::text),
+                self.server_version
+                    .as_deref()
+                    .map(|version| version.trim_start_matches('v')),
             ),
             (
                 "--repaired",
@@ -132,15 +133,6 @@ fn parse_seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
         })
         .filter(|seeds| !seeds.is_empty())
         .ok_or_else(|| "expected A..B, such as 1..10000, with A not above B".to_owned())
-}
-
-fn parse_version(text: &str) -> Result<ServerVersion, String> {
-    ServerVersion::from_text(text.trim_start_matches('v')).ok_or_else(|| {
-        format!(
-            "expected one of {}",
-            ServerVersion::ALL.map(ServerVersion::text).join(", ")
-        )
-    })
 }
 
 /// Runs the command.
