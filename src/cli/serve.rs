@@ -65,7 +65,7 @@ pub(super) struct ServeArguments {
     /// Scenario file, - for stdin, or example:NAME (see `tidegate init --list`); several with --exec
     #[arg(value_name = "FILE", required = true, value_hint = ValueHint::FilePath)]
     files: Vec<PathBuf>,
-    /// Run this shell command against each scenario and judge its traffic
+    /// Run this quoted shell command against each scenario and judge its traffic
     #[arg(long, value_name = "COMMAND", value_hint = ValueHint::CommandString)]
     exec: Option<String>,
     /// Kill the command and fail the scenario after this much wall time
