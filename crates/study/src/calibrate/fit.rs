@@ -12,13 +12,16 @@ use crate::{Forecast, Lab, StudyError, Trial};
 
 /// Latency scatters more than throughput, and in a closed loop p50 mostly repeats it.
 const WEIGHTS: [(Metric, f64); 3] = [(THROUGHPUT, 1.0), (P50, 0.25), (P99, 0.35)];
-/// The pull towards the starting values. It decides between costs that the measurements cannot separate.
-const PRIOR: f64 = 0.05;
+/// The pull towards the starting values. It decides between costs that the measurements cannot separate, and
+/// follows their scatter within these bounds.
+const PRIOR: (f64, f64) = (0.02, 0.1);
 /// Larger errors count less than quadratically (pseudo-Huber loss), so that one outlier cannot bend the fit.
 const OUTLIER: f64 = 0.25;
 /// Finite differences must exceed the simulation's own noise.
 const STEP: f64 = 0.3;
 const ITERATIONS: usize = 4;
+/// A case is simulated for half of its live length if that covers this many round trips.
+const MIN_ROUND_TRIPS: f64 = 40.0;
 const SCALING_PASSES: usize = 2;
 /// The core counts that are tried when the real one is unknown.
 const CORES: [u16; 5] = [4, 1, 2, 8, 16];
@@ -44,10 +47,18 @@ pub(super) fn fit(
 ) -> Result<Vec<Entry>, StudyError> {
     let parameters = Parameter::all(measurements);
     let count = parameters.len();
-    let length = Time::from_nanos(measurements.length().as_nanos() / 2);
     let scenarios = measurements.observations.iter().map(|one| {
-        one.case
-            .scenario(lab.scenario, measurements.warm_up.0, length)
+        let half = Time::from_nanos(measurements.length().as_nanos() / 2);
+        let is_enough = half.as_nanos() as f64 >= MIN_ROUND_TRIPS * one.median().p50_ns;
+        one.case.scenario(
+            lab.scenario,
+            measurements.warm_up.0,
+            if is_enough {
+                half
+            } else {
+                measurements.length()
+            },
+        )
     });
     let scenarios = scenarios.collect::<Result<Vec<_>, _>>()?;
     lab.runner.begin(Forecast {
@@ -223,10 +234,14 @@ impl Problem<'_, '_> {
                             .copysign(error)
                 })
             });
+        let prior = self
+            .measurements
+            .scatter(THROUGHPUT)
+            .clamp(PRIOR.0, PRIOR.1);
         let priors = offsets
             .iter()
             .zip(&self.parameters)
-            .map(|(offset, one)| PRIOR * offset / one.uncertainty());
+            .map(|(offset, one)| prior * offset / one.uncertainty());
         Ok(errors.chain(priors).collect())
     }
 }
