@@ -51,7 +51,10 @@ fn capacity_names_the_limiting_resource() {
         ("network", "network.bandwidth=9Mbit/s"),
         ("generator", "publishers.0.publish_cost=1ms"),
     ] {
-        let found = study(&format!("capacity --flow 5 --set {setting}"), 0);
+        let found = study(
+            &format!("capacity --flow 5 --set cpu.variation=0 --set cpu.pause=0s --set {setting}"),
+            0,
+        );
         assert_eq!(found["limited_by"], resource);
         assert_near(&found["max_rate_per_second"], 1_000.0, 0.1);
     }
@@ -170,7 +173,7 @@ fn rates_stay_totals_when_the_publishers_vary() {
     for rate in ["--rate 1k", "--vary rate=1k"] {
         let found = study(
             &format!(
-                "sweep --duration 1s {rate} --vary publishers=1,4 --vary rtt=2ms --flow 1 --outstanding-acks 3"
+                "sweep --calibration none --duration 1s {rate} --vary publishers=1,4 --vary rtt=2ms --flow 1 --outstanding-acks 3"
             ),
             0,
         );

@@ -33,6 +33,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("Pause", "## `pauses`"),
     ("HeaderRule", "## `headers`"),
     ("ServerSettings", "## `[server]`"),
+    ("CpuSettings", "## `[cpu]`"),
     ("DiskSettings", "## `[disk]`"),
     ("NetworkSettings", "## `[network]`"),
     ("RaftSettings", "## `[raft]`"),

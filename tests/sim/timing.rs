@@ -69,7 +69,7 @@ fn one_core_under_poisson_load_is_an_md1_queue() {
 fn publishing_modes_rank_as_on_real_servers() {
     let [fast, asynchronous, atomic] = ["core", "jetstream-async", "atomic"].map(|client| {
         throughput(
-            "stream.allow_atomic = true",
+            "stream.allow_atomic = true\nnetwork.latency = '0s'",
             &format!("client = '{client}'\nmessages = 1000\nbatches = 50\npayload = 128"),
         )
     });
@@ -77,10 +77,10 @@ fn publishing_modes_rank_as_on_real_servers() {
         fast > asynchronous && asynchronous > atomic,
         "{fast} {asynchronous} {atomic}"
     );
-    assert!(
-        (0.3..=0.45).contains(&(atomic / fast)),
-        "{atomic} of {fast}"
-    );
+    // Medians of five interleaved runs with `--local 1` on the reference machine.
+    for (simulated, live) in [(fast, 153e3), (asynchronous, 119e3), (atomic, 75e3)] {
+        assert_near(simulated, live, 0.2);
+    }
 }
 
 #[test]
@@ -109,10 +109,11 @@ fn streams_share_cores_disks_and_routes() {
         ("cpu.cores = 2\nserver.message_cost = '1ms'", 2_000.0),
         ("cpu.cores = 8\nserver.message_cost = '1ms'", 6_000.0),
         ("cpu.cores = 8\ndisk.write_latency = '1ms'", 1_000.0),
-        // Two streams have each leader. Half of the routes also carry the forwarded messages of two publishers.
+        // A route carries 1,000 messages a second. Server 0's streams get all of that. The other four streams share
+        // the routes between servers 1 and 2, which each message crosses both ways: forwarded, then replicated.
         (
             "cpu.cores = 8\nstream.replicas = 3\nnetwork.route_bandwidth = '80Mbit/s'",
-            3_000.0,
+            2_000.0,
         ),
     ] {
         let top = format!("calibration = 'none'\nstream.count = 6\nwarm_up = '1s'\n{limit}");
