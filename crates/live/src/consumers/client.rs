@@ -29,7 +29,7 @@ impl Client<'_> {
     pub(super) async fn run(self, mut inbox: Inbox, route: Route) -> Infallible {
         loop {
             let Err(error) = self.consume(&mut inbox).await;
-            self.recorder.borrow_mut().error(&error.to_string());
+            self.recorder.borrow_mut().error(&describe(&error));
             drop(inbox);
             inbox = loop {
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -159,5 +159,30 @@ impl Client<'_> {
             return false;
         }
         true
+    }
+}
+
+/// The text under which an error is counted. Every ack has its own subject, so denied acks are grouped.
+fn describe(error: &io::Error) -> String {
+    let text = error.to_string();
+    if text.contains("Permissions Violation for Publish to \"$JS.ACK.") {
+        "ack denied; allow the user to publish to $JS.ACK.>".to_owned()
+    } else {
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_denied_acks_are_grouped() {
+        let denied = |subject: &str| {
+            let line = format!("-ERR 'Permissions Violation for Publish to {subject:?}'");
+            describe(&io::Error::other(line))
+        };
+        assert_eq!(denied("$JS.ACK.S.C.1"), denied("$JS.ACK.S.C.2"));
+        assert!(denied("$JS.API.INFO").contains("$JS.API.INFO"));
     }
 }

@@ -424,7 +424,7 @@ async fn explain(
             let whose = taken_by(connection, &settings.subjects).await;
             format!(
                 "its subjects overlap those of {whose}; change stream.subjects and \
-                 publishers.0.subject, or delete that stream"
+                 publishers.0.subject"
             )
         }
         NO_REPLICAS => {
