@@ -283,7 +283,7 @@ fn text(report: &Report) -> String {
         .find_map(|finding| finding.file.as_ref())
     {
         text += &format!(
-            "\nTo replay a finding:\n  tidegate sim {}\n",
+            "\nEach finding has an HTML report beside its file. To replay a finding:\n  tidegate sim {}\n",
             shell_word(file)
         );
     }

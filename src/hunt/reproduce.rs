@@ -171,11 +171,9 @@ fn prepare_for_live(document: &mut Value, settings: &Settings) -> Option<String>
     let live = Scenario::parse_for("", &to_toml(&portable), RunsIn::Live).ok()?;
     live.check_live(LiveServers::Own(servers), false).ok()?;
     *document = portable;
-    let version = settings
-        .server
-        .as_ref()
-        .map(|server| server.version)
-        .filter(|version| *version != ServerVersion::default());
+    let version = document["only"]["sim"]["server"]["version"]
+        .as_str()
+        .filter(|version| *version != ServerVersion::default().to_string());
     let version = version
         .map(|version| format!("NATS_SERVER=$(tidegate server fetch --version {version}) "))
         .unwrap_or_default();

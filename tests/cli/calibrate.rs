@@ -133,6 +133,7 @@ fn bad_input_is_rejected_before_any_load() {
             "missing.toml: cannot be read",
         ),
         ("live --local 1 --calibration reference", "simulator only"),
+        ("sim bad.toml", "pass it with --calibration"),
         ("tune --confirm", "needs real servers"),
     ] {
         let done = run(&sandbox, command).expect(2);

@@ -155,3 +155,12 @@ fn a_hundred_streams_run_from_a_format_1_file() {
     );
     assert_eq!(result.totals.stored, Some(30_000));
 }
+
+#[test]
+fn default_subjects_suit_several_streams() {
+    let result = common::run(
+        "stream.count = 2\n[[publishers]]\ncount = 2\nmessages = 10",
+        1,
+    );
+    assert_eq!(result.seen.summary.totals.stored, Some(20));
+}

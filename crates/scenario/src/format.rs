@@ -22,6 +22,16 @@ pub(super) fn upgrade(settings: &mut Settings, written: &Value) {
     if settings.format < 2 {
         return;
     }
+    let groups = written["publishers"].as_array().into_iter().flatten();
+    let mut subjects = groups
+        .map(|group| &group["subject"])
+        .chain([&written["stream"]["subjects"]]);
+    if settings.stream.count > 1 && subjects.all(Value::is_null) {
+        settings.stream.subjects = vec!["tidegate.{stream}.>".to_owned()];
+        for group in &mut settings.publishers {
+            "tidegate.{stream}.{publisher}".clone_into(&mut group.subject);
+        }
+    }
     for (index, group) in settings.publishers.iter_mut().enumerate() {
         let omits = |key: &str| written["publishers"][index][key].is_null();
         let end = scheduled_end(group);

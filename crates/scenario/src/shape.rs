@@ -14,6 +14,19 @@ use tidegate_core::units::{BitRate, Bytes, Span};
 
 /// Checks a whole file.
 pub(super) fn check_shape(file: &Value) -> Result<(), Problem> {
+    let misplaced = |key, message| Err(Problem::new(KeyPath::root().key(key), message));
+    if file["measured"].is_object() && file["publishers"].is_null() {
+        return misplaced(
+            "measured",
+            "this is a calibration, not a scenario; pass it with --calibration",
+        );
+    }
+    if file["consumers"].is_object() && file["publishers"].is_null() {
+        return misplaced(
+            "consumers",
+            "write `[[consumers]]` for NATS, or add `protocol = \"pulsar\"` at the top",
+        );
+    }
     check_against(file, settings_schema())
 }
 

@@ -12,7 +12,7 @@ use super::server_errors::publish_denial;
 use crate::error::{LiveError, advice, clean};
 use crate::streams::target::Target;
 use tidegate_model::nats::header::{BATCH_COMMIT, BATCH_ID, BATCH_SEQUENCE, Headers};
-use tidegate_scenario::{Arrival, ClientKind, Commit, Publishers, Scenario, Settings};
+use tidegate_scenario::{AckPolicy, Arrival, ClientKind, Commit, Publishers, Scenario, Settings};
 
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The length of the NUID that identifies an atomic batch.
@@ -28,6 +28,7 @@ pub(crate) async fn check_account(
 ) -> Result<(), LiveError> {
     check_inboxes(scenario, target).await?;
     check_storage(scenario, target, warn).await?;
+    check_consumer_acks(&scenario.settings, target).await?;
     check_subjects(&scenario.settings, target).await
 }
 
@@ -204,6 +205,28 @@ async fn check_subjects(settings: &Settings, target: &Target) -> Result<(), Live
         }
     }
     Ok(())
+}
+
+/// Consumers whose acks are denied would stop after their first batch.
+async fn check_consumer_acks(settings: &Settings, target: &Target) -> Result<(), LiveError> {
+    if settings
+        .consumers
+        .iter()
+        .all(|group| group.ack_policy == AckPolicy::None)
+    {
+        return Ok(());
+    }
+    // No such consumer exists, so the ack has no effect.
+    let frame = format!(
+        "PUB $JS.ACK.{}.tidegate-preflight.1.1.1.1.0 0\r\n\r\n",
+        target.first_stream()
+    );
+    match trial(target, &frame).await {
+        Some(error) if error.contains("Permissions") => Err(LiveError::Permission(
+            "consumers may not send acks; allow publishing to $JS.ACK.>, or set ack_policy = \"none\"".to_owned(),
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Sends `frames` on a temporary connection and returns the server's first `-ERR`.

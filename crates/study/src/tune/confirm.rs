@@ -56,8 +56,14 @@ pub fn confirm(simulator: &mut Lab<'_>, live: &mut Lab<'_>) -> Result<Box<dyn St
     let mut forecast = Forecast::default();
     forecast.add(
         &measured.scenario,
-        finalists.len() * (measured.repeats + 2 * usize::from(measured.is_open_loop())),
+        finalists.len() * (measured.repeats + usize::from(measured.is_open_loop())),
     );
+    if measured.is_open_loop() {
+        forecast.add(
+            &crate::workload::saturated(&measured.scenario),
+            finalists.len(),
+        );
+    }
     live.runner.begin(forecast);
     measured.flows = finalists.iter().map(|setting| setting.flow).collect();
     let outcome = measured
