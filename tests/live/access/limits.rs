@@ -157,3 +157,12 @@ fn the_documented_permissions_suffice_with_an_inbox_prefix() {
     std::fs::write(server.path("lab.json"), context.to_string()).unwrap();
     server.run(&["--context", "lab.json"], &[]).expect(0);
 }
+
+#[test]
+fn denied_consumer_acks_are_found_before_the_load() {
+    let server = account("", "", "permissions { publish { deny: [\"$JS.ACK.>\"] } }");
+    run(&server, "--consumers 1")
+        .expect(3)
+        .mentions("$JS.ACK.>");
+    assert_eq!(streams(&server), 0);
+}
