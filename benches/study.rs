@@ -15,7 +15,8 @@ fn tidegate(command: &str) -> (Value, f64) {
     let mut binary = Command::new(env!("CARGO_BIN_EXE_tidegate"));
     let output = binary
         .args(command.split_whitespace())
-        .arg("--json")
+        // With random service times, brute force itself has no exact answer.
+        .args(["--calibration=none", "--json"])
         .output()
         .expect("tidegate starts");
     let document = serde_json::from_slice(&output.stdout)
