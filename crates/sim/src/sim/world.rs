@@ -188,7 +188,7 @@ impl<'a> World<'a> {
                 }
                 // A separate arm lets the compiler specialize for flow acks.
                 Next::Item(lane, &mut Frame::Down(batch, ControlFrame::Ack(ack))) => {
-                    self.reply(lane, batch, ControlFrame::Ack(ack))
+                    self.reply(lane, batch, ControlFrame::Ack(ack));
                 }
                 Next::Item(lane, &mut Frame::Down(batch, frame)) => self.reply(lane, batch, frame),
                 Next::Item(lane, &mut Frame::ProbeRequest(number, request)) => {
