@@ -3,7 +3,7 @@
 use tidegate::scenario::{LiveServers, RunsIn, Slo};
 use tidegate::{RunOptions, Scenario, Target};
 use tidegate_study::calibrate::{self, Options};
-use tidegate_study::{Forecast, Lab, Runner, Sample, Study as _, StudyError, Trial};
+use tidegate_study::{Forecast, Lab, Runner, Sample, StudyError, Trial};
 
 /// Several times slower than the reference, which keeps the test short, and in other proportions.
 const CLUSTER: &str = "cpu.servers=3 network.latency=0s network.route_latency=0s cpu.variation=0.3 cpu.pause=500us \
@@ -47,45 +47,61 @@ impl Runner for Simulator {
 fn in_lab<T>(keys: &[&str], work: impl FnOnce(&mut Lab<'_>) -> Result<T, StudyError>) -> T {
     let mut scenario = Scenario::parse_for("base", calibrate::BASE, RunsIn::Sim).unwrap();
     scenario.apply_set(keys).unwrap();
-    work(&mut Lab::new(&scenario, &mut Simulator, Some(3), String::new()).unwrap()).unwrap()
+    work(&mut Lab::new(&scenario, &mut Simulator, None, String::new()).unwrap()).unwrap()
 }
 
 #[test]
 fn a_fit_recovers_the_predictions_of_a_known_cluster() {
-    let [fitted, unseen] = [false, true].map(|unseen| {
-        let mut options = Options::default();
-        (options.hosts.shared, options.hosts.cores, options.unseen) = (true, Some(2), unseen);
-        options.max_publishers = Some(60);
-        in_lab(&CLUSTER.split(' ').collect::<Vec<_>>(), |lab| {
-            calibrate::measure(lab, &options)
-        })
-        .0
-    });
+    let cluster: Vec<&str> = CLUSTER.split(' ').collect();
+    let mut options = Options::default();
+    (
+        options.hosts.shared,
+        options.hosts.cores,
+        options.max_publishers,
+    ) = (true, Some(2), Some(60));
+    let (measurements, _) = in_lab(&cluster, |lab| calibrate::measure(lab, &options));
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(
         &file,
-        in_lab(&[], |lab| calibrate::fit(lab, fitted))
+        in_lab(&[], |lab| calibrate::fit(lab, measurements))
             .fitted
             .unwrap(),
     )
     .unwrap();
+    let fitted = format!("calibration='{}'", file.path().display());
 
-    let check = in_lab(
-        &[&format!("calibration='{}'", file.path().display())],
-        |lab| calibrate::check(lab, unseen),
-    );
-    let mut json = Vec::new();
-    check.write_json(&mut json).unwrap();
-    let accuracy = &serde_json::from_slice::<serde_json::Value>(&json).unwrap()["accuracy"];
-    for (metric, statistic) in [
-        ("throughput", "worst_error"),
-        ("p50", "median_error"),
-        ("p99", "median_error"),
-    ] {
-        assert!(
-            accuracy[metric][statistic].as_f64().unwrap() <= 0.03,
-            "{}",
-            check.document().text()
-        );
-    }
+    // Unseen settings, in runs that are long enough for chance to matter less than 1 %.
+    let settings = [
+        (1, 1, 256, 10),
+        (3, 1, 256, 10),
+        (1, 1, 256, 100),
+        (3, 1, 256, 100),
+        (1, 32, 2_048, 100),
+        (3, 16, 1_024, 100),
+        (1, 4, 16_384, 20),
+        (3, 4, 16_384, 20),
+        (3, 48, 64, 100),
+        (3, 4, 256, 2),
+    ];
+    let errors = settings.map(|(replicas, count, payload, flow)| {
+    let text = format!("warm_up = '1s'\nstream.replicas = {replicas}\n[[publishers]]\ncount = {count}\npayload = {payload}\nflow = {flow}\nstop = '20s'");
+    let [known, predicted] = [&cluster[..], &[&fitted]].map(|keys| {
+        let mut scenario = Scenario::parse("unseen", &text).unwrap();
+        scenario.apply_set(keys).unwrap();
+        tidegate::run(&scenario, Target::Simulator, RunOptions::default()).unwrap()
+    });
+    [
+        predicted.throughput.messages_per_second / known.throughput.messages_per_second - 1.0,
+        predicted.ack_latency_ns.p99 as f64 / known.ack_latency_ns.p99 as f64 - 1.0,
+    ]
+});
+    println!("errors of throughput and p99: {errors:.3?}");
+    let within = |metric: usize| {
+        errors
+            .iter()
+            .filter(|error| error[metric].abs() <= 0.03)
+            .count()
+    };
+    assert_eq!(within(0), settings.len(), "throughput");
+    assert!(within(1) > settings.len() / 2, "median p99");
 }

@@ -1,8 +1,10 @@
-//! Fits the parameters by Levenberg-Marquardt, with the simulator as the model function.
+//! Fits the parameters by least squares, with the simulator as the model function.
 //!
+//! Simulations are noisy, and an optimiser that rejects uphill steps stops at the first lucky one. So
+//! Levenberg-Marquardt solves a linearisation instead, every step is taken, and the last steps average over seeds.
 //! Parameters and metrics are taken as logarithms, so costs stay positive and errors are relative.
 
-use rmpfit::{MPConfig, MPError, MPFitter, MPMaxFev, MPPar, MPResult};
+use rmpfit::{MPFitter, MPResult};
 use tidegate_core::machine::Time;
 use tidegate_scenario::Scenario;
 
@@ -17,9 +19,14 @@ const WEIGHTS: [(Metric, f64); 3] = [(THROUGHPUT, 1.0), (P50, 0.25), (P99, 0.35)
 const PRIOR: (f64, f64) = (0.02, 0.1);
 /// Larger errors count less than quadratically (pseudo-Huber loss), so that one outlier cannot bend the fit.
 const OUTLIER: f64 = 0.25;
-/// Finite differences must exceed the simulation's own noise.
-const STEP: f64 = 0.3;
-const ITERATIONS: usize = 4;
+/// The finite difference of each linearisation. It must exceed the noise, and alternates to cancel curvature.
+const DIFFERENCES: [f64; 3] = [0.35, -0.35, 0.35];
+/// The share of each step that is taken after a linearisation, and then at the end.
+const GAINS: [f64; 3] = [1.0; 3];
+const FINAL_GAINS: [f64; 6] = [0.6, 0.5, 0.4, 0.3, 0.25, 0.2];
+/// A penalty on the length of a step, and a limit, which keep it where the linearisation holds.
+const DAMPING: f64 = 0.1;
+const MAX_STEP: f64 = 0.5;
 /// A case is simulated for half of its live length if that covers this many round trips.
 const MIN_ROUND_TRIPS: f64 = 40.0;
 const SCALING_PASSES: usize = 2;
@@ -35,9 +42,8 @@ struct Problem<'p, 'l> {
     cores: u16,
     /// Earlier evaluations. A case is not simulated again for a change that cannot affect it.
     evaluated: Vec<(Vec<f64>, Vec<Figures>)>,
-    config: MPConfig,
-    bounds: Vec<MPPar>,
-    error: Option<StudyError>,
+    /// Selects the seeds.
+    draw: usize,
 }
 
 /// Returns the keys of the fitted calibration. The lab's scenario provides the starting values.
@@ -62,30 +68,17 @@ pub(super) fn fit(
     });
     let scenarios = scenarios.collect::<Result<Vec<_>, _>>()?;
     lab.runner.begin(Forecast {
-        runs: ITERATIONS * count * scenarios.len(),
+        runs: DIFFERENCES.len() * (count + GAINS.len()) * scenarios.len(),
         ..Forecast::default()
     });
-    let bound = |_| MPPar {
-        step: STEP,
-        ..MPPar::new()
-    };
     let mut problem = Problem {
         start: parameters
             .iter()
             .map(|one| one.start(&lab.scenario.settings, measurements))
             .collect(),
         cores: measurements.hosts.cores.unwrap_or(CORES[0]),
-        config: MPConfig {
-            ftol: 0.003,
-            xtol: 0.003,
-            step_factor: 1.0,
-            max_iter: ITERATIONS + 1,
-            max_fev: MPMaxFev::Limited(ITERATIONS * (count + 3)),
-            ..MPConfig::new()
-        },
-        bounds: (0..count).map(bound).collect(),
         evaluated: Vec::new(),
-        error: None,
+        draw: 0,
         lab,
         measurements,
         scenarios,
@@ -96,11 +89,17 @@ pub(super) fn fit(
     if measurements.hosts.cores.is_none() {
         problem.choose_cores(&offsets)?;
     }
-    match (problem.mpfit(&mut offsets), problem.error.take()) {
-        (_, Some(error)) => Err(error),
-        (Err(error), None) => Err(StudyError::Environment(format!("the fit failed: {error}"))),
-        (Ok(_), None) => Ok(problem.entries(&offsets)),
+    let mut jacobian: Vec<Vec<f64>> = Vec::new();
+    for difference in DIFFERENCES {
+        let mut latest = problem.jacobian(&offsets, difference)?;
+        for (new, old) in latest.iter_mut().flatten().zip(jacobian.iter().flatten()) {
+            *new = new.midpoint(*old);
+        }
+        jacobian = latest;
+        problem.descend(&mut offsets, &jacobian, &GAINS)?;
     }
+    problem.descend(&mut offsets, &jacobian, &FINAL_GAINS)?;
+    Ok(problem.entries(&offsets))
 }
 
 /// `base` with these keys.
@@ -185,6 +184,48 @@ impl Problem<'_, '_> {
         Ok(())
     }
 
+    /// The derivatives of the residuals, by parameter.
+    fn jacobian(&mut self, offsets: &[f64], difference: f64) -> Result<Vec<Vec<f64>>, StudyError> {
+        let base = self.residuals(offsets)?;
+        (0..offsets.len())
+            .map(|index| {
+                let mut moved = offsets.to_vec();
+                moved[index] += difference;
+                let pairs = self.residuals(&moved)?.into_iter().zip(&base);
+                Ok(pairs
+                    .map(|(after, before)| (after - before) / difference)
+                    .collect())
+            })
+            .collect()
+    }
+
+    /// Takes one step per gain, each from residuals with new seeds.
+    fn descend(
+        &mut self,
+        offsets: &mut [f64],
+        jacobian: &[Vec<f64>],
+        gains: &[f64],
+    ) -> Result<(), StudyError> {
+        for gain in gains {
+            self.draw += 1;
+            self.evaluated.clear();
+            let mut step = vec![0.0; offsets.len()];
+            Linearisation {
+                residuals: self.residuals(offsets)?,
+                jacobian,
+            }
+            .mpfit(&mut step)
+            .map_err(|error| StudyError::Environment(format!("the fit failed: {error}")))?;
+            let longest = step
+                .iter()
+                .fold(MAX_STEP, |longest, step| step.abs().max(longest));
+            for (offset, step) in offsets.iter_mut().zip(step) {
+                *offset += gain * step * MAX_STEP / longest;
+            }
+        }
+        Ok(())
+    }
+
     fn simulate(&mut self, offsets: &[f64]) -> Result<Vec<Figures>, StudyError> {
         let known = |index: usize| {
             let case = &self.measurements.observations[index].case;
@@ -202,13 +243,13 @@ impl Problem<'_, '_> {
             .filter(|index| figures[*index].is_none())
             .collect();
         let model = calibrated(self.lab.scenario, &self.entries(offsets))?.settings;
-        // Each case keeps its seed, so that differences come from the parameters.
+        // Within a draw each case keeps its seed, so that differences come from the parameters.
         let trial = |index: usize| {
             let mut scenario = self.scenarios[missing[index]].clone();
             let (settings, model) = (&mut scenario.settings, model.clone());
             (settings.cpu, settings.server, settings.raft) = (model.cpu, model.server, model.raft);
             (settings.disk, settings.network) = (model.disk, model.network);
-            Trial::new(scenario, missing[index])
+            Trial::new(scenario, self.draw * self.scenarios.len() + missing[index])
         };
         self.lab.run(missing.len(), trial, |index, sample| {
             figures[missing[index]] = Some(Figures::of(&sample));
@@ -246,25 +287,33 @@ impl Problem<'_, '_> {
     }
 }
 
-impl MPFitter for Problem<'_, '_> {
-    fn eval(&mut self, offsets: &[f64], deviates: &mut [f64]) -> MPResult<()> {
-        let residuals = self.residuals(offsets).map_err(|error| {
-            self.error = Some(error);
-            MPError::Eval
-        })?;
-        deviates.copy_from_slice(&residuals);
+/// The residuals as a linear function of the step.
+struct Linearisation<'a> {
+    residuals: Vec<f64>,
+    jacobian: &'a [Vec<f64>],
+}
+
+impl MPFitter for Linearisation<'_> {
+    fn eval(&mut self, step: &[f64], deviates: &mut [f64]) -> MPResult<()> {
+        let predicted = self.residuals.iter().enumerate().map(|(row, residual)| {
+            residual
+                + self
+                    .jacobian
+                    .iter()
+                    .zip(step)
+                    .map(|(column, step)| column[row] * step)
+                    .sum::<f64>()
+        });
+        for (deviate, value) in deviates
+            .iter_mut()
+            .zip(predicted.chain(step.iter().map(|step| DAMPING * step)))
+        {
+            *deviate = value;
+        }
         Ok(())
     }
 
     fn number_of_points(&self) -> usize {
-        WEIGHTS.len() * self.scenarios.len() + self.parameters.len()
-    }
-
-    fn config(&self) -> &MPConfig {
-        &self.config
-    }
-
-    fn parameters(&self) -> &[MPPar] {
-        &self.bounds
+        self.residuals.len() + self.jacobian.len()
     }
 }
