@@ -114,7 +114,7 @@ fn mismatches(key: &str, row: &str, schema: &Value, heading: &str) -> Vec<String
         let wanted = what.to_string().replace("\"0ns\"", "\"0s\"");
         let documented = match what {
             Value::Number(_) => cell
-                .split(|c: char| !c.is_ascii_digit())
+                .split(|c: char| !c.is_ascii_digit() && c != '.')
                 .any(|word| word == wanted),
             _ => cell.contains(&wanted),
         };
