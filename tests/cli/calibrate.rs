@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::sandbox::{Done, Sandbox};
+use crate::sandbox::{Done, Sandbox, project};
 
 /// A file of format 1, which every later version must read.
 const SLOW: &str = "format = 1\n[cpu]\nvariation = 0\npause = '0s'\n[server]\nmessage_cost = '1ms'\n[measured]\n\
@@ -154,4 +154,31 @@ fn tune_measures_only_the_simulators_finalists() {
         measured
     );
     assert_eq!(found["current"]["flow"], 100);
+}
+
+#[test]
+fn the_reference_has_the_accuracy_that_the_readme_states() {
+    let [runs, reference] = [
+        "results/reference/check.json",
+        "crates/scenario/src/reference.toml",
+    ]
+    .map(project);
+    let check = Sandbox::new()
+        .run(&[
+            "calibrate",
+            "--reuse",
+            &runs,
+            "--check",
+            &reference,
+            "--json",
+        ])
+        .expect(0)
+        .document();
+    let readme = std::fs::read_to_string(project("README.md")).unwrap();
+    for (metric, digits) in [("throughput", 1), ("p99", 0)] {
+        let [median, worst] = ["median_error", "worst_error"]
+            .map(|key| 100.0 * check["accuracy"][metric][key].as_f64().unwrap());
+        let claim = format!("**{median:.digits$} % for {metric}** (worst {worst:.0} %)");
+        assert!(readme.contains(&claim), "the README lacks {claim}");
+    }
 }

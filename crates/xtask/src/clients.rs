@@ -90,7 +90,7 @@ fn run(overrides: &[&str], client: &str) -> RunResult {
     .unwrap()
 }
 
-/// The causes of a run's findings or, without any, what the application was told.
+/// The causes of a run's findings or, without any, the results of its calls.
 fn outcome(result: &RunResult) -> String {
     let stalls = result
         .stalls

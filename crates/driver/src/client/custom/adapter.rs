@@ -1,4 +1,4 @@
-//! Drives a user's publisher. Its calls show when it waits and what the application is told; a tap on its
+//! Drives a user's publisher. Its calls show when it waits and what it returns; a tap on its
 //! socket supplies all other events.
 
 use std::cell::{Cell, OnceCell, RefCell};

@@ -1,4 +1,4 @@
-//! Replies that end a batch, and what the application is told about them.
+//! Replies that end a batch, and the results that calls return for them.
 
 use super::{Action, GapMode, Outcome, PubAck, Publisher, State};
 use crate::batch::fast::knobs::{BlockedAdd, CountCheck, OnStatus};
