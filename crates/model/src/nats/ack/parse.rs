@@ -129,6 +129,32 @@ const TYPE_CHARACTERS_MAX: usize = 64;
 /// # Errors
 /// If the body is invalid. The error names the offending field.
 pub fn parse_reply(body: &[u8]) -> Result<ServerReply<'_>, ReplyError> {
+    canonical_ack(body).map_or_else(|| parse_json(body), |ack| Ok(ServerReply::Ack(ack)))
+}
+
+/// Parses a flow ack exactly as nats-server writes it. Nearly all replies have this form.
+fn canonical_ack(body: &[u8]) -> Option<FlowAck> {
+    let (sequence, rest) = positive_number(body.strip_prefix(br#"{"type":"ack","seq":"#)?)?;
+    let (messages, rest) = positive_number(rest.strip_prefix(br#","msgs":"#)?)?;
+    (rest == b"}").then_some(FlowAck {
+        sequence: BatchSequence(sequence),
+        messages: messages.try_into().ok()?,
+    })
+}
+
+/// Splits off up to 19 digits, which cannot overflow, without a leading zero.
+fn positive_number(text: &[u8]) -> Option<(u64, &[u8])> {
+    let digits = text
+        .iter()
+        .take(19)
+        .take_while(|byte| byte.is_ascii_digit());
+    let (number, length) = digits.fold((0, 0), |(number, length), digit| {
+        (number * 10 + u64::from(digit - b'0'), length + 1)
+    });
+    matches!(text, [b'1'..=b'9', ..]).then(|| (number, &text[length..]))
+}
+
+fn parse_json(body: &[u8]) -> Result<ServerReply<'_>, ReplyError> {
     match body.trim_ascii_start().first() {
         Some(b'{') => {}
         Some(_) => return Err(ReplyError::NotAnObject),

@@ -343,3 +343,19 @@ fn what_is_printed_is_read_back() {
         );
     }
 }
+
+#[test]
+fn the_fast_path_for_acks_agrees_with_the_json_parser() {
+    let ack = flow_ack(1_500, 500);
+    assert_eq!(canonical_ack(ack.json().to_string().as_bytes()), Some(ack));
+    let numbers = ",0,1,01,-1,1.5,1e2, 7,65535,65536,9999999999999999999,18446744073709551615,18446744073709551616";
+    for sequence in numbers.split(',') {
+        for flow in numbers.split(',') {
+            for end in ["}", "", "} ", "}}", r#","seq":2}"#] {
+                let body = format!(r#"{{"type":"ack","seq":{sequence},"msgs":{flow}{end}"#);
+                let bytes = body.as_bytes();
+                assert_eq!(parse_reply(bytes).ok(), parse_json(bytes).ok(), "{body}");
+            }
+        }
+    }
+}
