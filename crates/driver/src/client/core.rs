@@ -17,7 +17,7 @@ use super::{
     BatchClient, BatchEnd, BatchSettings, ClientContext, Emitter, Message, Next, RawConnection,
     RawPort, Source, Turn,
 };
-use tidegate_core::machine::{Machine, Time};
+use tidegate_core::machine::{Machine, Sink, Time};
 use tidegate_model::batch::fast::knobs::Knobs;
 use tidegate_model::batch::fast::publisher::{Action, ControlFrame, Input, Publisher};
 use tidegate_model::event::{Event, Outcome};
@@ -116,7 +116,11 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
     async fn play(&mut self, source: &mut impl Source) -> Result<Infallible, BatchEnd> {
         let mut now = self.emitter.now();
         let mut turn = Turn::new();
+        let in_place = P::APPENDS_IN_PLACE && !self.emitter.world.may_refuse();
         loop {
+            if in_place {
+                now = self.append_while_due(now, source, &mut turn).await?;
+            }
             let input = match source.next(now, self.emitter.acknowledged) {
                 Next::Offer(message, intended) => {
                     self.held = Some((message, intended));
@@ -159,6 +163,61 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
         }
     }
 
+    /// The fast path: sends runs of appends until the source or the state machine needs anything else.
+    async fn append_while_due(
+        &mut self,
+        mut now: Time,
+        source: &mut impl Source,
+        turn: &mut Turn,
+    ) -> Result<Time, BatchEnd> {
+        loop {
+            while let Some(frame) = self.port.frame_now() {
+                now = self.receive(self.emitter.now_roughly(), frame).await?;
+            }
+            if !self.machine.is_ready() {
+                now = self.settle(now).await?;
+                continue;
+            }
+            let sent = self.append_run(&mut now, source, turn.left);
+            if sent == 0 {
+                return Ok(now);
+            }
+            if !self.machine.is_ready() {
+                *turn = Turn::new();
+            } else if turn.is_over_after(sent) || self.port.should_yield() {
+                *turn = Turn::new();
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Encodes up to `most` appends in place and returns their number. No reply can arrive meanwhile,
+    /// because the connection runs on this thread.
+    fn append_run(&mut self, now: &mut Time, source: &mut impl Source, most: u32) -> u32 {
+        let (machine, emitter, mut sent) = (&mut self.machine, &self.emitter, 0);
+        self.port.append(machine.sent().next(), |out| {
+            while sent < most
+                && machine.appends_at_once()
+                && out.has_room()
+                && let Some((bytes, intended)) = source.append_to(*now, emitter.acknowledged, out)
+            {
+                // These sends take under half the usual time, so a reading can serve twice as many.
+                if sent % 2 == 0 {
+                    *now = emitter.now_roughly();
+                }
+                let mut appended = Appended {
+                    emitter,
+                    at: *now,
+                    bytes,
+                    intended,
+                };
+                machine.step_inline(*now, Input::Offer, &mut appended);
+                sent += 1;
+            }
+        });
+        sent
+    }
+
     /// Handles replies until `pause` completes.
     async fn rest(
         &mut self,
@@ -188,12 +247,9 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
     /// Waits for a frame or a timer. Cancel safe.
     async fn wait(&mut self, now: Time) -> Woken {
         let due = self.machine.due();
-        let timer = tokio::time::sleep(Duration::from_nanos(due.since(now).as_nanos()));
-        tokio::select! {
-            biased;
-            frame = self.port.frame() => Woken::Frame(frame),
-            () = timer => Woken::Due(due),
-        }
+        let timeout = Duration::from_nanos(due.since(now).as_nanos());
+        let frame = self.port.frame_within(timeout).await;
+        frame.map_or(Woken::Due(due), Woken::Frame)
     }
 
     /// Handles a wake-up. Like the next two methods it returns the updated time, because sending may
@@ -339,6 +395,31 @@ impl<W: ClientContext, P: Port> BatchClient for CoreClient<'_, W, P> {
         match self.play(source).await {
             Err(end) => end,
             Ok(never) => match never {},
+        }
+    }
+}
+
+/// Emits the events of an append that is already encoded.
+struct Appended<'a, W> {
+    emitter: &'a Emitter<'a, W>,
+    at: Time,
+    bytes: usize,
+    intended: Time,
+}
+
+impl<W: ClientContext> Sink<Action> for Appended<'_, W> {
+    #[inline(always)]
+    fn emit(&mut self, action: Action) {
+        match action {
+            Action::Publish {
+                operation,
+                sequence,
+            } => self
+                .emitter
+                .published(self.at, operation, sequence, self.bytes, self.intended),
+            Action::Blocked => self.emitter.blocked(self.at),
+            Action::Ready => {}
+            Action::Unblocked | Action::Ended(_) => unreachable!("an append was sent at once"),
         }
     }
 }

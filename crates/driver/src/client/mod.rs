@@ -19,6 +19,7 @@ mod publish;
 mod raw;
 
 pub use self::core::CoreClient;
+pub(crate) use self::raw::Appender;
 pub use self::raw::{
     ConnectionDriver, ConnectionEvent, Dial, Dialer, Handshake, RawConnection, RawPort, ServerInfo,
     Session, Socket, pause_before, read_control_frame,
@@ -57,6 +58,11 @@ pub trait ClientContext {
         false
     }
 
+    /// Whether [`ClientContext::refuses`] needs to be called at all.
+    fn may_refuse(&self) -> bool {
+        true
+    }
+
     /// Registers the wire ID of a batch, before any of its messages is sent.
     fn named(&self, _batch: BatchNumber, _id: &str) {}
 
@@ -92,6 +98,18 @@ pub struct BatchSettings {
 pub trait Source {
     /// Returns the next step for a client that is ready at `now` and has acks up to `acknowledged`.
     fn next(&mut self, now: Time, acknowledged: BatchSequence) -> Next;
+
+    /// If [`Source::next`] would return an offer, may encode it in place instead. Returns its payload size
+    /// and intended send time.
+    #[doc(hidden)]
+    fn append_to(
+        &mut self,
+        _now: Time,
+        _acknowledged: BatchSequence,
+        _out: &mut Appender<'_>,
+    ) -> Option<(usize, Time)> {
+        None
+    }
 
     /// Completes at `at`, or earlier if the schedule changes. Call [`Source::next`] again afterwards.
     fn until(&self, at: Time) -> impl Future<Output = ()>;
@@ -154,7 +172,12 @@ impl Turn {
 
     /// Counts a message and returns whether to yield.
     const fn is_over(&mut self) -> bool {
-        self.left -= 1;
+        self.is_over_after(1)
+    }
+
+    /// Counts at most `self.left` messages and returns whether to yield.
+    const fn is_over_after(&mut self, messages: u32) -> bool {
+        self.left -= messages;
         if self.left > 0 {
             return false;
         }
@@ -187,6 +210,7 @@ impl<'w, W: ClientContext> Emitter<'w, W> {
         self.world.now_roughly()
     }
 
+    #[inline(always)]
     fn tell(&self, at: Time, event: Event) {
         self.world.tell(at, event);
     }
@@ -238,6 +262,7 @@ impl<'w, W: ClientContext> Emitter<'w, W> {
         );
     }
 
+    #[inline(always)]
     fn published(
         &self,
         at: Time,

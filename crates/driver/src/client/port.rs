@@ -2,6 +2,7 @@
 //! [`super::RawConnection`].
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use async_nats::client::traits::Publisher as _;
 use async_nats::message::OutboundMessage;
@@ -9,7 +10,7 @@ use async_nats::{Client, Subject, Subscriber};
 use bytes::BytesMut;
 use futures_util::{FutureExt, StreamExt};
 
-use super::Message;
+use super::{Appender, Message};
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::nats::ack::{ServerReply, parse_reply};
 use tidegate_model::nats::reply::{Parsed, ReplyPrefix, parse};
@@ -36,6 +37,12 @@ pub struct Place {
     reason = "clients run on a single thread, so no Send bound is needed"
 )]
 pub trait Port {
+    /// Whether [`Port::append`] is supported.
+    const APPENDS_IN_PLACE: bool = false;
+
+    /// Lends the connection's output to `_run`, for appends from sequence `_first` on.
+    fn append(&mut self, _first: BatchSequence, _run: impl FnOnce(&mut Appender<'_>)) {}
+
     /// Sends a message without blocking, or returns `None` if [`Port::send`] is needed.
     ///
     /// # Errors
@@ -55,6 +62,16 @@ pub trait Port {
     /// # Errors
     /// Fails if the frame is malformed or the subscription has closed.
     async fn frame(&mut self) -> Result<ControlFrame, String>;
+
+    /// Like [`Port::frame`], but returns `None` after `timeout`.
+    async fn frame_within(&mut self, timeout: Duration) -> Option<Result<ControlFrame, String>> {
+        let timer = tokio::time::sleep(timeout);
+        tokio::select! {
+            biased;
+            frame = self.frame() => Some(frame),
+            () = timer => None,
+        }
+    }
 
     /// Returns the next frame if one is available.
     fn frame_now(&mut self) -> Option<Result<ControlFrame, String>>;
@@ -98,7 +115,7 @@ impl NatsPort {
     fn read(&mut self, message: Option<async_nats::Message>) -> Result<ControlFrame, String> {
         let message = message.ok_or("the subscription was closed")?;
         let frame = read_frame(&message);
-        self.commit_answered |= answers_commit(&frame, &message.subject);
+        self.commit_answered |= answers_commit(&frame, message.subject.as_bytes());
         frame
     }
 }
@@ -136,9 +153,9 @@ impl Port for NatsPort {
 }
 
 /// Whether `frame` is a PubAck and `subject` is the reply subject of a commit.
-pub(super) fn answers_commit(frame: &Result<ControlFrame, String>, subject: &str) -> bool {
+pub(super) fn answers_commit(frame: &Result<ControlFrame, String>, subject: &[u8]) -> bool {
     matches!(frame, Ok(ControlFrame::PubAck(_)))
-        && matches!(parse(subject), Parsed::Fast(request)
+        && matches!(str::from_utf8(subject).map(parse), Ok(Parsed::Fast(request))
             if matches!(request.operation, Operation::Commit | Operation::CommitEob))
 }
 

@@ -74,7 +74,7 @@ impl Choice {
     }
 
     /// Returns the zero-based subject index of the next message.
-    #[inline]
+    #[inline(always)]
     pub(super) fn next(&mut self) -> u32 {
         match (&self.group, &mut self.generator) {
             (ChoiceOfGroup::Random, Some(generator)) => generator.random_range(0..self.subjects),

@@ -3,6 +3,7 @@
 //! Payloads are slices of recycled buffers, which avoids an allocation per message.
 
 use std::collections::VecDeque;
+use std::fmt::{self, Display, Write as _};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use async_nats::{HeaderName, HeaderValue, Subject};
 use bytes::{Bytes, BytesMut};
 
 use super::{Identity, PayloadContent, Planned};
-use crate::client::Message;
+use crate::client::{Appender, Message};
 use tidegate_model::nats::header::MESSAGE_ID;
 use tidegate_scenario::{HeaderRule, Publishers, Settings, SubjectTemplate};
 
@@ -82,8 +83,11 @@ pub struct MessageMaker {
     /// The first subjects; `template` formats the rest.
     subjects: Vec<Subject>,
     template: SubjectTemplate,
-    message_ids: bool,
+    /// The start of every message ID, if messages have one.
+    id_prefix: Option<String>,
     headers: Arc<[HeaderLine]>,
+    /// The header block of the last message encoded in place.
+    header_block: String,
     buffer: BytesMut,
     /// Exhausted buffers, oldest first.
     spent: VecDeque<BytesMut>,
@@ -137,10 +141,13 @@ impl MessageMaker {
             .collect();
         Ok(Self {
             publisher,
+            id_prefix: group
+                .message_ids
+                .then(|| format!("{:016x}-{publisher}-", common.run)),
             common,
             subjects,
             template,
-            message_ids: group.message_ids,
+            header_block: String::new(),
             headers,
             buffer: BytesMut::new(),
             spent: VecDeque::new(),
@@ -159,16 +166,48 @@ impl MessageMaker {
         }
     }
 
+    /// Like [`MessageMaker::make`], but encodes the message in place. See [`Appender::put`].
+    #[inline(always)]
+    pub(super) fn append_to<'a>(
+        &mut self,
+        planned: &Planned,
+        out: &'a mut Appender<'_>,
+    ) -> Option<&'a [u8]> {
+        if self.has_headers() {
+            self.write_header_block(planned);
+        }
+        let subject = match self.subjects.get(planned.subject as usize) {
+            Some(subject) => subject.as_str(),
+            None => &self.template.name(planned.subject),
+        };
+        let (content, bytes) = (&self.common.content, planned.bytes as usize);
+        let payload = out.put(
+            (planned.subject, subject),
+            self.header_block.as_bytes(),
+            bytes,
+            |out| {
+                content.append(self.identity(planned), bytes, out);
+            },
+        )?;
+        content.stamp(payload, planned.intended);
+        Some(payload)
+    }
+
+    #[inline]
+    fn identity(&self, planned: &Planned) -> Identity {
+        Identity {
+            publisher: self.publisher,
+            batch: planned.batch,
+            sequence: u32::try_from(planned.sequence.0).unwrap_or(u32::MAX),
+        }
+    }
+
     fn payload(&mut self, planned: &Planned) -> Bytes {
         let bytes = planned.bytes as usize;
         if self.buffer.capacity() < bytes {
             self.next_buffer(bytes.max(self.common.buffer_bytes));
         }
-        let identity = Identity {
-            publisher: self.publisher,
-            batch: planned.batch,
-            sequence: u32::try_from(planned.sequence.0).unwrap_or(u32::MAX),
-        };
+        let identity = self.identity(planned);
         let content = &self.common.content;
         content.append(identity, bytes, &mut self.buffer);
         content.stamp(&mut self.buffer, planned.intended);
@@ -195,24 +234,51 @@ impl MessageMaker {
         self.buffer = BytesMut::with_capacity(bytes);
     }
 
-    fn headers(&self, planned: &Planned) -> Option<HeaderMap> {
-        if self.headers.is_empty() && !self.message_ids {
-            return None;
-        }
-        let sequence = planned.sequence.0;
-        let mut map = None;
-        if self.message_ids {
-            let map = map.get_or_insert_with(HeaderMap::new);
-            let (run, publisher) = (self.common.run, self.publisher);
-            let id = format!("{run:016x}-{publisher}-{}-{sequence}", planned.batch);
-            map.insert(MESSAGE_ID, id);
-        }
+    #[inline]
+    fn has_headers(&self) -> bool {
+        !self.headers.is_empty() || self.id_prefix.is_some()
+    }
+
+    fn message_id(&self, planned: &Planned) -> Option<impl Display> {
+        let prefix = self.id_prefix.as_ref()?;
+        Some(fmt::from_fn(move |f| {
+            write!(f, "{prefix}{}-{}", planned.batch, planned.sequence.0)
+        }))
+    }
+
+    fn header_lines(&self, planned: &Planned) -> impl Iterator<Item = &HeaderLine> {
         let lines = self.headers.iter();
-        for line in lines.filter(|line| (line.from..=line.to).contains(&sequence)) {
+        lines.filter(|line| (line.from..=line.to).contains(&planned.sequence.0))
+    }
+
+    fn headers(&self, planned: &Planned) -> Option<HeaderMap> {
+        let mut map = None;
+        if let Some(id) = self.message_id(planned) {
+            map.insert(HeaderMap::new())
+                .insert(MESSAGE_ID, id.to_string());
+        }
+        for line in self.header_lines(planned) {
             map.get_or_insert_with(HeaderMap::new)
                 .append(line.name.clone(), line.value.clone());
         }
         map
+    }
+
+    fn write_header_block(&mut self, planned: &Planned) {
+        let mut block = std::mem::take(&mut self.header_block);
+        block.clear();
+        if let Some(id) = self.message_id(planned) {
+            // Writing to a string cannot fail.
+            let _ = write!(block, "{MESSAGE_ID}: {id}\r\n");
+        }
+        for line in self.header_lines(planned) {
+            block.extend([line.name.as_ref(), ": ", line.value.as_str(), "\r\n"]);
+        }
+        if !block.is_empty() {
+            block.insert_str(0, "NATS/1.0\r\n");
+            block.push_str("\r\n");
+        }
+        self.header_block = block;
     }
 }
 

@@ -87,18 +87,15 @@ impl PayloadContent {
     /// Computes a digest from the run, identity and size, without hashing the content.
     #[inline]
     pub fn digest(&self, identity: Identity, bytes: u32) -> u32 {
-        let mut name = [0; 16];
-        name[..12].copy_from_slice(&identity.encode());
-        name[12..].copy_from_slice(&bytes.to_le_bytes());
-        xxh3_64_with_seed(&name, self.run) as u32
+        xxh3_64_with_seed(&identity.followed_by(bytes), self.run) as u32
     }
 
     /// Appends a payload of length `bytes` to `out`.
+    #[inline]
     pub fn append(&self, identity: Identity, bytes: usize, out: &mut impl BufMut) {
         let mut rest = bytes;
         if bytes >= IDENTIFIED_BYTES as usize {
-            out.put_slice(&identity.encode());
-            out.put_u32_le(self.digest(identity, bytes as u32));
+            out.put_slice(&identity.followed_by(self.digest(identity, bytes as u32)));
             rest -= IDENTIFIED_BYTES as usize;
         }
         let mut from = filler_start(identity);
@@ -154,13 +151,11 @@ impl PayloadContent {
 }
 
 impl Identity {
+    /// The three fields and `word`, each little-endian.
     #[inline]
-    fn encode(self) -> [u8; 12] {
-        let mut bytes = [0; 12];
-        bytes[..4].copy_from_slice(&self.publisher.to_le_bytes());
-        bytes[4..8].copy_from_slice(&self.batch.to_le_bytes());
-        bytes[8..].copy_from_slice(&self.sequence.to_le_bytes());
-        bytes
+    fn followed_by(self, word: u32) -> [u8; 16] {
+        let words = [word, self.sequence, self.batch, self.publisher].map(u128::from);
+        (words[0] << 96 | words[1] << 64 | words[2] << 32 | words[3]).to_le_bytes()
     }
 }
 

@@ -8,8 +8,9 @@ use async_nats::jetstream::Context;
 
 use super::{ClientCode, MessageMaker, Plan, Planned, Step};
 use crate::client::{
-    AtomicClient, BatchClient, BatchEnd, BatchSettings, ClientContext, CoreClient, CustomClient,
-    ExtraAtomicClient, ExtraClient, JetStreamClient, Next, PublishClient, RawConnection, Source,
+    Appender, AtomicClient, BatchClient, BatchEnd, BatchSettings, ClientContext, CoreClient,
+    CustomClient, ExtraAtomicClient, ExtraClient, JetStreamClient, Next, PublishClient,
+    RawConnection, Source,
 };
 use tidegate_core::machine::Time;
 use tidegate_model::batch::fast::publisher::Settings;
@@ -73,8 +74,8 @@ pub struct Runner<'w, W> {
     /// Simulated client CPU time per message, which advances `busy_until`.
     cost: Time,
     busy_until: Time,
-    /// The first message of a batch, held while the batch is opened.
-    first: Option<Planned>,
+    /// A message taken from the plan but not yet by the client, such as the first of a batch.
+    held: Option<Planned>,
 }
 
 impl<'w, W: World> Runner<'w, W> {
@@ -102,7 +103,7 @@ impl<'w, W: World> Runner<'w, W> {
             sent: Rc::default(),
             failure: None,
             done: false,
-            first: None,
+            held: None,
         }
     }
 
@@ -188,7 +189,7 @@ impl<'w, W: World> Runner<'w, W> {
 
     async fn run_batch(&mut self, first: Planned) -> BatchEnd {
         let batch = self.world.open_batch();
-        self.first = Some(first);
+        self.held = Some(first);
         self.settings.batch = batch;
         self.open = Some((batch, BatchSequence(0)));
         let (flow, outstanding_acks, gap) = self.transport.code().terms(&self.settings.publisher);
@@ -279,14 +280,14 @@ impl<W: World> Source for Runner<'_, W> {
         if self.busy_until > now + CHUNK {
             return Next::Wait(self.busy_until);
         }
-        let step = match self.first {
+        let step = match self.held {
             None => {
                 self.check_stop();
                 self.plan.step(now)
             }
-            Some(first) => {
-                self.first = None;
-                Step::Offer(first)
+            Some(held) => {
+                self.held = None;
+                Step::Offer(held)
             }
         };
         let planned = match step {
@@ -306,6 +307,33 @@ impl<W: World> Source for Runner<'_, W> {
         } else {
             Next::Offer(message, planned.intended)
         }
+    }
+
+    #[inline(always)]
+    fn append_to(
+        &mut self,
+        now: Time,
+        acknowledged: BatchSequence,
+        out: &mut Appender<'_>,
+    ) -> Option<(usize, Time)> {
+        if self.held.is_some() || self.cost > Time::ZERO {
+            return None;
+        }
+        self.check_stop();
+        let (batch, known) = self.open.as_mut()?;
+        *known = acknowledged;
+        // Every other step recurs when the plan is queried again.
+        let Step::Offer(planned) = self.plan.step(now) else {
+            return None;
+        };
+        if !planned.last
+            && let Some(payload) = self.maker.append_to(&planned, out)
+        {
+            self.world.made(*batch, planned.sequence, payload);
+            return Some((payload.len(), planned.intended));
+        }
+        self.held = Some(planned);
+        None
     }
 
     fn until(&self, at: Time) -> impl Future<Output = ()> {
@@ -347,10 +375,15 @@ impl<W: ClientContext> ClientContext for EventTap<'_, W> {
         self.world.refuses(batch, operation)
     }
 
+    fn may_refuse(&self) -> bool {
+        self.world.may_refuse()
+    }
+
     fn arrival(&self) -> Option<Time> {
         self.world.arrival()
     }
 
+    #[inline(always)]
     fn tell(&self, at: Time, event: Event) {
         if let Event::Published {
             operation,

@@ -79,7 +79,7 @@ impl Sizes {
         Self { group, generator }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn next(&mut self) -> u32 {
         match (&self.group, &mut self.generator) {
             (SizeDistribution::Fixed(bytes), _) => *bytes,

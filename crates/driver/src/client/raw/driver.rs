@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{BufMut as _, BytesMut};
+use bytes::{Buf as _, BufMut as _, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::handshake::{Dial, Dialer, READ_BYTES, ServerInfo, Session};
@@ -175,7 +175,13 @@ async fn serve(
     let writing = async {
         loop {
             poll_fn(|context| state.poll_out(context, chunk.get_mut())).await;
-            writer.write_all_buf(chunk).await?;
+            // Not `write_all_buf`, whose `writev` costs more than `send`.
+            while chunk.has_remaining() {
+                match writer.write(chunk.chunk()).await? {
+                    0 => return Err(io::ErrorKind::WriteZero.into()),
+                    written => chunk.advance(written),
+                }
+            }
             writer.flush().await?;
             state.is_writing.set(false);
             state.written.notify_waiters();

@@ -6,6 +6,7 @@
 //!
 //! `driver` handles socket I/O and reconnection; `handshake` establishes the connection.
 
+mod appender;
 mod driver;
 mod handshake;
 #[cfg(test)]
@@ -14,19 +15,25 @@ mod tests;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use async_nats::HeaderMap;
 use bytes::{BufMut as _, BytesMut};
 use tokio::sync::Notify;
+use tokio::time::{Instant, Sleep, sleep_until};
 
+pub(crate) use appender::Appender;
 pub use driver::{ConnectionDriver, ConnectionEvent};
 pub use handshake::{Dial, Dialer, Handshake, ServerInfo, Session, Socket, pause_before};
 
+use self::appender::ControlLine;
 use super::port::{Place, Port, answers_commit, control_frame};
 use super::{CONNECTION_CAPACITY, Message};
 use tidegate_model::batch::fast::publisher::ControlFrame;
+use tidegate_model::nats::BatchSequence;
 use tidegate_model::nats::header::{HeaderBlock, Headers};
 use tidegate_model::nats::reply::ReplyPrefix;
 use tidegate_model::nats::wire::{self, Token};
@@ -114,6 +121,8 @@ impl RawConnection {
             inbox,
             prefix,
             reply: String::new(),
+            line: ControlLine::default(),
+            timer: None,
         }
     }
 
@@ -134,6 +143,10 @@ impl State {
     /// Appends to the output buffer and wakes the driver.
     fn put(&self, write: impl FnOnce(&mut BytesMut)) {
         write(&mut self.out.borrow_mut());
+        self.wake_driver();
+    }
+
+    fn wake_driver(&self) {
         self.is_busy.set(true);
         if let Some(driver) = self.idle_driver.take() {
             driver.wake();
@@ -170,7 +183,7 @@ impl State {
         // Drop on overflow, as async-nats does for a slow consumer.
         if frames.len() < CONNECTION_CAPACITY {
             let frame = read_control_frame(message);
-            if answers_commit(&frame, message.subject.as_str()) {
+            if answers_commit(&frame, message.subject.as_bytes()) {
                 inbox.commit_answered.set(true);
             }
             frames.push_back(frame);
@@ -233,9 +246,50 @@ pub struct RawPort {
     inbox: Rc<Inbox>,
     prefix: ReplyPrefix,
     reply: String,
+    line: ControlLine,
+    /// Reused by all waits, since postponing a timer is much cheaper than creating one.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl Port for RawPort {
+    const APPENDS_IN_PLACE: bool = true;
+
+    #[inline]
+    fn append(&mut self, first: BatchSequence, run: impl FnOnce(&mut Appender<'_>)) {
+        let state = &self.raw.0;
+        let mut appender = Appender {
+            out: state.out.borrow_mut(),
+            line: &mut self.line,
+            prefix: &self.prefix,
+            sequence: first,
+            max_payload: state.max_payload.get(),
+            limit: if state.is_writing.get() {
+                FULL_BYTES
+            } else {
+                YIELD_BYTES
+            },
+        };
+        run(&mut appender);
+        if appender.sequence > first {
+            state.wake_driver();
+        }
+    }
+
+    async fn frame_within(&mut self, timeout: Duration) -> Option<Result<ControlFrame, String>> {
+        let Some(deadline) = Instant::now().checked_add(timeout) else {
+            return Some(self.frame().await);
+        };
+        let timer = self
+            .timer
+            .get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        timer.as_mut().reset(deadline);
+        poll_fn(|context| match self.inbox.poll_frame(context) {
+            Poll::Ready(frame) => Poll::Ready(Some(frame)),
+            Poll::Pending => timer.as_mut().poll(context).map(|()| None),
+        })
+        .await
+    }
+
     fn commit_answered(&self) -> bool {
         self.inbox.commit_answered.get()
     }
@@ -260,9 +314,10 @@ impl Port for RawPort {
     }
 
     async fn frame(&mut self) -> Result<ControlFrame, String> {
-        poll_fn(|context| self.poll_frame(context)).await
+        poll_fn(|context| self.inbox.poll_frame(context)).await
     }
 
+    #[inline]
     fn frame_now(&mut self) -> Option<Result<ControlFrame, String>> {
         self.inbox.frames.borrow_mut().pop_front()
     }
@@ -274,12 +329,12 @@ impl Port for RawPort {
     }
 }
 
-impl RawPort {
-    fn poll_frame(&mut self, context: &Context<'_>) -> Poll<Result<ControlFrame, String>> {
-        if let Some(frame) = self.frame_now() {
+impl Inbox {
+    fn poll_frame(&self, context: &Context<'_>) -> Poll<Result<ControlFrame, String>> {
+        if let Some(frame) = self.frames.borrow_mut().pop_front() {
             return Poll::Ready(frame);
         }
-        self.inbox.waiting.set(Some(context.waker().clone()));
+        self.waiting.set(Some(context.waker().clone()));
         Poll::Pending
     }
 }

@@ -149,15 +149,20 @@ impl Publisher {
         }
     }
 
+    /// Whether an offer would be sent immediately, as an append.
+    #[inline(always)]
+    pub fn appends_at_once(&self) -> bool {
+        matches!(self.state, State::Open)
+            && self.sent > BatchSequence(0)
+            && self.deferred.failure.is_none()
+            && (!self.checks_before_sending() || self.has_room())
+    }
+
     /// Like [`Machine::step`], but inlines the sink for the common case: an append that is sent at
     /// once.
     #[inline(always)]
     pub fn step_inline(&mut self, now: Time, input: Input, out: &mut impl Sink<Action>) {
-        let appends = matches!((input, &self.state), (Input::Offer, State::Open))
-            && self.sent > BatchSequence(0)
-            && self.deferred.failure.is_none()
-            && (!self.checks_before_sending() || self.has_room());
-        if !appends {
+        if !(matches!(input, Input::Offer) && self.appends_at_once()) {
             return self.step(now, input, out);
         }
         self.sent = self.sent.next();
