@@ -5,6 +5,7 @@
 //! connections use async-nats.
 
 use std::io;
+use std::time::Duration;
 
 use async_nats::{Message, Subscriber};
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -21,6 +22,8 @@ use tidegate_model::nats::wire::put_publish;
 const MIN_READ_BYTES: usize = 4 << 10;
 const MAX_READ_BYTES: usize = 256 << 10;
 const MAX_READ_BYTES_PER_CLIENT: usize = 16 << 10;
+/// How long [`Inbox::linger`] blocks the thread.
+const LINGER: Duration = Duration::from_micros(500);
 /// Bounds the memory that a faulty server can make a client use.
 const MAX_FRAME_BYTES: usize = 128 << 20;
 
@@ -53,6 +56,8 @@ struct Raw {
     parsed: usize,
     read_bytes: usize,
     max_read_bytes: usize,
+    /// The last read left the socket empty.
+    is_drained: bool,
     output: BytesMut,
 }
 
@@ -102,6 +107,7 @@ impl Inbox {
                 socket: session.socket,
                 input: session.decoder.buffer().split(),
                 parsed: 0,
+                is_drained: false,
                 read_bytes: MIN_READ_BYTES,
                 max_read_bytes,
                 output: BytesMut::new(),
@@ -217,6 +223,18 @@ impl Inbox {
             .ok_or_else(|| io::Error::other("connection closed"))
     }
 
+    /// Lets input accumulate if this reader has caught up with the server. A server flushes every few
+    /// messages, and waking up for each flush costs more than processing them.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the runtime would still wake up for every packet"
+    )]
+    pub(crate) fn linger(&self) {
+        if matches!(&self.backend, Backend::Raw(raw) if raw.is_drained) {
+            std::thread::sleep(LINGER);
+        }
+    }
+
     /// The next message that has already arrived.
     pub(crate) fn next(&mut self) -> io::Result<Option<Delivery<'_>>> {
         match &mut self.backend {
@@ -233,8 +251,15 @@ impl Raw {
             return Err(io::Error::other("oversized frame"));
         }
         self.input.reserve(self.read_bytes);
-        let read = self.socket.read_buf(&mut self.input).await?;
-        if read >= self.read_bytes {
+        let mut read = self.socket.read_buf(&mut self.input).await?;
+        // TLS yields one small record per call. An error or the end of input recurs in the next read.
+        while (1..self.read_bytes).contains(&read)
+            && let Some(Ok(more @ 1..)) = self.socket.read_buf(&mut self.input).now_or_never()
+        {
+            read += more;
+        }
+        self.is_drained = read < self.read_bytes;
+        if !self.is_drained {
             self.read_bytes = self.max_read_bytes.min(2 * self.read_bytes);
         }
         Ok(read)
@@ -342,10 +367,18 @@ fn split_first(text: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {
     memchr(separator, text).map(|at| (&text[..at], &text[at + 1..]))
 }
 
-/// Splits off the number after the last separator.
+/// Splits off the number after the last separator, of up to 18 digits.
+#[inline(always)]
 fn last_number(text: &[u8], separator: u8) -> Option<(&[u8], u64)> {
-    let at = text.iter().rposition(|byte| *byte == separator)?;
-    Some((&text[..at], number(&text[at + 1..])?))
+    let (mut number, mut scale) = (0, 1);
+    for (at, &byte) in text.iter().enumerate().rev().take(19) {
+        if !byte.is_ascii_digit() {
+            return (byte == separator && scale > 1).then(|| (&text[..at], number));
+        }
+        number += u64::from(byte - b'0') * scale;
+        scale *= 10;
+    }
+    None
 }
 
 /// Parses up to 19 digits, which cannot overflow.

@@ -26,6 +26,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// subscription.
 const MESSAGES_PER_REQUEST: u64 = 8_000;
 const BYTES_PER_REQUEST: usize = 8 << 20;
+/// Shorter replies, such as those with large messages, are read without lingering.
+const LINGER_AFTER: u64 = 256;
 /// Maximum concurrent API calls.
 const CALLS_AT_A_TIME: usize = 64;
 /// Messages to fetch through API calls before retrying a faster method.
@@ -233,7 +235,7 @@ impl<'a> Reading<'a> {
             let (mut messages, mut bytes) = (0, 0);
             while messages < batch && bytes < max_bytes {
                 let Some(message) = inbox.next()? else {
-                    self.receive(inbox, &subject).await?;
+                    self.receive(inbox, &subject, messages).await?;
                     continue;
                 };
                 let Some(metadata) = message.metadata() else {
@@ -284,10 +286,10 @@ impl<'a> Reading<'a> {
         loop {
             let request = json!({ "seq": self.next, "batch": MESSAGES_PER_REQUEST, "max_bytes": BYTES_PER_REQUEST });
             inbox.request(&get, &request.to_string()).await?;
-            let mut previous = 0;
+            let (mut previous, mut messages) = (0, 0);
             loop {
                 let Some(message) = inbox.next()? else {
-                    self.receive(inbox, &get).await?;
+                    self.receive(inbox, &get, messages).await?;
                     continue;
                 };
                 match message.status() {
@@ -296,6 +298,7 @@ impl<'a> Reading<'a> {
                     Some(status) => return Err(unexpected(status)),
                     None => {}
                 }
+                messages += 1;
                 let [stream, subject, sequence, last] = message.headers(HEADERS);
                 // A mirror may answer too, and may hold only some of the messages.
                 let is_next = stream == Some(self.stream.as_bytes())
@@ -332,8 +335,11 @@ impl<'a> Reading<'a> {
         self.next <= to
     }
 
-    /// Waits for more replies to a request on `subject`.
-    async fn receive(&self, inbox: &mut Inbox, subject: &str) -> io::Result<()> {
+    /// Waits for more replies to a request on `subject`, which has returned `messages` so far.
+    async fn receive(&self, inbox: &mut Inbox, subject: &str, messages: u64) -> io::Result<()> {
+        if messages >= LINGER_AFTER {
+            inbox.linger();
+        }
         tokio::select! {
             biased;
             received = tokio::time::timeout(TIMEOUT, inbox.receive()) => received?,
