@@ -41,7 +41,7 @@ pub(super) fn run(
         options,
         result: None,
     };
-    let finished = runtime.block_on(run.execute(connector));
+    let finished = tidegate_live::block_on(&runtime, run.execute(connector));
     // A pending name lookup must not delay the result.
     runtime.shutdown_background();
     // If a local server died, that is the cause of whatever failed.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use tokio::runtime::Runtime;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::connection::preflight::{check_account, check_payloads};
@@ -130,6 +131,9 @@ pub async fn run(
 
 /// Like [`run`], with the publishers placed by `sharding`. If they are on other threads, `observers` miss
 /// their events, and `shards` receives what they measured, even if the run fails.
+///
+/// The future is boxed so that it is compiled at this crate's optimisation level. The code of a bare `async fn`
+/// is generated in the crate that polls it.
 #[inline(never)]
 pub fn run_sharded<'a>(
     scenario: &'a Scenario,
@@ -229,17 +233,15 @@ async fn execute(
     Ok(outcome)
 }
 
-/// [`run`], compiled with this crate's optimisation level. The code of a bare `async fn` is generated in
-/// the crate that polls it.
-#[inline(never)]
-pub fn run_boxed<'a>(
-    scenario: &'a Scenario,
-    target: &'a Target,
-    observers: &'a mut [&mut dyn Observer],
-    options: &'a RunOptions<'_>,
-    interrupts: &'a mut Interrupts,
-) -> LocalBoxFuture<'a, Result<LiveOutcome, LiveError>> {
-    Box::pin(run(scenario, target, observers, options, interrupts))
+/// [`Runtime::block_on`], with the event loop compiled at this crate's optimisation level.
+pub fn block_on<T>(runtime: &Runtime, future: impl Future<Output = T>) -> T {
+    #[inline(never)]
+    fn drive(runtime: &Runtime, future: LocalBoxFuture<'_, ()>) {
+        runtime.block_on(future);
+    }
+    let mut output = None;
+    drive(runtime, Box::pin(async { output = Some(future.await) }));
+    output.expect("the future has completed")
 }
 
 /// Publishes with consumers, probes and faults running concurrently, then reads the stream back.

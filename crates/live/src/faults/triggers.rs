@@ -31,6 +31,10 @@ impl SharedTriggers {
         }
     }
 
+    pub(crate) fn in_use(&self) -> bool {
+        self.triggers.borrow().in_use()
+    }
+
     /// See [`Triggers::refusal`].
     #[inline]
     pub(crate) fn refusal(&self, batch: BatchNumber, operation: Operation) -> Option<Event> {

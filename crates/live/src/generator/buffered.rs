@@ -22,6 +22,7 @@ impl<'o> BufferedObservers<'o> {
     }
 
     /// Queues an event for in-order delivery.
+    #[inline(always)]
     pub(crate) fn tell(&mut self, at: Time, event: Event) {
         if self.observers.is_empty() {
             return;

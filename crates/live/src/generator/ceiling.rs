@@ -29,7 +29,7 @@ pub struct Ceilings {
     known: Vec<(Vec<Publishers>, f64)>,
 }
 
-/// Boxed for the same reason as [`run_boxed`](crate::run_boxed).
+/// Boxed for the same reason as [`run_sharded`](crate::run_sharded).
 #[inline(never)]
 fn measure_boxed<'a>(
     settings: &'a Settings,

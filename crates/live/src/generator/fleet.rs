@@ -8,7 +8,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use futures_util::stream::{self, FuturesUnordered};
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{FutureExt as _, StreamExt, TryStreamExt};
 use tokio::sync::Notify;
 
 use crate::connection::connect::{Connector, PublisherConnection};
@@ -17,6 +17,7 @@ use crate::faults::triggers::SharedTriggers;
 use crate::generator::alarm::Alarms;
 use crate::generator::buffered::BufferedObservers;
 use crate::generator::clock::{Clock, Meter};
+use crate::generator::repoll::repolling;
 use crate::interrupt::Interrupts;
 use crate::shard::{Command, Relay, Shard};
 use crate::verification::history::{History, Losses};
@@ -234,6 +235,7 @@ impl ClientContext for LiveWorld<'_> {
         now
     }
 
+    #[inline]
     fn now_roughly(&self) -> Time {
         match self.reading.get() {
             (_, 0) => self.now(),
@@ -257,6 +259,11 @@ impl ClientContext for LiveWorld<'_> {
             .is_some()
     }
 
+    fn may_refuse(&self) -> bool {
+        self.triggers.in_use()
+    }
+
+    #[inline(always)]
     fn tell(&self, at: Time, event: Event) {
         self.triggers.see(at, &event);
         self.history.borrow_mut().see(at, &event);
@@ -425,15 +432,15 @@ impl Fleet {
             .map(|(_, _, runner)| runner.run())
             .collect();
         let limit = world.alarms.until(&world.clock, self.time_limit);
-        // Runners yield explicitly. A yield forced by tokio's budget would be mistaken for flow control.
-        let publishing = drive_connections(self.drivers, publishers.for_each(|()| async {}));
-        let publishing = tokio::task::unconstrained(publishing);
-        // Boxed and moved, so that the borrow of the runners ends before they are used below.
-        let mut publishing = Box::pin(publishing);
+        let mut publishers = publishers.collect::<()>();
         let publishing = std::future::poll_fn(move |context| {
             world.turn.set(world.now());
-            publishing.as_mut().poll(context)
+            publishers.poll_unpin(context)
         });
+        let publishing = repolling(drive_connections(self.drivers, publishing));
+        // Runners yield explicitly. A yield forced by tokio's budget would be mistaken for flow control.
+        // Boxed and moved, so that the borrow of the runners ends before they are used below.
+        let publishing = Box::pin(tokio::task::unconstrained(publishing));
         let meter = Meter::start();
         let supervised = supervise(world, publishing, limit, interrupts);
         // Without a server, no batch can end cleanly.
@@ -524,8 +531,8 @@ async fn drive_connections(drivers: Vec<ConnectionDriver>, publishing: impl Futu
     };
     tokio::select! {
         biased;
-        () = sent => {}
         () = keeping => {}
+        () = sent => {}
     }
 }
 

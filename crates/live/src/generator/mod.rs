@@ -6,4 +6,5 @@ pub(crate) mod ceiling;
 pub(crate) mod clock;
 pub(crate) mod fleet;
 pub(crate) mod probes;
+mod repoll;
 pub(crate) mod sink;

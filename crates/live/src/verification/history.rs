@@ -129,6 +129,7 @@ impl History {
         losses.get(publisher.0 as usize).map_or(0, Losses::count)
     }
 
+    #[inline]
     fn published(&mut self, batch: BatchNumber, sequence: BatchSequence) {
         let Some(record) = self.batches.get_mut(batch.0 as usize) else {
             return;
@@ -221,6 +222,7 @@ impl BatchHistory {
 }
 
 impl Observer for History {
+    #[inline(always)]
     fn see(&mut self, _: Time, event: &Event) {
         match *event {
             Event::Published {
