@@ -1,5 +1,6 @@
 //! CPU time per message and throughput of `tidegate live` and `nats bench js pub fast`, alternating on
-//! the same servers with equal settings. It takes under three minutes.
+//! the same servers with equal settings. It takes under three minutes, or 75 s per round with
+//! `-- --rounds N`.
 //!
 //! | Column | tidegate | Relative to |
 //! |---|---|---|
@@ -22,7 +23,7 @@ use tidegate::{RunResult, Scenario};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// A row starts no round that would end after this time.
+/// By default, a row starts no round that would end after this time.
 const ROW_BUDGET: Duration = Duration::from_secs(18);
 const FLOW: u32 = 500;
 const OUTSTANDING: u32 = 2;
@@ -162,7 +163,11 @@ impl Row<'_> {
         std::fs::write(self.folder.join("bench.toml"), self.scenario())?;
         let start_up_ns = self.nats(self.clients, 0.0).await?.process;
         let mut rounds = Vec::new();
-        for done in 1.. {
+        let wanted = std::env::args()
+            .skip_while(|word| word != "--rounds")
+            .nth(1);
+        let wanted: Option<u32> = wanted.map(|count| count.parse()).transpose()?;
+        for done in 1..=wanted.unwrap_or(u32::MAX) {
             rounds.push(Round {
                 theirs: self.nats(self.setting.messages, start_up_ns).await?,
                 ours: self.tidegate("--threads 1")?,
@@ -170,7 +175,7 @@ impl Row<'_> {
                     .then(|| self.tidegate("--threads 2 --no-verify"))
                     .transpose()?,
             });
-            if clock.is_past(ROW_BUDGET * done / (done + 1)) {
+            if wanted.is_none() && clock.is_past(ROW_BUDGET * done / (done + 1)) {
                 break;
             }
         }
