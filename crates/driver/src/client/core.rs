@@ -1,7 +1,7 @@
 //! Runs tidegate's fast batch publisher over a connection.
 //!
-//! The adapter performs the state machine's actions, drains the batch inbox before each message, and
-//! runs the timers while it waits.
+//! The adapter performs the state machine's actions, drains the batch inbox before each message or run of
+//! appends, and runs the timers while it waits.
 
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
@@ -164,6 +164,8 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
     }
 
     /// The fast path: sends runs of appends until the source or the state machine needs anything else.
+    ///
+    /// It reads replies before it takes a message, so a reply that ends the batch withholds none.
     async fn append_while_due(
         &mut self,
         mut now: Time,
@@ -201,8 +203,8 @@ impl<'w, W: ClientContext, P: Port> CoreClient<'w, W, P> {
                 && out.has_room()
                 && let Some((bytes, intended)) = source.append_to(*now, emitter.acknowledged, out)
             {
-                // These sends take under half the usual time, so a reading can serve twice as many.
-                if sent % 2 == 0 {
+                // Small appends take under half the usual time, so a reading can serve twice as many.
+                if sent % 2 == 0 || bytes > 1 << 10 {
                     *now = emitter.now_roughly();
                 }
                 let mut appended = Appended {

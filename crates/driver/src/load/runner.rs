@@ -322,7 +322,7 @@ impl<W: World> Source for Runner<'_, W> {
         self.check_stop();
         let (batch, known) = self.open.as_mut()?;
         *known = acknowledged;
-        // Every other step recurs when the plan is queried again.
+        // Steps other than an offer recur when the plan is queried again.
         let Step::Offer(planned) = self.plan.step(now) else {
             return None;
         };

@@ -23,7 +23,7 @@ const MIN_READ_BYTES: usize = 4 << 10;
 const MAX_READ_BYTES: usize = 256 << 10;
 const MAX_READ_BYTES_PER_CLIENT: usize = 16 << 10;
 /// How long [`Inbox::linger`] blocks the thread.
-const LINGER: Duration = Duration::from_micros(500);
+const LINGER: Duration = Duration::from_millis(1);
 /// Bounds the memory that a faulty server can make a client use.
 const MAX_FRAME_BYTES: usize = 128 << 20;
 
@@ -251,15 +251,10 @@ impl Raw {
             return Err(io::Error::other("oversized frame"));
         }
         self.input.reserve(self.read_bytes);
-        let mut read = self.socket.read_buf(&mut self.input).await?;
-        // TLS yields one small record per call. An error or the end of input recurs in the next read.
-        while (1..self.read_bytes).contains(&read)
-            && let Some(Ok(more @ 1..)) = self.socket.read_buf(&mut self.input).now_or_never()
-        {
-            read += more;
-        }
-        self.is_drained = read < self.read_bytes;
-        if !self.is_drained {
+        let read = self.socket.read_buf(&mut self.input).await?;
+        // A TLS read also stops short when the task's budget runs out.
+        self.is_drained = read < self.read_bytes && tokio::task::coop::has_budget_remaining();
+        if read >= self.read_bytes {
             self.read_bytes = self.max_read_bytes.min(2 * self.read_bytes);
         }
         Ok(read)
@@ -367,16 +362,17 @@ fn split_first(text: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {
     memchr(separator, text).map(|at| (&text[..at], &text[at + 1..]))
 }
 
-/// Splits off the number after the last separator, of up to 18 digits.
+/// Splits off the number after the last separator, of up to 19 digits.
 #[inline(always)]
 fn last_number(text: &[u8], separator: u8) -> Option<(&[u8], u64)> {
-    let (mut number, mut scale) = (0, 1);
-    for (at, &byte) in text.iter().enumerate().rev().take(19) {
+    let (mut number, mut scale) = (0_u64, 1_u64);
+    for (at, &byte) in text.iter().enumerate().rev().take(20) {
         if !byte.is_ascii_digit() {
             return (byte == separator && scale > 1).then(|| (&text[..at], number));
         }
-        number += u64::from(byte - b'0') * scale;
-        scale *= 10;
+        // Only a twentieth digit can overflow, and that is rejected.
+        number = number.wrapping_add(scale.wrapping_mul(u64::from(byte - b'0')));
+        scale = scale.wrapping_mul(10);
     }
     None
 }
@@ -450,6 +446,16 @@ mod tests {
         match parse(input).unwrap() {
             Some((Frame::Message(7, delivery), length)) if length == input.len() => delivery,
             other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn trailing_numbers_parse_like_whole_ones() {
+        for length in 0..=21 {
+            let digits = "9".repeat(length);
+            let parsed = last_number(format!("a.{digits}").as_bytes(), b'.').map(|it| it.1);
+            assert_eq!(parsed, number(digits.as_bytes()), "{digits}");
+            assert_eq!(last_number(format!("a{digits}").as_bytes(), b'.'), None);
         }
     }
 
