@@ -204,7 +204,7 @@ impl From<JobError> for Failure {
     fn from(error: JobError) -> Self {
         match error {
             JobError::Invalid(message) => Self::Usage(message),
-            error => Self::Surroundings(error.to_string()),
+            error => Self::Surroundings(super::scale::with_control_hints(error.to_string())),
         }
     }
 }

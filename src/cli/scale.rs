@@ -178,6 +178,38 @@ impl ScaleArguments {
     }
 }
 
+/// In an error of the control server, replaces the target's options with the equivalent variables.
+pub(super) fn with_control_hints(mut error: String) -> String {
+    if error.starts_with("control server:") {
+        for (option, variable) in [
+            ("--tlsca", "CA"),
+            ("--tlscert", "CERT"),
+            ("--tlskey", "KEY"),
+        ] {
+            error = error.replace(option, &format!("{PREFIX}{variable}"));
+        }
+        for option in ["--tlsfirst", "--inbox-prefix"] {
+            error = error.replace(option, &format!("a --control-context that sets {option}"));
+        }
+    }
+    error
+}
+
 fn usage(message: &str) -> Failure {
     Failure::Usage(message.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_errors_of_the_control_server_get_its_hints() {
+        let hinted = |error: &str| with_control_hints(error.to_owned());
+        assert_eq!(
+            hinted("control server: pass --tlsca"),
+            "control server: pass TIDEGATE_CONTROL_CA"
+        );
+        assert_eq!(hinted("worker a: pass --tlsca"), "worker a: pass --tlsca");
+    }
 }

@@ -16,8 +16,8 @@ Examples:
   tidegate worker --control nats://127.0.0.1:4333
   tidegate worker --control nats://127.0.0.1:4333 --servers nats://127.0.0.1:4222
 
-Then pass the same --control, with --workers N, to live, capacity, sweep, tune or hunt. The control server
-is any NATS server with JetStream. Workers and commands must have the same version.
+Then pass the same --control, with --workers N, to live, capacity, sweep, tune or hunt. The control
+server is any NATS server with JetStream. Workers and commands must have the same version.
 
 A worker publishes only to the servers that it is started with, using its own credentials. Without
 --servers or --context it runs only simulations.

@@ -208,6 +208,13 @@ impl LiveRun<'_, '_> {
         };
         record.partial |= !shards.problems.is_empty();
         record.notes.extend_from_slice(&shards.problems);
+        if !shards.problems.is_empty() {
+            // Publishers that are missing or were stopped would count as starved.
+            record.summary.fairness = None;
+            for group in &mut record.summary.groups {
+                group.fairness = None;
+            }
+        }
         record.cost = stopwatch.stop(record.summary.totals.published, record.summary.duration_ns);
         if let Ok(LiveOutcome {
             generator: Some(stats),

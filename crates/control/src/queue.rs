@@ -6,7 +6,7 @@ use async_nats::{Client, Request, RequestErrorKind};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use serde_json::{Value, json};
-use tidegate_live::{Connection, LiveError};
+use tidegate_live::{Connection, Connector, LiveError};
 
 use crate::JobError;
 
@@ -78,6 +78,21 @@ pub(crate) fn coordinator_subject(run: &str) -> String {
 
 pub(crate) fn bucket(run: &str) -> String {
     format!("{BUCKET_PREFIX}{run}")
+}
+
+/// Connects to the control server, and checks the permissions whose absence would only show as timeouts.
+pub(crate) async fn connect(control: &Connector) -> Result<Connection, JobError> {
+    let connection = control.connect().await.map_err(JobError::control)?;
+    for subject in [
+        coordinator_subject("check"),
+        format!("$O.{}.C.check", bucket("check")),
+    ] {
+        connection.check_permission(&subject).await.map_err(|_| {
+            let root = subject.split('.').next().unwrap_or_default();
+            JobError::control(format!("permission denied; allow this user to publish to {root}.> and to subscribe to its inboxes"))
+        })?;
+    }
+    Ok(connection)
 }
 
 /// Creates the queue unless it exists, and returns its configuration.

@@ -38,7 +38,7 @@ pub(crate) struct Session {
 
 impl Session {
     pub(crate) async fn open(connector: &Connector) -> Result<Arc<Self>, JobError> {
-        let connection = connector.connect().await.map_err(JobError::control)?;
+        let connection = queue::connect(connector).await?;
         let Connection {
             client, jetstream, ..
         } = &connection;

@@ -1,5 +1,6 @@
 //! Takes jobs from the queue, holds their leases and stores their results.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::num::NonZero;
 use std::pin::pin;
@@ -24,6 +25,8 @@ use crate::{JobError, encode, load, unblocked};
 
 /// A job that outlives this many workers probably kills them.
 const MAX_DELIVERIES: i64 = 10;
+/// Up to this many concurrent commands are each logged once.
+const LOGGED_RUNS: usize = 16;
 const STOP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs an encoded simulation job until the flag is set. On success, returns the encoded `Ok(result)`.
@@ -68,8 +71,16 @@ impl Worker {
     pub fn run(&self, control: &Connector) -> Result<(), JobError> {
         let runtime = crate::runtime()?;
         let ended = runtime.block_on(async {
-            let connection = control.connect().await.map_err(JobError::control)?;
+            let connection = queue::connect(control).await?;
             queue::open(&connection).await?;
+            // Not fatal, because the cluster under test may start later.
+            if let Some(target) = &self.target
+                && let Err(error) = target.connect().await
+            {
+                (self.log)(&format!(
+                    "live runs will fail until the target accepts this worker: {error}"
+                ));
+            }
             queue::announce(&connection.client, WORKERS.to_owned()).await?;
             (self.log)(&format!(
                 "worker {} is ready for jobs from {}",
@@ -87,6 +98,7 @@ impl Worker {
     async fn work(&self, connection: &Connection) {
         let mut simulations = FuturesUnordered::new();
         let mut pull = pin!(self.pull(connection));
+        let mut recent_runs = VecDeque::new();
         loop {
             let task = tokio::select! {
                 biased;
@@ -95,6 +107,11 @@ impl Worker {
                 task = &mut pull, if simulations.len() < self.jobs => task,
             };
             pull.set(self.pull(connection));
+            if !recent_runs.contains(&task.id.run) {
+                (self.log)(&format!("taking jobs of command {}", task.id.run));
+                recent_runs.push_front(task.id.run.clone());
+                recent_runs.truncate(LOGGED_RUNS);
+            }
             if !task.id.is_load {
                 simulations.push(task.simulate());
             } else if task.message.double_ack().await.is_ok() {

@@ -10,7 +10,7 @@ use tidegate::live::{Connector, LocalServers, Options};
 use tidegate_control::{JobError, decode};
 use tokio::io::AsyncReadExt as _;
 
-use crate::common::servers::{block_on, local_server, server_binary};
+use crate::common::servers::{block_on, local_server, local_server_with, server_binary};
 use crate::sandbox::{Done, Sandbox, signal, until, wait};
 
 /// Load that lasts until something stops it.
@@ -249,6 +249,7 @@ fn a_lost_worker_makes_a_live_run_partial() {
         (&result["partial"], &result["violations"]),
         (&json!(true), &json!([]))
     );
+    assert_eq!(result["fairness"], Value::Null);
     let notes = result["notes"].to_string();
     assert!(
         notes.contains("worker doomed was lost") && notes.contains("worker survivor was stopped"),
@@ -307,6 +308,35 @@ fn a_worker_loads_only_its_own_target() {
         assert!(done.err.contains(refusal), "{}", done.err);
     }
     assert_eq!(api(&other, "STREAM.INFO.TIDEGATE")["state"]["messages"], 5);
+}
+
+#[test]
+fn a_worker_that_could_not_store_results_does_not_start() {
+    let config = "no_auth_user: a\nauthorization { users: [{ user: a, password: b, permissions: { publish: { deny: ['$O.>'] } } }] }";
+    let control = local_server_with(config);
+    let done = Sandbox::new()
+        .run(&["worker", "--control", &control.urls()[0]])
+        .expect(3);
+    assert!(done.err.contains("publish to $O.>"), "{}", done.err);
+}
+
+#[test]
+fn a_worker_reports_an_unusable_target_at_startup() {
+    let (pool, target) = (Pool::new(), local_server());
+    let _worker = pool.worker("a", &servers(&target).replace("nats://", "tls://"));
+    assert!(pool.log("a").contains("live runs will fail"));
+}
+
+#[test]
+fn the_loss_of_the_control_server_is_named() {
+    let (pool, cluster) = (Pool::new(), local_server());
+    let target = servers(&cluster);
+    let _worker = pool.worker("a", &target);
+    let mut command = pool.start(&format!("{ENDLESS} --workers 1 {target}"));
+    wait_for_all_publishers(&cluster);
+    pool.control.stop().unwrap();
+    let notes = command.wait().expect(3).document()["notes"].to_string();
+    assert!(notes.contains("control server: connection lost"), "{notes}");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_nats::connection::State;
 use async_nats::{Client, Request};
 use bytes::Bytes;
 use tidegate_live::shard::{Command, Link, ShardResult};
@@ -136,6 +137,16 @@ impl Remote {
         }
         let seconds = limit.as_secs();
         Err(JobError::Failed(match self.phase {
+            _ if self.client.connection_state() != State::Connected => {
+                return Err(JobError::control(match self.phase {
+                    None => "connection lost".to_owned(),
+                    Some(_) => format!("connection lost, so worker {} was lost too", self.name),
+                }));
+            }
+            Some(Phase::Finished) => format!(
+                "worker {} was lost after its load: no result within {seconds} s; check its log and the control server's storage limits",
+                self.name
+            ),
             None => format!(
                 "too few workers were free within {seconds} s; start more with `tidegate worker --control URL --servers URL`, or lower --workers"
             ),

@@ -40,3 +40,16 @@ impl Permissions {
         covers(&self.deny) || !(self.allow.is_empty() || covers(&self.allow))
     }
 }
+
+impl Connection {
+    /// Tries a request to `subject`, which should have no subscriber.
+    ///
+    /// # Errors
+    /// Fails only if the server denies it.
+    pub async fn check_permission(&self, subject: &str) -> Result<(), LiveError> {
+        match self.optional_request(subject, &json!({})).await {
+            Some(Err(denial @ LiveError::Permission(_))) => Err(denial),
+            _ => Ok(()),
+        }
+    }
+}

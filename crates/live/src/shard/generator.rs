@@ -63,8 +63,13 @@ impl Generator {
             };
             if u64::from(workers.count().get()) > connections {
                 (options.say)(&format!(
-                    "using {connections} of {} workers, one per connection; add publishers to use all",
-                    workers.count()
+                    "using {connections} of {} workers, one per connection; {} to use all",
+                    workers.count(),
+                    if connections < settings.publisher_count() {
+                        "raise live.connections"
+                    } else {
+                        "add publishers"
+                    }
                 ));
             }
             let mut shards = Shards::new(options.say);

@@ -165,7 +165,8 @@ impl Verifier<'_> {
         // Other clients may be writing to an existing stream.
         result.complete = is_stable && (target.created() || result.foreign == 0);
         if result.foreign > 0 {
-            target.keep(true);
+            // Short messages of a lost worker look like foreign ones.
+            target.keep(!world.history().has_lost_shards || terms.buckets.is_empty());
         }
         if result.evicted > 0 && !target.created() && terms.drops != Drops::Nothing {
             result.notes.push("removed messages cannot be identified, so those of other clients could hide a loss".to_owned());
