@@ -47,8 +47,8 @@ pub use set::{RunSet, SetSummary, SetWarning, SetWriter};
 pub use slo::{SloCheck, slo_value};
 pub use table::{SetTable, set_table, table};
 pub use text::{duration, escape_html, printable};
+pub use tidegate_scenario::Warning;
 pub use verdict::{Cut, Judgement, judge};
-pub use warning::Warning;
 
 #[cfg(test)]
 use result::tests::record as empty_record;

@@ -16,7 +16,7 @@ use super::subjects::{check_group_subjects, check_stream_subjects};
 use super::{
     BugOf, ClientKind, Discard, Expect, ExpectedVerdict, Gate, PersistMode, ProfileName,
     Publishers, RaftSettings, ServerSettings, Settings, Slo, Storage, StreamSettings, Timestamps,
-    TimestampsFile, WarmUp,
+    TimestampsFile, WarmUp, Warning,
 };
 use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_model::nats::header::MESSAGE_ID;
@@ -28,19 +28,6 @@ const MAX_PUBLISHERS: u64 = 100_000;
 const MAX_INDEXED_NAME: usize = 250;
 /// Status codes that a publisher may receive instead of an error code.
 const STATUSES: &[u16] = &[429, 503];
-/// The codes that `expect.warnings` may list.
-const WARNING_CODES: [&str; 10] = [
-    "load-not-carried",
-    "consumers-behind",
-    "acknowledged-loss",
-    "unacknowledged-loss",
-    "fault-without-effect",
-    "nothing-measured",
-    "load-cut-short",
-    "generator-saturated",
-    "window-exceeds-queue",
-    "extrapolated",
-];
 
 pub(super) type Checked = Result<(), Problem>;
 
@@ -391,11 +378,11 @@ fn check_expect(expect: &Expect) -> Checked {
         return refuse(path.key("slo"), message);
     }
     for (index, code) in expect.warnings.iter().enumerate() {
-        if !WARNING_CODES.contains(&code.as_str()) {
+        if !Warning::CODES.contains(&code.as_str()) {
             let message = format!(
                 "\"{}\" is not a warning code; expected one of {}",
                 shown(code),
-                WARNING_CODES.join(", ")
+                Warning::CODES.join(", ")
             );
             return refuse(path.key("warnings").index(index), message);
         }

@@ -46,6 +46,7 @@ mod stream_config;
 mod subjects;
 mod text;
 mod variant;
+mod warning;
 mod worlds;
 
 pub use arrival::{
@@ -81,6 +82,7 @@ pub use stream::{
     Compression, Discard, PersistMode, Placement, Retention, Storage, StreamSettings,
 };
 pub use stream_config::StreamImport;
+pub use warning::Warning;
 pub use worlds::{Lane, LiveServers, SETTINGS_OF_REAL_SERVERS, Substrate};
 
 #[cfg(test)]

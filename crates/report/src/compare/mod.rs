@@ -22,7 +22,7 @@ pub use text::comparison_table;
 
 use std::collections::BTreeMap;
 
-use super::{RunResult, Warning};
+use super::RunResult;
 use metric::Scale;
 use slices::Slices;
 use statistics::{hedges_g, mean_and_variance, middle, welch};
@@ -196,7 +196,7 @@ impl Pair<'_> {
     /// Whether a larger fraction of the candidate's runs failed, was overloaded or lost acknowledged messages.
     fn fails_more_often(&self) -> bool {
         self.more_often(|side| side.summary.unexpected)
-            || Warning::SEVERE
+            || crate::warning::SEVERE
                 .iter()
                 .any(|code| self.more_often(|side| side.warned(code)))
     }

@@ -1,0 +1,65 @@
+//! A run's warnings, and the codes that `expect.warnings` may list.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A reason not to take a result at face value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Warning {
+    /// A stable identifier, such as `load-not-carried`, as listed in `expect.warnings`.
+    pub code: String,
+    /// What happened. The wording may change between versions.
+    pub message: String,
+}
+
+impl Warning {
+    /// Open-loop publishers ended with a significant backlog.
+    pub const LOAD_NOT_CARRIED: &str = "load-not-carried";
+    /// Consumers did not keep up with the publishers.
+    pub const CONSUMERS_BEHIND: &str = "consumers-behind";
+    /// Acknowledged messages are not in the stream.
+    pub const ACKNOWLEDGED_LOSS: &str = "acknowledged-loss";
+    /// Other published messages are not in the stream.
+    pub const UNACKNOWLEDGED_LOSS: &str = "unacknowledged-loss";
+    /// A fault never fired, or fired after the load had ended.
+    pub const FAULT_WITHOUT_EFFECT: &str = "fault-without-effect";
+    /// The measurement window contains no samples.
+    pub const NOTHING_MEASURED: &str = "nothing-measured";
+    /// A default ended the load before the end of its schedule.
+    pub const LOAD_CUT_SHORT: &str = "load-cut-short";
+    /// The load generator was CPU-bound or starved of CPU.
+    pub const GENERATOR_SATURATED: &str = "generator-saturated";
+    /// Publishers may have more in flight than the ingest queue holds.
+    pub const WINDOW_EXCEEDS_QUEUE: &str = "window-exceeds-queue";
+    /// A simulation is outside the range that its calibration file measured.
+    pub const EXTRAPOLATED: &str = "extrapolated";
+
+    pub(crate) const CODES: [&str; 10] = [
+        Self::LOAD_NOT_CARRIED,
+        Self::CONSUMERS_BEHIND,
+        Self::ACKNOWLEDGED_LOSS,
+        Self::UNACKNOWLEDGED_LOSS,
+        Self::FAULT_WITHOUT_EFFECT,
+        Self::NOTHING_MEASURED,
+        Self::LOAD_CUT_SHORT,
+        Self::GENERATOR_SATURATED,
+        Self::WINDOW_EXCEEDS_QUEUE,
+        Self::EXTRAPOLATED,
+    ];
+
+    /// Creates a warning.
+    pub fn new(code: &str, message: impl Into<String>) -> Self {
+        Self {
+            code: code.to_owned(),
+            message: message.into(),
+        }
+    }
+}
+
+impl std::fmt::Display for Warning {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", self.code, self.message)
+    }
+}
