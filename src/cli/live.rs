@@ -43,7 +43,7 @@ Exit codes: 0 every run met its expectations, 1 a run did not, 2 invalid usage o
 3 environment failure; 129, 130 or 143 interrupted by a signal (a partial result is written).";
 
 #[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_arg("calibration", |flag| flag.hide(true)))]
 pub(super) struct LiveArguments {
     /// Scenario files, - for stdin, or example:NAME (see `tidegate init --list`); optional with workload flags
     #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]

@@ -13,6 +13,7 @@ mod exit;
 mod explore;
 mod files;
 mod folder;
+mod hint;
 mod hunt;
 mod init;
 mod interrupt;
@@ -141,7 +142,13 @@ enum Command {
 /// Parses the process arguments and runs the command.
 pub fn main() -> ExitCode {
     // clap exits with 2 on a usage error, and with 0 after help or version.
-    let arguments = Arguments::parse();
+    let arguments = Arguments::try_parse().unwrap_or_else(|error| {
+        let words: Vec<_> = std::env::args_os()
+            .skip(1)
+            .map(|word| word.to_string_lossy().into_owned())
+            .collect();
+        hint::improve(error, &Arguments::command(), &words).exit()
+    });
     match run(&arguments.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

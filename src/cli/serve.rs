@@ -20,6 +20,7 @@ use tokio::net::TcpListener;
 use self::verdict::Evidence;
 use super::exit::Failure;
 use super::files;
+use super::hint::QUOTE_COMMAND;
 use super::interrupt::Interrupt;
 use super::print;
 use super::source::Source;
@@ -187,7 +188,15 @@ fn read(arguments: &ServeArguments) -> Result<Vec<Scenario>, Failure> {
     }
     let mut scenarios = Vec::new();
     for file in &arguments.files {
-        let scenario = Source::open(Some(file))?.load(RunsIn::Sim, &arguments.set)?;
+        let source = Source::open(Some(file))?;
+        if let (Source::File(name), Some(command)) = (&source, &arguments.exec)
+            && !command.contains(' ')
+            && !name.ends_with(".toml")
+            && source.text().is_err()
+        {
+            return usage(&format!("{name} is not a scenario file; {QUOTE_COMMAND}"));
+        }
+        let scenario = source.load(RunsIn::Sim, &arguments.set)?;
         scenario.check_modelled()?;
         if let Some(note) = scenario.settings.ignored_by_simulator() {
             print::note(&note);

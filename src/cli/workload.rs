@@ -50,6 +50,9 @@ pub(super) struct WorkloadArguments {
     /// Stream replicas: 1 to 5 [default: 1, or 3 with --local 3]
     #[arg(long, value_name = "N", help_heading = "Workload")]
     replicas: Option<String>,
+    /// Stream storage: file or memory [default: file]
+    #[arg(long, value_name = "TYPE", help_heading = "Workload")]
+    storage: Option<String>,
     /// Total messages per second, such as 50k [default: as fast as acks allow]
     #[arg(long, value_name = "N", help_heading = "Workload")]
     rate: Option<String>,
@@ -87,7 +90,7 @@ pub(super) struct WorkloadArguments {
     /// Objectives that a run must meet, such as 'p99<50ms,loss=0'
     #[arg(long, value_name = "OBJECTIVES", help_heading = "Workload")]
     slo: Option<String>,
-    /// Override any scenario key, such as stream.storage=memory; repeatable, applied after the other flags
+    /// Override any scenario key, such as gap=ok or disk.sync=always; repeatable, applied after the other flags
     #[arg(long, value_name = "KEY=VALUE", help_heading = "Workload")]
     set: Vec<String>,
 }
@@ -135,7 +138,7 @@ impl Flag<'_> {
 
 impl WorkloadArguments {
     fn flags(&self) -> impl Iterator<Item = Flag<'_>> {
-        let all: [(_, _, &'static [&'static str], _); 13] = [
+        let all: [(_, _, &'static [&'static str], _); 14] = [
             ("--stream-config", None, &[], &self.stream_config),
             (
                 "--publishers",
@@ -152,6 +155,7 @@ impl WorkloadArguments {
                 &self.messages,
             ),
             ("--replicas", None, &["replicas"], &self.replicas),
+            ("--storage", None, &["storage"], &self.storage),
             ("--rate", None, &["rate_per_second"], &self.rate),
             ("--flow", Some("--batch"), &["flow"], &self.flow),
             (
@@ -308,7 +312,8 @@ impl WorkloadArguments {
                 "--calibration" => format!("calibration={}", Value::from(flag.value)),
                 "--size" => format!("publishers.*.payload={}", flag.parse::<Bytes>()?),
                 "--duration" => format!("publishers.*.stop={}", flag.parse::<Span>()?),
-                "--replicas" => format!("stream.replicas={}", flag.integer()?),
+                "--replicas" => format!("stream.replicas={}", Value::from(flag.value)),
+                "--storage" => format!("stream.storage={}", Value::from(flag.value)),
                 "--slo" => format!(
                     "expect.slo={}",
                     Value::from(flag.parse::<Slo>()?.to_string())

@@ -315,3 +315,42 @@ fn completions_are_there_for_each_shell() {
         assert!(script.contains("check-determinism"), "{shell}");
     }
 }
+
+#[test]
+fn misplaced_options_and_keys_get_a_specific_tip() {
+    let sandbox = Sandbox::with(&[("pub.py", "import nats")]);
+    for (command, tip) in [
+        ("sim --local 3", "use `tidegate live`"),
+        ("tune --profile go", "--set 'publishers.*.profile=VALUE'"),
+        ("sim --warm-up 1s", "--set 'warm_up=VALUE'"),
+        ("hunt --exec x", "an option of `tidegate serve`"),
+        ("hunt --seed 1", "'--seeds'"),
+        ("sim --set latency=1ms", "`network.latency`"),
+        ("sim --set count=2", "`publishers.*.count`"),
+        ("sim --storage tape", "--storage tape: "),
+        ("sim --replicas R9", "expected 1 to 5"),
+        (
+            "serve example:quickstart --exec python3 pub.py",
+            "quote the whole",
+        ),
+        (
+            "serve example:quickstart --exec python3 -u pub.py",
+            "quote the whole",
+        ),
+    ] {
+        let done = sandbox.run(&Vec::from_iter(command.split(' '))).expect(2);
+        assert!(done.err.contains(tip), "{command}: {}", done.err);
+    }
+}
+
+#[test]
+fn common_spellings_give_the_same_settings() {
+    let [short, full] = [
+        "--replicas R3 --storage Mem --set flow=7 --set profile=rust",
+        "--replicas 3 --set stream.storage=memory --flow 7 --set publishers.0.profile=jetstream-extra",
+    ].map(|flags| {
+        let command = format!("sim --messages 20 --json {flags}");
+        Sandbox::new().run(&Vec::from_iter(command.split(' '))).expect(0).document()
+    });
+    assert_eq!(short["config"], full["config"]);
+}

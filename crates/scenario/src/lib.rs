@@ -76,8 +76,10 @@ pub use publishers::{
 };
 pub use read::config_hash;
 pub use schema::{scenario_schema, workload_schema};
+pub use shape::paths_of_key;
 pub use sizes::MAX_LIVE_PAYLOAD;
 pub use slo::{Objective, Slo, SloMetric};
+pub use spelling::synonyms;
 pub use stream::{
     Compression, Discard, PersistMode, Placement, Retention, Storage, StreamSettings,
 };

@@ -6,7 +6,7 @@ use super::error::Problem;
 use super::lines::value_and_lines;
 use super::path::{KeyPath, Step};
 use super::schema::settings_schema;
-use super::shape::{resolved, unknown};
+use super::shape::{nested_paths, resolved, unknown};
 use super::shown::shown;
 
 /// Applies `key=value` to `file` and returns the paths assigned.
@@ -36,8 +36,25 @@ pub(super) fn change_in(
         let message = "--set applies to the current run; remove the only.sim or only.live prefix";
         return Err(Problem::new(path, message));
     }
+    let path = qualified(&path, schema).unwrap_or(path);
     let new = value_of(text).map_err(|problem| Problem::new(path.clone(), problem))?;
     assign(file, schema, KeyPath::root(), &path, &new)
+}
+
+/// The full path of a bare key of the publishers or the stream, unless both have it.
+fn qualified(path: &KeyPath, schema: &Value) -> Option<KeyPath> {
+    let [Step::Key(name)] = path.steps() else {
+        return None;
+    };
+    let sections = schema["properties"]
+        .as_object()
+        .filter(|known| !known.contains_key(name))?;
+    let mut paths = nested_paths(&name.replace('-', "_"), sections);
+    paths.retain(|path| path.starts_with("publishers.") || path.starts_with("stream."));
+    match &paths[..] {
+        [only] => KeyPath::parse(only),
+        _ => None,
+    }
 }
 
 /// Parses a TOML value, falling back to a bare string. Fails on a nested date or non-finite number.

@@ -149,7 +149,15 @@ pub(super) fn unknown(name: &str, known: &Map<String, Value>, path: &KeyPath) ->
         "duration" => Some("stop"),
         _ => None,
     };
+    let nested = nested_paths(synonym.unwrap_or(name), known);
     let synonym = synonym.filter(|key| known.contains_key(*key));
+    if synonym.is_none() && path.is_root() && !nested.is_empty() {
+        let message = format!(
+            "unknown key at the top level; did you mean `{}`?",
+            nested.join("` or `")
+        );
+        return Problem::new(path.key(name), message);
+    }
     let message = match synonym.or_else(|| nearest(name, known.keys().map(String::as_str))) {
         Some(key) => format!("unknown key; did you mean `{key}`?"),
         None => {
@@ -158,6 +166,27 @@ pub(super) fn unknown(name: &str, known: &Map<String, Value>, path: &KeyPath) ->
         }
     };
     Problem::new(path.key(name), message)
+}
+
+/// The `--set` paths of the scenario keys called `name`, such as `publishers.*.flow` for `flow`.
+pub fn paths_of_key(name: &str) -> Vec<String> {
+    match settings_schema()["properties"].as_object() {
+        Some(known) if known.contains_key(name) => vec![name.to_owned()],
+        Some(known) => nested_paths(name, known),
+        None => Vec::new(),
+    }
+}
+
+/// The paths of the keys called `name` directly inside any of `sections`.
+pub(super) fn nested_paths(name: &str, sections: &Map<String, Value>) -> Vec<String> {
+    let paths = sections.iter().filter_map(|(section, schema)| {
+        let (table, index) = resolved(schema)
+            .get("items")
+            .map_or((schema, ""), |item| (item, ".*"));
+        resolved(table)["properties"].get(name)?;
+        Some(format!("{section}{index}.{name}"))
+    });
+    paths.collect()
 }
 
 /// The closest of `known`, if `written` is a plausible typo for it.

@@ -16,6 +16,19 @@ const LIMITS: [&str; 4] = [
     "max_message_size",
     "max_messages_per_subject",
 ];
+/// Other names for the values of enumerations.
+const SYNONYMS: [(&str, &str); 10] = [
+    ("disk", "file"),
+    ("mem", "memory"),
+    ("rust", "jetstream-extra"),
+    ("golang", "go"),
+    ("js", "javascript"),
+    ("node", "javascript"),
+    ("typescript", "javascript"),
+    (".net", "dotnet"),
+    ("csharp", "dotnet"),
+    ("adr50", "adr-50"),
+];
 /// An `f64` represents every integer below this exactly.
 const EXACT: f64 = (1_u64 << 53) as f64;
 
@@ -118,8 +131,20 @@ fn matching_word(value: &Value, schema: &Value) -> Option<Value> {
     let written = keyword(value.as_str()?);
     words(schema)?
         .into_iter()
-        .find(|word| **word == written)
+        .find(|word| {
+            **word == written
+                || word
+                    .as_str()
+                    .is_some_and(|word| synonyms(word).any(|other| other == written))
+        })
         .cloned()
+}
+
+/// The other accepted names of an enumeration's value, such as `rust` for `jetstream-extra`.
+pub fn synonyms(word: &str) -> impl Iterator<Item = &'static str> {
+    SYNONYMS
+        .into_iter()
+        .filter_map(move |(other, canonical)| (canonical == word).then_some(other))
 }
 
 pub(super) fn keyword(text: &str) -> String {

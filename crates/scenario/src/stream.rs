@@ -247,6 +247,14 @@ fn map_tokens(pattern: &str, replacement: &str, replaces: fn(&str) -> bool) -> S
 
 /// Accepts the spellings of the NATS CLI, such as `max_age = "7d"` and `retention = "work"`.
 pub(super) fn normalize(document: &mut Value) {
+    if let Some(replicas) = document.pointer_mut("/stream/replicas")
+        && let Some(count) = replicas
+            .as_str()
+            .and_then(|text| text.trim().strip_prefix(['R', 'r']))
+        && let Ok(count) = count.parse::<u32>()
+    {
+        *replicas = count.into();
+    }
     if let Some(age) = document.pointer_mut("/stream/max_age") {
         let text = age
             .as_str()
