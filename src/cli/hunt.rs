@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use clap::builder::PossibleValuesParser;
-use clap::{Args, ValueHint};
+use clap::builder::{PossibleValue, PossibleValuesParser};
+use clap::{Arg, Args, ValueHint};
 use tidegate_core::protocol::Protocol;
 use tidegate_hunt::{Huntable, Limits, Report, Space};
 
@@ -19,12 +19,25 @@ use super::protocol::{self, ProtocolCommand};
 use super::scale::PoolArguments;
 use super::workload::WorkloadArguments;
 use super::{Failure, files, print, progress};
-use crate::hunt::NatsSpace;
-use crate::report::{printable, shell_word, write_atomically};
-use crate::scenario::{ProfileName, Scenario};
+use crate::hunt::{LIVE_COMMAND, NatsSpace, SERVER_ONLY, file_name};
+use crate::report::{escape_html, printable, shell_word, write_atomically};
+use crate::scenario::{ProfileName, Scenario, synonyms};
 use crate::units::Span;
 
 const REPORT_FILE: &str = "hunt.json";
+/// The workload flags that hunt refuses.
+const REFUSED: [&str; 3] = ["slo", "duration", "consumers"];
+/// The workload flags whose settings vary unless they are given.
+const VARIED: [&str; 8] = [
+    "publishers",
+    "size",
+    "messages",
+    "replicas",
+    "rate",
+    "flow",
+    "outstanding-acks",
+    "rtt",
+];
 
 const EXAMPLES: &str = "\
 Examples:
@@ -40,7 +53,7 @@ Exit codes: 0 no findings, 1 findings, 2 invalid usage or input, 3 environment f
 129, 130 or 143 interrupted by a signal (the findings so far are written).";
 
 #[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_args(adapt_help))]
 pub(super) struct HuntArguments {
     /// Scenario file, - for stdin, or example:NAME [default: vary every setting]
     #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
@@ -73,8 +86,8 @@ pub(super) struct HuntArguments {
 
 #[derive(Args, Debug, Default, PartialEq, Eq)]
 pub(super) struct NatsArguments {
-    /// Client behaviour to test; jetstream-extra is the Rust client [default: adr-50]
-    #[arg(long, ignore_case = true, value_parser = PossibleValuesParser::new(ProfileName::ALL.iter().map(|profile| profile.word())))]
+    /// Client behaviour to test; rust is short for jetstream-extra [default: adr-50]
+    #[arg(long, ignore_case = true, value_parser = PossibleValuesParser::new(profiles()))]
     profile: Option<String>,
     /// nats-server version to model, with its known bugs [default: the latest]
     #[arg(long, value_name = "VERSION")]
@@ -118,6 +131,24 @@ impl NatsArguments {
     }
 }
 
+fn profiles() -> impl Iterator<Item = PossibleValue> {
+    let words = ProfileName::ALL.iter().map(|profile| profile.word());
+    words.map(|word| PossibleValue::new(word).aliases(synonyms(word)))
+}
+
+/// Adapts the help of the workload flags, which other commands share.
+fn adapt_help(flag: Arg) -> Arg {
+    match flag.get_long() {
+        Some(name) if REFUSED.contains(&name) => flag.hide(true),
+        Some(name) if VARIED.contains(&name) => {
+            let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+            let meaning = help.split(['[', ';']).next().unwrap_or_default();
+            flag.help(format!("{} [default: varied]", meaning.trim_end()))
+        }
+        _ => flag,
+    }
+}
+
 fn parse_budget(text: &str) -> Result<Duration, String> {
     match text.parse::<Span>()?.0.as_nanos() {
         0 => Err("expected a positive duration, such as 60s".to_owned()),
@@ -140,10 +171,20 @@ pub(super) fn hunt(arguments: &HuntArguments) -> Result<(), Failure> {
     if let Some(result) = protocol::dispatch(arguments.file.as_slice(), arguments) {
         return result;
     }
-    let mut options = arguments.workload.options();
-    if let Some((flag, _)) = options.find(|(flag, _)| ["--slo", "--duration"].contains(flag)) {
+    let missing = arguments.file.as_deref().filter(|file| !file.is_file());
+    if let Some(name) = missing.and_then(Path::to_str)
+        && profiles().any(|profile| profile.matches(name, true))
+    {
         return Err(Failure::Usage(format!(
-            "{flag} does not apply to hunt, which checks many short runs for correctness; \
+            "{name}: no such file; to hunt this client, write --profile {name}"
+        )));
+    }
+    let mut options = arguments.workload.options();
+    if let Some((flag, _)) =
+        options.find(|(flag, _)| REFUSED.contains(&flag.trim_start_matches('-')))
+    {
+        return Err(Failure::Usage(format!(
+            "{flag} does not apply to hunt, which checks many short simulations for correctness; \
              use --budget for the search time and --messages for the size of a run"
         )));
     }
@@ -277,6 +318,16 @@ fn json(report: &Report) -> String {
 
 fn text(report: &Report) -> String {
     let mut text = report.to_string();
+    let notes = report.findings.iter().flat_map(|finding| &finding.notes);
+    let (server, all) = (
+        notes.filter(|note| note.starts_with(SERVER_ONLY)).count(),
+        report.findings.len(),
+    );
+    if (1..all).contains(&server) {
+        text += &format!(
+            "Known server bugs alone cause {server} of the {all} findings; add --repaired to test only the client.\n"
+        );
+    }
     if let Some(file) = report
         .findings
         .iter()
@@ -309,7 +360,16 @@ fn save(report: &mut Report, folder: &Path, input: Option<&Path>) -> io::Result<
         }
         write_atomically(&path, finding.scenario.as_bytes())?;
         finding.file = Some(path.display().to_string());
+        // The commands in the notes and on the page were written before the path was known.
+        let file = shell_word(&path.display().to_string());
+        for note in &mut finding.notes {
+            *note = note.replace(LIVE_COMMAND, &format!("tidegate live {file}"));
+        }
         if let Some(page) = &finding.page {
+            let page = page.replace(
+                &format!("tidegate sim {}", file_name(&finding.id)),
+                &format!("tidegate sim {}", escape_html(&file)),
+            );
             write_atomically(&path.with_extension("html"), page.as_bytes())?;
         }
     }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tidegate_hunt::Limits;
 
 use crate::{Cancel, Error, HuntReport, Publisher, Scenario};
+pub(crate) use reproduce::{LIVE_COMMAND, SERVER_ONLY, file_name};
 pub(crate) use space::NatsSpace;
 
 /// Options of a [`hunt`]. By default it injects realistic faults on every core for 60 seconds.

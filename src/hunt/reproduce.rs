@@ -16,6 +16,15 @@ use crate::{RunOptions, RunResult, Scenario, Target, Verdict};
 
 /// The length limit of a scenario's `about`.
 const MAX_ABOUT: usize = 200;
+/// Stands in a note until the finding is saved.
+pub(crate) const LIVE_COMMAND: &str = "tidegate live FILE";
+/// Starts the note of a finding that the reference client has too.
+pub(crate) const SERVER_ONLY: &str = "Server:";
+
+/// The name under which the finding `id` is replayed.
+pub(crate) fn file_name(id: &str) -> String {
+    format!("{}.toml", id.replace('/', "-"))
+}
 
 pub(super) fn reproduce(
     space: &NatsSpace,
@@ -44,7 +53,7 @@ pub(super) fn reproduce(
     if space.publisher.is_none() {
         notes.extend(prepare_for_live(&mut document, &settings));
     }
-    let file = format!("{}.toml", problem.id.replace('/', "-"));
+    let file = file_name(&problem.id);
     let mut result = replay(space, &file, &document)?;
     if !result.expected {
         // Some warnings fail a run unless the file lists them.
@@ -145,7 +154,9 @@ fn diagnosis(
         (Some(bug), true) => Some(format!(
             "Client and server: it disappears with profile adr-50, or without the bug {bug}."
         )),
-        (Some(bug), false) => Some(format!("Server: it disappears without the bug {bug}.")),
+        (Some(bug), false) => Some(format!(
+            "{SERVER_ONLY} it disappears without the bug {bug}."
+        )),
         (None, true) => Some("Client: it disappears with profile adr-50.".to_owned()),
         (None, false) => None,
     }
@@ -178,6 +189,6 @@ fn prepare_for_live(document: &mut Value, settings: &Settings) -> Option<String>
         .map(|version| format!("NATS_SERVER=$(tidegate server fetch --version {version}) "))
         .unwrap_or_default();
     Some(format!(
-        "To try it on real servers: {version}tidegate live FILE --local {servers}"
+        "To try it on real servers: {version}{LIVE_COMMAND} --local {servers}"
     ))
 }

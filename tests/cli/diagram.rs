@@ -31,7 +31,27 @@ fn a_stall_is_drawn_on_the_terminal_and_in_the_report() {
     }
     let diagram = &sandbox.json("o/result.json")["diagram"];
     assert_eq!(diagram["steps"].as_array().unwrap().len(), 32);
-    assert!(out.contains(diagram["cause"].as_str().unwrap()));
+    let cause = diagram["cause"].as_str().unwrap().to_lowercase();
+    assert_eq!(
+        out.to_lowercase()
+            .matches(cause.trim_end_matches('.'))
+            .count(),
+        1,
+        "{out}"
+    );
+}
+
+#[test]
+fn a_wait_for_cycle_is_printed_once() {
+    let out = Sandbox::new()
+        .run(&["sim", "example:fm-04-hold-instead-of-return"])
+        .expect(0)
+        .out;
+    assert_eq!(
+        out.matches("waits for the dispatch of A1").count(),
+        1,
+        "{out}"
+    );
 }
 
 #[test]

@@ -113,10 +113,47 @@ fn invalid_input_is_rejected_before_anything_is_written() {
         ("--duration 5s", "--budget"),
         ("--messages 100M", "--messages 2000"),
         ("--set publishers.0.client=publish --gap ok", "with --gap"),
+        ("go", "--profile go"),
+        ("Rust", "--profile Rust"),
+        ("--consumers 1", "does not apply"),
         ("missing.toml", "cannot be read"),
     ] {
         let done = hunt(&sandbox, arguments).expect(2);
         assert!(done.err.contains(message), "{arguments}: {}", done.err);
     }
     assert!(!sandbox.path("results").exists());
+}
+
+#[test]
+fn help_lists_only_the_flags_and_defaults_that_apply() {
+    let help = hunt(&Sandbox::new(), "--help").expect(0).out;
+    assert!(help.contains("publishers [default: varied]"), "{help}");
+    for absent in [
+        "--slo",
+        "--duration",
+        "--consumers",
+        "--local",
+        "[default: 1",
+    ] {
+        assert!(!help.contains(absent), "{absent}: {help}");
+    }
+}
+
+#[test]
+fn commands_name_the_saved_file_and_its_replay_states_the_cause_once() {
+    let sandbox = Sandbox::new();
+    let arguments =
+        "--profile rust --repaired --outstanding-acks 1 --flow 4 --replicas 1 --seeds 1..6 --out o";
+    let out = hunt(&sandbox, arguments).expect(1).out;
+    assert!(
+        out.contains("tidegate live o/window-deadlock.toml --local 1"),
+        "{out}"
+    );
+    let page = std::fs::read_to_string(sandbox.path("o/window-deadlock.html")).unwrap();
+    assert!(page.contains("tidegate sim o/window-deadlock.toml"));
+    let out = sandbox
+        .run(&["sim", "o/window-deadlock.toml"])
+        .expect(0)
+        .out;
+    assert_eq!(out.matches("blocks before sending").count(), 1, "{out}");
 }

@@ -105,7 +105,7 @@ fn head(page: &mut String, result: &RunResult) {
         "<h1>{}</h1>\n<p>{}</p>\n<p class=\"muted\">seed {} · {world} · config <code>{}</code>\
              {trace} · tidegate {}</p>\n",
         escape_html(&result.file),
-        escape_html(&result.config.about),
+        escape_html(super::rows::about(result)),
         result.seed,
         escape_html(&result.config_hash),
         escape_html(&result.tool_version)

@@ -14,6 +14,18 @@ use tidegate_scenario::Fault;
 /// Shown in place of a value that was not measured.
 pub(super) const UNKNOWN: &str = "n/a";
 
+/// The scenario's description, unless it only repeats a finding, as in the files that `hunt` saves.
+pub(super) fn about(result: &RunResult) -> &str {
+    let about = &result.config.about;
+    let violations = result.violations.iter().map(|found| &found.message);
+    let mut findings = violations.chain(result.stalls.iter().map(|found| &found.explanation));
+    if findings.any(|finding| finding == about) {
+        ""
+    } else {
+        about
+    }
+}
+
 /// The headline rate, and whether it counts acknowledged or published messages.
 pub(super) fn headline_rate(result: &RunResult) -> (String, &'static str) {
     let published = result.throughput.published_per_second;

@@ -7,8 +7,9 @@ use std::fmt::Write as _;
 use super::api;
 use super::paint::Painter;
 use super::rows::{
-    QUANTILES, distinct_socket_latency, flows, generator_rows, headline_latency, headline_rate,
-    notes, objectives_met, quantiles, seconds, server_rows, timeline, total_rows, warnings, whose,
+    QUANTILES, about, distinct_socket_latency, flows, generator_rows, headline_latency,
+    headline_rate, notes, objectives_met, quantiles, seconds, server_rows, timeline, total_rows,
+    warnings, whose,
 };
 use super::text::{byte_rate, count, duration, mebibytes, percent, printable, short, shortened};
 use super::verdict::{is_open, word};
@@ -210,7 +211,7 @@ fn head(result: &RunResult, paint: Painter) -> Vec<String> {
         result.seed,
         warning_codes(result, paint),
     )];
-    let about = printable(&result.config.about);
+    let about = printable(about(result));
     if !about.is_empty() {
         lines.push(paint.dim(&about));
     }
@@ -260,7 +261,9 @@ fn head(result: &RunResult, paint: Painter) -> Vec<String> {
         lines.push(format!("… and {} more", timeline.len() - MAX_EVENTS));
     }
     lines.push(String::new());
-    lines.extend(result.diagram.as_ref().map(super::diagram::text));
+    if let Some(diagram) = &result.diagram {
+        lines.push(super::diagram::text_after(&lines.join("\n"), diagram));
+    }
     lines
 }
 

@@ -45,6 +45,12 @@ fn needs_escaping(c: char) -> bool {
             | '\u{2060}'..='\u{2069}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
+/// Whether `text` contains `sentence`, ignoring case and the final punctuation.
+pub(super) fn states(text: &str, sentence: &str) -> bool {
+    text.to_lowercase()
+        .contains(sentence.to_lowercase().trim_end_matches(['.', '…']))
+}
+
 /// Truncates the end of `text` with an ellipsis.
 pub(super) fn shortened(text: &str, most: usize) -> Cow<'_, str> {
     match text.char_indices().nth(most) {

@@ -182,6 +182,16 @@ impl ProtocolRun {
         document.success = self.expected;
         document.details = self.details();
         document.diagram.clone_from(&self.outcome.diagram);
+        if let Some(diagram) = &mut document.diagram
+            && self
+                .outcome
+                .findings
+                .iter()
+                .any(|finding| finding.message == diagram.cause && is_cycle(&finding.wait_for))
+        {
+            // The details list the cycle.
+            diagram.cause = "The events that lead to the cycle:".to_owned();
+        }
         if search.is_none() {
             document.tables.push(self.measurements());
         }
@@ -209,7 +219,7 @@ impl ProtocolRun {
         let mut lines = Vec::new();
         for finding in &self.outcome.findings {
             match &finding.wait_for[..] {
-                [first, rest @ ..] if rest.last() == Some(first) => {
+                [first, rest @ ..] if is_cycle(&finding.wait_for) => {
                     lines.extend([
                         format!("{}, with this wait-for cycle:", finding.judge),
                         format!("  {first}"),
@@ -275,4 +285,8 @@ impl ProtocolRun {
                 .chain(hash),
         )
     }
+}
+
+fn is_cycle(wait_for: &[String]) -> bool {
+    matches!(wait_for, [first, .., last] if first == last)
 }

@@ -208,7 +208,9 @@ impl Judged {
                     .map(|line| format!("{label}  {}\n", printable(line))),
             );
         }
-        text.extend(self.diagram.iter().map(|found| diagram::text(found) + "\n"));
+        if let Some(found) = &self.diagram {
+            text += &(diagram::text_after(&text, found) + "\n");
+        }
         text
     }
 }

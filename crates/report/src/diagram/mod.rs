@@ -9,7 +9,7 @@ mod tests;
 
 pub use explain::Explainer;
 pub use svg::svg;
-pub use terminal::text;
+pub use terminal::{text, text_after};
 
 use super::rows::seconds;
 use super::text::{count, escape_html, printable, shortened};

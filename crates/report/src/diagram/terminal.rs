@@ -1,13 +1,22 @@
 //! Renders a sequence diagram as text.
 
 use super::{Layout, omission};
-use crate::text::printable;
+use crate::text::{printable, states};
 use tidegate_core::diagram::{Diagram, StepKind};
 
 /// The cause and the diagram, for a terminal.
 pub fn text(diagram: &Diagram) -> String {
+    text_after("", diagram)
+}
+
+/// Like [`text`], but without the cause if the `preceding` output states it.
+pub fn text_after(preceding: &str, diagram: &Diagram) -> String {
     let layout = Layout::new(diagram);
-    let mut text = format!("{}\n\n", printable(&diagram.cause));
+    let cause = printable(&diagram.cause);
+    let mut text = match states(preceding, &cause) {
+        true => String::new(),
+        false => format!("{cause}\n\n"),
+    };
     let mut line = |margin: &str, parts: &[(usize, &str)]| {
         let mut cells = vec![' '; layout.width];
         let lifelines = layout.columns.iter().map(|&column| (column, "|"));
