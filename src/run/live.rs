@@ -254,6 +254,12 @@ impl LiveRun<'_, '_> {
         streams: &Streams,
     ) -> RunRecord {
         let mut notes = notes(outcome);
+        let connections = self.scenario.settings.connections();
+        if let Some(threads) = self.sharding.threads
+            && u64::from(threads.get()) > connections
+        {
+            notes.push(format!("used {connections} of {threads} requested threads, because each needs a publisher connection of its own"));
+        }
         notes.extend(self.local.into_iter().flat_map(LocalServers::losses));
         if let Some(found) = &outcome.read_back {
             add_read_back(found, outcome.published_until, &mut observed);

@@ -251,7 +251,7 @@ pub(super) fn server_rows(result: &RunResult) -> Vec<(String, String)> {
         let memory = series.memory_bytes.iter().flatten().max();
         let mut said = match cpu.len() {
             0 if !series.at_ns.is_empty() && !series.answered() => "never answered".to_owned(),
-            0 => "CPU not reported".to_owned(),
+            0 => "CPU unknown (sampled from 2 s into the run)".to_owned(),
             looks => format!(
                 "CPU mean {:.0} %, max {:.0} %",
                 cpu.iter().sum::<f64>() / looks as f64,
@@ -305,10 +305,8 @@ pub(super) fn generator_rows(result: &RunResult) -> Vec<(&'static str, String)> 
         rows.push((
             "threads",
             format!(
-                "{}, each at {} to {} of a core; {saturated} saturated",
-                generator.threads.len(),
-                percent(least),
-                percent(most)
+                "{}; {saturated} saturated",
+                thread_load(generator.threads.len(), least, most)
             ),
         ));
     }
@@ -360,6 +358,15 @@ pub(super) fn generator_rows(result: &RunResult) -> Vec<(&'static str, String)> 
     rows
 }
 
+/// The number of threads, and the range of their CPU usage.
+fn thread_load(threads: usize, least: f64, most: f64) -> String {
+    match (percent(least), percent(most)) {
+        (share, _) if threads == 1 => format!("1 at {share} of a core"),
+        (least, most) if least == most => format!("{threads}, each at {least} of a core"),
+        (least, most) => format!("{threads}, each at {least} to {most} of a core"),
+    }
+}
+
 /// The notes of the run and its groups, unescaped.
 pub(super) fn notes(result: &RunResult) -> impl Iterator<Item = Cow<'_, str>> {
     let groups = result.groups.iter().filter_map(|group| {
@@ -391,4 +398,19 @@ pub(super) const fn quantiles(distribution: &Distribution) -> [u64; 5] {
         distribution.p999,
         distribution.max,
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn equal_thread_loads_are_not_a_range() {
+        assert_eq!(thread_load(1, 0.5, 0.5), "1 at 50 % of a core");
+        assert_eq!(thread_load(2, 0.5, 0.5), "2, each at 50 % of a core");
+        assert_eq!(
+            thread_load(2, 0.2, 0.5),
+            "2, each at 20 % to 50 % of a core"
+        );
+    }
 }

@@ -13,7 +13,7 @@ use super::rows::{
 };
 use super::text::{byte_rate, count, duration, mebibytes, percent, printable, short, shortened};
 use super::verdict::{is_open, word};
-use super::{RunResult, RunSet, SetSummary, Verdict, place};
+use super::{RunResult, RunSet, SetSummary, Verdict, World, place};
 use tidegate_observe::measure::Distribution;
 
 /// The maximum number of violations, and of stalls, listed.
@@ -332,14 +332,21 @@ fn speed(result: &RunResult) -> Vec<String> {
             duration(waits.waits.max)
         ));
     }
-    if let Some(fairness) = result.fairness {
+    if let Some(fairness) = result
+        .fairness
+        .filter(|_| result.config.publisher_count() > 1)
+    {
         lines.push(format!("fairness       {fairness:.4} (Jain)"));
     }
+    let speed_up = match (result.world, result.cost.simulated_seconds_per_wall_second) {
+        (World::Live, _) => String::new(),
+        (World::Sim, factor @ 100.0..) => format!(", {}x real time", count(factor.round() as u64)),
+        (World::Sim, factor) => format!(", {}x real time", short(factor)),
+    };
     lines.push(format!(
-        "cost           {} wall time, {} msg/s, {}x real time{}",
+        "cost           {} wall time, {} msg/s{speed_up}{}",
         duration(result.cost.wall_ns),
         short(result.cost.messages_per_wall_second),
-        short(result.cost.simulated_seconds_per_wall_second),
         result
             .cost
             .peak_rss_bytes
@@ -530,5 +537,12 @@ mod tests {
         assert!(text.contains("seed 4711"), "{text}");
         assert!(text.contains("and 9 more as expected"), "{text}");
         assert!(text.contains("30 runs: 29 as expected, 1 not"), "{text}");
+    }
+
+    #[test]
+    fn the_speed_up_has_no_si_prefix() {
+        let mut result = trouble();
+        result.cost.simulated_seconds_per_wall_second = 1_430.2;
+        assert!(table(&result, false).contains(", 1,430x real time"));
     }
 }

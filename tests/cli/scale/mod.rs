@@ -454,3 +454,23 @@ fn conflicting_options_are_explained() {
         );
     }
 }
+
+#[test]
+fn unused_threads_are_reported() {
+    let sandbox = Sandbox::new();
+    let run = sandbox
+        .command(&[
+            "live",
+            "--local",
+            "1",
+            "--threads",
+            "4",
+            "--messages",
+            "10",
+            "--json",
+        ])
+        .env("NATS_SERVER", server_binary().path)
+        .spawn();
+    let out = wait(run.unwrap()).expect(0).out;
+    assert!(out.contains("used 1 of 4 requested threads"), "{out}");
+}

@@ -28,6 +28,9 @@ const LARGEST_ANSWER: u64 = 4 << 20;
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for the one-time DNS lookup.
 const LOOKUP: Duration = Duration::from_secs(5);
+/// Once a second, nats-server measures its CPU use over the past second (`server/pse/pse_linux.go`).
+/// Until this time, the value may therefore cover time before the run.
+const CPU_VALID_FROM: Time = Time::from_secs(2);
 /// The endpoints to poll. `connz` is limited to the connections with the most pending bytes.
 const PATHS: [&str; 3] = [
     "varz",
@@ -145,7 +148,7 @@ async fn poll(
             polled.record(report);
             polled
                 .series
-                .push(at_ns, figures(report.as_ref().ok(), &lags));
+                .push(at_ns, figures(report.as_ref().ok(), &lags, at_ns));
         }
         if all.iter().any(|polled| polled.series.is_full()) {
             all.iter_mut().for_each(|polled| polled.series.thin_out());
@@ -213,13 +216,21 @@ fn report(all: Vec<PollState>) -> MonitorReport {
 }
 
 /// Combines a server's metrics with the replica lag that the leader reports for it.
-fn figures(report: Option<&MonitorResponses>, lags: &BTreeMap<&str, u64>) -> ServerFigures {
+fn figures(
+    report: Option<&MonitorResponses>,
+    lags: &BTreeMap<&str, u64>,
+    at_ns: u64,
+) -> ServerFigures {
     let Some(report) = report else {
         return ServerFigures::default();
     };
+    let figures = report.figures();
     ServerFigures {
+        cpu_percent: figures
+            .cpu_percent
+            .filter(|_| at_ns >= CPU_VALID_FROM.as_nanos()),
         raft_lag: report.server().and_then(|name| lags.get(name).copied()),
-        ..report.figures()
+        ..figures
     }
 }
 
@@ -402,5 +413,13 @@ mod tests {
             finish
         );
         assert!(report.series[0].at_ns.is_empty());
+    }
+
+    #[test]
+    fn cpu_use_from_before_the_run_is_unknown() {
+        let varz = b"HTTP/1.0 200 OK\r\n\r\n{\"server_name\":\"n\",\"mem\":7,\"cpu\":4}";
+        let report = MonitorResponses::read(varz, None, None, "S").unwrap();
+        let cpu = |at_ns| figures(Some(&report), &BTreeMap::new(), at_ns).cpu_percent;
+        assert_eq!([1_500_000_000, 2_000_000_000].map(cpu), [None, Some(4.0)]);
     }
 }
