@@ -2,8 +2,9 @@
 
 use super::axis::{Axis, Kind};
 use super::kinds::{layer, over_time, values};
-use super::lines::Points;
+use super::lines::{Points, bucket_rates};
 use super::servers::PAINTS;
+use super::sparse::Cadence;
 use super::{Chart, Panel, Shape};
 use crate::RunResult;
 use crate::text::{count, printable, shortened};
@@ -18,17 +19,21 @@ pub(super) fn consumers(result: &RunResult) -> Option<Chart> {
         .max()?;
     let number = |lines: &[&Points]| Axis::from_zero(Kind::Number, values(lines));
     let panels = vec![
-        panel(groups, "Delivered per second", number, |sample, seconds| {
-            (seconds > 0.0).then(|| sample.delivered as f64 / seconds)
+        panel(groups, "Delivered per second", number, |samples| {
+            let starts = std::iter::once(0).chain(samples.iter().map(|sample| sample.at_ns));
+            let buckets = starts
+                .zip(samples)
+                .map(|(from, sample)| (from, sample.at_ns, sample.delivered as f64));
+            bucket_rates(&buckets.collect::<Vec<_>>(), Cadence::of_messages(result))
         }),
-        panel(groups, "Backlog (messages)", number, |sample, _| {
-            Some(sample.backlog? as f64)
+        panel(groups, "Backlog (messages)", number, |samples| {
+            gauge(samples, |sample| sample.backlog)
         }),
         panel(
             groups,
             "Max end-to-end latency",
             |lines| Axis::durations(values(lines)),
-            |sample, _| Some(sample.max_latency_ns? as f64),
+            |samples| gauge(samples, |sample| sample.max_latency_ns),
         ),
     ];
     let subtitle = format!(
@@ -41,26 +46,20 @@ pub(super) fn consumers(result: &RunResult) -> Option<Chart> {
     })
 }
 
-/// `value` receives a sample and the seconds that it covers.
+fn gauge(samples: &[ConsumerSample], value: fn(&ConsumerSample) -> Option<u64>) -> Points {
+    samples
+        .iter()
+        .map(|sample| (sample.at_ns as f64, value(sample).map(|value| value as f64)))
+        .collect()
+}
+
 fn panel(
     groups: &[ConsumerSummary],
     label: &str,
     axis: fn(&[&Points]) -> Axis,
-    value: fn(&ConsumerSample, f64) -> Option<f64>,
+    line: impl Fn(&[ConsumerSample]) -> Points,
 ) -> Panel {
-    let line = |group: &ConsumerSummary| {
-        let starts = std::iter::once(0).chain(group.series.iter().map(|sample| sample.at_ns));
-        let samples = group.series.iter().zip(starts);
-        samples
-            .map(|(sample, from)| {
-                (
-                    sample.at_ns as f64,
-                    value(sample, sample.at_ns.saturating_sub(from) as f64 / 1e9),
-                )
-            })
-            .collect()
-    };
-    let lines: Vec<Points> = groups.iter().map(line).collect();
+    let lines: Vec<Points> = groups.iter().map(|group| line(&group.series)).collect();
     let y = axis(&lines.iter().collect::<Vec<_>>());
     let is_empty = lines.iter().flatten().all(|(_, value)| value.is_none());
     let layers = groups

@@ -3,6 +3,7 @@
 use super::axis::{Axis, Kind, nines_of};
 use super::canvas::Paint;
 use super::lines::{Points, bars, levels, nines_curve, rates};
+use super::sparse::Cadence;
 use super::{Chart, Layer, Panel, Shape, marks, offered};
 use crate::text::{
     byte_rate, count, duration, percent, printable, short, shortened, shortened_front,
@@ -12,8 +13,16 @@ use tidegate_observe::measure::LatencySeries;
 
 /// Offered, sent and acknowledged messages per second over time.
 pub fn throughput(result: &RunResult) -> Chart {
-    let acknowledged = rates(&result.series, &result.series.acknowledged);
-    let published = rates(&result.series, &result.series.published);
+    let acknowledged = rates(
+        &result.series,
+        &result.series.acknowledged,
+        Cadence::of_acks(result),
+    );
+    let published = rates(
+        &result.series,
+        &result.series.published,
+        Cadence::of_messages(result),
+    );
     let offered = offered::line(result);
     let (y, peak) = rate_axis(
         &[&acknowledged, &published],

@@ -4,6 +4,8 @@ use std::ops::Range;
 
 use tidegate_observe::measure::{LatencyHistogram, Series};
 
+use super::sparse::{Bucket, Cadence};
+
 /// Points of a line, broken where a value is missing.
 pub(super) type Points = Vec<(f64, Option<f64>)>;
 
@@ -46,17 +48,29 @@ fn rate_spans(series: &Series) -> Vec<(u64, u64, Range<usize>)> {
 }
 
 /// Converts per-bucket counts to a rate per second.
-pub(super) fn rates(series: &Series, column: &[u64]) -> Points {
+pub(super) fn rates(series: &Series, column: &[u64], cadence: Cadence) -> Points {
     // Sum as floats, because counts from a file could overflow an integer.
-    rates_of(series, |_, _, buckets| {
-        column[buckets].iter().map(|count| *count as f64).sum()
-    })
+    let buckets = rate_spans(series).into_iter().map(|(from, to, buckets)| {
+        (
+            from,
+            to,
+            column[buckets].iter().map(|count| *count as f64).sum(),
+        )
+    });
+    bucket_rates(&buckets.collect::<Vec<_>>(), cadence)
 }
 
-/// A rate per second, given the count for each start time, end time and range of buckets.
-pub(super) fn rates_of(series: &Series, count: impl Fn(u64, u64, Range<usize>) -> f64) -> Points {
-    let spans = rate_spans(series).into_iter().map(|(from, to, buckets)| {
-        let sum = count(from, to, buckets);
+/// Like [`rates`], for buckets with their own bounds.
+pub(super) fn bucket_rates(buckets: &[Bucket], cadence: Cadence) -> Points {
+    let rates = buckets.iter().zip(cadence.rates(buckets));
+    let spans = rates.map(|(&(from, to, _), rate)| (from, to, rate.is_finite().then_some(rate)));
+    line(&spans.collect::<Vec<_>>())
+}
+
+/// A rate per second, given the count between any two times.
+pub(super) fn rates_of(series: &Series, count: impl Fn(u64, u64) -> f64) -> Points {
+    let spans = rate_spans(series).into_iter().map(|(from, to, _)| {
+        let sum = count(from, to);
         let seconds = (to - from) as f64 / 1e9;
         let rate = (seconds > 0.0).then(|| sum / seconds);
         (from, to, rate)
@@ -151,14 +165,15 @@ mod tests {
         let series = Series {
             bucket_ns: 1_000_000_000,
             end_ns: 2_000_000_001,
-            published: vec![10, 10, 5],
+            published: vec![10_000, 10_000, 5_000],
             ..Series::default()
         };
-        let rates: Vec<_> = rates(&series, &series.published)
+        let cadence = Cadence::of_messages(&crate::RunResult::new(crate::empty_record()));
+        let rates: Vec<_> = rates(&series, &series.published, cadence)
             .into_iter()
             .map(|(_, rate)| rate.unwrap().round())
             .collect();
-        assert_eq!(rates, [10.0, 10.0, 15.0, 15.0]);
+        assert_eq!(rates, [10e3, 10e3, 15e3, 15e3]);
     }
 
     #[test]

@@ -19,6 +19,7 @@ mod output;
 mod overlay;
 mod plot;
 mod servers;
+mod sparse;
 
 pub use api::{api_latency, api_latency_over_time};
 pub use heat_map::HeatMap;

@@ -54,7 +54,7 @@ pub(super) fn line(result: &RunResult) -> Option<(&'static str, Points)> {
     };
     Some((
         label,
-        rates_of(&result.series, |from, to, _| {
+        rates_of(&result.series, |from, to| {
             (total(to) - total(from)).max(0.0)
         }),
     ))

@@ -4,6 +4,7 @@ use super::axis::Axis;
 use super::canvas::Paint;
 use super::kinds::{Latency, has_response_series, layer, rate_axis};
 use super::lines::{Points, levels, moving_average, moving_maximum, nines_curve, rates};
+use super::sparse::Cadence;
 use super::{Chart, Panel, Shape, marks, offered};
 use crate::text::{duration, printable, shortened_front};
 use crate::{RunResult, Side};
@@ -32,7 +33,10 @@ pub fn overlays(sides: &[&Side]) -> Vec<Chart> {
 fn throughput(sides: &[&Side]) -> Chart {
     let window = smoothing_window(sides);
     let lines = lines(sides, |run| {
-        moving_average(&rates(&run.series, &run.series.acknowledged), window as f64)
+        moving_average(
+            &rates(&run.series, &run.series.acknowledged, Cadence::of_acks(run)),
+            window as f64,
+        )
     });
     // The offered rate is drawn only if it is the same for every side.
     let mut firsts = sides.iter().filter_map(|side| side.runs.first());
