@@ -8,7 +8,7 @@ use super::Failure;
 use super::{print, results};
 use crate::report::chart::{self, MOST_SIDES};
 use crate::report::{
-    Comparison, Finding, Metric, Rules, Side, SideDigest, compare_digests, comparison_page,
+    AnyMetric, Comparison, Finding, Rules, Side, SideDigest, compare_digests, comparison_page,
     comparison_table, write_atomically,
 };
 
@@ -42,7 +42,8 @@ pub(super) struct CompareArguments {
     #[arg(long, value_name = "PERCENT", default_value = "95%", value_parser = confidence)]
     confidence: f64,
     /// Comma-separated metrics that decide the outcome (default: throughput with response-p50 and
-    /// response-p99 for open-loop load, otherwise with ack-p50 and ack-p99)
+    /// response-p99 for open-loop load, otherwise with ack-p50 and ack-p99; for repeated runs with
+    /// consumers, also delivery-rate and e2e-p99)
     #[arg(long, value_name = "METRIC", value_delimiter = ',', value_parser = metric)]
     judge: Vec<String>,
     /// Also exit with 1 if the comparison is inconclusive
@@ -79,8 +80,9 @@ pub(super) fn run(arguments: &CompareArguments) -> Result<(), Failure> {
         ..Rules::for_sides(&sides)
     };
     if !arguments.judge.is_empty() {
-        let is_named = |metric: &Metric| arguments.judge.iter().any(|word| word == metric.word());
-        rules.judged = Metric::ALL.into_iter().filter(is_named).collect();
+        let is_named =
+            |metric: &AnyMetric| arguments.judge.iter().any(|word| word == metric.word());
+        rules.judged = AnyMetric::all().filter(is_named).collect();
     }
     let comparison = compare_digests(&sides[0], &sides[1..], &rules);
     if let Some(folder) = &arguments.out {
@@ -97,7 +99,7 @@ pub(super) fn run(arguments: &CompareArguments) -> Result<(), Failure> {
 }
 
 /// Whether the comparison passes.
-fn judge(comparison: &Comparison, strict: bool) -> Result<(), Failure> {
+fn judge(comparison: &Comparison<AnyMetric>, strict: bool) -> Result<(), Failure> {
     let name = |finding| {
         let found = comparison.candidates.iter();
         let found = found.filter(|candidate| candidate.finding == finding);
@@ -120,7 +122,11 @@ fn judge(comparison: &Comparison, strict: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-fn write(folder: &Path, comparison: &Comparison, sides: &[&Side]) -> Result<(), Failure> {
+fn write(
+    folder: &Path,
+    comparison: &Comparison<AnyMetric>,
+    sides: &[&Side],
+) -> Result<(), Failure> {
     let cannot = |path: &Path, why: &dyn std::fmt::Display| {
         Failure::Surroundings(format!("cannot write {}: {why}", path.display()))
     };
@@ -140,7 +146,7 @@ fn write(folder: &Path, comparison: &Comparison, sides: &[&Side]) -> Result<(), 
     Ok(())
 }
 
-fn document(comparison: &Comparison) -> String {
+fn document(comparison: &Comparison<AnyMetric>) -> String {
     let mut text = serde_json::to_string_pretty(comparison)
         .expect("comparisons have only string keys, so they serialise");
     text.push('\n');
@@ -201,10 +207,11 @@ fn confidence(text: &str) -> Result<f64, String> {
 }
 
 fn metric(text: &str) -> Result<String, String> {
-    let text = text.trim();
-    let known = Metric::ALL.map(Metric::word);
-    if known.contains(&text) {
-        Ok(text.to_owned())
+    // SLOs write e2e_p99.
+    let text = text.trim().replace('_', "-");
+    let known = Vec::from_iter(AnyMetric::all().map(AnyMetric::word));
+    if known.contains(&text.as_str()) {
+        Ok(text)
     } else {
         Err(format!(
             "unknown metric; expected one of {}",

@@ -32,8 +32,8 @@ mod warning;
 
 pub use atomic::{AtomicFile, Unfinished, discard_unfinished, write_atomically};
 pub use compare::{
-    Basis, Candidate, Comparison, Finding, Metric, Row, Rules, Side, SideDigest, SideSummary,
-    compare, compare_digests, comparison_page, comparison_table,
+    AnyMetric, Basis, Candidate, Comparison, Finding, Metric, Row, Rules, Side, SideDigest,
+    SideSummary, compare, compare_digests, comparison_page, comparison_table,
 };
 pub use export::{Column, csv, latency_log, parquet, series_csv, series_parquet};
 pub use file::ResultFile;

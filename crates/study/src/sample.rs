@@ -56,6 +56,9 @@ pub struct Sample {
     /// Of the slowest consumer group, if there are consumers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) end_to_end_p99_ns: Option<f64>,
+    /// Of all consumer groups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) delivered_per_second: Option<f64>,
     /// The measured value of each objective.
     pub(crate) slo_values: Vec<Option<f64>>,
     /// The worst objective's value relative to its bound; above 1 it is missed.
@@ -113,6 +116,7 @@ impl Sample {
             }),
             granted_flow: result.granted_flow(),
             end_to_end_p99_ns: result.measure(SloMetric::EndToEnd(0.99)),
+            delivered_per_second: result.measure(SloMetric::DeliveryRate),
             slo_values: checks.iter().map(|check| check.measured).collect(),
             slo_ratio: ratios.fold(0.0, f64::max),
             warnings: result
@@ -241,6 +245,10 @@ pub(crate) struct Summary {
     pub(crate) longest_wait_ns: Option<Estimate>,
     pub(crate) lost: Option<Estimate>,
     pub(crate) gap_rate: Option<Estimate>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) end_to_end_p99_ns: Option<Estimate>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) delivered_per_second: Option<Estimate>,
     pub(crate) granted_flow: Option<f64>,
     pub(crate) slo_ratio: f64,
     pub(crate) warnings: Vec<String>,
@@ -263,6 +271,8 @@ impl Summary {
             longest_wait_ns: estimate(|sample| Some(sample.longest_wait_ns)),
             lost: estimate(|sample| Some(sample.lost? as f64)),
             gap_rate: estimate(|sample| Some(sample.gap_rate)),
+            end_to_end_p99_ns: estimate(|sample| sample.end_to_end_p99_ns),
+            delivered_per_second: estimate(|sample| sample.delivered_per_second),
             granted_flow: estimate(|sample| sample.granted_flow).map(|flow| flow.mean),
             slo_ratio: samples
                 .iter()
@@ -347,6 +357,10 @@ pub(crate) fn columns(rows: &[&Summary]) -> Vec<Column> {
     add("longest_wait_ns", |row| row.longest_wait_ns);
     add("lost", |row| row.lost);
     add("gap_rate", |row| row.gap_rate);
+    if rows.iter().any(|row| row.delivered_per_second.is_some()) {
+        add("delivered_per_second", |row| row.delivered_per_second);
+        add("end_to_end_p99_ns", |row| row.end_to_end_p99_ns);
+    }
     columns
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_observe::measure::{LatencyHistogram, latency_histogram};
 
-use super::{Metric, Side, SideSummary};
+use super::{AnyMetric, Side, SideSummary};
 use crate::set::{SetWarning, merge, tally};
 use crate::{RunResult, World};
 
@@ -16,7 +16,7 @@ const SAMPLE_RUNS: usize = 50;
 pub struct SideDigest {
     pub(super) summary: SideSummary,
     pub(super) sample: Vec<RunResult>,
-    values: BTreeMap<Metric, Vec<f64>>,
+    values: BTreeMap<AnyMetric, Vec<f64>>,
     pub(super) ack_latency: LatencyHistogram,
     pub(super) response_time: LatencyHistogram,
     pub(super) open_loop: bool,
@@ -65,7 +65,7 @@ impl SideDigest {
         self.summary.runs += 1;
         self.summary.unexpected += u64::from(!run.expected);
         tally(&mut self.summary.warnings, run);
-        for metric in Metric::ALL {
+        for metric in AnyMetric::all() {
             self.values
                 .entry(metric)
                 .or_default()
@@ -101,8 +101,8 @@ impl SideDigest {
     }
 
     /// A metric's value in each run; empty unless every run measured it.
-    pub(super) fn values(&self, metric: Metric) -> &[f64] {
-        let values = self.values.get(&metric);
+    pub(super) fn values(&self, metric: impl Into<AnyMetric>) -> &[f64] {
+        let values = self.values.get(&metric.into());
         values
             .filter(|values| values.len() as u64 == self.summary.runs)
             .map_or(&[], Vec::as_slice)

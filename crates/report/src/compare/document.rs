@@ -3,13 +3,13 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Metric;
+use super::{AnyMetric, Metric};
 use crate::{SetWarning, World};
 
 /// The outcome of a comparison.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Comparison {
+pub struct Comparison<M = Metric> {
     /// Version of this document: 1.
     pub format: u32,
     /// The version of tidegate that made the comparison.
@@ -21,7 +21,7 @@ pub struct Comparison {
     /// The reference side.
     pub baseline: SideSummary,
     /// The sides compared with it.
-    pub candidates: Vec<Candidate>,
+    pub candidates: Vec<Candidate<M>>,
 }
 
 /// A summary of one side's runs.
@@ -44,14 +44,14 @@ pub struct SideSummary {
 /// One side's comparison with the baseline.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Candidate {
+pub struct Candidate<M = Metric> {
     /// A summary of its runs.
     #[serde(rename = "side")]
     pub summary: SideSummary,
     /// The overall finding: `worse` if any judged metric is, otherwise `unclear` if one might be.
     pub finding: Finding,
     /// Every metric that both sides measured.
-    pub rows: Vec<Row>,
+    pub rows: Vec<Row<M>>,
     /// Context for interpreting the numbers.
     pub notes: Vec<String>,
 }
@@ -59,9 +59,10 @@ pub struct Candidate {
 /// The comparison of one metric.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Row {
+pub struct Row<M = Metric> {
     /// The metric.
-    pub metric: Metric,
+    #[schemars(with = "AnyMetric")]
+    pub metric: M,
     /// The baseline's value in nanoseconds, messages per second or as a fraction. It is the
     /// geometric mean over runs, or the arithmetic mean for fractions.
     pub baseline: f64,
@@ -84,6 +85,13 @@ pub struct Row {
     pub finding: Finding,
     /// Whether it counts towards the overall finding.
     pub judged: bool,
+}
+
+impl<M: Copy + Into<AnyMetric>> Row<M> {
+    /// See [`AnyMetric::kind`].
+    pub(super) fn kind(&self) -> Metric {
+        self.metric.into().kind()
+    }
 }
 
 /// How a confidence interval was estimated.

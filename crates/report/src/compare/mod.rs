@@ -4,6 +4,7 @@
 //! With one run per side, they come from a block bootstrap of its time slices, with blocks twice
 //! the autocorrelation time. That captures the variance within a run, but not between runs.
 
+mod any_metric;
 mod digest;
 mod document;
 mod metric;
@@ -14,6 +15,7 @@ mod slices;
 mod statistics;
 mod text;
 
+pub use any_metric::AnyMetric;
 pub use digest::SideDigest;
 pub use document::{Basis, Candidate, Comparison, Finding, Row, SideSummary};
 pub use metric::Metric;
@@ -47,13 +49,13 @@ pub struct Side {
 
 /// How a comparison is judged.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Rules {
+pub struct Rules<M = Metric> {
     /// The joint confidence level of all findings, from 0 to 1.
     pub confidence: f64,
     /// Changes up to this fraction, from 0 to 1, are ignored.
     pub tolerance: f64,
     /// The metrics that decide the finding. The others are only reported.
-    pub judged: Vec<Metric>,
+    pub judged: Vec<M>,
 }
 
 impl Default for Rules {
@@ -66,32 +68,60 @@ impl Default for Rules {
     }
 }
 
-impl Rules {
+impl Rules<AnyMetric> {
     /// The default rules for these sides: open-loop load is judged by response time, not ack latency.
+    /// Consumers are judged if every side has several runs with them, which their intervals need.
     pub fn for_sides(sides: &[SideDigest]) -> Self {
         let judged = match sides.iter().any(|side| side.open_loop) {
             true => Metric::JUDGED_OPEN_LOOP,
             false => Metric::JUDGED,
         };
+        let consumers = [AnyMetric::DeliveryRate, AnyMetric::E2eP99]
+            .into_iter()
+            .filter(|_| {
+                sides.iter().all(|side| {
+                    side.summary.runs > 1 && side.sample.iter().all(|run| !run.consumers.is_empty())
+                })
+            });
+        let defaults = Rules::<Metric>::default();
         Self {
-            judged: judged.to_vec(),
-            ..Self::default()
+            confidence: defaults.confidence,
+            tolerance: defaults.tolerance,
+            judged: judged
+                .into_iter()
+                .map(AnyMetric::from)
+                .chain(consumers)
+                .collect(),
         }
     }
 }
 
-/// Compares each of `candidates` with `baseline`.
+/// Compares each of `candidates` with `baseline`, by the publishers' metrics.
 pub fn compare(baseline: &Side, candidates: &[Side], rules: &Rules) -> Comparison {
     let candidates: Vec<SideDigest> = candidates.iter().map(SideDigest::of).collect();
-    compare_digests(&SideDigest::of(baseline), &candidates, rules)
+    compare_by(&Metric::ALL, &SideDigest::of(baseline), &candidates, rules)
 }
 
-/// Like [`compare`], for sides that were read one run at a time.
+/// Like [`compare`], for sides that were read one run at a time, and with the consumers' metrics.
 pub fn compare_digests(
     baseline: &SideDigest,
     candidates: &[SideDigest],
-    rules: &Rules,
-) -> Comparison {
+    rules: &Rules<AnyMetric>,
+) -> Comparison<AnyMetric> {
+    compare_by(
+        &Vec::from_iter(AnyMetric::all()),
+        baseline,
+        candidates,
+        rules,
+    )
+}
+
+fn compare_by<M: Copy + Into<AnyMetric>>(
+    metrics: &[M],
+    baseline: &SideDigest,
+    candidates: &[SideDigest],
+    rules: &Rules<M>,
+) -> Comparison<M> {
     // Bonferroni correction, so that all intervals hold jointly.
     let tests = (rules.judged.len() * candidates.len()).max(1) as f64;
     let confidence = 1.0 - (1.0 - rules.confidence) / tests;
@@ -102,7 +132,7 @@ pub fn compare_digests(
             confidence,
             rules,
         };
-        pair.compare()
+        pair.compare(metrics)
     });
     Comparison {
         format: FORMAT,
@@ -134,28 +164,27 @@ impl Side {
 }
 
 /// A baseline and one candidate.
-struct Pair<'a> {
+struct Pair<'a, M> {
     baseline: &'a SideDigest,
     candidate: &'a SideDigest,
     /// The confidence level of each interval.
     confidence: f64,
-    rules: &'a Rules,
+    rules: &'a Rules<M>,
 }
 
-impl Pair<'_> {
-    fn compare(&self) -> Candidate {
+impl<M: Copy + Into<AnyMetric>> Pair<'_, M> {
+    fn judged(&self) -> impl Iterator<Item = AnyMetric> {
+        self.rules.judged.iter().copied().map(Into::into)
+    }
+
+    fn compare(&self, metrics: &[M]) -> Candidate<M> {
         let mut spreads = self.bootstrap_intervals(false);
-        if self
-            .rules
-            .judged
-            .iter()
-            .any(|metric| metric.is_response_time())
-        {
+        if self.judged().any(|metric| metric.kind().is_response_time()) {
             spreads.extend(self.bootstrap_intervals(true));
         }
-        let rows: Vec<Row> = Metric::ALL
-            .into_iter()
-            .filter_map(|metric| self.row(metric, spreads.get(&metric)))
+        let rows: Vec<_> = metrics
+            .iter()
+            .filter_map(|&metric| self.row(metric, spreads.get(&metric.into())))
             .collect();
         let has = |finding| {
             let mut judged = rows.iter().filter(|row| row.judged);
@@ -164,7 +193,7 @@ impl Pair<'_> {
         let missing = self.missing();
         let finding = match () {
             () if self.fails_more_often() || has(Finding::Worse) => Finding::Worse,
-            () if missing.contains(&Metric::Throughput) && self.stopped() => Finding::Worse,
+            () if missing.iter().any(|metric| self.stopped(*metric)) => Finding::Worse,
             () if !missing.is_empty() || has(Finding::Unclear) => Finding::Unclear,
             () if has(Finding::Better) && self.warns_more_often() => Finding::Unclear,
             () if has(Finding::Better) => Finding::Better,
@@ -179,18 +208,18 @@ impl Pair<'_> {
     }
 
     /// The judged metrics that some run did not measure.
-    fn missing(&self) -> Vec<Metric> {
-        let judged = self.rules.judged.iter().copied();
+    fn missing(&self) -> Vec<AnyMetric> {
         let sides = [self.baseline, self.candidate];
-        judged
+        self.judged()
             .filter(|metric| sides.iter().any(|side| side.values(*metric).is_empty()))
             .collect()
     }
 
-    /// Whether a candidate run had no throughput although every baseline run had some.
-    fn stopped(&self) -> bool {
-        !self.baseline.values(Metric::Throughput).is_empty()
-            && self.candidate.values(Metric::Throughput).is_empty()
+    /// Whether `metric` is a rate that is zero in a candidate run, but in no baseline run.
+    fn stopped(&self, metric: AnyMetric) -> bool {
+        metric.kind() == Metric::Throughput
+            && !self.baseline.values(metric).is_empty()
+            && self.candidate.values(metric).is_empty()
     }
 
     /// Whether a larger fraction of the candidate's runs failed, was overloaded or lost acknowledged messages.
@@ -212,10 +241,11 @@ impl Pair<'_> {
         warnings.any(|warning| self.more_often(|side| side.warned(&warning.code)))
     }
 
-    fn row(&self, metric: Metric, within: Option<&(f64, f64)>) -> Option<Row> {
+    fn row(&self, metric: M, within: Option<&(f64, f64)>) -> Option<Row<M>> {
+        let kind = metric.into().kind();
         let (base, new) = (self.baseline.values(metric), self.candidate.values(metric));
         let scaled = |values: &[f64]| -> Vec<f64> {
-            match metric.scale() {
+            match kind.scale() {
                 Scale::Ratio => values.iter().map(|value| value.ln()).collect(),
                 Scale::Difference => values.to_vec(),
             }
@@ -225,11 +255,11 @@ impl Pair<'_> {
             return None;
         }
         let (base_mean, new_mean) = (mean_and_variance(&base).0, mean_and_variance(&new).0);
-        let unscaled = |value: f64| match metric.scale() {
+        let unscaled = |value: f64| match kind.scale() {
             Scale::Ratio => value.exp(),
             Scale::Difference => value,
         };
-        let changed = |difference: f64| match metric.scale() {
+        let changed = |difference: f64| match kind.scale() {
             Scale::Ratio => difference.exp_m1(),
             Scale::Difference => difference,
         };
@@ -249,9 +279,9 @@ impl Pair<'_> {
             interval: interval.map(|ends| ends.map(places)),
             basis,
             hedges_g: hedges_g(&base, &new).map(places),
-            chance_faster: self.chance_faster(metric).map(places),
-            finding: self.finding(metric, change, interval),
-            judged: self.rules.judged.contains(&metric),
+            chance_faster: self.chance_faster(metric.into()).map(places),
+            finding: self.finding(kind, change, interval),
+            judged: self.judged().any(|judged| judged == metric.into()),
         })
     }
 
@@ -279,7 +309,7 @@ impl Pair<'_> {
 
     /// For single runs, the percentile bootstrap interval of each log ratio: for response times, or
     /// for the other metrics.
-    fn bootstrap_intervals(&self, response: bool) -> BTreeMap<Metric, (f64, f64)> {
+    fn bootstrap_intervals(&self, response: bool) -> BTreeMap<AnyMetric, (f64, f64)> {
         let slices = |side: &SideDigest| match &side.sample[..] {
             [run] => Slices::of(run, response),
             _ => None,
@@ -324,16 +354,20 @@ impl Pair<'_> {
             .filter_map(|(metric, mut differences)| {
                 let (low, high) = middle(&mut differences, self.confidence)?;
                 let shift = shift(metric)?;
-                Some((metric, (low + shift, high + shift)))
+                Some((metric.into(), (low + shift, high + shift)))
             });
         middles.collect()
     }
 
     /// The probability that a candidate message is faster than a baseline message.
-    fn chance_faster(&self, metric: Metric) -> Option<f64> {
+    fn chance_faster(&self, metric: AnyMetric) -> Option<f64> {
         let (base, new) = match metric {
-            Metric::AckP50 => (&self.baseline.ack_latency, &self.candidate.ack_latency),
-            Metric::ResponseP50 => (&self.baseline.response_time, &self.candidate.response_time),
+            AnyMetric::Publisher(Metric::AckP50) => {
+                (&self.baseline.ack_latency, &self.candidate.ack_latency)
+            }
+            AnyMetric::Publisher(Metric::ResponseP50) => {
+                (&self.baseline.response_time, &self.candidate.response_time)
+            }
             _ => return None,
         };
         if base.is_empty() || new.is_empty() {

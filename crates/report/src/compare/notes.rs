@@ -1,10 +1,10 @@
 //! Caveats that accompany a comparison.
 
 use super::settings::differing_settings;
-use super::{Basis, Metric, Pair, Row, SideDigest};
+use super::{AnyMetric, Basis, Pair, Row, SideDigest};
 
-impl Pair<'_> {
-    pub(super) fn notes(&self, rows: &[Row], missing: &[Metric]) -> Vec<String> {
+impl<M> Pair<'_, M> {
+    pub(super) fn notes(&self, rows: &[Row<M>], missing: &[AnyMetric]) -> Vec<String> {
         let mut notes = Vec::new();
         for (which, side) in [("baseline", self.baseline), ("candidate", self.candidate)] {
             notes.extend(of_side(which, side));
@@ -26,7 +26,7 @@ impl Pair<'_> {
     }
 
     /// What the intervals leave out, or why there are none.
-    fn certainty(&self, rows: &[Row]) -> Option<&'static str> {
+    fn certainty(&self, rows: &[Row<M>]) -> Option<&'static str> {
         let has = |basis| rows.iter().any(|row| row.basis == basis);
         let single = [self.baseline, self.candidate].map(|side| side.summary.runs == 1);
         match single {

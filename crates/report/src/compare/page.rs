@@ -5,8 +5,10 @@
 
 use std::fmt::Write as _;
 
+use serde::Serialize;
+
 use super::text::{effect, interval, side, warnings};
-use super::{Candidate, Comparison, Finding, Row, Side};
+use super::{AnyMetric, Candidate, Comparison, Finding, Row, Side};
 use crate::chart::{self, ChartError};
 use crate::escape_html;
 use crate::html::{close, escape_lines, list, open, put};
@@ -19,7 +21,10 @@ const WIDTH: f64 = 150.0;
 ///
 /// # Errors
 /// A chart cannot be drawn.
-pub fn comparison_page(comparison: &Comparison, sides: &[&Side]) -> Result<String, ChartError> {
+pub fn comparison_page<M: Copy + Into<AnyMetric> + Serialize>(
+    comparison: &Comparison<M>,
+    sides: &[&Side],
+) -> Result<String, ChartError> {
     let baseline = escape_html(&side(&comparison.baseline));
     let mut page = String::with_capacity(64 << 10);
     open(&mut page, &format!("comparison with {baseline}"));
@@ -53,7 +58,7 @@ also worse if more of its runs fail, do not carry the load or lose acknowledged 
 <dt>g</dt><dd>Hedges' g: the change in standard deviations from run to run. 0.2 is small, 0.8 is \
 large.</dd>\n</dl>\n";
 
-fn verdict(page: &mut String, candidate: &Candidate, comparison: &Comparison) {
+fn verdict<M>(page: &mut String, candidate: &Candidate<M>, comparison: &Comparison<M>) {
     let tone = match candidate.finding {
         Finding::Better | Finding::Same => "good",
         Finding::Unclear => "notable",
@@ -79,7 +84,7 @@ fn verdict(page: &mut String, candidate: &Candidate, comparison: &Comparison) {
     page.push_str("</section>\n");
 }
 
-fn figures(page: &mut String, candidate: &Candidate, tolerance: f64) {
+fn figures<M: Copy + Into<AnyMetric>>(page: &mut String, candidate: &Candidate<M>, tolerance: f64) {
     page.push_str(
         "<div class=\"scroll\"><table>\n<tr><th></th><th class=\"number\">baseline</th>\
          <th class=\"number\">candidate</th><th class=\"number\">change</th><th>interval</th><th></th>\
@@ -91,13 +96,13 @@ fn figures(page: &mut String, candidate: &Candidate, tolerance: f64) {
             page,
             "<tr><td class=\"moment\">{}{}</td><td class=\"number\">{}</td><td class=\"number\">{}</td>\
              <td class=\"number\">{}</td><td class=\"moment\">{}</td><td>{}</td><td>{}{}</td></tr>\n",
-            row.metric.title(),
+            row.metric.into().title(),
             if row.judged { " *" } else { "" },
-            row.metric.format(row.baseline),
-            row.metric.format(row.candidate),
-            row.metric.format_change(row.change),
+            row.kind().format(row.baseline),
+            row.kind().format(row.candidate),
+            row.kind().format_change(row.change),
             interval(row),
-            drawn(row, reach, row.metric.tolerated(tolerance)),
+            drawn(row, reach, row.kind().tolerated(tolerance)),
             row.finding.as_str(),
             effect(row),
         );
@@ -106,7 +111,7 @@ fn figures(page: &mut String, candidate: &Candidate, tolerance: f64) {
 }
 
 /// The half-width of the interval plots, chosen to fit the judged metrics.
-fn reach(rows: &[Row], tolerance: f64) -> f64 {
+fn reach<M>(rows: &[Row<M>], tolerance: f64) -> f64 {
     let ends = rows.iter().filter(|row| row.judged);
     let ends = ends.flat_map(|row| row.interval.into_iter().flatten().chain([row.change]));
     ends.map(f64::abs)
@@ -115,7 +120,7 @@ fn reach(rows: &[Row], tolerance: f64) -> f64 {
 }
 
 /// Plots an interval with zero in the middle and the tolerance shaded.
-fn drawn(row: &Row, reach: f64, tolerance: f64) -> String {
+fn drawn<M: Copy + Into<AnyMetric>>(row: &Row<M>, reach: f64, tolerance: f64) -> String {
     let at = |change: f64| {
         let part = (change / reach).clamp(-1.0, 1.0);
         (part + 1.0) / 2.0 * WIDTH
@@ -150,7 +155,7 @@ fn drawn(row: &Row, reach: f64, tolerance: f64) -> String {
     svg
 }
 
-fn whole_document(page: &mut String, comparison: &Comparison) {
+fn whole_document<M: Serialize>(page: &mut String, comparison: &Comparison<M>) {
     let json = serde_json::to_string_pretty(comparison)
         .expect("comparisons have only string keys, so they serialise");
     put!(

@@ -26,6 +26,8 @@ pub(super) fn differing_settings(base: &RunResult, new: &RunResult) -> Option<St
         let config = serde_json::to_value(&run.config)
             .expect("settings have only string keys, so they serialise");
         gather_leaves(&config, "", leaves);
+        // As in the config hash, a calibration counts through its values, not through its path.
+        leaves.remove("calibration");
     }
     let keys: BTreeSet<_> = before.keys().chain(after.keys()).collect();
     let shown = |leaves: &BTreeMap<String, String>, key: &String| {
@@ -52,7 +54,7 @@ pub(super) fn differing_settings(base: &RunResult, new: &RunResult) -> Option<St
     } else {
         String::new()
     };
-    Some(format!("settings differ: {}{more}", differing.join(", ")))
+    (!differing.is_empty()).then(|| format!("settings differ: {}{more}", differing.join(", ")))
 }
 
 /// Collects every scalar of a document by its dotted path.

@@ -291,3 +291,43 @@ fn names_cannot_leave_their_place_on_the_page() {
     assert!(!page.contains("onload=alert(1)>") && !page.contains('\u{1b}'));
     assert!(!comparison_table(&comparison, false).contains('\u{1b}'));
 }
+
+#[test]
+fn slower_consumers_are_a_regression() {
+    let sides = [(1_000.0, 500.0), (3_000.0, 250.0)].map(|(latency_us, delivered)| {
+        let mut group = tidegate_observe::measure::ConsumerSummary::default();
+        group.delivered_per_second = delivered;
+        group.end_to_end_latency_ns = run(latency_us, 100.0).ack_latency_ns;
+        let mut one = run(1_000.0, 100.0);
+        one.consumers = vec![group];
+        SideDigest::of(&side("side", vec![one; 2]))
+    });
+    let comparison = compare_digests(&sides[0], &sides[1..], &Rules::for_sides(&sides));
+    let found = &comparison.candidates[0];
+    assert_eq!(found.finding, Finding::Worse);
+    let worse: Vec<_> = found
+        .rows
+        .iter()
+        .filter(|row| row.judged && row.finding == Finding::Worse)
+        .collect();
+    assert_eq!(
+        (worse[0].metric, worse[0].change),
+        (AnyMetric::DeliveryRate, -0.5)
+    );
+    assert_eq!(
+        (worse[1].metric, worse[1].change.round()),
+        (AnyMetric::E2eP99, 2.0)
+    );
+    for metric in AnyMetric::all() {
+        assert_eq!(serde_json::json!(metric), metric.word());
+    }
+}
+
+#[test]
+fn the_path_of_a_calibration_is_not_a_setting() {
+    let base = run(1_000.0, 100.0);
+    let mut new = base.clone();
+    new.config.calibration = Some("./cluster.toml".to_owned());
+    new.config_hash.clear();
+    assert_eq!(settings::differing_settings(&base, &new), None);
+}

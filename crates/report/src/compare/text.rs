@@ -4,12 +4,15 @@
 
 use std::fmt::Write as _;
 
-use super::{Candidate, Comparison, Finding, Row, SideSummary};
+use super::{AnyMetric, Candidate, Comparison, Finding, Row, SideSummary};
 use crate::paint::Painter;
 use crate::text::{percent, printable};
 
 /// Renders a comparison for the terminal.
-pub fn comparison_table(comparison: &Comparison, colour: bool) -> String {
+pub fn comparison_table<M: Copy + Into<AnyMetric>>(
+    comparison: &Comparison<M>,
+    colour: bool,
+) -> String {
     let paint = Painter { colour };
     let codes = |side: &SideSummary| {
         paint.warning_codes(side.warnings.iter().map(|warning| &*warning.code))
@@ -52,7 +55,7 @@ pub fn comparison_table(comparison: &Comparison, colour: bool) -> String {
 }
 
 /// The warnings of a candidate and of the baseline, unescaped.
-pub(super) fn warnings(comparison: &Comparison, candidate: &Candidate) -> Vec<String> {
+pub(super) fn warnings<M>(comparison: &Comparison<M>, candidate: &Candidate<M>) -> Vec<String> {
     let sides = [
         ("candidate", &candidate.summary),
         ("baseline", &comparison.baseline),
@@ -72,7 +75,11 @@ pub(super) fn side(summary: &SideSummary) -> String {
     format!("{name} ({} {world} run{ending})", summary.runs)
 }
 
-fn put_rows(text: &mut String, candidate: &Candidate, paint: Painter) {
+fn put_rows<M: Copy + Into<AnyMetric>>(
+    text: &mut String,
+    candidate: &Candidate<M>,
+    paint: Painter,
+) {
     let _ = writeln!(
         text,
         "\n{:21} {:>12} {:>12} {:>9}   interval",
@@ -83,10 +90,10 @@ fn put_rows(text: &mut String, candidate: &Candidate, paint: Painter) {
         let _ = writeln!(
             text,
             "{mark} {:19} {:>12} {:>12} {:>9}   {:18} {}{}",
-            row.metric.title(),
-            row.metric.format(row.baseline),
-            row.metric.format(row.candidate),
-            row.metric.format_change(row.change),
+            row.metric.into().title(),
+            row.kind().format(row.baseline),
+            row.kind().format(row.candidate),
+            row.kind().format_change(row.change),
             interval(row),
             finding(row.finding, paint),
             effect(row),
@@ -95,13 +102,13 @@ fn put_rows(text: &mut String, candidate: &Candidate, paint: Painter) {
 }
 
 /// Formats the confidence interval.
-pub(super) fn interval(row: &Row) -> String {
+pub(super) fn interval<M: Copy + Into<AnyMetric>>(row: &Row<M>) -> String {
     match row.interval {
         None => "none".to_owned(),
         Some([low, high]) => format!(
             "{} to {}",
-            row.metric.format_change(low),
-            row.metric.format_change(high)
+            row.kind().format_change(low),
+            row.kind().format_change(high)
         )
         .replace(" % to", " to")
         .replace(" pp to", " to"),
@@ -109,7 +116,7 @@ pub(super) fn interval(row: &Row) -> String {
 }
 
 /// Formats the effect sizes.
-pub(super) fn effect(row: &Row) -> String {
+pub(super) fn effect<M>(row: &Row<M>) -> String {
     let mut parts = Vec::new();
     if let Some(g) = row.hedges_g {
         parts.push(format!("g {g:.2}"));

@@ -4,7 +4,9 @@
 
 use crate::RunResult;
 use crate::at_work::faults_at_work;
-use tidegate_observe::measure::{ApiSeries, LatencySeries, MOMENTS, ServerSeries, rounded};
+use tidegate_observe::measure::{
+    ApiSeries, ConsumerSample, LatencySeries, MOMENTS, ServerSeries, rounded,
+};
 
 /// A named column of a table to export. `None` is an unknown value.
 #[derive(Clone, Debug)]
@@ -50,7 +52,7 @@ pub(super) enum Values {
     Texts(Vec<Option<String>>),
 }
 
-/// All columns: a fixed set up to `faults`, then those of the run's probes and servers.
+/// All columns: a fixed set up to `faults`, then those of the run's probes, servers and consumers.
 pub(super) fn columns(result: &RunResult) -> Vec<Column> {
     let mut table = Table::new(result);
     table.add_messages();
@@ -63,6 +65,9 @@ pub(super) fn columns(result: &RunResult) -> Vec<Column> {
     }
     for (number, server) in result.servers.iter().enumerate() {
         table.add_server(number, server);
+    }
+    for (number, group) in result.consumers.iter().enumerate() {
+        table.add_consumers(number, &group.series);
     }
     table.columns
 }
@@ -264,6 +269,34 @@ impl<'r> Table<'r> {
         self.known_counts(&name("leads"), &leads);
     }
 
+    /// Adds a consumer group's samples to the interval in which they end. Later ones go into the last.
+    fn add_consumers(&mut self, number: usize, samples: &[ConsumerSample]) {
+        let [mut delivered, mut backlog, mut latency] =
+            [(); 3].map(|()| vec![None; self.spans.len()]);
+        let mut sampled_ns = vec![0.0; self.spans.len()];
+        let end = self.spans.last().map_or(0, |(_, to)| *to);
+        let starts = std::iter::once(0).chain(samples.iter().map(|sample| sample.at_ns));
+        for (sample, from) in samples.iter().zip(starts) {
+            let Some(row) = self.row_of(sample.at_ns.min(end)) else {
+                continue;
+            };
+            delivered[row] = Some(sample.delivered.saturating_add(delivered[row].unwrap_or(0)));
+            backlog[row] = sample.backlog.max(backlog[row]);
+            latency[row] = sample.max_latency_ns.max(latency[row]);
+            sampled_ns[row] += sample.at_ns.saturating_sub(from) as f64;
+        }
+        let rates = delivered.iter().zip(sampled_ns).map(|(count, ns)| {
+            count
+                .filter(|_| ns > 0.0)
+                .map(|count| rounded(count as f64 * 1e9 / ns, 3))
+        });
+        let name = |metric: &str| format!("consumers_{number}_{metric}");
+        self.levels(&name("delivered_per_second"), rates);
+        self.known_counts(&name("delivered"), &delivered);
+        self.known_counts(&name("backlog_max"), &backlog);
+        self.known_counts(&name("end_to_end_max_ns"), &latency);
+    }
+
     /// A server's last sample in each interval, if any.
     fn newest<T: Copy>(&self, server: &ServerSeries, column: &[Option<T>]) -> Vec<Option<T>> {
         let mut rows = vec![None; self.spans.len()];
@@ -393,5 +426,25 @@ mod tests {
         };
         result.faults = vec![times(0, 20, None), times(1, 12, Some(30))];
         assert_eq!(texts(&result, "faults"), ["", "1:cut", "0:drop 1:cut", ""]);
+    }
+
+    #[test]
+    fn consumer_columns_include_deliveries_after_the_load() {
+        let mut group = tidegate_observe::measure::ConsumerSummary::default();
+        for (at_ns, latency) in [(12, 7), (18, 3), (50, 9)] {
+            let mut sample = ConsumerSample::default();
+            (sample.at_ns, sample.delivered, sample.max_latency_ns) = (at_ns, 2, Some(latency));
+            group.series.push(sample);
+        }
+        let mut result = run();
+        result.consumers = vec![group];
+        assert_eq!(
+            counts(&result, "consumers_0_delivered"),
+            [None, Some(4), None, Some(2)]
+        );
+        assert_eq!(
+            counts(&result, "consumers_0_end_to_end_max_ns"),
+            [None, Some(7), None, Some(9)]
+        );
     }
 }

@@ -124,9 +124,28 @@ impl Sweep {
     fn table(&self) -> Table {
         let summaries = &self.points.summaries;
         let mut headings: Vec<&str> = self.keys.iter().map(String::as_str).collect();
-        // Only NATS has the last two figures.
-        let shown = if self.header.protocol.is_none() { 5 } else { 3 };
-        headings.extend(&["throughput", "p50", "p99", "granted flow", "lost"][..shown]);
+        // Other protocols have only the first three figures, and the last two need consumers.
+        let shown = match self.header.protocol {
+            Some(_) => 3,
+            None if summaries
+                .iter()
+                .any(|summary| summary.delivered_per_second.is_some()) =>
+            {
+                7
+            }
+            None => 5,
+        };
+        headings.extend(
+            &[
+                "throughput",
+                "p50",
+                "p99",
+                "granted flow",
+                "lost",
+                "delivered",
+                "end-to-end p99",
+            ][..shown],
+        );
         headings.push("status");
         let rows = summaries
             .iter()
@@ -141,6 +160,8 @@ impl Sweep {
                     show(summary.p99_ns, nanoseconds),
                     or_dash(summary.granted_flow, short),
                     show(summary.lost, short),
+                    show(summary.delivered_per_second, rate),
+                    show(summary.end_to_end_p99_ns, nanoseconds),
                 ];
                 let status = status.collect::<Vec<_>>().join(", ");
                 self.values(point)
