@@ -316,3 +316,23 @@ fn bad_input_is_refused_before_anything_runs() {
         );
     }
 }
+
+#[test]
+fn a_window_limit_comes_with_the_flow_that_the_server_grants() {
+    for (command, code, advice) in [
+        (
+            "tune --rate 1k",
+            1,
+            "12 messages in flight per stream: at most 120 msg/s",
+        ),
+        ("capacity --flow 2", 0, "would grant a flow of up to 4"),
+        ("capacity", 0, "caps the flow at 4; use 3 outstanding acks"),
+    ] {
+        let out = run(&format!(
+            "{command} --rtt 100ms --duration 3s --calibration none --set server.flow_total=4"
+        ))
+        .expect(code)
+        .out;
+        assert!(out.contains(advice), "{out}");
+    }
+}

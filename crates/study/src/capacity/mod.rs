@@ -51,6 +51,8 @@ struct Capacity {
     /// The total rate that the scenario itself offers.
     #[serde(skip)]
     own_rate: Option<f64>,
+    #[serde(skip)]
+    window_advice: Option<String>,
 }
 
 #[derive(Default, Serialize)]
@@ -179,6 +181,7 @@ pub fn run(lab: &mut Lab<'_>, vary: Option<&Vary>) -> Result<Box<dyn Study>, Stu
         slo: lab.slo.clone(),
         vary: vary.cloned(),
         curve_workload,
+        window_advice: crate::tune::window_advice(&base.settings),
         own_rate: workload::total_rate(&base.settings),
     }))
 }
@@ -228,8 +231,10 @@ fn method(scenario: &Scenario, repeats: usize) -> impl Iterator<Item = String> {
         None => "Rates are totals, shared equally by the publishers as Poisson arrivals.",
     };
     let intervals = match repeats {
-        1 => "Intervals reach to the nearest rate that failed; --repeats 5 adds the scatter between runs.".to_owned(),
-        _ => format!("Rates are means of {repeats} searches; intervals are 95 % confidence intervals plus the search resolution."),
+        1 => "Rates come from one search; --repeats 5 adds confidence intervals.".to_owned(),
+        _ => format!(
+            "Rates are means of {repeats} searches; intervals are 95 % confidence intervals plus the search resolution."
+        ),
     };
     [arrivals.to_owned(), intervals]
         .into_iter()

@@ -222,15 +222,18 @@ impl Capacity {
         let below = failed()
             .filter(|probe| probe.rate_per_second < min)
             .max_by(by_rate);
-        details.push(match below.zip(range.min_rate_interval) {
-            Some((probe, interval)) => {
+        details.extend(match below.zip(range.min_rate_interval) {
+            Some((probe, interval)) => Some(format!(
+                "Minimum rate: {}. {}",
+                with_interval(range, min, interval),
+                self.explain_minimum(probe)
+            )),
+            None => slo.map(|_| {
                 format!(
-                    "Minimum rate: {}. {}",
-                    with_interval(min, interval),
-                    self.explain_minimum(probe)
+                    "The SLO holds down to {}, the lowest rate tried.",
+                    rate(min)
                 )
-            }
-            None => format!("No minimum rate was found down to {}.", rate(min)),
+            }),
         });
         let limited_by = range
             .bottleneck
@@ -243,6 +246,9 @@ impl Capacity {
                 .iter()
                 .map(|evidence| format!("Limited by the {limited_by}: {evidence}.")),
         );
+        if range.bottleneck.limited_by == Some(Resource::Window) {
+            details.extend(self.window_advice.clone());
+        }
         let degraded = self.findings.one_server_down.as_ref();
         details.extend(
             degraded.map(|range| format!("With one server down: {}.", self.maximum(range))),
@@ -433,14 +439,18 @@ impl Capacity {
             (Some(max), Some(_)) if self.header.world == World::Live && range.searches == 1 => {
                 format!("about {} (one search)", rate(max))
             }
-            (Some(max), Some(interval)) => with_interval(max, interval),
+            (Some(max), Some(interval)) => with_interval(range, max, interval),
             (Some(max), None) => format!("at least {}", rate(max)),
             (None, _) => "no rate meets the SLO".to_owned(),
         }
     }
 }
 
-fn with_interval(value: f64, [low, high]: [f64; 2]) -> String {
+/// The interval of a single search is only its resolution, so it is left out.
+fn with_interval(range: &Range, value: f64, [low, high]: [f64; 2]) -> String {
+    if range.searches == 1 {
+        return rate(value);
+    }
     format!("{} ({} to {})", rate(value), short(low), short(high))
 }
 

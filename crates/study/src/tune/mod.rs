@@ -14,6 +14,7 @@ use tidegate_scenario::{Scenario, Slo};
 
 pub use self::confirm::confirm;
 use self::ranking::{Candidate, HEADROOM, THROUGHPUT_SLACK};
+pub(crate) use self::reason::window_advice;
 use self::search::{FINALISTS, Search};
 use self::setting::{OUTSTANDING_ACKS, Setting};
 use crate::lab::Header;

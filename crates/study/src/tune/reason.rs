@@ -1,10 +1,14 @@
-//! Explains a recommendation in one sentence, from what happened at the neighbouring flows.
+//! Explains a recommendation from what happened at the neighbouring flows, and the limits of the window.
+
+use tidegate_report::text::count;
+use tidegate_scenario::Settings;
 
 use super::ranking::{Candidate, HEADROOM, NEGLIGIBLE, THROUGHPUT_SLACK};
 use super::search::Search;
-use super::setting::FlowBudget;
-use crate::document::nanoseconds;
+use super::setting::{FlowBudget, MAX_OUTSTANDING_ACKS, Setting};
+use crate::document::{nanoseconds, rate};
 use crate::sample::Status;
+use crate::workload;
 
 pub(super) fn explain(search: &Search, best: &Candidate) -> String {
     if best.setting.per_group {
@@ -27,15 +31,23 @@ pub(super) fn explain(search: &Search, best: &Candidate) -> String {
     } else {
         best.setting.flow
     };
-    let lower = row().rfind(|one| one.setting.flow < flow);
-    let higher = row().find(|one| one.setting.flow > flow);
+    // The nearest flows may be indistinguishable from the best, which explains nothing.
+    let tied = search.ranking().tied_with(best);
+    let distinct = || row().filter(|one| !tied.contains(&one.setting));
     let compare = |other: &Candidate| {
-        format!(
+        Some(format!(
             "flow {} {}",
             other.setting.flow,
-            drawback(search, best, other)
-        )
+            drawback(search, best, other)?
+        ))
     };
+    let lower = distinct()
+        .rev()
+        .filter(|one| one.setting.flow < flow)
+        .find_map(compare);
+    let higher = distinct()
+        .filter(|one| one.setting.flow > flow)
+        .find_map(compare);
     let FlowBudget {
         total,
         publishers,
@@ -45,11 +57,11 @@ pub(super) fn explain(search: &Search, best: &Candidate) -> String {
         true => format!("the server grants {total}/{publishers} = {share}"),
         false => format!("the server grants a flow of 1 to more than {total} publishers"),
     };
-    let mut clauses: Vec<String> = lower.map(compare).into_iter().collect();
+    let mut clauses: Vec<String> = lower.into_iter().collect();
     if is_capped(best) {
         clauses.push(format!("{grant}, so a higher flow changes nothing"));
     } else {
-        clauses.extend(higher.map(compare));
+        clauses.push(higher.unwrap_or_else(|| "higher flows are no better".to_owned()));
         if search
             .candidates
             .get(&search.baselines[0])
@@ -72,7 +84,7 @@ pub(super) fn explain(search: &Search, best: &Candidate) -> String {
     clauses.join("; ")
 }
 
-fn drawback(search: &Search, best: &Candidate, other: &Candidate) -> String {
+fn drawback(search: &Search, best: &Candidate, other: &Candidate) -> Option<String> {
     // Compare runs with the same seed: `other` may have only the first.
     let first_p99 = |one: &Candidate| {
         one.samples
@@ -80,9 +92,8 @@ fn drawback(search: &Search, best: &Candidate, other: &Candidate) -> String {
             .and_then(|sample| sample.p99_ns)
             .unwrap_or(0.0)
     };
-    let is_tied = || search.ranking().tied_with(best).contains(&other.setting);
-    let is_slower = !is_tied() && first_p99(other) > first_p99(best) * (1.0 + NEGLIGIBLE / 2.0);
-    match other.summary.status {
+    let is_slower = first_p99(other) > first_p99(best) * (1.0 + NEGLIGIBLE / 2.0);
+    Some(match other.summary.status {
         Status::Stall => "stalls this client".to_owned(),
         Status::Failed | Status::Violation => "makes publishers fail".to_owned(),
         Status::Overloaded => "cannot carry the load".to_owned(),
@@ -94,7 +105,7 @@ fn drawback(search: &Search, best: &Candidate, other: &Candidate) -> String {
             "gives up more than {:.0} % of the best throughput",
             THROUGHPUT_SLACK * 100.0
         ),
-        Status::Ok if !is_slower => "is no better".to_owned(),
+        Status::Ok if !is_slower => return None,
         Status::Ok if other.setting.flow < best.setting.flow => {
             "makes messages wait for room in the window".to_owned()
         }
@@ -102,5 +113,50 @@ fn drawback(search: &Search, best: &Candidate, other: &Candidate) -> String {
             "makes messages wait longer for their flow ack".to_owned()
         }
         Status::Ok => "adds queueing delay".to_owned(),
-    }
+    })
+}
+
+/// Explains a load that no window can carry at the measured round-trip time.
+pub(super) fn window_ceiling(search: &Search) -> Option<String> {
+    let settings = &search.scenario.settings;
+    let samples = search.candidates.values().flat_map(|one| &one.samples);
+    let round_trip = samples
+        .filter_map(|sample| sample.min_ack_latency_ns)
+        .reduce(f64::min)?;
+    let budget = FlowBudget::of(settings);
+    let window =
+        u64::from(budget.publishers.max(budget.total.into())) * u64::from(MAX_OUTSTANDING_ACKS);
+    let ceiling = window as f64 * 1e9 / round_trip;
+    let all_fast = settings
+        .publishers
+        .iter()
+        .all(|group| group.client.is_fast_ingest());
+    (all_fast && ceiling * f64::from(settings.stream.count) < workload::total_rate(settings)?).then(|| {
+        format!(
+            "The server lets these publishers have {} messages in flight per stream: at most {} at a round trip of {}. Use more streams, or shorten the round trip.",
+            count(window), rate(ceiling), nanoseconds(round_trip)
+        )
+    })
+}
+
+/// How fast-ingest publishers can get a larger window, given what the server grants.
+pub(crate) fn window_advice(settings: &Settings) -> Option<String> {
+    let current = Setting::current(settings).filter(|current| !current.per_group)?;
+    let share = FlowBudget::of(settings).share;
+    Some(
+        match (
+            current.flow < share,
+            current.outstanding_acks < MAX_OUTSTANDING_ACKS,
+        ) {
+            (true, _) => format!(
+                "The server would grant a flow of up to {share}; `tidegate tune` finds the best."
+            ),
+            (false, true) => format!(
+                "The server caps the flow at {share}; use {MAX_OUTSTANDING_ACKS} outstanding acks, or more streams."
+            ),
+            (false, false) => format!(
+                "The server caps the flow at {share}, and outstanding acks are at their maximum; use more streams."
+            ),
+        },
+    )
 }

@@ -36,13 +36,14 @@ impl Study for Tuning {
                 )
             });
             document.details.push(format!(
-                "Closest: {} ({problem}).",
+                "Closest: {}; {problem}.",
                 self.describe(closest.setting)
             ));
             let hopeless = sample::below_round_trip(
                 &self.slo,
                 self.candidates.iter().flat_map(|one| &one.samples),
             );
+            let hopeless = hopeless.or_else(|| super::reason::window_ceiling(&self.search));
             document.details.push(hopeless.unwrap_or_else(|| {
                 "`tidegate capacity` shows which rates are possible, and what limits them."
                     .to_owned()

@@ -11,6 +11,7 @@ use crate::workload;
 
 /// ADR-50, "Flow Control", allows no other values.
 pub(super) const OUTSTANDING_ACKS: [u8; 3] = [1, 2, 3];
+pub(super) const MAX_OUTSTANDING_ACKS: u8 = OUTSTANDING_ACKS[2];
 const SIM_FLOWS: [u16; 20] = [
     1, 2, 3, 4, 6, 8, 12, 16, 24, 35, 50, 70, 100, 150, 220, 330, 500, 1_500, 5_000, 15_000,
 ];
