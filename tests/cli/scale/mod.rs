@@ -469,7 +469,7 @@ fn unused_threads_are_reported() {
             "10",
             "--json",
         ])
-        .env("NATS_SERVER", server_binary().path)
+        .env("NATS_SERVER", server_binary())
         .spawn();
     let out = wait(run.unwrap()).expect(0).out;
     assert!(out.contains("used 1 of 4 requested threads"), "{out}");
