@@ -442,7 +442,7 @@ impl RunResult {
         result.derive();
         if !record.partial {
             if result.config.format >= 2 {
-                result.fail_on(|code| crate::warning::SEVERE.contains(&code));
+                result.fail_on(|code| warning::SEVERE.contains(&code));
             }
             result.enforce_slo();
         }

@@ -22,6 +22,10 @@ pub(super) struct Cadence {
     messages: f64,
     /// Bounds the typical gap, so that repeated stalls or bursts are not mistaken for a low rate.
     max_gap_ns: f64,
+    /// A larger difference between neighbouring buckets is a real change of rate.
+    max_jitter: f64,
+    /// The first event may come at time zero, whereas an ack covers the time before it.
+    starts_at_once: bool,
 }
 
 impl Cadence {
@@ -43,7 +47,10 @@ impl Cadence {
             .iter()
             .filter(|group| group.client.is_atomic());
         let batches = atomic.map(|group| f64::from(group.messages));
-        Self::new(run, batches.chain(run.granted_flow()).fold(1.0, f64::max))
+        Self {
+            starts_at_once: false,
+            ..Self::new(run, batches.chain(run.granted_flow()).fold(1.0, f64::max))
+        }
     }
 
     fn new(run: &RunResult, messages: f64) -> Self {
@@ -59,6 +66,8 @@ impl Cadence {
         Self {
             messages: if in_lockstep { round } else { messages },
             max_gap_ns: 2.0 * gap_ns,
+            max_jitter: (2.0 * round).max(RESOLUTION as f64),
+            starts_at_once: true,
         }
     }
 
@@ -86,13 +95,19 @@ impl Cadence {
                 || (gap == 1 && count(from, to) >= RESOLUTION as f64 * self.messages)
         };
         let is_steady = |&a: &usize, &b: &usize| {
-            b - a <= PAUSE * gap && !is_resolved(a, a) && !is_resolved(b, b)
+            b - a <= PAUSE * gap
+                && !is_resolved(a, a)
+                && !is_resolved(b, b)
+                && (gap > 1 || (buckets[a].2 - buckets[b].2).abs() <= self.max_jitter)
         };
         for stretch in events.chunk_by(is_steady) {
             let last = stretch[stretch.len() - 1];
-            // The first event counts as following a typical gap, even at the start of the run.
+            // The first event counts as following a typical gap.
             let mut from = (stretch[0] + 1).saturating_sub(gap);
             let mut from_ns = buckets[stretch[0]].0 as f64 - (gap - 1) as f64 * width;
+            if !self.starts_at_once {
+                from_ns = from_ns.max(0.0);
+            }
             for (index, &to) in stretch.iter().enumerate() {
                 let ends = stretch.get(index + 1).is_none_or(|next| {
                     2 * (next - to) > gap && is_resolved(from, to) && is_resolved(to + 1, last)
@@ -132,6 +147,8 @@ mod tests {
         Cadence {
             messages: 1.0,
             max_gap_ns: 2e9 * period,
+            max_jitter: 12.0,
+            starts_at_once: true,
         }
         .rates(&buckets)
     }
