@@ -294,10 +294,11 @@ fn names_cannot_leave_their_place_on_the_page() {
 
 #[test]
 fn slower_consumers_are_a_regression() {
-    let sides = [(1_000.0, 500.0), (3_000.0, 250.0)].map(|(latency_us, delivered)| {
+    // At a third of the rate, messages wait three times as long for their flow ack.
+    let sides = [(300.0, 500.0), (100.0, 250.0)].map(|(rate, delivered)| {
         let mut group = tidegate_observe::measure::ConsumerSummary::default();
         group.delivered_per_second = delivered;
-        group.end_to_end_latency_ns = run(latency_us, 100.0).ack_latency_ns;
+        group.end_to_end_latency_ns = run(1_000.0, rate).ack_latency_ns;
         let mut one = run(1_000.0, 100.0);
         one.consumers = vec![group];
         SideDigest::of(&side("side", vec![one; 2]))
@@ -330,4 +331,18 @@ fn the_path_of_a_calibration_is_not_a_setting() {
     new.config.calibration = Some("./cluster.toml".to_owned());
     new.config_hash.clear();
     assert_eq!(settings::differing_settings(&base, &new), None);
+}
+
+#[test]
+fn wide_intervals_stay_readable() {
+    let one = run(1_000.0, 100.0);
+    let mut row = of(vec![one.clone()], vec![one]).rows.remove(0);
+    for (ends, shown) in [
+        ([-0.2, 0.3], "-20 to +30 %"),
+        ([-0.2, 19.0], "-20 % to x 20"),
+        ([-1.0, 1e40], "too few runs"),
+    ] {
+        row.interval = Some(ends);
+        assert_eq!(text::interval(&row), shown);
+    }
 }

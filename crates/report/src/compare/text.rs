@@ -105,13 +105,17 @@ fn put_rows<M: Copy + Into<AnyMetric>>(
 pub(super) fn interval<M: Copy + Into<AnyMetric>>(row: &Row<M>) -> String {
     match row.interval {
         None => "none".to_owned(),
-        Some([low, high]) => format!(
-            "{} to {}",
-            row.kind().format_change(low),
-            row.kind().format_change(high)
-        )
-        .replace(" % to", " to")
-        .replace(" pp to", " to"),
+        Some([low, high]) if low < -0.99 && high > 99.0 => "too few runs".to_owned(),
+        Some(ends) => {
+            let [low, high] = ends.map(|end| row.kind().format_change(end));
+            // A unit that both ends share is written once.
+            match low.split_once(' ') {
+                Some((number, unit)) if high.ends_with(unit) && number != "x" => {
+                    format!("{number} to {high}")
+                }
+                _ => format!("{low} to {high}"),
+            }
+        }
     }
 }
 
