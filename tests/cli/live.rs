@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::process::Child;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -237,12 +238,9 @@ fn a_live_run_that_is_not_as_expected_can_be_repeated() {
     servers.stop().unwrap();
 }
 
-#[test]
-fn a_message_that_vanishes_makes_a_violation() {
-    let servers = local_server();
-    let url = servers.urls()[0].clone();
-    let sandbox = Sandbox::with(&[("live.toml", LIVE)]);
-    let (proxy, _, release) = hold_responses(&url, "$FI");
+/// Starts a run, and returns once it has stored a message. Its acks are held until the flag is set.
+fn start_held_run(sandbox: &Sandbox, url: &str) -> (Child, Arc<AtomicBool>) {
+    let (proxy, _, release) = hold_responses(url, "$FI");
     let arguments = [
         "live",
         "live.toml",
@@ -253,7 +251,16 @@ fn a_message_that_vanishes_makes_a_violation() {
         "publishers.0.ack_timeout=1m",
     ];
     let child = sandbox.command(&arguments).spawn().unwrap();
-    until_messages(&url);
+    until_messages(url);
+    (child, release)
+}
+
+#[test]
+fn a_message_that_vanishes_makes_a_violation() {
+    let servers = local_server();
+    let url = servers.urls()[0].clone();
+    let sandbox = Sandbox::with(&[("live.toml", LIVE)]);
+    let (child, release) = start_held_run(&sandbox, &url);
     let deleted = request(&url, "$JS.API.STREAM.MSG.DELETE.CLI", "{\"seq\":1}");
     assert_eq!(deleted.unwrap()["success"], true);
     release.store(true, Ordering::SeqCst);
@@ -278,18 +285,7 @@ fn a_stream_that_others_publish_to_stays() {
     let servers = local_server();
     let url = servers.urls()[0].clone();
     let sandbox = Sandbox::with(&[("live.toml", LIVE)]);
-    let (proxy, _, release) = hold_responses(&url, "$FI");
-    let arguments = [
-        "live",
-        "live.toml",
-        "--servers",
-        &proxy,
-        "--json",
-        "--set",
-        "publishers.0.ack_timeout=1m",
-    ];
-    let child = sandbox.command(&arguments).spawn().unwrap();
-    until_messages(&url);
+    let (child, release) = start_held_run(&sandbox, &url);
     assert!(request(&url, "cli.x", "not of this run").unwrap()["seq"].is_u64());
     release.store(true, Ordering::SeqCst);
     let result = wait(child).document();
