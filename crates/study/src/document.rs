@@ -113,7 +113,11 @@ impl Document {
         Self {
             header: header.clone(),
             title,
-            answer: format!("PARTIAL: stopped after {} runs", count(header.runs as u64)),
+            answer: format!(
+                "PARTIAL: stopped after {} {}",
+                count(header.runs as u64),
+                if header.runs == 1 { "run" } else { "runs" }
+            ),
             success: false,
             warnings: Vec::new(),
             charts: Vec::new(),

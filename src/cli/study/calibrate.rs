@@ -23,11 +23,11 @@ Examples:
   tidegate calibrate --local 3 --check cluster.toml
   tidegate tune --publishers 40 --rtt 8ms --calibration cluster.toml
 
-Saturates the servers with one-second runs for about four minutes, on temporary streams, and then fits the
-simulator's costs to the results. The servers and this machine should be otherwise idle.
+Saturates the servers with one-second runs for about four minutes, on temporary streams, and then
+fits the simulator's costs to the results. The servers and this machine should be otherwise idle.
 
-Exits with 1, and writes no calibration, if the runs scatter by more than 25 % or the simulator's median
-throughput error exceeds 25 %. The same limits apply to --check.";
+Exits with 1, and writes no calibration, if the runs scatter by more than 25 % or the simulator's
+median throughput error exceeds 25 %. The same limits apply to --check.";
 
 const MAX_REPORT_BYTES: u64 = 4 << 20;
 

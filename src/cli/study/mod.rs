@@ -33,9 +33,10 @@ Examples:
   tidegate tune --publishers 4 --local 3
   tidegate tune --publishers 4 --local 3 --confirm
 
-With a rate, the best setting has the lowest response time p99 among those that also carry 20 % more
-load. Without one, it has the lowest ack latency p99 within 5 % of the best throughput. If the scenario
-has faults, the ack timeout and ping interval are tuned too. A setting that stalls is never recommended.
+With a rate, the best setting has the lowest response time p99 among those that also carry 20 %
+more load. Without one, it has the lowest ack latency p99 within 5 % of the best throughput. If
+the scenario has faults, the ack timeout and ping interval are tuned too. A setting that stalls is
+never recommended.
 
 Runs in the simulator unless --local, --servers or --context is given.
 Exits with 1, and shows the closest setting, if none meets the objective.";
@@ -46,22 +47,23 @@ Examples:
   tidegate capacity --rtt 5ms --slo 'p99<100ms,loss=0' --vary publishers=1..16:x2
   tidegate capacity --publishers 16 --slo 'p99<50ms' --local 3
 
-An SLO can bound any percentile (p50, p99.9, max), api_p99, throughput, loss, gap_rate and longest_wait;
-on real servers also e2e_p99, delivery_rate and backlog.
-Without one, capacity is the highest rate that is carried. A latency SLO also has a minimum rate, because
-at low rates a message waits for the next flow ack.
+An SLO can bound any percentile (p50, p99.9, max), api_p99, throughput, loss, gap_rate and
+longest_wait; on real servers also e2e_p99, delivery_rate and backlog. Without one, capacity is
+the highest rate that is carried. A latency SLO also has a minimum rate, because at low rates a
+message waits for the next flow ack.
 
-Runs in the simulator unless --local, --servers or --context is given. The search overloads its target.
-Exits with 1, and shows the closest rate, if none meets the SLO.";
+Runs in the simulator unless --local, --servers or --context is given. The search overloads its
+target. Exits with 1, and shows the closest rate, if none meets the SLO.";
 
 const SWEEP_HELP: &str = "\
 Examples:
   tidegate sweep --vary flow=10,50,200 --vary network.latency=1ms,5ms
   tidegate sweep --publishers 4 --duration 2s --vary size=128..8KiB:x4 --local 1
 
-KEY is a scenario key as for --set, or one of publishers, size, replicas, rate, rtt, flow, outstanding-acks.
-VALUES lists values and ranges: 1..3, 10..100:10 (a step) or 1ms..16ms:x2 (a factor). A sweep has at most
-100,000 runs. After Ctrl-C, the same command resumes from its results folder.
+KEY is a scenario key as for --set, or one of publishers, size, replicas, rate, rtt, flow,
+outstanding-acks. VALUES lists values and ranges: 1..3, 10..100:10 (a step) or 1ms..16ms:x2 (a
+factor). A sweep has at most 100,000 runs. After Ctrl-C, the same command resumes from its results
+folder.
 
 Runs in the simulator unless --local, --servers or --context is given.
 Exits with 1 if every point fails, is overloaded or misses the SLO.";
