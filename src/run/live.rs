@@ -208,13 +208,6 @@ impl LiveRun<'_, '_> {
         };
         record.partial |= !shards.problems.is_empty();
         record.notes.extend_from_slice(&shards.problems);
-        if !shards.problems.is_empty() {
-            // Publishers that are missing or were stopped would count as starved.
-            record.summary.fairness = None;
-            for group in &mut record.summary.groups {
-                group.fairness = None;
-            }
-        }
         record.cost = stopwatch.stop(record.summary.totals.published, record.summary.duration_ns);
         if let Ok(LiveOutcome {
             generator: Some(stats),
@@ -233,10 +226,11 @@ impl LiveRun<'_, '_> {
             .await;
         }
         let consumers = outcome.as_ref().map(|outcome| outcome.consumers.clone());
-        self.result = Some(RunResult::with_consumers(
+        let result = self.result.insert(RunResult::with_consumers(
             record,
             consumers.unwrap_or_default(),
         ));
+        result.note_lost_generators(&shards.problems);
         outcome?;
         match shards.problems.into_iter().next() {
             Some(reason) if !self.options.cancel.is_cancelled() => Err(LiveError::System {

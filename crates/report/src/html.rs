@@ -141,7 +141,7 @@ fn verdict(page: &mut String, result: &RunResult) {
         "<section class=\"verdict {tone}\">\n<strong>{}</strong> {said}\n",
         outcome(result)
     );
-    if result.partial {
+    if result.partial && !result.has_warning(crate::Warning::GENERATOR_LOST) {
         page.push_str(
             "<p>The time limit, a signal or an environment failure ended the run early. The \
              results cover the time until then.</p>\n",

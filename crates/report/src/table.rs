@@ -192,7 +192,9 @@ fn headline(result: &RunResult) -> String {
 }
 
 fn partial(result: &RunResult, paint: Painter) -> String {
-    if is_open(result) {
+    if result.has_warning(crate::Warning::GENERATOR_LOST) {
+        paint.notable("  part of the load is missing")
+    } else if is_open(result) {
         paint.notable("  ended early, no failures until then")
     } else if result.partial {
         paint.notable("  partial: ended early")

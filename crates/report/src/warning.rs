@@ -1,12 +1,12 @@
 //! Warnings: the ways in which a run did not do, or did not measure, what was asked.
 
-use tidegate_model::nats::header::Status;
+use tidegate_model::nats::header::{MESSAGE_ID, Status};
 use tidegate_observe::measure::GeneratorStats;
 use tidegate_scenario::{Arrival, ClientKind, MomentShare, Publishers, Warning};
 
-use crate::RunResult;
 use crate::load::Shortfall;
 use crate::text::{byte_size, count, duration, percent};
+use crate::{RunResult, World};
 
 /// The codes that fail a run from scenario format 2 on.
 pub(crate) const SEVERE: [&str; 2] = [Warning::LOAD_NOT_CARRIED, Warning::ACKNOWLEDGED_LOSS];
@@ -15,6 +15,22 @@ impl RunResult {
     /// Whether the run has a warning with this code.
     pub fn has_warning(&self, code: &str) -> bool {
         self.warnings.iter().any(|warning| warning.code == code)
+    }
+
+    /// Records why workers or threads were lost or stopped, if any were, and withdraws the figures that
+    /// assume the whole load.
+    pub fn note_lost_generators(&mut self, reasons: &[String]) {
+        let Some(reasons) = listed(reasons.iter().cloned()) else {
+            return;
+        };
+        self.warnings
+            .retain(|warning| warning.code != Warning::NOTHING_MEASURED);
+        self.warnings
+            .insert(0, Warning::new(Warning::GENERATOR_LOST, reasons));
+        (self.offered_per_second, self.fairness) = (None, None);
+        for group in &mut self.groups {
+            group.fairness = None;
+        }
     }
 
     /// Turns every warning that `expect.warnings` does not permit into an unmet expectation.
@@ -112,6 +128,7 @@ fn unacknowledged_loss(run: &RunResult) -> Option<String> {
     let how = match (totals.lost, totals.acknowledged_lost) {
         (None, _) => "reported missing",
         _ if run.is_fire_and_forget() => "lost; fire-and-forget publishers are not notified",
+        _ if repeats_message_ids(run) => "lost, or dropped as duplicates of a repeated message ID",
         (_, None) => "lost and may not have been acknowledged",
         (_, Some(_)) => "lost without being acknowledged",
     };
@@ -121,6 +138,16 @@ fn unacknowledged_loss(run: &RunResult) -> Option<String> {
             part_of(lost, totals.published, "published")
         )
     })
+}
+
+/// Unlike the simulator, a read-back cannot distinguish deduplication from loss.
+fn repeats_message_ids(run: &RunResult) -> bool {
+    let mut rules = run
+        .config
+        .publishers
+        .iter()
+        .flat_map(|group| &group.headers);
+    run.world == World::Live && rules.any(|rule| rule.name == MESSAGE_ID)
 }
 
 fn nothing_measured(run: &RunResult) -> Option<String> {

@@ -31,12 +31,14 @@ impl Warning {
     pub const LOAD_CUT_SHORT: &str = "load-cut-short";
     /// The load generator was CPU-bound or starved of CPU.
     pub const GENERATOR_SATURATED: &str = "generator-saturated";
+    /// A worker or generator thread was lost or stopped during the load.
+    pub const GENERATOR_LOST: &str = "generator-lost";
     /// Publishers may have more in flight than the ingest queue holds.
     pub const WINDOW_EXCEEDS_QUEUE: &str = "window-exceeds-queue";
     /// A simulation is outside the range that its calibration file measured.
     pub const EXTRAPOLATED: &str = "extrapolated";
 
-    pub(crate) const CODES: [&str; 10] = [
+    pub(crate) const CODES: [&str; 11] = [
         Self::LOAD_NOT_CARRIED,
         Self::CONSUMERS_BEHIND,
         Self::ACKNOWLEDGED_LOSS,
@@ -45,6 +47,7 @@ impl Warning {
         Self::NOTHING_MEASURED,
         Self::LOAD_CUT_SHORT,
         Self::GENERATOR_SATURATED,
+        Self::GENERATOR_LOST,
         Self::WINDOW_EXCEEDS_QUEUE,
         Self::EXTRAPOLATED,
     ];

@@ -249,7 +249,8 @@ fn a_lost_worker_makes_a_live_run_partial() {
         (&result["partial"], &result["violations"]),
         (&json!(true), &json!([]))
     );
-    assert_eq!(result["fairness"], Value::Null);
+    assert_eq!(result["warnings"][0]["code"], "generator-lost");
+    assert!(result["fairness"].is_null() && result["offered_per_second"].is_null());
     let notes = result["notes"].to_string();
     assert!(
         notes.contains("worker doomed was lost") && notes.contains("worker survivor was stopped"),
@@ -337,6 +338,7 @@ fn the_loss_of_the_control_server_is_named() {
     pool.control.stop().unwrap();
     let notes = command.wait().expect(3).document()["notes"].to_string();
     assert!(notes.contains("control server: connection lost"), "{notes}");
+    assert!(notes.contains("messages of the lost publishers"), "{notes}");
 }
 
 #[test]

@@ -103,6 +103,7 @@ impl ReadBack {
 pub(crate) struct Reader {
     batches: BTreeMap<BatchNumber, Seen>,
     foreign: u64,
+    of_lost_shards: u64,
     read: u64,
     probes: u64,
     short: BTreeMap<u32, u64>,
@@ -129,6 +130,7 @@ impl Reader {
         self.read += 1;
         let Some(batch) = history.find(identity.publisher, identity.batch) else {
             self.foreign += u64::from(!history.has_lost_shards);
+            self.of_lost_shards += u64::from(history.has_lost_shards);
             return None;
         };
         let seen = self.batches.entry(batch).or_default();
@@ -188,6 +190,9 @@ impl Reader {
             seen.compare(number, record, may_repeat, &mut result);
         }
         missing.finish(&self.short, &mut result);
+        if self.of_lost_shards > 0 {
+            result.notes.push(format!("the read-back also found {} messages of the lost publishers, which cannot be verified", self.of_lost_shards));
+        }
         result
     }
 }

@@ -4,13 +4,16 @@ use tidegate_core::units::Span;
 use tidegate_scenario::{Arrival, Publishers};
 
 use super::lines::{Points, rates_of};
-use crate::RunResult;
+use crate::{RunResult, Warning};
 
 /// A larger staggered group is estimated from this many evenly spaced publishers.
 const MAX_SAMPLES: u32 = 200;
 
 /// The legend entry and line for the offered rate, if it is known.
 pub(super) fn line(result: &RunResult) -> Option<(&'static str, Points)> {
+    if result.has_warning(Warning::GENERATOR_LOST) {
+        return None;
+    }
     let groups = &result.config.publishers;
     let open: Vec<_> = groups
         .iter()
