@@ -76,6 +76,7 @@ soak: release soak-timing soak-clients ## Run the randomised tests and fuzz targ
 	  TIDEGATE_SCENARIO_SEEDS=$(SCENARIO_SEEDS) TIDEGATE_LANE_SEEDS=$(LANE_SEEDS) \
 	  TIDEGATE_TURMOIL_STEPS=1000000000 $(CARGO) test --locked --release --test sim --test wire
 	$(CARGO) test --locked --release --test sim hunt:: -- --ignored --nocapture
+	$(CARGO) test --locked --release --test cli released_api:: -- --ignored
 	TIDEGATE_RANDOM_OPERATIONS=$(RANDOM_OPERATIONS) TIDEGATE_RANDOM_CLUSTER_OPERATIONS=$(RANDOM_CLUSTER_OPERATIONS) \
 	  $(CARGO) test --locked --release --test live random::
 	for version in $(RELEASES); do for replicas in 1 3; do \

@@ -11,9 +11,9 @@ use std::process::Command;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
-use tidegate::scenario::{Lane, Scenario};
-use tidegate::seed::Seed;
-use tidegate::sim::{RunControl, run};
+use tidegate_core::seed::Seed;
+use tidegate_scenario::{Lane, Scenario};
+use tidegate_sim::sim::{RunControl, run};
 
 const ROUNDS: usize = 5;
 /// Interleaved pairs of runs per ratio.

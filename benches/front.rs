@@ -7,10 +7,10 @@
 use std::fmt::Write as _;
 use std::time::Instant;
 
-use tidegate::machine::Time;
-use tidegate::server::front::{FrontAction, InMemoryServer, Options};
-use tidegate::server::message::ConnectionId;
-use tidegate::server::{Server, ServerModel, Source};
+use tidegate_core::machine::Time;
+use tidegate_model::server::front::{FrontAction, InMemoryServer, Options};
+use tidegate_model::server::message::ConnectionId;
+use tidegate_model::server::{Server, ServerModel, Source};
 
 const ROUNDS: usize = 5;
 const PAYLOAD_BYTES: usize = 1_024;

@@ -12,12 +12,12 @@ use std::process::ExitCode;
 
 use jetstream_extra::batch_publish_fast::{FastPublishExt, GapMode};
 use rustix::time::{ClockId, clock_gettime};
-use tidegate::live::{
+use tidegate_core::seed::Seed;
+use tidegate_driver::watch::Observers;
+use tidegate_live::{
     Ceilings, Interrupts, LocalServers, Options, RunOptions, SearchPaths, Target, find_server,
 };
-use tidegate::scenario::Scenario;
-use tidegate::seed::Seed;
-use tidegate::watch::Observers;
+use tidegate_scenario::Scenario;
 
 const ROUNDS: usize = 7;
 const MESSAGES: u32 = 500_000;
@@ -59,11 +59,11 @@ async fn generator(urls: &[String], client: &str, watched: bool) -> Result<f64, 
         say: |_| {},
     };
     let before = cpu_ns();
-    let mut observers: Vec<&mut dyn tidegate::event::Observer> = Vec::new();
+    let mut observers: Vec<&mut dyn tidegate_model::event::Observer> = Vec::new();
     if watched {
         observers.push(&mut watch);
     }
-    let run = tidegate::live::run(
+    let run = tidegate_live::run(
         &scenario,
         &target,
         &mut observers,

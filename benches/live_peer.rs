@@ -18,8 +18,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
-use tidegate::live::{Clock, LocalServers, Options, SearchPaths, Target, find_server};
 use tidegate::{RunResult, Scenario};
+use tidegate_live::{Clock, LocalServers, Options, SearchPaths, Target, find_server};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 

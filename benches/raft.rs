@@ -8,8 +8,8 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Instant;
 
-use tidegate::machine::{Machine, Time};
-use tidegate::raft::{Action, Entry, Input, Message, Node, NodeId, Settings, State, Term};
+use tidegate_core::machine::{Machine, Time};
+use tidegate_model::raft::{Action, Entry, Input, Message, Node, NodeId, Settings, State, Term};
 
 const ROUNDS: usize = 5;
 const LATENCY: Time = Time::from_micros(100);

@@ -13,9 +13,9 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use jetstream_extra::batch_publish_fast::{FastPublishExt, GapMode};
-use tidegate::scenario::{Lane, Scenario, Substrate};
-use tidegate::seed::Seed;
-use tidegate::sim::{RunControl, run};
+use tidegate_core::seed::Seed;
+use tidegate_scenario::{Lane, Scenario, Substrate};
+use tidegate_sim::sim::{RunControl, run};
 
 type Failure = Box<dyn Error + Send + Sync>;
 

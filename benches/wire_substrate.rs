@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use jetstream_extra::batch_publish_fast::{FastPublishExt, GapMode};
 use rustix::time::{ClockId, clock_gettime};
-use tidegate::machine::Time;
-use tidegate::seed::Seed;
-use tidegate::sim::SimError;
-use tidegate::sim::substrate::{
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
+use tidegate_sim::sim::SimError;
+use tidegate_sim::sim::substrate::{
     EventSubstrate, LinkSettings, Links, Progress, Substrate, isolated,
 };
 

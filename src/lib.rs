@@ -1,7 +1,7 @@
 //! Simulate and load-test NATS JetStream batch publishing (ADR-50).
 //!
 //! [`run()`] takes a [`Scenario`], a [`Target`] and [`RunOptions`], and returns the [`RunResult`] that the
-//! command line prints with `--json`.
+//! command line prints with `--json`. The types of their fields are in [`types`].
 //!
 //! # In the simulator
 //!
@@ -58,13 +58,12 @@
 #[doc(hidden)]
 pub mod cli;
 mod hunt;
-mod internals;
 mod run;
 
 pub use hunt::{HuntOptions, hunt};
-#[doc(hidden)]
-pub use internals::*;
 pub use run::{Cancel, Cluster, Error, RunOptions, Target, run};
+#[doc(hidden)]
+pub use tidegate_compat::*;
 #[doc(inline)]
 pub use tidegate_core::diagram;
 #[doc(inline)]
@@ -79,3 +78,24 @@ pub use tidegate_model::nats::GapMode;
 pub use tidegate_report::{RunResult, Verdict};
 #[doc(inline)]
 pub use tidegate_scenario::{InputError, Lane, Scenario, Substrate};
+
+/// The types that appear in the fields and methods of [`Scenario`], [`RunResult`] and the rest of this API.
+///
+/// ```
+/// use tidegate::types::scenario::{ProfileName, Publishers};
+///
+/// let mut scenario = tidegate::Scenario::read("sims/nats/quickstart.toml")?;
+/// scenario.settings.publishers = vec![Publishers { profile: ProfileName::Go, ..Publishers::default() }];
+/// # Ok::<(), tidegate::Error>(())
+/// ```
+///
+/// Paths without `types`, such as `tidegate::scenario`, keep the shapes of 0.1.0 for existing programs.
+pub mod types {
+    pub use tidegate_core::{machine, seed, units};
+    pub use tidegate_live::{Connector, LiveError};
+    pub use tidegate_model::batch::fast::knobs;
+    pub use tidegate_model::{event, nats};
+    pub use tidegate_observe::{judge, measure};
+    pub use tidegate_report as report;
+    pub use tidegate_scenario as scenario;
+}

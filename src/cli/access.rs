@@ -11,9 +11,9 @@ use clap::{Args, ValueHint};
 use super::address::{ENVIRONMENT, named};
 use super::credential::{Environment, Setting};
 use super::exit::Failure;
-use crate::live::{Access, Connector, Identity, LiveError};
-use crate::scenario::InputError;
 use layer::Layer;
+use tidegate_live::{Access, Connector, Identity, LiveError};
+use tidegate_scenario::InputError;
 
 #[derive(Args, Debug, Default)]
 #[command(next_help_heading = "Authentication and TLS")]

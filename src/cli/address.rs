@@ -3,7 +3,7 @@
 //! Other processes can read arguments, so only URLs from the environment may contain credentials.
 
 use super::exit::Failure;
-use crate::live::without_credentials;
+use tidegate_live::without_credentials;
 
 /// The argument that selects `NATS_URL`.
 pub(super) const ENVIRONMENT: &str = "env";

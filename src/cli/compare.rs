@@ -6,8 +6,8 @@ use clap::{Args, ValueHint};
 
 use super::Failure;
 use super::{print, results};
-use crate::report::chart::{self, MOST_SIDES};
-use crate::report::{
+use tidegate_report::chart::{self, MOST_SIDES};
+use tidegate_report::{
     AnyMetric, Comparison, Finding, Rules, Side, SideDigest, compare_digests, comparison_page,
     comparison_table, write_atomically,
 };

@@ -15,13 +15,14 @@ use super::interrupt::Interrupt;
 use super::print;
 use super::progress::Progress;
 use super::server::check_version;
-use crate::conform::vector::VectorFile;
-use crate::conform::{
-    self, Address, Against, Options, Outcome, Pace, Stop, Summary, parse, record_all, run,
+use tidegate_conform::vector::VectorFile;
+use tidegate_conform::{
+    self as conform, Address, Against, Options, Outcome, Pace, Stop, Summary, parse, record_all,
+    run,
 };
-use crate::report::{AtomicFile, shell_word};
-use crate::scenario::InputError;
 use tidegate_model::nats::version::Release;
+use tidegate_report::{AtomicFile, shell_word};
+use tidegate_scenario::InputError;
 
 /// Runs of at least this many seconds print an estimate first.
 const ANNOUNCE_SECONDS: u64 = 3;

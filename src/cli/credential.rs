@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use super::files;
-use crate::scenario::InputError;
+use tidegate_scenario::InputError;
 
 /// Size limit of a context, credentials, seed or PEM file.
 const MAX_MEBIBYTES: u64 = 1;

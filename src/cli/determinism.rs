@@ -15,11 +15,11 @@ use super::print;
 use super::sim::{Job, Jobs, SimArguments, replay};
 use super::source;
 use super::workload::WorkloadArguments;
-use crate::seed::Seed;
-use crate::sim::determinism::{
+use tidegate_core::seed::Seed;
+use tidegate_sim::sim::determinism::{
     Difference, TraceWriter, compare, trace_from_a_process, trace_in_a_thread,
 };
-use crate::sim::{RunControl, run};
+use tidegate_sim::sim::{RunControl, run};
 
 #[derive(Args, Debug)]
 pub(super) struct TraceArguments {
@@ -68,7 +68,7 @@ pub(super) fn check_determinism(
     let partial = interrupt.signal().is_some();
     if arguments.json {
         let document = serde_json::json!({
-            "format": crate::report::FORMAT,
+            "format": tidegate_report::FORMAT,
             "checked": all,
             "partial": partial,
         });

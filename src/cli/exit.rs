@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use crate::Error;
-use crate::live::LiveError;
-use crate::scenario::InputError;
+use tidegate_live::LiveError;
+use tidegate_scenario::InputError;
 
 /// Why a command failed. It is printed on stderr and determines the exit code.
 #[derive(Debug, thiserror::Error)]

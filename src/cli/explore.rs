@@ -9,9 +9,9 @@ use super::conform::{ConformArguments, failure};
 use super::files;
 use super::print;
 use super::progress::Progress;
-use crate::conform::random::{Random, Tally, explore as play};
-use crate::conform::{Against, Failed, Options, Skipped, Summary, model_for};
-use crate::report::AtomicFile;
+use tidegate_conform::random::{Random, Tally, explore as play};
+use tidegate_conform::{Against, Failed, Options, Skipped, Summary, model_for};
+use tidegate_report::AtomicFile;
 
 /// Runs random operations on the model and the target, and compares the responses.
 pub(super) fn explore(

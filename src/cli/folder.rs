@@ -10,8 +10,8 @@ use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Failure;
-use crate::report::{RunLane, Unfinished, World, place, resolved};
-use crate::scenario::{Scenario, config_hash};
+use tidegate_report::{RunLane, Unfinished, World, place, resolved};
+use tidegate_scenario::{Scenario, config_hash};
 
 /// The name of the result file in a folder.
 pub(super) const RESULT_FILE: &str = "result.json";

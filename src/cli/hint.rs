@@ -3,7 +3,7 @@
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Error};
 
-use crate::scenario::paths_of_key;
+use tidegate_scenario::paths_of_key;
 
 pub(super) const QUOTE_COMMAND: &str = "if it is part of the --exec command, quote the whole command, as in --exec 'python3 publish.py'";
 

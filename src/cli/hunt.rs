@@ -20,9 +20,9 @@ use super::scale::PoolArguments;
 use super::workload::WorkloadArguments;
 use super::{Failure, files, print, progress};
 use crate::hunt::{LIVE_COMMAND, NatsSpace, SERVER_ONLY, file_name};
-use crate::report::{escape_html, printable, shell_word, write_atomically};
-use crate::scenario::{ProfileName, Scenario, synonyms};
-use crate::units::Span;
+use tidegate_core::units::Span;
+use tidegate_report::{escape_html, printable, shell_word, write_atomically};
+use tidegate_scenario::{ProfileName, Scenario, synonyms};
 
 const REPORT_FILE: &str = "hunt.json";
 /// The workload flags that hunt refuses.

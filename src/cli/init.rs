@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueHint};
 
 use super::{Failure, files, print, source};
-use crate::scenario::{LiveServers, RunsIn, Scenario, ScenarioText};
+use tidegate_scenario::{LiveServers, RunsIn, Scenario, ScenarioText};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -10,9 +10,9 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use super::Failure;
-use crate::live::hangup_counts;
-use crate::report::discard_unfinished;
 use crate::{Cancel, Error};
+use tidegate_live::hangup_counts;
+use tidegate_report::discard_unfinished;
 
 /// The signal that the process received, if any.
 #[derive(Clone, Debug, Default)]

@@ -15,8 +15,8 @@ use tidegate_study::{Sample, StudyError, Trial};
 
 use super::Failure;
 use crate::hunt::NatsSpace;
-use crate::scenario::{RunsIn, Slo};
 use crate::{Cancel, InputError, RunOptions, Target};
+use tidegate_scenario::{RunsIn, Slo};
 
 /// A job is data: it carries no secret, command or path.
 #[derive(Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use crate::scenario::{Lane, Settings, Substrate};
+use tidegate_scenario::{Lane, Settings, Substrate};
 
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(super) struct LaneArguments {
@@ -66,8 +66,8 @@ impl LaneArguments {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Scenario;
     use clap::Parser;
+    use tidegate_scenario::Scenario;
 
     #[derive(Parser)]
     struct Command {

@@ -13,10 +13,10 @@ use super::scale::ScaleArguments;
 use super::source;
 use super::target::TargetArguments;
 use super::workload::WorkloadArguments;
-use crate::report::{RunResult, World};
-use crate::scenario::{LiveServers, Scenario};
-use crate::seed::Seed;
 use crate::{Cancel, Cluster, Error, RunOptions, Target};
+use tidegate_core::seed::Seed;
+use tidegate_report::{RunResult, World};
+use tidegate_scenario::{LiveServers, Scenario};
 
 const EXAMPLES: &str = "\
 Examples:

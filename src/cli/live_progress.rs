@@ -9,13 +9,13 @@ use clap::ValueEnum;
 use indicatif::ProgressBar;
 
 use super::{print, progress};
-use crate::live::progress::{Meter, Totals};
-use crate::load::Plan;
-use crate::machine::Time;
-use crate::measure::LatencyHistogram;
-use crate::report::text::{count, duration, short};
-use crate::scenario::{Arrival, FaultAction, Publishers, Settings};
-use crate::seed::Seed;
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
+use tidegate_driver::load::Plan;
+use tidegate_live::progress::{Meter, Totals};
+use tidegate_observe::measure::LatencyHistogram;
+use tidegate_report::text::{count, duration, short};
+use tidegate_scenario::{Arrival, FaultAction, Publishers, Settings};
 
 const BAR_STEPS: u64 = 1_000;
 const SECOND: Time = Time::from_secs(1);

@@ -12,7 +12,7 @@ use super::exit::Failure;
 use super::folder::{Folder, Ran, move_aside, move_result_aside};
 use super::report::{ChartFiles, write_run};
 use super::{print, results};
-use crate::report::{self, AtomicFile, ResultFile, RunResult, SetTable, SetWriter};
+use tidegate_report::{self as report, AtomicFile, ResultFile, RunResult, SetTable, SetWriter};
 
 /// The maximum number of failed runs listed on the terminal.
 const SHOWN: usize = 10;

@@ -5,7 +5,7 @@
 use std::io::{self, ErrorKind, IsTerminal as _, Read, Write as _};
 
 use super::Failure;
-use crate::report::printable;
+use tidegate_report::printable;
 
 /// Writes `text` to stdout. A closed pipe is ignored, so that the exit code still reflects the run.
 pub(super) fn out(text: &str) -> Result<(), Failure> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::print;
-use crate::machine::Time;
+use tidegate_core::machine::Time;
 
 pub(super) const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -8,8 +8,8 @@ use super::Failure;
 use super::print;
 use super::protocol;
 use super::results;
-use crate::report::chart::{self, ChartError};
-use crate::report::{
+use tidegate_report::chart::{self, ChartError};
+use tidegate_report::{
     RunResult, latency_log, page, place, series_csv, series_parquet, write_atomically,
 };
 
@@ -253,7 +253,7 @@ impl Names {
 mod tests {
     use super::*;
     use crate::cli::folder::RESULT_FILE;
-    use crate::report::ResultFile;
+    use tidegate_report::ResultFile;
 
     #[test]
     fn names_are_safe_and_given_once() {
@@ -278,7 +278,7 @@ mod tests {
                 ..serde_json::from_str(run).unwrap()
             }
         });
-        let set = crate::report::RunSet::new(runs.to_vec()).unwrap();
+        let set = tidegate_report::RunSet::new(runs.to_vec()).unwrap();
         ResultFile::Set(Box::new(set)).write(&path).unwrap();
         let out = folder.path().join("out");
         let arguments = ReportArguments {

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use super::Failure;
 use super::folder::RESULT_FILE;
 use super::print;
-use crate::report::{ResultFile, RunResult};
-use crate::scenario::InputError;
+use tidegate_report::{ResultFile, RunResult};
+use tidegate_scenario::InputError;
 
 /// Streams the runs of `files` to `each`.
 ///

@@ -11,9 +11,9 @@ use super::address::{ENVIRONMENT, named};
 use super::credential::Environment;
 use super::{Failure, print};
 use crate::Cluster;
-use crate::live::Connector;
-use crate::report::shell_word;
-use crate::scenario::LiveServers;
+use tidegate_live::Connector;
+use tidegate_report::shell_word;
+use tidegate_scenario::LiveServers;
 
 /// Replaces `NATS_` in the variables for the control server, so that it never receives the credentials
 /// of the cluster under test.

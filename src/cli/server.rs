@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use super::exit::Failure;
 use super::interrupt::Interrupt;
 use super::print;
-use crate::live::{
+use tidegate_live::{
     DEFAULT_VERSION, Download, SearchPaths, fetch_server, find_server, parse_version,
 };
 

@@ -19,10 +19,10 @@ use super::protocol::dispatch;
 use super::trace::Trace;
 use super::worker_pool;
 use super::workload::WorkloadArguments;
-use crate::report::{RunResult, World};
-use crate::scenario::{Lane, Scenario};
-use crate::seed::Seed;
 use crate::{RunOptions, Target};
+use tidegate_core::seed::Seed;
+use tidegate_report::{RunResult, World};
+use tidegate_scenario::{Lane, Scenario};
 
 /// Larger sets of runs are stored without their time series.
 const MAX_RUNS_WITH_SERIES: usize = 100;

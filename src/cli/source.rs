@@ -8,8 +8,8 @@ use std::path::Path;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use super::{Failure, files, init, print};
-use crate::report::shell_word;
-use crate::scenario::{InputError, RunsIn, Scenario, ScenarioText};
+use tidegate_report::shell_word;
+use tidegate_scenario::{InputError, RunsIn, Scenario, ScenarioText};
 
 /// The scenario that workload flags modify when there is no file.
 const BASE: &str = "format = 2\nabout = \"Workload from the command line\"\n[[publishers]]\n";
@@ -144,7 +144,7 @@ mod tests {
     use rand::RngExt as _;
 
     use super::*;
-    use crate::seed::Seed;
+    use tidegate_core::seed::Seed;
 
     #[test]
     fn inline_text_is_one_line_and_round_trips() {

@@ -6,7 +6,7 @@ use super::Failure;
 use super::access::AccessArguments;
 use super::credential::Environment;
 use crate::Cluster;
-use crate::report::shell_word;
+use tidegate_report::shell_word;
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Servers")]

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use super::exit::Failure;
 use super::files::cannot_write;
-use crate::event::{Event, Observer};
-use crate::machine::Time;
-use crate::report::{AtomicFile, PerfettoWriter};
-use crate::scenario::Settings;
-use crate::sim::determinism::TraceWriter;
+use tidegate_core::machine::Time;
+use tidegate_model::event::{Event, Observer};
+use tidegate_report::{AtomicFile, PerfettoWriter};
+use tidegate_scenario::Settings;
+use tidegate_sim::sim::determinism::TraceWriter;
 
 /// A trace file that is being written.
 pub(super) struct Trace {

@@ -11,12 +11,12 @@ use serde_json::Value;
 
 use super::source::{self, Source};
 use super::{Failure, files, print};
-use crate::machine::Time;
-use crate::report::shell_word;
-use crate::scenario::{
+use tidegate_core::machine::Time;
+use tidegate_core::units::{Bytes, Count, Span};
+use tidegate_report::shell_word;
+use tidegate_scenario::{
     Arrival, InputError, LiveServers, RunsIn, Scenario, Settings, Slo, StreamImport,
 };
-use crate::units::{Bytes, Count, Span};
 
 /// The time that `--duration` leaves for the last batches to commit.
 const DRAIN: Time = Time::from_secs(60);

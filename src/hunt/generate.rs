@@ -7,10 +7,10 @@ use rand::RngExt as _;
 use serde_json::{Value, json};
 
 use super::document::{entries, items};
-use crate::machine::Time;
-use crate::scenario::{Arrival, FaultAction, Settings, SyncPolicy};
-use crate::seed::{Generator, Seed};
-use crate::units::Span;
+use tidegate_core::machine::Time;
+use tidegate_core::seed::{Generator, Seed};
+use tidegate_core::units::Span;
+use tidegate_scenario::{Arrival, FaultAction, Settings, SyncPolicy};
 
 const MILLISECOND: u64 = 1_000;
 const SECOND: u64 = 1_000_000;

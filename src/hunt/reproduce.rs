@@ -9,10 +9,10 @@ use tidegate_observe::judge::cause;
 
 use super::NatsSpace;
 use super::document::{entries, items_mut, remove, to_toml};
-use crate::nats::version::ServerVersion;
-use crate::report::page;
-use crate::scenario::{LiveServers, RunsIn, Settings};
 use crate::{RunOptions, RunResult, Scenario, Target, Verdict};
+use tidegate_model::nats::version::ServerVersion;
+use tidegate_report::page;
+use tidegate_scenario::{LiveServers, RunsIn, Settings};
 
 /// The length limit of a scenario's `about`.
 const MAX_ABOUT: usize = 200;

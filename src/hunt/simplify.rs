@@ -8,8 +8,8 @@ use serde_json::Value;
 use tidegate_hunt::smaller;
 
 use super::document::{entries, items, items_mut, remove};
-use crate::machine::Time;
-use crate::units::Span;
+use tidegate_core::machine::Time;
+use tidegate_core::units::Span;
 
 /// Keys that can only be removed together.
 const PAIRS: [(&str, &str); 2] = [

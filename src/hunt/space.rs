@@ -9,8 +9,8 @@ use tidegate_sim::sim::{Coverage, SimError, check};
 
 use super::document::{items_mut, remove};
 use super::{generate, reproduce, simplify};
-use crate::scenario::{Fault, FaultAction, FrameKind, RunsIn, Settings};
 use crate::{Error, Publisher, Scenario};
+use tidegate_scenario::{Fault, FaultAction, FrameKind, RunsIn, Settings};
 
 /// A run cannot be interrupted, so this bounds how far a search overruns its budget.
 const MAX_MESSAGES: u64 = 5_000_000;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::broadcast;
 
 use super::Error;
-use crate::live::Interrupts;
+use tidegate_live::Interrupts;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Error, RunOptions};
-use crate::live::shard::{Sharding, Workers};
-use crate::live::{
+use tidegate_live::shard::{Sharding, Workers};
+use tidegate_live::{
     Access, Ceilings, Connector, LocalServers, Options, SearchPaths, configuration, find_server,
 };
-use crate::report::shell_word;
-use crate::scenario::{LiveServers, Settings};
+use tidegate_report::shell_word;
+use tidegate_scenario::{LiveServers, Settings};
 
 const CANCELLED_WHILE_STARTING: &str =
     "interrupted while servers were starting; stopping them takes a few seconds";

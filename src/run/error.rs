@@ -1,8 +1,8 @@
 //! Why a run could not start or finish.
 
-use crate::live::LiveError;
-use crate::report::RunResult;
-use crate::scenario::InputError;
+use tidegate_live::LiveError;
+use tidegate_report::RunResult;
+use tidegate_scenario::InputError;
 
 /// Why a run could not start or finish.
 #[derive(Debug, thiserror::Error)]

@@ -4,16 +4,16 @@ use super::notes::notes;
 use super::record::{add_read_back, record};
 use super::stopwatch::Stopwatch;
 use super::{Cluster, Error, RunOptions, saturation};
-use crate::event::{Event, Observer};
-use crate::live::shard::{ShardResult, Sharding};
-use crate::live::{
-    self, Ceilings, Connector, Ended, Interrupts, LiveError, LiveOutcome, LocalServers,
+use tidegate_core::machine::Time;
+use tidegate_driver::watch::{Observations, Observers};
+use tidegate_live::shard::{ShardResult, Sharding};
+use tidegate_live::{
+    self as live, Ceilings, Connector, Ended, Interrupts, LiveError, LiveOutcome, LocalServers,
     Target as Streams, check_target,
 };
-use crate::machine::Time;
-use crate::report::{RunRecord, RunResult, World};
-use crate::scenario::Scenario;
-use crate::watch::{Observations, Observers};
+use tidegate_model::event::{Event, Observer};
+use tidegate_report::{RunRecord, RunResult, World};
+use tidegate_scenario::Scenario;
 
 pub(super) fn run(
     scenario: &Scenario,

@@ -16,8 +16,8 @@ pub use cluster::Cluster;
 pub use error::Error;
 pub use options::RunOptions;
 
-use crate::report::RunResult;
-use crate::scenario::{RunsIn, Scenario};
+use tidegate_report::RunResult;
+use tidegate_scenario::{RunsIn, Scenario};
 
 /// Where a scenario runs.
 #[non_exhaustive]

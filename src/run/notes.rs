@@ -1,10 +1,10 @@
 //! The notes that accompany a result.
 
-use crate::client::BatchEnd;
-use crate::event::Outcome;
-use crate::live::{Ended, LiveOutcome, PublisherFailure, ReadBack};
-use crate::nats::error_code::ErrorCode;
-use crate::sim::SimOutcome;
+use tidegate_driver::client::BatchEnd;
+use tidegate_live::{Ended, LiveOutcome, PublisherFailure, ReadBack};
+use tidegate_model::event::Outcome;
+use tidegate_model::nats::error_code::ErrorCode;
+use tidegate_sim::sim::SimOutcome;
 
 /// The note for a run ended by a signal.
 pub(super) const BY_SIGNAL: &str = "a signal ended the run";
@@ -155,8 +155,8 @@ fn read_back_note(found: &ReadBack) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::PublisherId;
-    use crate::nats::BatchSequence;
+    use tidegate_model::event::PublisherId;
+    use tidegate_model::nats::BatchSequence;
 
     #[test]
     fn a_failure_is_one_clear_sentence() {

@@ -1,12 +1,12 @@
 //! Options of a run that are not part of its scenario.
 
 use super::Cancel;
-use crate::client::Publisher;
-use crate::event::Observer;
-use crate::live::progress::Meter;
-use crate::machine::Time;
-use crate::scenario::{Lane, Scenario};
-use crate::seed::Seed;
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
+use tidegate_driver::client::Publisher;
+use tidegate_live::progress::Meter;
+use tidegate_model::event::Observer;
+use tidegate_scenario::{Lane, Scenario};
 
 /// Options of a run. The defaults are those of the command line.
 #[must_use]

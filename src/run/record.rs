@@ -1,12 +1,12 @@
 //! Turns observations into the record from which a result is built.
 
-use crate::judge::{Judges, Violation};
-use crate::live::ReadBack;
-use crate::machine::Time;
-use crate::report::{Cost, RunRecord, RunResult, Warning, World, replay_command};
-use crate::scenario::Scenario;
-use crate::seed::Seed;
-use crate::watch::Observations;
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
+use tidegate_driver::watch::Observations;
+use tidegate_live::ReadBack;
+use tidegate_observe::judge::{Judges, Violation};
+use tidegate_report::{Cost, RunRecord, RunResult, Warning, World, replay_command};
+use tidegate_scenario::Scenario;
 
 /// The part of a record that simulated and live runs have in common.
 pub(super) fn record(

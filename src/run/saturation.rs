@@ -1,11 +1,11 @@
 //! Whether the load generator, rather than the servers, limited a live run.
 
 use super::RunOptions;
-use crate::live::{Ceilings, Interrupts};
-use crate::measure::GeneratorStats;
-use crate::report::RunRecord;
-use crate::scenario::Scenario;
-use crate::seed::Seed;
+use tidegate_core::seed::Seed;
+use tidegate_live::{Ceilings, Interrupts};
+use tidegate_observe::measure::GeneratorStats;
+use tidegate_report::RunRecord;
+use tidegate_scenario::Scenario;
 
 /// Adds the generator's statistics to `record`, with its ceiling if that was requested or may have
 /// been reached.

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::report::Cost;
+use tidegate_report::Cost;
 
 /// A run's stopwatch.
 pub(super) struct Stopwatch {

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use serde_json::Value;
-use tidegate::report::ResultFile;
+use tidegate_report::ResultFile;
 
 const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/1dbc15f");
 const RESULTS: [&str; 3] = ["sim.json", "live.json", "seeds.json"];

@@ -9,6 +9,6 @@ pub(crate) const ENDLESS: &str = "about = \"On and on\"\nformat = 1\ntime_limit 
 
 /// The signals that end a run, with their exit codes. SIGHUP is left out under `nohup`.
 pub(crate) fn signals() -> impl Iterator<Item = (&'static str, i32)> {
-    let hangup = tidegate::live::hangup_counts().then_some(("HUP", 129));
+    let hangup = tidegate_live::hangup_counts().then_some(("HUP", 129));
     hangup.into_iter().chain([("INT", 130), ("TERM", 143)])
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
-use tidegate::scenario::{LiveServers, Scenario};
+use tidegate_scenario::{LiveServers, Scenario};
 
 use crate::common::sandbox::{
     LOOK, PATIENCE, Sandbox, project, replay_of, signal, signal_process, until, wait,

@@ -23,6 +23,7 @@ mod profiles;
 mod protocol;
 mod raw;
 mod readme;
+mod released_api;
 mod report;
 mod results;
 mod scale;

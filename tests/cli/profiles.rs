@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::json;
-use tidegate::event::{Event, Observer, Outcome};
-use tidegate::machine::Time;
 use tidegate::{Lane, Scenario};
+use tidegate_core::machine::Time;
+use tidegate_model::event::{Event, Observer, Outcome};
 
 use crate::common;
 use crate::served::{Served, run};

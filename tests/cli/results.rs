@@ -1,8 +1,8 @@
 //! Results report what went wrong: warnings, SLOs and headlines.
 
 use serde_json::Value;
-use tidegate::measure::{CpuUsage, GeneratorStats, latency_histogram};
-use tidegate::report::{ResultFile, RunResult};
+use tidegate_observe::measure::{CpuUsage, GeneratorStats, latency_histogram};
+use tidegate_report::{ResultFile, RunResult};
 
 use crate::sandbox::{Done, Sandbox, project};
 
@@ -48,7 +48,7 @@ fn codes(result: &RunResult) -> Vec<&str> {
 }
 
 fn table(result: &RunResult) -> String {
-    tidegate::report::table(result, false)
+    tidegate_report::table(result, false)
 }
 
 fn first_line(text: &str) -> &str {
@@ -162,7 +162,7 @@ fn unsent_load_is_in_the_headline_of_new_and_stored_results() {
             &text,
             &["k msg/s acknowledged of 100k offered", "4,880 of 10,000"],
         );
-        let page = tidegate::report::page(&result).unwrap();
+        let page = tidegate_report::page(&result).unwrap();
         assert_has(
             &page,
             &[

@@ -506,7 +506,7 @@ fn the_end_is_told_in_text_or_in_one_document() {
 fn every_signal_stops_it_in_order() {
     use rustix::process::Signal;
     // SIGHUP is ignored under `nohup`.
-    let hangup = tidegate::live::hangup_counts().then_some(Signal::HUP);
+    let hangup = tidegate_live::hangup_counts().then_some(Signal::HUP);
     for signal in [Signal::INT, Signal::TERM].into_iter().chain(hangup) {
         let (mut served, _directory) = Served::with("");
         let (code, text) = served.stop(signal);

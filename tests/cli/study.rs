@@ -1,7 +1,7 @@
 //! `sweep`, `tune` and `capacity`. `benches/study.rs` checks their accuracy on larger cases.
 
 use serde_json::{Value, json};
-use tidegate::live::{LocalServers, Options, SearchPaths, find_server};
+use tidegate_live::{LocalServers, Options, SearchPaths, find_server};
 
 use crate::sandbox::{Done, Sandbox, signal, until, wait};
 

@@ -10,11 +10,11 @@ pub(crate) mod tree;
 
 use std::sync::atomic::AtomicBool;
 
-use tidegate::event::Observer;
-use tidegate::scenario::{Lane, Scenario};
-use tidegate::seed::Seed;
-use tidegate::sim::{RunControl, SimOutcome, run as run_world};
 use tidegate::{RunOptions, RunResult, Target};
+use tidegate_core::seed::Seed;
+use tidegate_model::event::Observer;
+use tidegate_scenario::{Lane, Scenario};
+use tidegate_sim::sim::{RunControl, SimOutcome, run as run_world};
 
 /// Runs `text` at `seed`.
 pub(crate) fn run(text: &str, seed: u64) -> SimOutcome {

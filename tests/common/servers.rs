@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use tidegate::live::{Interrupts, LocalServers, Options, SearchPaths, find_server};
+use tidegate_live::{Interrupts, LocalServers, Options, SearchPaths, find_server};
 use tokio::net::TcpSocket;
 
 /// The pinned nats-server, fetched on first use.

@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use tidegate::nats::ack::{
+use tidegate_model::nats::ack::{
     FlowAck, FlowError, FlowErrorReply, Gap, PubAck, PubAckNames, PubAckReply, ReportedError,
     ServerReply, parse_reply,
 };
-use tidegate::nats::error_code::{ApiError, Detail, ErrorCode};
-use tidegate::nats::{BatchSequence, StreamSequence};
+use tidegate_model::nats::error_code::{ApiError, Detail, ErrorCode};
+use tidegate_model::nats::{BatchSequence, StreamSequence};
 
 use crate::dice::Dice;
 

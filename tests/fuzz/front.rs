@@ -2,10 +2,10 @@
 //! bounded memory.
 
 use bolero::check;
-use tidegate::machine::Time;
-use tidegate::server::front::{FrontAction, InMemoryServer, Options};
-use tidegate::server::message::ConnectionId;
-use tidegate::server::{Server, ServerModel, Source};
+use tidegate_core::machine::Time;
+use tidegate_model::server::front::{FrontAction, InMemoryServer, Options};
+use tidegate_model::server::message::ConnectionId;
+use tidegate_model::server::{Server, ServerModel, Source};
 
 /// Two clients, so that messages between them count too.
 const CLIENTS: u32 = 2;

@@ -1,6 +1,6 @@
 //! Fuzzes the parser of header blocks, and its round trip.
 
-use tidegate::nats::header::{HeaderBlock, Headers, Status};
+use tidegate_model::nats::header::{HeaderBlock, Headers, Status};
 
 use crate::dice::Dice;
 

@@ -1,6 +1,6 @@
 //! Fuzzes the parser of monitoring responses.
 
-use tidegate::live::{MonitorResponses, lags_of};
+use tidegate_live::{MonitorResponses, lags_of};
 
 use crate::dice::Dice;
 

@@ -1,9 +1,9 @@
 //! Fuzzes the fast-ingest reply subject parser against a reference implementation.
 
-use tidegate::nats::reply::{
+use tidegate_model::nats::reply::{
     BATCH_ID_BYTES_MAX, FastReply, Parsed, ReplyPrefix, SEQUENCE_MAX, parse,
 };
-use tidegate::nats::{BatchSequence, GapMode, Operation};
+use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 
 use crate::dice::Dice;
 

@@ -3,7 +3,7 @@
 //! The corpus is in `__fuzz__/scenario_text/corpus`.
 
 use bolero::check;
-use tidegate::scenario::{Scenario, config_hash};
+use tidegate_scenario::{Scenario, config_hash};
 
 /// What holds for every text.
 fn parses_or_explains(text: &str) {

@@ -1,6 +1,6 @@
 //! Fuzzes subject matching against a brute-force matcher.
 
-use tidegate::nats::subject::{check_filter, check_publish, is_literal, matches, overlap};
+use tidegate_model::nats::subject::{check_filter, check_publish, is_literal, matches, overlap};
 
 use crate::dice::Dice;
 

@@ -3,7 +3,7 @@
 //! Use `cargo bolero test` for an unbounded run.
 
 use bolero::check;
-use tidegate::scenario::{
+use tidegate_scenario::{
     MomentOrigin, MomentShare, MomentUnit, Moments, MomentsError, TimestampsFile,
 };
 

@@ -1,7 +1,7 @@
 //! Fuzzes the parser of recorded exchanges, which must never panic or exhaust memory.
 
 use serde_json::{Value, json};
-use tidegate::conform::parse;
+use tidegate_conform::parse;
 
 fn reads_or_refuses(text: &str) {
     match parse("fuzz.json", text) {

@@ -1,7 +1,7 @@
 //! Fuzzes the wire codec: it never panics, is independent of how input is split, and round-trips.
 
 use bytes::{Bytes, BytesMut};
-use tidegate::nats::wire::{
+use tidegate_model::nats::wire::{
     ClientFrame, Decoder, Direction, Limits, Line, Message, Publish, ServerFrame, Token, WireError,
 };
 

@@ -17,7 +17,7 @@ use rcgen::{
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tidegate::live::{Connector, LiveError};
+use tidegate_live::{Connector, LiveError};
 
 use crate::common::sandbox::until;
 use crate::common::servers::{block_on, server_binary};

@@ -1,12 +1,12 @@
 //! The library's entry point, `tidegate::run`.
 
 use serde_json::{Value, json};
-use tidegate::event::{Event, Observer};
-use tidegate::live::LocalServers;
-use tidegate::machine::Time;
 use tidegate::{
     Access, Cancel, Cluster, Error, Lane, RunOptions, RunResult, Scenario, Substrate, Target,
 };
+use tidegate_core::machine::Time;
+use tidegate_live::LocalServers;
+use tidegate_model::event::{Event, Observer};
 
 use crate::common::sandbox::{Sandbox, project};
 use crate::common::servers::{block_on, closed_port, local_server, server_binary};

@@ -3,12 +3,12 @@
 
 use crate::common;
 
-use tidegate::event::{Event, Observer, Outcome};
-use tidegate::live::{Ended, LocalServers, ReadBack, RunOptions, Target, run};
-use tidegate::machine::Time;
-use tidegate::report::{RunResult, Verdict};
-use tidegate::scenario::{Lane, Scenario, Substrate};
-use tidegate::seed::Seed;
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
+use tidegate_live::{Ended, LocalServers, ReadBack, RunOptions, Target, run};
+use tidegate_model::event::{Event, Observer, Outcome};
+use tidegate_report::{RunResult, Verdict};
+use tidegate_scenario::{Lane, Scenario, Substrate};
 
 use crate::common::servers::{block_on, local_server, no_interrupts};
 
@@ -157,7 +157,7 @@ fn a_message_that_is_refused_is_told_and_the_next_one_goes() {
     let more = format!("{too_large}{}\"\n", "x".repeat(500));
     for client in &CLIENTS[1..3] {
         let mut scenario = scenario(client, &more);
-        scenario.settings.stream.max_message_size = Some(tidegate::units::Bytes(300));
+        scenario.settings.stream.max_message_size = Some(tidegate_core::units::Bytes(300));
         scenario.settings.expect.errors = vec![10_054];
         let result = simulated(&scenario, 1);
         let totals = &result.totals;

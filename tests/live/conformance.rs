@@ -5,12 +5,12 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use tidegate::conform::vector::{Kind, StepKind, VectorFile};
-use tidegate::conform::{
+use tidegate_conform::vector::{Kind, StepKind, VectorFile};
+use tidegate_conform::{
     Against, Interrupt, Model, Options, Outcome, Pace, Summary, local, parse, record_all, replay,
     run,
 };
-use tidegate::nats::version::ServerVersion;
+use tidegate_model::nats::version::ServerVersion;
 
 use crate::common::sandbox::Sandbox;
 use crate::common::servers::{closed_port, server_binary};

@@ -1,8 +1,8 @@
 //! Pull consumers as load.
 
 use serde_json::json;
-use tidegate::machine::Time;
-use tidegate::measure::ConsumerRecorder;
+use tidegate_core::machine::Time;
+use tidegate_observe::measure::ConsumerRecorder;
 
 use crate::common::sandbox::{Sandbox, until};
 use crate::streams::{Application, EVENTS, assert_mentions, live};
@@ -42,11 +42,11 @@ fn groups_receive_their_messages_and_appear_in_every_report() {
     }
     let result: tidegate::RunResult = serde_json::from_value(result).unwrap();
     assert_mentions(
-        &tidegate::report::table(&result, false),
+        &tidegate_report::table(&result, false),
         "<fan-out> (2 clients): 400 delivered",
     );
     assert_mentions(
-        &tidegate::report::page(&result).unwrap(),
+        &tidegate_report::page(&result).unwrap(),
         "&lt;fan-out&gt;: end to end",
     );
 }

@@ -4,9 +4,9 @@
 //! `TIDEGATE_RANDOM_OPERATIONS`, `TIDEGATE_RANDOM_CLUSTER_OPERATIONS` and `TIDEGATE_RANDOM_SEED`
 //! override the defaults. Planted defects test detection and shrinking.
 
-use tidegate::conform::random::{Random, Tally, explore};
-use tidegate::conform::{Against, Interrupt, Options, Pace, parse, run};
-use tidegate::server::{ServerDefect, ServerModel};
+use tidegate_conform::random::{Random, Tally, explore};
+use tidegate_conform::{Against, Interrupt, Options, Pace, parse, run};
+use tidegate_model::server::{ServerDefect, ServerModel};
 
 use crate::common::env_or;
 use crate::common::servers::server_binary;

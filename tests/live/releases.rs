@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Command;
 
-use tidegate::scenario::{Defect, Scenario};
+use tidegate_scenario::{Defect, Scenario};
 
 use crate::common::process::write_script;
 use crate::common::sandbox::{Done, Sandbox, project, wait};

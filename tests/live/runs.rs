@@ -7,14 +7,14 @@ use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use tidegate::event::{Event, Observer, Outcome};
-use tidegate::live::{
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
+use tidegate_live::{
     Connector, Download, Ended, Interrupts, LiveError, LiveOutcome, LocalServers, Options,
     RunOptions, SearchPaths, Source, Target, fetch_server, run,
 };
-use tidegate::machine::Time;
-use tidegate::scenario::Scenario;
-use tidegate::seed::Seed;
+use tidegate_model::event::{Event, Observer, Outcome};
+use tidegate_scenario::Scenario;
 
 use crate::common::process::{any_process_mentions, is_child, spawn_current_test};
 use crate::common::sandbox::until;

@@ -3,8 +3,8 @@
 //! Runs the binary against local servers.
 
 use serde_json::{Value, json};
-use tidegate::live::{Connector, LocalServers, Target};
-use tidegate::scenario::Scenario;
+use tidegate_live::{Connector, LocalServers, Target};
+use tidegate_scenario::Scenario;
 
 use crate::common::sandbox::{Done, Sandbox, wait};
 use crate::common::servers::{block_on, local_server, local_server_with, server_binary};

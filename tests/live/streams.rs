@@ -1,7 +1,7 @@
 //! Streams as applications configure them, their read-back, and the guard for others' data.
 
 use serde_json::{Value, json};
-use tidegate::live::{Connector, LocalServers};
+use tidegate_live::{Connector, LocalServers};
 
 use crate::common::sandbox::{Done, Sandbox, signal, until, wait};
 use crate::common::servers::{block_on, local_server, local_server_with, server_binary};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use syn::visit::Visit;
-use tidegate::judge::Judges;
+use tidegate_observe::judge::Judges;
 
 use crate::common::tree::{files, read, top};
 use crate::known::tests_of;

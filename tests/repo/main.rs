@@ -9,5 +9,6 @@ mod clauses;
 mod known;
 mod page;
 mod pages;
+mod released_types;
 mod schema;
 mod server_tests;

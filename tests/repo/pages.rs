@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use tidegate::nats::version::ServerVersion;
-use tidegate::scenario::Defect;
+use tidegate_model::nats::version::ServerVersion;
+use tidegate_scenario::Defect;
 
 use crate::common::tree::{files, read};
 use crate::page::{Known, check_shown, quoted, rows};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use tidegate::scenario::{Scenario, scenario_schema};
+use tidegate_scenario::{Scenario, scenario_schema};
 
 use crate::common::tree::{files, read};
 

@@ -1,7 +1,7 @@
 //! Calibration against a simulated cluster whose parameters are known.
 
-use tidegate::scenario::{LiveServers, RunsIn, Slo};
 use tidegate::{RunOptions, Scenario, Target};
+use tidegate_scenario::{LiveServers, RunsIn, Slo};
 use tidegate_study::calibrate::{self, Options};
 use tidegate_study::{Forecast, Lab, Runner, Sample, StudyError, Trial};
 

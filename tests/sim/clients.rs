@@ -1,7 +1,7 @@
 //! Client profiles, the judges of their calls, and the causes of stalls and waits.
 
-use tidegate::judge::cause;
 use tidegate::{Lane, RunResult, Scenario, Substrate, Verdict};
+use tidegate_observe::judge::cause;
 
 use crate::common;
 

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use tidegate::seed::{Generator, Seed};
+use tidegate_core::seed::{Generator, Seed};
 
 fn pick(draw: &mut Generator, words: &[&'static str]) -> &'static str {
     words.choose(draw).unwrap()

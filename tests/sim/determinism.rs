@@ -4,7 +4,7 @@ use crate::common;
 
 use std::process::Command;
 
-use tidegate::scenario::Scenario;
+use tidegate_scenario::Scenario;
 
 use common::sandbox::{Sandbox, project};
 

@@ -2,7 +2,7 @@
 
 use crate::common;
 
-use tidegate::measure::Summary;
+use tidegate_observe::measure::Summary;
 
 /// One publisher that sends as fast as it may, onto a disk that syncs each write in a millisecond.
 fn on_a_slow_disk(stream: &str) -> u64 {

@@ -2,10 +2,10 @@
 
 use crate::common;
 
-use tidegate::event::{Event, Observer};
-use tidegate::machine::Time;
-use tidegate::nats::Operation;
-use tidegate::scenario::{Lane, LiveServers, Scenario, Substrate};
+use tidegate_core::machine::Time;
+use tidegate_model::event::{Event, Observer};
+use tidegate_model::nats::Operation;
+use tidegate_scenario::{Lane, LiveServers, Scenario, Substrate};
 
 const LANES: [Lane; 2] = [Lane::Event, Lane::Wire(Substrate::Event)];
 /// 100 messages in one second.

@@ -2,7 +2,7 @@
 
 use crate::common;
 
-use tidegate::measure::Totals;
+use tidegate_observe::measure::Totals;
 
 /// Four publishers whose windows do not fit into the ingest queue, under this rule.
 fn crowded(policy: &str, more: &str) -> Totals {

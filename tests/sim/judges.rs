@@ -2,7 +2,7 @@
 
 use crate::common;
 
-use tidegate::judge::Judges;
+use tidegate_observe::judge::Judges;
 
 /// Two publishers, a few hundred messages, and no fault: a world in which nothing goes wrong.
 const CALM: &str = r#"

@@ -5,7 +5,7 @@ use crate::common;
 
 use std::fmt::Write as _;
 
-use tidegate::judge::Stall;
+use tidegate_observe::judge::Stall;
 
 const HEAD: &str = "format = 1\nabout = \"lawful\"\ntime_limit = \"60s\"\n";
 

@@ -2,9 +2,9 @@
 
 use crate::common;
 
-use tidegate::event::{Event, Observer, Outcome};
-use tidegate::machine::Time;
-use tidegate::scenario::{Lane, Scenario, Substrate};
+use tidegate_core::machine::Time;
+use tidegate_model::event::{Event, Observer, Outcome};
+use tidegate_scenario::{Lane, Scenario, Substrate};
 
 const LANES: [Lane; 2] = [Lane::Event, Lane::Wire(Substrate::Event)];
 

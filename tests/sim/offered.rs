@@ -2,7 +2,7 @@
 
 use crate::common;
 
-use tidegate::measure::Totals;
+use tidegate_observe::measure::Totals;
 
 fn totals(publishers: &str) -> Totals {
     let text = format!("format = 1\nabout = \"x\"\n[[publishers]]\n{publishers}");

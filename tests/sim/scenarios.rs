@@ -3,10 +3,10 @@
 
 use crate::common;
 
-use tidegate::event::{Event, Observer, Outcome};
-use tidegate::machine::Time;
-use tidegate::measure::{LossReport, LostRange};
-use tidegate::scenario::{ClientKind, Defect, Expect, Lane, Scenario, Substrate};
+use tidegate_core::machine::Time;
+use tidegate_model::event::{Event, Observer, Outcome};
+use tidegate_observe::measure::{LossReport, LostRange};
+use tidegate_scenario::{ClientKind, Defect, Expect, Lane, Scenario, Substrate};
 
 /// The built-in client runs in both lanes, and other clients in the wire lane only.
 fn lanes(scenario: &Scenario) -> Vec<Lane> {

@@ -1,7 +1,7 @@
 //! The timing model against queueing theory and measured orderings, and several streams on shared hardware.
 
-use tidegate::scenario::{Lane, Substrate};
 use tidegate::{RunResult, Scenario};
+use tidegate_scenario::{Lane, Substrate};
 
 use crate::common;
 

@@ -16,11 +16,11 @@ use std::process::Command;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tidegate::machine::Time;
-use tidegate::scenario::{Lane, Scenario, Substrate};
-use tidegate::seed::Seed;
-use tidegate::sim::determinism::{Difference, compare};
-use tidegate::sim::substrate::{
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
+use tidegate_scenario::{Lane, Scenario, Substrate};
+use tidegate_sim::sim::determinism::{Difference, compare};
+use tidegate_sim::sim::substrate::{
     EventSubstrate, LinkSettings, Links, Progress, Substrate as _, isolated,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

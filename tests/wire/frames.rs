@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use tidegate::event::{BatchNumber, Event, Observer, Outcome, PublisherId};
-use tidegate::machine::Time;
-use tidegate::nats::Operation;
+use tidegate_core::machine::Time;
+use tidegate_model::event::{BatchNumber, Event, Observer, Outcome, PublisherId};
+use tidegate_model::nats::Operation;
 
 /// A publisher and the index of one of its batches.
 pub(crate) type Place = (u32, u32);

@@ -4,10 +4,10 @@
 use crate::common;
 
 use crate::frames::{Answer, Batch, Frames};
-use tidegate::machine::Time;
-use tidegate::report::{RunResult, Verdict};
-use tidegate::scenario::{FaultAction, Lane, RunsIn, Scenario, Settings, Substrate};
 use tidegate::{RunOptions, Target};
+use tidegate_core::machine::Time;
+use tidegate_report::{RunResult, Verdict};
+use tidegate_scenario::{FaultAction, Lane, RunsIn, Scenario, Settings, Substrate};
 
 const WIRE: Lane = Lane::Wire(Substrate::Event);
 

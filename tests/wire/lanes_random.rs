@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::frames::{Answer, Batch, Frames, Sent, parted};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use tidegate::event::Outcome;
-use tidegate::nats::Operation;
-use tidegate::scenario::{Lane, Scenario, Substrate};
-use tidegate::seed::{Generator, Seed};
+use tidegate_core::seed::{Generator, Seed};
+use tidegate_model::event::Outcome;
+use tidegate_model::nats::Operation;
+use tidegate_scenario::{Lane, Scenario, Substrate};
 
 const WIRE: Lane = Lane::Wire(Substrate::Event);
 const SEEDS: u64 = 250;

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
-use tidegate::nats::wire::{
+use tidegate_model::nats::wire::{
     ClientFrame, Decoder, Limits, Line, Message, Publish, ServerFrame, Token,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -5,13 +5,13 @@ use crate::common;
 
 use std::sync::atomic::AtomicBool;
 
-use tidegate::event::{DropCause, Event, Observer, PublisherId};
-use tidegate::machine::Time;
-use tidegate::measure::Summary;
-use tidegate::net::outbound::Exceeded;
-use tidegate::scenario::{Lane, Scenario, Substrate};
-use tidegate::seed::Seed;
-use tidegate::sim::{RunControl, run};
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
+use tidegate_model::event::{DropCause, Event, Observer, PublisherId};
+use tidegate_model::net::outbound::Exceeded;
+use tidegate_observe::measure::Summary;
+use tidegate_scenario::{Lane, Scenario, Substrate};
+use tidegate_sim::sim::{RunControl, run};
 
 const LANES: [Lane; 2] = [Lane::Event, Lane::Wire(Substrate::Event)];
 

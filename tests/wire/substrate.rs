@@ -9,9 +9,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::time::Duration;
 
-use tidegate::machine::Time;
-use tidegate::seed::Seed;
-use tidegate::sim::substrate::{
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
+use tidegate_sim::sim::substrate::{
     EventSubstrate, LinkSettings, Links, LocalFuture, Progress, Substrate, isolated,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use async_nats::{Client, ConnectOptions, Event};
 use jetstream_extra::batch_publish_fast::{FastPublishExt, GapMode};
-use tidegate::batch::fast::publisher::{Profile, Settings};
-use tidegate::client::{
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
+use tidegate_driver::client::{
     BatchClient, BatchSettings, ClientContext, CoreClient, Message, Next, Source,
 };
-use tidegate::event::{BatchNumber, Event as TidegateEvent};
-use tidegate::machine::Time;
-use tidegate::nats::BatchSequence;
-use tidegate::seed::Seed;
-use tidegate::sim::substrate::{
+use tidegate_model::batch::fast::publisher::{Profile, Settings};
+use tidegate_model::event::{BatchNumber, Event as TidegateEvent};
+use tidegate_model::nats::BatchSequence;
+use tidegate_sim::sim::substrate::{
     Clock, EventSubstrate, LinkSettings, Links, Progress, Substrate, TurmoilSubstrate, isolated,
 };
 
@@ -275,7 +275,7 @@ async fn publish_by_core(messages: u32, ears: &Ears<impl Fn(&str)>) -> u64 {
         publisher: Settings {
             flow: 50,
             outstanding_acks: 2,
-            gap: tidegate::nats::GapMode::Fail,
+            gap: tidegate_model::nats::GapMode::Fail,
             ack_timeout: Time::from_secs(5),
             profile: Profile::ADR,
         },

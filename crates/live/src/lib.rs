@@ -30,6 +30,6 @@ pub use servers::fetch::{
     parse_version,
 };
 pub use servers::local::{LocalServers, Options};
-pub use streams::target::Target;
+pub use streams::target::{Target, TargetStream};
 pub use verification::history::{BatchHistory, History};
 pub use verification::verify::{Finding, ReadBack};

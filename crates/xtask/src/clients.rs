@@ -5,7 +5,7 @@ mod situations;
 use std::collections::BTreeSet;
 
 use serde_json::json;
-use tidegate::scenario::ProfileName;
+use tidegate::types::scenario::ProfileName;
 use tidegate::{RunOptions, RunResult, Scenario, Target};
 
 use crate::{Generated, read, top};

@@ -13,8 +13,8 @@ use std::process::ExitCode;
 
 use schemars::schema_for;
 use serde_json::Value;
-use tidegate::report::{Comparison, ResultFile};
-use tidegate::scenario::{scenario_schema, workload_schema};
+use tidegate::types::report::{Comparison, ResultFile};
+use tidegate::types::scenario::{scenario_schema, workload_schema};
 
 const USAGE: &str = "\
 Usage: cargo xtask <TASK>

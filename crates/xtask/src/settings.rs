@@ -5,7 +5,7 @@ mod workload;
 
 use std::sync::Mutex;
 
-use tidegate::scenario::RunsIn;
+use tidegate::types::scenario::RunsIn;
 use tidegate::{Cluster, Target};
 
 use self::workload::{Load, Outcome, Setting, Workload};

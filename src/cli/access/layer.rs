@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use crate::cli::credential::{Environment, Setting, read_limited};
 use crate::cli::exit::Failure;
-use crate::scenario::InputError;
+use tidegate_scenario::InputError;
 
 /// The settings of one source, by context key. Empty values are left out.
 pub(super) type Layer<'e> = BTreeMap<&'static str, Setting<'e>>;

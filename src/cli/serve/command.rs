@@ -7,8 +7,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::load::publisher_settings;
-use crate::scenario::Scenario;
+use tidegate_driver::load::publisher_settings;
+use tidegate_scenario::Scenario;
 
 /// A shell command in its own process group, which is killed on drop.
 pub(super) struct ClientProcess(Child);

@@ -14,12 +14,12 @@ use super::{POLL, ServeArguments, Session, host, print_json};
 use crate::cli::exit::Failure;
 use crate::cli::interrupt::Interrupt;
 use crate::cli::{print, source};
-use crate::event::Outcome;
-use crate::machine::Time;
-use crate::report::{FORMAT, shell_word};
-use crate::scenario::{Commit, Scenario, Trigger};
-use crate::serve::Clock as _;
-use crate::units::Span;
+use tidegate_core::machine::Time;
+use tidegate_core::units::Span;
+use tidegate_model::event::Outcome;
+use tidegate_report::{FORMAT, shell_word};
+use tidegate_scenario::{Commit, Scenario, Trigger};
+use tidegate_sim::serve::Clock as _;
 
 /// How long the server may take to read what an exited command left in its sockets.
 const LINGER: Duration = Duration::from_secs(1);

@@ -6,16 +6,16 @@ use std::process::ExitStatus;
 use serde::Serialize;
 
 use super::Served;
-use crate::event::{Event, Observer};
-use crate::judge::ClientChecks;
-use crate::machine::Time;
-use crate::measure::{BatchOutcome, Totals};
-use crate::report::diagram::{self, Explainer};
-use crate::report::{self, Stall, Verdict, Violation, printable};
-use crate::scenario::{Expect, Publishers, Settings};
-use crate::units::Span;
-use crate::watch::Observers;
 use tidegate_core::diagram::Diagram;
+use tidegate_core::machine::Time;
+use tidegate_core::units::Span;
+use tidegate_driver::watch::Observers;
+use tidegate_model::event::{Event, Observer};
+use tidegate_observe::judge::ClientChecks;
+use tidegate_observe::measure::{BatchOutcome, Totals};
+use tidegate_report::diagram::{self, Explainer};
+use tidegate_report::{self as report, Stall, Verdict, Violation, printable};
+use tidegate_scenario::{Expect, Publishers, Settings};
 
 /// A real client cannot be replayed, so this many recent events are kept for the diagram.
 const HISTORY: usize = 1 << 19;

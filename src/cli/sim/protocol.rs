@@ -20,7 +20,7 @@ use crate::cli::progress::Progress;
 use crate::cli::protocol::{ProtocolCommand, load, refuse_nats_options};
 use crate::cli::report::{ChartFiles, write_document};
 use crate::cli::{Failure, Interrupt, files, print, worker_pool};
-use crate::report::{AtomicFile, printable, write_atomically};
+use tidegate_report::{AtomicFile, printable, write_atomically};
 
 const DEFAULT_STATES: u64 = 5_000_000;
 /// A set of runs stays in memory until it is written.

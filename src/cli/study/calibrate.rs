@@ -13,9 +13,9 @@ use super::runner::StudyRunner;
 use crate::cli::interrupt::Interrupt;
 use crate::cli::target::TargetArguments;
 use crate::cli::{Failure, files, folder, print, worker_pool};
-use crate::report::{AtomicFile, shell_word, write_atomically};
-use crate::scenario::{LiveServers, RunsIn};
 use crate::{Cluster, Scenario};
+use tidegate_report::{AtomicFile, shell_word, write_atomically};
+use tidegate_scenario::{LiveServers, RunsIn};
 
 const HELP: &str = "\
 Examples:

@@ -19,9 +19,9 @@ use super::scale::ScaleArguments;
 use super::target::TargetArguments;
 use super::workload::WorkloadArguments;
 use super::{Failure, worker_pool};
-use crate::report::shell_word;
-use crate::scenario::{LiveServers, RunsIn};
 use crate::{Cancel, Cluster, Scenario};
+use tidegate_report::shell_word;
+use tidegate_scenario::{LiveServers, RunsIn};
 
 /// The only study that both simulates and loads servers.
 const CONFIRM: &str = "tune --confirm";

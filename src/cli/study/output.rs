@@ -9,7 +9,7 @@ use tidegate_study::{Document, Study};
 use super::StudyArguments;
 use crate::cli::folder::{self, Folder};
 use crate::cli::{Failure, print};
-use crate::report::{AtomicFile, csv, parquet, write_atomically};
+use tidegate_report::{AtomicFile, csv, parquet, write_atomically};
 
 pub(super) struct Output<'a> {
     command: &'a str,

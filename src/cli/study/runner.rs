@@ -10,9 +10,9 @@ use crate::cli::job::{self, Job};
 use crate::cli::progress::Progress;
 use crate::cli::scale::ScaleArguments;
 use crate::cli::{Failure, print, worker_pool};
-use crate::report::text::{byte_size, duration, short};
-use crate::scenario::{LiveServers, Slo};
 use crate::{Cancel, Cluster, Error, RunOptions, Target};
+use tidegate_report::text::{byte_size, duration, short};
+use tidegate_scenario::{LiveServers, Slo};
 
 /// A live run also creates its stream, reads it back and deletes it.
 const SECONDS_PER_LIVE_RUN: f64 = 0.3;

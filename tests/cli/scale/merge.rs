@@ -1,15 +1,15 @@
 //! Merged shards measure the same as one observer, and jobs carry a scenario unchanged.
 
 use rand::RngExt as _;
-use tidegate::event::{Event, Observer};
-use tidegate::machine::Time;
-use tidegate::scenario::RunsIn;
-use tidegate::seed::Seed;
-use tidegate::watch::{Observers, ShardObservations};
 use tidegate::{Lane, Scenario};
 use tidegate_control::{decode, encode};
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
+use tidegate_driver::watch::{Observers, ShardObservations};
+use tidegate_model::event::{Event, Observer};
 use tidegate_observe::measure::{CpuUsage, GeneratorStats, Series, latency_histogram};
 use tidegate_scenario::PortableScenario;
+use tidegate_scenario::RunsIn;
 
 use crate::common::{files, run_in};
 

@@ -6,8 +6,8 @@ use std::fs::File;
 use std::process::Child;
 
 use serde_json::{Value, json};
-use tidegate::live::{Connector, LocalServers, Options};
 use tidegate_control::{JobError, decode};
+use tidegate_live::{Connector, LocalServers, Options};
 use tokio::io::AsyncReadExt as _;
 
 use crate::common::servers::{block_on, local_server, local_server_with, server_binary};

@@ -95,7 +95,7 @@ fn a_run_fails_over_to_a_tls_server_that_joined_later() {
     let front = |name| Server::without_jetstream(folder(), &(member(name, &routes, true) + &tls));
     let old = front("old");
     let url = format!("tls://localhost:{}", old.port);
-    let access = tidegate::live::Access {
+    let access = tidegate_live::Access {
         root_certificates: Some(sandbox.path("ca.pem")),
         ..Default::default()
     };

@@ -1,8 +1,8 @@
 //! How long a group is without a leader.
 
-use tidegate::machine::Time;
-use tidegate::raft::{NodeId, Restart};
-use tidegate::seed::Seed;
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
+use tidegate_model::raft::{NodeId, Restart};
 
 use super::plan::{Dice, Plan};
 use super::world::World;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use tidegate::judge::Violation;
-use tidegate::judge::raft::{RaftFindings, RaftJudges};
-use tidegate::machine::Time;
-use tidegate::raft::{NodeId, RaftDefect, RaftDefects, Restart};
-use tidegate::seed::Seed;
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
+use tidegate_model::raft::{NodeId, RaftDefect, RaftDefects, Restart};
+use tidegate_observe::judge::Violation;
+use tidegate_observe::judge::raft::{RaftFindings, RaftJudges};
 
 use super::TROUBLE;
 use super::plan::{Fault, Plan, millis};
@@ -143,7 +143,7 @@ fn asked_again(seed: Seed, defects: RaftDefects) -> World {
     world.fall_silent();
     world.run_for(Time::from_secs(1));
     for node in world.everybody() {
-        world.step(node, tidegate::raft::Input::Synced);
+        world.step(node, tidegate_model::raft::Input::Synced);
     }
     // The two do not hear each other, so both would campaign in the next term.
     world.cut(one, two, TROUBLE);
@@ -186,7 +186,7 @@ fn lost_commit(seed: Seed, defects: RaftDefects) -> World {
     world.fall_silent();
     world.run_for(Time::from_secs(1));
     for node in world.everybody() {
-        world.step(node, tidegate::raft::Input::Synced);
+        world.step(node, tidegate_model::raft::Input::Synced);
     }
     world.propose(1);
     world.run_for(Time::from_millis(20));

@@ -8,8 +8,8 @@ mod judges;
 mod plan;
 mod world;
 
-use tidegate::machine::Time;
-use tidegate::seed::Seed;
+use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
 
 use plan::Plan;
 use world::{Counts, World};

@@ -1,9 +1,9 @@
 //! Fixed and random configurations of the Raft harness.
 
 use rand_chacha::rand_core::Rng;
-use tidegate::machine::Time;
-use tidegate::raft::{Range, Settings};
-use tidegate::seed::{Generator, Seed};
+use tidegate_core::machine::Time;
+use tidegate_core::seed::{Generator, Seed};
+use tidegate_model::raft::{Range, Settings};
 
 /// The environment and its faults.
 #[derive(Clone, Debug)]

@@ -6,11 +6,13 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
 
-use tidegate::judge::raft::{RaftEvent, RaftFindings, RaftJudges};
-use tidegate::machine::{Machine, Time};
-use tidegate::raft::message::{Channel, Message as Said, Record, lengthened, short};
-use tidegate::raft::{Action, Entry, Fact, Input, LogIndex, Node, NodeId, Restart, State, Term};
-use tidegate::seed::Seed;
+use tidegate_core::machine::{Machine, Time};
+use tidegate_core::seed::Seed;
+use tidegate_model::raft::message::{Channel, Message as Said, Record, lengthened, short};
+use tidegate_model::raft::{
+    Action, Entry, Fact, Input, LogIndex, Node, NodeId, Restart, State, Term,
+};
+use tidegate_observe::judge::raft::{RaftEvent, RaftFindings, RaftJudges};
 
 use super::plan::{Dice, Fault, Plan, millis};
 
@@ -611,7 +613,7 @@ impl World {
         }
     }
 
-    fn write(&mut self, node: NodeId, write: tidegate::raft::io::Write) {
+    fn write(&mut self, node: NodeId, write: tidegate_model::raft::io::Write) {
         let mut span = self.disks.span(self.plan.write);
         let syncs = write.files
             + if self.plan.settings.sync_always {

@@ -110,10 +110,8 @@ impl<'w, W: World> Runner<'w, W> {
     /// Sets the client CPU time per message, for simulations, where code takes no time.
     ///
     /// The time is spent in slices, as on a real thread, rather than after each message.
-    #[must_use]
-    pub const fn at_cost(mut self, cost: Time) -> Self {
+    pub const fn set_cost(&mut self, cost: Time) {
         self.cost = cost;
-        self
     }
 
     /// Replaces the client of an async-nats transport with a user's own.

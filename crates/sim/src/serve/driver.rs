@@ -4,7 +4,7 @@
 //! Tasks read directly into the front end's buffer and write its output directly, so messages are
 //! not copied.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
@@ -42,7 +42,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// State shared between tasks.
 struct Shared {
-    endpoint: Rc<RefCell<ServerEndpoint>>,
+    endpoint: Endpoint,
     clock: Rc<dyn Clock>,
     /// Notifies the timer task of an earlier deadline.
     earlier: Rc<Notify>,
@@ -50,6 +50,19 @@ struct Shared {
     armed: Cell<Time>,
     stopped: Cell<bool>,
     stop: Notify,
+}
+
+/// The endpoint, or a wrapper around it, shared with the caller.
+struct Endpoint(Rc<RefCell<dyn std::borrow::BorrowMut<ServerEndpoint>>>);
+
+impl Endpoint {
+    fn borrow(&self) -> Ref<'_, ServerEndpoint> {
+        Ref::map(self.0.borrow(), std::borrow::Borrow::borrow)
+    }
+
+    fn borrow_mut(&self) -> RefMut<'_, ServerEndpoint> {
+        RefMut::map(self.0.borrow_mut(), std::borrow::BorrowMut::borrow_mut)
+    }
 }
 
 /// Serves `endpoint` on `listener` until `stop` resolves. Must run where `spawn_local` works, such
@@ -63,6 +76,18 @@ pub async fn serve(
     clock: Rc<dyn Clock>,
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {
+    serve_wrapped(listener, endpoint, clock, stop).await
+}
+
+/// [`serve`] for a wrapper around the endpoint, such as the `Hub` of 0.1.0.
+#[doc(hidden)]
+pub async fn serve_wrapped(
+    listener: TcpListener,
+    endpoint: Rc<RefCell<dyn std::borrow::BorrowMut<ServerEndpoint>>>,
+    clock: Rc<dyn Clock>,
+    stop: impl Future<Output = ()>,
+) -> io::Result<()> {
+    let endpoint = Endpoint(endpoint);
     listener.local_addr()?;
     let earlier = endpoint.borrow().rescheduled();
     let shared = Rc::new(Shared {

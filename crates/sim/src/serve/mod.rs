@@ -14,7 +14,7 @@ mod ports;
 mod tally;
 
 pub use clock::{Clock, RealClock};
-pub use driver::serve;
+pub use driver::{serve, serve_wrapped};
 pub use endpoint::ServerEndpoint;
 pub use kinds::{Hosts, Messages, Numbering};
 pub use tally::{Frames, Tally};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use tidegate::scenario::ClientKind;
+use tidegate::types::scenario::ClientKind;
 use tidegate::{Cluster, RunOptions, RunResult, Scenario, Target};
 
 use super::cells::{API, Cell, FAULTS, all as cells};

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use tidegate::report::Warning;
-use tidegate::scenario::{RunsIn, ServerSettings};
+use tidegate::types::report::Warning;
+use tidegate::types::scenario::{RunsIn, ServerSettings};
 use tidegate::{RunOptions, Scenario, Target};
 
 /// The time that the advice allows the server, beyond the round trip, in seconds.

@@ -76,15 +76,16 @@ async fn publish(
     context.connect(Some(client.clone()));
     let shared = &context.shared;
     begin(shared, publisher.clients).await;
-    let runner = Runner::new(
+    let mut runner = Runner::new(
         context,
         Transport::Nats(Box::new(jetstream::new(client.clone())), publisher.client),
         publisher.settings,
         publisher.plan,
         publisher.maker,
     );
+    runner.set_cost(publisher.cost);
     let mut guard = RunnerGuard {
-        runner: runner.at_cost(publisher.cost).with_custom(custom),
+        runner: runner.with_custom(custom),
         shared,
         is_done: false,
     };

@@ -1,0 +1,17 @@
+//! The server model of a scenario.
+
+use crate::added_keys::runnable;
+use crate::convert::Convert;
+use crate::scenario::Settings;
+use crate::sim::SimError;
+use tidegate_driver::modelled as current;
+pub use tidegate_driver::modelled::*;
+
+pub fn raft(settings: &Settings) -> Option<crate::raft::Settings> {
+    current::raft(&settings.convert())
+}
+
+pub fn server(settings: &Settings) -> Result<Modelled, NotModelled> {
+    let refused = |SimError { key, message }| NotModelled { key, message };
+    current::server(&runnable(settings).map_err(refused)?)
+}
