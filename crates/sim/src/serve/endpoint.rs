@@ -128,6 +128,19 @@ impl ServerEndpoint {
         all.any(|id| self.publishers.get(&id) == Some(&publisher))
     }
 
+    /// When a modelled socket delivers the last frame that a publisher has sent.
+    pub(crate) fn socket_drained_at(&self, publisher: PublisherId) -> Time {
+        if !self.server.has_hardware() {
+            return Time::ZERO;
+        }
+        let own = self
+            .publishers
+            .iter()
+            .filter(|(_, owner)| **owner == publisher);
+        let arrivals = own.map(|(id, _)| self.links.last_arrival(*id, Direction::Up));
+        arrivals.max().unwrap_or(Time::ZERO)
+    }
+
     /// The modelled server.
     pub const fn server(&self) -> &Server {
         &self.server

@@ -214,6 +214,11 @@ impl PublisherContext {
         if now <= there {
             return Some(there + MIN_POLL_INTERVAL);
         }
+        // Each poll scans the server's queues, so do not poll through a socket's backlog.
+        let drained = endpoint.socket_drained_at(self.publisher);
+        if now < drained {
+            return Some(drained);
+        }
         let is_busy = endpoint.has_work_of(self.publisher);
         is_busy.then(|| endpoint.due().max(now + MIN_POLL_INTERVAL))
     }
