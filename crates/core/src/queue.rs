@@ -1,14 +1,15 @@
-//! The discrete-event queue: FIFO channels and timers, merged by a tournament tree.
+//! The discrete-event queue: FIFO channels and timers, merged into one schedule.
 //!
 //! Events are ordered by time, then rank, then FIFO position. Ties between channels never depend on
 //! insertion order, so refactoring cannot change them; the seed permutes the ranks. Faults are
 //! injected by cutting or holding a channel.
 
 mod channels;
+mod schedule;
 
 use self::channels::Channels;
+use self::schedule::Schedule;
 use crate::machine::Time;
-use crate::tournament::Tournament;
 
 /// An event popped from the queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,23 +28,13 @@ pub struct Queue<E> {
     channels: Channels<E>,
     /// Earliest delivery time per channel. Empty until a channel is held.
     held_until: Vec<Time>,
-    /// Tree leaf of each channel, then of each timer.
-    leaf: Vec<u32>,
-    /// Inverse of `leaf`.
+    /// The rank of each channel, then of each timer.
+    rank: Vec<u32>,
+    /// Inverse of `rank`.
     owner: Vec<u32>,
-    tree: Tournament,
-    /// The leaf of a fired timer, removed lazily. Most timers are rearmed immediately, which then
-    /// costs one tree update instead of two.
-    fired: Option<u32>,
-    hot: Option<HotTimer>,
-}
-
-/// A timer that almost every event reschedules, kept outside the tree for speed.
-#[derive(Clone, PartialEq, Eq, Debug)]
-struct HotTimer {
-    wake: usize,
-    leaf: usize,
-    at: Time,
+    schedule: Schedule,
+    /// The timer that almost every event reschedules.
+    hot: Option<usize>,
 }
 
 impl<E> Queue<E> {
@@ -56,18 +47,17 @@ impl<E> Queue<E> {
         let count = channels + wakes;
         assert_eq!(rank.len(), count, "every channel and timer needs a rank");
         let mut owner = vec![u32::MAX; count];
-        for (index, &leaf) in rank.iter().enumerate() {
-            let slot = &mut owner[leaf as usize];
+        for (index, &rank) in rank.iter().enumerate() {
+            let slot = &mut owner[rank as usize];
             assert_eq!(*slot, u32::MAX, "ranks must be a permutation");
             *slot = index as u32;
         }
         Self {
             channels: Channels::new(channels),
             held_until: Vec::new(),
-            leaf: rank.to_vec(),
+            rank: rank.to_vec(),
             owner,
-            tree: Tournament::new(count),
-            fired: None,
+            schedule: Schedule::new(count),
             hot: None,
         }
     }
@@ -75,11 +65,7 @@ impl<E> Queue<E> {
     /// Optimizes one timer for frequent rescheduling. It must not be armed yet.
     #[must_use]
     pub fn with_restless(mut self, wake: usize) -> Self {
-        self.hot = Some(HotTimer {
-            wake,
-            leaf: self.leaf[self.channels.count() + wake] as usize,
-            at: Time::NEVER,
-        });
+        self.hot = Some(wake);
         self
     }
 
@@ -98,52 +84,34 @@ impl<E> Queue<E> {
         self.channels.push(channel, at, make);
         if self.count(channel) == 1 {
             let head = self.leaves_at(channel, at);
-            self.tree.set(self.leaf[channel] as usize, head);
+            self.schedule.set(self.rank[channel] as usize, head);
         }
     }
 
     /// Sets a timer to `at`; [`Time::NEVER`] disarms it.
     #[inline(always)]
     pub fn arm(&mut self, wake: usize, at: Time) {
-        if let Some(hot) = &mut self.hot
-            && hot.wake == wake
-        {
-            hot.at = if at < self.tree.horizon() {
-                at
-            } else {
-                Time::NEVER
-            };
-            return;
-        }
-        let leaf = self.leaf[self.channels.count() + wake];
-        if self.fired == Some(leaf) {
-            self.fired = None;
-            self.tree.set(leaf as usize, at);
-        } else if self.tree.time(leaf as usize) != at {
-            self.tree.set(leaf as usize, at);
+        let rank = self.rank[self.channels.count() + wake] as usize;
+        if self.hot == Some(wake) {
+            self.schedule.set_hot(rank, at);
+        } else {
+            self.schedule.set(rank, at);
         }
     }
 
     /// Ensures that a timer fires no later than `at`. It may fire early, in which case the caller
-    /// rearms it. This saves two tree updates per set and cancel. Not valid for the timer given to
+    /// rearms it. This saves two schedule updates per set and cancel. Not valid for the timer given to
     /// [`Queue::with_restless`].
     pub fn arm_by(&mut self, wake: usize, at: Time) {
-        let leaf = self.leaf[self.channels.count() + wake];
-        if self.fired == Some(leaf) || at < self.tree.time(leaf as usize) {
+        let rank = self.rank[self.channels.count() + wake] as usize;
+        if at < self.schedule.time(rank) {
             self.arm(wake, at);
-        }
-    }
-
-    /// Removes a fired timer from the tree unless it was rearmed.
-    fn settle(&mut self) {
-        if let Some(leaf) = self.fired.take() {
-            self.tree.set(leaf as usize, Time::NEVER);
         }
     }
 
     /// The first timestamp treated as never. It decreases as the channel count grows.
     pub fn horizon(&self) -> Time {
-        self.tree.horizon()
+        self.schedule.horizon()
     }
 
     /// A channel's items, in order.
@@ -167,6 +135,11 @@ impl<E> Queue<E> {
         self.channels.last_at(channel).unwrap_or(Time::ZERO)
     }
 
+    /// The time of the earliest event, or [`Time::NEVER`].
+    pub fn next_at(&mut self) -> Time {
+        self.schedule.next_at()
+    }
+
     /// Pops the earliest event. A timer is disarmed when it fires.
     pub fn pop(&mut self) -> Option<(Time, Next<E>)> {
         self.pop_by(Time::NEVER)
@@ -185,28 +158,15 @@ impl<E> Queue<E> {
     /// Like [`Queue::pop_by`], but lends the item instead of moving it. The queue drops it later.
     #[inline(always)]
     pub fn advance(&mut self, limit: Time) -> Option<(Time, Next<&mut E>)> {
-        self.settle();
-        let (at, leaf) = self.tree.winner();
-        if let Some(hot) = &mut self.hot
-            && hot.at != Time::NEVER
-            && hot.at <= limit
-            && (hot.at, hot.leaf) < (at, leaf)
-        {
-            let at = std::mem::replace(&mut hot.at, Time::NEVER);
-            return Some((at, Next::Wake(hot.wake)));
-        }
-        if at > limit || at == Time::NEVER {
-            return None;
-        }
-        let owner = self.owner[leaf] as usize;
+        let (at, rank) = self.schedule.pop_by(limit)?;
+        let owner = self.owner[rank] as usize;
         if let Some(wake) = owner.checked_sub(self.channels.count()) {
-            self.fired = Some(leaf as u32);
             return Some((at, Next::Wake(wake)));
         }
         self.channels.unlink(owner);
-        let next = self.channels.first_at(owner);
-        let head = next.map_or(Time::NEVER, |next| self.leaves_at(owner, next));
-        self.tree.set(leaf, head);
+        if let Some(next) = self.channels.first_at(owner) {
+            self.schedule.set(rank, self.leaves_at(owner, next));
+        }
         Some((at, Next::Item(owner, self.channels.unlinked().as_mut()?)))
     }
 
@@ -220,7 +180,7 @@ impl<E> Queue<E> {
         let mut kept: Vec<(Time, E)> = std::iter::from_fn(|| self.channels.pop(channel)).collect();
         let lost = kept.split_off(keep.min(kept.len()));
         if kept.is_empty() {
-            self.tree.set(self.leaf[channel] as usize, Time::NEVER);
+            self.schedule.set(self.rank[channel] as usize, Time::NEVER);
         }
         for (at, item) in kept {
             self.channels.push(channel, at, || item);
@@ -234,7 +194,7 @@ impl<E> Queue<E> {
         self.held_until[channel] = self.leaves_at(channel, until);
         if let Some(first) = self.channels.first_at(channel) {
             let head = self.leaves_at(channel, first);
-            self.tree.set(self.leaf[channel] as usize, head);
+            self.schedule.set(self.rank[channel] as usize, head);
         }
     }
 }

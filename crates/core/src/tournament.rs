@@ -1,6 +1,7 @@
-//! An 8-ary tournament tree that finds the earliest of many timestamps in constant time.
+//! A tournament tree that finds the earliest of many timestamps in constant time.
 //!
-//! An update visits one group of eight per level.
+//! An update replays every match up to the root. That is faster than stopping at the first unchanged
+//! winner, because no branch depends on the timestamps.
 
 use crate::machine::Time;
 
@@ -8,39 +9,28 @@ use crate::machine::Time;
 /// Leaves are numbered from 0 and start at [`Time::NEVER`].
 ///
 /// Timestamp and leaf index share a word, with the index in the low bits, so one comparison orders
-/// both and a match fits in a cache line. The remaining bits count nanoseconds: 52 days with a few
+/// both. The remaining bits count nanoseconds: 52 days with a few
 /// thousand leaves, nine hours with a few hundred thousand. Timestamps from [`Tournament::horizon`]
 /// on are treated as never.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Tournament {
-    /// Matches in level order, root first. The winners of eight adjacent matches meet in their
-    /// parent; the last row holds the leaves.
-    matches: Vec<[u64; SIDES]>,
-    /// Where the last row begins.
-    last_row: usize,
+    /// The winner of each match. The root is node 1, the parent of node `n` is `n / 2`, and the second
+    /// half holds the leaves.
+    nodes: Vec<u64>,
     /// Width of the leaf index.
     leaf_bits: u32,
 }
 
-const SIDES: usize = 8;
+/// The entry of an unset leaf.
+pub(crate) const NO_ENTRY: u64 = u64::MAX;
 
 impl Tournament {
     /// Creates a tree with `leaves` leaves.
     pub fn new(leaves: usize) -> Self {
-        let rows = leaves
-            .max(1)
-            .next_power_of_two()
-            .ilog2()
-            .div_ceil(SIDES.ilog2())
-            .max(1);
-        let last_row = (0..rows - 1).map(|row| SIDES.pow(row)).sum();
-        let games = last_row + SIDES.pow(rows - 1);
+        let leaf_bits = leaves.max(2).next_power_of_two().ilog2();
         // Unset leaves lose to all others, and their relative order is irrelevant.
-        Self {
-            matches: vec![[u64::MAX; SIDES]; games],
-            last_row,
-            leaf_bits: leaves.max(2).next_power_of_two().ilog2(),
-        }
+        let nodes = vec![NO_ENTRY; 2 << leaf_bits];
+        Self { nodes, leaf_bits }
     }
 
     /// The first timestamp treated as never.
@@ -48,15 +38,21 @@ impl Tournament {
         Time::from_nanos(u64::MAX >> self.leaf_bits)
     }
 
-    fn entry(&self, leaf: usize, at: Time) -> u64 {
+    /// Packs a leaf and its timestamp into a word that orders like them, or [`NO_ENTRY`] for never.
+    #[inline]
+    pub(crate) fn entry(&self, leaf: usize, at: Time) -> u64 {
         if at >= self.horizon() {
-            return u64::MAX;
+            return NO_ENTRY;
         }
         at.as_nanos() << self.leaf_bits | leaf as u64
     }
 
-    const fn time_of(&self, entry: u64) -> Time {
-        if entry == u64::MAX {
+    pub(crate) const fn leaf_of(&self, entry: u64) -> usize {
+        (entry & ((1 << self.leaf_bits) - 1)) as usize
+    }
+
+    pub(crate) const fn time_of(&self, entry: u64) -> Time {
+        if entry == NO_ENTRY {
             Time::NEVER
         } else {
             Time::from_nanos(entry >> self.leaf_bits)
@@ -69,50 +65,38 @@ impl Tournament {
     /// If the leaf is out of range. The same applies to [`Tournament::set`].
     #[inline]
     pub fn time(&self, leaf: usize) -> Time {
-        self.time_of(self.matches[self.last_row + leaf / SIDES][leaf % SIDES])
+        self.time_of(self.nodes[self.nodes.len() / 2 + leaf])
     }
 
     /// The earliest leaf and its timestamp. If that is [`Time::NEVER`], the leaf is arbitrary.
     #[inline]
     pub fn winner(&self) -> (Time, usize) {
-        let winner = decide(&self.matches[0]);
-        (
-            self.time_of(winner),
-            (winner & ((1 << self.leaf_bits) - 1)) as usize,
-        )
+        let winner = self.winning_entry();
+        (self.time_of(winner), self.leaf_of(winner))
+    }
+
+    #[inline]
+    pub(crate) fn winning_entry(&self) -> u64 {
+        self.nodes[1]
     }
 
     /// Updates a leaf's timestamp.
-    ///
-    /// Propagates towards the root until a winner is unchanged. A match is rescanned only if its
-    /// winner moved later; otherwise one comparison with the winner suffices.
     pub fn set(&mut self, leaf: usize, at: Time) {
-        let mut entry = self.entry(leaf, at);
-        let (mut game, mut side) = (self.last_row + leaf / SIDES, leaf % SIDES);
-        loop {
-            let sides = &mut self.matches[game];
-            let before = std::mem::replace(&mut sides[side], entry);
-            if before == entry || game == 0 {
-                return;
-            }
-            // Match 0 is the root and the parent of 1..=8; match 1 is the parent of 9..=16.
-            let next = ((game - 1) / SIDES, (game - 1) % SIDES);
-            let winner = self.matches[next.0][next.1];
-            if entry > winner {
-                if before != winner {
-                    return;
-                }
-                entry = decide(&self.matches[game]);
-            }
-            (game, side) = next;
+        self.set_entry(leaf, self.entry(leaf, at));
+    }
+
+    pub(crate) fn set_entry(&mut self, leaf: usize, mut winner: u64) {
+        let nodes = &mut self.nodes[..];
+        let mut node = nodes.len() / 2 + leaf;
+        nodes[node] = winner;
+        // The mask changes no index, but removes the bounds checks.
+        let mask = nodes.len() - 1;
+        for _ in 0..self.leaf_bits {
+            winner = winner.min(nodes[(node ^ 1) & mask]);
+            node /= 2;
+            nodes[node & mask] = winner;
         }
     }
-}
-
-#[inline]
-fn decide(sides: &[u64; SIDES]) -> u64 {
-    let [a, b, c, d, e, f, g, h] = *sides;
-    a.min(b).min(c.min(d)).min(e.min(f).min(g.min(h)))
 }
 
 #[cfg(test)]
