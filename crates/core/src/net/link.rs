@@ -152,35 +152,57 @@ impl Link {
     pub fn passage(&mut self, now: Time, bytes: u64, extra: Time) -> Passage {
         let may_fill =
             extra > Time::ZERO || self.round_trip_bytes.saturating_add(bytes) > self.window;
-        if may_fill && self.counted.is_none() {
-            self.count_window();
+        if may_fill || self.counted.is_some() || self.limits.is_some() {
+            return self.constrained_passage(now, bytes, extra, may_fill);
+        }
+        let start = now.max(self.free);
+        self.transmit((start, start + self.span(bytes)), bytes, self.latency)
+    }
+
+    /// Sends a frame that the window or a bandwidth limit may delay.
+    #[inline(never)]
+    fn constrained_passage(
+        &mut self,
+        now: Time,
+        bytes: u64,
+        extra: Time,
+        may_fill: bool,
+    ) -> Passage {
+        if may_fill {
+            self.counted.get_or_insert_default();
         }
         let mut start = now.max(self.free);
         if let Some(counted) = &mut self.counted {
             start = counted.wait_for_room(start, bytes, self.window);
         }
-        self.free = match &self.limits {
-            None => start + Time::from_nanos((bytes * self.picoseconds_per_byte).div_ceil(1_000)),
+        let end = match &self.limits {
+            None => start + self.span(bytes),
             Some(limits) => limits.end_of(start, bytes),
         };
-        let rest = self.latency + extra;
-        let arrival = (self.free + rest).max(self.last_arrival);
-        self.last_arrival = arrival;
+        let passage = self.transmit((start, end), bytes, self.latency + extra);
         if let Some(counted) = &mut self.counted {
-            counted.occupy(arrival + self.latency, bytes);
+            counted.occupy(passage.arrival + self.latency, bytes);
         }
+        passage
+    }
+
+    /// The transmission time at full bandwidth.
+    #[inline(always)]
+    const fn span(&self, bytes: u64) -> Time {
+        Time::from_nanos((bytes * self.picoseconds_per_byte).div_ceil(1_000))
+    }
+
+    #[inline(always)]
+    fn transmit(&mut self, (begins, leaves): (Time, Time), bytes: u64, rest: Time) -> Passage {
+        let arrival = (leaves + rest).max(self.last_arrival);
+        (self.free, self.last_arrival) = (leaves, arrival);
         Passage {
-            begins: start,
-            leaves: self.free,
+            begins,
+            leaves,
             rest,
             arrival,
             bytes,
         }
-    }
-
-    #[cold]
-    fn count_window(&mut self) {
-        self.counted = Some(Box::default());
     }
 }
 
