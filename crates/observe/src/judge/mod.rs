@@ -591,7 +591,11 @@ impl Judges {
                 &mut self.findings,
             );
             case.see(event, &mut check);
-            if case.is_over() {
+            let may_end = matches!(
+                event,
+                Event::BatchEnded { .. } | Event::BatchForgotten { .. }
+            );
+            if may_end && case.is_over() {
                 self.cases.remove(batch);
             }
         }

@@ -59,7 +59,7 @@ pub(super) fn columns<'b>(
                 let fates = bucket.0.get(operation).unwrap_or(&nothing);
                 series.answered.push(fates.latencies.len());
                 series.failed.push(fates.failed);
-                fates.latencies.write(&mut series.latency_ns);
+                fates.latencies.write([&mut series.latency_ns]);
             }
             series
         });

@@ -59,6 +59,7 @@ impl Batch {
         if self.dropped.is_empty() {
             return;
         }
+        std::hint::cold_path();
         while self
             .dropped
             .first()

@@ -3,8 +3,6 @@
 //! A run may open millions of batches but holds only thousands at once. Small pages map numbers to
 //! slots; empty pages are freed and slots are reused.
 
-use std::collections::VecDeque;
-
 use tidegate_model::event::BatchNumber;
 
 const PAGE: usize = 256;
@@ -20,7 +18,7 @@ struct Page {
 pub(super) struct Batches<T> {
     /// Number of the page at the front of `pages`.
     first_page: usize,
-    pages: VecDeque<Page>,
+    pages: Vec<Page>,
     slots: Vec<T>,
     free: Vec<u32>,
 }
@@ -29,7 +27,7 @@ impl<T: Default> Batches<T> {
     pub(super) const fn new() -> Self {
         Self {
             first_page: 0,
-            pages: VecDeque::new(),
+            pages: Vec::new(),
             slots: Vec::new(),
             free: Vec::new(),
         }
@@ -39,7 +37,7 @@ impl<T: Default> Batches<T> {
     #[inline]
     pub(super) fn get_mut(&mut self, batch: BatchNumber) -> Option<&mut T> {
         let number = batch.0 as usize;
-        let page = (number / PAGE).checked_sub(self.first_page)?;
+        let page = (number / PAGE).wrapping_sub(self.first_page);
         let slot = self.pages.get(page)?.slots.as_ref()?[number % PAGE];
         self.slots.get_mut(slot as usize)
     }
@@ -97,10 +95,10 @@ impl<T: Default> Batches<T> {
             return;
         }
         self.pages[index].slots = None;
-        while self.pages.len() > 1 && self.pages[0].live == 0 {
-            self.pages.pop_front();
-            self.first_page += 1;
-        }
+        let older = &self.pages[..self.pages.len() - 1];
+        let empty = older.iter().take_while(|page| page.live == 0).count();
+        self.pages.drain(..empty);
+        self.first_page += empty;
     }
 
     /// Takes the value from a freed slot, for reuse with [`Batches::insert`].
@@ -143,12 +141,13 @@ impl<T: Default> Batches<T> {
         if self.pages.is_empty() {
             self.first_page = number;
         }
-        while number < self.first_page {
-            self.pages.push_front(Page::default());
-            self.first_page -= 1;
+        if number < self.first_page {
+            self.pages
+                .splice(..0, (number..self.first_page).map(|_| Page::default()));
+            self.first_page = number;
         }
         while self.first_page + self.pages.len() <= number {
-            self.pages.push_back(Page::default());
+            self.pages.push(Page::default());
             if let Some(full) = self.pages.len().checked_sub(2) {
                 self.free_page(full);
             }

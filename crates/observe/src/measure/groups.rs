@@ -101,41 +101,37 @@ pub(super) struct Times {
 }
 
 impl Times {
-    /// Clears the low bits that no histogram resolves, so that more messages have equal timings.
+    /// How much later a message can be sent and still count alike in every histogram.
     #[inline]
-    pub(super) fn rounded(mut self) -> Self {
+    pub(super) const fn tolerance(&self) -> u64 {
         /// Three significant digits take 2,048 sub-buckets.
         const RESOLVED_BITS: u32 = 11;
-        if self.latency == self.response {
-            let unresolved = u64::MAX >> RESOLVED_BITS >> (self.latency | 1).leading_zeros();
-            self.latency &= !unresolved;
-            self.response = self.latency;
+        if self.latency != self.response || self.socket.is_some() {
+            return 0;
         }
-        self
+        self.latency & (u64::MAX >> RESOLVED_BITS >> (self.latency | 1).leading_zeros())
     }
-}
 
-/// Consecutive messages with equal timings.
-pub(super) struct Run {
-    of_each: Times,
-    messages: u32,
-}
-
-impl Run {
+    /// Records these timings for a number of messages.
     #[inline(always)]
-    pub(super) fn record(&self, group: &mut GroupRecord, series: &mut SeriesRecorder) {
-        let Times {
+    pub(super) fn record(
+        self,
+        messages: u32,
+        group: &mut GroupRecord,
+        series: &mut SeriesRecorder,
+    ) {
+        let Self {
             latency,
             response,
             socket,
             place,
-        } = self.of_each;
-        series.latency(latency, response, self.messages);
+        } = self;
+        series.latency(latency, response, messages);
         let Some(place) = place else {
             return;
         };
         let part = group.parts.at(place);
-        let messages = u64::from(self.messages);
+        let messages = u64::from(messages);
         if latency == response {
             part.punctual.record(latency, messages);
         } else {
@@ -146,30 +142,6 @@ impl Run {
         if let Some(socket) = socket {
             part.socket.record(socket, messages);
         }
-    }
-}
-
-/// Coalesces equal timings into one histogram update.
-#[derive(Default)]
-pub(super) struct Runs {
-    run: Option<Run>,
-}
-
-impl Runs {
-    /// Adds messages, and returns the previous run if they end it.
-    #[inline]
-    pub(super) fn next(&mut self, of_each: Times, messages: u32) -> Option<Run> {
-        match &mut self.run {
-            Some(run) if run.of_each == of_each => {
-                run.messages = run.messages.saturating_add(messages);
-                None
-            }
-            run => run.replace(Run { of_each, messages }),
-        }
-    }
-
-    pub(super) fn last(self) -> Option<Run> {
-        self.run
     }
 }
 
@@ -266,7 +238,7 @@ mod tests {
     use crate::measure::latency_histogram;
 
     #[test]
-    fn rounding_keeps_a_latency_in_its_histogram_bucket() {
+    fn the_tolerance_keeps_a_latency_in_its_histogram_bucket() {
         let histogram = latency_histogram();
         for latency in (0..42).flat_map(|bit| [(1 << bit) - 1, 1 << bit, (5 << bit) / 3]) {
             let times = Times {
@@ -276,7 +248,7 @@ mod tests {
                 place: None,
             };
             assert_eq!(
-                times.rounded().latency,
+                latency - times.tolerance(),
                 histogram.lowest_equivalent(latency)
             );
         }

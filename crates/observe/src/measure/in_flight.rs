@@ -18,13 +18,15 @@ pub(super) struct Message {
     pub(super) bytes: u32,
 }
 
-/// Consecutive messages that differ only in sequence, so that a burst takes one entry.
+/// Consecutive messages of one size, sent at equal intervals, so that a burst takes one entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stretch {
-    /// When they were sent.
+    /// When the first was sent.
     pub(super) sent: u64,
-    /// Their intended start.
+    /// Its intended start.
     pub(super) intended: u64,
+    /// The nanoseconds by which both times advance with each message.
+    interval: u16,
     first: u32,
     /// The number of messages.
     pub(super) messages: u32,
@@ -39,6 +41,7 @@ impl Stretch {
         Self {
             sent: message.sent,
             intended: message.intended,
+            interval: 0,
             first: message.sequence,
             messages: 1,
             bytes: message.bytes,
@@ -51,20 +54,59 @@ impl Stretch {
         self.first as u64 + self.messages as u64
     }
 
-    fn is_continued_by(&self, message: Message) -> bool {
-        self.end() == u64::from(message.sequence)
-            && self.sent == message.sent
-            && self.intended == message.intended
+    /// Adds a message if it continues the stretch, and returns whether it did.
+    #[inline(always)]
+    fn try_add(&mut self, message: Message) -> bool {
+        let elapsed = message.sent.wrapping_sub(self.sent);
+        // The second message sets the interval. One that is too long fails the comparison below.
+        let interval = if self.messages == 1 {
+            elapsed as u16
+        } else {
+            self.interval
+        };
+        let continues = elapsed == u64::from(interval) * u64::from(self.messages)
+            && elapsed == message.intended.wrapping_sub(self.intended)
+            && self.end() == u64::from(message.sequence)
             && self.bytes == message.bytes
-            && !self.dead
+            && !self.dead;
+        if continues {
+            self.interval = interval;
+            self.messages += 1;
+        }
+        continues
+    }
+
+    #[inline(always)]
+    fn last_message(mut self) -> Self {
+        self.split_off_first(self.messages - 1);
+        self
     }
 
     /// Splits off the messages below `sequence`, which must be in range.
     fn split_before(&mut self, sequence: u64) -> Self {
-        let mut before = *self;
-        before.messages = (sequence - u64::from(self.first)) as u32;
-        self.first += before.messages;
-        self.messages -= before.messages;
+        self.split_off_first((sequence - u64::from(self.first)) as u32)
+    }
+
+    /// Splits off the first message and those sent within `span` of it. None may be left.
+    #[inline(always)]
+    pub(super) fn split_within(&mut self, span: u64) -> Self {
+        let interval = u64::from(self.interval);
+        let messages = if interval * u64::from(self.messages - 1) <= span {
+            self.messages
+        } else {
+            (span / interval) as u32 + 1
+        };
+        self.split_off_first(messages)
+    }
+
+    #[inline(always)]
+    fn split_off_first(&mut self, messages: u32) -> Self {
+        let before = Self { messages, ..*self };
+        let elapsed = u64::from(self.interval) * u64::from(messages);
+        self.sent = self.sent.wrapping_add(elapsed);
+        self.intended = self.intended.wrapping_add(elapsed);
+        self.first = self.first.wrapping_add(messages);
+        self.messages -= messages;
         before
     }
 }
@@ -79,25 +121,48 @@ impl InFlight {
     /// Appends a message if its sequence is the highest so far, and returns whether it did.
     #[inline(always)]
     pub(super) fn push(&mut self, message: Message) -> bool {
-        match self.ring.back_mut() {
-            Some(last) if u64::from(message.sequence) < last.end() => return false,
-            Some(last) if last.is_continued_by(message) => last.messages += 1,
-            _ => self.ring.push_back(Stretch::of(message)),
+        if let Some(last) = self.ring.back_mut()
+            && last.try_add(message)
+        {
+            return true;
         }
+        self.start_stretch(message)
+    }
+
+    #[inline(always)]
+    fn start_stretch(&mut self, message: Message) -> bool {
+        let mut stretch = Stretch::of(message);
+        if let Some(last) = self.ring.back_mut() {
+            if u64::from(message.sequence) < last.end() {
+                return false;
+            }
+            // A burst stays in one stretch, even if its first message continued the previous one.
+            if last.messages > 1
+                && let mut burst = last.last_message()
+                && burst.sent == message.sent
+                && burst.try_add(message)
+            {
+                last.messages -= 1;
+                stretch = burst;
+            }
+        }
+        self.ring.push_back(stretch);
         true
     }
 
-    /// Appends `count` messages from `next` on if they continue the last entry, and returns whether it did.
+    /// Appends `count` messages from `next` on if they were sent with the last one, and returns
+    /// whether it did.
     #[inline]
     pub(super) fn extend(&mut self, next: Message, count: u32) -> bool {
-        match self.ring.back_mut() {
-            Some(last) if last.is_continued_by(next) => last.messages += count,
-            _ => return false,
+        let is_burst = |last: &Stretch| last.last_message().sent == next.sent;
+        let added = self.ring.back().is_some_and(is_burst) && self.push(next);
+        if added && let Some(last) = self.ring.back_mut() {
+            last.messages += count - 1;
         }
-        true
+        added
     }
 
-    /// Removes the first run of equal messages at or below `sequence`, if any.
+    /// Removes the first stretch at or below `sequence`, if any.
     #[inline(always)]
     pub(super) fn next_covered(&mut self, sequence: u64) -> Option<Stretch> {
         loop {
@@ -161,6 +226,13 @@ impl InFlight {
         // Drop them without waiting for a cumulative ack, which some clients never receive.
         while self.ring.len() > 1 && self.ring.front().is_some_and(|first| first.dead) {
             self.ring.pop_front();
+        }
+        if let Some(only) = self
+            .ring
+            .front_mut()
+            .filter(|only| only.dead && only.interval > 0)
+        {
+            *only = only.last_message();
         }
         struck
     }
@@ -265,7 +337,7 @@ mod tests {
     #[test]
     fn agrees_with_one_entry_for_each_message() {
         let mut draw = Seed(7).generator("in flight", 0);
-        for _ in 0..200 {
+        for round in 0..200 {
             let mut flight = InFlight::default();
             let mut plain = BTreeMap::new();
             let mut next = 1_u32;
@@ -273,9 +345,11 @@ mod tests {
                 match draw.random_range(0..7) {
                     0..4 => {
                         next += u32::from(draw.random_range(0..10) == 0);
-                        let sent = u64::from(next / 5);
+                        // Bursts, equal intervals, and intervals that are too long for a stretch.
+                        let sent = u64::from(next / (1 + round % 5)) << (round % 18);
                         let new = Message {
                             sent,
+                            intended: sent,
                             ..message(next)
                         };
                         assert!(flight.push(new));
@@ -284,11 +358,14 @@ mod tests {
                     }
                     4 => {
                         let until = u64::from(next.saturating_sub(draw.random_range(0..12)));
-                        while let Some(covered) = flight.next_covered(until) {
+                        while let Some(mut covered) = flight.next_covered(until) {
                             let first = u64::from(covered.first);
                             for sequence in first..covered.end() {
                                 assert!(sequence <= until);
-                                assert_eq!(plain.remove(&sequence), Some(covered.sent));
+                                assert_eq!(
+                                    plain.remove(&sequence),
+                                    Some(covered.split_off_first(1).sent)
+                                );
                             }
                         }
                         assert!(plain.keys().all(|sequence| *sequence > until));

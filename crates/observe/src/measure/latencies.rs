@@ -60,11 +60,9 @@ impl Latencies {
     }
 
     /// The union of these latencies and `others`.
-    pub(super) fn and(&self, others: Option<&Self>) -> Self {
+    pub(super) fn and(&self, others: &Self) -> Self {
         let mut sum = Self(self.0.clone());
-        if let Some(others) = others {
-            sum.absorb(Self(others.0.clone()), &mut Spare::default());
-        }
+        sum.absorb(Self(others.0.clone()), &mut Spare::default());
         sum
     }
 
@@ -73,14 +71,18 @@ impl Latencies {
         self.0.as_ref().map_or(0, Histogram::len)
     }
 
-    /// Appends this bucket to `columns`.
-    pub(super) fn write(&self, columns: &mut LatencySeries) {
+    /// Appends this bucket to each of `series`.
+    pub(super) fn write<const N: usize>(&self, series: [&mut LatencySeries; N]) {
         let at = |quantile: f64| Some(self.0.as_ref()?.value_at_quantile(quantile));
-        columns.p50.push(at(0.5));
-        columns.p90.push(at(0.9));
-        columns.p99.push(at(0.99));
-        columns.max.push(at(1.0));
-        columns.hdr_histogram_v2.push(self.0.as_ref().map(encode));
+        let [p50, p90, p99, max] = [0.5, 0.9, 0.99, 1.0].map(at);
+        let encoded = self.0.as_ref().map(encode);
+        for columns in series {
+            columns.p50.push(p50);
+            columns.p90.push(p90);
+            columns.p99.push(p99);
+            columns.max.push(max);
+            columns.hdr_histogram_v2.push(encoded.clone());
+        }
     }
 }
 
@@ -119,11 +121,11 @@ mod tests {
         assert_eq!((one.len(), spare.0.len()), (5, 1));
         third.record(2_000, 1, &mut spare);
         assert_eq!((third.len(), spare.0.len()), (1, 0));
-        let both = third.and(Some(&one));
+        let both = third.and(&one);
         assert_eq!((both.len(), third.len()), (6, 1));
         let mut columns = LatencySeries::default();
         for latencies in [&Latencies::default(), &third, &both] {
-            latencies.write(&mut columns);
+            latencies.write([&mut columns]);
         }
         assert!(columns.max[0].is_none() && columns.max[1].unwrap() < 2_100);
         assert!(columns.max[2].unwrap() >= LONGEST_NS);

@@ -12,8 +12,26 @@ impl Observer for Recorder {
     /// Records each burst of equal messages in one step.
     fn see_all(&mut self, mut events: &[(Time, Event)]) {
         while let [(at, event), rest @ ..] = events {
-            self.dispatch(*at, event);
-            events = &rest[self.see_repeats(*at, event, rest)..];
+            events = rest;
+            // The two events of every message bypass the general dispatch.
+            match *event {
+                Event::Published {
+                    operation: Operation::Append,
+                    batch,
+                    ..
+                } => {
+                    self.reach(*at);
+                    self.see_publish(*at, event);
+                    if matches!(rest, [(_, Event::Published { batch: next, .. }), ..] if *next == batch)
+                    {
+                        events = &rest[self.see_repeats(*at, event, rest)..];
+                    }
+                }
+                Event::Stored {
+                    batch, sequence, ..
+                } => self.store(*at, batch, sequence.0),
+                _ => self.dispatch(*at, event),
+            }
         }
     }
 

@@ -62,6 +62,14 @@ impl Places {
         })
     }
 
+    /// Like [`Places::of`], but also returns how much later a timestamp can be with the same result.
+    #[inline]
+    pub(super) fn locate(&self, moment: u64) -> (Option<usize>, u64) {
+        let place = self.of(moment);
+        let end = self.start(place.map_or(0, |place| place + 1));
+        (place, (end - moment).saturating_sub(1))
+    }
+
     /// Whether `now` is beyond the last slice, so that slices must be merged.
     #[inline]
     pub(super) const fn are_outgrown(&self, now: u64) -> bool {

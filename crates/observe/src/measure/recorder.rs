@@ -13,7 +13,7 @@ use super::batch::{AtServer, Batch};
 use super::batches::Batches;
 use super::fates::Fates;
 use super::finish::DROP_CAUSES;
-use super::groups::{Group, GroupRecord, Runs, Times, group_records};
+use super::groups::{Group, GroupRecord, Times, group_records};
 use super::in_flight::{Message, Stretch};
 use super::measured::{self, Credit, Measured};
 use super::parts::{Parts, Places};
@@ -218,7 +218,7 @@ impl Recorder {
         }
         // A resent sequence is counted, but only its first send is timed.
         if batch.in_flight.push(message) {
-            self.series.published(now);
+            self.series.published(now, 1);
         }
     }
 
@@ -239,7 +239,7 @@ impl Recorder {
         if let Some(place) = self.places.of(next.sent) {
             self.measured.at(place).published += count;
         }
-        self.series.published_more(count);
+        self.series.published(Time::from_nanos(next.sent), count);
         true
     }
 
@@ -298,37 +298,35 @@ impl Recorder {
         let group = &mut self.groups[batch.group];
         let (mut messages, mut bytes) = (0, 0);
         let mut credit = Credit::default();
-        let mut runs = Runs::default();
         self.series.reach(now);
-        while let Some((stretch, arrived)) = next(batch) {
-            let place = self.places.of(stretch.sent);
-            if place != credit.place {
-                credit.book(&mut self.measured, group, batch.publisher);
-                credit = Credit {
+        while let Some((mut stretch, arrived)) = next(batch) {
+            messages += u64::from(stretch.messages);
+            bytes += u64::from(stretch.bytes) * u64::from(stretch.messages);
+            while stretch.messages > 0 {
+                let (place, left_in_part) = self.places.locate(stretch.sent);
+                if place != credit.place {
+                    credit.book(&mut self.measured, group, batch.publisher);
+                    credit = Credit {
+                        place,
+                        ..Credit::default()
+                    };
+                }
+                let times = Times {
+                    latency: at.saturating_sub(stretch.sent),
+                    response: at.saturating_sub(stretch.intended),
+                    socket: arrived.map(|arrived| arrived.saturating_sub(stretch.sent)),
                     place,
-                    ..Credit::default()
                 };
-            }
-            let of_stretch = u64::from(stretch.messages);
-            credit.messages += of_stretch;
-            credit.bytes += u64::from(stretch.bytes) * of_stretch;
-            messages += of_stretch;
-            bytes += u64::from(stretch.bytes) * of_stretch;
-            let times = Times {
-                latency: at.saturating_sub(stretch.sent),
-                response: at.saturating_sub(stretch.intended),
-                socket: arrived.map(|arrived| arrived.saturating_sub(stretch.sent)),
-                place,
-            };
-            if let Some(run) = runs.next(times.rounded(), stretch.messages) {
-                run.record(group, &mut self.series);
+                let alike = stretch
+                    .split_within(times.tolerance().min(left_in_part))
+                    .messages;
+                credit.messages += u64::from(alike);
+                credit.bytes += u64::from(stretch.bytes) * u64::from(alike);
+                times.record(alike, group, &mut self.series);
             }
         }
         credit.book(&mut self.measured, group, batch.publisher);
         self.series.acknowledged(now, messages, bytes);
-        if let Some(run) = runs.last() {
-            run.record(group, &mut self.series);
-        }
         group.acknowledged += messages;
         self.totals.acknowledged += messages;
         self.totals.acknowledged_bytes += bytes;

@@ -153,6 +153,37 @@ fn a_later_ack_credits_what_a_lost_one_would_have() {
     assert_eq!(summary.series.acknowledged.iter().sum::<u64>(), 3);
 }
 
+/// An ack for each message forces them to be credited one by one.
+#[test]
+fn a_stretch_is_measured_like_its_single_messages() {
+    let warm_ups = [None, Some(Time::from_micros(333))];
+    for (warm_up, interval) in warm_ups
+        .into_iter()
+        .flat_map(|warm_up| [0, 1, 600, 4_096, 70_000].map(|ns| (warm_up, ns)))
+    {
+        let [together, singly] = [300, 1].map(|step| {
+            let mut scene = Scene::new(Options {
+                warm_up,
+                ..Options::default()
+            });
+            scene.start(0, 0).at(300);
+            for sequence in 1..=900 {
+                scene.now += Time::from_nanos(if sequence % 50 < 3 { 0 } else { interval });
+                let lag = Time::from_micros(sequence / 800);
+                scene.publish_meant_at(0, sequence, scene.now - lag);
+            }
+            scene.now += Time::from_millis(4);
+            for acks in 1..=900 / step {
+                scene.ack(0, 10, acks * step);
+            }
+            scene.recorder.totals.flow_acks = 0;
+            scene.finish(100_000)
+        });
+        assert_eq!(together.totals.acknowledged, 900);
+        assert_eq!(together, singly, "{warm_up:?}, {interval} ns");
+    }
+}
+
 #[test]
 fn response_time_runs_from_the_intended_start() {
     let mut scene = Scene::new(Options::default());

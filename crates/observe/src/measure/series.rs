@@ -142,15 +142,9 @@ impl SeriesRecorder {
     }
 
     #[inline(always)]
-    pub(super) fn published(&mut self, now: Time) {
+    pub(super) fn published(&mut self, now: Time, messages: u64) {
         self.reach(now);
         self.count_in_flight(now.as_nanos());
-        self.published_more(1);
-    }
-
-    /// Records further messages at the time of the last one.
-    #[inline]
-    pub(super) fn published_more(&mut self, messages: u64) {
         self.in_flight += messages;
         let current = &mut self.current;
         current.published += messages;
@@ -375,11 +369,14 @@ fn output(width: u64, end: u64, buckets: &[Bucket]) -> (Series, FlowSeries) {
         series
             .blocked_mean
             .push(rounded(bucket.blocked_area as f64 / span, 3));
-        let late = bucket.late.as_ref();
-        let latency = bucket.punctual.and(late.map(|late| &late.latency));
-        latency.write(&mut series.ack_latency_ns);
-        let response = bucket.punctual.and(late.map(|late| &late.response));
-        response.write(&mut series.response_time_ns);
+        let (latency, response) = (&mut series.ack_latency_ns, &mut series.response_time_ns);
+        match &bucket.late {
+            None => bucket.punctual.write([latency, response]),
+            Some(late) => {
+                bucket.punctual.and(&late.latency).write([latency]);
+                bucket.punctual.and(&late.response).write([response]);
+            }
+        }
         let seen = bucket.flow_min <= bucket.flow_max;
         flow.min.push(seen.then_some(bucket.flow_min));
         flow.max.push(seen.then_some(bucket.flow_max));
@@ -402,7 +399,7 @@ mod tests {
         // 50 s with one message each millisecond, acknowledged 300 us later.
         for step in 0..50_000 {
             let sent = Time::from_micros(step * 1_000);
-            series.published(sent);
+            series.published(sent, 1);
             series.acknowledged(sent + Time::from_micros(300), 1, 10);
             series.latency(300_000, 300_000, 1);
             assert!(series.done.len() < BUCKETS);
@@ -455,7 +452,7 @@ mod tests {
     #[test]
     fn what_happens_at_the_very_end_is_kept_without_a_bucket_of_no_width() {
         let mut series = SeriesRecorder::new();
-        series.published(Time::from_micros(10));
+        series.published(Time::from_micros(10), 1);
         series.acknowledged(Time::from_micros(200), 1, 5);
         series.latency(190_000, 190_000, 1);
         let (series, _) = series.finish(Time::from_micros(200));
@@ -525,7 +522,7 @@ mod tests {
     #[test]
     fn a_moment_at_the_end_of_time_ends_the_loop() {
         let mut series = SeriesRecorder::new();
-        series.published(Time::from_secs(1));
+        series.published(Time::from_secs(1), 1);
         series.error(Time::NEVER);
         let (series, _) = series.finish(Time::NEVER);
         assert!(series.len() <= BUCKETS);
