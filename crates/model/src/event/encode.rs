@@ -304,13 +304,13 @@ fn raft_fields(event: RaftEvent) -> ([u64; 2], [u64; 3]) {
 /// Events are buffered and hashed in bulk with XXH3, which is much faster than hashing each one.
 pub struct TraceHasher {
     hasher: Xxh3,
-    gathered: Box<[[u8; EVENT_BYTES]; BULK]>,
+    gathered: Box<[EventBytes; BULK]>,
     /// Number of buffered events.
     waiting: usize,
 }
 
 /// Bytes of an encoded event.
-const EVENT_BYTES: usize = size_of::<EncodedEvent>();
+type EventBytes = [[u8; 8]; 5];
 /// Buffer capacity in events.
 const BULK: usize = 204;
 
@@ -318,7 +318,7 @@ impl Default for TraceHasher {
     fn default() -> Self {
         Self {
             hasher: Xxh3::new(),
-            gathered: Box::new([[0; EVENT_BYTES]; BULK]),
+            gathered: Box::new([EventBytes::default(); BULK]),
             waiting: 0,
         }
     }
@@ -331,9 +331,17 @@ impl TraceHasher {
         self.hasher.digest()
     }
 
+    #[inline]
+    fn advance(&mut self, events: usize) {
+        self.waiting += events;
+        if self.waiting == BULK {
+            self.flush();
+        }
+    }
+
     fn flush(&mut self) {
         self.hasher
-            .update(self.gathered[..self.waiting].as_flattened());
+            .update(self.gathered[..self.waiting].as_flattened().as_flattened());
         self.waiting = 0;
     }
 }
@@ -341,13 +349,19 @@ impl TraceHasher {
 impl Observer for TraceHasher {
     #[inline(always)]
     fn see(&mut self, at: Time, event: &Event) {
-        let place = &mut self.gathered[self.waiting];
-        for (bytes, word) in place.as_chunks_mut().0.iter_mut().zip(event.encode(at)) {
-            *bytes = word.to_le_bytes();
-        }
-        self.waiting += 1;
-        if self.waiting == BULK {
-            self.flush();
+        self.gathered[self.waiting] = event.encode(at).map(u64::to_le_bytes);
+        self.advance(1);
+    }
+
+    fn see_all(&mut self, mut events: &[(Time, Event)]) {
+        while !events.is_empty() {
+            let free = &mut self.gathered[self.waiting..];
+            let count = free.len().min(events.len());
+            for (place, (at, event)) in free.iter_mut().zip(events) {
+                *place = event.encode(*at).map(u64::to_le_bytes);
+            }
+            self.advance(count);
+            events = &events[count..];
         }
     }
 }
@@ -379,6 +393,23 @@ mod tests {
         assert_ne!(base, hash(&[(1, ack(0, 10, 10)), (3, ack(1, 10, 10))]));
         assert_ne!(base, hash(&[(1, ack(0, 11, 10)), (2, ack(1, 10, 10))]));
         assert_ne!(base, hash(&[(1, ack(0, 10, 11)), (2, ack(1, 10, 10))]));
+    }
+
+    #[test]
+    fn batching_does_not_change_the_hash() {
+        let batch = BatchNumber(1);
+        let events: Vec<_> = (0..1_000)
+            .map(|at| (at, Event::Blocked { batch }))
+            .collect();
+        let timed: Vec<_> = events
+            .iter()
+            .map(|(at, event)| (Time::from_nanos(*at), *event))
+            .collect();
+        for size in [1, 7, BULK, 3 * BULK + 1] {
+            let mut hasher = TraceHasher::default();
+            timed.chunks(size).for_each(|chunk| hasher.see_all(chunk));
+            assert_eq!(hasher.finish(), hash(&events));
+        }
     }
 
     #[test]

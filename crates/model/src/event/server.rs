@@ -1,5 +1,7 @@
 //! Converts the server model's replies and facts to events, for use by all drivers.
 
+use std::hint::black_box;
+
 use super::{BatchNumber, DropCause, Event};
 use crate::batch::fast::publisher::ControlFrame;
 use crate::batch::message::{BatchHandle, Fact, Loss, Publish, Reply};
@@ -102,8 +104,9 @@ impl Event {
             } => Self::Stored {
                 batch: number(batch?),
                 bytes: payload.bytes,
-                digest: payload.digest,
-                sequence,
+                // Prevents merged loads, which stall on the narrower stores that have just built the fact.
+                digest: black_box(payload.digest),
+                sequence: black_box(sequence),
                 stream_sequence,
             },
             Fact::Deduplicated {

@@ -8,11 +8,9 @@ use super::io::{Action, Fact, Refusal};
 use super::log::Load;
 use super::message::{Append, Channel, Content, Message, Position, Record, Response};
 use super::node::{Node, Role};
+use super::proposals::Proposals;
 use super::{Entry, LogIndex, NodeId, RaftDefect, Settings, State, Term};
 use tidegate_core::machine::{Sink, Time};
-
-/// Entries at which an append entry is full with [`RaftDefect::SmallBatches512`].
-const SMALL_BATCH: u32 = 512;
 
 /// Leader-only state.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -20,12 +18,7 @@ pub(super) struct Leading<E> {
     term: Term,
     /// The index to process before announcing leadership (`aflr`); `None` once announced.
     announce_at: Option<LogIndex>,
-    /// Proposals not yet batched into an append entry.
-    queue: VecDeque<E>,
-    /// Their size for batching purposes.
-    queue_bytes: u64,
-    /// Number of proposals dequeued together, which are sent before other work.
-    slice: usize,
+    queue: Proposals<E>,
     /// An append entry is being written, and proposals need no lock (`fastPathTerm`).
     fast_path: bool,
     acks: Acks,
@@ -73,9 +66,7 @@ impl<E: Entry> Leading<E> {
         Self {
             term,
             announce_at: Some(announce_at),
-            queue: VecDeque::new(),
-            queue_bytes: 0,
-            slice: 0,
+            queue: Proposals::new(settings),
             fast_path: false,
             acks: Acks {
                 committed: commit,
@@ -106,15 +97,11 @@ impl<E: Entry> Leading<E> {
     }
 
     pub(super) fn queued(&self) -> Load {
-        Load {
-            append_entries: 0,
-            proposals: self.queue.len() as u64,
-            bytes: self.queue_bytes,
-        }
+        self.queue.load()
     }
 
     pub(super) fn drain(self) -> Vec<E> {
-        self.queue.into()
+        self.queue.into_vec()
     }
 
     pub(super) fn due(&self) -> Time {
@@ -122,43 +109,6 @@ impl<E: Entry> Leading<E> {
         let catchups = self.catchups.values().map(Progress::stalls_at);
         catchups.fold(ticks, Time::min)
     }
-
-    fn push(&mut self, entries: Vec<E>) {
-        self.queue_bytes += entries.iter().map(counted_bytes).sum::<u64>();
-        if self.queue.is_empty() {
-            // Reuse the allocation.
-            self.queue = entries.into();
-        } else {
-            self.queue.extend(entries);
-        }
-    }
-
-    /// Removes one append entry's proposals from the current slice and returns them with their size
-    /// (`runAsLeader`). The limit is checked after each addition, so the last may exceed it.
-    fn cut(&mut self, batch_bytes: u64, batch_entries: u32) -> (Box<[E]>, u64) {
-        let most = self.slice.min(batch_entries as usize);
-        let (mut count, mut bytes) = (most, self.queue_bytes);
-        if most < self.queue.len() || bytes >= batch_bytes {
-            (count, bytes) = (0, 0);
-            while count < most && bytes < batch_bytes {
-                bytes += counted_bytes(&self.queue[count]);
-                count += 1;
-            }
-        }
-        self.slice -= count;
-        self.queue_bytes -= bytes;
-        let entries = if count == self.queue.len() {
-            Vec::from(std::mem::take(&mut self.queue)).into()
-        } else {
-            self.queue.drain(..count).collect()
-        };
-        (entries, bytes - count as u64)
-    }
-}
-
-/// An entry's size for batching purposes.
-fn counted_bytes<E: Entry>(entry: &E) -> u64 {
-    entry.bytes() + 1
 }
 
 /// The first tick after `now`: those missed meanwhile are dropped, as Go's tickers do.
@@ -192,12 +142,22 @@ impl<E: Entry, S: State> Node<E, S> {
         self.settings.defects.has(defect)
     }
 
+    /// Drains `entries` if proposing them would only queue them behind the current write, and returns
+    /// whether it did.
+    pub(crate) fn try_queue(&mut self, term: Term, entries: &mut Vec<E>) -> bool {
+        let only_queues = self.is_busy() && self.fast_path_open(term) && !self.is_behind();
+        if only_queues && let Role::Leader(leading) = &mut self.role {
+            leading.queue.append(entries);
+        }
+        only_queues
+    }
+
     /// `Propose`, `ProposeMulti`.
     pub(super) fn propose(
         &mut self,
         now: Time,
         term: Term,
-        entries: Vec<E>,
+        mut entries: Vec<E>,
         out: &mut dyn Sink<Action<E, S>>,
     ) {
         let checked = self.accepts_term(term);
@@ -206,7 +166,7 @@ impl<E: Entry, S: State> Node<E, S> {
         let overrun = behind && !fast && self.is_overrun();
         match &mut self.role {
             Role::Leader(leading) if checked && !overrun => {
-                leading.push(entries);
+                leading.queue.append(&mut entries);
                 if behind {
                     self.fact(Fact::TookWhileBehind, out);
                 }
@@ -239,26 +199,19 @@ impl<E: Entry, S: State> Node<E, S> {
     /// Starts a slice with all queued proposals. Returns false if there are none.
     pub(super) fn begin_slice(&mut self) -> bool {
         match &mut self.role {
-            Role::Leader(leading) => {
-                leading.slice = leading.queue.len();
-                leading.slice > 0
-            }
+            Role::Leader(leading) => leading.queue.begin_slice(),
             Role::Follower | Role::Candidate(_) => false,
         }
     }
 
     /// Sends an append entry from the current slice. Returns false if it is empty.
     pub(super) fn send_slice(&mut self, now: Time, out: &mut dyn Sink<Action<E, S>>) -> bool {
-        let small = self.has(RaftDefect::SmallBatches512);
         let Role::Leader(leading) = &mut self.role else {
             return false;
         };
-        if leading.slice == 0 {
+        let Some((entries, bytes)) = leading.queue.pop() else {
             return false;
-        }
-        let most = self.settings.batch_entries;
-        let most = if small { most.min(SMALL_BATCH) } else { most };
-        let (entries, bytes) = leading.cut(self.settings.batch_bytes, most);
+        };
         self.write.proposals += entries.len() as u64;
         self.write.proposal_bytes += bytes;
         self.store_and_send(now, Content::Proposed(entries), bytes, out);

@@ -16,6 +16,7 @@ mod leader;
 pub mod log;
 pub mod message;
 pub mod node;
+mod proposals;
 mod timer;
 
 use std::fmt;

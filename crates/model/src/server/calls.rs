@@ -6,6 +6,7 @@ use super::api::{
     AccountInfo, ApiAnswer, ApiCall, ApiFailure, ApiRequest, InfoDetails, Listed, Page,
     StoredMessage, StreamInfo, Which,
 };
+use super::group::MAX_REPLICAS;
 use super::hardware::placement;
 use super::host::Host;
 use super::{Action, Group, GroupSink, HostedStream, Server, ServerContext};
@@ -148,7 +149,7 @@ impl Server {
                 let text = "replicas > 1 not supported in non-clustered mode";
                 Err(ApiFailure::new(500, 10074, text))
             }
-            wanted if wanted > servers => Err(ApiFailure::new(
+            wanted if wanted > servers.min(MAX_REPLICAS as u32) => Err(ApiFailure::new(
                 400,
                 10005,
                 "no suitable peers for placement",

@@ -32,6 +32,7 @@ impl Servers {
     }
 
     /// The server of a client.
+    #[inline(always)]
     pub(super) fn home(&self, connection: ConnectionId) -> u8 {
         self.homes[connection.0 as usize % self.homes.len()]
     }

@@ -25,6 +25,7 @@ struct Slice {
 }
 
 impl Slice {
+    #[inline(always)]
     fn push(&mut self, publish: &Publish) {
         let (bytes, writes) = (u64::from(publish.wire_bytes), writes(publish));
         self.work.bytes += bytes;
@@ -47,6 +48,7 @@ impl Slice {
 
 /// Expected writes for a message. An atomic batch message is written when staged and again on
 /// commit; both are charged on arrival.
+#[inline(always)]
 const fn writes(publish: &Publish) -> u64 {
     match publish.control {
         Control::Plain => 1,
@@ -128,6 +130,7 @@ impl Host {
     }
 
     /// Whether the loop is processing a slice, so that new messages must wait.
+    #[inline]
     pub(super) fn is_at_work(&self) -> bool {
         self.turn_end != Time::NEVER
     }
@@ -193,6 +196,14 @@ impl Host {
         self.trouble.is_some()
     }
 
+    /// Whether the server reads a client's message at once.
+    #[inline(always)]
+    pub(super) fn is_reading(&self, now: Time) -> bool {
+        self.trouble.as_ref().is_none_or(|trouble| {
+            trouble.down.is_none() && now >= trouble.frozen_until && trouble.unread.is_empty()
+        })
+    }
+
     /// Returns the message if the server can read it now. A paused server buffers it.
     pub(super) fn let_in(
         &mut self,
@@ -222,10 +233,7 @@ impl Host {
         model: &ServerModel,
         out: &mut dyn Sink<Action>,
     ) {
-        let bytes = u64::from(publish.wire_bytes);
-        let full = self.ingest.messages.len() >= model.ingest_messages as usize
-            || self.ingest.work.bytes.saturating_add(bytes) > model.ingest_bytes;
-        if full {
+        if !self.has_room(publish, model) {
             overflow(publish, out);
             return;
         }
@@ -233,6 +241,23 @@ impl Host {
         if self.turn_end == Time::NEVER && !self.choosing {
             self.begin_turn(now, model);
         }
+    }
+
+    /// Enqueues a message if it fits and has to wait for the current slice. Returns whether it did.
+    #[inline(always)]
+    pub(super) fn try_queue(&mut self, publish: &Publish, model: &ServerModel) -> bool {
+        let waits = self.is_at_work() && self.has_room(publish, model);
+        if waits {
+            self.ingest.push(publish);
+        }
+        waits
+    }
+
+    #[inline(always)]
+    fn has_room(&self, publish: &Publish, model: &ServerModel) -> bool {
+        let bytes = u64::from(publish.wire_bytes);
+        self.ingest.messages.len() < model.ingest_messages as usize
+            && self.ingest.work.bytes.saturating_add(bytes) <= model.ingest_bytes
     }
 
     /// Serves one of the two queues; true if the driver has to choose again.

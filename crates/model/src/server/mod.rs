@@ -304,6 +304,33 @@ impl Server {
         }
     }
 
+    /// Like [`Server::publish`] if the message only joins a queue behind others, so that there is no
+    /// action and [`Machine::due`] stays the same. Otherwise changes nothing and returns false.
+    #[inline(always)]
+    pub fn try_queue(&mut self, now: Time, from: ConnectionId, publish: &Publish) -> bool {
+        let route = self.routes.get(publish.subject.0 as usize);
+        match route.and_then(|route| self.places.get_mut(*route as usize)) {
+            Some(Some(HostedStream::Alone(host))) => {
+                host.is_reading(now) && host.try_queue(publish, &self.model)
+            }
+            Some(Some(HostedStream::Group(group))) => {
+                let hardware = self.hardware.as_deref_mut();
+                group.try_queue(now, (from, publish), (&self.servers, &self.model), hardware)
+            }
+            _ => false,
+        }
+    }
+
+    /// Runs ahead while the next event only moves a forwarded message into a busy leader's ingest
+    /// queue, which saves a [`Machine::wake`] for each. The driver must have no input earlier than
+    /// `before`. Does nothing with several streams.
+    #[inline]
+    pub fn queue_forwarded(&mut self, before: Time) {
+        if let [Some(HostedStream::Group(group))] = &mut self.places[..] {
+            group.queue_forwarded(before.min(self.api_due), &self.model);
+        }
+    }
+
     /// Delivers the driver's choice to the oldest waiting loop.
     fn chosen(&mut self, now: Time, source: Source, out: &mut dyn Sink<Action>) {
         let Some((index, member)) = self.choosing.pop_front() else {
@@ -378,16 +405,13 @@ impl Server {
         };
         let mut sink = GroupSink::new(index, is_only, out);
         std::mem::swap(&mut group.hardware, &mut self.hardware);
-        let chooses = act(group, &context, &mut sink);
+        let chooses = act(group, &context, if is_only { sink.out } else { &mut sink });
         if group.hardware.is_some() {
             self.hardware = group.return_hardware(now, &self.model);
         }
         group.look_ahead();
-        let GroupSink {
-            draws,
-            leader_changed,
-            ..
-        } = sink;
+        let leader_changed = sink.leader_changed;
+        let draws = std::mem::take(&mut group.new_draws);
         let asked = group.has_asked().then(|| group.take_asked());
         self.reschedule(now, index);
         if leader_changed {
@@ -458,14 +482,13 @@ impl Server {
     }
 }
 
-/// Forwards a group's actions and counts its sample requests.
+/// Filters the actions of one of several groups.
 ///
 /// Raft events and leader changes do not name their stream. So only the first stream's Raft events are emitted, and
 /// the server combines the leader changes of several groups.
 struct GroupSink<'a> {
     is_first: bool,
     is_only: bool,
-    draws: usize,
     leader_changed: bool,
     out: &'a mut dyn Sink<Action>,
 }
@@ -475,7 +498,6 @@ impl<'a> GroupSink<'a> {
         Self {
             is_first: index == 0,
             is_only,
-            draws: 0,
             leader_changed: false,
             out,
         }
@@ -484,7 +506,6 @@ impl<'a> GroupSink<'a> {
 
 impl Sink<Action> for GroupSink<'_> {
     fn emit(&mut self, action: Action) {
-        self.draws += usize::from(matches!(action, Action::Draw(_)));
         match action {
             Action::Raft { .. } if !self.is_first => {}
             Action::Fact(Fact::Leader(_)) if !self.is_only => self.leader_changed = true,

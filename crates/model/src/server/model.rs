@@ -61,7 +61,7 @@ pub struct ServerModel {
 /// Parameters of a cluster and its routes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ClusterModel {
-    /// Number of servers, and thus the maximum replica count, 1..=64.
+    /// Number of servers, 1..=64. A stream has replicas on at most five of them.
     pub servers: u8,
     /// How clients are assigned to servers.
     pub home: Home,

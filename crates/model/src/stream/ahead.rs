@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::dedup;
 use super::directives::HeaderDirectives;
+use crate::batch::fast::flow::BACKLOG_FULL;
 use crate::batch::message::SubjectId;
 
 /// Totals of validated messages that are not yet stored.
@@ -42,6 +43,11 @@ impl Ahead {
     /// Messages.
     pub(super) const fn messages(&self) -> u64 {
         self.messages
+    }
+
+    /// Their number, in thousandths of the lag threshold.
+    pub(super) fn backlog_permille(&self) -> u16 {
+        (self.messages.min(BACKLOG_FULL) * 1_000 / BACKLOG_FULL) as u16
     }
 
     /// Bytes of their records.

@@ -4,77 +4,185 @@
 //! stream has no limits. It can then fail no check and evict nothing. Any other message ends the
 //! run and takes the general path, which has the same effects.
 
+mod summary;
+
+pub(crate) use self::summary::AppendSummary;
 use super::config::{Retention, StreamConfig};
 use super::directives::HeaderDirectives;
 use super::intake::{Answers, Fast, check_order};
-use super::log::OriginId;
-use super::proposal::Proposal;
-use super::{Effect, Stream, StreamContext};
-use crate::batch::fast::table::SlotId;
-use crate::batch::message::{Fact, Publish};
+use super::log::{Log, OriginId};
+use super::proposal::{Proposal, Proposed};
+use super::{BatchOrigins, Effect, Stream, StreamContext, SubjectState};
+use crate::batch::fast::ingest::Rules;
+use crate::batch::fast::table::{Slot, SlotId, Table};
+use crate::batch::message::{Fact, Publish, StreamNumber};
 use crate::nats::{Operation, StreamSequence};
 use tidegate_core::machine::{Sink, Time};
-
-/// An ordinary append.
-#[derive(Clone, Copy)]
-struct Append<'a> {
-    publish: &'a Publish,
-    fast: Fast,
-    slot: SlotId,
-    origin: OriginId,
-}
 
 impl Stream {
     /// Like [`Stream::take`] for each message of a slice.
     pub(crate) fn take_all(
         &mut self,
-        slice: &[Publish],
+        mut slice: &[Publish],
         around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) {
         let keeps_all = self.keeps_every_append(around);
-        for publish in slice {
-            if keeps_all
-                && let Some(append) = self.ordinary(publish)
-                && self.accept(append, around)
-            {
-                if self.is_replicated() {
-                    self.propose(publish, &HeaderDirectives::NOTHING, around);
-                } else {
-                    let at = self.store_append(append, around.dated, out);
-                    self.register(append, at, around, out);
-                }
-            } else {
-                self.take(publish, around, out);
-            }
+        loop {
+            let taken = match keeps_all {
+                false => 0,
+                true if self.is_replicated() => self.propose_appends(slice, around),
+                true => self.store_appends(slice, around, out),
+            };
+            let [other, rest @ ..] = &slice[taken..] else {
+                return;
+            };
+            self.take(other, around, out);
+            slice = rest;
         }
     }
 
-    /// Like [`Stream::apply`] for the leading ordinary appends. Returns their number.
+    /// Stores the leading ordinary appends of an unreplicated stream, and returns their number.
     #[inline(never)]
+    fn store_appends(
+        &mut self,
+        slice: &[Publish],
+        around: &StreamContext<'_>,
+        out: &mut impl Sink<Effect>,
+    ) -> usize {
+        let rules = self.rules(around);
+        let mut stored = 0;
+        while let Some(publish) = slice.get(stored)
+            && let Some(mut append) = Append::of(publish, &mut self.batches, &mut self.subjects)
+            && append.accept(false, around)
+        {
+            let at = append.store(&mut self.log, around.dated);
+            append.report(self.number, at, out);
+            let ended = append.acknowledge(at, rules, out);
+            debug_assert!(!ended, "a batch that is ending accepts no append");
+            stored += 1;
+        }
+        if stored > 0 {
+            self.last_headers = None;
+        }
+        stored
+    }
+
+    /// Proposes the leading ordinary appends, and returns their number.
+    #[inline(never)]
+    fn propose_appends(&mut self, slice: &[Publish], around: &StreamContext<'_>) -> usize {
+        debug_assert!(self.leads() || slice.is_empty(), "only a leader proposes");
+        let Some(own) = &mut self.replicated else {
+            return 0;
+        };
+        let mut accepted = 0;
+        while let Some(publish) = slice.get(accepted)
+            && let Some(mut append) = Append::of(publish, &mut self.batches, &mut self.subjects)
+            && append.accept(true, around)
+        {
+            append.subject.in_flight += 1;
+            let bytes = self.log.bytes_from(append.origin, 0, publish.payload);
+            own.in_flight.add(&HeaderDirectives::NOTHING, bytes);
+            accepted += 1;
+        }
+        if accepted > 0 {
+            own.last_proposed = None;
+        }
+        let at = around.now;
+        own.outbox.extend(slice[..accepted].iter().map(|publish| {
+            let publish = Publish {
+                headers: None,
+                ..*publish
+            };
+            Proposal::Message(Proposed { publish, at })
+        }));
+        accepted
+    }
+
+    /// Like [`Stream::apply`] for the leading ordinary appends. Returns their number.
+    ///
+    /// Emits no [`Fact::Stored`] up to `reported`, which another replica has reached.
     pub(crate) fn apply_appends(
         &mut self,
         proposals: &[Proposal],
+        reported: StreamSequence,
         around: &StreamContext<'_>,
         out: &mut impl Sink<Effect>,
     ) -> usize {
         if !self.keeps_every_append(around) || self.is_gathering() {
             return 0;
         }
-        let leads = self.leads();
+        let applied = if self.leads() {
+            self.lead_appends(proposals, reported, around, out)
+        } else {
+            self.follow_appends(proposals, reported, around.now, out)
+        };
+        if applied > 0 {
+            self.last_headers = None;
+        }
+        applied
+    }
+
+    #[inline(never)]
+    fn lead_appends(
+        &mut self,
+        proposals: &[Proposal],
+        reported: StreamSequence,
+        around: &StreamContext<'_>,
+        out: &mut impl Sink<Effect>,
+    ) -> usize {
+        let mut rules = self.rules(around);
+        let Some(own) = &mut self.replicated else {
+            return 0;
+        };
         let mut applied = 0;
-        while let Some(Proposal::Message(message)) = proposals.get(applied)
-            && let Some(append) = self.ordinary(&message.publish)
+        while let Some(Proposal::Message(Proposed { publish, at })) = proposals.get(applied)
+            && let Some(mut append) = Append::of(publish, &mut self.batches, &mut self.subjects)
         {
-            let at = self.store_append(append, message.at, out);
-            if leads {
-                self.remove_in_flight(append.publish, &HeaderDirectives::NOTHING, around);
-                self.register(append, at, around, out);
-            } else {
-                self.batches.restart_timer(append.slot, around.now);
-                if let Some((ingest, _)) = self.batches.get_mut(append.slot) {
-                    ingest.follow(append.fast.sequence, at, append.publish.reply);
-                }
+            applied += 1;
+            let bytes = self.log.bytes();
+            let at = append.store(&mut self.log, *at);
+            // Messages that another leader proposed were never counted.
+            if append.subject.in_flight > 0 {
+                append.subject.in_flight -= 1;
+                own.in_flight
+                    .settle(&HeaderDirectives::NOTHING, self.log.bytes() - bytes);
+            }
+            if at > reported {
+                append.report(self.number, at, out);
+            }
+            rules.pressure.backlog_permille = own.in_flight.backlog_permille();
+            // The end of the batch may have arrived while this message was in flight.
+            if append.acknowledge(at, rules, out) {
+                let Append { slot, fast, .. } = append;
+                self.end_applied(slot, fast, around, out);
+                break;
+            }
+        }
+        applied
+    }
+
+    #[inline(never)]
+    fn follow_appends(
+        &mut self,
+        proposals: &[Proposal],
+        reported: StreamSequence,
+        now: Time,
+        out: &mut impl Sink<Effect>,
+    ) -> usize {
+        let mut applied = 0;
+        while let Some(Proposal::Message(Proposed { publish, at })) = proposals.get(applied)
+            && let Some(mut append) = Append::of(publish, &mut self.batches, &mut self.subjects)
+            && append.batch.has_timer()
+        {
+            let at = append.store(&mut self.log, *at);
+            append.batch.last_seen = now;
+            append
+                .batch
+                .ingest
+                .follow(append.fast.sequence, at, publish.reply);
+            if at > reported {
+                append.report(self.number, at, out);
             }
             applied += 1;
         }
@@ -92,83 +200,88 @@ impl Stream {
             && StreamConfig::limit(config.max_msgs_per_subject).is_none()
             && !around.store_twice
     }
+}
 
+/// An ordinary append, and the state of its batch and subject.
+struct Append<'a> {
+    publish: &'a Publish,
+    fast: Fast,
+    slot: SlotId,
+    origin: OriginId,
+    batch: &'a mut Slot<BatchOrigins>,
+    subject: &'a mut SubjectState,
+}
+
+impl<'a> Append<'a> {
     #[inline(always)]
-    fn ordinary<'a>(&mut self, publish: &'a Publish) -> Option<Append<'a>> {
+    fn of(
+        publish: &'a Publish,
+        batches: &'a mut Table<BatchOrigins>,
+        subjects: &'a mut [SubjectState],
+    ) -> Option<Self> {
         let fast = Fast::of(publish.control)?;
         if fast.operation != Operation::Append || publish.headers.is_some() {
             return None;
         }
-        let slot = self.batches.find(fast.batch)?;
-        let (subject, origin) = self.batches.get_mut(slot)?.1.last?;
-        (subject == publish.subject).then_some(Append {
+        let (slot, batch) = batches.find_mut(fast.batch)?;
+        let (subject, origin) = batch.own.last?;
+        if subject != publish.subject {
+            return None;
+        }
+        let subject = subjects.get_mut(subject.0 as usize)?;
+        Some(Self {
             publish,
             fast,
             slot,
             origin,
+            batch,
+            subject,
         })
     }
 
-    /// Accepts an append if its batch expects it next.
+    /// Accepts the message if its batch expects it next.
     #[inline(always)]
-    fn accept(&mut self, append: Append<'_>, around: &StreamContext<'_>) -> bool {
-        let Some((ingest, _)) = self.batches.get_mut(append.slot) else {
-            return false;
-        };
-        check_order(ingest, self.replicated.is_some(), around);
-        let accepted = ingest.accept_next(append.fast.sequence);
+    fn accept(&mut self, is_replicated: bool, around: &StreamContext<'_>) -> bool {
+        check_order(&self.batch.ingest, is_replicated, around);
+        let accepted = self.batch.ingest.accept_next(self.fast.sequence);
         if accepted {
-            self.batches.touch(append.slot, around.now);
+            self.batch.last_seen = around.now;
         }
         accepted
     }
 
     #[inline(always)]
-    fn store_append(
-        &mut self,
-        append: Append<'_>,
-        dated: Time,
-        out: &mut impl Sink<Effect>,
-    ) -> StreamSequence {
-        let (sequence, payload) = (append.fast.sequence, append.publish.payload);
-        let at = self
-            .log
-            .append(dated, append.origin, sequence, payload, None);
-        self.last_headers = None;
-        self.subject_mut(append.publish.subject).add(at);
-        out.emit(Effect::Fact(Fact::Stored {
-            batch: Some(append.fast.batch),
-            sequence,
-            stream: self.number,
-            stream_sequence: at,
-            payload,
-        }));
+    fn store(&mut self, log: &mut Log, dated: Time) -> StreamSequence {
+        let (sequence, payload) = (self.fast.sequence, self.publish.payload);
+        let at = log.append(dated, self.origin, sequence, payload, None);
+        self.subject.add(at);
         at
     }
 
-    /// Advances the batch past a stored append, and sends the ack that is due, if any.
     #[inline(always)]
-    fn register(
+    fn report(&self, stream: StreamNumber, at: StreamSequence, out: &mut impl Sink<Effect>) {
+        out.emit(Effect::Fact(Fact::Stored {
+            batch: Some(self.fast.batch),
+            sequence: self.fast.sequence,
+            stream,
+            stream_sequence: at,
+            payload: self.publish.payload,
+        }));
+    }
+
+    /// Advances the batch past the stored message, and sends the ack that is due, if any. Returns
+    /// true if the batch ended.
+    #[inline(always)]
+    fn acknowledge(
         &mut self,
-        append: Append<'_>,
         at: StreamSequence,
-        around: &StreamContext<'_>,
+        rules: Rules,
         out: &mut impl Sink<Effect>,
-    ) {
-        let Append { fast, slot, .. } = append;
-        let (to, batch) = (append.publish.reply, fast.batch);
-        let rules = self.rules(around);
-        // With replicas, the end of the batch may have arrived while this message was in flight.
-        if let Some((ingest, _)) = self.batches.get_mut(slot)
-            && ingest.stored(
-                fast.sequence,
-                at,
-                to,
-                rules,
-                &mut Answers { to, batch, out },
-            )
-        {
-            self.end_applied(slot, fast, around, out);
-        }
+    ) -> bool {
+        let (to, batch) = (self.publish.reply, self.fast.batch);
+        let out = &mut Answers { to, batch, out };
+        self.batch
+            .ingest
+            .stored(self.fast.sequence, at, to, rules, out)
     }
 }

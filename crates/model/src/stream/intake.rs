@@ -7,7 +7,7 @@ use super::check::{RejectReason, check_id_of, header_bytes};
 use super::directives::{self, HeaderDirectives};
 use super::keep::{Incoming, Sender};
 use super::{BatchOrigins, Effect, Stream, StreamContext};
-use crate::batch::fast::flow::{BACKLOG_FULL, Pressure};
+use crate::batch::fast::flow::Pressure;
 use crate::batch::fast::ingest::{Answer, Ingest, Next, Rules};
 use crate::batch::fast::table::SlotId;
 use crate::batch::message::{BatchHandle, Control, Fact, Payload, Publish, Reply, ReplyTo};
@@ -347,12 +347,6 @@ impl Stream {
         at
     }
 
-    /// Unapplied proposals, in thousandths of the lag threshold.
-    fn backlog_permille(&self) -> u16 {
-        let ahead = self.in_flight().map_or(0, Ahead::messages);
-        (ahead.saturating_mul(1_000) / BACKLOG_FULL).min(1_000) as u16
-    }
-
     #[inline(always)]
     pub(super) fn rules(&self, around: &StreamContext<'_>) -> Rules {
         Rules {
@@ -360,7 +354,7 @@ impl Stream {
             pressure: Pressure {
                 open: self.batches.open(),
                 ingest_permille: around.ingest_permille,
-                backlog_permille: self.backlog_permille(),
+                backlog_permille: self.in_flight().map_or(0, Ahead::backlog_permille),
             },
             no_ack: self.config.no_ack,
             defects: around.defects,

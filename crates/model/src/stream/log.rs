@@ -3,12 +3,15 @@
 //! Payloads are reduced to length and digest, and headers are stored separately. Entries are held
 //! in chunks shared between clones and between replicas.
 
+mod delta;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+pub(crate) use self::delta::{Delta, OriginRun};
 use super::config::Storage;
 use crate::batch::message::{BatchHandle, Payload, SubjectId};
 use crate::nats::header::Headers;
@@ -20,6 +23,7 @@ const CHUNK: usize = 4_096;
 const GONE: u32 = u32::MAX;
 /// Number of timestamps kept at millisecond precision. Later ones are sampled by message count.
 const EXACT_TIMESTAMPS: usize = 65_536;
+const TIMESTAMP_PRECISION: Time = Time::from_millis(1);
 const COARSE_MESSAGES: u64 = 64;
 
 /// Where messages came from: a batch (or none) and a subject.
@@ -51,7 +55,7 @@ pub struct Record {
     pub payload: Payload,
 }
 
-#[derive(Clone, Copy, PartialEq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Entry {
     origin: u32,
     sequence: u32,
@@ -62,6 +66,16 @@ struct Entry {
 struct Chunk {
     entries: Arc<Vec<Entry>>,
     live: u32,
+    /// The log's digest when the chunk was filled.
+    digest: u64,
+}
+
+impl Chunk {
+    fn has_same_entries(&self, other: &Self) -> bool {
+        // Replicas usually have the same history, which saves reading the entries.
+        let are_intact = self.live as usize == CHUNK && other.live as usize == CHUNK;
+        (are_intact && self.digest == other.digest) || self.entries == other.entries
+    }
 }
 
 /// A stream's messages, indexed by sequence.
@@ -86,6 +100,8 @@ pub struct Log {
     origins: Vec<Origin>,
     headers: BTreeMap<u64, Arc<Headers>>,
     timestamps: Vec<(u64, Time)>,
+    /// Messages stored before this time need no timestamp of their own. Zero in an empty log.
+    next_timestamp: Time,
     last_at: Option<Time>,
 }
 
@@ -107,6 +123,7 @@ impl Log {
             origins: Vec::new(),
             headers: BTreeMap::new(),
             timestamps: Vec::new(),
+            next_timestamp: Time::ZERO,
             last_at: None,
         }
     }
@@ -163,6 +180,13 @@ impl Log {
         }
     }
 
+    /// The stored size of a message from `origin`.
+    #[inline(always)]
+    pub(super) fn bytes_from(&self, origin: OriginId, header: u32, payload: Payload) -> u64 {
+        let subject = self.origins[origin.0 as usize].subject_bytes;
+        self.record_bytes(subject, header, payload.bytes)
+    }
+
     /// Appends a message and returns its sequence.
     #[inline(always)]
     pub fn append(
@@ -174,10 +198,14 @@ impl Log {
         headers: Option<Arc<Headers>>,
     ) -> StreamSequence {
         self.last += 1;
-        if self.messages == 0 {
-            self.first = self.last;
+        self.last_at = Some(now);
+        if now >= self.next_timestamp {
+            std::hint::cold_path();
+            if self.messages == 0 {
+                self.first = self.last;
+            }
+            self.record_timestamp(now);
         }
-        self.record_timestamp(now);
         let mut header_bytes = 0;
         if let Some(headers) = headers {
             header_bytes = headers.wire_bytes() as u32;
@@ -187,8 +215,7 @@ impl Log {
             }
             self.headers.insert(self.last, headers);
         }
-        let subject_bytes = self.origins[origin.0 as usize].subject_bytes;
-        self.bytes += self.record_bytes(subject_bytes, header_bytes, payload.bytes);
+        self.bytes += self.bytes_from(origin, header_bytes, payload);
         self.messages += 1;
         let entry = Entry {
             origin: origin.0,
@@ -294,6 +321,7 @@ impl Log {
         let kept = self.last + 1 - self.chunk_start(self.chunks.len());
         self.tail.truncate(kept as usize);
         self.timestamps.retain(|(from, _)| *from <= last.0);
+        self.next_timestamp = Time::ZERO;
         self.last_at = self.stored_at(last);
         self.check_invariants();
     }
@@ -339,14 +367,14 @@ impl Log {
         let first = self.compared.saturating_sub(self.base) as usize / CHUNK;
         for index in first..self.chunks.len() {
             let start = self.chunk_start(index);
-            let own = &mut self.chunks[index].entries;
+            let own = &mut self.chunks[index];
             let alike = |other: &'a Self| {
                 let index = start.checked_sub(other.base)? as usize / CHUNK;
-                let theirs = &other.chunks.get(index)?.entries;
-                (theirs == own).then_some(theirs)
+                let theirs = other.chunks.get(index)?;
+                theirs.has_same_entries(own).then_some(&theirs.entries)
             };
             if let Some(theirs) = others.clone().find_map(alike) {
-                *own = Arc::clone(theirs);
+                own.entries = Arc::clone(theirs);
             }
         }
         self.compared = self.chunk_start(self.chunks.len());
@@ -372,6 +400,7 @@ impl Log {
         self.chunks.push_back(Chunk {
             entries,
             live: self.tail_live,
+            digest: self.digest,
         });
         self.tail_live = 0;
     }
@@ -424,26 +453,26 @@ impl Log {
         self.tail_live = 0;
         self.headers.clear();
         self.timestamps.clear();
+        self.next_timestamp = Time::ZERO;
         self.messages = 0;
         self.bytes = 0;
         self.base = self.last + 1;
         self.first = self.last + 1;
     }
 
-    #[inline(always)]
     fn record_timestamp(&mut self, now: Time) {
-        self.last_at = Some(now);
         let wanted = match self.timestamps.last() {
             None => true,
             Some((from, at)) => {
                 let exact = self.timestamps.len() < EXACT_TIMESTAMPS;
-                now.since(*at) >= Time::from_millis(1)
+                now.since(*at) >= TIMESTAMP_PRECISION
                     && (exact || self.last - from >= COARSE_MESSAGES)
             }
         };
         if wanted {
             self.mix(now.as_nanos());
             self.timestamps.push((self.last, now));
+            self.next_timestamp = now + TIMESTAMP_PRECISION;
         }
     }
 

@@ -38,6 +38,7 @@ use crate::batch::message::{
 use crate::nats::StreamSequence;
 use crate::nats::header::Headers;
 use crate::nats::version::ServerVersion;
+pub(crate) use appends::AppendSummary;
 use atomic::AtomicDefects;
 use config::{PersistMode, Retention, Storage, StreamConfig};
 use dedup::DedupWindow;

@@ -30,9 +30,9 @@ pub(super) struct Replicated {
     /// On a follower: PubAcks of commits that it applied, oldest first.
     pub(super) retained_pub_acks: VecDeque<RetainedPubAck>,
     /// On the leader: proposed and not applied.
-    in_flight: Ahead,
+    pub(super) in_flight: Ahead,
     /// The headers of the last message in flight.
-    last_proposed: Option<Arc<Headers>>,
+    pub(super) last_proposed: Option<Arc<Headers>>,
     /// Proposals not yet handed to Raft.
     pub(super) outbox: Vec<Proposal>,
     /// Applied messages of an incomplete atomic batch.
@@ -130,16 +130,19 @@ impl Stream {
 
     /// Drains the queued proposals in order.
     pub fn take_proposals(&mut self) -> Vec<Proposal> {
-        let Some(own) = &mut self.replicated else {
-            return Vec::new();
-        };
-        // Preallocate for a similar number of proposals.
-        let next = Vec::with_capacity(own.outbox.len());
-        std::mem::replace(&mut own.outbox, next)
+        let own = self.replicated.as_mut();
+        own.map_or_else(Vec::new, |own| std::mem::take(&mut own.outbox))
+    }
+
+    /// Takes back the emptied result of [`Stream::take_proposals`], to reuse its allocation.
+    pub(crate) fn recycle_proposals(&mut self, mut buffer: Vec<Proposal>) {
+        if let Some(own) = &mut self.replicated {
+            buffer.append(&mut own.outbox);
+            own.outbox = buffer;
+        }
     }
 
     /// Proposes a message that passed the checks.
-    #[inline(always)]
     pub(super) fn propose(
         &mut self,
         publish: &Publish,
@@ -215,7 +218,6 @@ impl Stream {
     }
 
     /// Counts a message as in flight.
-    #[inline(always)]
     fn add_in_flight(
         &mut self,
         publish: &Publish,
@@ -232,8 +234,7 @@ impl Stream {
 
     /// Removes a message from the in-flight counts. Those proposed by other leaders were never
     /// counted.
-    #[inline(always)]
-    pub(super) fn remove_in_flight(
+    fn remove_in_flight(
         &mut self,
         publish: &Publish,
         asked: &HeaderDirectives<'_>,

@@ -11,13 +11,21 @@ use tidegate_core::machine::Time;
 
 /// A batch and its bookkeeping. `T` is per-batch data owned by the stream.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Slot<T> {
+pub(crate) struct Slot<T> {
     handle: BatchHandle,
-    ingest: Ingest,
-    own: T,
-    last_seen: Time,
+    pub(crate) ingest: Ingest,
+    pub(crate) own: T,
+    /// The idle timeout runs from this time.
+    pub(crate) last_seen: Time,
     /// The entry of this batch in `Table::timers`; `NEVER` once the commit stopped the timer.
     timer: Time,
+}
+
+impl<T> Slot<T> {
+    /// Whether the idle timer is running.
+    pub(crate) fn has_timer(&self) -> bool {
+        self.timer != Time::NEVER
+    }
 }
 
 /// A batch's index in its table, valid until the batch is removed.
@@ -72,6 +80,14 @@ impl<T> Table<T> {
             None | Some(0) => None,
             Some(index) => Some(SlotId(index - 1)),
         }
+    }
+
+    /// The batch with this handle, for several changes with one lookup.
+    #[inline(always)]
+    pub(crate) fn find_mut(&mut self, handle: BatchHandle) -> Option<(SlotId, &mut Slot<T>)> {
+        // An unregistered handle wraps to an index that is out of range.
+        let index = self.slot_of.get(handle.0 as usize)?.wrapping_sub(1);
+        Some((SlotId(index), self.slots.get_mut(index as usize)?.as_mut()?))
     }
 
     /// Whether another batch would exceed a limit.
@@ -156,7 +172,6 @@ impl<T> Table<T> {
     }
 
     /// Records activity on a batch and restarts its timer if stopped.
-    #[inline(always)]
     pub fn restart_timer(&mut self, id: SlotId, now: Time) {
         if let Some(Some(slot)) = self.slots.get_mut(id.0 as usize) {
             slot.last_seen = now;

@@ -1,12 +1,12 @@
 //! Schedules the next event of a replica group.
 //!
-//! The schedule is queried on every step, so each server caches its earliest event until its state
-//! changes.
+//! The schedule is queried on every step, so the earliest event of each route and server is cached
+//! until its state changes.
 
 use std::ops::{Index, IndexMut};
 
-use super::Group;
-use super::Host;
+use super::route::Between;
+use super::{Group, Host, MAX_REPLICAS};
 use crate::server::disturb::NEXT;
 use tidegate_core::machine::{Machine as _, Time};
 
@@ -53,7 +53,7 @@ impl Due {
 
 /// A server's next event. Ties, which are common after a pause, go to the one originally due first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(super) struct Coming {
+struct Coming {
     /// When the server handles it.
     at: Time,
     /// The original due time, with the tie-break position in the low bits.
@@ -65,10 +65,14 @@ pub(super) struct Coming {
 const PLACE_BITS: u32 = 6;
 
 impl Coming {
-    pub(super) const NOTHING: Self = Self {
+    const NOTHING: Self = Self {
         at: Time::NEVER,
         rank: u64::MAX,
     };
+
+    const fn place(rank: u64) -> usize {
+        rank as usize % (1 << PLACE_BITS)
+    }
 
     fn rank(at: Time, place: usize) -> u64 {
         let nanos = at.as_nanos();
@@ -80,6 +84,65 @@ impl Coming {
     }
 }
 
+/// The cached schedule of a group.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Agenda {
+    servers: Vec<ServerAgenda>,
+    next: Coming,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct ServerAgenda {
+    /// The rank of the earliest local event.
+    own: u64,
+    /// By sender: the rank of the first arrival.
+    arrivals: [u64; MAX_REPLICAS],
+    next: Coming,
+}
+
+impl Agenda {
+    pub(super) fn new(servers: usize) -> Self {
+        let next = Coming::NOTHING;
+        let idle = ServerAgenda {
+            own: u64::MAX,
+            arrivals: [u64::MAX; MAX_REPLICAS],
+            next,
+        };
+        Self {
+            servers: vec![idle; servers],
+            next,
+        }
+    }
+}
+
+impl ServerAgenda {
+    /// The earliest event, local or from a route.
+    fn first(&self, host: &Host) -> Coming {
+        let arrival = match host.behind_until() {
+            Time::ZERO => earliest(self.arrivals),
+            // After a pause, local timers fire before peer messages are read from sockets.
+            behind => {
+                let read =
+                    |rank: u64| rank.max(Coming::rank(behind + NEXT + NEXT, Coming::place(rank)));
+                earliest(self.arrivals.map(read))
+            }
+        };
+        match self.own.min(arrival) {
+            u64::MAX => Coming::NOTHING,
+            // Events are handled in the order in which they were due.
+            rank => Coming {
+                at: host.awake(Time::from_nanos(rank >> PLACE_BITS)),
+                rank,
+            },
+        }
+    }
+}
+
+#[inline(always)]
+fn earliest([a, b, c, d, e]: [u64; MAX_REPLICAS]) -> u64 {
+    a.min(b).min(c.min(d)).min(e)
+}
+
 impl Group {
     /// How many servers there are.
     pub(super) fn servers(&self) -> usize {
@@ -88,13 +151,14 @@ impl Group {
 
     /// When to call [`Group::wake`] next.
     pub(in crate::server) fn due(&self) -> Time {
-        self.next.at
+        self.agenda.next.at
     }
 
     /// The next event and its time.
+    #[inline(always)]
     pub(super) fn next(&self) -> Option<(Time, Due)> {
-        let Coming { at, rank } = self.next;
-        let place = rank as usize % (1 << PLACE_BITS);
+        let Coming { at, rank } = self.agenda.next;
+        let place = Coming::place(rank);
         (at != Time::NEVER).then(|| (at, Due::at(place, self.servers())))
     }
 
@@ -108,21 +172,58 @@ impl Group {
 
     #[inline(never)]
     fn update_next(&mut self) {
-        let members = self.members.take_touched();
-        let routes = self.routes.take_touched();
-        let servers = self.servers();
-        let mut next = Coming::NOTHING;
-        for server in 0..servers {
-            let is_touched = members >> server & 1 != 0;
-            if is_touched {
-                self.own_rank[server] = self.first_own(server);
-            }
-            if is_touched || routes >> server & self.inward != 0 {
-                self.coming[server] = self.first_at(server);
-            }
-            next = next.min(self.coming[server]);
+        let mut changed = self.members.touched;
+        while let Some(server) = self.members.pop_touched() {
+            self.agenda.servers[server].own = self.first_own(server);
         }
-        self.next = next;
+        while let Some(index) = self.routes.pop_touched() {
+            let route = &self.routes[index];
+            let (from, to) = route.ends;
+            self.agenda.servers[to].arrivals[from] = Coming::rank(route.first_arrival(), index);
+            changed |= 1 << to;
+        }
+        let mut next = Coming::NOTHING;
+        let servers = self.agenda.servers.iter_mut().zip(self.members.all());
+        for (server, (agenda, member)) in servers.enumerate() {
+            if changed >> server & 1 != 0 {
+                agenda.next = agenda.first(&member.host);
+            }
+            next = next.min(agenda.next);
+        }
+        self.agenda.next = next;
+    }
+
+    /// Passes the arrivals at `server` to `accept` in order, until it returns false, another event
+    /// precedes them, or `before` is reached. The server must have had no fault, and `accept` must
+    /// not change its schedule.
+    #[inline(always)]
+    pub(super) fn take_arrivals(
+        &mut self,
+        server: usize,
+        before: Time,
+        mut accept: impl FnMut(&mut Host, &Between) -> bool,
+    ) {
+        let others = self
+            .agenda
+            .servers
+            .iter()
+            .enumerate()
+            .filter(|(other, _)| *other != server);
+        let before = others.fold(before, |before, (_, other)| before.min(other.next.at));
+        let agenda = &mut self.agenda.servers[server];
+        let limit = agenda.own.min(Coming::rank(before, 0));
+        let host = &mut self.members.untouched(server).host;
+        while let first = earliest(agenda.arrivals)
+            && first < limit
+            && let route = &mut self.routes[Coming::place(first)]
+            && let Some((_, between)) = route.under_way.front()
+            && accept(host, between)
+        {
+            route.under_way.pop_front();
+            agenda.arrivals[route.ends.0] =
+                Coming::rank(route.first_arrival(), Coming::place(first));
+        }
+        self.look_ahead();
     }
 
     /// The rank of a server's earliest local event.
@@ -148,31 +249,6 @@ impl Group {
         ranks.fold(u64::MAX, u64::min)
     }
 
-    /// A server's earliest event, local or from a route.
-    fn first_at(&self, server: usize) -> Coming {
-        let host = &self.members[server].host;
-        // After a pause, local timers fire before peer messages are read from sockets.
-        let others = match host.behind_until() {
-            Time::ZERO => Time::ZERO,
-            behind => behind + NEXT + NEXT,
-        };
-        let servers = self.servers();
-        let mut first = self.own_rank[server];
-        for from in 0..servers {
-            let route = from * servers + server;
-            let arrival = self.routes[route].first_arrival().max(others);
-            first = first.min(Coming::rank(arrival, route));
-        }
-        if first == u64::MAX {
-            return Coming::NOTHING;
-        }
-        // Events are handled in the order in which they were due.
-        Coming {
-            at: host.awake(Time::from_nanos(first >> PLACE_BITS)),
-            rank: first,
-        }
-    }
-
     /// Borrows a host to enqueue a message. If its loop is busy, its schedule stays valid.
     pub(super) fn host_for_message(&mut self, server: usize) -> &mut Host {
         let member = if self.members[server].host.is_at_work() {
@@ -182,11 +258,6 @@ impl Group {
         };
         &mut member.host
     }
-}
-
-/// Bitmask of the routes to server 0. Shift it by N for the routes to server N.
-pub(super) fn inward(servers: usize) -> u64 {
-    (0..servers).fold(0, |routes, from| routes | 1 << (from * servers))
 }
 
 /// Up to 64 items with dirty flags, which are set by mutable access.
@@ -200,11 +271,10 @@ pub(super) struct Watched<T> {
 impl<T> Watched<T> {
     /// Starts with all items dirty.
     pub(super) fn new(all: Vec<T>) -> Self {
-        debug_assert!(all.len() <= 64);
-        Self {
-            all,
-            touched: u64::MAX,
-        }
+        debug_assert!((1..=64).contains(&all.len()));
+        let mut watched = Self { all, touched: 0 };
+        watched.all_mut();
+        watched
     }
 
     pub(super) fn all(&self) -> &[T] {
@@ -217,13 +287,15 @@ impl<T> Watched<T> {
     }
 
     pub(super) fn all_mut(&mut self) -> &mut [T] {
-        self.touched = u64::MAX;
+        self.touched = u64::MAX >> (64 - self.all.len());
         &mut self.all
     }
 
-    /// Returns and clears the dirty bits. Bits beyond the last item may be set.
-    fn take_touched(&mut self) -> u64 {
-        std::mem::take(&mut self.touched)
+    /// Clears one dirty flag and returns its index.
+    fn pop_touched(&mut self) -> Option<usize> {
+        let index = self.touched.trailing_zeros();
+        self.touched &= self.touched.checked_sub(1)?;
+        Some(index as usize)
     }
 }
 
@@ -276,16 +348,18 @@ mod tests {
 
     #[test]
     fn who_is_lent_to_be_changed_is_named() {
+        let touched = |watched: &mut Watched<i32>| {
+            std::iter::from_fn(|| watched.pop_touched()).fold(0, |bits, index| bits | 1 << index)
+        };
         let mut watched = Watched::new(vec![0; 9]);
-        assert_eq!(watched.take_touched(), u64::MAX);
+        assert_eq!(touched(&mut watched), 0b1_1111_1111);
         assert_eq!(watched[3] + watched.all()[4], 0);
-        assert_eq!(watched.take_touched(), 0);
+        assert_eq!(touched(&mut watched), 0);
         watched[8] += 1;
         watched[3] += 1;
         *watched.untouched(4) += 1;
-        assert_eq!(watched.take_touched(), 0b1_0000_1000);
+        assert_eq!(touched(&mut watched), 0b1_0000_1000);
         watched.all_mut()[0] = 1;
-        assert_eq!(watched.take_touched(), u64::MAX);
-        assert_eq!(inward(3), 0b100_1001);
+        assert_eq!(touched(&mut watched), 0b1_1111_1111);
     }
 }

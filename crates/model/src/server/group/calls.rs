@@ -60,7 +60,7 @@ impl Group {
         let member = &self.members[at];
         let leader = match member.term {
             Some(_) => at,
-            None => member.interested().unwrap_or(at),
+            None => member.interest.leader().unwrap_or(at),
         };
         if leader == at {
             self.asked.push((at as u8, asked));
@@ -149,9 +149,7 @@ impl Group {
         out: &mut dyn Sink<Action>,
     ) -> Result<(), ApiFailure> {
         let (index, _) = self.awake_leader(now).ok_or_else(unavailable)?;
-        self.drawing
-            .push_back(Awaited::Successor(NodeId(index as u8)));
-        out.emit(Action::Draw(CHANCES));
+        self.draw(Awaited::Successor(NodeId(index as u8)), CHANCES, out);
         Ok(())
     }
 

@@ -73,6 +73,7 @@ impl Group {
 }
 
 /// The digest of a proposal.
+#[inline]
 pub(super) fn word(proposal: &Proposal) -> u64 {
     match proposal {
         Proposal::Message(message) => word_of(&message.publish),

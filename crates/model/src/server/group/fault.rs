@@ -273,7 +273,7 @@ impl Group {
         for (_, between) in route.under_way.drain(..) {
             between.lose(loss, out);
         }
-        self.members[to].interest[from] = None;
+        self.members[to].interest.set(from, None);
     }
 
     /// Ends one cut on a route direction. Once the route is up, a leader announces its interest
@@ -294,7 +294,7 @@ impl Group {
 impl Member {
     /// Discards volatile state. The store is on disk and survives.
     fn end(&mut self) {
-        self.interest.fill(None);
+        self.interest.clear();
         (self.appender, self.applier) = Default::default();
         self.write_end = Time::NEVER;
         self.committed.clear();

@@ -8,8 +8,10 @@ mod agenda;
 mod calls;
 mod events;
 mod fault;
+mod queueing;
 mod replica;
 mod route;
+mod runs;
 
 use std::collections::VecDeque;
 
@@ -24,11 +26,15 @@ use crate::nats::StreamSequence;
 use crate::net::link::Link;
 use crate::raft::{self, NodeId, Range, Term};
 use crate::stream::Stream;
-use agenda::{Coming, Due, Watched};
+use agenda::{Agenda, Due, Watched};
 use calls::Calls;
 use replica::{Input, Member, RaftAction};
 use route::{Between, Route, Routed, home};
+use runs::SharedRuns;
 use tidegate_core::machine::{Machine as _, Sink, Time};
+
+/// The most replicas that a stream can have.
+pub(super) const MAX_REPLICAS: usize = 5;
 
 /// All replicas of a stream.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -47,19 +53,16 @@ pub(super) struct Group {
     asked: Vec<(u8, QueuedRequest)>,
     /// Outstanding requests for random samples, oldest first.
     drawing: VecDeque<Awaited>,
+    /// How many of them the current step has made.
+    pub(super) new_draws: usize,
     /// The leader that will shut down after transferring leadership.
     ending: Option<usize>,
     /// Reusable buffer for Raft actions.
     wanted: Vec<RaftAction>,
     /// The stream as it was created.
     pristine: Stream,
-    /// The rank of each server's earliest local event.
-    own_rank: Vec<u64>,
-    /// Each server's next event, and the earliest of them.
-    coming: Vec<Coming>,
-    next: Coming,
-    /// The routes to the first server, as [`agenda::inward`] has them.
-    inward: u64,
+    runs: SharedRuns,
+    agenda: Agenda,
 }
 
 /// The purpose of a random sample.
@@ -109,15 +112,15 @@ impl Group {
             calls: VecDeque::new(),
             asked: Vec::new(),
             drawing: VecDeque::new(),
+            new_draws: 0,
             ending: None,
             wanted: Vec::new(),
             pristine: stream.clone(),
-            own_rank: vec![u64::MAX; count],
-            coming: vec![Coming::NOTHING; count],
-            next: Coming::NOTHING,
-            inward: agenda::inward(count),
+            runs: SharedRuns::default(),
+            agenda: Agenda::new(count),
         };
         group.elect_first(now, leader, context, out);
+        group.new_draws = 0;
         for index in 0..count {
             group.begin_syncs(now, index, context);
         }
@@ -159,6 +162,12 @@ impl Group {
     #[cfg(test)]
     pub(super) fn replicas(&self) -> impl Iterator<Item = &Stream> {
         self.members.all().iter().map(|member| &member.host.stream)
+    }
+
+    /// The number of summarized runs that a follower has yet to apply.
+    #[cfg(test)]
+    pub(super) fn shared_runs(&self) -> usize {
+        self.runs.len()
     }
 
     /// Each replica's snapshot index.
@@ -255,10 +264,10 @@ impl Group {
         out: &mut dyn Sink<Action>,
     ) {
         if self.members[at].term.is_some() {
-            let host = self.host_for_message(at);
+            let host = &mut self.members[at].host;
             return host.push(now, publish, context.model, out);
         }
-        match self.members[at].interested() {
+        match self.members[at].interest.leader() {
             Some(leader) => {
                 let (route, hardware) = self.outgoing(at, leader);
                 if !route.forward(now, publish, hardware) {
@@ -285,6 +294,13 @@ impl Group {
             out,
             |host, out| host.serve(now, source, context.model, out),
         )
+    }
+
+    /// Requests a random sample from the driver.
+    fn draw(&mut self, purpose: Awaited, range: Range, out: &mut dyn Sink<Action>) {
+        self.drawing.push_back(purpose);
+        self.new_draws += 1;
+        out.emit(Action::Draw(range));
     }
 
     /// The leader with the highest term.
@@ -397,7 +413,7 @@ impl Group {
                 let from = NodeId(from as u8);
                 self.raft(now, to, Input::Received { from, message }, context, out);
             }
-            Between::Interest(term) => self.members[to].interest[from] = term,
+            Between::Interest(term) => self.members[to].interest.set(from, term),
             // A former leader has no subscription, so the message is silently lost.
             Between::Publish(publish) if self.members[to].term.is_none() => {
                 lost(publish.frame(), Loss::NoLeader, out);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::calls::{answer_call, take_call};
 use super::events::word;
-use super::route::Between;
+use super::route::{Between, Interest};
 use super::{Awaited, Group, ServerContext};
 use crate::net::link::Passage;
 use crate::raft::io::Write;
@@ -24,6 +24,7 @@ impl Entry for Proposal {
         Self::bytes(self)
     }
 
+    #[inline]
     fn digest(&self) -> u64 {
         word(self)
     }
@@ -39,8 +40,7 @@ pub(super) struct Member {
     pub(super) node: Node<Proposal, Snapshot>,
     /// The term in which it may propose, if it is the leader.
     pub(super) term: Option<Term>,
-    /// This server's view of subject interest: the term in which each server claims leadership.
-    pub(super) interest: Vec<Option<Term>>,
+    pub(super) interest: Interest,
     /// When the current log write completes; `NEVER` if idle.
     pub(super) write_end: Time,
     /// The goroutines that write the log and apply it.
@@ -78,7 +78,7 @@ impl Member {
             host: Host::new(stream),
             node: Node::new(now, id, settings),
             term: None,
-            interest: vec![None; usize::from(settings.members)],
+            interest: Interest::new(settings.members),
             write_end: Time::NEVER,
             appender: Thread::default(),
             applier: Thread::default(),
@@ -93,17 +93,6 @@ impl Member {
             prefix: 0,
             starts: None,
         }
-    }
-}
-
-impl Member {
-    /// The server to route messages to. If several claim leadership, the highest term wins.
-    pub(super) fn interested(&self) -> Option<usize> {
-        let wanting = self.interest.iter().enumerate();
-        let wanting = wanting.filter_map(|(server, term)| Some((server, (*term)?)));
-        wanting
-            .max_by_key(|(_, term)| *term)
-            .map(|(server, _)| server)
     }
 }
 
@@ -142,10 +131,13 @@ impl Group {
     ) {
         let mut proposals = self.members[index].host.stream.take_proposals();
         while !proposals.is_empty() {
-            let member = &self.members[index];
+            let member = &mut self.members[index];
             let Some(term) = member.term else {
                 return self.refuse(now, index, &proposals, context, out);
             };
+            if member.node.try_queue(term, &mut proposals) {
+                break;
+            }
             // The first proposal starts a write; the rest can be queued together while it runs.
             let entries = if member.node.is_busy() {
                 std::mem::take(&mut proposals)
@@ -170,6 +162,7 @@ impl Group {
                 }
             }
         }
+        self.members[index].host.stream.recycle_proposals(proposals);
     }
 
     /// Feeds an input to a replica and executes its actions.
@@ -234,9 +227,7 @@ impl Group {
                 };
             }
             RaftAction::Draw(range) => {
-                self.drawing
-                    .push_back(Awaited::Election(NodeId(index as u8)));
-                out.emit(Action::Draw(range));
+                self.draw(Awaited::Election(NodeId(index as u8)), range, out)
             }
             RaftAction::Apply { index: at, record } => {
                 self.tell(index, RaftEvent::Committed { index: at }, out);
@@ -494,13 +485,14 @@ impl Group {
     fn apply(
         &mut self,
         at: LogIndex,
-        record: &Record<Proposal>,
+        record: &Arc<Record<Proposal>>,
         index: usize,
         surroundings: &mut StreamContext<'_>,
         context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         let mut calls = std::mem::take(&mut self.calls);
+        let mut runs = std::mem::take(&mut self.runs);
         let now = surroundings.now;
         let (member, mut routed) = self.at_server(now, index, context.servers, out);
         let proposals = record.content.proposed();
@@ -511,9 +503,7 @@ impl Group {
             if (at, place) < member.stable {
                 continue;
             }
-            let appends = member.host.with_facts(&mut routed, |stream, effects| {
-                stream.apply_appends(&proposals[place..], surroundings, effects)
-            });
+            let appends = runs.apply((record, place), &mut member.host, surroundings, &mut routed);
             if appends > 0 {
                 next = place + appends;
                 member.stable = (at, next);
@@ -539,6 +529,7 @@ impl Group {
             member.stable = member.stable.max((at, APPLIED_WHOLLY));
         }
         self.calls = calls;
+        self.runs = runs;
     }
 
     /// Shares identical log chunks with other replicas to save memory.

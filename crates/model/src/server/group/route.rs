@@ -77,8 +77,43 @@ impl Between {
     }
 }
 
+#[inline]
 fn routed_bytes(publish: &Publish) -> u64 {
     ROUTE_BYTES + u64::from(publish.wire_bytes)
+}
+
+/// One server's view of subject interest.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Interest {
+    /// The term in which each server claims leadership.
+    claims: Vec<Option<Term>>,
+    leader: Option<usize>,
+}
+
+impl Interest {
+    pub(super) fn new(servers: u8) -> Self {
+        Self {
+            claims: vec![None; servers.into()],
+            leader: None,
+        }
+    }
+
+    /// The server to route messages to. If several claim leadership, the highest term wins.
+    pub(super) const fn leader(&self) -> Option<usize> {
+        self.leader
+    }
+
+    pub(super) fn set(&mut self, server: usize, claim: Option<Term>) {
+        self.claims[server] = claim;
+        let claims = self.claims.iter().zip(0..);
+        let highest = claims.filter(|(term, _)| term.is_some()).max();
+        self.leader = highest.map(|(_, server)| server);
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.claims.fill(None);
+        self.leader = None;
+    }
 }
 
 /// One direction between two servers.
@@ -185,6 +220,7 @@ impl Routed<'_> {
 }
 
 /// The replica on the server that a client is connected to.
+#[inline(always)]
 pub(super) fn home(servers: &Servers, client: ConnectionId, replicas: usize) -> usize {
     match usize::from(servers.home(client)) {
         server if server < replicas => server,
@@ -228,6 +264,7 @@ impl Route {
 
     /// Like [`Route::send`] for a client's message, which it copies only once. Returns false if the
     /// route is cut.
+    #[inline(always)]
     pub(super) fn forward(
         &mut self,
         now: Time,
@@ -237,8 +274,10 @@ impl Route {
         let Some(passage) = self.transmit(now, routed_bytes(publish), hardware) else {
             return false;
         };
-        self.under_way
-            .push_back((passage, Between::Publish(publish.clone())));
+        // Unlike `push_back`, this builds the copy in place.
+        self.under_way.extend(std::iter::once_with(|| {
+            (passage, Between::Publish(publish.clone()))
+        }));
         true
     }
 
@@ -254,7 +293,14 @@ impl Route {
         if state.cut {
             return None;
         }
-        let departure = hardware.map_or(now, |hardware| hardware.route(now, now, self.ends, bytes));
+        if self.under_way.is_empty() {
+            // Rewinds the ring to the part that is in the CPU cache.
+            self.under_way.clear();
+        }
+        let departure = match hardware {
+            Some(hardware) => hardware.route(now, now, self.ends, bytes),
+            None => now,
+        };
         let mut passage = self.link.passage(departure, bytes, state.delay);
         passage.arrival = passage.arrival.max(self.held_until);
         Some(passage)

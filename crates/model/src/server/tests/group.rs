@@ -44,6 +44,19 @@ pub(super) fn ends(lab: &Lab) -> Vec<u64> {
     streams.map(|stream| stream.log().last().0).collect()
 }
 
+#[test]
+fn a_stream_has_at_most_five_replicas() {
+    let mut model = ServerModel::default();
+    model.cluster.servers = 7;
+    let mut lab = Lab::with(model, |config| config.num_replicas = 5);
+    let config = StreamConfig {
+        name: "T".to_owned(),
+        num_replicas: 6,
+        ..StreamConfig::default()
+    };
+    assert!(lab.call(&ApiRequest::Create(config)).is_err());
+}
+
 pub(super) fn step_down(lab: &mut Lab) {
     let stream = "S".to_owned();
     lab.call(&ApiRequest::StepDown { stream }).unwrap();

@@ -4,6 +4,7 @@ mod atomic;
 mod checks;
 mod defects;
 mod defects_of_replicas;
+mod fast_paths;
 mod faults;
 mod flow;
 mod group;
@@ -45,6 +46,8 @@ struct Lab {
     taken_over: u32,
     /// The publishing connection.
     connection: u32,
+    /// If set, the driver uses the queueing fast paths and counts the steps and wake-ups that they save.
+    saved: Option<[u32; 2]>,
 }
 
 type Lines<'a> = &'a [(&'a str, &'a str)];
@@ -74,6 +77,7 @@ impl Lab {
             draws: 0,
             taken_over: 0,
             connection: 0,
+            saved: None,
         };
         lab.call(&ApiRequest::Create(config)).unwrap();
         lab
@@ -123,6 +127,14 @@ impl Lab {
             headers: (!lines.is_empty()).then(|| Arc::new(Headers::new(lines))),
             wire_bytes: bytes + 40,
         };
+        if let Some([steps, _]) = &mut self.saved
+            && self
+                .server
+                .try_queue(self.now, ConnectionId(self.connection), &publish)
+        {
+            *steps += 1;
+            return;
+        }
         let input = Input::Publish(ConnectionId(self.connection), publish);
         self.server.step(self.now, input, &mut self.actions);
         self.note();
@@ -169,6 +181,10 @@ impl Lab {
         let until = self.now + span;
         while self.server.due() <= until {
             self.now = self.now.max(self.server.due());
+            if let Some([_, wakes]) = &mut self.saved {
+                self.server.queue_forwarded(until);
+                *wakes += u32::from(self.server.due() > self.now);
+            }
             self.server.wake(self.now, &mut self.actions);
             self.note();
         }

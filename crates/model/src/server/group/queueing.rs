@@ -1,0 +1,53 @@
+//! The fast path for messages that only join a queue: a busy route, or a busy leader's ingest queue.
+
+use super::Group;
+use super::agenda::Due;
+use super::route::{Between, home};
+use crate::server::ServerModel;
+use crate::server::cluster::Servers;
+use crate::server::hardware::Hardware;
+use crate::server::message::{ConnectionId, Publish};
+use tidegate_core::machine::Time;
+
+impl Group {
+    /// See [`Server::try_queue`](crate::server::Server::try_queue).
+    #[inline(always)]
+    pub(in crate::server) fn try_queue(
+        &mut self,
+        now: Time,
+        (from, publish): (ConnectionId, &Publish),
+        (servers, model): (&Servers, &ServerModel),
+        hardware: Option<&mut Hardware>,
+    ) -> bool {
+        let count = self.servers();
+        let at = home(servers, from, count);
+        let member = self.members.untouched(at);
+        if !member.host.is_reading(now) {
+            return false;
+        }
+        if member.term.is_some() {
+            return member.host.try_queue(publish, model);
+        }
+        let Some(leader) = member.interest.leader() else {
+            return false;
+        };
+        let route = self.routes.untouched(at * count + leader);
+        !route.under_way.is_empty() && route.forward(now, publish, hardware)
+    }
+
+    /// See [`Server::queue_forwarded`](crate::server::Server::queue_forwarded).
+    pub(in crate::server) fn queue_forwarded(&mut self, before: Time, model: &ServerModel) {
+        if let Some((at, Due::Arrival(index))) = self.next()
+            && at < before
+            && let (_, to) = self.routes[index].ends
+            && let member = &self.members[to]
+            && member.term.is_some()
+            && member.host.is_at_work()
+            && !member.host.is_troubled()
+        {
+            self.take_arrivals(to, before, |host, between| {
+                matches!(between, Between::Publish(publish) if host.try_queue(publish, model))
+            });
+        }
+    }
+}
