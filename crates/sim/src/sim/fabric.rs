@@ -94,6 +94,8 @@ pub(super) struct Fabric<'a> {
     /// The number of frames in flight to the server.
     inbound: u64,
     faults: Faults,
+    /// Whether the scenario has no faults at all.
+    is_faultless: bool,
     pub(super) schedule: FaultSchedule,
     triggers: Triggers,
     /// Whether a cut resets the connection. In format 1, it only drops frames.
@@ -167,12 +169,13 @@ impl<'a> Fabric<'a> {
             queue: Queue::new(lanes, wakes + 1, &rank).with_restless(Wake::Server.index(clients)),
             lanes,
             inbound: 0,
+            is_faultless: !faults.touch_frames() && faults.timed().is_empty() && !triggers.in_use(),
             schedule,
             events: Vec::new(),
             event_batch: if triggers.in_use() {
                 1
             } else {
-                (8 * clients).clamp(512, 8_192)
+                (24 * clients).clamp(512, 8_192)
             },
             triggers,
             cuts_reset: false,
@@ -341,7 +344,7 @@ impl<'a> Fabric<'a> {
     }
 
     /// Passes the buffered events to the observer.
-    #[inline(never)]
+    #[cold]
     pub(super) fn flush_events(&mut self) {
         let mut events = std::mem::take(&mut self.events);
         self.observer.see_all(&events);
@@ -368,8 +371,8 @@ impl<'a> Fabric<'a> {
     #[inline(always)]
     fn is_healthy(&self, publisher: PublisherId) -> bool {
         let client = publisher.0 as usize;
-        !self.faults.touch_frames()
-            && !self.schedule.is_cut(publisher, self.now)
+        (self.is_faultless
+            || !(self.faults.touch_frames() || self.schedule.is_cut(publisher, self.now)))
             && self
                 .disconnected_until
                 .get(client)

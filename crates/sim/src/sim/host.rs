@@ -6,12 +6,14 @@ mod subjects;
 use std::sync::Arc;
 
 use self::frames::HostSink;
+pub(super) use self::frames::fixed_reply_bytes;
 pub(super) use self::subjects::HostSubjects;
 use super::fabric::{Fabric, UpFrame, Wake};
 use tidegate_core::machine::{Machine, Time};
 use tidegate_driver::load::{PayloadContent, Plan, Planned, Step};
 use tidegate_model::batch::fast::publisher::{self, ControlFrame, End, Outcome, Publisher};
 use tidegate_model::event::{BatchNumber, Event, PublisherId};
+use tidegate_model::nats::header::Headers;
 use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 use tidegate_model::server::Server;
 use tidegate_model::server::message::{
@@ -26,6 +28,8 @@ pub(super) const COMMIT_TAG: u64 = 1 << 32;
 pub(super) struct Group {
     pub(super) settings: Arc<publisher::Settings>,
     pub(super) publish_cost: Time,
+    /// The length of a reply subject without its sequence.
+    pub(super) reply_bytes: u32,
     pub(super) message_ids: bool,
     pub(super) headers: Vec<HeaderRule>,
 }
@@ -85,9 +89,13 @@ pub(super) struct Shared<'w, 'o> {
     pub(super) at_rest: bool,
 }
 
-/// Converts a publisher's frame to a server input, taking its headers.
+/// Converts a publisher's frame to a server input, with the given headers.
 #[inline(always)]
-pub(super) fn unpack(connection: ConnectionId, frame: &mut UpFrame) -> Publish {
+pub(super) fn unpack(
+    connection: ConnectionId,
+    frame: &UpFrame,
+    headers: Option<Arc<Headers>>,
+) -> Publish {
     let commits = matches!(frame.operation, Operation::Commit | Operation::CommitEob);
     Publish {
         subject: frame.subject,
@@ -103,7 +111,7 @@ pub(super) fn unpack(connection: ConnectionId, frame: &mut UpFrame) -> Publish {
             operation: frame.operation,
         },
         payload: frame.payload,
-        headers: frame.headers.take(),
+        headers,
         wire_bytes: frame.wire_bytes,
     }
 }
@@ -227,7 +235,7 @@ impl Host {
         }
     }
 
-    #[inline(never)]
+    #[cold]
     fn start_batch(&mut self, planned: Planned, shared: &mut Shared<'_, '_>) {
         let number = BatchNumber(*shared.next_batch);
         *shared.next_batch += 1;
@@ -255,8 +263,13 @@ impl Host {
         let Some(open) = &self.open else { return };
         let refuses = |operation| shared.fabric.refuses(self.id, operation);
         if open.core.attempt(input, refuses) {
-            self.act(shared, |core, now, sink| core.step_inline(now, input, sink));
+            self.act(
+                shared,
+                #[inline(always)]
+                |core, now, sink| core.step_inline(now, input, sink),
+            );
         } else {
+            std::hint::cold_path();
             self.act(shared, |core, _, sink| core.refused(input, sink));
         }
     }
@@ -298,7 +311,7 @@ impl Host {
         }
     }
 
-    #[inline(never)]
+    #[cold]
     fn ended(&mut self, end: End, shared: &mut Shared<'_, '_>) {
         let Some(open) = self.open.take() else { return };
         let batch = open.number;

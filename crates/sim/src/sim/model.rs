@@ -1,7 +1,7 @@
 //! Builds the simulation's state machines from a scenario.
 
 use super::SimError;
-use super::host::Group;
+use super::host::{Group, fixed_reply_bytes};
 use tidegate_core::seed::Seed;
 use tidegate_driver::load::publisher_settings;
 use tidegate_driver::modelled::{self, Modelled};
@@ -24,8 +24,10 @@ pub(super) fn server(settings: &Settings, seed: Seed, lane: Lane) -> Result<Mode
 
 /// Settings shared by the hosts of a group.
 pub(super) fn group(group: &Publishers, settings: &Settings) -> Group {
+    let settings = PublisherDefects::of(settings).settings(group);
     Group {
-        settings: PublisherDefects::of(settings).settings(group).into(),
+        reply_bytes: fixed_reply_bytes(settings.flow, settings.gap),
+        settings: settings.into(),
         publish_cost: group.publish_cost.0,
         message_ids: group.message_ids,
         headers: group.headers.clone(),

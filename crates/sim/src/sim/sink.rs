@@ -26,14 +26,32 @@ pub(super) struct ServerSink<'s, 'o> {
 impl Sink<Action> for ServerSink<'_, '_> {
     fn emit(&mut self, action: Action) {
         match action {
-            // Separate arms let the compiler specialize for the frequent actions.
+            Action::Fact(ref fact @ Fact::Stored { .. }) => {
+                self.fact(fact);
+                // A fact owns nothing, and this saves the call of the destructor.
+                std::mem::forget(action);
+            }
+            _ => self.perform(&action),
+        }
+    }
+}
+
+impl ServerSink<'_, '_> {
+    /// Kept out of line, so that the action for every stored message needs no large stack frame.
+    #[inline(never)]
+    fn perform(&mut self, action: &Action) {
+        match *action {
+            // A separate arm lets the compiler specialize for flow acks.
             Action::Send {
                 to,
                 reply: Reply::Ack(ack),
             } if probes::number_of(to).is_none() => self.send_frame(to, ControlFrame::Ack(ack)),
-            Action::Fact(ref fact @ Fact::Stored { .. }) => self.fact(fact),
-            Action::Send { to, reply } => self.send(to, &reply),
-            Action::Lost { to, reply, loss } => self.lost(to, &reply, loss.into()),
+            Action::Send { to, ref reply } => self.send(to, reply),
+            Action::Lost {
+                to,
+                ref reply,
+                loss,
+            } => self.lost(to, reply, loss.into()),
             Action::Fact(fact) => self.fact(&fact),
             Action::Choose => self.choices += 1,
             Action::Draw(range) => self.draws.push(range),
@@ -41,14 +59,12 @@ impl Sink<Action> for ServerSink<'_, '_> {
                 replica: replica.0,
                 event,
             }),
-            Action::ApiReply { to, answer, .. } => {
-                self.answer(to, (probes::answer_code(&answer), None));
+            Action::ApiReply { to, ref answer, .. } => {
+                self.answer(to, (probes::answer_code(answer), None));
             }
         }
     }
-}
 
-impl ServerSink<'_, '_> {
     /// Sends a response to a probe.
     fn answer(&mut self, to: ReplyTo, reply: probes::ProbeReply) {
         if let Some(number) = probes::number_of(to) {

@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use super::SimError;
-use super::fabric::{Fabric, Frame, Wake, owner};
+use super::fabric::{Fabric, Frame, UpFrame, Wake, owner};
 use super::host::{Group, Host, HostSubjects, Shared, unpack};
 use super::model;
 use super::probes::ProbeHost;
@@ -183,8 +183,12 @@ impl<'a> World<'a> {
             match next {
                 Next::Item(lane, Frame::Up(frame)) => {
                     let connection = ConnectionId(owner(lane, self.clients) as u32);
-                    let publish = unpack(connection, frame);
-                    self.arrive(connection, &publish);
+                    if !try_queue(&mut self.server, self.fabric.now, connection, frame) {
+                        let headers = frame.headers.take();
+                        let publish = unpack(connection, frame, headers);
+                        self.arrive(connection, &publish);
+                    }
+                    self.fabric.arrived();
                 }
                 // A separate arm lets the compiler specialize for flow acks.
                 Next::Item(lane, &mut Frame::Down(batch, ControlFrame::Ack(ack))) => {
@@ -241,9 +245,18 @@ impl<'a> World<'a> {
                 let at_rest = self.is_quiescent(host);
                 self.with_host(host, at_rest, |host, shared| host.timer(shared));
             }
-            Wake::Server => self.serve(|server, now, sink| server.wake(now, sink)),
+            Wake::Server => self.wake_server(),
             Wake::Outbound => self.fabric.close_late(),
             Wake::Fault(index, _) => self.advance_fault(index),
+        }
+    }
+
+    fn wake_server(&mut self) {
+        let next_input = self.fabric.queue.next_at().min(self.time_limit);
+        self.server.queue_forwarded(next_input);
+        match self.server.due() {
+            due if due <= self.fabric.now => self.serve(|server, now, sink| server.wake(now, sink)),
+            due => self.fabric.queue.arm(Wake::Server.index(self.clients), due),
         }
     }
 
@@ -281,7 +294,6 @@ impl<'a> World<'a> {
 
     /// Delivers a publisher's message to the server.
     fn arrive(&mut self, connection: ConnectionId, publish: &Publish) {
-        self.fabric.arrived();
         if let Some(event) = Event::received(publish, |batch| BatchNumber(batch.0)) {
             self.fabric.tell(&event);
         }
@@ -360,6 +372,15 @@ impl<'a> World<'a> {
             .any(|frame| waiting.is_released_by(&frame));
         !(on_links || in_server || answered)
     }
+}
+
+/// Moves an append without headers straight from its frame into a queue of the server, if that is all
+/// that its arrival does.
+#[inline(never)]
+fn try_queue(server: &mut Server, now: Time, from: ConnectionId, frame: &UpFrame) -> bool {
+    frame.operation == Operation::Append
+        && frame.headers.is_none()
+        && server.try_queue(now, from, &unpack(from, frame, None))
 }
 
 const fn is_ping(publish: &Publish) -> bool {

@@ -9,7 +9,7 @@ use tidegate_driver::load::{Identity, Planned};
 use tidegate_model::batch::fast::publisher::{Action, End};
 use tidegate_model::event::{BatchNumber, Event, PublisherId};
 use tidegate_model::nats::header::{Headers, MESSAGE_ID};
-use tidegate_model::nats::{BatchSequence, Operation};
+use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 use tidegate_model::server::message::{ConnectionId, Payload, SubjectId};
 use tidegate_scenario::HeaderRule;
 
@@ -36,6 +36,10 @@ impl Sink<Action> for HostSink<'_, '_, '_> {
                 ..
             } if self.shared.fabric.refuses(self.id, Operation::Ping) => {}
             Action::Publish {
+                operation: Operation::Append,
+                sequence,
+            } => self.append(sequence),
+            Action::Publish {
                 operation,
                 sequence,
             } => self.publish(operation, sequence),
@@ -48,21 +52,33 @@ impl Sink<Action> for HostSink<'_, '_, '_> {
 }
 
 impl HostSink<'_, '_, '_> {
+    /// Behind the many branches of its caller, the compiler would optimize this as if it were rare.
+    #[inline(never)]
+    fn append(&mut self, sequence: BatchSequence) {
+        self.publish(Operation::Append, sequence);
+    }
+
     #[inline(always)]
     fn publish(&mut self, operation: Operation, sequence: BatchSequence) {
         let now = self.shared.fabric.now;
         let planned = self.planned.filter(|_| operation.stores());
-        let (subject, subject_bytes) = match planned {
-            Some(planned) => self.subjects.get(planned.subject, self.shared.server),
-            None => self.home,
+        let ((subject, subject_bytes), bytes, intended, digest) = match planned {
+            Some(planned) => {
+                let subject = self.subjects.get(planned.subject, self.shared.server);
+                (
+                    subject,
+                    planned.bytes,
+                    planned.intended,
+                    self.digest(planned),
+                )
+            }
+            None => (self.home, 0, now, 0),
         };
-        let bytes = planned.map_or(0, |planned| planned.bytes);
-        let intended = planned.map_or(now, |planned| planned.intended);
         let has_headers = self.group.message_ids || !self.group.headers.is_empty();
-        let headers = planned
-            .filter(|_| has_headers)
-            .and_then(|planned| self.headers(planned, sequence));
-        let digest = planned.map_or(0, |planned| self.digest(planned));
+        let headers = match planned {
+            Some(planned) if has_headers => self.headers(planned, sequence),
+            _ => None,
+        };
         let event = Event::Published {
             batch: self.batch,
             operation,
@@ -73,8 +89,7 @@ impl HostSink<'_, '_, '_> {
         self.shared.fabric.tell(&event);
 
         let settings = &self.group.settings;
-        let reply_bytes =
-            reply_subject_bytes(settings.flow, sequence, settings.gap.as_str().len() as u32);
+        let reply_bytes = self.group.reply_bytes + digits(sequence.0);
         let header_bytes = headers
             .as_ref()
             .map_or(0, |headers| headers.wire_bytes() as u32);
@@ -105,6 +120,7 @@ impl HostSink<'_, '_, '_> {
         }
     }
 
+    #[inline(always)]
     fn digest(&self, planned: &Planned) -> u32 {
         let sequence = planned.sequence.0 as u32;
         let identity = Identity {
@@ -116,6 +132,7 @@ impl HostSink<'_, '_, '_> {
     }
 
     /// Builds a message's headers from the group's rules, with a message ID if enabled.
+    #[inline(never)]
     fn headers(&self, planned: &Planned, sequence: BatchSequence) -> Option<Arc<Headers>> {
         let group = self.group;
         let mut lines = Vec::new();
@@ -136,10 +153,14 @@ impl HostSink<'_, '_, '_> {
     }
 }
 
-/// Bytes of `_INBOX.<22>.<flow>.<gap>.<sequence>.<operation>.$FI`.
-fn reply_subject_bytes(flow: u16, sequence: BatchSequence, gap_bytes: u32) -> u32 {
-    let digits = |number: u64| number.checked_ilog10().unwrap_or(0) + 1;
-    7 + 22 + 1 + digits(u64::from(flow)) + 1 + gap_bytes + 1 + digits(sequence.0) + 6
+/// Bytes of `_INBOX.<22>.<flow>.<gap>.<sequence>.<operation>.$FI`, less those of the sequence.
+pub(in crate::sim) fn fixed_reply_bytes(flow: u16, gap: GapMode) -> u32 {
+    7 + 22 + 1 + digits(flow.into()) + 1 + gap.as_str().len() as u32 + 1 + 6
+}
+
+#[inline(always)]
+fn digits(number: u64) -> u32 {
+    number.checked_ilog10().unwrap_or(0) + 1
 }
 
 #[cfg(test)]
@@ -151,7 +172,7 @@ mod tests {
         for (flow, sequence) in [(1, 1), (10, 9), (100, 10), (65_535, 123_456)] {
             let text = format!("_INBOX.{}.{flow}.fail.{sequence}.1.$FI", "x".repeat(22));
             assert_eq!(
-                reply_subject_bytes(flow, BatchSequence(sequence), 4),
+                fixed_reply_bytes(flow, GapMode::Fail) + digits(sequence),
                 text.len() as u32
             );
         }
