@@ -121,15 +121,17 @@ pub fn replay(case: &Case, peer: &mut dyn Peer) -> Result<Outcome, Stop> {
     finish(peer, result)
 }
 
-/// Like [`replay`], but retries a failure if [the peer was disrupted](Peer::was_disturbed). Returns
-/// the outcome of the last attempt.
+/// Like [`replay`], but retries a failure if [the peer was disrupted](Peer::was_disturbed) or the
+/// case records one outcome of a race. Returns the outcome of the last attempt.
 ///
 /// # Errors
 /// See [`replay`].
 pub fn replay_undisturbed(case: &Case, peer: &mut dyn Peer) -> Result<Outcome, Stop> {
+    let tags = case.raw.get("tags").and_then(Value::as_array);
+    let is_race = tags.is_some_and(|tags| tags.contains(&json!("race")));
     let mut outcome = replay(case, peer)?;
     for _ in 1..ATTEMPTS {
-        if !matches!(outcome, Outcome::Failed(_)) || !peer.was_disturbed() {
+        if !matches!(outcome, Outcome::Failed(_)) || !(is_race || peer.was_disturbed()) {
             break;
         }
         outcome = replay(case, peer)?;
