@@ -149,11 +149,14 @@ impl Server {
                 let text = "replicas > 1 not supported in non-clustered mode";
                 Err(ApiFailure::new(500, 10074, text))
             }
-            wanted if wanted > servers.min(MAX_REPLICAS as u32) => Err(ApiFailure::new(
+            wanted if wanted > servers => Err(ApiFailure::new(
                 400,
                 10005,
                 "no suitable peers for placement",
             )),
+            wanted if wanted > MAX_REPLICAS as u32 => {
+                Err(ApiFailure::new(500, 10052, "maximum replicas is 5"))
+            }
             _ => Ok(()),
         }
     }

@@ -45,7 +45,7 @@ impl Ahead {
         self.messages
     }
 
-    /// Their number, in thousandths of the lag threshold.
+    /// Unapplied proposals, in thousandths of the lag threshold.
     pub(super) fn backlog_permille(&self) -> u16 {
         (self.messages.min(BACKLOG_FULL) * 1_000 / BACKLOG_FULL) as u16
     }

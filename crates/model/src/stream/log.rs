@@ -66,7 +66,7 @@ struct Entry {
 struct Chunk {
     entries: Arc<Vec<Entry>>,
     live: u32,
-    /// The log's digest when the chunk was filled.
+    /// The log's digest when the chunk was sealed.
     digest: u64,
 }
 

@@ -87,7 +87,7 @@ impl Stretch {
         self.split_off_first((sequence - u64::from(self.first)) as u32)
     }
 
-    /// Splits off the first message and those sent within `span` of it. None may be left.
+    /// Splits off the first message and those sent within `span` of it. May leave the stretch empty.
     #[inline(always)]
     pub(super) fn split_within(&mut self, span: u64) -> Self {
         let interval = u64::from(self.interval);
@@ -227,6 +227,7 @@ impl InFlight {
         while self.ring.len() > 1 && self.ring.front().is_some_and(|first| first.dead) {
             self.ring.pop_front();
         }
+        // `first` must not depend on whether spaced messages were joined into a stretch.
         if let Some(only) = self
             .ring
             .front_mut()

@@ -54,7 +54,8 @@ fn a_stream_has_at_most_five_replicas() {
         num_replicas: 6,
         ..StreamConfig::default()
     };
-    assert!(lab.call(&ApiRequest::Create(config)).is_err());
+    let refusal = lab.call(&ApiRequest::Create(config)).unwrap_err();
+    assert!(format!("{refusal:?}").contains("maximum replicas is 5"));
 }
 
 pub(super) fn step_down(lab: &mut Lab) {
