@@ -227,7 +227,7 @@ impl Group {
                 };
             }
             RaftAction::Draw(range) => {
-                self.draw(Awaited::Election(NodeId(index as u8)), range, out)
+                self.draw(Awaited::Election(NodeId(index as u8)), range, out);
             }
             RaftAction::Apply { index: at, record } => {
                 self.tell(index, RaftEvent::Committed { index: at }, out);
