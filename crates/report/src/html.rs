@@ -129,7 +129,9 @@ fn outcome(result: &RunResult) -> String {
 
 /// The top box: the verdict, its reasons and the command to reproduce the run.
 fn verdict(page: &mut String, result: &RunResult) {
+    let lost_load = result.has_warning(crate::Warning::GENERATOR_LOST);
     let (tone, said) = match (result.expected, result.verdict) {
+        _ if lost_load => ("bad", "part of the load is missing"),
         (true, Verdict::Pass) if !result.warnings.is_empty() => ("notable", ""),
         (true, Verdict::Pass) => ("good", "as expected"),
         (true, Verdict::Violation | Verdict::Stall | Verdict::Failed) => ("notable", "as expected"),
@@ -141,7 +143,7 @@ fn verdict(page: &mut String, result: &RunResult) {
         "<section class=\"verdict {tone}\">\n<strong>{}</strong> {said}\n",
         outcome(result)
     );
-    if result.partial && !result.has_warning(crate::Warning::GENERATOR_LOST) {
+    if result.partial && !lost_load {
         page.push_str(
             "<p>The time limit, a signal or an environment failure ended the run early. The \
              results cover the time until then.</p>\n",

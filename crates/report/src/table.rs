@@ -542,6 +542,19 @@ mod tests {
     }
 
     #[test]
+    fn a_lost_worker_is_in_the_headline_of_both_reports() {
+        let mut result = RunResult::new(crate::RunRecord {
+            partial: true,
+            ..crate::empty_record()
+        });
+        result.note_lost_generators(&["worker a was lost".to_owned()]);
+        for report in [table(&result, false), crate::page(&result).unwrap()] {
+            assert!(report.contains("part of the load is missing"));
+            assert!(!report.contains("no failures"));
+        }
+    }
+
+    #[test]
     fn the_speed_up_has_no_si_prefix() {
         let mut result = trouble();
         result.cost.simulated_seconds_per_wall_second = 1_430.2;
