@@ -154,6 +154,7 @@ impl Server {
                 10005,
                 "no suitable peers for placement",
             )),
+            // `StreamMaxReplicas` in nats-server's `server/stream.go`.
             wanted if wanted > MAX_REPLICAS as u32 => {
                 Err(ApiFailure::new(500, 10052, "maximum replicas is 5"))
             }

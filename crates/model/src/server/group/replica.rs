@@ -459,12 +459,12 @@ impl Group {
             .model
             .flow_room
             .map(|_| host.ingest_permille(context.model));
-        let mut surroundings = context.stream(now, permille.unwrap_or(0));
+        let mut stream_context = context.stream(now, permille.unwrap_or(0));
         for _ in 0..applying {
             let Some((at, record)) = self.members[index].committed.pop_front() else {
                 break;
             };
-            self.apply(at, &record, index, &mut surroundings, context, out);
+            self.apply(at, &record, index, &mut stream_context, context, out);
             self.tell_applied(at, index, out);
         }
         if self.members[index].host.stream.log().has_new_chunks() {
@@ -487,13 +487,13 @@ impl Group {
         at: LogIndex,
         record: &Arc<Record<Proposal>>,
         index: usize,
-        surroundings: &mut StreamContext<'_>,
+        stream_context: &mut StreamContext<'_>,
         context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {
         let mut calls = std::mem::take(&mut self.calls);
         let mut runs = std::mem::take(&mut self.runs);
-        let now = surroundings.now;
+        let now = stream_context.now;
         let (member, mut routed) = self.at_server(now, index, context.servers, out);
         let proposals = record.content.proposed();
         let mut next = 0;
@@ -503,14 +503,19 @@ impl Group {
             if (at, place) < member.stable {
                 continue;
             }
-            let appends = runs.apply((record, place), &mut member.host, surroundings, &mut routed);
+            let appends = runs.apply(
+                (record, place),
+                &mut member.host,
+                stream_context,
+                &mut routed,
+            );
             if appends > 0 {
                 next = place + appends;
                 member.stable = (at, next);
                 continue;
             }
             let called = member.host.with_facts(&mut routed, |stream, effects| {
-                stream.apply(proposal, surroundings, effects)
+                stream.apply(proposal, stream_context, effects)
             });
             if let Some(result) = called
                 && member.term.is_some()
