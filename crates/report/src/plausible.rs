@@ -66,6 +66,8 @@ fn implausible<T>(key: &str, why: impl Into<String>) -> Result<T, Implausible> {
 fn check_numbers(value: &Value, path: &mut String) -> Result<(), Implausible> {
     let length = path.len();
     match value {
+        // The only signed field of a result.
+        Value::Number(_) if path.ends_with(".clock_offset_ns") => Ok(()),
         Value::Number(number) => match number.as_f64() {
             Some(number) if (0.0..=MOST).contains(&number) => Ok(()),
             _ => implausible(

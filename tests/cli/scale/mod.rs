@@ -215,6 +215,10 @@ fn three_workers_drive_a_replicated_stream() {
     );
     let result = pool.run(&line).expect(0).document();
     assert_complete(&result, 7_000, 6);
+    // The result can be reopened, also if a worker's clock was behind.
+    let mut stored = result.clone();
+    stored["generator"]["workers"][0]["clock_offset_ns"] = json!(-1);
+    tidegate_report::ResultFile::parse("result.json", &stored.to_string()).unwrap();
     let workers = result["generator"]["workers"].as_array().unwrap();
     assert_eq!(
         workers
