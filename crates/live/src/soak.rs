@@ -15,10 +15,8 @@ use tidegate_core::units::Bytes;
 use tidegate_driver::client::ClientContext as _;
 use tidegate_driver::watch::ShardObservations;
 use tidegate_observe::measure::{FloorRecorder, ServerSeries, ThroughputFloor};
-use tidegate_scenario::{Discard, Settings, Storage, StreamSettings};
+use tidegate_scenario::{Discard, SOAK_FROM, Settings, Storage, StreamSettings};
 
-/// Load that is scheduled for this long is a soak test, unless the user decides.
-const SOAK_FROM: Time = Time::from_secs(600);
 /// From about here, a bucket of the time series spans several seconds.
 const FLOOR_FROM: Time = Time::from_secs(200);
 /// What a soak test's streams may hold together, and the least that one of many gets.

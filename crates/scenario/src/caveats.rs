@@ -128,13 +128,16 @@ impl Scenario {
         // Studies change the arrivals directly, so only the resolved ones count.
         let is_constant =
             |index: usize| self.resolved["publishers"][index]["arrival"] == "constant";
-        (0..self.settings.publishers.len())
-            .filter(move |&index| {
-                self.extensions.group(index).spread == Some(true) && !is_constant(index)
-            })
-            .map(|index| {
-                format!("publishers.{index}.spread has no effect without constant arrivals")
-            })
+        let groups = self.settings.publishers.iter().enumerate();
+        groups.flat_map(move |(index, group)| {
+            let keys = self.extensions.group(index);
+            let spread = (keys.spread == Some(true) && !is_constant(index))
+                .then_some("spread has no effect without constant arrivals");
+            let retry = (keys.retry_no_responders.is_some() && group.batches == 1)
+                .then_some("retry_no_responders has no effect with a single batch");
+            let notes = spread.into_iter().chain(retry);
+            notes.map(move |note| format!("publishers.{index}.{note}"))
+        })
     }
 
     fn idle_streams(&self) -> Option<String> {

@@ -16,6 +16,9 @@ pub(super) use layer::{Layer, overlay, realigned};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 
+/// Load that is scheduled for this long is a soak test, unless the user decides.
+pub const SOAK_FROM: Time = Time::from_secs(600);
+
 pub(super) static EXTENSIONS: LazyLock<Layer> = LazyLock::new(Layer::of::<Extensions>);
 static NONE: LazyLock<Extensions> = LazyLock::new(Extensions::default);
 
@@ -74,6 +77,10 @@ pub struct PublisherExtensions {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1))]
     pub random_share: Option<f64>,
+    /// Whether a publisher backs off and starts another batch when the first message of one has no responders, as
+    /// during an election. Otherwise it stops. From format 2, it is on if `stop` is 10 minutes or more.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_no_responders: Option<bool>,
 }
 
 /// Further keys of `[raft]`.
@@ -186,6 +193,15 @@ impl<'a> Setup<'a> {
     /// The `[cluster]` table.
     pub const fn cluster(self) -> Option<&'a ClusterSettings> {
         self.extensions.cluster.as_ref()
+    }
+
+    /// Whether the publishers of the group with this index continue after a batch that had no responders.
+    pub fn retries_no_responders(self, index: usize) -> bool {
+        let group = &self.settings.publishers[index];
+        let is_soak = group.stop.is_some_and(|stop| stop.0 >= SOAK_FROM);
+        let default = is_soak && self.settings.format >= 2 && !group.outside_stream;
+        let key = self.extensions.group(index).retry_no_responders;
+        key.unwrap_or(default)
     }
 
     /// The name of the fault with this index in messages.

@@ -71,7 +71,7 @@ pub use environment::{
 };
 pub use extensions::{
     ExtendedAction, Extensions, FaultExtensions, LameDuck, PublisherExtensions, RaftExtensions,
-    Resolved, Setup, StreamExtensions,
+    Resolved, SOAK_FROM, Setup, StreamExtensions,
 };
 pub use faults::{Fault, FaultAction, FaultPlace, FrameKind, RouteWay, ServerRole, Trigger};
 pub use file::{Auto, Expect, ExpectedVerdict, Scenario, Settings, WarmUp};

@@ -18,8 +18,8 @@ use tidegate_model::event::{Outcome, PublisherId};
 use tidegate_model::nats::BatchSequence;
 use tidegate_scenario::{Arrival, Commit, Pause, PublisherExtensions, Publishers, Setup};
 
-/// Initial backoff of a closed loop after two consecutive rejected batches. It doubles up to the
-/// maximum, and prevents a busy retry loop.
+/// Initial backoff after no responders, and of a closed loop after two consecutive rejected batches. It doubles up
+/// to the maximum, and prevents a busy retry loop.
 const INITIAL_BACKOFF: Time = Time::from_millis(10);
 const MAX_BACKOFF: Time = Time::from_secs(1);
 
@@ -102,8 +102,9 @@ pub struct Plan {
     due: Option<Time>,
     /// Consecutive rejected batches.
     refusals: u32,
-    /// A batch ended with an outcome that stops the publisher.
-    over: bool,
+    /// Consecutive batches without responders, or `None` if the first one stops the publisher.
+    retries: Option<u32>,
+    state: State,
     /// After a failure that stops the publisher, its schedule still counts as offered until this time.
     offered_until: Time,
     /// Messages not yet offered or withheld, or `u64::MAX` without a limit. A batch that ends early does
@@ -111,6 +112,23 @@ pub struct Plan {
     left: u64,
     /// Messages offered but unsent when their batch ended, plus those withheld at an off period.
     unsent: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum State {
+    Publishing,
+    /// A batch had no responders, and the next step starts this backoff.
+    Retrying(Time),
+    BackingOff {
+        until: Time,
+    },
+    /// A batch ended with an outcome that stops the publisher.
+    Stopped,
+}
+
+/// The backoff after it has doubled this many times.
+fn backoff(doublings: u32) -> Time {
+    Time::from_nanos(INITIAL_BACKOFF.as_nanos() << doublings.min(10)).min(MAX_BACKOFF)
 }
 
 /// A publisher's on/off cycle.
@@ -145,24 +163,22 @@ impl Plan {
         setup: impl Into<Setup<'a>>,
         seed: Seed,
     ) -> impl Iterator<Item = (Self, &'a Publishers)> {
-        let Setup {
-            settings,
-            extensions,
-            ..
-        } = setup.into();
+        let setup: Setup<'a> = setup.into();
+        let (settings, extensions) = (setup.settings, setup.extensions);
         let zipf = zipf_weights(&settings.publishers);
         let groups = settings.publishers.iter().enumerate();
         let places = groups.flat_map(move |(position, group)| {
             let shared = Shared::of(group, extensions.group(position), &zipf);
-            (0..group.count).map(move |index| (group, shared.clone(), index))
+            (0..group.count).map(move |index| (group, position, shared.clone(), index))
         });
         (0..)
             .zip(places)
-            .map(move |(number, (group, shared, index))| {
+            .map(move |(number, (group, position, shared, index))| {
                 let mut plan = Self::new(group, shared, PublisherId(number), index, seed);
                 plan.knobs = settings
                     .reports_calls(group)
                     .then(|| group.resolved_knobs());
+                plan.retries = setup.retries_no_responders(position).then_some(0);
                 // The count is part of the trace, which format 1 keeps.
                 if settings.format >= 2 {
                     plan.offered_until = settings.time_limit.0;
@@ -210,7 +226,8 @@ impl Plan {
             next_pause: 0,
             due: None,
             refusals: 0,
-            over: false,
+            retries: None,
+            state: State::Publishing,
             offered_until: Time::ZERO,
             left: match group.batches {
                 0 => u64::MAX,
@@ -244,8 +261,13 @@ impl Plan {
     #[inline(always)]
     pub fn step(&mut self, now: Time) -> Step {
         loop {
-            if self.over || self.batches != 0 && self.batch >= self.batches {
+            if self.batches != 0 && self.batch >= self.batches {
                 return Step::Done;
+            }
+            if self.state != State::Publishing
+                && let Some(step) = self.step_after_failure(now)
+            {
+                return step;
             }
             if self.sequence >= self.messages {
                 return Step::End;
@@ -285,8 +307,25 @@ impl Plan {
         if self.sequence > 0 || self.refusals < 2 {
             return Time::ZERO;
         }
-        let doubled = INITIAL_BACKOFF.as_nanos() << (self.refusals - 2).min(10);
-        Time::from_nanos(doubled).min(MAX_BACKOFF)
+        backoff(self.refusals - 2)
+    }
+
+    /// Returns `None` once the publisher continues. An open loop backs off too, and keeps its backlog: otherwise it
+    /// would lose every message that is due during an election.
+    #[cold]
+    fn step_after_failure(&mut self, now: Time) -> Option<Step> {
+        let until = match self.state {
+            State::Publishing => now,
+            State::Retrying(backoff) => now + backoff,
+            State::BackingOff { until } => until,
+            State::Stopped => return Some(Step::Done),
+        };
+        let until = until.min(self.stop);
+        self.state = match until > now {
+            true => State::BackingOff { until },
+            false => State::Publishing,
+        };
+        (until > now).then_some(Step::Wait(until))
     }
 
     /// The step to take when the messages run out, at any point in a batch.
@@ -341,7 +380,7 @@ impl Plan {
     ///
     /// The load continues after a batch is rejected, ended by the server or timed out, since that is
     /// when it matters most. It stops if a retry cannot help: after a client error, an interrupt, or no
-    /// responders to the first message.
+    /// responders to the first message, unless the group retries those.
     pub fn batch_over(&mut self, outcome: Outcome, sent: BatchSequence) {
         self.unsent += u64::from(self.sequence).saturating_sub(sent.0);
         self.refusals = match outcome == Outcome::Refused {
@@ -351,15 +390,16 @@ impl Plan {
         if outcome == Outcome::Interrupted {
             self.offered_until = Time::ZERO;
         }
-        self.over |= match outcome {
-            Outcome::Committed
-            | Outcome::EndedByServer
-            | Outcome::Refused
-            | Outcome::TimedOut
-            | Outcome::Abandoned => false,
-            Outcome::NoResponders => self.sequence <= 1,
-            Outcome::Interrupted | Outcome::ClientError => true,
+        let is_unanswered = outcome == Outcome::NoResponders && self.sequence <= 1;
+        self.state = match (outcome, self.retries) {
+            (Outcome::Interrupted | Outcome::ClientError, _) => State::Stopped,
+            _ if !is_unanswered => self.state,
+            (_, Some(retries)) => State::Retrying(backoff(retries)),
+            (_, None) => State::Stopped,
         };
+        if let Some(retries) = &mut self.retries {
+            *retries = u32::from(is_unanswered) * retries.saturating_add(1);
+        }
         self.batch = self.batch.saturating_add(1);
         self.sequence = 0;
         self.next_pause = 0;
@@ -371,7 +411,7 @@ impl Plan {
     ///
     /// For a publisher that has quit, the rest of its schedule counts too.
     pub fn withheld(&self, until: Time) -> u64 {
-        let until = if self.over {
+        let until = if self.state == State::Stopped {
             until.max(self.offered_until)
         } else {
             until
@@ -618,6 +658,40 @@ mod tests {
         }
         assert!(!continues(1, Outcome::NoResponders));
         assert!(continues(2, Outcome::NoResponders));
+    }
+
+    #[test]
+    fn retries_no_responders_with_backoff() {
+        let attempts = |keys: &str, outcomes: &[Outcome]| {
+            let text = format!(
+                "format = 2\n[[publishers]]\narrival = 'constant'\nrate_per_second = 1000\n{keys}"
+            );
+            let scenario = tidegate_scenario::Scenario::parse("s.toml", &text).unwrap();
+            let (mut plan, _) = Plan::all(scenario.setup(), Seed(1)).next().unwrap();
+            let mut now = Time::ZERO;
+            let attempts = outcomes.iter().map_while(|outcome| {
+                loop {
+                    match plan.step(now) {
+                        Step::Wait(until) => now = until,
+                        Step::Offer(_) => break,
+                        Step::End | Step::Done => return None,
+                    }
+                }
+                plan.batch_over(*outcome, BatchSequence(1));
+                Some(now.as_nanos() / 1_000_000)
+            });
+            Vec::from_iter(attempts)
+        };
+        let mut outcomes = [Outcome::NoResponders; 6];
+        outcomes[3] = Outcome::Committed;
+        for (keys, expected) in [
+            ("stop = '10m'", &[0, 10, 30, 70, 70, 80][..]),
+            ("stop = '50ms'\nretry_no_responders = true", &[0, 10, 30]),
+            ("stop = '9m'", &[0]),
+            ("stop = '10m'\nretry_no_responders = false", &[0]),
+        ] {
+            assert_eq!(attempts(keys, &outcomes), expected, "{keys}");
+        }
     }
 
     #[test]
