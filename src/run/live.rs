@@ -138,7 +138,7 @@ impl<'a> LiveRun<'a, '_> {
                     "soak test: each stream keeps its last {}",
                     byte_size(limit.0)
                 ),
-                None => "soak test: the stream keeps its own limits".to_owned(),
+                None => "soak test: no size limit is added to the stream".to_owned(),
             });
         }
         let measured = self.measure(&streams).await;
@@ -391,7 +391,7 @@ impl Reporter<'_> {
             add_read_back(found, interim.at, &mut observed);
         }
         let note = format!(
-            "checkpoint after {}: messages in flight count as unacknowledged, and the latest batches as unchecked",
+            "checkpoint after {}: messages in flight count as unacknowledged, and open batches have not been compared with their acks",
             duration(interim.at.as_nanos())
         );
         let record = RunRecord {

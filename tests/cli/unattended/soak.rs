@@ -79,6 +79,37 @@ fn verifies_before_messages_expire() {
 }
 
 #[test]
+fn checkpoint_counts_loss_in_an_open_batch() {
+    let file = "[[publishers]]\ngap = 'ok'\n\
+                headers = [{ from = 3, to = 4, name = 'Nats-Expected-Last-Sequence', value = '999999' }]";
+    let sandbox = Sandbox::with(&[("s.toml", file)]);
+    let line = "live s.toml --rate 200 --duration 20m --slo loss=0 --out out --json";
+    let run = sandbox.start_logged("log", line);
+    await_verified(&sandbox, 10);
+    let checkpoint = sandbox.json("out/checkpoint.json");
+    assert_eq!(checkpoint["totals"]["batches"]["endings"], json!([]));
+    assert_eq!(checkpoint["totals"]["lost"], 2);
+    assert_eq!(checkpoint["slo"][0]["met"], false);
+    assert_eq!(interrupt(&sandbox, run)["totals"]["lost"], 2);
+}
+
+#[test]
+fn publishers_outlast_an_election() {
+    let file = "stream.replicas = 3\n[[publishers]]\ncount = 3\nmessages = 5\nflow = 1\n\
+                [[faults]]\naction = 'kill'\nfrom = '1m'\nuntil = '90s'";
+    let sandbox = Sandbox::with(&[("s.toml", file)]);
+    let line = "sim s.toml --rate 15 --duration 10m --json";
+    let totals = |line: &str| sandbox.run(&words(line)).document()["totals"].take();
+    let retried = totals(line);
+    assert_eq!(retried["published"], 9_000);
+    assert!(retried["errors"]["503"].as_u64() > Some(0), "{retried}");
+    let stopped = totals(&format!(
+        "{line} --set publishers.0.retry_no_responders=false"
+    ));
+    assert!(stopped["published"].as_u64() < Some(7_000), "{stopped}");
+}
+
+#[test]
 fn reports_what_expired_unread() {
     let line = "live --messages 500 --soak on --set stream.max_messages=10 --json";
     let result = Sandbox::new().run(&words(line)).expect(0).document();

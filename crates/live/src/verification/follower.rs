@@ -114,13 +114,20 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// The verdicts so far, if the streams are being read.
+    /// The verdicts so far and the counts of the other batches, which may stay open for the whole run. `None` unless
+    /// the streams are being read.
     pub(crate) fn interim(&self) -> Option<ReadBack> {
         let state = self.state.borrow();
-        self.is_reading.then(|| ReadBack {
-            loss_is_known: self.shorts.is_empty(),
-            ..state.result.clone()
-        })
+        let mut result = self.is_reading.then(|| state.result.clone())?;
+        let mut open = ReadBack::default();
+        state.seen.values().for_each(|seen| seen.count(&mut open));
+        // A message that expired unread leaves a hole too.
+        result.lost += open.lost.saturating_sub(result.evicted);
+        result.stored += open.stored + result.evicted;
+        result.duplicates += open.duplicates;
+        result.out_of_order += open.out_of_order;
+        result.loss_is_known = self.shorts.is_empty();
+        Some(result)
     }
 
     /// Reads the rest and judges every batch. `probed` is the number of messages that probes stored, if known.

@@ -197,6 +197,15 @@ impl Seen {
         self.distinct
     }
 
+    /// Adds what is known without the batch's history. Only messages between two stored ones count as lost.
+    pub(super) fn count(&self, result: &mut ReadBack) {
+        let span = (self.found.highest() + 1).saturating_sub(self.found.lowest());
+        result.stored += self.distinct;
+        result.lost += span.saturating_sub(self.distinct);
+        result.duplicates += self.duplicates;
+        result.out_of_order += self.out_of_order;
+    }
+
     /// Compares the messages with what the batch's publisher sent and heard.
     pub(super) fn judge(
         &self,
