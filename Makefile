@@ -34,7 +34,7 @@ fmt-check:
 lint:
 	$(CARGO) clippy --locked --all-targets -- -D warnings
 
-lint-shims: ## Format, lints and types of the Node.js, Python and Go shims
+lint-shims: ## Format, lints and types of the Node.js, Python and Go shims, and of the chart script
 	.ci/shims
 
 test: ## All tests

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::sandbox::{Sandbox, wait};
 use crate::scale::words;
+use crate::served::report_skipped;
 
 #[test]
 fn charts_share_cursor_and_zoom() {
@@ -27,7 +28,7 @@ fn charts_share_cursor_and_zoom() {
                 .ok()
         });
     let Some(browser) = browser else {
-        return eprintln!("skipped: Chromium is not installed");
+        return report_skipped(module_path!(), "Chromium is not installed");
     };
     let page = wait(browser).out;
     let seen = page

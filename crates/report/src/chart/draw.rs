@@ -2,10 +2,10 @@
 
 use plotters::prelude::DrawingBackend;
 
-use super::canvas::{Align, Canvas, Drawn, Font, Paint, bold, plain, truncated, width_of};
+use super::canvas::{Align, Canvas, Drawn, Font, Paint, bold, plain, truncated};
 use super::layout::{
     AXIS_FONT, Frame, LEGEND_FONT, LINE, Layout, LegendEntry, MARGIN, RIGHT, Rect, SUBTITLE_FONT,
-    SUBTITLE_Y, SWATCH, TICK_FONT,
+    SUBTITLE_Y, SWATCH, TICK_FONT, room_for,
 };
 use super::{Chart, Layer, Shape};
 
@@ -269,7 +269,7 @@ fn draw_labelled<DB: DrawingBackend>(
         let text = truncated(text, font, 400.0);
         let Some(label) = frame
             .area
-            .place_label(*at, width_of(&text, font) + 6.0, &taken, &data)
+            .place_label(*at, room_for(&text, font) + 6.0, &taken, &data)
         else {
             continue;
         };

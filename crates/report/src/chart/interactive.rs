@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::axis::Kind;
-use super::canvas::{Paint, width_of};
-use super::layout::{Frame, LEGEND_FONT, SWATCH};
+use super::canvas::Paint;
+use super::layout::{Frame, LEGEND_FONT, SWATCH, room_for};
 use super::{Chart, Layer, Shape};
 
 impl Chart {
@@ -72,7 +72,7 @@ fn series(frame: &Frame<'_>, layer: &Layer) -> Option<Value> {
         | Shape::Cells(_) => return None,
     };
     let entry = frame.legend.iter().find(|it| std::ptr::eq(it.layer, layer));
-    let legend = entry.map(|it| [it.at.0, it.at.1, SWATCH + width_of(&it.text, LEGEND_FONT)]);
+    let legend = entry.map(|it| [it.at.0, it.at.1, SWATCH + room_for(&it.text, LEGEND_FONT)]);
     Some(json!({
         "label": layer.label,
         "colour": colour(layer.paint),

@@ -234,7 +234,7 @@ impl Chart {
         for mark in marks.into_iter().filter(|mark| !mark.label.is_empty()) {
             let font = bold(10.5, mark.paint);
             let text = truncated(&mark.label, font, WIDTH / 2.0);
-            let width = width_of(&text, font);
+            let width = room_for(&text, font);
             let start = plot_left + self.x.position(mark.from) * (RIGHT - plot_left);
             let left = start.min(RIGHT + 20.0 - width);
             // A repeating fault is labelled again only after a clear gap.
@@ -263,6 +263,11 @@ impl Chart {
     }
 }
 
+/// The width to reserve for a label. SVG viewers without Roboto may substitute a wider font.
+pub(super) fn room_for(text: &str, font: Font) -> f64 {
+    width_of(text, font) * 1.15
+}
+
 /// The height of one of `panels` plot areas, and how many ticks it has room for.
 fn plot_height(y: &Axis, panels: usize) -> (f64, usize) {
     if y.kind == Kind::Category {
@@ -281,8 +286,7 @@ fn plot_height(y: &Axis, panels: usize) -> (f64, usize) {
 fn legend(panel: &Panel, title_right: f64, title_y: f64) -> Vec<LegendEntry<'_>> {
     let listed = panel.layers.iter().filter_map(|layer| {
         let text = truncated(layer.label.as_ref()?, LEGEND_FONT, 400.0);
-        // SVG viewers without Roboto may substitute a wider font.
-        let width = SWATCH + width_of(&text, LEGEND_FONT) * 1.15 + LEGEND_GAP;
+        let width = SWATCH + room_for(&text, LEGEND_FONT) + LEGEND_GAP;
         Some((layer, text, width))
     });
     let listed: Vec<_> = listed.collect();
