@@ -202,7 +202,7 @@ impl Judged {
     fn badge(&self) -> String {
         let verdict = format!("{:?}", self.verdict).to_uppercase();
         match (self.verdict == Verdict::Pass, self.expected) {
-            (true, false) => "FAILED (not as expected)".to_owned(),
+            (true, false) => "FAILED (expectations not met)".to_owned(),
             (false, true) => format!("{verdict} (as expected)"),
             _ => verdict,
         }

@@ -99,7 +99,7 @@ fn first_line(result: &RunResult, run: String) -> Banner {
         (true, Verdict::Pass) if result.warnings.is_empty() => (Tone::Good, verdict),
         (true, Verdict::Pass) => (Tone::Notable, verdict),
         (true, _) => (Tone::Notable, format!("{verdict} (as expected)")),
-        (false, Verdict::Pass) => (Tone::Bad, "FAILED (not as expected)".to_owned()),
+        (false, Verdict::Pass) => (Tone::Bad, "FAILED (expectations not met)".to_owned()),
         (false, _) => (Tone::Bad, verdict),
     };
     let mut banner = Banner::new(

@@ -157,7 +157,7 @@ fn batch_text(result: &RunResult) -> String {
     text
 }
 
-/// Faults in file order, then leader changes in time order, each with its time.
+/// Faults and leader changes in time order, each with its time. Faults that never fired come last.
 pub(super) fn timeline(result: &RunReport) -> Vec<(String, String)> {
     let numbered = result.config.faults.iter().enumerate();
     let faults = numbered.map(|(number, fault)| {
@@ -168,16 +168,19 @@ pub(super) fn timeline(result: &RunReport) -> Vec<(String, String)> {
         for server in fired.into_iter().flat_map(|times| &times.servers) {
             let _ = write!(what, ", {server}");
         }
-        (what, when(fault, fired))
+        let first = fired.and_then(|times| times.at_ns.first().copied());
+        (first.unwrap_or(u64::MAX), (what, when(fault, fired)))
     });
     let leaders = result.leader_changes.iter().map(|change| {
         let what = match &change.leader {
             Some(leader) => format!("new leader: {leader}"),
             None => "no leader".to_owned(),
         };
-        (what, seconds(change.at_ns))
+        (change.at_ns, (what, seconds(change.at_ns)))
     });
-    faults.chain(leaders).collect()
+    let mut events = Vec::from_iter(faults.chain(leaders));
+    events.sort_by_key(|(at, _)| *at);
+    events.into_iter().map(|(_, event)| event).collect()
 }
 
 /// The first times at which a fault fired, or its schedule if it never did.
