@@ -8,7 +8,7 @@ use tidegate_observe::judge::{Findings, Judge as _, Judges, PubAckAgreesWithTheS
 use tidegate_sim::{Coverage, SimError, check, check_program};
 
 use super::document::{items, items_mut, remove};
-use super::program::Probe;
+use super::program::{Probe, may_time_out};
 use super::{generate, reproduce, simplify};
 use crate::run::ShellCommand;
 use crate::{Error, Publisher, Scenario};
@@ -169,7 +169,10 @@ impl NatsSpace {
         match checked {
             Ok((findings, coverage)) => {
                 let mut problems = problems(findings, coverage);
-                if command.is_some() && super::program::may_time_out(&resolved.settings) {
+                if command.is_some()
+                    && coverage.timed_out_without_fault()
+                    && may_time_out(&resolved.settings)
+                {
                     problems.retain(|problem| problem.id != FAILURE_WITHOUT_FAULT);
                 }
                 (problems, coverage)

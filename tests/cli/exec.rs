@@ -164,6 +164,19 @@ fn hunt_finding_replays() {
 }
 
 #[test]
+fn slow_link_excuses_only_timeouts() {
+    require!(installed("node"));
+    for (flaw, latency, code) in [("none", "400ms", 1), ("none", "1s", 0), ("quit", "1s", 1)] {
+        let scenario = format!("toml:faults = []\nnetwork.latency = '{latency}'\n[[publishers]]");
+        let only = ["--seeds=1..1", "--cause=failure-without-fault", "--json"];
+        let hunt = ["hunt", &scenario, "--exec", &plain(flaw), PATIENT];
+        Sandbox::new()
+            .run(&[&hunt[..], &only].concat())
+            .expect(code);
+    }
+}
+
+#[test]
 fn traffic_alone_shows_stalls() {
     require!(installed("node"));
     let stalled = result(&plain("none"), &[&drop_frame("flow-ack", 3)]);

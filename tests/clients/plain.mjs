@@ -18,9 +18,9 @@ function send(sequence, operation) {
   socket.write(`PUB ${process.env.TIDEGATE_SUBJECT} ${inbox}.5.fail.${sequence}.${operation}.$FI 0\r\n\r\n`);
 }
 
-function reply(pattern) {
+function reply(pattern, timeout = 700) {
   return new Promise((resolve, reject) => {
-    const timer = setTimeout(reject, 700, new Error("timed out"));
+    const timer = setTimeout(reject, timeout, new Error("timed out"));
     wake = () => {
       const match = pattern.exec(replies);
       if (match) clearTimeout(timer);
@@ -29,13 +29,17 @@ function reply(pattern) {
   });
 }
 
-await reply(/^INFO/);
+await reply(/^INFO/, 60_000);
 socket.write(`CONNECT {"verbose":false,"headers":true}\r\nSUB ${inbox}.> 1\r\n`);
 for (let sequence = 1; sequence < 12; sequence++) {
   send(sequence, sequence === 1 ? 0 : 1);
   if (flaw === "crash" && sequence === 10) setTimeout(() => null.field, 300);
   if (flaw === "signal" && sequence === 10) process.kill(process.pid, "SIGKILL");
-  if (sequence === 1) await reply(/"type":"ack"/);
+  if (sequence === 1) await reply(/"type":"ack"/, flaw === "quit" ? 60_000 : 700);
+  if (flaw === "quit") {
+    globalThis.tidegate?.report("add", { error: new Error("no reason") });
+    process.exit(0);
+  }
   if (sequence % 5 === 0) await reply(new RegExp(`"seq":${sequence},"msgs"`));
 }
 send(12, 2);

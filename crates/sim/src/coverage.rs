@@ -51,6 +51,7 @@ pub struct Coverage {
     open_batches: u32,
     pub(super) reopened: bool,
     pub(super) failed_without_fault: bool,
+    pub(super) only_timed_out: bool,
 }
 
 impl Coverage {
@@ -67,6 +68,11 @@ impl Coverage {
     /// Whether a batch failed although it met no fault, loss or error reply, and no judge explains it.
     pub const fn failed_without_fault(self) -> bool {
         self.failed_without_fault
+    }
+
+    /// Whether some batches failed without a fault, and all of those timed out.
+    pub const fn timed_out_without_fault(self) -> bool {
+        self.failed_without_fault && self.only_timed_out
     }
 }
 

@@ -18,7 +18,7 @@ pub(super) struct Exemptions<'a> {
     /// When a duplicated message reopened each of these batches.
     reopened: BTreeMap<BatchNumber, Time>,
     /// The batches that failed without an excuse.
-    failed: Vec<BatchNumber>,
+    failed: Vec<(BatchNumber, Outcome)>,
 }
 
 struct History {
@@ -49,8 +49,11 @@ impl<'a> Exemptions<'a> {
         let explained: BTreeSet<_> = violations
             .chain(findings.stalls.iter().map(|stall| stall.batch))
             .collect();
-        coverage.failed_without_fault = findings.violations_left_out == 0
-            && self.failed.iter().any(|batch| !explained.contains(batch));
+        let failed = self.failed.iter();
+        let mut unexplained = failed.filter(|(batch, _)| !explained.contains(batch));
+        coverage.failed_without_fault =
+            findings.violations_left_out == 0 && unexplained.clone().next().is_some();
+        coverage.only_timed_out = unexplained.all(|(_, outcome)| *outcome == Outcome::TimedOut);
         let is_exempt = |batch, at| self.reopened.get(&batch).is_some_and(|since| at >= *since);
         findings.violations.retain(|found| {
             found.cause == cause::PING_OPENED_BATCH
@@ -88,7 +91,7 @@ impl<'a> Exemptions<'a> {
                 let is_aftermath = (outcome == Outcome::TimedOut || batch.has_gap)
                     && (self.leader_changed || earlier.next().is_some());
                 if has_failed && !batch.disturbed && !is_aftermath {
-                    self.failed.push(number);
+                    self.failed.push((number, outcome));
                 }
             }
             _ => batch.disturbed = true,

@@ -75,19 +75,7 @@ pub(crate) fn run_custom(
     publisher: &Publisher,
     control: RunControl<'_>,
 ) -> Result<Simulated, SimError> {
-    patch::require()?;
-    isolated(seed, || {
-        let substrate = EventSubstrate::new(Links::all(link(&setup)), seed.child("substrate", 0))?;
-        let lane = Lane::Wire(SubstrateName::Event);
-        World::new(
-            setup,
-            seed,
-            lane,
-            substrate,
-            Replacement::Publisher(publisher),
-        )?
-        .run(control)
-    })?
+    run_replaced(setup, seed, Replacement::Publisher(publisher), control)
 }
 
 /// Runs a scenario with a process of `program` in place of each fast publisher.
@@ -97,11 +85,20 @@ pub(crate) fn run_program(
     program: &dyn Program,
     control: RunControl<'_>,
 ) -> Result<Simulated, SimError> {
+    run_replaced(setup, seed, Replacement::Program(program), control)
+}
+
+fn run_replaced(
+    setup: Setup<'_>,
+    seed: Seed,
+    replacement: Replacement<'_>,
+    control: RunControl<'_>,
+) -> Result<Simulated, SimError> {
     patch::require()?;
     isolated(seed, || {
         let substrate = EventSubstrate::new(Links::all(link(&setup)), seed.child("substrate", 0))?;
         let lane = Lane::Wire(SubstrateName::Event);
-        World::new(setup, seed, lane, substrate, Replacement::Program(program))?.run(control)
+        World::new(setup, seed, lane, substrate, replacement)?.run(control)
     })?
 }
 

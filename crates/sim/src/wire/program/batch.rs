@@ -311,7 +311,7 @@ impl Batch {
         (gave_up && ending.waited >= SHORTEST_TIMEOUT).then(|| lower_bound(ending.waited))
     }
 
-    /// Whether the outcome is what the application was told, or nothing that it could misreport.
+    /// Whether the outcome is one that a call returned, or one that the client cannot misreport.
     pub(super) fn is_outcome_known(&self) -> bool {
         self.ending.is_some_and(|ending| {
             ending.evidence == Evidence::Report
