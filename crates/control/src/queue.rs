@@ -86,15 +86,12 @@ pub(crate) fn bucket(run: &str) -> String {
 /// Connects to the control server, and checks the permissions whose absence would only show as timeouts.
 pub(crate) async fn connect(control: &Connector) -> Result<Connection, JobError> {
     let connection = control.connect().await.map_err(JobError::control)?;
-    for subject in [
-        coordinator_subject("check"),
-        format!("$O.{}.C.check", bucket("check")),
-    ] {
-        connection.check_permission(&subject).await.map_err(|_| {
-            let root = subject.split('.').next().unwrap_or_default();
-            JobError::control(format!("permission denied; allow this user to publish to {root}.> and to subscribe to its inboxes"))
-        })?;
-    }
+    let subject = coordinator_subject("check");
+    connection.check_permission(&subject).await.map_err(|_| {
+        JobError::control(
+            "permission denied; allow this user to publish to _TIDEGATE.> and to subscribe to its inboxes",
+        )
+    })?;
     Ok(connection)
 }
 

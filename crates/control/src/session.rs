@@ -19,7 +19,7 @@ use crate::queue::{
 use crate::{JobError, call, decode, run_blocking};
 
 const CONCURRENT_SUBMISSIONS: usize = 32;
-/// The heartbeats without progress after which the user is told what the command waits for.
+/// The heartbeats without progress after which the command reports what it waits for.
 const QUIET_HEARTBEATS: u64 = 3;
 
 pub(crate) struct Session {

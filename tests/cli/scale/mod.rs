@@ -371,13 +371,13 @@ fn a_worker_refuses_subjects_of_other_streams() {
 }
 
 #[test]
-fn a_worker_that_could_not_store_results_does_not_start() {
-    let config = "no_auth_user: a\nauthorization { users: [{ user: a, password: b, permissions: { publish: { deny: ['$O.>'] } } }] }";
+fn worker_names_a_missing_permission() {
+    let config = "no_auth_user: a\nauthorization { users: [{ user: a, password: b, permissions: { publish: { deny: ['_TIDEGATE.>'] } } }] }";
     let control = local_server_with(config);
     let done = Sandbox::new()
         .run(&["worker", "--control", &control.urls()[0]])
         .expect(3);
-    assert!(done.err.contains("publish to $O.>"), "{}", done.err);
+    assert!(done.err.contains("publish to _TIDEGATE.>"), "{}", done.err);
 }
 
 #[test]
