@@ -109,23 +109,9 @@ async fn by_consumer(
         connection,
         xxh3_64(connection.client.new_inbox().as_bytes()),
     );
-    // If this process is killed, the server deletes the consumer after five idle seconds.
-    let config = json!({
-        "deliver_policy": "by_start_sequence",
-        "opt_start_seq": range.start(),
-        "ack_policy": "none",
-        "headers_only": true,
-        "mem_storage": true,
-        "num_replicas": 1,
-    });
-    let (id, info) = consumers
-        .create(stream, &consumers.new_name(), config)
-        .await
-        .map_err(io::Error::other)?;
-    let limit = info["config"]["max_batch"]
-        .as_u64()
-        .filter(|limit| *limit > 0);
-    let batch = limit.unwrap_or(u64::MAX).min(MESSAGES_PER_REQUEST);
+    let created = consumers.create_reader(stream, *range.start(), true).await;
+    let (id, limit) = created.map_err(io::Error::other)?;
+    let batch = limit.min(MESSAGES_PER_REQUEST);
     let subject = format!("{}.CONSUMER.MSG.NEXT.{id}", connection.api_prefix);
     let arrivals = tokio::select! {
         biased;

@@ -70,6 +70,27 @@ impl<'a> TemporaryConsumers<'a> {
         Ok((id, info?))
     }
 
+    /// Creates a pull consumer without acks that starts at `sequence`. Returns its ID and the largest batch that a
+    /// request may ask for. If this process is killed, the server deletes it after five idle seconds.
+    pub(crate) async fn create_reader(
+        &self,
+        stream: &str,
+        sequence: u64,
+        headers_only: bool,
+    ) -> Result<(String, u64), LiveError> {
+        let config = json!({
+            "deliver_policy": "by_start_sequence",
+            "opt_start_seq": sequence,
+            "ack_policy": "none",
+            "headers_only": headers_only,
+            "mem_storage": true,
+            "num_replicas": 1,
+        });
+        let (id, info) = self.create(stream, &self.new_name(), config).await?;
+        let limit = info["config"]["max_batch"].as_u64();
+        Ok((id, limit.filter(|limit| *limit > 0).unwrap_or(u64::MAX)))
+    }
+
     pub(crate) async fn delete(&self, id: &str) -> Result<(), LiveError> {
         match self
             .connection

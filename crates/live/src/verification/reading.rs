@@ -197,23 +197,9 @@ impl<'a> Reading<'a> {
         match method {
             Method::DirectGet => self.by_direct_gets(&mut inbox, to, take).await?,
             Method::Consumer => {
-                let config = json!({
-                    "deliver_policy": "by_start_sequence",
-                    "opt_start_seq": self.next,
-                    "ack_policy": "none",
-                    "mem_storage": true,
-                    "num_replicas": 1,
-                });
-                let name = self.temporary.new_name();
-                let (id, info) = self
-                    .temporary
-                    .create(self.stream, &name, config)
-                    .await
-                    .map_err(io::Error::other)?;
-                let limit = info["config"]["max_batch"]
-                    .as_u64()
-                    .filter(|limit| *limit > 0);
-                let batch = limit.unwrap_or(u64::MAX).min(MESSAGES_PER_REQUEST);
+                let creating = self.temporary.create_reader(self.stream, self.next, false);
+                let (id, limit) = creating.await.map_err(io::Error::other)?;
+                let batch = limit.min(MESSAGES_PER_REQUEST);
                 let read = self.by_consumer(&mut inbox, (&id, batch), to, take).await;
                 // A failure is retried, and reported, at the end of the run.
                 let _ = self.temporary.delete(&id).await;
