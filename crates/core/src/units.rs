@@ -110,15 +110,17 @@ const ALIASES: &[(&str, &[&str])] = &[
     ("KiB", &["Ki"]),
     ("kB", &["k"]),
     ("B", &["byte", "bytes"]),
-    ("Gbit/s", &["Gbps", "Gb/s", "Gbit", "Gbits/s"]),
-    ("Mbit/s", &["Mbps", "Mb/s", "Mbit", "Mbits/s"]),
+    ("Gbit/s", &["Gbps", "Gb/s", "Gbit", "Gbits/s", "Gb", "GbE"]),
+    ("Mbit/s", &["Mbps", "Mb/s", "Mbit", "Mbits/s", "Mb"]),
     ("kbit/s", &["kbps", "kb/s", "kbit", "kbits/s"]),
     ("bit/s", &["bps", "b/s", "bit", "bits/s"]),
 ];
 
 fn factor(unit: &str, units: &[(&str, u64)]) -> Option<u64> {
-    // `MB/s` and `MBps` mean bytes per second and must not be read as bits.
-    if ["B/", "Bp", "BP"].iter().any(|bytes| unit.contains(bytes)) {
+    // `MB`, `MB/s` and `MBps` mean bytes and must not be read as bits.
+    if ["B/", "Bp", "BP"].iter().any(|bytes| unit.contains(bytes))
+        || (units == RATE_UNITS && unit.ends_with('B'))
+    {
         return None;
     }
     let is_unit = |name: &&str| name.eq_ignore_ascii_case(unit);
@@ -325,9 +327,10 @@ mod tests {
         ] {
             assert_eq!(text.parse(), Ok(Bytes(bytes)));
         }
-        for text in ["1Gbps", "1gbit", "1000 Mb/s", "1GBit/s"] {
+        for text in ["1Gbps", "1Gb", "1GbE", "1gbit", "1000 Mb/s", "1GBit/s"] {
             assert_eq!(text.parse(), Ok(BitRate(1_000_000_000)));
         }
+        assert!("1GB".parse::<BitRate>().is_err());
     }
 
     #[test]

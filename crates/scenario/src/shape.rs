@@ -427,15 +427,17 @@ fn check_quantity(
         quantity,
         value.as_u64().or_else(|| value.as_str()?.parse().ok()),
     ) {
+        let is_age = path.to_string().ends_with("max_age");
+        let (unit, smaller) = if is_age { ("h", "s") } else { ("s", "ms") };
         return refuse(format!(
-            "{number} needs a unit; write \"{number}s\" or \"{number}ms\""
+            "{number} needs a unit; write \"{number}{unit}\" or \"{number}{smaller}\""
         ));
     }
     let Some(text) = value.as_str() else {
         return refuse(mismatch());
     };
     let Ok(amount) = quantity.amount(text) else {
-        return refuse(mismatch());
+        return refuse(mismatch().replace(" in quotes,", ""));
     };
     let end = |name: &str| {
         let text = bounds[name].as_str()?;

@@ -689,7 +689,7 @@ fn rejects_conflicting_keys() {
         ),
         (
             "[[faults]]\naction = \"limit\"\nfrom = \"1s\"\nbandwidth = \"1MB/s\"",
-            "faults[0].bandwidth: \"1MB/s\" is not a bit rate in quotes, such as \"10Gbit/s\"",
+            "faults[0].bandwidth: \"1MB/s\" is not a bit rate such as \"10Gbit/s\"",
         ),
         (
             "[[faults]]\naction = \"limit\"\nfrom = \"1s\"\nbandwidth = 5",

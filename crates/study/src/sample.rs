@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tidegate_observe::measure::{BatchOutcome, Distribution, NodeUsage};
-use tidegate_report::text::{error_code, short};
+use tidegate_report::text::{count, error_code, short};
 use tidegate_report::{Column, RunReport, RunResult, Verdict, Warning};
 use tidegate_scenario::{Slo, SloMetric};
 
@@ -314,14 +314,18 @@ fn overload(result: &RunResult) -> Option<(Status, String)> {
     let have_quit = achieved < 0.9 * offered
         && endings.any(|ending| ending.outcome == BatchOutcome::NoResponders);
     (falls_behind || have_quit || result.has_warning(Warning::LOAD_NOT_CARRIED)).then(|| {
-        (
-            Status::Overloaded,
-            format!(
-                "publishers fall behind ({} of {} acknowledged)",
-                short(achieved),
-                rate(offered)
+        let totals = &result.totals;
+        // Random arrivals can exceed their nominal rate.
+        let shortfall = match achieved < offered {
+            true => format!("{} of {}", short(achieved), rate(offered)),
+            false => format!(
+                "{} of {} messages",
+                count(totals.acknowledged),
+                count(totals.offered)
             ),
-        )
+        };
+        let problem = format!("publishers fall behind ({shortfall} acknowledged)");
+        (Status::Overloaded, problem)
     })
 }
 
