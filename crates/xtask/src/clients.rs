@@ -165,6 +165,7 @@ fn known_bugs() -> String {
     for name in files
         .iter()
         .filter_map(|file| file.strip_suffix(".fixed.toml"))
+        .filter(|name| !name.starts_with("server-"))
     {
         let path = format!("{KNOWN_BUGS}/{name}.toml");
         let about = Scenario::parse(&path, &read(&path)).unwrap().settings.about;

@@ -1,6 +1,6 @@
 //! What a load needs in bytes: its records, the data that it retains, the server's memory, and traffic between zones.
 //!
-//! `docs/capacity.md` and `docs/internals/methods.md` give the sources of the constants.
+//! `docs/internals/methods.md` gives the sources of the constants.
 
 use std::ops::Add;
 
