@@ -36,6 +36,10 @@ impl ApiBucket {
         }
     }
 
+    pub(super) fn pack(&mut self) {
+        self.0.values_mut().for_each(|it| it.latencies.pack());
+    }
+
     /// Merges the following bucket into this one.
     pub(super) fn absorb(&mut self, next: Self, spare: &mut HistogramPool) {
         for (operation, outcomes) in next.0 {

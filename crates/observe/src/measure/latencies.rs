@@ -1,10 +1,12 @@
 //! Per-bucket latency histograms, allocated on first use and recycled when buckets merge.
 
+use std::borrow::Cow;
+
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 use super::LatencySeries;
-use super::distribution::{Shape, deserialize_growing, encode};
+use super::distribution::{Shape, decode, deserialize_growing, encode};
 
 /// The resolution of a bucket's histogram.
 const FINEST_NS: u64 = 128;
@@ -32,50 +34,73 @@ pub(super) struct HistogramPool(Vec<BucketHistogram>);
 
 /// Latencies of one bucket.
 #[derive(Clone, Default)]
-pub(super) struct Latencies(Option<BucketHistogram>);
+pub(super) struct Latencies {
+    open: Option<BucketHistogram>,
+    /// In place of `open`, its encoding, which takes about a tenth of the memory.
+    packed: Option<Box<str>>,
+}
 
 impl Latencies {
-    /// Records a latency the given number of times.
+    /// Records a latency the given number of times. They must not be packed.
     #[inline(always)]
     pub(super) fn record(&mut self, latency_ns: u64, times: u32, spare: &mut HistogramPool) {
+        debug_assert!(self.packed.is_none(), "only finished buckets are packed");
         let histogram = self
-            .0
+            .open
             .get_or_insert_with(|| spare.0.pop().unwrap_or_else(empty));
         histogram
             .record_n(latency_ns.min(LONGEST_NS), times)
             .expect(AUTO_RESIZES);
     }
 
-    /// Merges the following bucket's latencies into these.
+    /// Saves memory once nothing more will be recorded.
+    pub(super) fn pack(&mut self) {
+        if let Some(histogram) = self.open.take() {
+            self.packed = Some(encode(&histogram).into());
+        }
+    }
+
+    /// Merges the following bucket's latencies into these, and unpacks them.
     pub(super) fn absorb(&mut self, next: Self, spare: &mut HistogramPool) {
-        match (&mut self.0, next.0) {
-            (Some(ours), Some(mut theirs)) => {
+        let ours = std::mem::take(self).into_histogram();
+        *self = Self::from(match (ours, next.into_histogram()) {
+            (Some(mut ours), Some(mut theirs)) => {
                 ours.add(&theirs).expect(AUTO_RESIZES);
                 theirs.reset();
                 spare.0.push(theirs);
+                Some(ours)
             }
-            (ours @ None, theirs) => *ours = theirs,
-            (Some(_), None) => {}
-        }
+            (ours, theirs) => ours.or(theirs),
+        });
     }
 
     /// The union of these latencies and `others`.
     pub(super) fn union(&self, others: &Self) -> Self {
-        let mut sum = Self(self.0.clone());
-        sum.absorb(Self(others.0.clone()), &mut HistogramPool::default());
+        let mut sum = self.clone();
+        sum.absorb(others.clone(), &mut HistogramPool::default());
         sum
     }
 
     /// The number of samples.
     pub(super) fn len(&self) -> u64 {
-        self.0.as_ref().map_or(0, Histogram::len)
+        self.histogram().as_deref().map_or(0, Histogram::len)
+    }
+
+    fn histogram(&self) -> Option<Cow<'_, BucketHistogram>> {
+        let open = self.open.as_ref().map(Cow::Borrowed);
+        open.or_else(|| self.packed.as_deref().map(unpack).map(Cow::Owned))
+    }
+
+    fn into_histogram(self) -> Option<BucketHistogram> {
+        self.open.or_else(|| self.packed.as_deref().map(unpack))
     }
 
     /// Appends this bucket to each of `series`.
     pub(super) fn write<const N: usize>(&self, series: [&mut LatencySeries; N]) {
-        let at = |quantile: f64| Some(self.0.as_ref()?.value_at_quantile(quantile));
+        let histogram = self.histogram();
+        let at = |quantile: f64| Some(histogram.as_ref()?.value_at_quantile(quantile));
         let [p50, p90, p99, max] = [0.5, 0.9, 0.99, 1.0].map(at);
-        let encoded = self.0.as_ref().map(encode);
+        let encoded = histogram.as_deref().map(encode);
         for columns in series {
             columns.p50.push(p50);
             columns.p90.push(p90);
@@ -86,17 +111,32 @@ impl Latencies {
     }
 }
 
+impl From<Option<BucketHistogram>> for Latencies {
+    fn from(open: Option<BucketHistogram>) -> Self {
+        Self { open, packed: None }
+    }
+}
+
 impl Serialize for Latencies {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.as_ref().map(encode).serialize(serializer)
+        self.histogram()
+            .as_deref()
+            .map(encode)
+            .serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Latencies {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let shape = bucket_shape();
-        Ok(Self(deserialize_growing(deserializer, &shape)?))
+        Ok(Self::from(deserialize_growing(deserializer, &shape)?))
     }
+}
+
+fn unpack(text: &str) -> BucketHistogram {
+    let mut histogram = decode(text, &bucket_shape()).expect("it was encoded from a bucket");
+    histogram.auto(true);
+    histogram
 }
 
 #[cold]
@@ -110,6 +150,27 @@ fn empty() -> BucketHistogram {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn packing_loses_nothing() {
+        let columns = |is_packed: bool| {
+            let spare = &mut HistogramPool::default();
+            let [mut one, mut other, mut none] = [(); 3].map(|()| Latencies::default());
+            (1..500).for_each(|step| one.record(step * step * 100, 3, spare));
+            other.record(u64::MAX, u32::MAX, spare);
+            if is_packed {
+                [&mut one, &mut other, &mut none]
+                    .into_iter()
+                    .for_each(Latencies::pack);
+            }
+            let mut columns = LatencySeries::default();
+            for latencies in [&one, &one.union(&other), &none.union(&one), &none] {
+                latencies.write([&mut columns]);
+            }
+            columns
+        };
+        assert_eq!(columns(true), columns(false));
+    }
 
     #[test]
     fn reused_histogram_is_cleared() {

@@ -16,6 +16,9 @@ use tidegate_model::event::Event;
 pub(super) const BUCKETS: usize = 240;
 /// Width of a bucket before the first doubling: 100 us.
 pub(super) const FIRST_WIDTH_NS: u64 = 100_000;
+/// From this width, reached after 49 s, finished buckets are packed. Their histograms would otherwise grow with every
+/// outage that they absorb, and each checkpoint would copy them. Shorter runs are spared the encoding.
+const PACKED_WIDTH_NS: u64 = FIRST_WIDTH_NS << 12;
 
 /// The measurements of one bucket. An area is a gauge integrated over nanoseconds.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -87,6 +90,15 @@ impl Bucket {
             (Some(_), None) => {}
         }
         self.api.absorb(next.api, spare);
+    }
+
+    fn pack(&mut self) {
+        self.punctual.pack();
+        if let Some(late) = &mut self.late {
+            late.latency.pack();
+            late.response.pack();
+        }
+        self.api.pack();
     }
 }
 
@@ -304,7 +316,8 @@ impl SeriesRecorder {
             self.count_in_flight(self.end);
             self.count_levels(self.end);
             let next = Bucket::starting_with(self.in_flight);
-            self.done.push(std::mem::replace(&mut self.current, next));
+            let finished = std::mem::replace(&mut self.current, next);
+            self.push(finished);
             if self.done.len() == BUCKETS {
                 self.fold();
             }
@@ -314,14 +327,20 @@ impl SeriesRecorder {
 
     /// Merges adjacent pairs of buckets. The number of finished buckets is even here.
     fn fold(&mut self) {
-        let mut folded = Vec::with_capacity(BUCKETS);
-        let mut old = std::mem::take(&mut self.done).into_iter();
+        self.width *= 2;
+        let mut old = std::mem::replace(&mut self.done, Vec::with_capacity(BUCKETS)).into_iter();
         while let (Some(mut first), Some(second)) = (old.next(), old.next()) {
             first.absorb(second, &mut self.spare);
-            folded.push(first);
+            self.push(first);
         }
-        self.done = folded;
-        self.width *= 2;
+    }
+
+    fn push(&mut self, mut finished: Bucket) {
+        if self.width >= PACKED_WIDTH_NS {
+            finished.pack();
+            self.spare = HistogramPool::default();
+        }
+        self.done.push(finished);
     }
 
     #[inline]
