@@ -9,6 +9,8 @@ use tidegate_scenario::{Extensions, Fault, FaultAction, FrameKind};
 
 /// Above this many events of one kind, neighbouring events are merged into bands.
 const MAX_INSTANTS: usize = 24;
+/// Above this many leader changes, labels that name the leader could not be matched with their lines.
+const MAX_NAMED_LEADERS: usize = 10;
 
 /// The marks of a run.
 pub(super) fn of(result: &RunResult) -> Vec<Mark> {
@@ -41,8 +43,11 @@ fn events(result: &RunResult, extensions: &Extensions) -> Vec<Mark> {
     let mut marks: Vec<Mark> = faults
         .flat_map(|fault| fault_marks(&fault, extensions, result.duration_ns))
         .collect();
+    let is_crowded = result.leader_changes.len() > MAX_NAMED_LEADERS;
     for change in &result.leader_changes {
         let label = match &change.leader {
+            Some(_) if is_crowded => "new leader".to_owned(),
+            None if is_crowded => String::new(),
             Some(leader) => format!("leader: {}", shortened(&printable(leader), 16)),
             None => "no leader".to_owned(),
         };
@@ -215,6 +220,18 @@ mod tests {
         });
         record.summary.leader_changes = changes.collect();
         RunResult::new(record)
+    }
+
+    #[test]
+    fn frequent_leader_changes_share_a_label() {
+        let labels = |changes: usize| {
+            let mut result = with_leaders(&vec![1_000; changes]);
+            result.leader_changes[1].leader = Some("n1".to_owned());
+            Vec::from_iter(of(&result).into_iter().map(|mark| mark.label))
+        };
+        assert_eq!(labels(2), ["no leader", "leader: n1"]);
+        assert_eq!(labels(40)[..2], ["", "new leader"]);
+        assert_eq!(labels(40).len(), 40);
     }
 
     #[test]
