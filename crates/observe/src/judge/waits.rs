@@ -156,7 +156,13 @@ impl Waits {
             }
             Event::Fault { .. } | Event::Healed { .. } | Event::LeaderChanged { .. } => {
                 self.before_ping = None;
-                self.close_phase(check);
+                // On real servers, only the end of an election is announced, unless a fault caused it.
+                if self.close_phase(check).is_some()
+                    && matches!(event, Event::LeaderChanged { leader: Some(_) })
+                    && let Some((phase @ Phase::Backlog, _)) = self.phases.last_mut()
+                {
+                    *phase = Phase::Election;
+                }
             }
             Event::BatchEnded { outcome, code, .. } => {
                 if code == 0 && matches!(outcome, Outcome::TimedOut | Outcome::Interrupted) {
@@ -197,15 +203,14 @@ impl Waits {
         Some(duration)
     }
 
-    /// If a reply follows a ping promptly, an earlier ping would have been answered too.
+    /// If a reply follows a ping promptly, an earlier ping would have been answered too, back to one that was not.
     fn credit_ping(&mut self, at: Time) {
         if let Some(idle) = self.before_ping.take()
             && at.since(self.accounted).as_nanos() < idle.as_nanos() / 4
             && let Some((phase, duration)) = self.phases.last_mut()
         {
             match phase {
-                Phase::Backlog | Phase::Recovery(_) => *phase = Phase::NextPing,
-                Phase::Fault(_) => {
+                Phase::Backlog | Phase::Recovery(_) | Phase::Fault(_) => {
                     *duration = duration.since(idle);
                     self.phases.push((Phase::NextPing, idle));
                 }
@@ -277,5 +282,68 @@ fn extend(phases: &mut Vec<(Phase, Time)>, phase: Phase, duration: Time) {
     match phases.last_mut() {
         Some((last, total)) if *last == phase => *total += duration,
         _ => phases.push((phase, duration)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::judge::{Judges, PublisherConfig};
+    use tidegate_model::event::{BatchNumber, Observer as _, PublisherId};
+    use tidegate_model::nats::BatchSequence;
+
+    /// Explains a wait of 6 s for the first ack, with a ping every second and `leader` announced after 4 s.
+    fn explanation(leader: Option<Event>) -> String {
+        let config = PublisherConfig {
+            ack_timeout: Time::from_secs(30),
+            errors_count_as_acks: false,
+            fast_ingest: true,
+        };
+        let (mut judges, batch) = (Judges::new(vec![config], false), BatchNumber(0));
+        let mut see = |at, event| judges.see(Time::from_secs(at), &event);
+        let send = |operation| Event::Published {
+            batch,
+            operation,
+            sequence: BatchSequence(1),
+            bytes: 0,
+            intended: Time::ZERO,
+        };
+        let started = Event::BatchStarted {
+            publisher: PublisherId(0),
+            batch,
+            flow: 5,
+            outstanding_acks: 2,
+            gap: GapMode::Ok,
+        };
+        see(0, started);
+        see(0, send(Operation::Start));
+        for second in 1..=6 {
+            see(second, send(Operation::Ping));
+            if let Some(leader) = leader.filter(|_| second == 4) {
+                see(second, leader);
+            }
+        }
+        let ack = Event::AckSeen {
+            batch,
+            flow: 5,
+            sequence: BatchSequence(0),
+        };
+        see(6, ack);
+        judges.findings().long_waits[0].explanation.clone()
+    }
+
+    #[test]
+    fn unanswered_pings_are_not_blamed() {
+        assert_eq!(
+            explanation(None),
+            "5.0 s waiting for the network or the server, then 1.0 s until the next ping"
+        );
+    }
+
+    #[test]
+    fn new_leader_implies_an_election() {
+        let leader = Some(1);
+        let explained = explanation(Some(Event::LeaderChanged { leader }));
+        assert!(explained.starts_with("4.0 s election, then"), "{explained}");
     }
 }
