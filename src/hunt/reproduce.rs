@@ -11,7 +11,8 @@ use super::NatsSpace;
 use super::confirm::prepare_for_live;
 use super::document::{items_mut, remove, to_toml};
 use crate::{RunOptions, RunResult, Scenario, Target, Verdict};
-use tidegate_report::{page, printable};
+use tidegate_report::document::{Line, Tone};
+use tidegate_report::{RunReport, printable};
 use tidegate_scenario::{Resolved, RunsIn};
 
 /// The length limit of a scenario's `about`.
@@ -46,9 +47,8 @@ pub(super) fn reproduce(
         .scenario
         .resolve_variant(&document)
         .ok_or("the scenario is invalid")?;
-    let mut notes: Vec<_> = diagnosis(space, &document, &resolved, cause)
-        .into_iter()
-        .collect();
+    let side = diagnosis(space, &document, &resolved, cause);
+    let mut notes = Vec::from_iter(side.clone());
     make_paths_absolute(&mut document, &space.scenario)?;
     let file = file_name(&problem.id);
     let mut result = replay(space, &file, &document)?;
@@ -89,7 +89,11 @@ pub(super) fn reproduce(
             .first()
             .map(|unmet| format!("The replay differs, so the run is not deterministic: {unmet}")),
     );
-    let mut reproduction = Reproduction::new(file_text(space, &document)).page(page(&result)?);
+    let mut page = RunReport::from(result.clone()).document();
+    if let Some(side) = side {
+        page.explain(Line::labelled(Tone::Plain, "to fix", side));
+    }
+    let mut reproduction = Reproduction::new(file_text(space, &document)).page(page.html()?);
     if let Some(hash) = result.trace_hash {
         reproduction = reproduction.trace_hash(hash);
     }

@@ -160,6 +160,7 @@ fn commands_name_the_saved_file_and_its_replay_states_the_cause_once() {
     );
     let page = std::fs::read_to_string(sandbox.path("o/window-deadlock.html")).unwrap();
     assert!(page.contains("tidegate sim o/window-deadlock.toml"));
+    assert!(page.contains("Client: it disappears with"));
     let index = std::fs::read_to_string(sandbox.path("o/index.html")).unwrap();
     assert!(index.contains("<a href=\"./window-deadlock.html\">window-deadlock</a>"));
     let out = sandbox

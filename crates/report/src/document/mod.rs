@@ -43,6 +43,17 @@ impl Document {
         self.add(Scope::Summary, block.into());
     }
 
+    /// Adds a reason to the first banner.
+    pub fn explain(&mut self, line: Line) {
+        let first = self.blocks.iter_mut().find_map(|(_, block)| match block {
+            Block::Banner(banner) => Some(banner),
+            _ => None,
+        });
+        if let Some(banner) = first {
+            banner.lines.push(line);
+        }
+    }
+
     /// Adds a block that only the full HTML report shows.
     pub fn push_detail(&mut self, block: impl Into<Block>) {
         self.add(Scope::Page, block.into());
