@@ -402,7 +402,8 @@ impl Builder {
         }
         if self.findings.iter().any(|finding| !finding.is_client_named) {
             notes.push(
-                "The capture does not identify the client. Pass --profile if you know it."
+                "The capture does not identify the client, so any that is named here is only one that behaves alike. \
+                 Pass --profile if you know it."
                     .to_owned(),
             );
         }
