@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
-use tidegate_report::document::Document;
+use tidegate_report::document::{Banner, Document, Tone};
 use tidegate_report::write_atomically;
 
 use super::{Failure, files};
@@ -47,11 +47,17 @@ impl CiArguments {
             write_atomically(path, text.as_bytes())
                 .map_err(|error| files::cannot_write(path, &error))
         };
+        let failure = outcome.as_ref().err().map(ToString::to_string);
         if let Some(path) = &self.markdown {
-            write(path, document.markdown())?;
+            let mut text = document.markdown();
+            if let Some(reason) = failure.as_ref().filter(|_| text.is_empty()) {
+                let mut alone = Document::default();
+                alone.push(Banner::new(command, Tone::Bad, reason));
+                text = alone.markdown();
+            }
+            write(path, text)?;
         }
         if let Some(path) = &self.junit {
-            let failure = outcome.as_ref().err().map(ToString::to_string);
             write(
                 path,
                 document.junit(&format!("tidegate {command}"), failure.as_deref()),

@@ -24,7 +24,7 @@ use metrics::Exporter;
 use tidegate_core::seed::Seed;
 use tidegate_live::progress::Meter;
 use tidegate_report::{RunReport, World};
-use tidegate_scenario::{LiveServers, Scenario};
+use tidegate_scenario::{LiveServers, PublisherExtensions, Scenario};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -196,15 +196,30 @@ fn read(
     servers: Option<LiveServers>,
 ) -> Result<Vec<Scenario>, Failure> {
     let scenarios = inputs.iter().map(|file| {
-        let scenario = match servers {
+        let mut scenario = match servers {
             Some(_) => arguments.workload.load(*file, servers),
             None => arguments.workload.load_for_own_servers(*file),
         }?;
+        if arguments.soak == Soak::On {
+            retry_by_default(&mut scenario);
+        }
         let servers = servers.unwrap_or_else(|| LiveServers::Own(scenario.local_servers()));
         scenario.check_live(servers, arguments.strict)?;
         Ok(scenario)
     });
     scenarios.collect()
+}
+
+/// Lets a short rehearsal outlast elections as the long soak test will.
+fn retry_by_default(scenario: &mut Scenario) {
+    let groups = scenario.settings.publishers.clone();
+    let keys = &mut scenario.extensions_mut().publishers;
+    for (index, group) in groups.iter().enumerate() {
+        if group.batches != 1 && !group.outside_stream {
+            keys.resize(groups.len(), PublisherExtensions::default());
+            keys[index].retry_no_responders.get_or_insert(true);
+        }
+    }
 }
 
 /// Runs a scenario, and passes its interim results to the metrics and, in a soak test, to a checkpoint in `folder`.

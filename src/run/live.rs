@@ -138,7 +138,7 @@ impl<'a> LiveRun<'a, '_> {
                     "soak test: each stream keeps its last {}",
                     byte_size(limit.0)
                 ),
-                None => "soak test: no size limit is added to the stream".to_owned(),
+                None => "soak test: the stream is verified during the run".to_owned(),
             });
         }
         let measured = self.measure(&streams).await;
@@ -248,7 +248,20 @@ impl<'a> LiveRun<'a, '_> {
         drop(running);
         let observers = observers.into_inner();
         let has_started = last_event.has_batch || shards.observations.is_some();
-        let finish = |end| observers.finish_with(shards.observations, end);
+        let (so_far, servers) = shards.interim.map(|it| (it.read_back, it.servers)).unzip();
+        let read_back = match &outcome {
+            Ok(outcome) if outcome.read_back.is_some() || !outcome.is_partial() => {
+                outcome.read_back.as_ref()
+            }
+            _ => so_far.as_ref().and_then(Option::as_ref),
+        };
+        let finish = |end| {
+            let mut observed = observers.finish_with(shards.observations, end);
+            if let Some(found) = read_back {
+                add_read_back(found, end, &mut observed);
+            }
+            observed
+        };
         let mut record = match (&outcome, has_started.then(|| last_event.at.max(shards.end))) {
             (
                 Err(_)
@@ -268,6 +281,7 @@ impl<'a> LiveRun<'a, '_> {
                 let notes = std::iter::once(note).chain(streams.keep_reason().map(str::to_owned));
                 RunRecord {
                     partial: true,
+                    servers: servers.unwrap_or_default(),
                     ..reporter.record(
                         finish(end),
                         notes.chain(streams.connector().server_errors()).collect(),
@@ -297,7 +311,6 @@ impl<'a> LiveRun<'a, '_> {
         let consumers = outcome.as_ref().map(|outcome| outcome.consumers.clone());
         let result = RunResult::with_consumers(record, consumers.unwrap_or_default());
         let result = self.result.insert(report(self.scenario, result));
-        let read_back = outcome.as_ref().ok().and_then(|it| it.read_back.as_ref());
         reporter.add_details(result, shards.floor, floor.as_ref(), read_back);
         let generator = result.generator.as_ref().map(|stats| stats.cpu_ns);
         let processes = shards.server_cpu_ns.iter().copied().chain(generator);
@@ -320,7 +333,7 @@ impl<'a> LiveRun<'a, '_> {
     fn completed(
         &self,
         outcome: &LiveOutcome,
-        mut observed: Observations,
+        observed: Observations,
         streams: &Streams,
     ) -> RunRecord {
         let mut notes = notes(outcome);
@@ -331,9 +344,6 @@ impl<'a> LiveRun<'a, '_> {
             notes.push(format!("used {connections} of {threads} requested threads, because each needs a publisher connection of its own"));
         }
         notes.extend(self.local.into_iter().flat_map(LocalServers::losses));
-        if let Some(found) = &outcome.read_back {
-            add_read_back(found, outcome.published_until, &mut observed);
-        }
         notes.extend(streams.keep_reason().map(str::to_owned));
         let is_unverified =
             self.options.verify && outcome.read_back.is_none() && !outcome.is_partial();
@@ -391,7 +401,7 @@ impl Reporter<'_> {
             add_read_back(found, interim.at, &mut observed);
         }
         let note = format!(
-            "checkpoint after {}: messages in flight count as unacknowledged, and open batches have not been compared with their acks",
+            "checkpoint after {}: messages in flight count as unacknowledged, and the latest batches have not been compared with their acks",
             duration(interim.at.as_nanos())
         );
         let record = RunRecord {
@@ -400,10 +410,12 @@ impl Reporter<'_> {
             ..self.record(observed, vec![note])
         };
         let mut result = report(self.scenario, RunResult::new(record));
-        let slo = self.scenario.settings.expect.slo.as_deref().map(str::parse);
-        if let Some(Ok(slo)) = slo {
-            result.slo = result.check_slo(&slo);
+        if interim.has_lost_shards {
+            let reason =
+                "a worker was lost; its publishers are missing from the totals and latencies";
+            result.note_lost_generators(&[reason.to_owned()]);
         }
+        self.check_slo_so_far(&mut result);
         self.add_details(
             &mut result,
             interim.floor,
@@ -411,6 +423,13 @@ impl Reporter<'_> {
             interim.read_back.as_ref(),
         );
         result
+    }
+
+    /// Checks a partial result against the objectives, without failing it.
+    fn check_slo_so_far(&self, result: &mut RunReport) {
+        if let Some(Ok(slo)) = self.scenario.settings.expect.slo.as_deref().map(str::parse) {
+            result.slo = result.check_slo(&slo);
+        }
     }
 
     /// The publishers ran either in shards or under the run's own observers.
@@ -427,7 +446,11 @@ impl Reporter<'_> {
         if self.is_soak {
             // The stream is verified up to a later time than a checkpoint's totals, or than a lost worker's.
             let published = result.totals.published;
-            result.totals.stored = result.totals.stored.map(|stored| stored.min(published));
+            let kept = published.saturating_sub(result.totals.lost.unwrap_or(0));
+            result.totals.stored = result.totals.stored.map(|stored| stored.min(kept));
+            if result.partial {
+                self.check_slo_so_far(result);
+            }
             let verified = read_back.map_or(0, |found| {
                 (found.stored + found.lost).saturating_sub(found.evicted + found.only_counted)
             });

@@ -36,6 +36,8 @@ use tidegate_scenario::{Fault, IDENTIFIED, LiveSettings, Publishers, Scenario};
 
 /// How long to tolerate having no server, outside injected faults. This is enough for a restart.
 const NO_SERVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same in a soak test, which should outlast the restart of a whole cluster.
+const SOAK_NO_SERVER_TIMEOUT: Duration = Duration::from_secs(300);
 /// Grace period for probes after an interrupt. Their stored message count is known only once they
 /// finish.
 const PROBE_GRACE: Duration = Duration::from_secs(2);
@@ -305,7 +307,7 @@ async fn run_load(
     let chaos = cluster
         .as_ref()
         .map(|cluster| Chaos::new(scenario.setup(), cluster, &world));
-    let lost = lost(target, options, chaos.as_ref());
+    let lost = lost(target, options, chaos.as_ref(), sharding.is_soak);
     let live = settings.live.clone().unwrap_or_default();
     let monitor = Monitor::start(
         monitored(&live, options.own_servers),
@@ -357,11 +359,13 @@ async fn run_load(
         monitor: monitor.as_ref(),
         watcher: sharding.watcher.as_ref(),
     };
+    let interim = || sharding.is_soak.then(|| dispatcher.interim(world.now()));
     let (mut published, probed) = tokio::select! {
         biased;
         published = probes.run_during(&world, publishing, probe_timeout) => published,
         Err(error) = inject_faults(chaos.as_ref()) => {
             *shards = generator.collect(&world, true).await;
+            shards.interim = interim();
             hand_over();
             guard_quickly(settings.probes.is_empty().then_some(0)).await;
             return Err(error);
@@ -369,11 +373,12 @@ async fn run_load(
         never = dispatcher.run() => match never {},
     };
     let finished_at = world.now();
-    let cpu_after = server_cpu();
+    let (cpu_after, interim) = (server_cpu(), interim());
     let monitoring = monitor
         .filter(|_| published.lost.is_none())
         .map_or_else(MonitorReport::default, Monitor::finish);
     *shards = generator.collect(&world, published.aborted).await;
+    shards.interim = interim;
     // A restarted process counts from zero again.
     if !settings
         .faults
@@ -535,12 +540,17 @@ async fn lost(
     target: &Target,
     options: &RunOptions<'_>,
     chaos: Option<&Chaos<'_, '_>>,
+    is_soak: bool,
 ) -> LiveError {
+    let timeout = match is_soak {
+        true => SOAK_NO_SERVER_TIMEOUT,
+        false => NO_SERVER_TIMEOUT,
+    };
     let expected = || chaos.is_some_and(Chaos::has_server_down);
     tokio::select! {
         biased;
         gone = options.all_servers_exited() => gone,
-        lost = target.connection().wait_until_lost(NO_SERVER_TIMEOUT, expected) => lost,
+        lost = target.connection().wait_until_lost(timeout, expected) => lost,
     }
 }
 

@@ -37,6 +37,8 @@ pub struct Interim {
     pub read_back: Option<ReadBack>,
     /// The servers' monitoring data.
     pub servers: Vec<ServerSeries>,
+    /// Some publishers have been lost, and are missing from `observations`.
+    pub has_lost_shards: bool,
 }
 
 /// Whether the load is scheduled to last long enough for a soak test.
@@ -116,29 +118,36 @@ impl Dispatcher<'_, '_, '_> {
                 follower.add(self.world.take_ended_batches(), now);
             }
             if let Some(snapshot) = update.snapshot {
-                self.report(snapshot.at, Some(snapshot.observations), snapshot.floor);
+                self.report(snapshot.at, Some(snapshot));
             } else if self.feed.is_none() && now >= due {
                 due = Snapshot::due_after(due);
-                self.report(now, None, None);
+                self.report(now, None);
             }
         }
     }
 
-    fn report(
-        &self,
-        at: Time,
-        observations: Option<ShardObservations>,
-        floor: Option<ThroughputFloor>,
-    ) {
+    fn report(&self, at: Time, snapshot: Option<Snapshot>) {
         if let Some(watcher) = self.watcher {
             self.world.flush();
-            let _ = watcher.send(Interim {
-                at,
-                observations,
-                floor,
-                read_back: self.follower.and_then(Follower::interim),
-                servers: self.monitor.map_or_else(Vec::new, Monitor::series),
-            });
+            let mut interim = self.interim(at);
+            if let Some(snapshot) = snapshot {
+                interim.observations = Some(snapshot.observations);
+                interim.floor = snapshot.floor;
+                interim.has_lost_shards = snapshot.has_lost_shards;
+            }
+            let _ = watcher.send(interim);
+        }
+    }
+
+    /// What the follower and the monitor know so far.
+    pub(crate) fn interim(&self, at: Time) -> Interim {
+        Interim {
+            at,
+            observations: None,
+            floor: None,
+            read_back: self.follower.and_then(Follower::interim),
+            servers: self.monitor.map_or_else(Vec::new, Monitor::series),
+            has_lost_shards: false,
         }
     }
 }

@@ -12,30 +12,27 @@ pub(super) struct Checkpoints {
     path: PathBuf,
     /// `None` ends the thread.
     sender: SyncSender<Option<RunReport>>,
-    thread: JoinHandle<()>,
+    /// Returns whether the file is this run's.
+    thread: JoinHandle<bool>,
 }
 
 impl Checkpoints {
-    /// Keeps the checkpoint of an earlier run under another name.
     pub(super) fn start(folder: &Path) -> Self {
         let path = folder.join("checkpoint.json");
-        let aside = folder::free_name(|number| folder.join(format!("checkpoint.{number}.json")));
-        if std::fs::rename(&path, &aside).is_ok() {
-            live_progress::note(&format!(
-                "moved the checkpoint of an earlier run to {}",
-                aside.display()
-            ));
-        }
         let ((sender, reports), file) = (mpsc::sync_channel::<Option<RunReport>>(1), path.clone());
         let thread = std::thread::spawn(move || {
-            let mut is_failing = false;
+            let (mut has_written, mut is_failing) = (false, false);
             while let Ok(Some(report)) = reports.recv() {
+                if !std::mem::replace(&mut has_written, true) {
+                    move_aside(&file);
+                }
                 let written = write_atomically(&file, report.to_json().as_bytes());
                 if let (Err(error), false) = (&written, is_failing) {
                     live_progress::note(&format!("cannot write {}: {error}", file.display()));
                 }
                 is_failing = written.is_err();
             }
+            has_written
         });
         Self {
             path,
@@ -53,9 +50,19 @@ impl Checkpoints {
     /// Removes the checkpoint if a result replaces it.
     pub(super) fn finish(self, has_result: bool) {
         let _ = self.sender.send(None);
-        let _ = self.thread.join();
-        if has_result {
+        if self.thread.join().unwrap_or(false) && has_result {
             let _ = std::fs::remove_file(self.path);
         }
+    }
+}
+
+/// Keeps the checkpoint of an earlier run under another name.
+fn move_aside(path: &Path) {
+    let aside = folder::free_name(|number| path.with_extension(format!("{number}.json")));
+    if std::fs::rename(path, &aside).is_ok() {
+        live_progress::note(&format!(
+            "moved the checkpoint of an earlier run to {}",
+            aside.display()
+        ));
     }
 }

@@ -22,7 +22,7 @@ use tidegate_core::machine::Time;
 use tidegate_live::Clock;
 use tidegate_live::progress::Meter;
 use tidegate_observe::measure::LatencyHistogram;
-use tidegate_report::{RunReport, printable};
+use tidegate_report::{RunReport, Warning, printable};
 use tidegate_scenario::{Fault, FaultAction, Settings};
 
 const CONTENT_TYPE: &str =
@@ -122,7 +122,9 @@ impl Exporter {
         state.run.objectives = verdicts
             .map(|check| (check.objective.clone(), f64::from(check.met)))
             .collect();
-        state.run.totals = Some([totals.published, totals.acknowledged, totals.gaps]);
+        // The result omits a lost worker, but a counter must not fall.
+        let is_whole = !report.has_warning(Warning::GENERATOR_LOST);
+        state.run.totals = is_whole.then_some([totals.published, totals.acknowledged, totals.gaps]);
         (state.run.is_active, state.is_unscraped) = (false, true);
     }
 

@@ -90,7 +90,63 @@ fn checkpoint_counts_loss_in_an_open_batch() {
     assert_eq!(checkpoint["totals"]["batches"]["endings"], json!([]));
     assert_eq!(checkpoint["totals"]["lost"], 2);
     assert_eq!(checkpoint["slo"][0]["met"], false);
-    assert_eq!(interrupt(&sandbox, run)["totals"]["lost"], 2);
+    let result = interrupt(&sandbox, run);
+    assert_eq!(result["totals"]["lost"], 2);
+    assert_eq!(result["slo"][0]["met"], false);
+    let page = sandbox.text_or_empty("out/report.html");
+    assert!(page.contains("missed the SLO until then") && page.contains("loss=0 not met"));
+}
+
+#[test]
+fn checkpoint_counts_loss_despite_expiry() {
+    let file = "stream.max_messages = 5\n[[publishers]]\ngap = 'ok'\nmessages = 100\nflow = 50\n\
+                headers = [{ from = 3, to = 12, name = 'Nats-Expected-Last-Sequence', value = '999999' }]";
+    let sandbox = Sandbox::with(&[("s.toml", file)]);
+    let line = "live s.toml --rate 200 --duration 20m --out out --json";
+    let run = sandbox.start_logged("log", line);
+    until("loss in a checkpoint", || {
+        sandbox.path("out/checkpoint.json").exists()
+            && sandbox.json("out/checkpoint.json")["totals"]["lost"].as_u64() >= Some(10)
+    });
+    let totals = interrupt(&sandbox, run)["totals"].take();
+    assert_eq!(totals["lost"], totals["refused"]);
+}
+
+#[test]
+fn outage_keeps_what_was_verified() {
+    let (sandbox, server) = (Sandbox::new(), Server::start(""));
+    let line = format!("{LOAD} --slo loss=0 --servers {}", server.url());
+    let run = sandbox.start_logged("log", &line);
+    await_verified(&sandbox, 0);
+    let verified = sandbox.json("out/checkpoint.json")["soak"]["verified"].as_u64();
+    drop(server);
+    run.signal("INT");
+    let result = sandbox.finish_logged("log", run).document();
+    assert!(result["soak"]["verified"].as_u64() >= verified, "{result}");
+    assert_eq!(result["slo"][0]["objective"], "loss=0");
+}
+
+#[test]
+fn checkpoint_names_a_lost_worker() {
+    let (sandbox, server) = (Sandbox::new(), Server::start(""));
+    let options = format!("--control {0} --servers {0}", server.url());
+    let [_kept, lost] = ["a", "b"].map(|name| sandbox.start_worker(name, &options));
+    let _run = sandbox.start_logged("log", &format!("{LOAD} --workers 2 {options}"));
+    await_verified(&sandbox, 0);
+    let warnings = || sandbox.json("out/checkpoint.json")["warnings"].to_string();
+    assert!(!warnings().contains("generator-lost"));
+    drop(lost);
+    until("the warning", || warnings().contains("generator-lost"));
+}
+
+#[test]
+fn rehearsal_retries_too() {
+    let line = "live --rate 100 --duration 200ms --soak on --json";
+    let result = Sandbox::new().run(&words(line)).document();
+    assert_eq!(
+        result["extensions"]["publishers"][0]["retry_no_responders"],
+        true
+    );
 }
 
 #[test]
@@ -156,7 +212,8 @@ fn checkpoint_of_workers_outlasts_a_kill() {
     let (sandbox, server) = (Sandbox::new(), Server::start(""));
     let options = format!("--control {0} --servers {0}", server.url());
     let _workers = ["a", "b"].map(|name| sandbox.start_worker(name, &options));
-    let run = sandbox.start_logged("log", &format!("{LOAD} --workers 2 {options}"));
+    let line = format!("{LOAD} --set stream.max_bytes=64MiB --workers 2 {options}");
+    let run = sandbox.start_logged("log", &line);
     await_verified(&sandbox, 0);
     drop(run);
     let checkpoint = sandbox.json("out/checkpoint.json");
@@ -167,6 +224,17 @@ fn checkpoint_of_workers_outlasts_a_kill() {
     assert!(checkpoint["ack_latency_ns"]["count"].as_u64() > Some(0));
     let report = "report out/checkpoint.json --charts none";
     sandbox.run(&words(report)).expect(0);
+    let again = format!(
+        "live --soak on --out out --markdown again.md --servers {}",
+        server.url()
+    );
+    sandbox.run(&words(&again)).expect(2);
+    assert!(
+        sandbox
+            .text_or_empty("again.md")
+            .contains("nats stream rm TIDEGATE")
+    );
+    assert_eq!(sandbox.json("out/checkpoint.json")["partial"], true);
 }
 
 #[test]

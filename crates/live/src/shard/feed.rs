@@ -44,6 +44,8 @@ pub(crate) struct Snapshot {
     pub(crate) at: Time,
     /// The publishers have finished.
     pub(crate) is_final: bool,
+    /// Other publishers ended without their final snapshot.
+    pub(crate) has_lost_shards: bool,
     pub(crate) observations: ShardObservations,
     pub(crate) floor: Option<ThroughputFloor>,
 }
@@ -59,6 +61,7 @@ impl Snapshot {
         Self {
             at: self.at.max(other.at),
             is_final: self.is_final && other.is_final,
+            has_lost_shards: self.has_lost_shards || other.has_lost_shards,
             observations: self.observations.merge(other.observations, 0),
             floor: floors.reduce(ThroughputFloor::merge),
         }
@@ -104,6 +107,10 @@ impl Feed {
                 let running = slot.snapshot.take_if(|snapshot| !snapshot.is_final);
                 running.or_else(|| slot.snapshot.clone())
             }));
+        }
+        let is_lost = |slot: &Slot| slot.is_closed && slot.snapshot.is_none();
+        if let Some(first) = snapshots.first_mut() {
+            first.has_lost_shards |= state.shards.iter().any(is_lost);
         }
         // Merging is slow, and generator threads need the lock.
         drop(state);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::generator::fleet::{Ended, Published, PublisherFailure};
+use crate::soak::Interim;
 use crate::verification::history::BatchHistory;
 use tidegate_core::machine::Time;
 use tidegate_driver::watch::ShardObservations;
@@ -26,6 +27,10 @@ pub struct ShardResult {
     /// The CPU time of each local server while the publishers ran. The run sets it, where it is known.
     #[serde(skip)]
     pub server_cpu_ns: Vec<u64>,
+    /// In a soak test, what had been verified and monitored when the publishers ended. The run sets it, for the case
+    /// that it cannot finish.
+    #[serde(skip)]
+    pub interim: Option<Interim>,
     /// What the read-back verifies, by batch number.
     pub(crate) batches: Vec<BatchHistory>,
     /// The batches of some publishers are unknown.

@@ -96,6 +96,7 @@ impl Load {
         );
         let floor_until = |end| floor.as_ref().map(|floor| floor.borrow().until(end));
         let snapshot = |at, is_final| Snapshot {
+            has_lost_shards: false,
             at,
             is_final,
             observations: observers.borrow().snapshot(at),

@@ -101,10 +101,17 @@ pub(crate) fn check_non_destructive(scenario: &Scenario, target: &Target) -> Res
     for stream in target.streams() {
         let harm = stream.removal.by(settings);
         if let Some((key, how)) = harm.or_else(|| filling(stream, settings)) {
+            let leftover = match stream.is_test_stream() {
+                true => format!(
+                    "tidegate created it, so delete it with `nats stream rm {}` if no run uses it, ",
+                    stream.name
+                ),
+                false => String::new(),
+            };
             return Err(LiveError::Scenario {
                 file: scenario.file.clone(),
                 message: format!(
-                    "{key}: stream {} already exists and {how}; set allow_destructive = true under \
+                    "{key}: stream {} already exists and {how}; {leftover}set allow_destructive = true under \
                      [live] to allow this, or choose another stream with --set stream.name=NAME",
                     stream.name
                 ),

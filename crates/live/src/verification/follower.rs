@@ -24,6 +24,9 @@ use tidegate_model::event::BatchNumber;
 const READ_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a batch with missing messages waits for them. A held link or a new leader may still deliver some.
 const GRACE: Time = Time::from_secs(60);
+/// How long the last read waits for a leader.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
+const CALL: &str = "reading the stream";
 
 /// Follows the streams of one run.
 pub(crate) struct Follower<'a> {
@@ -40,6 +43,8 @@ struct State<'a> {
     /// The messages found of those and of open batches, by publisher and index.
     seen: BTreeMap<(u32, u32), Seen>,
     short: BTreeMap<u32, u64>,
+    /// When the latest successful read started.
+    read_from: Time,
     read: u64,
     probes: u64,
     positions: Vec<Position>,
@@ -71,6 +76,7 @@ impl<'a> Follower<'a> {
             ended: Vec::new(),
             seen: BTreeMap::new(),
             short: BTreeMap::new(),
+            read_from: Time::ZERO,
             read: 0,
             probes: 0,
             positions: positions.collect(),
@@ -109,7 +115,9 @@ impl<'a> Follower<'a> {
             let started = clock.now();
             // Reads fail during faults. The next one continues from the same position.
             if self.read_on(&mut inbox).await.is_ok() {
-                self.state.borrow_mut().judge(started);
+                let mut state = self.state.borrow_mut();
+                state.read_from = started;
+                state.judge(started);
             }
         }
     }
@@ -119,13 +127,19 @@ impl<'a> Follower<'a> {
     pub(crate) fn interim(&self) -> Option<ReadBack> {
         let state = self.state.borrow();
         let mut result = self.is_reading.then(|| state.result.clone())?;
-        let mut open = ReadBack::default();
-        state.seen.values().for_each(|seen| seen.count(&mut open));
-        // A message that expired unread leaves a hole too.
-        result.lost += open.lost.saturating_sub(result.evicted);
-        result.stored += open.stored + result.evicted;
-        result.duplicates += open.duplicates;
-        result.out_of_order += open.out_of_order;
+        let overdue = state.ended.iter().filter(|(at, _)| *at < state.read_from);
+        let mut sent: BTreeMap<_, _> = overdue
+            .map(|(_, batch)| ((batch.publisher.0, batch.index), batch.published.0))
+            .collect();
+        let mut missing = state.missing.possibly_evicted();
+        for (key, seen) in &state.seen {
+            seen.count(&mut result);
+            missing += seen.missing(sent.remove(key), result.evicted > 0);
+        }
+        missing += sent.values().sum::<u64>();
+        // A message that expired unread is missing too.
+        result.lost += missing.saturating_sub(result.evicted);
+        result.stored += result.evicted;
         result.loss_is_known = self.shorts.is_empty();
         Some(result)
     }
@@ -137,7 +151,15 @@ impl<'a> Follower<'a> {
         has_lost_shards: bool,
     ) -> Result<ReadBack, LiveError> {
         let (target, mut inbox) = (self.verifier.target, None);
-        let is_stable = until_quiet(async || self.read_on(&mut inbox).await).await?;
+        let waiting = Clock::start();
+        let is_stable = loop {
+            match until_quiet(async || self.read_on(&mut inbox).await).await {
+                Err(error) if error == no_leader() && !waiting.is_past(ELECTION_TIMEOUT) => {
+                    tokio::time::sleep(READ_INTERVAL).await;
+                }
+                read => break read?,
+            }
+        };
         let mut last_sequences = Vec::new();
         for stream in target.streams() {
             last_sequences.push(target.state_of(stream).await?["last_seq"].as_u64());
@@ -210,14 +232,14 @@ impl<'a> Follower<'a> {
 
     /// A stream without a leader may be described by a replica that lags.
     async fn leader_state(&self, stream: &TargetStream) -> Result<Value, LiveError> {
-        let (call, subject) = ("reading the stream", format!("STREAM.INFO.{}", stream.name));
+        let subject = format!("STREAM.INFO.{}", stream.name);
         let connection = self.verifier.target.connection();
-        match connection.call(call, &subject, &json!({})).await {
+        match connection.call(CALL, &subject, &json!({})).await {
             Err(error) if error.is_stream_not_found() && stream.config["storage"] == "memory" => {
                 Ok(Value::Null)
             }
             Ok(info) if stream.leader.is_some() && info["cluster"]["leader"].is_null() => {
-                Err(LiveError::system(call, "it has no leader"))
+                Err(no_leader())
             }
             info => Ok(info?["state"].take()),
         }
@@ -287,6 +309,10 @@ impl State<'_> {
     }
 }
 
+fn no_leader() -> LiveError {
+    LiveError::system(CALL, "it has no leader")
+}
+
 fn rewound(stream: &TargetStream, sequence: u64) -> Finding {
     Finding::of_all(format!(
         "stream {} lost messages after they were read: sequence {sequence} is gone or holds another message, \
@@ -297,9 +323,10 @@ fn rewound(stream: &TargetStream, sequence: u64) -> Finding {
 
 /// Explains `messages` that belong to no batch that awaited a verdict.
 fn account_for_unexpected(messages: u64, has_lost_shards: bool, result: &mut ReadBack) {
-    if has_lost_shards && messages > 0 {
+    if has_lost_shards {
         return result.notes.push(format!(
-            "the read-back also found {messages} messages of the lost publishers, which cannot be verified"
+            "the read-back also found {messages} messages of the lost publishers, which cannot be verified; the \
+             batches that they had ended count as stored or lost"
         ));
     }
     let late = messages.min(result.lost);

@@ -122,6 +122,11 @@ impl<'a> Missing<'a> {
         self.loss_rules
     }
 
+    /// The missing messages so far that only a comparison of counts can tell from evicted ones.
+    pub(super) const fn possibly_evicted(&self) -> u64 {
+        self.dropped.missing
+    }
+
     /// Whether the stream may have evicted messages from this run.
     fn has_dropped(&self, result: &ReadBack) -> bool {
         self.loss_rules.drops != Eviction::Nothing && result.evicted > 0

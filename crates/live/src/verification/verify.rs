@@ -197,13 +197,22 @@ impl Seen {
         self.distinct
     }
 
-    /// Adds what is known without the batch's history. Only messages between two stored ones count as lost.
-    pub(super) fn count(&self, result: &mut ReadBack) {
-        let span = (self.found.highest() + 1).saturating_sub(self.found.lowest());
+    /// Adds the counts that need no history of the batch.
+    pub(super) const fn count(&self, result: &mut ReadBack) {
         result.stored += self.distinct;
-        result.lost += span.saturating_sub(self.distinct);
         result.duplicates += self.duplicates;
         result.out_of_order += self.out_of_order;
+    }
+
+    /// How many of the `sent` messages were not found or, if that number is unknown, of those before the highest found.
+    /// Unless the first ones `may_have_expired`, a late start is that of a batch that has been judged already.
+    pub(super) fn missing(&self, sent: Option<u64>, may_have_expired: bool) -> u64 {
+        let highest = self.found.highest();
+        let expected = match may_have_expired {
+            true => highest,
+            false => (highest + 1).saturating_sub(self.found.lowest()),
+        };
+        sent.unwrap_or(expected).saturating_sub(self.distinct)
     }
 
     /// Compares the messages with what the batch's publisher sent and heard.
@@ -214,9 +223,7 @@ impl Seen {
         missing: &mut Missing<'_>,
         result: &mut ReadBack,
     ) {
-        result.stored += self.distinct;
-        result.duplicates += self.duplicates;
-        result.out_of_order += self.out_of_order;
+        self.count(result);
         missing.check_batch(batch, record, &self.found, result);
         let may_repeat = !missing.rules().repeated(record.publisher).is_empty();
         self.compare(batch, record, may_repeat, result);

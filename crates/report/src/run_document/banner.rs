@@ -6,7 +6,7 @@ use super::{more, rows};
 use crate::document::{Banner, Line, Text, Tone};
 use crate::text::{count, duration, seconds, short};
 use crate::verdict::{explanations, is_open, word};
-use crate::{RunReport, RunResult, Verdict, Warning, World, place};
+use crate::{RunReport, RunResult, SloCheck, Verdict, Warning, World, place};
 
 /// The maximum number of violations, and of stalls, listed.
 const MAX_FINDINGS: usize = 5;
@@ -55,6 +55,8 @@ pub(super) fn full(report: &RunReport) -> Banner {
     lines.push(Line::new(headline(report)));
     let unmet = report.unmet.iter();
     lines.extend(unmet.map(|unmet| Line::labelled(Tone::Bad, "unmet", unmet.as_str())));
+    let missed = missed_so_far(report).map(ToString::to_string);
+    lines.extend(missed.map(|missed| Line::labelled(Tone::Bad, "unmet", missed)));
     lines.extend(findings(report));
     let warnings = shown_warnings(report).map(ToString::to_string);
     lines.extend(
@@ -109,6 +111,8 @@ fn first_line(result: &RunResult, run: String) -> Banner {
     );
     let partial = if result.has_warning(Warning::GENERATOR_LOST) {
         Some("part of the load is missing")
+    } else if missed_so_far(result).next().is_some() {
+        Some("ended early, and missed the SLO until then")
     } else if is_open(result) {
         Some("ended early, no failures until then")
     } else {
@@ -120,6 +124,12 @@ fn first_line(result: &RunResult, run: String) -> Banner {
         .subject
         .extend(partial.map(|partial| Text::new(Tone::Notable, partial)));
     banner
+}
+
+/// The objectives that a partial result has measured and does not meet. They are not among its unmet expectations.
+fn missed_so_far(result: &RunResult) -> impl Iterator<Item = &SloCheck> {
+    let checks = result.slo.iter();
+    checks.filter(|check| result.partial && !check.met && check.measured.is_some())
 }
 
 /// That a stalled or failed batch measured nothing goes without saying, and would distract from the cause.
