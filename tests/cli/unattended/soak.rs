@@ -225,7 +225,7 @@ fn checkpoint_of_workers_outlasts_a_kill() {
     let report = "report out/checkpoint.json --charts none";
     sandbox.run(&words(report)).expect(0);
     let again = format!(
-        "live --soak on --out out --markdown again.md --servers {}",
+        "live --messages 10 --soak on --out out --markdown again.md --servers {}",
         server.url()
     );
     sandbox.run(&words(&again)).expect(2);
