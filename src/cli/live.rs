@@ -215,7 +215,7 @@ fn retry_by_default(scenario: &mut Scenario) {
     let groups = scenario.settings.publishers.clone();
     let keys = &mut scenario.extensions_mut().publishers;
     for (index, group) in groups.iter().enumerate() {
-        if group.batches != 1 && !group.outside_stream {
+        if PublisherExtensions::can_retry(group) && !group.outside_stream {
             keys.resize(groups.len(), PublisherExtensions::default());
             keys[index].retry_no_responders.get_or_insert(true);
         }

@@ -138,7 +138,9 @@ impl<'a> LiveRun<'a, '_> {
                     "soak test: each stream keeps its last {}",
                     byte_size(limit.0)
                 ),
-                None => "soak test: the stream is verified during the run".to_owned(),
+                None => {
+                    "soak test: the stream's own limits apply, or the whole load fits".to_owned()
+                }
             });
         }
         let measured = self.measure(&streams).await;
@@ -172,13 +174,7 @@ impl<'a> LiveRun<'a, '_> {
             0 => format!("stream {} already exists", first.name),
             more => format!("stream {} and {more} more already exist", first.name),
         };
-        let remedy = match first.is_test_stream() {
-            true => format!(
-                "tidegate created it, so delete it with `nats stream rm {}` if no run uses it, or choose",
-                first.name
-            ),
-            false => "choose".to_owned(),
-        };
+        let remedy = first.deletion_advice() + "choose";
         if self.options.strict {
             return Err(Error::Refused(format!(
                 "{exists}, and --strict requires new streams; {remedy} another name with \
@@ -312,6 +308,9 @@ impl<'a> LiveRun<'a, '_> {
         let result = RunResult::with_consumers(record, consumers.unwrap_or_default());
         let result = self.result.insert(report(self.scenario, result));
         reporter.add_details(result, shards.floor, floor.as_ref(), read_back);
+        if reporter.is_soak && result.partial {
+            reporter.check_slo_so_far(result);
+        }
         let generator = result.generator.as_ref().map(|stats| stats.cpu_ns);
         let processes = shards.server_cpu_ns.iter().copied().chain(generator);
         result.details.process_cpu.0 = Vec::from_iter(
@@ -448,9 +447,6 @@ impl Reporter<'_> {
             let published = result.totals.published;
             let kept = published.saturating_sub(result.totals.lost.unwrap_or(0));
             result.totals.stored = result.totals.stored.map(|stored| stored.min(kept));
-            if result.partial {
-                self.check_slo_so_far(result);
-            }
             let verified = read_back.map_or(0, |found| {
                 (found.stored + found.lost).saturating_sub(found.evicted + found.only_counted)
             });

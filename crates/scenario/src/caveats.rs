@@ -133,8 +133,9 @@ impl Scenario {
             let keys = self.extensions.group(index);
             let spread = (keys.spread == Some(true) && !is_constant(index))
                 .then_some("spread has no effect without constant arrivals");
-            let retry = (keys.retry_no_responders.is_some() && group.batches == 1)
-                .then_some("retry_no_responders has no effect with a single batch");
+            let retry = (keys.retry_no_responders.is_some()
+                && !super::PublisherExtensions::can_retry(group))
+            .then_some("retry_no_responders has no effect without several fast or atomic batches");
             let notes = spread.into_iter().chain(retry);
             notes.map(move |note| format!("publishers.{index}.{note}"))
         })

@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{ClusterSettings, PolicySettings, ServerExtensions, Settings};
+use super::{ClusterSettings, PolicySettings, Publishers, ServerExtensions, Settings};
 pub(super) use layer::{Layer, overlay, realigned};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
@@ -130,6 +130,13 @@ pub struct LameDuck {
     pub grace: Time,
     /// When it has closed all of them, at the latest.
     pub duration: Time,
+}
+
+impl PublisherExtensions {
+    /// Whether `retry_no_responders` can affect `group`. Clients without batches always continue.
+    pub const fn can_retry(group: &Publishers) -> bool {
+        group.batches != 1 && (group.client.is_fast_ingest() || group.client.is_atomic())
+    }
 }
 
 impl Extensions {

@@ -140,6 +140,24 @@ fn checkpoint_names_a_lost_worker() {
 }
 
 #[test]
+fn futile_retry_is_a_warning() {
+    for (keys, is_futile) in [
+        ("batches = 1", true),
+        ("batches = 2\nclient = 'jetstream-sync'", true),
+        ("batches = 2", false),
+    ] {
+        let file = format!("[[publishers]]\nmessages = 3\nretry_no_responders = true\n{keys}");
+        let done = Sandbox::with(&[("s.toml", &file)]).run(&words("sim s.toml --lane wire --json"));
+        let warnings = done.expect(0).document()["warnings"].to_string();
+        assert_eq!(
+            warnings.contains("retry_no_responders"),
+            is_futile,
+            "{keys}"
+        );
+    }
+}
+
+#[test]
 fn rehearsal_retries_too() {
     let line = "live --rate 100 --duration 200ms --soak on --json";
     let result = Sandbox::new().run(&words(line)).document();

@@ -101,13 +101,7 @@ pub(crate) fn check_non_destructive(scenario: &Scenario, target: &Target) -> Res
     for stream in target.streams() {
         let harm = stream.removal.by(settings);
         if let Some((key, how)) = harm.or_else(|| filling(stream, settings)) {
-            let leftover = match stream.is_test_stream() {
-                true => format!(
-                    "tidegate created it, so delete it with `nats stream rm {}` if no run uses it, ",
-                    stream.name
-                ),
-                false => String::new(),
-            };
+            let leftover = stream.deletion_advice();
             return Err(LiveError::Scenario {
                 file: scenario.file.clone(),
                 message: format!(

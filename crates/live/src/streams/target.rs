@@ -73,6 +73,17 @@ impl TargetStream {
         self.config["metadata"][OWNER_KEY].is_string()
     }
 
+    /// If tidegate created the stream, the first of several remedies for its being in the way. Otherwise nothing.
+    pub fn deletion_advice(&self) -> String {
+        match self.is_test_stream() {
+            true => format!(
+                "tidegate created it, so delete it with `nats stream rm {}` if no run uses it, or ",
+                self.name
+            ),
+            false => String::new(),
+        }
+    }
+
     /// Describes a stream from the server's info response.
     fn from_info(name: &str, created: bool, info: &Value) -> Self {
         Self {
