@@ -384,6 +384,9 @@ fn text(report: &Report) -> String {
         text += &format!(
             "\nEach finding has an HTML report beside its file, and index.html lists them. To replay a finding:\n  {replay}\n"
         );
+        if let Some(note) = tidegate_scenario::replay_note(&replay) {
+            text += &format!("Note: {note}.\n");
+        }
     }
     text.lines().map(|line| printable(line) + "\n").collect()
 }

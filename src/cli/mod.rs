@@ -155,8 +155,10 @@ pub fn main() -> ExitCode {
             .collect();
         let error = hint::improve(error, &Arguments::command(), &words);
         // clap would echo the argument with its password.
-        if error.use_stderr() && words.iter().any(|word| redact_urls(word) != *word) {
-            print::log(&error.to_string());
+        let text = error.to_string();
+        let has_password = words.iter().any(|word| redact_urls(word) != *word);
+        if error.use_stderr() && (has_password || print::redact_arguments(&text) != text) {
+            print::log(&text);
             std::process::exit(error.exit_code());
         }
         error.exit()

@@ -293,6 +293,9 @@ impl Written {
         if self.unexpected.len() > SHOWN {
             message.push_str("\n  and more, listed in the result file");
         }
+        if let Some(note) = tidegate_scenario::replay_note(&message) {
+            message.push_str(&format!("\nnote: {note}"));
+        }
         Err(Failure::Unexpected(message))
     }
 }

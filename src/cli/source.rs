@@ -11,7 +11,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use super::{Failure, files, init, print};
 use tidegate_diagnose::Format;
 use tidegate_report::shell_word;
-use tidegate_scenario::{InputError, RunsIn, Scenario, ScenarioText};
+use tidegate_scenario::{InputError, RunsIn, Scenario, ScenarioText, redact_scenario};
 
 /// The scenario that workload flags modify when there is no file.
 const BASE: &str = "format = 2\nabout = \"Workload from the command line\"\n[[publishers]]\n";
@@ -114,14 +114,29 @@ pub(super) fn stdin() -> Result<&'static str, Failure> {
 pub(super) fn replay(file: Option<&Path>) -> String {
     let word = match file.map(Path::to_string_lossy).as_deref() {
         None => return String::new(),
-        Some("-") => match stdin().map(|text| escape(&without_comment_lines(text))) {
-            Ok(text) if text.len() <= MAX_INLINE_BYTES => format!("toml:{text}"),
-            _ => "-".to_owned(),
-        },
+        Some("-") => {
+            match stdin().map(|text| escape(&without_comment_lines(&redact_scenario(text)))) {
+                Ok(text) if text.len() <= MAX_INLINE_BYTES => format!("toml:{text}"),
+                _ => "-".to_owned(),
+            }
+        }
         Some(path) if path.starts_with('-') => format!("./{path}"),
-        Some(path) => path.to_owned(),
+        Some(path) => redact_argument(path),
     };
     format!(" {}", shell_word(&word))
+}
+
+/// The argument without the secrets of a `toml:TEXT`.
+pub(super) fn redact_argument(argument: &str) -> String {
+    let text = argument
+        .strip_prefix("toml:")
+        .map(unescape)
+        .unwrap_or_default();
+    let redacted = redact_scenario(&text);
+    if redacted == text {
+        return argument.to_owned();
+    }
+    format!("toml:{}", escape(&redacted))
 }
 
 /// A scenario as a `toml:TEXT` shell word.

@@ -82,7 +82,7 @@ fn ordered(table: &Value) -> impl Iterator<Item = (&str, &Value)> {
 fn assignments(path: &str, value: &Value) -> String {
     match value {
         Value::Object(_) if !path.ends_with(".expect") => ordered(value)
-            .map(|(key, value)| assignments(&format!("{path}.{key}"), value))
+            .map(|(key, value)| assignments(&format!("{path}.{}", quoted(key)), value))
             .collect(),
         Value::Array(list) if list.is_empty() => String::new(),
         Value::Array(list) if list.len() > 1 && list[0].is_object() => {
@@ -93,10 +93,21 @@ fn assignments(path: &str, value: &Value) -> String {
     }
 }
 
+/// Quotes a key if TOML requires it, as for a subject in `server.extra.mappings`.
+fn quoted(key: &str) -> String {
+    let is_bare = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
+    if !key.is_empty() && key.chars().all(is_bare) {
+        key.to_owned()
+    } else {
+        inline(&key.into())
+    }
+}
+
 fn inline(value: &Value) -> String {
     match value {
         Value::Object(_) => {
-            let pairs = ordered(value).map(|(key, value)| format!("{key} = {}", inline(value)));
+            let pairs =
+                ordered(value).map(|(key, value)| format!("{} = {}", quoted(key), inline(value)));
             format!("{{ {} }}", pairs.collect::<Vec<_>>().join(", "))
         }
         Value::Array(list) => format!(

@@ -13,7 +13,7 @@ use super::document::{items_mut, remove, to_toml};
 use crate::{RunOptions, RunResult, Scenario, Target, Verdict};
 use tidegate_report::document::{Line, Tone};
 use tidegate_report::{RunReport, printable};
-use tidegate_scenario::{Resolved, RunsIn};
+use tidegate_scenario::{Resolved, RunsIn, replay_note};
 
 /// The length limit of a scenario's `about`.
 const MAX_ABOUT: usize = 200;
@@ -104,7 +104,11 @@ pub(super) fn reproduce(
 fn file_text(space: &NatsSpace, document: &Value) -> String {
     let command = space.command.iter();
     let header = command.map(|command| format!("# Replay with {}\n", printable(&command.option())));
-    header.chain([to_toml(document)]).collect()
+    let text: String = header.chain([to_toml(document)]).collect();
+    match replay_note(&text) {
+        Some(note) => format!("# Note: {note}.\n{text}"),
+        None => text,
+    }
 }
 
 fn recurrence(replays: &[RunResult]) -> String {

@@ -12,6 +12,7 @@ use tidegate_live::{
 use tidegate_report::RunReport;
 use tidegate_report::shell_word;
 use tidegate_scenario::{LiveServers, MAX_LOCAL_SERVERS, Scenario};
+use tidegate_scenario::{redact_urls, referenced_variables};
 
 const CANCELLED_WHILE_STARTING: &str =
     "interrupted while servers were starting; stopping them takes a few seconds";
@@ -218,11 +219,30 @@ impl Servers {
     }
 }
 
+/// Refuses a `server.extra` that refers to variables which are not set.
+fn check_variables(scenario: &Scenario) -> Result<(), Error> {
+    let server = scenario.extensions().server.as_ref();
+    let options = serde_json::json!(server.map(|server| &server.extra)).to_string();
+    let missing: Vec<&str> = referenced_variables(&options)
+        .into_iter()
+        .filter(|name| std::env::var_os(name).is_none())
+        .collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Refused(format!(
+        "{}: server.extra: refers to environment variables that are not set; export {}",
+        scenario.file,
+        missing.join(", ")
+    )))
+}
+
 fn start(
     scenario: &Scenario,
     required: &Requirements,
     options: &RunOptions<'_>,
 ) -> Result<LocalServers, Error> {
+    check_variables(scenario)?;
     let (cancel, mut log) = (&options.cancel, options.log);
     let binary =
         cancel.or_abandon(move || find_server(None, &SearchPaths::of_process(), &mut log))??;
@@ -245,8 +265,9 @@ fn start(
                 || error.clone().into(),
                 |why| {
                     Error::Refused(format!(
-                        "{}: server.extra: nats-server refuses it: {why}",
-                        scenario.file
+                        "{}: server.extra: nats-server refuses it: {}",
+                        scenario.file,
+                        redact_urls(why)
                     ))
                 },
             )

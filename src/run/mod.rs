@@ -17,10 +17,10 @@ pub use cancel::Cancel;
 pub use cluster::Cluster;
 pub use error::Error;
 pub use options::RunOptions;
-pub(crate) use program::{ShellCommand, environment};
+pub(crate) use program::{RedactedCommand, ShellCommand, environment};
 
 use tidegate_report::{RunReport, RunResult};
-use tidegate_scenario::{RunsIn, Scenario};
+use tidegate_scenario::{RunsIn, Scenario, replay_note};
 
 /// Where a scenario runs.
 #[non_exhaustive]
@@ -82,6 +82,8 @@ pub fn run_report(
             .replay
             .extend(is_unverified.then_some(" --no-verify"));
     }
+    let needs = replay_note(&result.replay);
+    result.notes.extend(needs);
     notes::add_caveats(&scenario, servers, &mut result);
     if strict {
         result.fail_on_warnings();

@@ -33,6 +33,7 @@ mod released_api;
 mod report;
 mod results;
 mod scale;
+mod secrets;
 mod serve;
 mod serve_clients;
 mod serve_exec;

@@ -64,7 +64,10 @@ pub use consumers::{AckPolicy, Consumers};
 pub use cpu::{ClusterCosts, CpuSettings};
 pub use defect::{BugOf, Defect};
 pub use error::InputError;
-pub use redact::{redact_override, redact_urls};
+pub use redact::{
+    SECRET_PREFIX, holds_secret, is_secret_name, is_secret_pair, redact_override, redact_scenario,
+    redact_setting, redact_urls, referenced_variables, replay_note, user_info,
+};
 
 pub use environment::{
     DiskSettings, FlowPolicy, NetworkSettings, RaftSettings, ServerSettings, SyncPolicy,

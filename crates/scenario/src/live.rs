@@ -8,7 +8,7 @@ use super::check::{Checked, refuse};
 use super::path::KeyPath;
 use super::redact::redact_options;
 use super::shown::shown;
-use super::{LiveServers, RunsIn, Scenario, Settings};
+use super::{LiveServers, RunsIn, Scenario, Settings, Setup};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 
@@ -46,6 +46,17 @@ fn without_secrets<S: Serializer>(
     let mut extra = Value::Object(extra.clone());
     redact_options(&mut extra);
     extra.serialize(serializer)
+}
+
+impl Setup<'_> {
+    /// Like [`to_document`](Self::to_document), with the secrets. It is for resolving again, and never for output.
+    pub(super) fn to_document_with_secrets(self) -> Value {
+        let mut document = self.to_document();
+        if let Some(server) = &self.extensions.server {
+            document["server"]["extra"] = server.extra.clone().into();
+        }
+        document
+    }
 }
 
 impl ServerExtensions {

@@ -9,13 +9,14 @@ use super::check::check_settings;
 use super::draft::Draft;
 use super::error::Problem;
 use super::path::KeyPath;
+use super::redact::redact_document;
 use super::shape::check_shape;
 use super::{Calibration, InputError, Moments, Resolved, RunsIn, Scenario};
 
 /// Stands in for the names of the scenario and calibration files.
 const NAME: &str = "job";
 
-/// A scenario with the contents of its replay and calibration files, and without any path or URL.
+/// A scenario with the contents of its replay and calibration files, and without any path, URL or secret.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PortableScenario {
     /// The resolved settings.
@@ -40,8 +41,8 @@ impl Scenario {
         }
         let name = calibration.as_ref().map_or("none", |it| &it.name);
         Ok(PortableScenario {
-            settings: without_paths(self.current_document(), name),
-            written: without_paths(self.current_draft()?.written, name),
+            settings: exportable(self.current_document(), name),
+            written: exportable(self.current_draft()?.written, name),
             replays: self
                 .settings
                 .publishers
@@ -53,7 +54,9 @@ impl Scenario {
     }
 }
 
-fn without_paths(mut document: Value, calibration: &str) -> Value {
+/// The document without its secrets, paths and URLs.
+fn exportable(mut document: Value, calibration: &str) -> Value {
+    redact_document(&mut document);
     let groups = document["publishers"].as_array().map_or(0, Vec::len);
     let mut rename = |pointer: &str, name: &str| {
         if let Some(Value::String(path)) = document.pointer_mut(pointer) {

@@ -19,6 +19,7 @@ use super::lines::{Lines, line_at, value_and_lines};
 use super::only::{Merged, ONLY, RunsIn, merged};
 use super::path::KeyPath;
 use super::protocol::{NATS, take_protocol};
+use super::redact::is_secret_name;
 use super::shown::{shown, shown_file};
 use super::spelling::normalize;
 use super::{Calibration, Extensions, Resolved, Scenario, Settings, Setup};
@@ -116,7 +117,7 @@ impl Scenario {
     pub fn from_setup(file: &str, setup: Setup<'_>) -> Result<Self, InputError> {
         let file = shown_file(file);
         let mut draft = Draft {
-            written: setup.to_document(),
+            written: setup.to_document_with_secrets(),
             ..Draft::default()
         };
         let resolved = draft
@@ -132,7 +133,7 @@ impl Scenario {
             file,
             resolved: match resolved.extensions.is_empty() {
                 true => Arc::clone(&aligned_with),
-                false => Arc::new(resolved.setup().to_document()),
+                false => Arc::new(resolved.setup().to_document_with_secrets()),
             },
             aligned_with,
             settings: resolved.settings,
@@ -182,12 +183,17 @@ impl Scenario {
         let layer = serde_json::json!(*self.extensions);
         let layer = realigned(&layer, &self.aligned_with, &serialized(&self.settings));
         // Realigning only moves and removes valid items.
-        serde_json::from_value(layer).map_or_else(|_| Arc::clone(&self.extensions), Arc::new)
+        let Ok(mut extensions) = serde_json::from_value::<Extensions>(layer) else {
+            return Arc::clone(&self.extensions);
+        };
+        // Serialising replaced the secrets.
+        extensions.server.clone_from(&self.extensions.server);
+        Arc::new(extensions)
     }
 
     /// All keys, including direct changes, in the layout of a file.
     pub(super) fn current_document(&self) -> Value {
-        Setup::new(&self.settings, &self.current_extensions()).to_document()
+        Setup::new(&self.settings, &self.current_extensions()).to_document_with_secrets()
     }
 
     /// Applies `key=value` overrides, as `--set` does. The key is a dotted path such as
@@ -497,6 +503,7 @@ fn syntax_advice(text: &str, error: &toml_edit::TomlError) -> String {
         && is_plain(value)
         && value.parse::<toml_edit::Value>().is_err()
     {
+        let value = if is_secret_name(key) { "…" } else { value };
         return format!(
             "the value needs quotes; write `{} = \"{}\"`",
             shown(key),

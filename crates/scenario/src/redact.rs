@@ -1,21 +1,23 @@
-//! Removes secrets from text that is about to be shown.
+//! Removes secrets from settings and text that are about to be written or shown.
+//!
+//! A secret setting becomes a reference to an environment variable, so that the output still runs once that is set.
+
+mod recognize;
+
+use std::collections::BTreeSet;
 
 use serde_json::Value;
+use xxhash_rust::xxh3::xxh3_64;
+
+pub use self::recognize::{holds_secret, is_secret_name, is_secret_pair, user_info};
+
+/// The prefix of the variables that stand for secrets which had no name of their own.
+pub const SECRET_PREFIX: &str = "TIDEGATE_SECRET_";
 
 const HIDDEN: &str = "***";
-/// The nats-server options that hold a secret.
-const SECRET_OPTIONS: [&str; 10] = [
-    "key",
-    "ek",
-    "encryption_key",
-    "prev_key",
-    "prev_ek",
-    "prev_encryption_key",
-    "password",
-    "pass",
-    "token",
-    "seed",
-];
+const REFERENCE: &str = "env://";
+/// An override whose key has one of these parts is meant for the server, even if the rest is misspelled.
+const SERVER_KEYS: [&str; 4] = ["server", "extra", "jetstream", "authorization"];
 
 /// Hides the credentials and the query of every URL in `text`, whether or not the URL is valid.
 pub fn redact_urls(text: &str) -> String {
@@ -23,52 +25,191 @@ pub fn redact_urls(text: &str) -> String {
     words.map(redact_word).collect()
 }
 
-/// Hides the secrets in a `key=value` override of `server.extra`. Other overrides are returned as they are.
+/// Replaces the secrets in a `key=value` override of `server.extra`. Other overrides are returned as they are.
 pub fn redact_override(change: &str) -> String {
-    let Some((key, text)) = change.split_once('=') else {
-        return change.to_owned();
-    };
-    if key.split('.').next().map(str::trim) != Some("server") {
-        return change.to_owned();
-    }
-    let name = key.rsplit('.').next().unwrap_or_default().trim();
-    let value = super::set::value_of(text).unwrap_or_else(|_| text.into());
-    let mut hidden = serde_json::json!({ name: value });
-    redact_options(&mut hidden);
-    let is_malformed = value.is_string() && text.trim_start().starts_with('{');
-    match hidden[name] == value {
-        _ if is_malformed => format!("{key}={HIDDEN}"),
-        true => change.to_owned(),
-        false => format!(
-            "{key}={}",
-            super::StreamImport::toml_value("", &hidden[name])
-        ),
+    match change.split_once('=') {
+        Some((key, text)) => format!("{key}={}", redact_setting(key, text, "")),
+        None => change.to_owned(),
     }
 }
 
-/// Hides the secrets among nats-server options. References to the environment stay.
+/// The value of an override, with references for its secrets. The names of their variables end in `suffix`.
+pub fn redact_setting(key: &str, text: &str, suffix: &str) -> String {
+    let parts = key.split(['.', '[', ']']).map(str::trim);
+    let path: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
+    let is_for_server = path.iter().any(|part| SERVER_KEYS.contains(part));
+    if !is_for_server || path.starts_with(&["stream"]) {
+        return text.to_owned();
+    }
+    let value = super::set::value_of(text).unwrap_or_else(|_| text.into());
+    let mut redacted = value.clone();
+    let is_secret = path.last().is_some_and(|name| is_secret_option(name));
+    let mut path = path.into_iter().map(str::to_owned).collect();
+    replace_secrets(&mut redacted, &mut path, is_secret, suffix);
+    if redacted == value {
+        return text.to_owned();
+    }
+    match redacted {
+        Value::String(reference) => reference,
+        other => inline_toml(&other),
+    }
+}
+
+/// The text of a scenario, with references for its secrets. If it had any, its layout and comments are lost.
+pub fn redact_scenario(text: &str) -> String {
+    let Ok((document, _)) = super::read::parse_toml("", text) else {
+        let replacement = if holds_secret(text) { HIDDEN } else { text };
+        return replacement.to_owned();
+    };
+    let mut redacted = document.clone();
+    redact_document(&mut redacted);
+    if redacted == document {
+        return text.to_owned();
+    }
+    toml_entries(&redacted).join("\n")
+}
+
+/// The variables that `text`, a command or a scenario, refers to as `env://NAME`.
+pub fn referenced_variables(text: &str) -> BTreeSet<&str> {
+    let names = text.split(REFERENCE).skip(1).map(leading_name);
+    names.filter(|name| !name.is_empty()).collect()
+}
+
+/// Says which environment variables a recorded command or scenario needs, if any.
+pub fn replay_note(text: &str) -> Option<String> {
+    let is_provided = |name: &str| {
+        name == "NATS_URL" || (name.starts_with("TIDEGATE_") && !name.starts_with(SECRET_PREFIX))
+    };
+    let quoted = text.split("\"$").skip(1).filter_map(|rest| {
+        let name = leading_name(rest);
+        let is_variable = name.starts_with(|c: char| !c.is_ascii_digit());
+        (is_variable && rest[name.len()..].starts_with('"')).then_some(name)
+    });
+    let of_command: BTreeSet<&str> = quoted.filter(|name| !is_provided(name)).collect();
+    let needs = [
+        ("a replay", of_command),
+        ("a replay on local servers", referenced_variables(text)),
+    ];
+    let mut clauses = Vec::new();
+    for (replay, names) in needs {
+        if !names.is_empty() {
+            let names: Vec<&str> = names.into_iter().collect();
+            let names = names.join(", ");
+            clauses.push(format!("{replay} needs {names} in the environment"));
+        }
+    }
+    (!clauses.is_empty()).then(|| clauses.join("; "))
+}
+
+/// Replaces the secrets in a document that has the layout of a scenario file.
+pub(super) fn redact_document(document: &mut Value) {
+    for table in ["", "/only/sim", "/only/live"] {
+        if let Some(extra) = document.pointer_mut(&format!("{table}/server/extra")) {
+            redact_options(extra);
+        }
+    }
+}
+
+/// Replaces the secrets among nats-server options. Every serialised setting passes through here.
 pub(super) fn redact_options(options: &mut Value) {
-    match options {
+    replace_secrets(options, &mut Vec::new(), false, "");
+}
+
+/// `is_secret` says whether the name of the option at `path`, or of one above it, marks a secret.
+fn replace_secrets(value: &mut Value, path: &mut Vec<String>, is_secret: bool, suffix: &str) {
+    let mut descend = |step: String, value: &mut Value| {
+        let is_secret = is_secret || is_secret_option(&step);
+        path.push(step);
+        replace_secrets(value, path, is_secret, suffix);
+        path.pop();
+    };
+    let is_revealing = match value {
         Value::Object(block) => {
             for (key, value) in block {
-                let is_reference = value
-                    .as_str()
-                    .is_some_and(|text| text.starts_with("env://"));
-                let mut secrets = SECRET_OPTIONS.iter();
-                match secrets.any(|name| name.eq_ignore_ascii_case(key)) && !is_reference {
-                    true => *value = HIDDEN.into(),
-                    false => redact_options(value),
-                }
+                descend(key.clone(), value);
             }
+            false
         }
-        Value::Array(items) => items.iter_mut().for_each(redact_options),
-        Value::String(text) => *text = redact_urls(text),
-        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        Value::Array(items) => {
+            for (index, item) in items.iter_mut().enumerate() {
+                descend(index.to_string(), item);
+            }
+            false
+        }
+        // Results of 0.1.2 hold the placeholder.
+        Value::String(text) if text == HIDDEN || is_reference(text) => false,
+        Value::String(text) => is_secret || holds_secret(text) || redact_urls(text) != *text,
+        Value::Number(_) => is_secret,
+        Value::Null | Value::Bool(_) => false,
+    };
+    if is_revealing {
+        *value = format!("{REFERENCE}{}{suffix}", variable_name(path)).into();
     }
+}
+
+fn is_secret_option(name: &str) -> bool {
+    // These name blocks of ordinary options, or a file. A secret among them has its own name.
+    let is_block = [
+        "authorization",
+        "authentication",
+        "auth_callout",
+        "credentials",
+        "creds",
+    ]
+    .iter()
+    .any(|block| block.eq_ignore_ascii_case(name));
+    // `default_sentinel` is a bearer token.
+    !is_block && (is_secret_name(name) || name == "default_sentinel")
+}
+
+/// The variable for the option at `path`, such as `TIDEGATE_SECRET_JETSTREAM_KEY`.
+fn variable_name(path: &[String]) -> String {
+    let dotted = path.join(".");
+    let option = dotted.strip_prefix("server.extra.").unwrap_or(&dotted);
+    let name = option.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+    let name = format!("{SECRET_PREFIX}{}", name.to_ascii_uppercase());
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "._".contains(c);
+    if option.chars().all(is_plain) {
+        return name;
+    }
+    // Accounts such as `a-b` and `A_B` must not share a variable.
+    format!("{name}_{:04X}", xxh3_64(option.as_bytes()) as u16)
+}
+
+fn is_reference(text: &str) -> bool {
+    let name = text.strip_prefix(REFERENCE);
+    name.is_some_and(|name| !name.is_empty() && leading_name(name) == name)
+}
+
+/// The name of a variable at the start of `text`.
+fn leading_name(text: &str) -> &str {
+    let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    &text[..end.unwrap_or(text.len())]
+}
+
+fn inline_toml(value: &Value) -> String {
+    match value {
+        Value::Object(_) => format!("{{ {} }}", toml_entries(value).join(", ")),
+        Value::Array(items) => {
+            let items: Vec<String> = items.iter().map(inline_toml).collect();
+            format!("[{}]", items.join(", "))
+        }
+        _ => value.to_string(),
+    }
+}
+
+fn toml_entries(table: &Value) -> Vec<String> {
+    let entries = table.as_object().into_iter().flatten();
+    entries
+        .map(|(key, value)| format!("{} = {}", toml_edit::Key::new(key), inline_toml(value)))
+        .collect()
 }
 
 /// Like [`redact_urls`], for one value from a user. It may lack the scheme, or have spaces in its password.
 pub(super) fn redact_value(text: &str) -> String {
+    if text.trim_start().starts_with(['{', '[']) && holds_secret(text) {
+        return HIDDEN.to_owned();
+    }
     let text = &redact_override(text);
     let Some((before, host)) = text.rsplit_once('@') else {
         return redact_urls(text);
@@ -141,12 +282,77 @@ mod tests {
             "server.extra.jetstream.key=s3",
             "server={ extra.authorization.users = [{ password = 's3' }] }",
             "server.extra={ jetstream = { key = 's3' }",
+            "server.extra.jetstream.tpm.srk_password=s3",
+            "server.extra.jetstream.key=env://s3 s3",
+            "server.extra.leafnodes.remotes=[{ url = 'nats://me:s3@hub' }]",
+            "only.live.server.extra.jetstream.key=s3",
+            "sever.extra.jetstream.key=s3",
         ] {
             let shown = redact_override(change);
-            assert!(shown.contains(HIDDEN) && !shown.contains("s3"), "{shown}");
+            assert!(
+                shown.contains(SECRET_PREFIX) && !shown.contains("s3"),
+                "{shown}"
+            );
+            assert_eq!(redact_override(&shown), shown);
         }
-        for change in ["seed=3", "server.extra.jetstream.key=env://KEY"] {
+        for change in [
+            "seed=3",
+            "server.extra.jetstream.key=env://KEY",
+            "server.extra.tls={ key_file = 'a.pem' }",
+            "server.extra.authorization={ user = 'me', timeout = 2 }",
+            "server.extra.no_auth_user=me",
+        ] {
             assert_eq!(redact_override(change), change);
+        }
+    }
+
+    #[test]
+    fn variables_are_named_after_the_option() {
+        let reference = "env://TIDEGATE_SECRET_JETSTREAM_KEY";
+        for (key, value) in [
+            ("server.extra.jetstream.key", "1234"),
+            ("server", "{ extra.jetstream.key = 's3' }"),
+        ] {
+            assert!(redact_setting(key, value, "").contains(reference), "{key}");
+        }
+        let text = redact_scenario("[only.live.server.extra]\ndebug = false\njetstream.key = 's3'");
+        assert!(
+            text.contains(reference) && text.contains("debug = false"),
+            "{text}"
+        );
+        let accounts = "{ a-b.password = 's3', A_B.password = 's4' }";
+        let accounts = redact_setting("server.extra.accounts", accounts, "");
+        assert_eq!(referenced_variables(&accounts).len(), 2);
+    }
+
+    #[test]
+    fn note_names_needed_variables() {
+        assert_eq!(
+            replay_note(r#"--set k=env://K --exec 'A="$A" x "$NATS_URL" "$TIDEGATE_SECRET_1"'"#)
+                .unwrap(),
+            "a replay needs A, TIDEGATE_SECRET_1 in the environment; \
+             a replay on local servers needs K in the environment"
+        );
+        assert_eq!(replay_note(r#"x "$TIDEGATE_FLOW" "$1""#), None);
+    }
+
+    #[test]
+    fn secrets_stay_in_memory_only() {
+        let text = "server.extra.jetstream.key = 's3'\n[[publishers]]";
+        let mut scenario = crate::Scenario::parse("x", text).unwrap();
+        scenario.extensions_mut();
+        scenario.apply_set(&["seed=2"]).unwrap();
+        let copy = crate::Scenario::from_setup("y", scenario.setup()).unwrap();
+        for scenario in [scenario, copy] {
+            let scenario = scenario.for_world(crate::RunsIn::Live).unwrap();
+            let server = scenario.extensions().server.as_ref().unwrap();
+            assert_eq!(server.extra["jetstream"]["key"], "s3");
+            let written = serde_json::json!([
+                scenario.document().unwrap(),
+                scenario.portable().unwrap(),
+                scenario.setup().to_document(),
+            ]);
+            assert!(!written.to_string().contains("s3"), "{written}");
         }
     }
 

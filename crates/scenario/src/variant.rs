@@ -5,12 +5,14 @@ use serde_json::Value;
 
 use super::check::check_keys_written;
 use super::draft::Draft;
+use super::redact::redact_document;
 use super::schema::settings_schema;
 use super::shape::words;
 use super::{Defect, InputError, Resolved, Scenario, ServerSettings, Settings};
 
 impl Scenario {
-    /// The keys that the file, the overrides and direct changes set, without defaults.
+    /// The keys that the file, the overrides and direct changes set, without defaults. Secrets are references
+    /// to the environment.
     ///
     /// # Errors
     /// A direct change to the settings cannot be applied.
@@ -18,6 +20,7 @@ impl Scenario {
     pub fn document(&self) -> Result<Value, InputError> {
         let mut document = self.current_draft()?.written;
         remove_nulls(&mut document);
+        redact_document(&mut document);
         Ok(document)
     }
 

@@ -130,7 +130,9 @@ impl Document {
             "Method",
             Vec::from_iter(self.notes().into_iter().map(Line::note)),
         );
-        document.push_detail(vec![Line::replay(&self.header.replay)]);
+        let mut replay = vec![Line::replay(&self.header.replay)];
+        replay.extend(tidegate_scenario::replay_note(&self.header.replay).map(Line::note));
+        document.push_detail(replay);
         document
     }
 

@@ -9,7 +9,7 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::{BitRate, Bytes, Count, Span};
 use tidegate_observe::measure::rounded;
 use tidegate_report::chart::{Scale, Unit};
-use tidegate_scenario::{Arrival, InputError, Scenario};
+use tidegate_scenario::{Arrival, InputError, Scenario, redact_setting};
 
 use crate::{StudyError, workload};
 
@@ -21,7 +21,10 @@ pub(crate) const MAX_VALUES: usize = 100_000;
 pub struct Vary {
     /// As the user wrote it.
     pub(crate) key: String,
+    /// The values for output, with references in place of secrets.
     pub(crate) values: Vec<String>,
+    /// The values to apply.
+    settings: Vec<String>,
     text: String,
     fixed_total_rate: bool,
     fixed_total_messages: bool,
@@ -158,7 +161,8 @@ pub(crate) fn variant(
     };
 
     let (mut overrides, mut rate) = (Vec::new(), None);
-    for (vary, value) in chosen() {
+    for (vary, index) in dimensions.iter().zip(indices) {
+        let value = &vary.settings[*index];
         match vary.key.as_str() {
             "rate" => rate = Some(value.parse::<Count>().map_err(invalid)?.get()),
             "rtt" => overrides.push(format!(
@@ -222,7 +226,9 @@ impl FromStr for Vary {
             .ok_or("expected KEY=VALUES, such as flow=10,50,200")?;
         let mut values = Vec::new();
         for item in items(list) {
-            match item.split_once("..") {
+            // A secret is never a range, whose error would quote it.
+            let is_secret = redact_setting(key, item, "") != item;
+            match item.split_once("..").filter(|_| !is_secret) {
                 Some((from, rest)) if item.starts_with(|c: char| c.is_ascii_digit()) => {
                     values.extend(
                         range(from, rest).map_err(|why| format!("the range {item} {why}"))?,
@@ -241,10 +247,21 @@ impl FromStr for Vary {
         if values.is_empty() {
             return Err("has no values; write for example flow=10,50,200".to_owned());
         }
+        // Each value has its own variables, so that the points stay distinct.
+        let redacted: Vec<String> = (1..)
+            .zip(&values)
+            .map(|(number, value)| redact_setting(key, value, &format!("_{number}")))
+            .collect();
+        let text = if redacted == values {
+            text.to_owned()
+        } else {
+            format!("{key}={}", redacted.join(","))
+        };
         Ok(Self {
             key: key.trim().to_owned(),
-            values,
-            text: text.to_owned(),
+            values: redacted,
+            settings: values,
+            text,
             fixed_total_rate: false,
             fixed_total_messages: false,
         })
@@ -399,6 +416,21 @@ mod tests {
                 values
             );
         }
+    }
+
+    #[test]
+    fn secrets_are_applied_but_not_shown() {
+        let vary: Vary = "server.extra.token=s3,s4".parse().unwrap();
+        assert_eq!(
+            vary.to_string(),
+            "server.extra.token=env://TIDEGATE_SECRET_TOKEN_1,env://TIDEGATE_SECRET_TOKEN_2"
+        );
+        let base = Scenario::parse("x", "[[publishers]]").unwrap();
+        let second = variant(&base, &[vary], &[1]).unwrap();
+        assert_eq!(
+            second.extensions().server.as_ref().unwrap().extra["token"],
+            "s4"
+        );
     }
 
     #[test]

@@ -89,7 +89,10 @@ fn explain(finding: &Finding) -> Banner {
     lines.push(Line::new(finding.cause.as_str()));
     lines.extend(finding.timing_dependent.then(|| Line::new(race)));
     lines.extend(finding.notes.iter().map(|note| Line::new(note.as_str())));
-    lines.extend(super::replay(finding).map(|line| Line::replay(&line)));
+    if let Some(replay) = super::replay(finding) {
+        lines.push(Line::replay(&replay));
+        lines.extend(tidegate_scenario::replay_note(&replay).map(Line::note));
+    }
     banner
 }
 

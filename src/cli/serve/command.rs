@@ -4,15 +4,24 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::run::environment;
+use crate::run::{RedactedCommand, environment};
 use tidegate_model::event::PublisherId;
 use tidegate_scenario::Scenario;
 
+/// How long to wait for the rest of the output, which a process that left the group may hold open.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// A shell command in its own process group, which is killed on drop.
-pub(super) struct ClientProcess(Child);
+pub(super) struct ClientProcess {
+    child: Child,
+    /// Disconnects when all output has been copied.
+    copied: Receiver<()>,
+}
 
 impl ClientProcess {
     /// Starts `command`, with the server's address and the first publisher's settings in its environment.
@@ -29,7 +38,20 @@ impl ClientProcess {
         }
         let settings = &scenario.settings;
         let group = settings.publishers.first().cloned().unwrap_or_default();
-        Command::new("sh")
+        // Stdout is reserved for the verdict.
+        let (mut stdout, mut stderr) = (Stdio::from(io::stderr()), Stdio::inherit());
+        let (copying, copied) = channel();
+        let redacted = RedactedCommand::new(command);
+        if redacted.has_secrets() {
+            let (reader, writer) = io::pipe()?;
+            (stdout, stderr) = (writer.try_clone()?.into(), writer.into());
+            std::thread::Builder::new().spawn(move || {
+                // If stderr is closed, there is nowhere to report it.
+                let _ = redacted.copy(reader, io::stderr());
+                drop(copying);
+            })?;
+        }
+        let child = Command::new("sh")
             .args(["-c", command])
             .env("NATS_URL", format!("nats://{address}"))
             .envs(environment(
@@ -39,23 +61,24 @@ impl ClientProcess {
                 PublisherId(0),
             ))
             .stdin(Stdio::null())
-            // Stdout is reserved for the verdict.
-            .stdout(io::stderr())
+            .stdout(stdout)
+            .stderr(stderr)
             .process_group(0)
-            .spawn()
-            .map(Self)
+            .spawn()?;
+        Ok(Self { child, copied })
     }
 
     /// The exit status, once the command has ended.
     pub(super) fn status(&mut self) -> io::Result<Option<ExitStatus>> {
-        self.0.try_wait()
+        self.child.try_wait()
     }
 }
 
 impl Drop for ClientProcess {
     fn drop(&mut self) {
         // These fail only if the processes are already gone.
-        let _ = kill_process_group(Pid::from_child(&self.0), Signal::KILL);
-        let _ = self.0.wait();
+        let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+        let _ = self.child.wait();
+        let _ = self.copied.recv_timeout(OUTPUT_TIMEOUT);
     }
 }

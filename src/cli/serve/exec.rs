@@ -14,12 +14,13 @@ use super::{POLL, ServeArguments, Session, host, print_json};
 use crate::cli::exit::Failure;
 use crate::cli::interrupt::Interrupt;
 use crate::cli::{print, source};
+use crate::run::RedactedCommand;
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_model::event::Outcome;
 use tidegate_report::document::Document;
 use tidegate_report::{FORMAT, shell_word};
-use tidegate_scenario::{Commit, Scenario, Trigger};
+use tidegate_scenario::{Commit, Scenario, Trigger, redact_override, replay_note};
 use tidegate_sim::serve::Clock as _;
 
 /// How long the server may take to read what an exited command left in its sockets.
@@ -42,8 +43,8 @@ pub(super) fn exec(
         if !arguments.json {
             print::out(&judged.text())?;
         }
-        document.push(judged.banner(&replay(file, arguments)));
-        failed.extend((!judged.expected).then(|| replay(file, arguments)));
+        document.push(judged.banner(&replay(file, command, arguments)));
+        failed.extend((!judged.expected).then(|| replay(file, command, arguments)));
         runs.push(judged);
         if interrupt.signal().is_some() {
             break;
@@ -63,12 +64,16 @@ pub(super) fn exec(
             left: Some("the verdicts so far are on stdout".to_owned()),
         }),
         None if failed.is_empty() => Ok(()),
-        None => Err(Failure::Unexpected(format!(
-            "{} of {} scenarios failed. To reproduce:\n  {}",
-            failed.len(),
-            runs.len(),
-            failed.join("\n  ")
-        ))),
+        None => {
+            let replays = failed.join("\n  ");
+            let note = replay_note(&replays).map(|note| format!("\nnote: {note}"));
+            Err(Failure::Unexpected(format!(
+                "{} of {} scenarios failed. To reproduce:\n  {replays}{}",
+                failed.len(),
+                runs.len(),
+                note.unwrap_or_default()
+            )))
+        }
     };
     arguments.ci.conclude("serve", &document, outcome)
 }
@@ -176,19 +181,20 @@ async fn drain(session: &Session, uncommitted: Outcome) {
     }
 }
 
-/// The command line that repeats one scenario. The user's command may contain secrets, so it is left out.
-fn replay(file: &Path, arguments: &ServeArguments) -> String {
+/// The command line that repeats one scenario.
+fn replay(file: &Path, command: &str, arguments: &ServeArguments) -> String {
     let mut line = format!("tidegate serve{}", source::replay(Some(file)));
     line.extend(arguments.seed.map(|seed| format!(" --seed {seed}")));
     line.extend(
         arguments
             .set
             .iter()
-            .map(|set| format!(" --set {}", shell_word(set))),
+            .map(|set| format!(" --set {}", shell_word(&redact_override(set)))),
     );
     line.extend(
         (arguments.speed != 1_000).then(|| format!(" --speed {}", arguments.speed as f64 / 1e3)),
     );
     line.extend(arguments.expect.then_some(" --expect"));
-    format!("{line} --timeout {} --exec COMMAND", arguments.timeout)
+    let command = shell_word(RedactedCommand::new(command).line());
+    format!("{line} --timeout {} --exec {command}", arguments.timeout)
 }

@@ -195,7 +195,10 @@ impl Judged {
         let lines = &mut banner.lines;
         lines.extend(unmet.map(|line| Line::labelled(Tone::Bad, "unmet", line.as_str())));
         lines.extend(notes.map(|line| Line::note(line.as_str())));
-        lines.extend((!self.expected).then(|| Line::replay(replay)));
+        if !self.expected {
+            lines.push(Line::replay(replay));
+            lines.extend(tidegate_scenario::replay_note(replay).map(Line::note));
+        }
         banner
     }
 

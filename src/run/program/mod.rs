@@ -2,6 +2,8 @@
 
 mod process;
 mod protocol;
+mod redact;
+mod words;
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -11,12 +13,13 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use self::process::Child;
+pub(crate) use self::redact::RedactedCommand;
 use super::Cancel;
 use tidegate_core::seed::Seed;
 use tidegate_driver::load::publisher_settings;
 use tidegate_model::event::PublisherId;
 use tidegate_report::shell_word;
-use tidegate_scenario::{Commit, Publishers, Settings, redact_urls};
+use tidegate_scenario::{Commit, Publishers, Settings};
 use tidegate_sim::program::{Process, Program};
 
 /// Shims send connections to this address to the simulator. Without a shim, nothing listens there.
@@ -29,13 +32,12 @@ const PYTHON_SHIM: (&str, &str) = (
     "sitecustomize.py",
     include_str!("../../../shims/python/sitecustomize.py"),
 );
-/// Parts of the names of variables and options whose values are not recorded.
-const SECRET_NAMES: [&str; 5] = ["pass", "token", "secret", "key", "jwt"];
 
 /// The command of `--exec`.
 #[derive(Clone)]
 pub(crate) struct ShellCommand {
     line: String,
+    redacted: Arc<RedactedCommand>,
     shims: Arc<TempDir>,
     /// The wall time in which the program must become idle.
     timeout: Duration,
@@ -52,6 +54,7 @@ impl ShellCommand {
         }
         Ok(Self {
             line: line.to_owned(),
+            redacted: Arc::new(RedactedCommand::new(line)),
             shims: Arc::new(shims),
             timeout,
             shows_output: false,
@@ -71,9 +74,9 @@ impl ShellCommand {
         self
     }
 
-    /// The command line, without recognisable secrets.
+    /// The command line, with variables in place of its secrets.
     pub(crate) fn redacted(&self) -> String {
-        redact(&self.line)
+        self.redacted.line().to_owned()
     }
 
     /// The option that selects this command.
@@ -196,59 +199,4 @@ fn prepend(first: &OsStr, separator: &str, variable: &str) -> OsString {
         value.extend([separator.as_ref(), rest.as_os_str()]);
     }
     value
-}
-
-/// Hides credentials in URLs, and the values of `NAME=VALUE` and `--name VALUE` if the name suggests a secret.
-fn redact(line: &str) -> String {
-    let is_secret = |name: &str| {
-        let name = name.to_ascii_lowercase();
-        SECRET_NAMES.iter().any(|part| name.contains(part))
-    };
-    let (mut quote, mut follows_option) = (None, false);
-    let words = line.split(|c: char| {
-        match quote {
-            Some(open) if c == open => quote = None,
-            None if matches!(c, '"' | '\'') => quote = Some(c),
-            _ => {}
-        }
-        quote.is_none() && c == ' '
-    });
-    let words = words.map(|word| {
-        if word.is_empty() {
-            return String::new();
-        }
-        let is_option = word.starts_with('-') && !word.contains('=') && is_secret(word);
-        let is_value = std::mem::replace(&mut follows_option, is_option);
-        // A reference to a variable reveals nothing.
-        let reveals = |value: &str| !value.trim_start_matches('"').starts_with('$');
-        match word.split_once('=') {
-            _ if is_value && !word.starts_with('-') && reveals(word) => "REDACTED".to_owned(),
-            Some((name, value)) if is_secret(name) && !name.contains(' ') && reveals(value) => {
-                format!("{name}=REDACTED")
-            }
-            _ => redact_urls(word),
-        }
-    });
-    Vec::from_iter(words).join(" ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn recorded_command_hides_secrets() {
-        for (line, recorded) in [
-            ("node  publish.mjs 'a b'", "node  publish.mjs 'a b'"),
-            ("API_TOKEN='a b' node x", "API_TOKEN=REDACTED node x"),
-            ("x --password hunter2 -v", "x --password REDACTED -v"),
-            (
-                "x --nkey=SU1 --token \"$T\"",
-                "x --nkey=REDACTED --token \"$T\"",
-            ),
-        ] {
-            assert_eq!(redact(line), recorded);
-        }
-        assert!(!redact("x nats://user:hunter2@host:4222").contains("hunter2"));
-    }
 }

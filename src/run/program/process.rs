@@ -8,6 +8,7 @@ use std::io::{self, BufReader, ErrorKind, Read, Seek as _, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -15,8 +16,8 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use super::ShellCommand;
 use super::protocol::{self, Frame, VERSION};
+use super::{RedactedCommand, ShellCommand};
 use crate::Cancel;
 use tidegate_core::machine::Time;
 use tidegate_report::printable;
@@ -45,6 +46,7 @@ pub(super) struct Child {
     /// Its stdout and stderr.
     output: File,
     shows_output: bool,
+    redacted: Arc<RedactedCommand>,
     timeout: Duration,
     has_greeted: bool,
 }
@@ -84,6 +86,7 @@ impl Child {
             pipes: BufReader::new(pipes),
             output,
             shows_output: command.shows_output,
+            redacted: Arc::clone(&command.redacted),
             timeout: command.timeout,
             has_greeted: false,
         })
@@ -122,7 +125,12 @@ impl Child {
                 Some(Frame::Time(_)) => {
                     return Err(broken("TIME is repeated, or outside the range of RUN"));
                 }
-                Some(Frame::Output(output)) => {
+                Some(Frame::Output(mut output)) => {
+                    if let Output::Returned(call) = &mut output
+                        && let Some(error) = &mut call.error
+                    {
+                        *error = self.redacted.scrub(error);
+                    }
                     bytes += size_of::<Output>();
                     if let Output::Write(_, data) = &output {
                         bytes += data.len();
@@ -138,7 +146,7 @@ impl Child {
                     return Err(broken("the time in IDLE is not in the future"));
                 }
                 Some(Frame::Idle(state)) => break state,
-                Some(Frame::Escape(what)) => return Err(escaped(&what)),
+                Some(Frame::Escape(what)) => return Err(escaped(&self.redacted.scrub(&what))),
                 Some(Frame::Hello(_)) => {
                     return Err("the command started a second program; run only one".to_owned());
                 }
@@ -189,7 +197,7 @@ impl Child {
         let mut tail = vec![0; length.min(TAIL_BYTES) as usize];
         let start = length.saturating_sub(TAIL_BYTES);
         self.output.read_exact_at(&mut tail, start).ok()?;
-        let tail = String::from_utf8_lossy(&tail);
+        let tail = self.redacted.scrub(&String::from_utf8_lossy(&tail));
         // The frames of stack traces are indented.
         let is_message = |line: &&str| line.starts_with(|c: char| !c.is_whitespace());
         let mut lines = tail.lines().rev().filter(is_message);
@@ -224,7 +232,7 @@ impl Drop for Child {
         self.pipes.get_mut().kill();
         if self.shows_output && self.output.rewind().is_ok() {
             // Stdout is reserved for the result.
-            let _ = io::copy(&mut self.output, &mut io::stderr());
+            let _ = self.redacted.copy(&self.output, io::stderr());
         }
     }
 }

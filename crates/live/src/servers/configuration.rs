@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use tidegate_core::machine::Time;
-use tidegate_scenario::{DiskSettings, ServerSettings, Settings, Setup, SyncPolicy};
+use tidegate_scenario::{DiskSettings, SECRET_PREFIX, ServerSettings, Settings, Setup, SyncPolicy};
 
 /// Returns local server configuration for the
 /// [`SETTINGS_OF_REAL_SERVERS`](tidegate_scenario::SETTINGS_OF_REAL_SERVERS) that differ from their
@@ -39,6 +39,16 @@ pub(super) fn options(setup: Setup<'_>) -> Value {
         merge(&mut options, &nested);
     }
     options
+}
+
+/// The variables that stand for redacted settings, quoted. The server parses a variable as configuration, so it would
+/// otherwise read `1234` as a number and end `a;b` at the semicolon.
+pub(super) fn quoted_secrets() -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os().filter_map(|(name, value)| {
+        let name = name.into_string().ok()?;
+        let quoted = json!(value.to_str()?).to_string();
+        name.starts_with(SECRET_PREFIX).then_some((name, quoted))
+    })
 }
 
 fn keyed(server: &ServerSettings, disk: &DiskSettings) -> [(&'static str, Value); 9] {

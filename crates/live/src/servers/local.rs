@@ -223,6 +223,8 @@ impl LocalServers {
     ) -> Result<Self, StartError> {
         let directory = tempfile::Builder::new()
             .prefix("tidegate-")
+            // The servers' configuration may hold secrets.
+            .permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700))
             .tempdir()
             .map_err(|error| LiveError::system("cannot create a temporary directory", error))?;
         let count = deployment.count();

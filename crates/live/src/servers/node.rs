@@ -78,6 +78,7 @@ impl Node {
             .arg(binary)
             .arg(&folder)
             .arg(common)
+            .envs(super::configuration::quoted_secrets())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::{Map, Value, json};
 use tidegate_report::shell_word;
-use tidegate_scenario::{RunsIn, SETTINGS_OF_REAL_SERVERS, Scenario, StreamSettings};
+use tidegate_scenario::{RunsIn, SETTINGS_OF_REAL_SERVERS, Scenario, StreamSettings, replay_note};
 
 use super::problem::Problem;
 use super::search::Passed;
@@ -111,7 +111,12 @@ fn scenario(problem: &Problem, scenario: &Scenario) -> Result<String, StudyError
     take(&mut document["live"], |key| key == "monitor");
     document["only"] = json!({ "sim": simulated, "live": { "stream": stream } });
     prune(&mut document);
-    toml::to_string(&document).map_err(|error| StudyError::Environment(error.to_string()))
+    let text =
+        toml::to_string(&document).map_err(|error| StudyError::Environment(error.to_string()))?;
+    Ok(match replay_note(&text) {
+        Some(note) => format!("# Note: {note}.\n{text}"),
+        None => text,
+    })
 }
 
 /// The absolute path of the user's calibration, since the plan is saved in another folder.

@@ -1,0 +1,94 @@
+//! Splits a shell command into words, as far as redacting it requires.
+
+use std::ops::Range;
+
+/// A word of a command.
+#[derive(Debug, Default)]
+pub(super) struct Word {
+    /// Its place in the command.
+    pub(super) span: Range<usize>,
+    /// Its text without quotes. Expansions stay as they are written.
+    pub(super) value: String,
+    /// Whether the shell expands a part of it.
+    pub(super) expands: bool,
+    /// Whether it is the first word, or follows an operator such as `&&`.
+    pub(super) starts_command: bool,
+}
+
+/// The words of `line`. An unclosed quote or expansion extends to the end.
+pub(super) fn words(line: &str) -> Vec<Word> {
+    let mut words = Vec::new();
+    let (mut at, mut starts_command) = (0, true);
+    while let Some(c) = line[at..].chars().next() {
+        if line[at..].starts_with("\\\n") {
+            at += 2;
+        } else if is_separator(c) {
+            starts_command |= ";&|(\n".contains(c);
+            at += c.len_utf8();
+        } else {
+            let word = Word {
+                starts_command,
+                ..read_word(line, at)
+            };
+            (at, starts_command) = (word.span.end, false);
+            words.push(word);
+        }
+    }
+    words
+}
+
+fn is_separator(c: char) -> bool {
+    " \t\n;&|()<>".contains(c)
+}
+
+fn read_word(line: &str, start: usize) -> Word {
+    let mut word = Word {
+        span: start..line.len(),
+        ..Word::default()
+    };
+    let mut chars = line[start..].char_indices().peekable();
+    let mut quote = None;
+    while let Some((offset, c)) = chars.next() {
+        let next = chars.peek().map(|(_, next)| *next);
+        match (quote, c) {
+            (Some(open), _) if c == open => quote = None,
+            (Some('\''), _) => word.value.push(c),
+            (None, '\'' | '"') => quote = Some(c),
+            (_, '\\') if quote.is_none() || matches!(next, Some('"' | '\\' | '$' | '`' | '\n')) => {
+                chars.next();
+                word.value.extend(next.filter(|next| *next != '\n'));
+            }
+            (_, '$' | '`') => {
+                word.expands = true;
+                let rest = &line[start + offset..];
+                let length = expansion_length(rest);
+                word.value.push_str(&rest[..length]);
+                while chars.next_if(|(at, _)| *at < offset + length).is_some() {}
+            }
+            (None, _) if is_separator(c) => {
+                word.span.end = start + offset;
+                break;
+            }
+            _ => word.value.push(c),
+        }
+    }
+    word
+}
+
+/// The length of the `$(…)`, `${…}` or backquoted command at the start of `text`, or else of its `$`.
+fn expansion_length(text: &str) -> usize {
+    let (open, close) = match text.as_bytes() {
+        [b'`', ..] => return text[1..].find('`').map_or(text.len(), |end| end + 2),
+        [_, b'(', ..] => ('(', ')'),
+        [_, b'{', ..] => ('{', '}'),
+        _ => return 1,
+    };
+    let mut depth = 0;
+    for (at, c) in text.char_indices() {
+        depth += i32::from(c == open) - i32::from(c == close);
+        if c == close && depth == 0 {
+            return at + 1;
+        }
+    }
+    text.len()
+}
