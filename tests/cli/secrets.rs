@@ -131,6 +131,7 @@ fn no_command_writes_a_secret_setting() {
 fn no_error_quotes_a_secret() {
     for line in [
         "sim unquoted.toml",
+        "sim --set 'server.extra=token: MARKER'",
         "sim server.extra.jetstream.key=MARKER",
         "sim --set flow=0 --set server.extra.jetstream.key=MARKER",
         "sim --set \"server.extra={ a = { key = 'MARKER' }\"",

@@ -207,9 +207,6 @@ fn toml_entries(table: &Value) -> Vec<String> {
 
 /// Like [`redact_urls`], for one value from a user. It may lack the scheme, or have spaces in its password.
 pub(super) fn redact_value(text: &str) -> String {
-    if text.trim_start().starts_with(['{', '[']) && holds_secret(text) {
-        return HIDDEN.to_owned();
-    }
     let text = &redact_override(text);
     let Some((before, host)) = text.rsplit_once('@') else {
         return redact_urls(text);

@@ -9,6 +9,7 @@ use super::error::Problem;
 use super::format::LATEST;
 use super::only::ONLY;
 use super::path::KeyPath;
+use super::redact::holds_secret;
 use super::schema::{definition_name, settings_schema};
 use super::shown::shown;
 use tidegate_core::units::{BitRate, Bytes, Span};
@@ -476,6 +477,7 @@ fn found(value: &Value) -> String {
     match value {
         Value::Null => "nothing".to_owned(),
         Value::Bool(_) | Value::Number(_) => value.to_string(),
+        Value::String(text) if holds_secret(text) => "a string".to_owned(),
         Value::String(text) => format!("\"{}\"", shown(text)),
         Value::Array(_) => "a list".to_owned(),
         Value::Object(_) => "a table".to_owned(),

@@ -105,11 +105,12 @@ impl RedactedCommand {
             let assignment = assignment(&word.value);
             let replacement = match assignment {
                 _ if is_script => self.script(&word),
+                _ if is_secret_value(&previous, &word.value) => self.secret(&word.value, &word),
                 // A name in capitals is a variable wherever it stands, as in `docker run -e NAME=VALUE`.
                 Some((name, value)) if may_assign || name == name.to_ascii_uppercase() => {
                     self.assignment(name, value, &word)
                 }
-                _ => self.argument(&previous, &word),
+                _ => self.argument(&word),
             };
             if let Some(replacement) = replacement {
                 redacted.push_str(&line[copied..word.span.start]);
@@ -151,14 +152,9 @@ impl RedactedCommand {
         Some(format!("{name}={}", self.refer(variable, value)))
     }
 
-    /// Replaces a secret argument. `previous` is the word before it.
-    fn argument(&mut self, previous: &str, word: &Word) -> Option<String> {
+    /// Replaces the secret in an argument that stands alone, such as `--name=VALUE`.
+    fn argument(&mut self, word: &Word) -> Option<String> {
         let text = word.value.as_str();
-        let is_option = text.starts_with("--") || (text.starts_with('-') && text.len() == 2);
-        let is_value = previous.starts_with('-') && !previous.contains('=') && !is_option;
-        if is_value && is_secret_pair(previous, text) {
-            return self.secret(text, word);
-        }
         let is_name = |name: &str| {
             name.chars()
                 .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
@@ -245,6 +241,13 @@ impl RedactedCommand {
             }
         }
     }
+}
+
+/// Whether `word` is the value of the option `previous`, and a secret.
+fn is_secret_value(previous: &str, word: &str) -> bool {
+    let is_option = word.starts_with("--") || (word.starts_with('-') && word.len() == 2);
+    let takes_value = previous.starts_with('-') && !previous.contains('=');
+    takes_value && !is_option && is_secret_pair(previous, word)
 }
 
 /// The name and value of `NAME=VALUE`.
