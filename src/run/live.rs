@@ -14,10 +14,10 @@ use tidegate_core::seed::Seed;
 use tidegate_core::units::Bytes;
 use tidegate_driver::watch::{Observations, Observers};
 use tidegate_live::shard::{ShardResult, Sharding, SharedObserver};
-use tidegate_live::soak::{self, Interim};
+use tidegate_live::soak::{self, Bounding, Interim};
 use tidegate_live::{
     self as live, Ceilings, Connector, Deployment, Ended, Interrupts, LiveError, LiveOutcome,
-    LocalServers, ReadBack, Target as Streams, check_target,
+    LocalServers, ReadBack, Target as Streams, TargetStream, check_target,
 };
 use tidegate_model::event::{Event, Observer};
 use tidegate_observe::measure::{FloorRecorder, ThroughputFloor};
@@ -119,29 +119,26 @@ impl<'a> LiveRun<'a, '_> {
                 stream.placement = None;
             }
         }
-        if self.sharding.is_soak {
-            self.stream_limit = soak::bound(&mut settings, &self.scenario.settings);
-        }
+        let bounding = Bounding::new(&self.scenario.settings, self.local.is_none());
+        let bounding = self.sharding.is_soak.then_some(bounding);
         let required = Some(self.scenario.required_stream_settings());
         let study = self.options.repeated.then_some(self.scenario);
-        let prepared =
-            Streams::prepare_for(connector, &settings, required, study, &mut self.interrupts);
+        let prepared = Streams::prepare_for(
+            connector,
+            &settings,
+            required,
+            study,
+            bounding,
+            &mut self.interrupts,
+        );
         let streams = prepared.await?.map_err(|_| Error::Cancelled)?;
         if let Err(refused) = self.admit(&streams) {
             streams.remove().await?;
             return Err(refused);
         }
-        self.stream_limit = self.stream_limit.filter(|_| streams.created());
+        self.stream_limit = streams.soak_limit();
         if self.sharding.is_soak {
-            (self.options.log)(&match self.stream_limit {
-                Some(limit) => format!(
-                    "soak test: each stream keeps its last {}",
-                    byte_size(limit.0)
-                ),
-                None => {
-                    "soak test: the stream's own limits apply, or the whole load fits".to_owned()
-                }
-            });
+            (self.options.log)(&format!("soak test: {}", describe_bounds(&streams)));
         }
         let measured = self.measure(&streams).await;
         let cancelled = self.options.cancel.is_cancelled();
@@ -366,6 +363,20 @@ impl<'a> LiveRun<'a, '_> {
             is_soak: self.sharding.is_soak,
             stream_limit: self.stream_limit,
         }
+    }
+}
+
+/// Says what limits the size of a soak test's streams.
+fn describe_bounds(streams: &Streams) -> String {
+    match streams.soak_limit().map(|limit| byte_size(limit.0)) {
+        Some(limit) if streams.created() => format!("each stream keeps its last {limit}"),
+        Some(limit) => {
+            format!("each new stream keeps its last {limit}; existing streams are not changed")
+        }
+        None if streams.streams().iter().all(TargetStream::has_limits) => {
+            "the stream's own limits apply".to_owned()
+        }
+        None => "no limit is set on the stream's size".to_owned(),
     }
 }
 

@@ -5,6 +5,7 @@
 mod clusters;
 mod limits;
 mod secrets;
+mod storage;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -276,15 +277,23 @@ fn jwt(issuer: &KeyPair, subject: &KeyPair, claims: &Value) -> String {
 
 /// A server in operator mode, and the key of an account with JetStream.
 fn operator_mode() -> (Server, KeyPair) {
+    operator_mode_with(&json!({ "mem_storage": -1, "disk_storage": -1 }))
+}
+
+/// The same, with these JetStream limits in the account's JWT.
+fn operator_mode_with(jetstream: &Value) -> (Server, KeyPair) {
     let operator = KeyPair::new_operator();
     // JetStream needs a system account as well as the user's.
     let (account, system) = (KeyPair::new_account(), KeyPair::new_account());
     let of_operator = json!({ "type": "operator", "version": 2 });
     let of_operator = jwt(&operator, &operator, &of_operator);
-    let limits = json!({
+    let mut limits = json!({
         "subs": -1, "data": -1, "payload": -1, "imports": -1, "exports": -1, "wildcards": true,
-        "conn": -1, "leaf": -1, "mem_storage": -1, "disk_storage": -1,
+        "conn": -1, "leaf": -1,
     });
+    for (name, limit) in jetstream.as_object().unwrap() {
+        limits[name] = limit.clone();
+    }
     let plain = json!({ "type": "account", "version": 2 });
     let with_jetstream = json!({ "type": "account", "version": 2, "limits": limits });
     let config = format!(
@@ -306,18 +315,21 @@ fn user_jwt(account: &KeyPair, user: &KeyPair, bearer: bool) -> String {
     jwt(account, user, &claims)
 }
 
+fn credentials(jwt: &str, user: &KeyPair) -> String {
+    format!(
+        "-----BEGIN NATS USER JWT-----\n{jwt}\n------END NATS USER JWT------\n\n\
+         -----BEGIN USER NKEY SEED-----\n{}\n------END USER NKEY SEED------\n",
+        user.seed().unwrap()
+    )
+}
+
 #[test]
 fn credentials_file_authenticates_jwt_account() {
     let (server, account) = operator_mode();
     let user = KeyPair::new_user();
     let of_user = user_jwt(&account, &user, false);
     let creds = |user: &KeyPair| {
-        let text = format!(
-            "-----BEGIN NATS USER JWT-----\n{of_user}\n------END NATS USER JWT------\n\n\
-             -----BEGIN USER NKEY SEED-----\n{}\n------END USER NKEY SEED------\n",
-            user.seed().unwrap()
-        );
-        std::fs::write(server.path("user.creds"), text).unwrap();
+        std::fs::write(server.path("user.creds"), credentials(&of_user, user)).unwrap();
     };
     creds(&user);
     let done = server

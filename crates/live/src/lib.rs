@@ -12,6 +12,7 @@ mod run;
 mod servers;
 pub mod shard;
 pub mod soak;
+mod storage;
 mod streams;
 mod verification;
 

@@ -1,5 +1,6 @@
 //! One live run, from a prepared target to stream verification.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
@@ -18,6 +19,7 @@ use crate::monitoring::responses::StreamIdentity;
 use crate::servers::local::LocalServers;
 use crate::shard::{Feed, Generator, ShardResult, Sharding};
 use crate::soak::Dispatcher;
+use crate::storage::StorageWatch;
 use crate::streams::existing;
 use crate::streams::guard::check_non_destructive;
 use crate::streams::target::Target;
@@ -168,8 +170,20 @@ async fn execute(
         tokio::select! {
             biased;
             signal = interrupts.next() => return Ok(interrupted_outcome(target, signal)),
-            checked = check_account(scenario, target, options.say) => checked?,
+            checked = check_account(scenario, target) => checked?,
         }
+    }
+    let storage = if options.own_servers.is_some() {
+        StorageWatch::idle(target)
+    } else {
+        tokio::select! {
+            biased;
+            signal = interrupts.next() => return Ok(interrupted_outcome(target, signal)),
+            storage = StorageWatch::prepare(scenario, target, sharding.workers.is_some()) => storage?,
+        }
+    };
+    for note in storage.notes() {
+        (options.say)(&note);
     }
     // As in the simulator, publisher 0 connects to the leader. Otherwise chance placement would add a hop to some runs.
     if let (Some(servers), Some(stream)) = (options.own_servers, target.streams().first())
@@ -202,7 +216,11 @@ async fn execute(
     };
     let result = run_load(
         scenario,
-        (generator, cluster),
+        Prepared {
+            generator,
+            cluster,
+            storage: &storage,
+        },
         &verifier,
         &mut probes,
         observers,
@@ -227,6 +245,7 @@ async fn execute(
     }
     let removed = probes.remove(target).await;
     let mut outcome = result?;
+    outcome.notes.extend(storage.notes());
     // A failed cleanup does not invalidate the measurements.
     outcome.notes.extend(
         removed
@@ -247,10 +266,21 @@ pub fn block_on<T>(runtime: &Runtime, future: impl Future<Output = T>) -> T {
     output.expect("the future has completed")
 }
 
+/// The parts of a run that are set up before its load.
+struct Prepared<'a> {
+    generator: Generator,
+    cluster: Option<Cluster<'a>>,
+    storage: &'a StorageWatch<'a>,
+}
+
 /// Publishes with consumers, probes and faults running concurrently, then reads the stream back.
 async fn run_load(
     scenario: &Scenario,
-    (mut generator, cluster): (Generator, Option<Cluster<'_>>),
+    Prepared {
+        mut generator,
+        cluster,
+        storage,
+    }: Prepared<'_>,
     verifier: &Verifier<'_>,
     probes: &mut Probes,
     observers: &mut [&mut dyn Observer],
@@ -307,7 +337,17 @@ async fn run_load(
     let chaos = cluster
         .as_ref()
         .map(|cluster| Chaos::new(scenario.setup(), cluster, &world));
-    let lost = lost(target, options, chaos.as_ref(), sharding.is_soak);
+    let is_storage_low = Cell::new(false);
+    let lost = async {
+        tokio::select! {
+            biased;
+            lost = lost(target, options, chaos.as_ref(), sharding.is_soak) => lost,
+            low = storage.during_load() => {
+                is_storage_low.set(true);
+                low
+            }
+        }
+    };
     let live = settings.live.clone().unwrap_or_default();
     let monitor = Monitor::start(
         monitored(&live, options.own_servers),
@@ -391,6 +431,11 @@ async fn run_load(
             .collect();
     }
     if let Some(lost) = published.lost {
+        // The servers still respond, so the streams can be checked for other clients' messages.
+        if is_storage_low.get() {
+            hand_over();
+            guard_quickly(probed).await;
+        }
         return Err(lost);
     }
     let losses = world.history().lost_connections() + shards.lost_connections;
@@ -466,6 +511,7 @@ async fn run_load(
             None
         }
         settled = settling, if !published.aborted => Some(settled),
+        low = storage.after_load(), if !published.aborted => Some(Err(low)),
         else => None,
     };
     let consumed = consumers.finish().await;

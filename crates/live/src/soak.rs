@@ -4,9 +4,11 @@ use std::convert::Infallible;
 
 use tokio::sync::mpsc;
 
+use crate::connection::connect::Connection;
 use crate::generator::fleet::LiveWorld;
 use crate::monitoring::poll::Monitor;
 use crate::shard::{Feed, Snapshot};
+use crate::storage::room_per_stream;
 use crate::streams::guard::largest_load;
 use crate::verification::follower::Follower;
 use crate::verification::verify::ReadBack;
@@ -23,6 +25,11 @@ const FLOOR_FROM: Time = Time::from_secs(200);
 const FILE_BYTES: u64 = 1 << 30;
 const MEMORY_BYTES: u64 = 256 << 20;
 const MIN_STREAM_BYTES: u64 = 32 << 20;
+/// On existing servers, the streams take at most one in this many bytes of the free storage. That leaves room for
+/// other applications to grow during a long run, and to reserve storage for new streams.
+const FREE_STORAGE_DIVISOR: u64 = 3;
+/// A smaller stream could not hold one message of the default `max_payload`.
+const SMALLEST_USEFUL_BYTES: u64 = 1 << 20;
 
 /// The state of a run that has not ended.
 #[non_exhaustive]
@@ -52,24 +59,55 @@ pub fn floor_recorder(settings: &Settings) -> Option<FloorRecorder> {
         .then(FloorRecorder::default)
 }
 
-/// Limits the size of `streams` that nothing else limits, and returns the limit of each if it sets one.
-pub fn bound(streams: &mut [StreamSettings], settings: &Settings) -> Option<Bytes> {
+/// What decides the size of a soak test's streams.
+#[derive(Clone, Copy)]
+pub struct Bounding<'a> {
+    settings: &'a Settings,
+    is_shared: bool,
+}
+
+impl<'a> Bounding<'a> {
+    /// `is_shared` says whether other applications may use the servers.
+    pub const fn new(settings: &'a Settings, is_shared: bool) -> Self {
+        Self {
+            settings,
+            is_shared,
+        }
+    }
+
+    /// The `max_bytes` for each of `streams`, unless something else limits them.
+    pub(crate) async fn limit(
+        self,
+        connection: &Connection,
+        streams: &[StreamSettings],
+    ) -> Option<Bytes> {
+        let room = if self.is_shared {
+            room_per_stream(connection, self.settings, streams).await
+        } else {
+            None
+        };
+        stream_limit(self.settings, room)
+    }
+}
+
+/// The `max_bytes` for each stream, given the `room` that the free storage has for each.
+fn stream_limit(settings: &Settings, room: Option<u64>) -> Option<Bytes> {
     let stream = &settings.stream;
     let total = match stream.storage == Storage::Memory {
         true => MEMORY_BYTES,
         false => FILE_BYTES,
     };
-    let limit = (total / u64::from(stream.count)).max(MIN_STREAM_BYTES);
+    let mut limit = (total / u64::from(stream.count)).max(MIN_STREAM_BYTES);
+    if let Some(room) = room {
+        limit = limit.min(room / FREE_STORAGE_DIVISOR);
+    }
     let is_bounded = stream.max_bytes.is_some()
         || stream.max_messages.is_some()
         || stream.max_age.is_some_and(|age| age.0 > Time::ZERO)
         || largest_load(settings).is_some_and(|(_, bytes)| bytes <= limit as f64);
     // A full stream that discards new messages would end the load.
-    if is_bounded || stream.discard == Discard::New {
+    if is_bounded || stream.discard == Discard::New || limit < SMALLEST_USEFUL_BYTES {
         return None;
-    }
-    for stream in streams {
-        stream.max_bytes = Some(Bytes(limit));
     }
     Some(Bytes(limit))
 }
@@ -169,10 +207,8 @@ mod tests {
         ] {
             let text = format!("[[publishers]]\ncount = 4\nbatches = 0\nstop = '2h'\n{text}");
             let settings = Scenario::parse("soak.toml", &text).unwrap().settings;
-            let mut streams = settings.streams_of_run();
-            let limit = bound(&mut streams, &settings);
+            let limit = stream_limit(&settings, None);
             assert_eq!(limit.map(|limit| limit.0 >> 20), mebibytes, "{text}");
-            assert!(streams.iter().all(|stream| stream.max_bytes == limit));
         }
     }
 }

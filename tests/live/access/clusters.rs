@@ -13,7 +13,7 @@ const INFO: &str = "STREAM.INFO.TIDEGATE";
 
 impl Server {
     /// The URL of the `cluster` or `monitoring` listener.
-    fn listener(&self, kind: &str) -> String {
+    pub(super) fn listener(&self, kind: &str) -> String {
         let read = || {
             let mut files = self
                 .folder
@@ -47,7 +47,7 @@ fn member(name: &str, routes: &[String], advertise: bool) -> String {
 
 /// Starts the unadvertised JetStream servers n0, n1 and n2, without waiting for a leader. JetStream
 /// requires a route, so the first gets one to the `unused` address.
-fn cluster(unused: &str, config: &str) -> [Server; 3] {
+pub(super) fn cluster(unused: &str, config: &str) -> [Server; 3] {
     let mut routes = vec![format!("nats://{unused}")];
     ["n0", "n1", "n2"].map(|name| {
         let server = Server::start(folder(), &(member(name, &routes, false) + config));

@@ -51,7 +51,7 @@ pub struct Connector {
     token: Option<String>,
     inbox_prefix: String,
     /// Whether a stream may be created only if the user may also delete it.
-    pub(super) requires_cleanup: bool,
+    pub(crate) requires_cleanup: bool,
     shared: Arc<Shared>,
     proxies: Option<Arc<ProxyAddresses>>,
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 
 use super::server_errors::publish_denial;
@@ -13,7 +13,7 @@ use crate::error::{LiveError, advice, clean};
 use crate::streams::ownership;
 use crate::streams::target::Target;
 use tidegate_model::nats::header::{BATCH_COMMIT, BATCH_ID, BATCH_SEQUENCE, Headers};
-use tidegate_scenario::{AckPolicy, Arrival, ClientKind, Commit, Publishers, Scenario, Settings};
+use tidegate_scenario::{AckPolicy, ClientKind, Commit, Publishers, Scenario, Settings};
 
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The length of the NUID that identifies an atomic batch.
@@ -21,12 +21,8 @@ const BATCH_ID_BYTES: usize = 22;
 /// The header block of a message that every stream rejects, since no stream name contains a dot.
 const NEVER_STORED: &str = "NATS/1.0\r\nNats-Expected-Stream: tidegate.preflight\r\n\r\n";
 
-/// Checks the owners of all subjects, publish permissions, subscriptions and storage. Warnings go to `warn`.
-pub(crate) async fn check_account(
-    scenario: &Scenario,
-    target: &Target,
-    warn: fn(&str),
-) -> Result<(), LiveError> {
+/// Checks the owners of all subjects, publish permissions and subscriptions.
+pub(crate) async fn check_account(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
     check_inboxes(scenario, target).await?;
     let streams: Vec<_> = target.streams().iter().map(|it| &it.config).collect();
     let (connector, connection) = (target.connector(), target.connection());
@@ -35,7 +31,6 @@ pub(crate) async fn check_account(
     {
         return Err(refuse(scenario, why));
     }
-    check_storage(scenario, target, warn).await?;
     check_consumer_acks(&scenario.settings, target).await?;
     check_subjects(&scenario.settings, target).await
 }
@@ -118,7 +113,7 @@ pub(crate) fn explain_limit(stream: &str, error: LiveError) -> LiveError {
 }
 
 /// The largest message on the wire, including the headers that the client adds.
-fn largest_message(group: &Publishers) -> u64 {
+pub(crate) fn largest_message(group: &Publishers) -> u64 {
     let message = group.largest_message().0;
     if !group.client.is_atomic() {
         return message;
@@ -251,121 +246,9 @@ async fn trial(target: &Target, frames: &str) -> Option<String> {
     tokio::time::timeout(TRIAL_TIMEOUT, exchange).await.ok()?
 }
 
-/// Refuses a load that would exhaust the account's storage, which stops all of its streams.
-async fn check_storage(
-    scenario: &Scenario,
-    target: &Target,
-    warn: fn(&str),
-) -> Result<(), LiveError> {
-    let settings = &scenario.settings;
-    let connection = target.connection();
-    let request = async |subject: &str| {
-        let subject = format!("{}.{subject}", connection.api_prefix);
-        connection
-            .optional_request(&subject, &json!({}))
-            .await
-            .and_then(Result::ok)
-            .unwrap_or_default()
-    };
-    let stream = request(&format!("STREAM.INFO.{}", target.first_stream())).await;
-    let config = &stream["config"];
-    // The server reserves max_bytes when it creates a stream.
-    if config["max_bytes"].as_i64() > Some(0) {
-        return Ok(());
-    }
-    let Some(free) = free_bytes(&request("INFO").await, config) else {
-        return Ok(());
-    };
-    let stored = settings
-        .publishers
-        .iter()
-        .filter(|group| !group.outside_stream);
-    let planned: Option<f64> = stored.map(planned_bytes).sum();
-    let keeps_everything = config["retention"] == "limits"
-        && ["max_msgs", "max_msgs_per_subject", "max_age"]
-            .iter()
-            .all(|limit| config[limit].as_i64() <= Some(0));
-    let is_allowed = settings
-        .live
-        .as_ref()
-        .is_some_and(|live| live.allow_destructive);
-    match planned {
-        Some(planned) if planned <= free as f64 => {}
-        Some(planned) if keeps_everything && !is_allowed => {
-            return Err(refuse(
-                scenario,
-                format!(
-                    "stream.max_bytes: the run would store about {planned:.0} bytes, but the account has \
-                 room for {free}; set stream.max_bytes, publish less, or set \
-                 live.allow_destructive to fill the account"
-                ),
-            ));
-        }
-        _ => warn(&format!(
-            "the account has room for {free} bytes, and this run may fill it; set \
-             stream.max_bytes to prevent that"
-        )),
-    }
-    Ok(())
-}
-
-/// The bytes per replica that the account's limit leaves for a stream, or `None` without a limit.
-fn free_bytes(account: &Value, config: &Value) -> Option<u64> {
-    let replicas = config["num_replicas"].as_u64()?.max(1);
-    let kind = if config["storage"] == "memory" {
-        "memory"
-    } else {
-        "storage"
-    };
-    // Usage counts every replica. So does an account-wide limit, but not that of a tier.
-    let (usage, scale) = account["tiers"]
-        .get(format!("R{replicas}"))
-        .map_or((account, 1), |tier| (tier, replicas));
-    let limit = usage["limits"][format!("max_{kind}")]
-        .as_u64()?
-        .saturating_mul(scale);
-    Some(limit.saturating_sub(usage[kind].as_u64()?) / replicas)
-}
-
-/// A low estimate of the bytes that a group stores, if its settings determine the message count.
-fn planned_bytes(group: &Publishers) -> Option<f64> {
-    /// What a memory store adds to each message. A file store adds more.
-    const OVERHEAD: u64 = 16;
-    let counted = (group.batches > 0).then(|| f64::from(group.messages) * f64::from(group.batches));
-    let is_steady =
-        group.arrival != Arrival::Closed && group.rates.is_empty() && group.on_for.is_none();
-    let messages = match group.stop {
-        _ if group.moments.is_some() => return None,
-        None => counted?,
-        Some(stop) => {
-            let seconds = stop.0.since(group.start.0).as_nanos() as f64 / 1e9;
-            (group.rate_per_second.filter(|_| is_steady)? * seconds)
-                .min(counted.unwrap_or(f64::MAX))
-        }
-    };
-    Some(f64::from(group.count) * messages * (group.payload.smallest().0 + OVERHEAD) as f64)
-}
-
 fn refuse(scenario: &Scenario, message: String) -> LiveError {
     LiveError::Scenario {
         file: scenario.file.clone(),
         message,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn replicas_share_an_account_limit_but_not_a_tier_limit() {
-        let usage = json!({ "storage": 300, "memory": 0, "limits": { "max_storage": 900, "max_memory": -1 } });
-        let config = |storage| json!({ "num_replicas": 3, "storage": storage });
-        assert_eq!(free_bytes(&usage, &config("file")), Some(200));
-        assert_eq!(free_bytes(&usage, &config("memory")), None);
-        assert_eq!(
-            free_bytes(&json!({ "tiers": { "R3": usage } }), &config("file")),
-            Some(800)
-        );
     }
 }

@@ -66,7 +66,7 @@ pub(crate) struct Published {
     pub(crate) failures: Vec<PublisherFailure>,
     /// CPU usage of the publishing thread.
     pub(crate) spent: CpuUsage,
-    /// Set if publishing ended because the servers were lost.
+    /// Set if publishing ended because the servers were lost, or their storage ran low.
     pub(crate) lost: Option<LiveError>,
     /// Some publishers fell back from raw connections to async-nats.
     pub(crate) used_fallback: bool,

@@ -18,7 +18,9 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::MissedTickBehavior;
 
 use crate::generator::clock::Clock;
-use crate::monitoring::responses::{MonitorResponses, Page, StreamIdentity, find_in_page, lags_of};
+use crate::monitoring::responses::{
+    MonitorResponses, Page, StreamIdentity, body, find_in_page, lags_of,
+};
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
 use tidegate_observe::measure::{ServerFigures, ServerSeries};
@@ -282,7 +284,7 @@ fn figures(
 }
 
 /// A resolved monitoring endpoint.
-struct Endpoint<'a> {
+pub(crate) struct Endpoint<'a> {
     authority: &'a str,
     base: &'a str,
     addresses: Vec<SocketAddr>,
@@ -295,7 +297,7 @@ impl<'a> Endpoint<'a> {
     ///
     /// # Errors
     /// Fails if the URL is invalid or the lookup fails or times out.
-    async fn find(url: &'a str) -> Result<Self, String> {
+    pub(crate) async fn find(url: &'a str) -> Result<Self, String> {
         let (authority, base) = parts(url).ok_or("invalid URL")?;
         let lookup = tokio::time::timeout(LOOKUP, lookup_host(authority)).await;
         let found = lookup.map_err(|_| "DNS lookup timed out")?;
@@ -306,6 +308,19 @@ impl<'a> Endpoint<'a> {
             addresses: found.collect(),
             jsz_offset: Cell::new(0),
         })
+    }
+
+    /// Reads `/varz`.
+    ///
+    /// # Errors
+    /// Fails unless the server responds with JSON in time.
+    pub(crate) async fn varz(&self) -> Result<serde_json::Value, String> {
+        let response = tokio::time::timeout(TIMEOUT, get(self, "varz")).await;
+        let response = response
+            .map_err(|_| "timed out")?
+            .map_err(|error| error.to_string())?;
+        let json = body(&response).map_err(|error| error.to_string())?;
+        serde_json::from_slice(json).map_err(|error| error.to_string())
     }
 }
 

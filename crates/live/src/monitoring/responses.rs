@@ -284,7 +284,7 @@ fn read_object<T: DeserializeOwned>(answer: Option<&[u8]>) -> Option<T> {
 }
 
 /// Returns the body of an HTTP 200 response.
-fn body(answer: &[u8]) -> Result<&[u8], NoAnswers> {
+pub(super) fn body(answer: &[u8]) -> Result<&[u8], NoAnswers> {
     let mut headers = [httparse::EMPTY_HEADER; 32];
     let mut head = httparse::Response::new(&mut headers);
     match head.parse(answer) {

@@ -167,7 +167,10 @@ impl Generator {
                     }
                 }
                 () = shards.finished() => break,
-                error = &mut lost => (published.lost, published.aborted) = (Some(error), true),
+                error = &mut lost => {
+                    shards.send(Command::Abort);
+                    (published.lost, published.aborted) = (Some(error), true);
+                }
                 never = world.flush_periodically() => match never {},
             }
         }

@@ -18,7 +18,7 @@ const REMOVING: [&str; 3] = [ROLLUP, SCHEDULE, SCHEDULE_NEXT];
 const LIMITS: [&str; 2] = ["max_msgs", "max_bytes"];
 const SUBJECT_LIMIT: &str = "max_msgs_per_subject";
 /// What a file store, the batch headers and the digits in a subject add to a message, at most.
-const OVERHEAD_BYTES: f64 = 192.0;
+const OVERHEAD_BYTES: u64 = 192;
 
 /// How publishing may remove messages from a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -150,11 +150,21 @@ fn filling(stream: &TargetStream, settings: &Settings) -> Option<(String, String
 
 /// An upper estimate of the messages and bytes that one stream receives, if the settings bound them.
 pub(crate) fn largest_load(settings: &Settings) -> Option<(f64, f64)> {
+    largest_load_of(settings, |group| {
+        group.largest_message().0 + group.subject.len() as u64 + OVERHEAD_BYTES
+    })
+}
+
+/// Like [`largest_load`], given the most bytes that a message of each group takes in the stream.
+pub(crate) fn largest_load_of(
+    settings: &Settings,
+    stored_size: impl Fn(&Publishers) -> u64,
+) -> Option<(f64, f64)> {
     let seconds = |span: Span| span.0.as_nanos() as f64 / 1e9;
     let (mut messages, mut bytes, mut end) = (0.0, 0.0, 0.0_f64);
     let mut add = |count: f64, size: u64| {
         messages += count;
-        bytes += count * (size as f64 + OVERHEAD_BYTES);
+        bytes += count * size as f64;
     };
     for group in &settings.publishers {
         let stop = group.stop.map_or_else(
@@ -165,8 +175,7 @@ pub(crate) fn largest_load(settings: &Settings) -> Option<(f64, f64)> {
         if !group.outside_stream {
             let each = most_messages(group, stop - seconds(group.start))?;
             let publishers = group.count.div_ceil(settings.stream.count);
-            let size = group.largest_message().0 + group.subject.len() as u64;
-            add(each * f64::from(publishers), size);
+            add(each * f64::from(publishers), stored_size(group));
         }
     }
     let probes = settings.probes.iter();
@@ -174,7 +183,7 @@ pub(crate) fn largest_load(settings: &Settings) -> Option<(f64, f64)> {
         let stop = probe.stop.map_or(end, seconds);
         add(
             (stop / seconds(probe.every)).ceil(),
-            PROBE_PAYLOAD_BYTES.into(),
+            u64::from(PROBE_PAYLOAD_BYTES) + OVERHEAD_BYTES,
         );
     }
     Some((messages, bytes))
@@ -183,12 +192,15 @@ pub(crate) fn largest_load(settings: &Settings) -> Option<(f64, f64)> {
 /// The most messages that one publisher of `group` sends in `seconds`, if a count or a rate limits them.
 fn most_messages(group: &Publishers, seconds: f64) -> Option<f64> {
     let counted = (group.batches > 0).then(|| f64::from(group.messages) * f64::from(group.batches));
+    let paced = fastest_rate(group).map(|rate| (rate * seconds).ceil() + f64::from(group.burst));
+    counted.into_iter().chain(paced).reduce(f64::min)
+}
+
+/// The highest rate of one publisher of `group` in messages per second, if a rate limits it.
+pub(crate) fn fastest_rate(group: &Publishers) -> Option<f64> {
     let rates = group.rates.iter().map(|change| change.per_second);
     let fastest = rates.chain(group.rate_per_second).reduce(f64::max);
-    let paced = fastest
-        .filter(|_| matches!(group.arrival, Arrival::Constant | Arrival::Poisson))
-        .map(|rate| (rate * seconds).ceil() + f64::from(group.burst));
-    counted.into_iter().chain(paced).reduce(f64::min)
+    fastest.filter(|_| matches!(group.arrival, Arrival::Constant | Arrival::Poisson))
 }
 
 #[cfg(test)]

@@ -13,9 +13,11 @@ use crate::connection::connect::{Connection, Connector};
 use crate::connection::preflight::{check_cleanup, explain_limit};
 use crate::error::{LiveError, clean};
 use crate::interrupt::Interrupts;
+use crate::soak::Bounding;
 use crate::streams::existing::compare;
 use crate::streams::guard::Removal;
 use crate::streams::leftover::is_leftover;
+use tidegate_core::units::Bytes;
 use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_scenario::{Scenario, StreamSettings};
 
@@ -47,6 +49,7 @@ pub struct Target {
     owner: String,
     presence: Option<Subscriber>,
     runs: AtomicU64,
+    soak_limit: Option<Bytes>,
 }
 
 /// One stream of a run.
@@ -65,6 +68,8 @@ pub struct TargetStream {
     pub(crate) state: Value,
     /// The name of the server that led it then.
     pub(crate) leader: Option<String>,
+    /// Where its replicas were then.
+    pub(crate) cluster: Value,
 }
 
 impl TargetStream {
@@ -96,8 +101,16 @@ impl TargetStream {
             },
             config: info["config"].clone(),
             state: info["state"].clone(),
+            cluster: info["cluster"].clone(),
             leader: info["cluster"]["leader"].as_str().map(str::to_owned),
         }
+    }
+
+    /// Whether a limit on its size, messages or age is set.
+    pub fn has_limits(&self) -> bool {
+        ["max_bytes", "max_msgs", "max_msgs_per_subject", "max_age"]
+            .iter()
+            .any(|setting| self.limit(setting).is_some())
     }
 
     pub(crate) fn is_work_queue(&self) -> bool {
@@ -158,11 +171,12 @@ impl Target {
         required: Option<Vec<String>>,
         interrupts: &mut Interrupts,
     ) -> Result<Result<Self, u8>, LiveError> {
-        Self::prepare_for(connector, streams, required, None, interrupts).await
+        Self::prepare_for(connector, streams, required, None, None, interrupts).await
     }
 
     /// Like [`Target::prepare_matching`]. If the run belongs to a `study`, it first deletes the streams that a
-    /// killed study left behind, and marks its own so that a later one can do the same.
+    /// killed study left behind, and marks its own so that a later one can do the same. In a `soak` test, it
+    /// limits the size of the streams that it creates.
     ///
     /// # Errors
     /// See [`Target::prepare_unless_interrupted`].
@@ -171,6 +185,7 @@ impl Target {
         streams: &[StreamSettings],
         required: Option<Vec<String>>,
         study: Option<&Scenario>,
+        soak: Option<Bounding<'_>>,
         interrupts: &mut Interrupts,
     ) -> Result<Result<Self, u8>, LiveError> {
         let connecting = async {
@@ -180,6 +195,9 @@ impl Target {
                 target.remove_leftovers(streams, scenario).await?;
                 let presence = target.connection.client.subscribe(target.owner.clone());
                 target.presence = presence.await.ok();
+            }
+            if let Some(soak) = soak {
+                target.soak_limit = soak.limit(&target.connection, streams).await;
             }
             Ok::<_, LiveError>(target)
         };
@@ -267,6 +285,7 @@ impl Target {
             owner: connection.client.new_inbox(),
             presence: None,
             runs: AtomicU64::new(0),
+            soak_limit: None,
             connector,
             connection,
             streams: Vec::new(),
@@ -285,7 +304,11 @@ impl Target {
             if stop.get() {
                 break;
             }
-            let stream = self.create_stream(settings).await?;
+            let settings = StreamSettings {
+                max_bytes: self.soak_limit.or(settings.max_bytes),
+                ..settings.clone()
+            };
+            let stream = self.create_stream(&settings).await?;
             self.streams.push(stream);
         }
         Ok(())
@@ -373,6 +396,12 @@ impl Target {
     /// Whether this run created all of the streams.
     pub fn created(&self) -> bool {
         self.streams.iter().all(|stream| stream.created)
+    }
+
+    /// The `max_bytes` that a soak test gave the streams that it created.
+    pub fn soak_limit(&self) -> Option<Bytes> {
+        self.soak_limit
+            .filter(|_| self.created_streams().next().is_some())
     }
 
     /// Why the streams that the run created should not be deleted: they may hold other clients' messages.
