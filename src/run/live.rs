@@ -143,7 +143,10 @@ impl<'a> LiveRun<'a, '_> {
         let measured = self.measure(&streams).await;
         let cancelled = self.options.cancel.is_cancelled();
         let aborted = cancelled || measured.is_err();
-        if self.options.keep_streams
+        // Streams that never received a message would only hold on to their reservations.
+        let is_refused =
+            matches!(measured, Err(LiveError::Scenario { .. })) && self.result.is_none();
+        if (self.options.keep_streams && !is_refused)
             || streams.keep_reason().is_some()
             || (aborted && self.local.is_some())
         {

@@ -383,7 +383,9 @@ fn reports_rejections_from_full_store() {
         );
         let sandbox = Sandbox::with(&[("a.toml", &text.replace("64B", "4KiB"))]);
         let url = servers.urls()[0].as_str();
-        let done = live(&sandbox, &["--servers", url, "--json"]);
+        live(&sandbox, &["--servers", url]).expect(2);
+        let filling = "live.allow_destructive=true";
+        let done = live(&sandbox, &["--servers", url, "--json", "--set", filling]);
         if done.code == Some(0) {
             return false;
         }

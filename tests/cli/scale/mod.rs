@@ -250,6 +250,21 @@ fn three_workers_drive_a_replicated_stream() {
 }
 
 #[test]
+fn workers_stop_before_storage_runs_out() {
+    let pool = Pool::new();
+    let server = crate::common::servers::local_server_with("jetstream { max_mem: 64MiB }");
+    let target = servers(&server);
+    let _worker = pool.worker("a", &target);
+    let load = "--rate 200 --duration 5m --size 64KiB --flow 4 --storage memory --set stream.retention=workqueue";
+    let mut command = pool.start(&format!("live {load} --json --workers 1 {target}"));
+    let result = command.wait().expect(3).document();
+    let notes = result["notes"].to_string();
+    assert!(notes.contains("stopped before storage ran out"), "{notes}");
+    assert!(!result["totals"]["errors"].to_string().contains("10023"));
+    assert_eq!(streams(&server), 0);
+}
+
+#[test]
 fn a_lost_worker_makes_a_live_run_partial() {
     let pool = Pool::new();
     let target = servers(&pool.control);

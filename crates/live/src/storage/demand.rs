@@ -16,6 +16,8 @@ const FILE_OVERHEAD: u64 = 34;
 /// streams and replicas. Both are meant to be too high. If a run is faster, the watch uses what it measures.
 const UNPACED_MESSAGES_PER_SECOND: f64 = 2e6;
 const UNPACED_BYTES_PER_SECOND: f64 = (1_u64 << 30) as f64;
+/// The speed at which such a load is expected to run at least, which matters if the time limit ends it.
+const SLOW_BYTES_PER_SECOND: f64 = 10e6;
 /// The default size of a stream's ingest queue (`streamDefaultMaxQueueBytes`). A server drops what exceeds it.
 const INGEST_QUEUE_BYTES: f64 = (128_u64 << 20) as f64;
 /// The default of `in_flight`.
@@ -48,6 +50,7 @@ impl Demand {
             limit.unwrap_or(f64::INFINITY)
         };
         let (max_age, per_subject) = (limit("max_age") / 1e9, limit("max_msgs_per_subject"));
+        let time_limit = settings.time_limit.0.as_nanos() as f64 / 1e9;
         let overhead = match stream.kind {
             Kind::Memory => MEMORY_OVERHEAD,
             Kind::File => FILE_OVERHEAD,
@@ -67,7 +70,12 @@ impl Demand {
             largest_record = largest_record.max(largest);
             smallest_record = smallest_record.min(smallest);
             subjects += publishers * f64::from(group.subjects);
-            let messages = publishers * fewest_messages(group, max_age).unwrap_or(0.0);
+            let each = fewest_messages(group, max_age).unwrap_or(0.0);
+            let in_time = match fastest_rate(group) {
+                Some(rate) => publishers * rate * time_limit,
+                None => SLOW_BYTES_PER_SECOND / smallest * time_limit,
+            };
+            let messages = (publishers * each).min(in_time);
             least += messages.min(per_subject) * smallest;
             in_flight += publishers * window(group) * largest;
             match fastest_rate(group) {
