@@ -252,7 +252,7 @@ fn three_workers_drive_a_replicated_stream() {
 #[test]
 fn workers_stop_before_storage_runs_out() {
     let pool = Pool::new();
-    let server = crate::common::servers::local_server_with("jetstream { max_mem: 64MiB }");
+    let server = local_server_with("jetstream { max_mem: 64MiB }");
     let target = servers(&server);
     let _worker = pool.worker("a", &target);
     let load = "--rate 200 --duration 5m --size 64KiB --flow 4 --storage memory --set stream.retention=workqueue";
@@ -261,7 +261,7 @@ fn workers_stop_before_storage_runs_out() {
     let notes = result["notes"].to_string();
     assert!(notes.contains("stopped before storage ran out"), "{notes}");
     assert!(!result["totals"]["errors"].to_string().contains("10023"));
-    assert_eq!(streams(&server), 0);
+    assert_eq!(streams(&server), Value::Null);
 }
 
 #[test]

@@ -308,7 +308,7 @@ impl<'a> StorageWatch<'a> {
             }
         };
         stream::iter(0..self.demands.len())
-            .for_each_concurrent(CONCURRENT_CALLS, |index| read(index))
+            .for_each_concurrent(CONCURRENT_CALLS, read)
             .await;
     }
 
