@@ -123,7 +123,7 @@ fn capacity_names_server_errors() {
     let servers = LocalServers::start(1, &options).unwrap();
     let url = &servers.urls()[0];
     let done = run(&format!(
-        "capacity --servers {url} --repeats 1 --duration 200ms"
+        "capacity --servers {url} --repeats 1 --duration 200ms --set live.allow_destructive=true"
     ));
     assert!(
         done.out.contains("error 10023 (insufficient resources)"),

@@ -482,6 +482,7 @@ mod tests {
             let settings = Scenario::parse("test.toml", &text).unwrap().settings;
             let stream = TargetStream {
                 leader: None,
+                cluster: serde_json::Value::Null,
                 name: String::new(),
                 created: true,
                 last_sequence: 0,
