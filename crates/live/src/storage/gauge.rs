@@ -76,12 +76,13 @@ impl Gauge {
     /// Adds a reading. The run's streams must not have been read before the pool, or their growth would be taken
     /// for that of others.
     pub(super) fn record(&mut self, at: f64, pool: Pool, share: Share) {
-        while self.samples.len() > 1 && self.samples[1].at < at - HISTORY_SECONDS {
+        let since = at - HISTORY_SECONDS;
+        while self.samples.len() > 1 && self.samples[1].at < since - self.delays.usage_lag {
             self.samples.pop_front();
         }
         (self.growth, self.growth_of_others) = (0.0, 0.0);
         let mut reported = 0;
-        for sample in &self.samples {
+        for sample in self.samples.iter().filter(|sample| sample.at >= since) {
             // The usage in `sample` is sure to include only what the run had stored some time before.
             while (self.samples.get(reported + 1))
                 .is_some_and(|next| next.at < sample.at - self.delays.usage_lag)
@@ -107,7 +108,12 @@ impl Gauge {
         let age = (at - self.read_at).max(0.0);
         let rate = self.share.bytes_per_second.max(SPEEDUP * self.growth);
         let own = rate * (age + self.delays.reaction) + self.share.in_flight;
-        let others = self.growth_of_others * (age + self.delays.reaction + CLEANUP_SECONDS);
+        let mut rate_of_others = self.growth_of_others;
+        // That is a low estimate. If the load may not fit anyway, all growth beyond its expected rate counts.
+        if self.share.remaining > self.pool.free() {
+            rate_of_others = rate_of_others.max(self.growth - self.share.bytes_per_second);
+        }
+        let others = rate_of_others * (age + self.delays.reaction + CLEANUP_SECONDS);
         self.reserve + own.min(self.share.remaining) + others
     }
 
