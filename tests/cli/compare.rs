@@ -114,8 +114,16 @@ fn compares_with_released_studies() {
             include_str!("../released/8512c1e/capacity.json"),
         ),
         ("sweep.json", include_str!("../released/8512c1e/sweep.json")),
+        (
+            "cluster.json",
+            include_str!("../released/c8044f4/capacity.json"),
+        ),
     ]);
-    for same in ["old old/capacity.json", "sweep.json sweep.json"] {
+    for same in [
+        "old old/capacity.json",
+        "sweep.json sweep.json",
+        "cluster.json cluster.json",
+    ] {
         assert!(run(&sandbox, &format!("compare {same} --strict"), 0).starts_with("SAME"));
     }
     run(

@@ -1,10 +1,14 @@
 //! Files that a release wrote or shipped keep their meaning. The fixtures are never edited.
 
+use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::process::Command;
 
 use serde_json::Value;
+use tidegate::{HuntReport, InputError, RunReport, Scenario};
 use tidegate_report::ResultFile;
+
+use crate::sandbox::Sandbox;
 
 const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/1dbc15f");
 const RESULTS: [&str; 5] = [
@@ -13,6 +17,12 @@ const RESULTS: [&str; 5] = [
     "seeds.json",
     "../8512c1e/sim.json",
     "../8512c1e/live.json",
+];
+/// Results with scenario keys that only a [`RunReport`] can hold.
+const EXTENDED_RESULTS: [&str; 3] = [
+    "../c8044f4/sim.json",
+    "../c8044f4/live.json",
+    "../c8044f4/checkpoint.json",
 ];
 /// Format 2 scenarios whose trace was wrong in 0.1.1, with their corrected hashes. The changelog gives the reasons.
 const CORRECTED: [(&str, &str); 6] = [
@@ -77,12 +87,19 @@ fn released_scenarios_keep_their_hashes_and_exit_codes() {
 
 #[test]
 fn shipped_scenarios_keep_their_trace_hashes() {
-    let hashes = json(&fixture("../8512c1e/hashes.json"));
+    // A set, so that a file runs once if several releases pin the same hash.
+    let mut pinned = BTreeSet::new();
+    for (release, corrections) in [("8512c1e", CORRECTED.as_slice()), ("c8044f4", &[])] {
+        let hashes = json(&fixture(&format!("../{release}/hashes.json")));
+        for (file, released) in hashes.as_object().unwrap() {
+            let corrected = corrections.iter().find(|(name, _)| name == file);
+            let expected = corrected.map_or_else(|| released.as_str().unwrap(), |(_, hash)| hash);
+            pinned.insert((file.clone(), expected.to_owned()));
+        }
+    }
     let mut changed = Vec::new();
-    for (file, released) in hashes.as_object().unwrap() {
-        let path = crate::sandbox::project(file);
-        let corrected = CORRECTED.iter().find(|(name, _)| name == file);
-        let expected = corrected.map_or_else(|| released.as_str().unwrap(), |(_, hash)| hash);
+    for (file, expected) in pinned {
+        let path = crate::sandbox::project(&file);
         let hash = json(&tidegate(&["sim", &path, "--json"]))["trace_hash"].take();
         if hash != expected {
             changed.push(format!("{file}: {hash}"));
@@ -92,13 +109,47 @@ fn shipped_scenarios_keep_their_trace_hashes() {
 }
 
 #[test]
-fn a_released_calibration_supplies_its_costs() {
-    const FILE: &str = "../8512c1e/calibration.toml";
-    let mut costs: Value = toml::from_str(&fixture(FILE)).unwrap();
+fn the_released_cluster_scenario_repeats_its_stored_run() {
+    let released = json(&fixture("../c8044f4/sim.json"));
+    let new = json(&tidegate(&["sim", "../c8044f4/cluster.toml", "--json"]));
+    for key in [
+        "config",
+        "extensions",
+        "config_hash",
+        "trace_hash",
+        "verdict",
+        "totals",
+    ] {
+        assert_contains(&new[key], &released[key], key);
+    }
+    assert_has_fields(&new, &released, "result");
+}
+
+#[test]
+fn the_scenario_of_a_released_plan_keeps_its_hashes() {
+    let result = json(&tidegate(&[
+        "sim",
+        "../c8044f4/plan-scenario.toml",
+        "--json",
+    ]));
+    // What 0.1.2 prints for this file.
+    assert_eq!(result["config_hash"], "453f54478125869e");
+    assert_eq!(result["trace_hash"], "a46c544920cda357");
+    assert_eq!(result["slo"][0]["met"], true);
+}
+
+#[test]
+fn released_calibrations_supply_their_costs() {
+    assert_supplies_its_costs("../8512c1e/calibration.toml");
+    assert_supplies_its_costs("../c8044f4/calibration.toml");
+}
+
+fn assert_supplies_its_costs(file: &str) {
+    let mut costs: Value = toml::from_str(&fixture(file)).unwrap();
     costs
         .as_object_mut()
         .unwrap()
-        .retain(|table, _| table != "measured" && table != "format");
+        .retain(|table, _| !["format", "measured", "uncertainty"].contains(&table.as_str()));
     let explicit = costs.as_object().unwrap().iter().flat_map(|(table, keys)| {
         let keys = keys.as_object().unwrap().iter();
         keys.map(move |(key, value)| format!("--set={table}.{key}={value}"))
@@ -112,12 +163,34 @@ fn a_released_calibration_supplies_its_costs() {
         .concat();
         json(&tidegate(&command))["trace_hash"].take()
     };
-    let calibrated = hash(&["--calibration", FILE]);
+    let calibrated = hash(&["--calibration", file]);
     assert_eq!(
         calibrated,
         hash(&explicit.iter().map(String::as_str).collect::<Vec<_>>())
     );
     assert_ne!(calibrated, hash(&[]));
+}
+
+#[test]
+fn a_released_calibration_keeps_its_uncertainty_and_measured_range() {
+    let text = fixture("../c8044f4/calibration.toml");
+    let scenario =
+        "about = \"Calibrated\"\ncalibration = \"costs.toml\"\n[[publishers]]\nmessages = 1\n";
+    let sandbox = Sandbox::with(&[("costs.toml", &text), ("scenario.toml", scenario)]);
+    let scenario = Scenario::read(sandbox.path("scenario.toml").to_str().unwrap()).unwrap();
+    let calibration = scenario.calibration().unwrap();
+
+    let released: Value = toml::from_str(&text).unwrap();
+    let measured = serde_json::to_value(&calibration.measured).unwrap();
+    assert_contains(&measured, &released["measured"], "measured");
+    for (table, keys) in released["uncertainty"].as_object().unwrap() {
+        for (key, factors) in keys.as_object().unwrap() {
+            let key = format!("{table}.{key}");
+            let loaded = serde_json::to_value(&calibration.uncertainty()[&key]).unwrap();
+            assert_eq!(&loaded, factors, "{key}");
+        }
+    }
+    assert_eq!(scenario.calibration_alternatives().unwrap().len(), 6);
 }
 
 /// The names and types of the fields, since a study's figures may be corrected.
@@ -140,14 +213,64 @@ fn assert_has_fields(new: &Value, old: &Value, path: &str) {
     }
 }
 
+/// Repeats the command of a stored study with further `options`, beside the released catalogue.
+fn repeat_study(released: &Value, options: &[&str]) -> Value {
+    let sandbox = Sandbox::with(&[("catalog.csv", &fixture("../c8044f4/catalog.csv"))]);
+    let command = released["replay"].as_str().unwrap().replace('\'', "");
+    let mut arguments: Vec<_> = command.split(' ').skip(1).collect();
+    arguments.extend(options);
+    arguments.push("--json");
+    sandbox.run(&arguments).expect(0).document()
+}
+
 #[test]
 fn studies_keep_their_released_fields() {
     for name in ["../8512c1e/sweep.json", "../8512c1e/capacity.json"] {
         let released = json(&fixture(name));
-        let command = released["replay"].as_str().unwrap().replace('\'', "");
-        let arguments: Vec<_> = command.split(' ').skip(1).chain(["--json"]).collect();
-        assert_has_fields(&json(&tidegate(&arguments)), &released, name);
+        assert_has_fields(&repeat_study(&released, &[]), &released, name);
     }
+}
+
+#[test]
+fn the_capacity_of_a_cluster_keeps_its_released_fields() {
+    let released = json(&fixture("../c8044f4/capacity.json"));
+    // Short runs give the same fields.
+    let new = repeat_study(&released, &["--duration", "4s"]);
+    assert_has_fields(&new, &released, "capacity");
+}
+
+#[test]
+fn a_plan_reads_the_released_catalogue_and_keeps_its_fields() {
+    let released = json(&fixture("../c8044f4/plan.json"));
+    let new = repeat_study(&released, &["--out", "plan"]);
+    assert_has_fields(&new, &released, "plan");
+    assert_eq!(new["cost_period"], released["cost_period"]);
+    for key in [
+        "node_type",
+        "cores",
+        "memory_bytes",
+        "nic_bits_per_second",
+        "disk",
+        "cost",
+    ] {
+        assert_eq!(
+            new["recommended"][key], released["recommended"][key],
+            "{key}"
+        );
+    }
+}
+
+#[test]
+fn a_released_hunt_loads_whole_and_its_finding_replays() {
+    let text = fixture("../c8044f4/hunt.json");
+    let released = json(&text);
+    let loaded: HuntReport = serde_json::from_str(&text).unwrap();
+    assert_contains(&serde_json::to_value(loaded).unwrap(), &released, "hunt");
+
+    let finding = &released["findings"][0];
+    let sandbox = Sandbox::with(&[("finding.toml", finding["scenario"].as_str().unwrap())]);
+    let replay = sandbox.run(&["sim", "finding.toml", "--json"]).expect(0);
+    assert_eq!(replay.document()["trace_hash"], finding["trace_hash"]);
 }
 
 #[test]
@@ -169,8 +292,26 @@ fn released_results_load_whole() {
 }
 
 #[test]
+fn released_results_keep_their_extensions_and_config_hash() {
+    for name in EXTENDED_RESULTS {
+        let text = fixture(name);
+        let mut runs = Vec::new();
+        RunReport::read_each(name, text.as_bytes(), |run| {
+            runs.push(run);
+            Ok::<_, InputError>(())
+        })
+        .unwrap();
+        assert_eq!(runs.len(), 1, "{name}");
+        let released = json(&text);
+        assert_contains(&json(&runs[0].to_json()), &released, name);
+        let recomputed = format!("{:016x}", runs[0].setup().config_hash());
+        assert_eq!(released["config_hash"], recomputed, "{name}");
+    }
+}
+
+#[test]
 fn released_results_can_be_reported_and_compared() {
-    for name in RESULTS {
+    for name in RESULTS.into_iter().chain(EXTENDED_RESULTS) {
         let folder = tempfile::tempdir().unwrap();
         tidegate(&[
             "report",

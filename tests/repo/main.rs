@@ -12,9 +12,16 @@ mod pages;
 #[path = "../released/8512c1e/api.rs"]
 #[rustfmt::skip]
 #[allow(clippy::all, reason = "a fixture")]
-mod released_names;
+mod released_names_0_1_1;
+#[path = "../released/c8044f4/api.rs"]
+#[rustfmt::skip]
+#[allow(clippy::all, reason = "a fixture")]
+mod released_names_0_1_2;
 #[path = "../released/8512c1e/types.rs"]
 #[rustfmt::skip]
-mod released_types;
+mod released_types_0_1_1;
+#[path = "../released/c8044f4/types.rs"]
+#[rustfmt::skip]
+mod released_types_0_1_2;
 mod schema;
 mod server_tests;
