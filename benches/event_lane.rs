@@ -14,7 +14,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use tidegate_core::seed::Seed;
-use tidegate_scenario::{Lane, Scenario};
+use tidegate_scenario::{Lane, Spec};
 use tidegate_sim::{RunControl, run};
 
 const ROUNDS: usize = 5;
@@ -68,7 +68,7 @@ fn argument_after(word: &str) -> Option<String> {
 
 /// Messages published and the wall time, in seconds.
 fn measure(file: &str) -> (u64, f64) {
-    let scenario = Scenario::parse("bench.toml", file).expect("the benchmark's own file is valid");
+    let scenario = Spec::parse("bench.toml", file).expect("the benchmark's own file is valid");
     let stop = AtomicBool::new(false);
     let control = RunControl {
         stop: &stop,
@@ -77,7 +77,7 @@ fn measure(file: &str) -> (u64, f64) {
     };
     #[expect(clippy::disallowed_methods, reason = "wall time is what is measured")]
     let started = Instant::now();
-    let outcome = run(scenario.setup(), Seed(1), Lane::Event, control)
+    let outcome = run(&scenario.config, Seed(1), Lane::Event, control)
         .expect("the benchmark's own file runs");
     let seconds = started.elapsed().as_secs_f64();
     assert!(

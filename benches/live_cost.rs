@@ -22,7 +22,7 @@ use tidegate_live::{
     find_server,
 };
 use tidegate_model::event::{Event, Observer};
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 const ROUNDS: usize = 7;
 const MESSAGES: u32 = 500_000;
@@ -57,10 +57,10 @@ fn file(client: &str) -> String {
 
 /// CPU nanoseconds per message for the whole generator, with or without observers.
 async fn generator(urls: &[String], client: &str, watched: bool) -> Result<f64, Box<dyn Error>> {
-    let scenario = Scenario::parse("bench.toml", &file(client))?;
-    let target = Target::prepare(urls, &scenario.settings.streams_of_run()).await?;
+    let scenario = Spec::parse("bench.toml", &file(client))?;
+    let target = Target::prepare(urls, &scenario.config.streams_of_run()).await?;
     let mut interrupts = Interrupts::new()?;
-    let mut watch = Observers::new(&scenario.settings, false, None);
+    let mut watch = Observers::of(&scenario.config, false, None);
     let options = RunOptions {
         seed: Seed(1),
         read_back: false,
@@ -107,10 +107,10 @@ impl Observer for TimedMeter {
 
 /// The share of a busy generator's CPU time that goes to the meter and to one snapshot a minute.
 async fn metrics_share(urls: &[String]) -> Result<f64, Box<dyn Error>> {
-    let scenario = Scenario::parse("bench.toml", &file("core"))?;
-    let target = Target::prepare(urls, &scenario.settings.streams_of_run()).await?;
+    let scenario = Spec::parse("bench.toml", &file("core"))?;
+    let target = Target::prepare(urls, &scenario.config.streams_of_run()).await?;
     let (mut interrupts, mut meter) = (Interrupts::new()?, TimedMeter::default());
-    let mut watch = Observers::new(&scenario.settings, false, Some(&mut meter));
+    let mut watch = Observers::of(&scenario.config, false, Some(&mut meter));
     let options = RunOptions {
         seed: Seed(1),
         read_back: false,
@@ -129,8 +129,8 @@ async fn metrics_share(urls: &[String]) -> Result<f64, Box<dyn Error>> {
 
 /// The bare loop.
 async fn bare(urls: &[String]) -> Result<f64, Box<dyn Error>> {
-    let scenario = Scenario::parse("bench.toml", &file("jetstream-extra"))?;
-    let target = Target::prepare(urls, &scenario.settings.streams_of_run()).await?;
+    let scenario = Spec::parse("bench.toml", &file("jetstream-extra"))?;
+    let target = Target::prepare(urls, &scenario.config.streams_of_run()).await?;
     let payload = bytes::Bytes::from(vec![b'x'; PAYLOAD_BYTES]);
     let before = cpu_ns();
     let options = async_nats::ConnectOptions::new()
@@ -232,7 +232,7 @@ async fn measure(urls: &[String]) -> Result<(), Box<dyn Error>> {
 
 /// Messages per second of CPU time of the publishing thread, in the best of the rounds.
 async fn sink_rate(client: &str) -> Result<f64, Box<dyn Error>> {
-    let scenario = Scenario::parse("bench.toml", &file(client))?;
+    let scenario = Spec::parse("bench.toml", &file(client))?;
     let mut interrupts = Interrupts::new()?;
     let mut best = 0.0_f64;
     for _ in 0..ROUNDS {

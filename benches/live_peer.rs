@@ -20,6 +20,7 @@ use std::time::Duration;
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use tidegate::{RunResult, Scenario};
 use tidegate_live::{Clock, LocalServers, Options, SearchPaths, Target, find_server};
+use tidegate_scenario::Config;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -141,7 +142,8 @@ impl Row<'_> {
     /// Runs `nats bench` on a temporary stream.
     async fn nats(&self, messages: u32, start_up_ns: f64) -> Result<Measurement> {
         let scenario = Scenario::parse("bench.toml", &self.scenario())?;
-        let target = Target::prepare(self.urls, &scenario.settings.streams_of_run()).await?;
+        let target =
+            Target::prepare(self.urls, &Config::from(scenario.setup()).streams_of_run()).await?;
         let line = format!(
             "bench js pub fast bench --stream BENCH --no-progress --batch {FLOW} --size {PAYLOAD_BYTES} \
              --max-outstanding-acks {OUTSTANDING} --msgs {messages} --clients {} --server",

@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use jetstream_extra::batch_publish_fast::{FastPublishExt, GapMode};
 use tidegate_core::seed::Seed;
-use tidegate_scenario::{Lane, Scenario, Substrate};
+use tidegate_scenario::{Lane, Spec, Substrate};
 use tidegate_sim::{RunControl, run};
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -59,7 +59,7 @@ fn idle(count: u32) -> String {
 
 /// Messages published and the wall time, in seconds.
 fn simulated(file: &str) -> Result<(u64, f64), Failure> {
-    let scenario = Scenario::parse("bench.toml", file)?;
+    let scenario = Spec::parse("bench.toml", file)?;
     let stop = AtomicBool::new(false);
     let control = RunControl {
         stop: &stop,
@@ -68,7 +68,7 @@ fn simulated(file: &str) -> Result<(u64, f64), Failure> {
     };
     let started = now();
     let lane = Lane::Wire(Substrate::Event);
-    let outcome = run(&scenario.settings, Seed(1), lane, control)?;
+    let outcome = run(&scenario.config, Seed(1), lane, control)?;
     let seconds = started.elapsed().as_secs_f64();
     let violations = &outcome.seen.findings.violations;
     assert!(violations.is_empty(), "{:?}", violations.first());

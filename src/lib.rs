@@ -68,16 +68,18 @@
 #[doc(hidden)]
 pub mod cli;
 mod diagnose;
+mod facade;
 mod hunt;
 mod run;
 mod study;
 pub mod types;
 
-pub use hunt::{HuntOptions, hunt};
-pub use run::{Cancel, Cluster, Error, RunOptions, Target, run, run_report};
+pub use facade::{capacity, hunt, plan, run, run_report, sweep, tune, tune_many};
+pub use hunt::HuntOptions;
+pub use run::{Cancel, Cluster, Error, RunOptions, Target};
 pub use study::{
     CalibrateOptions, CalibrationSource, CapacityOptions, PlanOptions, StudyReport, SweepOptions,
-    TuneManyOptions, TuneOptions, calibrate, capacity, plan, sweep, tune, tune_many,
+    TuneManyOptions, TuneOptions, calibrate,
 };
 #[doc(hidden)]
 pub use tidegate_compat::{
@@ -97,4 +99,6 @@ pub use tidegate_model::nats::GapMode;
 #[doc(inline)]
 pub use tidegate_report::{RunDetails, RunReport, RunResult, Verdict};
 #[doc(inline)]
-pub use tidegate_scenario::{InputError, Lane, Scenario, Substrate};
+pub use tidegate_scenario::facade::Scenario;
+#[doc(inline)]
+pub use tidegate_scenario::{InputError, Lane, Substrate};

@@ -35,22 +35,24 @@ pub mod report {
 
 /// The settings of a scenario.
 pub mod scenario {
+    pub use tidegate_scenario::facade::{
+        ClusterSettings, Consumers, CpuSettings, DiskSettings, Expect, ExtendedAction, Extensions,
+        Fault, FaultAction, FaultExtensions, LiveSettings, NetworkSettings, PolicySettings, Probe,
+        PublisherExtensions, Publishers, RaftExtensions, RaftSettings, Resolved, Scenario,
+        ServerExtensions, ServerSettings, Settings, Setup, StreamExtensions, StreamSettings,
+        config_hash,
+    };
     pub use tidegate_scenario::{
-        AckPolicy, Arrival, Auto, BugOf, Calibration, ClientKind, ClusterSettings, Commit,
-        Compression, Consumers, CpuSettings, Defect, Discard, DiskSettings, DiskSpec, Driver,
-        Expect, ExpectedVerdict, ExtendedAction, Extensions, Fault, FaultAction, FaultExtensions,
-        FaultPlace, FlowPolicy, FrameKind, GapSetting, Gate, HeaderRule, IDENTIFIED, InputError,
-        LameDuck, Lane, LiveServers, LiveSettings, MAX_LIVE_PAYLOAD, MAX_LOCAL_SERVERS, Measured,
-        MomentOrigin, MomentShare, MomentUnit, Moments, MomentsError, NetworkSettings, Node,
-        NodeSettings, Objective, Pause, PayloadSize, PersistMode, Placement, PolicySettings,
-        PortableScenario, Probe, ProbeOperation, ProfileName, ProtocolScenario,
-        PublisherExtensions, Publishers, RaftExtensions, RaftSettings, RateChange, Resolved,
-        Retention, RouteWay, RunsIn, SETTINGS_OF_REAL_SERVERS, Scenario, ScenarioText,
-        ServerExtensions, ServerRole, ServerSettings, Settings, Setup, SizeRange, SizeSpread, Slo,
-        SloMetric, Storage, StreamExtensions, StreamImport, StreamSettings, SubjectChoice,
-        SubjectTemplate, Subjects, Substrate, SyncPolicy, Timestamps, TimestampsFile, Trigger,
-        Uncertainty, WarmUp, Warning, WeightedSize, config_hash, paths_of_key, scenario_schema,
-        synonyms, workload_schema,
+        AckPolicy, Arrival, Auto, BugOf, Calibration, ClientKind, Commit, Compression, Defect,
+        Discard, DiskSpec, Driver, ExpectedVerdict, FaultPlace, FlowPolicy, FrameKind, GapSetting,
+        Gate, HeaderRule, IDENTIFIED, InputError, LameDuck, Lane, LiveServers, MAX_LIVE_PAYLOAD,
+        MAX_LOCAL_SERVERS, Measured, MomentOrigin, MomentShare, MomentUnit, Moments, MomentsError,
+        Node, NodeSettings, Objective, Pause, PayloadSize, PersistMode, Placement,
+        PortableScenario, ProbeOperation, ProfileName, ProtocolScenario, RateChange, Retention,
+        RouteWay, RunsIn, SETTINGS_OF_REAL_SERVERS, ScenarioText, ServerRole, SizeRange,
+        SizeSpread, Slo, SloMetric, Storage, StreamImport, SubjectChoice, SubjectTemplate,
+        Subjects, Substrate, SyncPolicy, Timestamps, TimestampsFile, Trigger, Uncertainty, WarmUp,
+        Warning, WeightedSize, paths_of_key, scenario_schema, synonyms, workload_schema,
     };
 }
 

@@ -13,8 +13,8 @@ use super::{Failure, files, print, results};
 use tidegate_report::chart::MOST_SIDES;
 use tidegate_report::document::Document;
 use tidegate_report::{
-    AnyMetric, Comparison, Finding, Rules, Side, SideDigest, StudyResult, compare_digests,
-    comparison_document,
+    AnyMetric, Comparison, Finding, Rules, SideDigest, StudyResult, compare_digests,
+    digests_document,
 };
 
 const MAX_STUDY_MEBIBYTES: u64 = 256;
@@ -118,8 +118,7 @@ fn compare_runs(arguments: &CompareArguments, paths: &[PathBuf]) -> Result<(), F
     let comparison = compare_digests(&sides[0], &sides[1..], &rules);
     // Only the page has charts.
     let charted = sides.into_iter().filter(|_| arguments.out.is_some());
-    let samples: Vec<Side> = charted.map(SideDigest::into_sample).collect();
-    let document = comparison_document(&comparison, &Vec::from_iter(&samples));
+    let document = digests_document(&comparison, charted.collect());
     conclude(arguments, &comparison, &document)
 }
 

@@ -135,7 +135,7 @@ fn compare_simulators(
     interrupt: &Interrupt,
 ) -> Result<Compared, Failure> {
     let trace = || {
-        let lines = trace_in_a_thread(job.scenario.setup().to_resolved(), job.seed, job.lane);
+        let lines = trace_in_a_thread(job.scenario.config.clone(), job.seed, job.lane);
         lines.take_while(|_| !interrupt.flag().load(Ordering::Relaxed))
     };
     let mut compared = compare(trace(), trace()).map_err(|difference| ("thread", difference));
@@ -160,7 +160,7 @@ fn compare_runs(job: Job<'_>, interrupt: &Interrupt) -> Result<Compared, Failure
             .command(job.command)
             .cancel(&interrupt.cancel)
             .observer(&mut writer);
-        crate::run(job.scenario, Target::Simulator, options)
+        crate::run::run(job.scenario, Target::Simulator, options)
             .map_err(|error| interrupt.failure(error))?;
         let bytes = writer.finish().unwrap_or_default();
         let text = String::from_utf8_lossy(&bytes);
@@ -226,9 +226,9 @@ pub(super) fn trace(arguments: &TraceArguments) -> Result<(), Failure> {
         progress: &mut |_| {},
         observer: Some(&mut writer),
     };
-    let lane = arguments.lane.lane(&scenario.settings);
+    let lane = arguments.lane.lane(&scenario.config);
     let lane = lane.map_err(Failure::Usage)?;
-    run(scenario.setup(), Seed(arguments.seed), lane, control)
+    run(&scenario.config, Seed(arguments.seed), lane, control)
         .map_err(|error| Failure::Usage(format!("{}: {error}", scenario.file)))?;
     print::written(writer.finish().map(|_| ()))
 }

@@ -10,8 +10,8 @@ use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Failure;
-use tidegate_report::{RunLane, Unfinished, World, place, remove_stale, resolved};
-use tidegate_scenario::{Scenario, Setup};
+use tidegate_report::{RunLane, Unfinished, World, place, remove_stale, stored_config};
+use tidegate_scenario::Spec;
 
 /// The name of the result file in a folder.
 pub(super) const RESULT_FILE: &str = "result.json";
@@ -23,7 +23,7 @@ pub(super) struct RunIdentity<'a> {
     /// The lane of a simulated run.
     pub(super) lane: Option<RunLane>,
     /// The scenarios, with `--set` applied.
-    pub(super) files: &'a [&'a Scenario],
+    pub(super) files: &'a [&'a Spec],
     /// First and last seed of the first file.
     pub(super) seeds: (u64, u64),
     /// `--set`, as given.
@@ -55,8 +55,7 @@ impl RunIdentity<'_> {
             format!("{stem}-{world}-seeds{first}-{last}")
         };
         if !self.set.is_empty() {
-            let settings = resolved(self.world, file.settings.clone());
-            let hash = Setup::new(&settings, file.extensions()).config_hash();
+            let hash = stored_config(self.world, &file.config).hash();
             name = format!("{name}-{}", digits(hash));
         }
         let path = results.join(&name);
@@ -249,11 +248,11 @@ mod tests {
 
     const TEXT: &str = "format = 1\nabout = \"x\"\n[[publishers]]\n";
 
-    fn file(name: &str) -> Scenario {
-        Scenario::parse(name, TEXT).unwrap()
+    fn file(name: &str) -> Spec {
+        Spec::parse(name, TEXT).unwrap()
     }
 
-    fn name(results: &Path, files: &[&Scenario], seeds: (u64, u64), set: &[String]) -> String {
+    fn name(results: &Path, files: &[&Spec], seeds: (u64, u64), set: &[String]) -> String {
         let identity = RunIdentity {
             world: World::Sim,
             lane: Some(RunLane::Event),
@@ -270,8 +269,8 @@ mod tests {
     fn folder_is_named_after_scenario() {
         let top = tempfile::tempdir().unwrap();
         let name = |files: &[&str], seeds| {
-            let files: Vec<Scenario> = files.iter().map(|name| file(name)).collect();
-            let files: Vec<&Scenario> = files.iter().collect();
+            let files: Vec<Spec> = files.iter().map(|name| file(name)).collect();
+            let files: Vec<&Spec> = files.iter().collect();
             name(top.path(), &files, seeds, &[])
         };
         assert_eq!(name(&["a/x.toml"], (7, 7)), "x-sim-seed7");
@@ -293,7 +292,7 @@ mod tests {
             std::fs::write(folder.join(RESULT_FILE), text).unwrap();
         };
         let (a, b) = (file("a/x.toml"), file("b/x.toml"));
-        let of = |file: &Scenario, seeds| name(top.path(), &[file], seeds, &[]);
+        let of = |file: &Spec, seeds| name(top.path(), &[file], seeds, &[]);
         write("x-sim-seed1", r#"{ "seed": 1, "file": "./a/x.toml" }"#);
         assert_eq!(of(&a, (1, 1)), "x-sim-seed1");
         let other = of(&b, (1, 1));

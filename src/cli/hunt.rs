@@ -26,7 +26,7 @@ use super::{Failure, files, print, progress};
 use crate::hunt::{LIVE_COMMAND, NatsSpace, SERVER_ONLY, file_name};
 use tidegate_core::units::Span;
 use tidegate_report::{escape_html, printable, shell_word, write_atomically};
-use tidegate_scenario::{ProfileName, Scenario, nearest, synonyms};
+use tidegate_scenario::{ProfileName, Spec, nearest, synonyms};
 
 const REPORT_FILE: &str = "hunt.json";
 /// The workload flags that hunt refuses.
@@ -117,7 +117,7 @@ pub(super) struct NatsArguments {
 }
 
 impl NatsArguments {
-    fn apply(&self, scenario: &mut Scenario) -> Result<(), Failure> {
+    fn apply(&self, scenario: &mut Spec) -> Result<(), Failure> {
         let flags = [
             ("--profile", "publishers.*.profile", self.profile.as_deref()),
             ("--gap", "publishers.*.gap", self.gap.as_deref()),

@@ -10,7 +10,7 @@ use clap::{Args, ValueHint};
 
 use self::from_stream::StreamArguments;
 use super::{Failure, files, print, source};
-use tidegate_scenario::{LiveServers, RunsIn, Scenario, ScenarioText};
+use tidegate_scenario::{LiveServers, RunsIn, ScenarioText, Spec};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -133,7 +133,7 @@ fn exists(path: &Path) -> Failure {
 
 fn list() -> Result<(), Failure> {
     for Example { name, text } in EMBEDDED {
-        let worlds = Scenario::parse_for(name, text, RunsIn::Live)
+        let worlds = Spec::parse_for(name, text, RunsIn::Live)
             .and_then(|scenario| scenario.check_live(LiveServers::Own(3), false))
             .map_or("sim", |_| "sim, live");
         print::out(&format!(

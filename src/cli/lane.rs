@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use tidegate_scenario::{Lane, Settings, Substrate};
+use tidegate_scenario::{Config, Lane, Substrate};
 
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(super) struct LaneArguments {
@@ -32,9 +32,9 @@ enum SubstrateName {
 
 impl LaneArguments {
     /// The lane for a scenario. Fails if a substrate is combined with the event lane.
-    pub(super) fn lane(self, settings: &Settings) -> Result<Lane, String> {
+    pub(super) fn lane(self, config: &Config) -> Result<Lane, String> {
         let lane = match self.lane {
-            None => settings.lane(),
+            None => config.lane(),
             Some(LaneName::Event) => Lane::Event,
             Some(LaneName::Wire) => Lane::Wire(Substrate::Event),
         };
@@ -67,7 +67,7 @@ impl LaneArguments {
 mod tests {
     use super::*;
     use clap::Parser;
-    use tidegate_scenario::Scenario;
+    use tidegate_scenario::Spec;
 
     #[derive(Parser)]
     struct Command {
@@ -83,9 +83,9 @@ mod tests {
     #[test]
     fn lane_defaults_to_scenario() {
         let text = "format = 1\nabout = \"x\"\n[[publishers]]\n";
-        let core = Scenario::parse("a", text).unwrap().settings;
-        let extra = Scenario::parse("a", &format!("{text}client = \"jetstream-extra\"\n"));
-        let extra = extra.unwrap().settings;
+        let core = Spec::parse("a", text).unwrap().config;
+        let extra = Spec::parse("a", &format!("{text}client = \"jetstream-extra\"\n"));
+        let extra = extra.unwrap().config;
         let wire = Lane::Wire(Substrate::Event);
         assert_eq!(parse(&[]).lane(&core), Ok(Lane::Event));
         assert_eq!(parse(&[]).lane(&extra), Ok(wire));

@@ -24,7 +24,7 @@ use metrics::Exporter;
 use tidegate_core::seed::Seed;
 use tidegate_live::progress::Meter;
 use tidegate_report::{RunReport, World};
-use tidegate_scenario::{LiveServers, PublisherExtensions, Scenario};
+use tidegate_scenario::{LiveServers, Spec};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -124,7 +124,7 @@ pub(super) fn live(arguments: &LiveArguments) -> Result<(), Failure> {
     let scenarios = read(&inputs, arguments, servers)?;
     let cluster = selected.map_or_else(|| Cluster::local(1), Ok)?;
     let mut cluster = arguments.scale.apply(cluster)?;
-    let files: Vec<&Scenario> = scenarios.iter().collect();
+    let files: Vec<&Spec> = scenarios.iter().collect();
     let first = scenarios.first().map_or(0, |one| seed(arguments, one).0);
     let mut output = Output::open(&OutputOptions {
         folder: arguments.out.as_deref(),
@@ -185,8 +185,8 @@ pub(super) fn live(arguments: &LiveArguments) -> Result<(), Failure> {
     }
 }
 
-fn seed(arguments: &LiveArguments, scenario: &Scenario) -> Seed {
-    Seed(arguments.seed.unwrap_or(scenario.settings.seed))
+fn seed(arguments: &LiveArguments, scenario: &Spec) -> Seed {
+    Seed(arguments.seed.unwrap_or(scenario.config.seed))
 }
 
 /// Loads and checks every scenario before the first one runs.
@@ -194,7 +194,7 @@ fn read(
     inputs: &[Option<&Path>],
     arguments: &LiveArguments,
     servers: Option<LiveServers>,
-) -> Result<Vec<Scenario>, Failure> {
+) -> Result<Vec<Spec>, Failure> {
     let scenarios = inputs.iter().map(|file| {
         let mut scenario = match servers {
             Some(_) => arguments.workload.load(*file, servers),
@@ -211,20 +211,17 @@ fn read(
 }
 
 /// Lets a short rehearsal outlast elections as the long soak test will.
-fn retry_by_default(scenario: &mut Scenario) {
-    let groups = scenario.settings.publishers.clone();
-    let keys = &mut scenario.extensions_mut().publishers;
-    for (index, group) in groups.iter().enumerate() {
-        if PublisherExtensions::can_retry(group) && !group.outside_stream {
-            keys.resize(groups.len(), PublisherExtensions::default());
-            keys[index].retry_no_responders.get_or_insert(true);
+fn retry_by_default(scenario: &mut Spec) {
+    for group in &mut scenario.config.publishers {
+        if group.can_retry() && !group.outside_stream {
+            group.retry_no_responders.get_or_insert(true);
         }
     }
 }
 
 /// Runs a scenario, and passes its interim results to the metrics and, in a soak test, to a checkpoint in `folder`.
 fn run_watched(
-    scenario: &Scenario,
+    scenario: &Spec,
     file: Option<&Path>,
     cluster: &mut Cluster,
     arguments: &LiveArguments,
@@ -232,13 +229,13 @@ fn run_watched(
     cancel: &Cancel,
 ) -> Result<RunReport, Error> {
     let is_soak = match arguments.soak {
-        Soak::Auto => tidegate_live::soak::is_long(&scenario.settings),
+        Soak::Auto => tidegate_live::soak::is_long(&scenario.config),
         choice => choice == Soak::On,
     };
     let checkpoints = folder.filter(|_| is_soak).map(Checkpoints::start);
     let meter = exporter.map(|exporter| {
         exporter.await_scrape(cancel);
-        exporter.begin(&scenario.settings)
+        exporter.begin(&scenario.config)
     });
     let (write, export) = (
         checkpoints.as_ref().map(Checkpoints::writer),
@@ -272,7 +269,7 @@ fn run_watched(
 }
 
 fn run_one(
-    scenario: &Scenario,
+    scenario: &Spec,
     file: Option<&Path>,
     cluster: &mut Cluster,
     arguments: &LiveArguments,
@@ -280,7 +277,7 @@ fn run_one(
     cancel: &Cancel,
 ) -> Result<RunReport, Error> {
     let seed = seed(arguments, scenario);
-    live_progress::show(arguments.progress, &scenario.settings, meter, |meter| {
+    live_progress::show(arguments.progress, &scenario.config, meter, |meter| {
         let mut options = RunOptions::default()
             .seed(seed.0)
             .strict(arguments.strict)
@@ -295,7 +292,7 @@ fn run_one(
         if arguments.ceiling {
             options = options.measure_ceiling(true);
         }
-        crate::run_report(scenario, Target::Live(cluster), options)
+        crate::run::run_report(scenario, Target::Live(cluster), options)
     })
 }
 

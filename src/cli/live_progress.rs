@@ -15,7 +15,7 @@ use tidegate_driver::load::Plan;
 use tidegate_live::progress::{Meter, Totals};
 use tidegate_observe::measure::LatencyHistogram;
 use tidegate_report::text::{count, duration, short};
-use tidegate_scenario::{Arrival, FaultAction, Publishers, Settings};
+use tidegate_scenario::{Arrival, Config, FaultAction, Publishers};
 
 const BAR_STEPS: u64 = 1_000;
 const SECOND: Time = Time::from_secs(1);
@@ -36,7 +36,7 @@ pub(super) enum Mode {
 /// Calls `run` with the observer that feeds the display. If the display is hidden, that is `meter`, if any.
 pub(super) fn show<T>(
     mode: Mode,
-    settings: &Settings,
+    config: &Config,
     meter: Option<Meter>,
     run: impl FnOnce(Option<&Meter>) -> T,
 ) -> T {
@@ -52,7 +52,7 @@ pub(super) fn show<T>(
     let result = std::thread::scope(|scope| {
         let (_running, ended) = mpsc::channel();
         let (bar, meter) = (&bar, &meter);
-        scope.spawn(move || display(settings, meter, bar, &ended));
+        scope.spawn(move || display(config, meter, bar, &ended));
         run(Some(meter))
     });
     bar.finish_and_clear();
@@ -67,8 +67,8 @@ pub(super) fn note(text: &str) {
     }
 }
 
-fn display(settings: &Settings, meter: &Meter, bar: &ProgressBar, ended: &Receiver<()>) {
-    let mut status = Status::new(settings);
+fn display(config: &Config, meter: &Meter, bar: &ProgressBar, ended: &Receiver<()>) {
+    let mut status = Status::new(config);
     let (mut start, mut next) = (Time::NEVER, SECOND);
     let mut measurements = String::new();
     while ended.recv_timeout(progress::REDRAW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
@@ -98,7 +98,7 @@ fn display(settings: &Settings, meter: &Meter, bar: &ProgressBar, ended: &Receiv
 
 /// Turns the totals of a run into text.
 struct Status<'a> {
-    settings: &'a Settings,
+    config: &'a Config,
     /// The schedule of each publisher, if all of them are open-loop.
     plans: Vec<Plan>,
     /// When the last publisher stops at the latest.
@@ -110,8 +110,8 @@ struct Status<'a> {
 }
 
 impl<'a> Status<'a> {
-    fn new(settings: &'a Settings) -> Self {
-        let groups = || settings.publishers.iter();
+    fn new(config: &'a Config) -> Self {
+        let groups = || config.publishers.iter();
         let last_stop = |group: &Publishers| {
             let stagger = group.stop_stagger.0.as_nanos() * u64::from(group.count - 1);
             group
@@ -121,10 +121,10 @@ impl<'a> Status<'a> {
         let end = groups()
             .map(last_stop)
             .fold(Time::ZERO, Time::max)
-            .min(settings.time_limit.0);
+            .min(config.time_limit.0);
         let plans = match groups().any(|group| group.arrival == Arrival::Closed) {
             true => Vec::new(),
-            false => mean_schedule(settings),
+            false => mean_schedule(config),
         };
         let quota = |group: &Publishers| match u64::from(group.batches) * u64::from(group.messages)
         {
@@ -136,7 +136,7 @@ impl<'a> Status<'a> {
             messages = plans.iter().map(|plan| plan.withheld(end)).sum();
         }
         Self {
-            settings,
+            config,
             plans,
             end,
             messages,
@@ -168,7 +168,7 @@ impl<'a> Status<'a> {
         totals: &Totals,
         latency: Option<&LatencyHistogram>,
     ) -> String {
-        if totals.finished == self.settings.publisher_count() {
+        if totals.finished == self.config.publisher_count() {
             return String::new();
         }
         // The totals are complete up to their latest event. During a stall there is no recent one.
@@ -189,7 +189,7 @@ impl<'a> Status<'a> {
         let faults = totals
             .faults
             .iter()
-            .filter_map(|index| self.settings.faults.get(*index as usize));
+            .filter_map(|index| self.config.faults.get(*index as usize));
         // A step-down is instantaneous and never heals, so it is shown briefly.
         let faults = faults.filter(|fault| {
             (fault.action != FaultAction::StepDown && !fault.refused)
@@ -214,25 +214,24 @@ impl<'a> Status<'a> {
 
 /// Plans that never send, so what they withhold is the offered load. Poisson arrivals are replaced by
 /// their mean rate, which needs no sampling.
-fn mean_schedule(settings: &Settings) -> Vec<Plan> {
-    let mut settings = settings.clone();
-    for group in &mut settings.publishers {
+fn mean_schedule(config: &Config) -> Vec<Plan> {
+    let mut config = config.clone();
+    for group in &mut config.publishers {
         if group.arrival == Arrival::Poisson {
             group.arrival = Arrival::Constant;
         }
     }
-    Plan::all(&settings, Seed(0))
-        .map(|(plan, _)| plan)
-        .collect()
+    Plan::all(&config, Seed(0)).map(|(plan, _)| plan).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{RunOptions, Scenario, Target};
+    use crate::{RunOptions, Target};
+    use tidegate_scenario::Spec;
 
-    fn scenario(group: &str) -> Scenario {
-        Scenario::parse("test", &format!("[[publishers]]\n{group}")).unwrap()
+    fn scenario(group: &str) -> Spec {
+        Spec::parse("test", &format!("[[publishers]]\n{group}")).unwrap()
     }
 
     #[test]
@@ -246,7 +245,7 @@ mod tests {
             ("count = 3\nstop = '2s'\nstop_stagger = '1s'", 0.5, "2/4 s"),
         ] {
             let position =
-                Status::new(&scenario(group).settings).position(Time::from_secs(2), &totals);
+                Status::new(&scenario(group).config).position(Time::from_secs(2), &totals);
             assert_eq!(position, (fraction, text.to_owned()));
         }
     }
@@ -257,7 +256,7 @@ mod tests {
             "count = 2\narrival = 'poisson'\nrate_per_second = 250\nstop = '9s'\n\
              [[faults]]\naction = 'hold'\nfrom = '0s'\nuntil = '5s'",
         );
-        let (mut status, mut totals) = (Status::new(&scenario.settings), Totals::default());
+        let (mut status, mut totals) = (Status::new(&scenario.config), Totals::default());
         totals.faults.insert(0);
         status.interval(SECOND, &totals, None);
         assert_eq!(
@@ -273,7 +272,7 @@ mod tests {
              [[faults]]\naction = 'drop'\nframe = 'message'\nnth = 55\ncount = 3",
         );
         let mut meter = Meter::default();
-        crate::run(
+        crate::run::run(
             &scenario,
             Target::Simulator,
             RunOptions::default().observer(&mut meter),

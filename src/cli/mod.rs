@@ -148,7 +148,7 @@ enum Command {
 /// Parses the process arguments and runs the command.
 pub fn main() -> ExitCode {
     // clap exits with 2 on a usage error, and with 0 after help or version.
-    let arguments = Arguments::try_parse().unwrap_or_else(|error| {
+    let mut arguments = Arguments::try_parse().unwrap_or_else(|error| {
         let words: Vec<_> = std::env::args_os()
             .skip(1)
             .map(|word| word.to_string_lossy().into_owned())
@@ -163,7 +163,7 @@ pub fn main() -> ExitCode {
         }
         error.exit()
     });
-    match run(&arguments.command) {
+    match run(&mut arguments.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             print::note(&failure.to_string());
@@ -172,7 +172,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn run(command: &Command) -> Result<(), Failure> {
+fn run(command: &mut Command) -> Result<(), Failure> {
     match command {
         Command::Tune(arguments) => study::tune(arguments),
         Command::Capacity(arguments) => study::capacity(arguments),

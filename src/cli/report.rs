@@ -11,9 +11,7 @@ use super::print;
 use super::protocol;
 use super::results;
 use tidegate_report::document::Document;
-use tidegate_report::{
-    RunReport, RunResult, latency_log, place, series_csv, series_parquet, write_atomically,
-};
+use tidegate_report::{RunReport, RunResult, csv, latency_log, parquet, place, write_atomically};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -173,15 +171,15 @@ fn cannot_write(path: &Path, why: &dyn Display) -> Failure {
 }
 
 /// Writes the time series as `BASE-series.csv` and the other requested formats.
-fn write_data(run: &RunResult, base: &Path, kind: DataFiles) -> Result<(), Failure> {
+fn write_data(run: &RunReport, base: &Path, kind: DataFiles) -> Result<(), Failure> {
     let wants = |one| kind == DataFiles::All || kind == one;
     if wants(DataFiles::Csv) {
         let path = with_suffix(base, "-series.csv");
-        write_file(&path, Ok::<_, Infallible>(series_csv(run)))?;
+        write_file(&path, Ok::<_, Infallible>(csv(&run.series_columns())))?;
     }
     if wants(DataFiles::Parquet) {
         let path = with_suffix(base, "-series.parquet");
-        write_file(&path, series_parquet(run))?;
+        write_file(&path, parquet(&run.series_columns()))?;
     }
     if wants(DataFiles::Hlog) {
         let path = with_suffix(base, "-latency.hlog");

@@ -37,7 +37,7 @@ use tidegate_model::server::front::Options;
 use tidegate_model::server::{Action, Server};
 use tidegate_model::stream::config::StreamConfig;
 use tidegate_report::FORMAT;
-use tidegate_scenario::{RunsIn, Scenario, Settings, Setup, StreamSettings};
+use tidegate_scenario::{Config, RunsIn, Spec, StreamSettings};
 use tidegate_sim::serve::{Clock as _, RealClock, ServerEndpoint, Tally, serve as serve_clients};
 
 /// The polling interval for signals and the state of the command.
@@ -132,7 +132,7 @@ pub(super) fn serve(arguments: &ServeArguments) -> Result<(), Failure> {
     }
     let scenario = &scenarios[0];
     let ((), summary) = host(arguments, scenario, Rc::default(), async |session| {
-        let stream = served(&scenario.settings.stream);
+        let stream = served(&scenario.config.stream);
         let line = format!("listening on nats://{}\n{stream}", session.address);
         if arguments.json {
             print::log(&line);
@@ -157,7 +157,7 @@ fn print_json(value: &impl Serialize) -> Result<(), Failure> {
 }
 
 /// Scales the write deadline, so that clients get at least its configured length in real time.
-fn scale_deadline(settings: &Settings, speed_permille: u64) -> Settings {
+fn scale_deadline(settings: &Config, speed_permille: u64) -> Config {
     let mut settings = settings.clone();
     let deadline = &mut settings.server.get_or_insert_default().write_deadline.0;
     *deadline = for_clients(*deadline, speed_permille);
@@ -172,7 +172,7 @@ fn for_clients(span: Time, speed_permille: u64) -> Time {
 }
 
 /// Reads and validates every file, so that a mistake in the last one is reported before the first runs.
-fn read(arguments: &ServeArguments) -> Result<Vec<Scenario>, Failure> {
+fn read(arguments: &ServeArguments) -> Result<Vec<Spec>, Failure> {
     let usage = |message: &str| Err(Failure::Usage(message.to_owned()));
     match (
         arguments.exec.as_deref().map(str::trim),
@@ -202,7 +202,7 @@ fn read(arguments: &ServeArguments) -> Result<Vec<Scenario>, Failure> {
         }
         let scenario = source.load(RunsIn::Sim, &arguments.set)?;
         scenario.check_modelled()?;
-        if let Some(note) = scenario.setup().ignored_by_simulator() {
+        if let Some(note) = scenario.config.ignored_by_simulator() {
             print::note(&note);
         }
         model(&scenario, arguments)?;
@@ -214,10 +214,10 @@ fn read(arguments: &ServeArguments) -> Result<Vec<Scenario>, Failure> {
     Ok(scenarios)
 }
 
-fn model(scenario: &Scenario, arguments: &ServeArguments) -> Result<Modelled, Failure> {
-    let seed = Seed(arguments.seed.unwrap_or(scenario.settings.seed));
-    let settings = scale_deadline(&scenario.settings, arguments.speed);
-    let mut modelled = modelled::seeded_server(Setup::new(&settings, scenario.extensions()), seed)
+fn model(scenario: &Spec, arguments: &ServeArguments) -> Result<Modelled, Failure> {
+    let seed = Seed(arguments.seed.unwrap_or(scenario.config.seed));
+    let settings = scale_deadline(&scenario.config, arguments.speed);
+    let mut modelled = modelled::seeded_server(&settings, seed)
         .map_err(|error| Failure::Usage(format!("{}: {error}", scenario.file)))?;
     allow_direct_gets(&mut modelled.server)
         .map_err(|error| Failure::Usage(format!("{}: {}", scenario.file, error.description)))?;
@@ -247,16 +247,16 @@ struct Session {
 /// Serves clients until `work` completes.
 fn host<T>(
     arguments: &ServeArguments,
-    scenario: &Scenario,
+    scenario: &Spec,
     evidence: Rc<RefCell<Option<Evidence>>>,
     work: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
 ) -> Result<(T, Served), Failure> {
-    let seed = Seed(arguments.seed.unwrap_or(scenario.settings.seed));
+    let seed = Seed(arguments.seed.unwrap_or(scenario.config.seed));
     let modelled = model(scenario, arguments)?;
     let trace = arguments
         .trace
         .as_deref()
-        .map(|path| Trace::create(path, &scenario.settings));
+        .map(|path| Trace::create(path, &scenario.config));
     let trace = Rc::new(RefCell::new(trace.transpose()?));
     let broken = |error: &dyn std::fmt::Display| {
         Failure::Surroundings(format!("cannot listen on {}: {error}", arguments.listen))
@@ -278,7 +278,7 @@ fn host<T>(
             ping_interval: for_clients(Options::default().ping_interval, arguments.speed),
             ..Options::default()
         };
-        let faults = Faults::modelled(scenario.setup(), 0, seed);
+        let faults = Faults::modelled(&scenario.config, 0, seed);
         let observer = Box::new(ServeObservers {
             trace: Rc::clone(&trace),
             evidence,
@@ -368,7 +368,7 @@ struct StreamSeen {
 
 impl Served {
     fn new(
-        scenario: &Scenario,
+        scenario: &Spec,
         seed: Seed,
         address: SocketAddr,
         duration: Time,
@@ -518,8 +518,8 @@ mod tests {
         let file = "format = 1\nabout = \"x\"\n[[publishers]]\n";
         let long_deadline = "[server]\nwrite_deadline = \"1h\"\n";
         let deadline_s = |text: &str, speed: &str| {
-            let scenario = Scenario::parse("x.toml", text).unwrap();
-            let scaled = scale_deadline(&scenario.settings, parse_speed(speed).unwrap());
+            let scenario = Spec::parse("x.toml", text).unwrap();
+            let scaled = scale_deadline(&scenario.config, parse_speed(speed).unwrap());
             scaled.server.unwrap().write_deadline.0.as_secs_f64()
         };
         for (speed, seconds) in [("0.1", 10.0), ("1", 10.0), ("2.5", 25.0), ("300", 3_000.0)] {

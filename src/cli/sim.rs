@@ -26,7 +26,7 @@ use crate::run::ShellCommand;
 use crate::{RunOptions, Target};
 use tidegate_core::seed::Seed;
 use tidegate_report::{RunReport, World};
-use tidegate_scenario::{Lane, Scenario, Substrate};
+use tidegate_scenario::{Lane, Spec, Substrate};
 
 /// Larger sets of runs are stored without their time series.
 const MAX_RUNS_WITH_SERIES: usize = 100;
@@ -115,7 +115,7 @@ fn parse_range(text: &str) -> Result<(u64, u64), String> {
 
 /// Every combination of scenario and seed.
 pub(super) struct Jobs {
-    files: Vec<(Scenario, Lane, Option<PathBuf>, u64)>,
+    files: Vec<(Spec, Lane, Option<PathBuf>, u64)>,
     seeds_per_file: u64,
     command: Option<ShellCommand>,
 }
@@ -123,7 +123,7 @@ pub(super) struct Jobs {
 /// A single run.
 #[derive(Clone, Copy)]
 pub(super) struct Job<'a> {
-    pub(super) scenario: &'a Scenario,
+    pub(super) scenario: &'a Spec,
     pub(super) file: Option<&'a Path>,
     pub(super) lane: Lane,
     pub(super) seed: Seed,
@@ -136,7 +136,7 @@ impl Jobs {
         let mut scenarios = Vec::with_capacity(arguments.files.len());
         for file in arguments.workload.inputs(&arguments.files)? {
             let scenario = arguments.workload.load(file, None)?;
-            let lane = arguments.lane.lane(&scenario.settings);
+            let lane = arguments.lane.lane(&scenario.config);
             let lane = match command {
                 Some(_) => Lane::Wire(Substrate::Event),
                 None => lane.map_err(Failure::Usage)?,
@@ -146,7 +146,7 @@ impl Jobs {
                 .map_err(|error| arguments.workload.attribute(error))?;
             let first = match arguments.seeds {
                 Some((first, _)) => first,
-                None => arguments.seed.unwrap_or(scenario.settings.seed),
+                None => arguments.seed.unwrap_or(scenario.config.seed),
             };
             scenarios.push((scenario, lane, file.map(Path::to_owned), first));
         }
@@ -206,7 +206,7 @@ pub(super) fn sim(arguments: &SimArguments) -> Result<(), Failure> {
     if let Some(trace) = &arguments.trace {
         files::check_output("--trace", trace, &arguments.files)?;
     }
-    let files: Vec<&Scenario> = jobs.files.iter().map(|(one, ..)| one).collect();
+    let files: Vec<&Spec> = jobs.files.iter().map(|(one, ..)| one).collect();
     let first = jobs.files.first().map_or(0, |(.., seed)| *seed);
     let mut output = Output::open(&OutputOptions {
         folder: arguments.out.as_deref(),
@@ -223,7 +223,7 @@ pub(super) fn sim(arguments: &SimArguments) -> Result<(), Failure> {
     let trace = arguments
         .trace
         .as_deref()
-        .map(|path| Trace::create(path, &files[0].settings));
+        .map(|path| Trace::create(path, &files[0].config));
     let trace = Mutex::new(trace.transpose()?);
     let progress = Progress::of(runs, "runs");
     let mut done = 0;
@@ -285,7 +285,7 @@ fn run_one(
     {
         options = options.diagram();
     }
-    crate::run_report(job.scenario, Target::Simulator, options)
+    crate::run::run_report(job.scenario, Target::Simulator, options)
         .map_err(|error| interrupt.failure(error))
 }
 
@@ -328,7 +328,7 @@ mod tests {
     #[test]
     fn jobs_are_files_times_seeds() {
         let text = "format = 1\nabout = \"x\"\n[[publishers]]\n";
-        let scenario = |name| Scenario::parse(name, text).unwrap();
+        let scenario = |name| Spec::parse(name, text).unwrap();
         let jobs = Jobs {
             files: vec![
                 (scenario("a"), Lane::Event, None, u64::MAX - 1),

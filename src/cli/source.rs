@@ -11,7 +11,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use super::{Failure, files, init, print};
 use tidegate_diagnose::Format;
 use tidegate_report::shell_word;
-use tidegate_scenario::{InputError, RunsIn, Scenario, ScenarioText, redact_scenario};
+use tidegate_scenario::{InputError, RunsIn, ScenarioText, Spec, redact_scenario};
 
 /// The scenario that workload flags modify when there is no file.
 const BASE: &str = "format = 2\nabout = \"Workload from the command line\"\n[[publishers]]\n";
@@ -61,10 +61,10 @@ impl<'a> Source<'a> {
     }
 
     /// Parses the scenario, applies the overrides and validates the result.
-    pub(super) fn load(&self, world: RunsIn, overrides: &[String]) -> Result<Scenario, InputError> {
+    pub(super) fn load(&self, world: RunsIn, overrides: &[String]) -> Result<Spec, InputError> {
         match self {
-            Self::File(path) => Scenario::load(path, world, overrides),
-            Self::Text { name, text } => Scenario::load_text(name, text, world, overrides),
+            Self::File(path) => Spec::load(path, world, overrides),
+            Self::Text { name, text } => Spec::load_text(name, text, world, overrides),
         }
     }
 }

@@ -8,7 +8,7 @@ use super::files::cannot_write;
 use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, Observer};
 use tidegate_report::{AtomicFile, PerfettoWriter};
-use tidegate_scenario::Settings;
+use tidegate_scenario::Config;
 use tidegate_sim::determinism::TraceWriter;
 
 /// A trace file that is being written.
@@ -24,7 +24,7 @@ enum Writer {
 
 impl Trace {
     /// Starts a Perfetto trace if `path` ends in `perfetto.json`, and otherwise one with a line per event.
-    pub(super) fn create(path: &Path, settings: &Settings) -> Result<Self, Failure> {
+    pub(super) fn create(path: &Path, config: &Config) -> Result<Self, Failure> {
         let file = AtomicFile::create(path).map_err(|error| cannot_write(path, &error))?;
         let out = BufWriter::new(file);
         let name = path.to_string_lossy().to_lowercase();
@@ -36,7 +36,7 @@ impl Trace {
         }
         Ok(Self {
             writer: match is_json {
-                true => Writer::Perfetto(PerfettoWriter::new(out, &settings.faults)),
+                true => Writer::Perfetto(PerfettoWriter::with_faults(out, &config.faults)),
                 false => Writer::Lines(TraceWriter::new(out)),
             },
             path: path.to_owned(),

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::sync::OnceLock;
 
 use clap::Args;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::source::{self, Source};
 use super::{Failure, files, print};
@@ -15,8 +15,8 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Count, Span};
 use tidegate_report::shell_word;
 use tidegate_scenario::{
-    Arrival, InputError, LiveServers, RunsIn, Scenario, Settings, Slo, StreamImport,
-    redact_override,
+    Arrival, Config, InputError, LiveServers, Override, Publishers, RunsIn, Slo, Spec,
+    StreamImport, redact_override,
 };
 
 /// The time that `--duration` leaves for the last batches to commit.
@@ -97,6 +97,12 @@ pub(super) struct WorkloadArguments {
     /// Override any scenario key, such as gap=ok or disk.sync=always; repeatable, applied after the other flags
     #[arg(long, value_name = "KEY=VALUE", help_heading = "Workload")]
     set: Vec<String>,
+    /// The `--set` overrides of a NATS scenario, once parsed.
+    #[arg(skip)]
+    parsed_set: OnceLock<Result<Vec<Override>, InputError>>,
+    /// Whether `--rate` means Poisson arrivals instead of constant ones.
+    #[arg(skip)]
+    pub(super) rate_is_poisson: bool,
     /// Number of servers, up to 64; this and the following flags describe separate machines [default: one per replica]
     #[arg(long, value_name = "N", help_heading = "Cluster")]
     nodes: Option<String>,
@@ -225,6 +231,16 @@ impl WorkloadArguments {
         self.flags().find(|flag| flag.name == name)
     }
 
+    /// The last `--set` that sets `key`. A malformed one is reported when the scenario is loaded.
+    fn override_of(&self, key: &str) -> Option<&Override> {
+        let parse = || self.set.iter().map(|text| text.parse()).collect();
+        let overrides = self.parsed_set.get_or_init(parse).as_deref().ok()?;
+        overrides
+            .iter()
+            .rev()
+            .find(|change| change.value_of(key).is_some())
+    }
+
     /// Fails if the flag is given to a command that will not simulate.
     pub(super) fn reject_calibration(&self) -> Result<(), Failure> {
         self.flag("--calibration").map_or(Ok(()), |flag| {
@@ -255,13 +271,13 @@ impl WorkloadArguments {
         &self,
         file: Option<&Path>,
         servers: Option<LiveServers>,
-    ) -> Result<Scenario, Failure> {
+    ) -> Result<Spec, Failure> {
         self.load_checked(file, servers, |_| servers)
     }
 
     /// Loads a scenario for a live run on as many local servers as it needs.
-    pub(super) fn load_for_own_servers(&self, file: Option<&Path>) -> Result<Scenario, Failure> {
-        let needed = |scenario: &Scenario| Some(LiveServers::Own(scenario.local_servers()));
+    pub(super) fn load_for_own_servers(&self, file: Option<&Path>) -> Result<Spec, Failure> {
+        let needed = |scenario: &Spec| Some(LiveServers::Own(scenario.local_servers()));
         self.load_checked(file, Some(LiveServers::Own(1)), needed)
     }
 
@@ -270,8 +286,8 @@ impl WorkloadArguments {
         &self,
         file: Option<&Path>,
         servers: Option<LiveServers>,
-        actual: impl FnOnce(&Scenario) -> Option<LiveServers>,
-    ) -> Result<Scenario, Failure> {
+        actual: impl FnOnce(&Spec) -> Option<LiveServers>,
+    ) -> Result<Spec, Failure> {
         let checked = self
             .resolve(&Source::open(file)?, servers)
             .and_then(|scenario| {
@@ -286,11 +302,7 @@ impl WorkloadArguments {
         })
     }
 
-    fn resolve(
-        &self,
-        source: &Source<'_>,
-        servers: Option<LiveServers>,
-    ) -> Result<Scenario, Failure> {
+    fn resolve(&self, source: &Source<'_>, servers: Option<LiveServers>) -> Result<Spec, Failure> {
         let world = servers.map_or(RunsIn::Sim, |_| RunsIn::Live);
         let load = |overrides: &[String]| source.load(world, overrides);
         let mut overrides = self.direct_overrides()?;
@@ -307,7 +319,7 @@ impl WorkloadArguments {
         }
         self.group_overrides(&draft, &mut overrides)?;
         overrides.extend(self.consumer_override(&draft)?);
-        self.length_overrides(&draft.settings, &mut overrides)?;
+        self.length_overrides(&draft.config, &mut overrides)?;
         let latency = self.one_way_latency(servers)?;
         if let (Some(latency), None) = (latency, servers) {
             overrides.push(format!("network.latency={latency}"));
@@ -319,7 +331,7 @@ impl WorkloadArguments {
             load(&overrides)
         }?;
         if let Some(delay) = latency.filter(|delay| servers.is_some() && delay.0 > Time::ZERO) {
-            if let (Some(flag), None) = (self.flag("--rtt"), scenario.settings.warm_up.known()) {
+            if let (Some(flag), None) = (self.flag("--rtt"), scenario.config.warm_up.known()) {
                 return Err(
                     flag.error("needs a fixed warm-up on local servers; add --set warm_up=2s")
                 );
@@ -353,12 +365,12 @@ impl WorkloadArguments {
         imported.clone().map_err(|why| flag.error(&why))
     }
 
-    fn consumer_override(&self, draft: &Scenario) -> Result<Option<String>, Failure> {
+    fn consumer_override(&self, draft: &Spec) -> Result<Option<String>, Failure> {
         let Some(flag) = self.flag("--consumers") else {
             return Ok(None);
         };
         let count = flag.integer()?;
-        match draft.settings.consumers.len() {
+        match draft.config.consumers.len() {
             groups @ 2.. => Err(flag.error(&format!(
                 "the scenario has {groups} consumer groups; use --set consumers.0.count=N"
             ))),
@@ -393,12 +405,8 @@ impl WorkloadArguments {
     }
 
     /// The rate and flow control of each publisher group.
-    fn group_overrides(
-        &self,
-        scenario: &Scenario,
-        overrides: &mut Vec<String>,
-    ) -> Result<(), Failure> {
-        let draft = &scenario.settings;
+    fn group_overrides(&self, scenario: &Spec, overrides: &mut Vec<String>) -> Result<(), Failure> {
+        let draft = &scenario.config;
         let groups = &draft.publishers;
         if let (Some(flag), count @ 2..) = (self.flag("--publishers"), groups.len()) {
             return Err(flag.error(&format!(
@@ -412,17 +420,12 @@ impl WorkloadArguments {
             if let Some(flag) = self.flag("--rate") {
                 let rate = flag.parse::<Count>()?.get() / draft.publisher_count() as f64;
                 set(&format!("rate_per_second={rate:?}"));
+                let arrival = self.arrival_with_rate(index, group);
                 if group.arrival == Arrival::Closed {
-                    set("arrival=constant");
+                    set(&format!("arrival={}", json!(arrival)));
                 }
-                let is_constant = matches!(group.arrival, Arrival::Closed | Arrival::Constant);
-                let sets_arrival = self
-                    .set
-                    .iter()
-                    .any(|set| set.contains("arrival") && !set.contains("constant"));
-                let is_decided = scenario.extensions().group(index).spread.is_some();
                 // Format 1 keeps its traces.
-                if is_constant && !sets_arrival && !is_decided && draft.format >= 2 {
+                if arrival == Arrival::Constant && group.spread.is_none() && draft.format >= 2 {
                     set("spread=true");
                 }
                 if !group.rates.is_empty() {
@@ -442,12 +445,23 @@ impl WorkloadArguments {
         Ok(())
     }
 
+    /// The arrivals that a group has once `--rate` and `--set` are applied.
+    fn arrival_with_rate(&self, index: usize, group: &Publishers) -> Arrival {
+        let key = format!("publishers.{index}.arrival");
+        let stated = self.override_of(&key).and_then(|change| change.get(&key));
+        let is_spread_stated = group.spread.is_some()
+            || self
+                .override_of(&format!("publishers.{index}.spread"))
+                .is_some();
+        match stated.unwrap_or(group.arrival) {
+            Arrival::Closed if self.rate_is_poisson && !is_spread_stated => Arrival::Poisson,
+            Arrival::Closed => Arrival::Constant,
+            arrival => arrival,
+        }
+    }
+
     /// Lets `--duration` or `--messages` end the run, whichever is reached first.
-    fn length_overrides(
-        &self,
-        draft: &Settings,
-        overrides: &mut Vec<String>,
-    ) -> Result<(), Failure> {
+    fn length_overrides(&self, draft: &Config, overrides: &mut Vec<String>) -> Result<(), Failure> {
         if let Some(flag) = self.flag("--duration") {
             let limit = Span((flag.long_span()?.0 + DRAIN).min(MAX_TIME_LIMIT));
             if limit > draft.time_limit {
@@ -509,8 +523,12 @@ impl WorkloadArguments {
                 _ => key,
             };
             // If --set names the key too, either may be at fault.
-            let key =
-                key.filter(|key| !self.set.iter().any(|set| set.contains(&format!("{key}="))));
+            let is_set = error
+                .key
+                .as_deref()
+                .and_then(|key| self.override_of(key))
+                .is_some();
+            let key = key.filter(|_| !is_set);
             let flag = self
                 .flags()
                 .find(|flag| key.is_some_and(|key| flag.keys.contains(&key)));
@@ -552,10 +570,9 @@ impl WorkloadArguments {
         let is_piped = |path: &str| path == "-" || !Path::new(path).is_file();
         // `--set` takes precedence over these flags, but the configuration did not.
         let is_overridden = |change: &str| {
-            let mut keys = ["replicas", "storage"].into_iter();
-            keys.any(|key| {
-                change.starts_with(&format!("stream.{key}="))
-                    && self.flag(&format!("--{key}")).is_some()
+            change.parse().is_ok_and(|change: Override| {
+                (self.replicas.is_some() && change.value_of("stream.replicas").is_some())
+                    || (self.storage.is_some() && change.value_of("stream.storage").is_some())
             })
         };
         match (option, self.imported.get()) {
@@ -581,8 +598,8 @@ impl WorkloadArguments {
 /// turn depend on them: `--set publishers.0.arrival=poisson` is valid only once `--rate` is applied.
 fn valid_subset(
     overrides: &[String],
-    load: impl Fn(&[String]) -> Result<Scenario, InputError>,
-) -> Option<Scenario> {
+    load: impl Fn(&[String]) -> Result<Spec, InputError>,
+) -> Option<Spec> {
     let mut kept = Vec::new();
     for change in overrides {
         kept.push(change.clone());

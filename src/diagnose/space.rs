@@ -5,7 +5,8 @@ use tidegate_diagnose::{Candidate, Explanation, Finding, Kind, Replay};
 use tidegate_hunt::{Problem, Reproduction, Size, Space, Trial};
 
 use crate::hunt::to_toml;
-use crate::{RunOptions, RunResult, Scenario, Target, Verdict};
+use crate::{RunOptions, RunResult, Target, Verdict};
+use tidegate_scenario::Spec;
 
 pub(super) struct Reproductions<'a> {
     finding: &'a Finding,
@@ -26,9 +27,9 @@ impl<'a> Reproductions<'a> {
 
     /// Runs a scenario from its text, as `sim` would. `None` if it is invalid or its last frames differ.
     fn replay(&self, document: &Value) -> Option<RunResult> {
-        let scenario = Scenario::parse("reproduction", &to_toml(document)).ok()?;
+        let scenario = Spec::parse("reproduction", &to_toml(document)).ok()?;
         let mut replay = Replay::default();
-        let result = crate::run(
+        let result = crate::run::run(
             &scenario,
             Target::Simulator,
             RunOptions::default().observer(&mut replay),

@@ -8,13 +8,14 @@ use std::sync::atomic::AtomicBool;
 use serde_json::{Value, json};
 
 use super::document::{entries, remove, to_toml};
-use crate::{Scenario, Verdict};
+use crate::Verdict;
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_driver::watch::judges;
 use tidegate_model::event::{Event, Observer, Outcome};
 use tidegate_model::nats::version::ServerVersion;
 use tidegate_observe::judge::Judges;
+use tidegate_scenario::Spec;
 use tidegate_scenario::{LiveServers, RunsIn};
 use tidegate_sim::RunControl;
 
@@ -42,8 +43,8 @@ pub(super) fn prepare_for_live(document: &mut Value) -> Option<String> {
             portable["only"]["sim"]["server"][key] = value.clone();
         }
     }
-    let live = Scenario::parse_for("", &to_toml(&portable), RunsIn::Live).ok()?;
-    let servers = if live.settings.stream.replicas == 1 {
+    let live = Spec::parse_for("", &to_toml(&portable), RunsIn::Live).ok()?;
+    let servers = if live.config.stream.replicas == 1 {
         1
     } else {
         3
@@ -69,8 +70,8 @@ fn symptom(document: &Value) -> Option<Symptom> {
     for key in BUG_KEYS {
         remove(&mut released, &format!("/server/{key}"));
     }
-    let mut scenario = Scenario::parse_for("", &to_toml(&released), RunsIn::Sim).ok()?;
-    let faults = scenario.settings.faults.iter_mut();
+    let mut scenario = Spec::parse_for("", &to_toml(&released), RunsIn::Sim).ok()?;
+    let faults = scenario.config.faults.iter_mut();
     for fault in faults.filter(|fault| fault.after.is_some()) {
         for time in [
             Some(fault.from.get_or_insert_default()),
@@ -79,9 +80,9 @@ fn symptom(document: &Value) -> Option<Symptom> {
             time.into_iter().for_each(|time| time.0 += TRIGGER_DELAY);
         }
     }
-    let setup = scenario.setup();
+    let config = &scenario.config;
     let mut clients = ClientView {
-        judges: judges(&setup, false),
+        judges: judges(&config, false),
         timed_out: false,
     };
     let control = RunControl {
@@ -89,8 +90,8 @@ fn symptom(document: &Value) -> Option<Symptom> {
         progress: &mut |_| {},
         observer: Some(&mut clients),
     };
-    let outcome = tidegate_sim::run(setup, Seed(setup.seed), setup.lane(), control).ok()?;
-    let (visible, expect) = (clients.judges.finish(outcome.end), &setup.expect);
+    let outcome = tidegate_sim::run(config, Seed(config.seed), config.lane(), control).ok()?;
+    let (visible, expect) = (clients.judges.finish(outcome.end), &config.expect);
     let is_expected = |cause: &str| expect.causes.iter().any(|expected| expected == cause);
     let is_same = match expect.verdict {
         Verdict::Violation => visible

@@ -11,7 +11,7 @@ use super::program::{UNVARIED, known_bugs};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::{Generator, Seed};
 use tidegate_core::units::Span;
-use tidegate_scenario::{Arrival, FaultAction, Setup, SyncPolicy};
+use tidegate_scenario::{Arrival, Config, FaultAction, SyncPolicy};
 
 const MILLISECOND: u64 = 1_000;
 const SECOND: u64 = 1_000_000;
@@ -61,12 +61,12 @@ impl Edit {
 }
 
 /// The edits for `seed`. They leave the keys of `fixed` alone; `settings` is its resolved form.
-pub(super) fn edits(fixed: &Value, settings: Setup<'_>, seed: u64, synthetic: bool) -> Vec<Edit> {
+pub(super) fn edits(fixed: &Value, config: &Config, seed: u64, synthetic: bool) -> Vec<Edit> {
     let mut sampler = Sampler {
         random: Seed(seed).generator("hunt", 0),
         lame_ducks: Seed(seed).generator("hunt", 1),
         fixed,
-        settings,
+        config,
         edits: Vec::new(),
     };
     // Small flows, pacing and the CPU model each multiply the events per message.
@@ -82,7 +82,7 @@ pub(super) fn edits(fixed: &Value, settings: Setup<'_>, seed: u64, synthetic: bo
         "replicas",
         &[1, 1, 1, 1, 3, 3, 3, 3, 3, 3, 3, 5],
     );
-    let loads: Vec<_> = (0..settings.publishers.len())
+    let loads: Vec<_> = (0..config.publishers.len())
         .map(|index| sampler.group(index, replicas, is_cheap))
         .collect();
     let load = sampler.pick(&loads);
@@ -113,19 +113,19 @@ pub(super) fn known_bug(fixed: &Value, seed: u64) -> Option<Vec<Edit>> {
     let index = usize::try_from(seed.checked_sub(1)?).ok()?;
     let bug = known_bugs(messages, flow).into_iter().nth(index)?;
     let base = json!({ "flow": flow, "messages": messages });
-    let settings = [
+    let config = [
         (Group(0), group, &base),
         (Group(0), group, &bug["publisher"]),
         (Table("stream"), &fixed["stream"], &bug["stream"]),
         (Table("network"), &fixed["network"], &bug["network"]),
     ];
-    let settings = settings.into_iter().map(|(section, fixed, keys)| {
+    let config = config.into_iter().map(|(section, fixed, keys)| {
         let open = entries(keys).filter(|(key, _)| fixed[key].is_null());
         let open = open.map(|(key, value)| (key.to_owned(), value.clone()));
         Edit(section, Value::Object(open.collect()))
     });
     let faults = items(&bug["faults"]).iter();
-    let edits = settings.chain(faults.map(|fault| Edit(Faults, fault.clone())));
+    let edits = config.chain(faults.map(|fault| Edit(Faults, fault.clone())));
     Some(edits.filter(|edit| edit.1 != json!({})).collect())
 }
 
@@ -152,13 +152,13 @@ struct Sampler<'a> {
     /// Decides which restarts use lame duck mode, without changing the rest of a seed's case.
     lame_ducks: Generator,
     fixed: &'a Value,
-    settings: Setup<'a>,
+    config: &'a Config,
     edits: Vec<Edit>,
 }
 
 impl Sampler<'_> {
     fn group(&mut self, index: usize, replicas: u64, is_cheap: bool) -> Load {
-        let (section, group) = (Group(index), &self.settings.settings.publishers[index]);
+        let (section, group) = (Group(index), &self.config.publishers[index]);
         let (mut flow, mut acks) = (10, 2);
         if group.client.is_fast_ingest() {
             let flows: &[u64] = match is_cheap {
@@ -275,7 +275,7 @@ impl Sampler<'_> {
         );
         self.sometimes(100, stream, || json!({ "allow_batched": false }));
         if self
-            .settings
+            .config
             .publishers
             .iter()
             .all(|group| group.client.is_fast_ingest())
@@ -304,13 +304,14 @@ impl Sampler<'_> {
         }
         let syncs = self.sometimes(10, Table("disk"), || json!({ "sync": "always" }))
             || self
-                .settings
+                .config
                 .disk
                 .as_ref()
                 .is_some_and(|disk| disk.sync == SyncPolicy::Always);
         let nodes = self
-            .settings
-            .cluster()
+            .config
+            .cluster
+            .as_ref()
             .map(|cluster| cluster.node_count().into());
         Cluster {
             servers: nodes.unwrap_or(replicas),

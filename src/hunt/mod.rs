@@ -15,11 +15,12 @@ use std::time::Duration;
 
 use tidegate_hunt::Limits;
 
-use crate::{Cancel, Error, HuntReport, Publisher, Scenario};
+use crate::{Cancel, Error, HuntReport, Publisher};
 pub(crate) use confirm::LIVE_COMMAND;
 pub(crate) use document::to_toml;
 pub(crate) use reproduce::{SERVER_ONLY, file_name};
 pub(crate) use space::NatsSpace;
+use tidegate_scenario::Spec;
 
 /// Options of a [`hunt`]. By default it injects realistic faults on every core for 60 seconds.
 #[derive(Clone, Default)]
@@ -76,25 +77,8 @@ impl HuntOptions {
     }
 }
 
-/// Simulates random variants of a scenario, and returns a shrunk scenario for each cause of failure.
-///
-/// Each seed adds random faults and chooses values for the keys that `scenario` omits.
-///
-/// ```
-/// use tidegate::{HuntOptions, RunOptions, Scenario, Target};
-///
-/// let scenario = Scenario::parse("client.toml", "[[publishers]]\nprofile = 'jetstream-extra'")?;
-/// let report = tidegate::hunt(&scenario, HuntOptions::default().seeds(1..=20))?;
-///
-/// let finding = Scenario::parse("finding.toml", &report.findings[0].scenario)?;
-/// let replay = tidegate::run(&finding, Target::Simulator, RunOptions::default())?;
-/// assert_eq!(replay.trace_hash, report.findings[0].trace_hash);
-/// # Ok::<(), tidegate::Error>(())
-/// ```
-///
-/// # Errors
-/// The simulator cannot run the scenario, or it sends more than 5 million messages per run.
-pub fn hunt(scenario: &Scenario, options: HuntOptions) -> Result<HuntReport, Error> {
+/// See [`crate::hunt()`].
+pub(crate) fn hunt(scenario: &Spec, options: HuntOptions) -> Result<HuntReport, Error> {
     let HuntOptions {
         limits,
         synthetic,

@@ -10,7 +10,7 @@ use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_model::event::{BatchNumber, Event, Observer, Outcome};
 use tidegate_model::nats::GapMode;
-use tidegate_scenario::{GapSetting, Resolved, Settings};
+use tidegate_scenario::{Config, GapSetting};
 use tidegate_sim::{RunControl, simulate_program};
 
 /// The keys of a publisher that a hunt does not vary for a program.
@@ -38,11 +38,10 @@ pub(super) struct Probe {
 
 impl Probe {
     /// Runs the program once without faults, so that a mistake in the setup is not reported as a finding.
-    pub(super) fn run(command: &ShellCommand, file: &str, base: &Resolved) -> Result<Self, String> {
+    pub(super) fn run(command: &ShellCommand, file: &str, base: &Config) -> Result<Self, String> {
         let mut trial = base.clone();
-        trial.settings.faults.clear();
-        trial.extensions.faults.clear();
-        for group in &mut trial.settings.publishers {
+        trial.faults.clear();
+        for group in &mut trial.publishers {
             (group.count, group.batches) = (1, 1);
             (group.messages, group.flow, group.gap) = (PROBE_MESSAGES, PROBE_FLOW, GapSetting::Ok);
             group.headers.clear();
@@ -53,14 +52,14 @@ impl Probe {
             progress: &mut |_| {},
             observer: Some(&mut probe),
         };
-        let program = command.program(file, &trial.settings);
-        let simulated = simulate_program(trial.setup(), Seed(1), &program, control);
+        let program = command.program(file, &trial);
+        let simulated = simulate_program(&trial, Seed(1), &program, control);
         let findings = simulated
             .map_err(|error| error.to_string())?
             .outcome
             .seen
             .findings;
-        let mut groups = trial.settings.publishers.iter();
+        let mut groups = trial.publishers.iter();
         match findings.violations.first() {
             Some(crash) if probe.first.is_none() => Err(format!("--exec: {}", crash.message)),
             _ if probe.has_no_responders && !groups.any(|group| group.outside_stream) => Err(
@@ -121,8 +120,8 @@ impl Observer for Probe {
 }
 
 /// Whether a round trip is so long that a program may time out without any fault. Its timeout is not known.
-pub(super) fn may_time_out(settings: &Settings) -> bool {
-    let network = settings.network.as_ref();
+pub(super) fn may_time_out(config: &Config) -> bool {
+    let network = config.network.as_ref();
     network.is_some_and(|it| it.latency.0 + it.route_latency.0 >= Time::from_millis(500))
 }
 

@@ -10,10 +10,10 @@ use tidegate_hunt::{Problem, Reproduction};
 use super::NatsSpace;
 use super::confirm::prepare_for_live;
 use super::document::{items_mut, remove, to_toml};
-use crate::{RunOptions, RunResult, Scenario, Target, Verdict};
+use crate::{RunOptions, RunResult, Target, Verdict};
 use tidegate_report::document::{Line, Tone};
 use tidegate_report::{RunReport, printable};
-use tidegate_scenario::{Resolved, RunsIn, replay_note};
+use tidegate_scenario::{Config, RunsIn, Spec, replay_note};
 
 /// The length limit of a scenario's `about`.
 const MAX_ABOUT: usize = 200;
@@ -133,7 +133,7 @@ fn about(cause: &str) -> String {
 }
 
 fn replay(space: &NatsSpace, file: &str, document: &Value) -> Result<RunResult, crate::Error> {
-    let scenario = Scenario::load_text(file, &to_toml(document), RunsIn::Sim, &[])?;
+    let scenario = Spec::load_text(file, &to_toml(document), RunsIn::Sim, &[])?;
     let mut options = RunOptions::default().diagram();
     if let Some(publisher) = &space.publisher {
         options = options.publisher(publisher.clone());
@@ -142,11 +142,11 @@ fn replay(space: &NatsSpace, file: &str, document: &Value) -> Result<RunResult, 
         let line = format!("tidegate sim {file} {}", command.option());
         options = options.command(Some(command)).replay(line);
     }
-    crate::run(&scenario, Target::Simulator, options)
+    crate::run::run(&scenario, Target::Simulator, options)
 }
 
 /// Replay and calibration files have relative paths, and a finding is saved elsewhere.
-fn make_paths_absolute(document: &mut Value, scenario: &Scenario) -> std::io::Result<()> {
+fn make_paths_absolute(document: &mut Value, scenario: &Spec) -> std::io::Result<()> {
     let resolve = |value: Option<&mut Value>, sibling: &str| {
         if let Some(Value::String(file)) = value {
             *file = std::path::absolute(Path::new(sibling).with_file_name(&*file))?
@@ -163,10 +163,7 @@ fn make_paths_absolute(document: &mut Value, scenario: &Scenario) -> std::io::Re
         .calibration()
         .is_some_and(|used| !used.is_reference())
     {
-        let is_flag = scenario
-            .overrides()
-            .iter()
-            .any(|set| set.starts_with("calibration"));
+        let is_flag = scenario.is_overridden("calibration");
         resolve(
             document.get_mut("calibration"),
             if is_flag { "" } else { &scenario.file },
@@ -179,7 +176,7 @@ fn make_paths_absolute(document: &mut Value, scenario: &Scenario) -> std::io::Re
 fn diagnosis(
     space: &NatsSpace,
     document: &Value,
-    resolved: &Resolved,
+    resolved: &Config,
     cause: &str,
 ) -> Option<String> {
     let mut reference = document.clone();
@@ -193,8 +190,8 @@ fn diagnosis(
     }
     let mut reference = space.scenario.resolve_variant(&reference)?;
     // These defaults depend on the profile.
-    let groups = reference.settings.publishers.iter_mut();
-    for (group, original) in groups.zip(&resolved.settings.publishers) {
+    let groups = reference.publishers.iter_mut();
+    for (group, original) in groups.zip(&resolved.publishers) {
         (group.flow, group.ack_timeout) = (original.flow, original.ack_timeout);
     }
     let is_in_client = space

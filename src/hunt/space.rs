@@ -11,8 +11,9 @@ use super::document::{items, items_mut, remove};
 use super::program::{Probe, may_time_out};
 use super::{generate, reproduce, simplify};
 use crate::run::ShellCommand;
-use crate::{Error, Publisher, Scenario};
-use tidegate_scenario::{Resolved, RunsIn};
+use crate::{Error, Publisher};
+use tidegate_scenario::Spec;
+use tidegate_scenario::{Config, RunsIn};
 
 /// A run cannot be interrupted, so this bounds how far a search overruns its budget.
 const MAX_MESSAGES: u64 = 5_000_000;
@@ -28,14 +29,14 @@ const SHARED_SYMPTOMS: [&str; 3] = [
 
 /// The variants of a scenario.
 pub(crate) struct NatsSpace {
-    pub(super) scenario: Scenario,
+    pub(super) scenario: Spec,
     pub(super) publisher: Option<Publisher>,
     pub(super) command: Option<ShellCommand>,
     /// The command ignores `messages`, so shrinking must not change it.
     has_own_length: bool,
     /// The keys that the user set.
     fixed: Value,
-    resolved: Resolved,
+    resolved: Config,
     synthetic: bool,
 }
 
@@ -43,7 +44,7 @@ pub(crate) struct NatsSpace {
 pub(crate) struct Case {
     document: Value,
     /// Resolved on first use, because shrinking proposes many more cases than it runs.
-    resolved: OnceCell<Option<Resolved>>,
+    resolved: OnceCell<Option<Config>>,
 }
 
 impl From<Value> for Case {
@@ -57,12 +58,12 @@ impl From<Value> for Case {
 
 impl NatsSpace {
     pub(crate) fn new(
-        scenario: &Scenario,
+        scenario: &Spec,
         synthetic: bool,
         publisher: Option<Publisher>,
     ) -> Result<Self, Error> {
         let scenario = scenario.for_world(RunsIn::Sim)?;
-        scenario.check_simulatable(scenario.settings.lane())?;
+        scenario.check_simulatable(scenario.config.lane())?;
         let file = scenario.file.clone();
         let refuse = |why: &str| Error::Refused(format!("{file}: {why}"));
         let mut fixed = scenario.document()?;
@@ -122,7 +123,7 @@ impl NatsSpace {
             .chain([FAILURE_WITHOUT_FAULT])
             .chain(cause::ALL.iter().map(|(id, _)| *id))
             .chain(Judges::NAMES);
-        let server = self.resolved.settings.server.clone().unwrap_or_default();
+        let server = self.resolved.server.clone().unwrap_or_default();
         let bugs = server.named_defects().into_iter().map(|(_, name)| name);
         fixed.map(str::to_owned).chain(bugs).collect()
     }
@@ -130,38 +131,37 @@ impl NatsSpace {
     /// Runs one message per group, so that an error in the setup is not reported as a finding.
     fn check_setup(&self) -> Result<(), SimError> {
         let mut trial = self.resolved.clone();
-        trial.settings.faults.clear();
-        trial.extensions.faults.clear();
-        for group in &mut trial.settings.publishers {
+        trial.faults.clear();
+        for group in &mut trial.publishers {
             (group.count, group.batches, group.messages) = (1, 1, 1);
         }
         check(&trial, self.publisher.as_ref()).map(drop)
     }
 
-    fn resolve<'a>(&self, case: &'a Case) -> Option<&'a Resolved> {
+    fn resolve<'a>(&self, case: &'a Case) -> Option<&'a Config> {
         case.resolved
             .get_or_init(|| {
                 let resolved = self.scenario.resolve_variant(&case.document)?;
-                let refusal = resolved.setup().not_simulated(resolved.settings.lane());
+                let refusal = resolved.not_simulated(resolved.lane());
                 refusal.is_none().then_some(resolved)
             })
             .as_ref()
     }
 
     /// Simulates a case. The problems are not yet attributed to server bugs.
-    pub(super) fn run(&self, resolved: &Resolved) -> (Vec<Problem>, Coverage) {
+    pub(super) fn run(&self, resolved: &Config) -> (Vec<Problem>, Coverage) {
         self.run_with(resolved, self.command.as_ref())
     }
 
     /// Like [`Self::run`], with another command or none.
     pub(super) fn run_with(
         &self,
-        resolved: &Resolved,
+        resolved: &Config,
         command: Option<&ShellCommand>,
     ) -> (Vec<Problem>, Coverage) {
         let checked = match command {
             Some(command) => {
-                let program = command.program(&self.scenario.file, &resolved.settings);
+                let program = command.program(&self.scenario.file, resolved);
                 check_program(resolved, &program)
             }
             None => check(resolved, self.publisher.as_ref()),
@@ -169,9 +169,7 @@ impl NatsSpace {
         match checked {
             Ok((findings, coverage)) => {
                 let mut problems = problems(findings, coverage);
-                if command.is_some()
-                    && coverage.timed_out_without_fault()
-                    && may_time_out(&resolved.settings)
+                if command.is_some() && coverage.timed_out_without_fault() && may_time_out(resolved)
                 {
                     problems.retain(|problem| problem.id != FAILURE_WITHOUT_FAULT);
                 }
@@ -185,13 +183,13 @@ impl NatsSpace {
     }
 
     /// The server bug whose repair removes `cause`, found by bisection.
-    pub(super) fn server_bug(&self, resolved: &Resolved, cause: &str) -> Option<String> {
+    pub(super) fn server_bug(&self, resolved: &Config, cause: &str) -> Option<String> {
         let mut trial = resolved.clone();
-        trial.settings = trial.settings.with_modelled_defaults();
-        let server = trial.settings.server.take()?;
+        trial = trial.with_modelled_defaults();
+        let server = trial.server.take()?;
         let bugs = server.named_defects();
         let mut occurs_without = |count: &usize| {
-            let server = trial.settings.server.insert(server.clone());
+            let server = trial.server.insert(server.clone());
             for (bug, _) in &bugs[..*count] {
                 server.defects.retain(|enabled| enabled != bug);
                 server.repaired.push(*bug);
@@ -214,7 +212,7 @@ impl Space for NatsSpace {
     }
 
     fn generate(&self, seed: u64) -> Case {
-        let mut edits = generate::edits(&self.fixed, self.resolved.setup(), seed, self.synthetic);
+        let mut edits = generate::edits(&self.fixed, &self.resolved, seed, self.synthetic);
         edits.retain(|edit| self.publisher.is_none() || !edit.needs_core_client());
         if self.command.is_some() {
             edits.retain(|edit| edit.applies_to_programs() && !edit.needs_core_client());
@@ -302,13 +300,13 @@ impl Space for NatsSpace {
     }
 
     fn size(&self, case: &Case) -> Size {
-        let settings = &self.resolve(case).unwrap_or(&self.resolved).settings;
-        let messages = settings.publishers.iter().map(|group| {
+        let config = self.resolve(case).unwrap_or(&self.resolved);
+        let messages = config.publishers.iter().map(|group| {
             (u64::from(group.count) * u64::from(group.messages))
                 .saturating_mul(group.batches.max(1).into())
         });
         Size::new(
-            settings.faults.len() as u64,
+            config.faults.len() as u64,
             messages.fold(0, u64::saturating_add),
         )
     }

@@ -11,7 +11,7 @@ use tidegate_live::{
 };
 use tidegate_report::RunReport;
 use tidegate_report::shell_word;
-use tidegate_scenario::{LiveServers, MAX_LOCAL_SERVERS, Scenario};
+use tidegate_scenario::{LiveServers, MAX_LOCAL_SERVERS, Spec};
 use tidegate_scenario::{redact_urls, referenced_variables};
 
 const CANCELLED_WHILE_STARTING: &str =
@@ -172,7 +172,7 @@ impl Servers {
     }
 
     /// How local servers are set up for `scenario`.
-    pub(super) fn deployment(&self, scenario: &Scenario) -> Option<Deployment> {
+    pub(super) fn deployment(&self, scenario: &Spec) -> Option<Deployment> {
         match self {
             Self::Local { count, .. } => Some(Deployment::of(scenario, *count)),
             Self::Existing(_) => None,
@@ -182,10 +182,10 @@ impl Servers {
     /// Starts local servers unless suitable ones are running.
     pub(super) fn prepare(
         &mut self,
-        scenario: &Scenario,
+        scenario: &Spec,
         options: &RunOptions<'_>,
     ) -> Result<(Connector, Option<&LocalServers>), Error> {
-        let settings = &scenario.settings;
+        let config = &scenario.config;
         let (count, running, provided) = match self {
             Self::Existing(connector) => {
                 return Ok((
@@ -201,7 +201,7 @@ impl Servers {
         };
         let required = Requirements {
             deployment: Box::new(Deployment::of(scenario, count)),
-            proxied: settings.disturbed_links(),
+            proxied: config.disturbed_links(),
         };
         let servers = match running.take() {
             Some(servers) if provided.as_ref() == Some(&required) => servers,
@@ -220,9 +220,8 @@ impl Servers {
 }
 
 /// Refuses a `server.extra` that refers to variables which are not set.
-fn check_variables(scenario: &Scenario) -> Result<(), Error> {
-    let server = scenario.extensions().server.as_ref();
-    let options = serde_json::json!(server.map(|server| &server.extra)).to_string();
+fn check_variables(scenario: &Spec) -> Result<(), Error> {
+    let options = serde_json::json!(scenario.config.server_options()).to_string();
     let missing: Vec<&str> = referenced_variables(&options)
         .into_iter()
         .filter(|name| std::env::var_os(name).is_none())
@@ -238,7 +237,7 @@ fn check_variables(scenario: &Scenario) -> Result<(), Error> {
 }
 
 fn start(
-    scenario: &Scenario,
+    scenario: &Spec,
     required: &Requirements,
     options: &RunOptions<'_>,
 ) -> Result<LocalServers, Error> {
@@ -255,7 +254,7 @@ fn start(
         || log(CANCELLED_WHILE_STARTING),
         || LocalServers::deploy(&required.deployment, &options),
     );
-    started.map_err(|error| match (&error, &scenario.extensions().server) {
+    started.map_err(|error| match (&error, &scenario.config.server) {
         (LiveError::LocalServer { log, .. }, Some(_)) => {
             // The server prefixes its complaint with the position in the generated file.
             let complaint = log

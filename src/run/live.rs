@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use super::cluster::Watcher;
 use super::notes::notes;
-use super::record::{add_read_back, record, report};
+use super::record::{add_read_back, record};
 use super::stopwatch::Stopwatch;
 use super::{Cluster, Error, RunOptions, saturation};
 use tidegate_core::machine::Time;
@@ -23,13 +23,13 @@ use tidegate_model::event::{Event, Observer};
 use tidegate_observe::measure::{FloorRecorder, ThroughputFloor};
 use tidegate_report::text::{byte_size, duration};
 use tidegate_report::{RunRecord, RunReport, RunResult, Soak, World};
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 const SHARED_CORES: &str = "cluster.cores was not applied: this machine cannot give each node its own cores, so the \
     servers and publishers shared all of them";
 
 pub(super) fn run(
-    scenario: &Scenario,
+    scenario: &Spec,
     cluster: &mut Cluster,
     options: RunOptions<'_>,
 ) -> Result<RunReport, Error> {
@@ -45,7 +45,7 @@ pub(super) fn run(
     let servers_option = cluster.servers.option();
     let deployment = cluster.servers.deployment(scenario);
     let differences = scenario.differences_from_simulator(cluster.kind());
-    let shares_cores = scenario.setup().cluster().is_some()
+    let shares_cores = scenario.config.cluster.is_some()
         && deployment.as_ref().is_some_and(|it| !it.has_own_cores());
     let (connector, local) = cluster.servers.prepare(scenario, &options)?;
     let _pinned = deployment.as_ref().map(Deployment::pin_generator);
@@ -97,7 +97,7 @@ pub(super) fn run(
 }
 
 struct LiveRun<'a, 'o> {
-    scenario: &'a Scenario,
+    scenario: &'a Spec,
     local: Option<&'a LocalServers>,
     servers_option: String,
     ceilings: &'a mut Ceilings,
@@ -113,19 +113,19 @@ struct LiveRun<'a, 'o> {
 
 impl<'a> LiveRun<'a, '_> {
     async fn execute(&mut self, connector: Connector) -> Result<(), Error> {
-        let mut settings = self.scenario.settings.streams_of_run();
+        let mut config = self.scenario.config.streams_of_run();
         if self.local.is_some() {
-            for stream in &mut settings {
+            for stream in &mut config {
                 stream.placement = None;
             }
         }
-        let bounding = Bounding::new(&self.scenario.settings, self.local.is_none());
+        let bounding = Bounding::new(&self.scenario.config, self.local.is_none());
         let bounding = self.sharding.is_soak.then_some(bounding);
         let required = Some(self.scenario.required_stream_settings());
         let study = self.options.repeated.then_some(self.scenario);
         let prepared = Streams::prepare_for(
             connector,
-            &settings,
+            &config,
             required,
             study,
             bounding,
@@ -181,7 +181,7 @@ impl<'a> LiveRun<'a, '_> {
                  --set stream.name=NAME"
             )));
         }
-        let live = self.scenario.settings.live.as_ref();
+        let live = self.scenario.config.live.as_ref();
         if self.options.repeated && !live.is_some_and(|live| live.allow_destructive) {
             return Err(Error::Refused(format!(
                 "{exists}, and would keep the messages of every run; {remedy} another name with \
@@ -204,8 +204,8 @@ impl<'a> LiveRun<'a, '_> {
             .take()
             .map(|observer| observer as &mut dyn Observer)
             .or_else(|| meter.as_mut().map(|meter| meter as _));
-        let observers = RefCell::new(Observers::new(&self.scenario.settings, false, extra));
-        let floor = soak::floor_recorder(&self.scenario.settings).map(RefCell::new);
+        let observers = RefCell::new(Observers::of(&self.scenario.config, false, extra));
+        let floor = soak::floor_recorder(&self.scenario.config).map(RefCell::new);
         let mut last_event = LastEvent::default();
         let options = live::RunOptions {
             seed: self.options.seed_of(self.scenario),
@@ -306,7 +306,9 @@ impl<'a> LiveRun<'a, '_> {
         }
         let consumers = outcome.as_ref().map(|outcome| outcome.consumers.clone());
         let result = RunResult::with_consumers(record, consumers.unwrap_or_default());
-        let result = self.result.insert(report(self.scenario, result));
+        let result = self
+            .result
+            .insert(RunReport::of(result, &self.scenario.config));
         reporter.add_details(result, shards.floor, floor.as_ref(), read_back);
         if reporter.is_soak && result.partial {
             reporter.check_slo_so_far(result);
@@ -336,7 +338,7 @@ impl<'a> LiveRun<'a, '_> {
         streams: &Streams,
     ) -> RunRecord {
         let mut notes = notes(outcome);
-        let connections = self.scenario.settings.connections();
+        let connections = self.scenario.config.connections();
         if let Some(threads) = self.sharding.threads
             && u64::from(threads.get()) > connections
         {
@@ -385,7 +387,7 @@ fn describe_bounds(streams: &Streams) -> String {
 
 /// Builds the parts that a run's interim and final results have in common.
 struct Reporter<'a> {
-    scenario: &'a Scenario,
+    scenario: &'a Spec,
     seed: Seed,
     replay: Option<String>,
     servers_option: String,
@@ -422,7 +424,7 @@ impl Reporter<'_> {
             servers: interim.servers,
             ..self.record(observed, vec![note])
         };
-        let mut result = report(self.scenario, RunResult::new(record));
+        let mut result = RunReport::of(RunResult::new(record), &self.scenario.config);
         if interim.has_lost_shards {
             let reason =
                 "a worker was lost; its publishers are missing from the totals and latencies";
@@ -440,7 +442,7 @@ impl Reporter<'_> {
 
     /// Checks a partial result against the objectives, without failing it.
     fn check_slo_so_far(&self, result: &mut RunReport) {
-        if let Some(Ok(slo)) = self.scenario.settings.expect.slo.as_deref().map(str::parse) {
+        if let Some(Ok(slo)) = self.scenario.config.expect.slo.as_deref().map(str::parse) {
             result.slo = result.check_slo(&slo);
         }
     }

@@ -20,7 +20,7 @@ pub use options::RunOptions;
 pub(crate) use program::{RedactedCommand, ShellCommand, environment};
 
 use tidegate_report::{RunReport, RunResult};
-use tidegate_scenario::{RunsIn, Scenario, replay_note};
+use tidegate_scenario::{RunsIn, Spec, replay_note};
 
 /// Where a scenario runs.
 #[non_exhaustive]
@@ -32,30 +32,17 @@ pub enum Target<'a> {
 }
 
 /// Like [`run_report`], without the report's details.
-///
-/// # Errors
-/// As for [`run_report`].
-pub fn run(
-    scenario: &Scenario,
+pub(crate) fn run(
+    scenario: &Spec,
     target: Target<'_>,
     options: RunOptions<'_>,
 ) -> Result<RunResult, Error> {
     run_report(scenario, target, options).map(|report| report.result)
 }
 
-/// Runs a scenario and returns the result that `--json` prints.
-///
-/// A run that stalls, violates the protocol or misses its `[expect]` is not an error: check
-/// [`RunResult::expected`]. A run that is cancelled after it has started returns a result marked
-/// [`partial`](RunResult::partial).
-///
-/// This function blocks. From async code, call it through `spawn_blocking`.
-///
-/// # Errors
-/// The target cannot run this scenario, the environment failed, or the run was cancelled before it
-/// measured anything.
-pub fn run_report(
-    scenario: &Scenario,
+/// See [`crate::run_report()`].
+pub(crate) fn run_report(
+    scenario: &Spec,
     target: Target<'_>,
     options: RunOptions<'_>,
 ) -> Result<RunReport, Error> {

@@ -5,7 +5,7 @@ use tidegate_live::{Ended, LiveOutcome, PublisherFailure, ReadBack};
 use tidegate_model::event::Outcome;
 use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_report::RunResult;
-use tidegate_scenario::{LiveServers, Scenario};
+use tidegate_scenario::{LiveServers, Spec};
 use tidegate_sim::SimOutcome;
 
 /// The note for a run ended by a signal.
@@ -15,11 +15,7 @@ pub(super) const BY_SIGNAL: &str = "a signal ended the run";
 const MAX_LISTED_FAILURES: usize = 8;
 
 /// Adds the warnings and notes that follow from the scenario alone. A result has one warning per code.
-pub(super) fn add_caveats(
-    scenario: &Scenario,
-    servers: Option<LiveServers>,
-    result: &mut RunResult,
-) {
+pub(super) fn add_caveats(scenario: &Spec, servers: Option<LiveServers>, result: &mut RunResult) {
     result.notes.extend(scenario.notes(servers));
     for warning in scenario.warnings(servers) {
         match result

@@ -6,7 +6,7 @@ use tidegate_core::seed::Seed;
 use tidegate_driver::client::Publisher;
 use tidegate_live::progress::Meter;
 use tidegate_model::event::Observer;
-use tidegate_scenario::{Lane, Scenario};
+use tidegate_scenario::{Lane, Spec};
 
 /// Options of a run. The defaults are those of the command line.
 #[must_use]
@@ -154,7 +154,7 @@ impl<'a> RunOptions<'a> {
         self
     }
 
-    pub(super) fn seed_of(&self, scenario: &Scenario) -> Seed {
-        Seed(self.seed.unwrap_or(scenario.settings.seed))
+    pub(super) fn seed_of(&self, scenario: &Spec) -> Seed {
+        Seed(self.seed.unwrap_or(scenario.config.seed))
     }
 }

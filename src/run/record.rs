@@ -5,13 +5,14 @@ use tidegate_core::seed::Seed;
 use tidegate_driver::watch::Observations;
 use tidegate_live::ReadBack;
 use tidegate_observe::judge::{Judges, Violation};
-use tidegate_report::{Cost, RunRecord, RunReport, RunResult, Warning, World, replay_command};
-use tidegate_scenario::{Scenario, redact_override};
+use tidegate_report::{Cost, RunRecord, RunReport, Warning, World, replay_command};
+use tidegate_scenario::facade::Convert as _;
+use tidegate_scenario::{Spec, redact_override};
 
 /// The part of a record that simulated and live runs have in common.
 pub(super) fn record(
     world: World,
-    scenario: &Scenario,
+    scenario: &Spec,
     seed: Seed,
     observed: Observations,
     mut notes: Vec<String>,
@@ -38,7 +39,7 @@ pub(super) fn record(
         generator: None,
         servers: Vec::new(),
         objections: Vec::new(),
-        settings: scenario.settings.clone(),
+        settings: scenario.config.convert(),
         notes,
         replay: replay_command(
             world,
@@ -47,27 +48,18 @@ pub(super) fn record(
             &Vec::from_iter(
                 scenario
                     .overrides()
-                    .iter()
-                    .map(|change| redact_override(change)),
+                    .map(|change| redact_override(change.text())),
             ),
         ),
     }
 }
 
-/// Adds the details that simulated and live runs have in common.
-pub(super) fn report(scenario: &Scenario, result: RunResult) -> RunReport {
-    let mut report = RunReport::from(result);
-    report.details.extensions = scenario.extensions().clone();
-    report.config_hash = format!("{:016x}", report.setup().config_hash());
-    report
-}
-
 /// Says where a simulation's timing comes from. The reference is not the user's hardware anyway, so leaving its
 /// range is only a note.
-pub(super) fn name_calibration(scenario: &Scenario, mut result: RunReport) -> RunReport {
+pub(super) fn name_calibration(scenario: &Spec, mut result: RunReport) -> RunReport {
     if let Some(calibration) = scenario.calibration() {
         result.notes.push(calibration.describe());
-        match calibration.extrapolation(&scenario.settings) {
+        match scenario.config.extrapolation(calibration) {
             Some(outside) if calibration.is_reference() => result.notes.push(outside),
             outside => result
                 .warnings

@@ -5,14 +5,14 @@ use tidegate_core::seed::Seed;
 use tidegate_live::{Ceilings, Interrupts};
 use tidegate_observe::measure::GeneratorStats;
 use tidegate_report::RunRecord;
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 /// Adds the generator's statistics to `record`, with its ceiling if that was requested or may have
 /// been reached.
 pub(super) async fn check(
     record: &mut RunRecord,
     mut stats: GeneratorStats,
-    scenario: &Scenario,
+    scenario: &Spec,
     options: &RunOptions<'_>,
     ceilings: &mut Ceilings,
     interrupts: &mut Interrupts,

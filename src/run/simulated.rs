@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::notes::sim_notes;
 use super::program::ignored_keys;
-use super::record::{record, report};
+use super::record::record;
 use super::stopwatch::Stopwatch;
 use super::usage::add_usage;
 use super::{Error, RunOptions};
@@ -12,25 +12,25 @@ use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, ExtendedEvent, Observer};
 use tidegate_report::diagram::Explainer;
 use tidegate_report::{RunRecord, RunReport, RunResult, World};
-use tidegate_scenario::{Lane, Scenario, Substrate};
+use tidegate_scenario::{Lane, Spec, Substrate};
 use tidegate_sim::{RunControl, Simulated};
 
-pub(super) fn run(scenario: &Scenario, options: RunOptions<'_>) -> Result<RunReport, Error> {
-    let settings = &scenario.settings;
+pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport, Error> {
+    let config = &scenario.config;
     let lane = match options.publisher.is_some() || options.command.is_some() {
         true => Lane::Wire(Substrate::Event),
-        false => options.lane.unwrap_or_else(|| settings.lane()),
+        false => options.lane.unwrap_or_else(|| config.lane()),
     };
     scenario.check_simulatable(lane)?;
     let seed = options.seed_of(scenario);
     let simulate = |control: RunControl<'_>| {
-        let (setup, publisher) = (scenario.setup(), options.publisher.as_ref());
+        let (config, publisher) = (&scenario.config, options.publisher.as_ref());
         let simulated = match &options.command {
             Some(command) => {
-                let program = command.program(&scenario.file, settings);
-                tidegate_sim::simulate_program(setup, seed, &program, control)
+                let program = command.program(&scenario.file, config);
+                tidegate_sim::simulate_program(config, seed, &program, control)
             }
-            None => tidegate_sim::simulate(setup, seed, lane, publisher, control),
+            None => tidegate_sim::simulate(config, seed, lane, publisher, control),
         };
         simulated.map_err(|error| match options.cancel.is_cancelled() {
             true => Error::Cancelled,
@@ -38,7 +38,7 @@ pub(super) fn run(scenario: &Scenario, options: RunOptions<'_>) -> Result<RunRep
         })
     };
     let mut floor =
-        tidegate_live::soak::floor_recorder(settings).filter(|_| options.observer.is_none());
+        tidegate_live::soak::floor_recorder(config).filter(|_| options.observer.is_none());
     // A program may not repeat its run.
     let mut recording = Recording {
         events: Vec::new(),
@@ -63,7 +63,7 @@ pub(super) fn run(scenario: &Scenario, options: RunOptions<'_>) -> Result<RunRep
         outcome.end.as_nanos(),
     );
     let mut notes = sim_notes(&outcome);
-    notes.extend(options.command.as_ref().map(|_| ignored_keys(settings)));
+    notes.extend(options.command.as_ref().map(|_| ignored_keys(config)));
     let record = record(World::Sim, scenario, seed, outcome.seen, notes);
     let lane_option = match options.lane {
         None | Some(Lane::Event) => "",
@@ -85,7 +85,7 @@ pub(super) fn run(scenario: &Scenario, options: RunOptions<'_>) -> Result<RunRep
         ..record
     });
     if options.diagram
-        && let Some(mut explainer) = Explainer::new(settings, &result.violations, &result.stalls)
+        && let Some(mut explainer) = Explainer::of(config, &result.violations, &result.stalls)
     {
         if is_recorded {
             explainer.see_all(&recording.events);
@@ -105,9 +105,9 @@ pub(super) fn run(scenario: &Scenario, options: RunOptions<'_>) -> Result<RunRep
         }
         result.diagram = (!options.cancel.is_cancelled()).then(|| explainer.finish());
     }
-    let mut report = report(scenario, result);
+    let mut report = RunReport::of(result, config);
     report.set_throughput_floor(floor.map(|floor| floor.until(outcome.end)));
-    add_usage(&mut report, scenario.setup(), usage);
+    add_usage(&mut report, &scenario.config, usage);
     Ok(report)
 }
 

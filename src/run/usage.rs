@@ -3,7 +3,7 @@
 use tidegate_driver::hardware::HardwareUsage;
 use tidegate_observe::measure::NodeUsage;
 use tidegate_report::RunReport;
-use tidegate_scenario::{ClusterSettings, Setup, Warning};
+use tidegate_scenario::{ClusterSettings, Config, Warning};
 
 /// A disk is behind above this utilisation. Less may come from the edges of the measurement window.
 const DISK_BEHIND: f64 = 1.05;
@@ -14,20 +14,20 @@ const REPLICA_BEHIND: f64 = 0.05;
 /// How long a healthy replica may lag, in addition to its round trips.
 const HEALTHY_LAG_SECONDS: f64 = 0.05;
 
-pub(super) fn add_usage(report: &mut RunReport, setup: Setup<'_>, usage: HardwareUsage) {
+pub(super) fn add_usage(report: &mut RunReport, config: &Config, usage: HardwareUsage) {
     report.check_publisher_thread(usage.publisher_thread);
-    if let Some(cluster) = setup.cluster() {
-        report.details.hardware = Some(setup.hardware());
+    if let Some(cluster) = config.cluster.as_ref() {
+        report.details.hardware = Some(config.hardware());
         if let Some(message) = disk_behind(cluster, &usage.nodes) {
             report.warn(Warning::DISK_BEHIND, message);
         }
         // A fault is expected to leave replicas behind.
-        if setup.faults.is_empty()
+        if config.faults.is_empty()
             && let Some(message) = replica_behind(cluster, &usage, report.duration_ns)
         {
             report.warn(Warning::REPLICA_BEHIND, message);
         }
-        if let Some(message) = consumers_behind(setup, &usage) {
+        if let Some(message) = consumers_behind(config, &usage) {
             report.warn(Warning::CONSUMERS_BEHIND, message);
         }
     }
@@ -71,10 +71,10 @@ fn replica_behind(cluster: &ClusterSettings, usage: &HardwareUsage, run_ns: u64)
     })
 }
 
-fn consumers_behind(setup: Setup<'_>, usage: &HardwareUsage) -> Option<String> {
-    let groups = setup.consumers.iter();
+fn consumers_behind(config: &Config, usage: &HardwareUsage) -> Option<String> {
+    let groups = config.consumers.iter();
     let batches: u64 = groups
-        .map(|group| u64::from(group.batch) * u64::from(group.clients(setup.stream.count)))
+        .map(|group| u64::from(group.batch) * u64::from(group.clients(config.stream.count)))
         .sum();
     let (left, all) = (usage.undelivered, usage.delivered + usage.undelivered);
     (left.saturating_sub(batches) as f64 > CONSUMERS_BEHIND * all as f64).then(|| {

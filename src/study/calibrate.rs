@@ -8,7 +8,8 @@ use tidegate_study::calibrate::{self, Comparison, Hosts, Measurements, Options};
 use super::options::{Common, common_options};
 use super::runner::StudyRunner;
 use super::{StudyReport, error_of, worker_pool};
-use crate::{Cluster, Error, Scenario, Target};
+use crate::{Cluster, Error, Target};
+use tidegate_scenario::Spec;
 
 /// Where the live measurements of [`calibrate()`] come from. A [`Cluster`] converts into one.
 pub struct CalibrationSource(Source);
@@ -146,13 +147,13 @@ pub(crate) fn local_servers(check: Option<&str>) -> Result<Option<u8>, Error> {
     let measured = scenario
         .calibration()
         .and_then(|it| it.measured.local_servers);
-    let cpu = scenario.settings.cpu.filter(|cpu| cpu.shared);
+    let cpu = scenario.config.cpu.filter(|cpu| cpu.shared);
     Ok(measured.or_else(|| cpu?.servers))
 }
 
-fn simulated(check: Option<&str>) -> Result<Scenario, Error> {
+fn simulated(check: Option<&str>) -> Result<Spec, Error> {
     let selected = check.map(|name| format!("calibration={}", Value::from(name)));
-    Ok(Scenario::load_text(
+    Ok(Spec::load_text(
         "calibrate",
         calibrate::BASE,
         RunsIn::Sim,
@@ -162,11 +163,11 @@ fn simulated(check: Option<&str>) -> Result<Scenario, Error> {
 
 fn measure(
     cluster: Cluster,
-    simulated: &Scenario,
+    simulated: &Spec,
     options: &CalibrateOptions<'_>,
 ) -> Result<Measurements, Error> {
     let common = &options.common;
-    let scenario = Scenario::load_text(
+    let scenario = Spec::load_text(
         "calibrate",
         calibrate::BASE,
         RunsIn::Live,
@@ -177,7 +178,7 @@ fn measure(
         LiveServers::Given => 0,
     };
     let calibrated = simulated
-        .settings
+        .config
         .cpu
         .as_ref()
         .filter(|_| options.check.is_some() || options.rescales);

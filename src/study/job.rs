@@ -9,7 +9,7 @@ use tidegate_control::{Bytes, Coordinator, JobError, decode, encode};
 use tidegate_core::protocol::Protocol;
 use tidegate_core::seed::Seed;
 use tidegate_hunt::{ChunkedSearch, Huntable, Limits, Tally};
-use tidegate_scenario::PortableScenario;
+use tidegate_scenario::{PortableScenario, Spec};
 use tidegate_study::sweep::ProtocolSweep;
 use tidegate_study::{Sample, StudyError, Trial};
 
@@ -80,7 +80,7 @@ impl SearchSpace {
                 scenario,
                 synthetic,
             } => {
-                let scenario = scenario.restore(RunsIn::Sim).map_err(invalid)?;
+                let scenario = Spec::from_portable(*scenario, RunsIn::Sim).map_err(invalid)?;
                 let space = NatsSpace::new(&scenario, synthetic, None).map_err(invalid)?;
                 Ok(tidegate_hunt::search(&space, limits))
             }
@@ -121,7 +121,7 @@ impl Job {
     pub(crate) fn trial(trial: &Trial, slo: &Slo, strict: bool) -> Result<Self, InputError> {
         let scenario = trial.scenario.for_world(RunsIn::Sim)?;
         // Only here can an error name the file and line.
-        scenario.check_simulatable(scenario.settings.lane())?;
+        scenario.check_simulatable(scenario.config.lane())?;
         Ok(Self::Trial {
             scenario: Box::new(scenario.portable()?),
             seed: trial.seed,
@@ -140,7 +140,7 @@ pub(crate) fn simulate(job: &[u8], stop: &Arc<AtomicBool>) -> Result<Bytes, JobE
             slo,
             strict,
         } => {
-            let scenario = scenario.restore(RunsIn::Sim).map_err(invalid)?;
+            let scenario = Spec::from_portable(*scenario, RunsIn::Sim).map_err(invalid)?;
             let slo = slo
                 .as_deref()
                 .map(str::parse::<Slo>)
@@ -151,7 +151,7 @@ pub(crate) fn simulate(job: &[u8], stop: &Arc<AtomicBool>) -> Result<Bytes, JobE
                 .strict(strict)
                 .cancel(&Cancel::from_flag(Arc::clone(stop)));
             let result =
-                crate::run_report(&scenario, Target::Simulator, options).map_err(invalid)?;
+                crate::run::run_report(&scenario, Target::Simulator, options).map_err(invalid)?;
             Ok(success(&Sample::of(&result, &slo.unwrap_or_default())))
         }
         Job::ProtocolTrial(settings, seed) => {

@@ -20,38 +20,18 @@ pub(crate) use self::calibrate::local_servers;
 pub use self::calibrate::{CalibrateOptions, CalibrationSource, calibrate};
 pub use self::options::{CapacityOptions, SweepOptions, TuneOptions};
 pub(crate) use self::options::{Common, Step, Watcher};
-pub use self::plan::{PlanOptions, plan};
-pub use self::regret::{TuneManyOptions, tune_many};
+pub use self::plan::PlanOptions;
+pub(crate) use self::plan::plan;
+pub use self::regret::TuneManyOptions;
+pub(crate) use self::regret::tune_many;
 pub use self::report::StudyReport;
 use self::runner::StudyRunner;
-use crate::{Error, Scenario, Target};
+use crate::{Error, Target};
+use tidegate_scenario::Spec;
 
-/// Recommends flow and outstanding acks and, for a scenario with faults, ack timeout and ping interval.
-///
-/// ```
-/// use tidegate::{Scenario, Target, TuneOptions};
-///
-/// let scenario = Scenario::parse("wan.toml", r#"
-///     network.latency = "10ms"
-///
-///     [[publishers]]
-///     arrival = "constant"
-///     rate_per_second = 500
-///     stop = "1s"
-/// "#)?;
-/// let report = tidegate::tune(&scenario, Target::Simulator, TuneOptions::default())?;
-///
-/// // The window must cover the 20 messages of twice the round trip.
-/// let best = report.recommended().expect("the load can be carried");
-/// assert!((20..50).contains(&(best.flow * u16::from(best.outstanding_acks))));
-/// # Ok::<(), tidegate::Error>(())
-/// ```
-///
-/// # Errors
-/// No publisher uses fast ingest, the target cannot run the scenario, or the first run failed. A later failure
-/// gives a [partial report](StudyReport::stopped_by).
-pub fn tune(
-    scenario: &Scenario,
+/// See [`crate::tune()`].
+pub(crate) fn tune(
+    scenario: &Spec,
     target: Target<'_>,
     options: TuneOptions<'_>,
 ) -> Result<StudyReport<Tuning>, Error> {
@@ -82,32 +62,9 @@ pub fn tune(
     })
 }
 
-/// Finds the range of total offered rate that meets the scenario's `expect.slo`, and what limits it.
-///
-/// ```
-/// use tidegate::{CapacityOptions, Scenario, Target};
-///
-/// let scenario = Scenario::parse("wan.toml", r#"
-///     network.latency = "10ms"
-///     expect.slo = "p99<100ms"
-///
-///     [[publishers]]
-///     flow = 5
-///     stop = "2s"
-/// "#)?;
-/// let report = tidegate::capacity(&scenario, Target::Simulator, CapacityOptions::default())?;
-///
-/// // A window of 10 messages per round trip allows at most 500 per second.
-/// assert!(report.max_rate_per_second().is_some_and(|rate| rate < 500.0));
-/// assert_eq!(report.limited_by(), Some("window"));
-/// # Ok::<(), tidegate::Error>(())
-/// ```
-///
-/// # Errors
-/// The publishers receive no acks, a variant is invalid, the target cannot run the scenario, or the first run
-/// failed. A later failure gives a [partial report](StudyReport::stopped_by).
-pub fn capacity(
-    scenario: &Scenario,
+/// See [`crate::capacity()`].
+pub(crate) fn capacity(
+    scenario: &Spec,
     target: Target<'_>,
     options: CapacityOptions<'_>,
 ) -> Result<StudyReport<Capacity>, Error> {
@@ -117,25 +74,9 @@ pub fn capacity(
     })
 }
 
-/// Runs every combination of the values of some keys.
-///
-/// ```
-/// use tidegate::{Scenario, SweepOptions, Target};
-///
-/// let scenario = Scenario::parse("wan.toml", "network.latency = '5ms'\n[[publishers]]\nmessages = 2000")?;
-/// let options = SweepOptions::default().vary("flow=10,100".parse()?).repeats(1);
-/// let report = tidegate::sweep(&scenario, Target::Simulator, options)?;
-///
-/// let rates: Vec<f64> = report.points().map(|point| point.throughput_per_second).collect();
-/// assert!(rates[1] > 5.0 * rates[0]);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-///
-/// # Errors
-/// A point is invalid, the grid is too large, or the first run failed. A later failure gives a
-/// [partial report](StudyReport::stopped_by).
-pub fn sweep(
-    scenario: &Scenario,
+/// See [`crate::sweep()`].
+pub(crate) fn sweep(
+    scenario: &Spec,
     target: Target<'_>,
     options: SweepOptions<'_>,
 ) -> Result<StudyReport<Sweep>, Error> {
@@ -155,7 +96,7 @@ pub fn sweep(
 }
 
 fn conduct<F: Study>(
-    scenario: &Scenario,
+    scenario: &Spec,
     target: Target<'_>,
     options: &Common<'_>,
     dimensions: &[Vary],
@@ -175,7 +116,7 @@ fn conduct<F: Study>(
     )
     .map_err(error_of)?;
     let findings = study(&mut lab).map_err(error_of)?;
-    let permitted = scenario.settings.expect.warnings.as_slice();
+    let permitted = scenario.config.expect.warnings.as_slice();
     Ok(StudyReport::new(
         findings,
         lab.into_error().map(error_of),
@@ -184,17 +125,17 @@ fn conduct<F: Study>(
 }
 
 /// The scenario for `world`, with the defaults that differ in a study.
-fn prepare(scenario: &Scenario, world: RunsIn, dimensions: &[Vary]) -> Result<Scenario, Error> {
+fn prepare(scenario: &Spec, world: RunsIn, dimensions: &[Vary]) -> Result<Spec, Error> {
     let mut scenario = scenario.for_world(world)?;
     // Several streams default to the reference even in format 1, and all points need the same timing.
     if world == RunsIn::Sim
         && dimensions.iter().any(Vary::varies_streams)
-        && scenario.settings.calibration.is_none()
+        && scenario.config.calibration.is_none()
     {
         scenario.apply_set(&["calibration=reference"])?;
     }
     // A short run would fit into the page cache, and so report a rate that the disks cannot sustain.
-    let cluster = scenario.setup().cluster();
+    let cluster = scenario.config.cluster.as_ref();
     let is_undecided = cluster.map_or_else(
         || dimensions.iter().any(Vary::varies_cluster),
         |cluster| cluster.page_cache_full.is_none(),

@@ -6,37 +6,11 @@ use tidegate_study::plan::{Catalog, Plan, Request, Survive};
 
 use super::options::common_options;
 use super::{Common, StudyReport, conduct};
-use crate::{Error, Scenario, Target};
+use crate::{Error, Target};
+use tidegate_scenario::Spec;
 
-/// Finds the cheapest cluster that sustains the scenario's rate and meets its `expect.slo`, by simulation.
-///
-/// It searches the node type, the number of nodes and streams, the flow and the outstanding acks. Those that the
-/// scenario sets stay fixed, and its stream limits, such as `max_age`, size the disks.
-///
-/// ```
-/// use tidegate::{PlanOptions, Scenario};
-///
-/// let scenario = Scenario::parse("orders.toml", r#"
-///     stream.max_age = "1h"
-///     expect.slo = "p99<50ms"
-///
-///     [[publishers]]
-///     arrival = "poisson"
-///     rate_per_second = 500
-/// "#)?;
-/// let report = tidegate::plan(&scenario, PlanOptions::default().quick(true))?;
-///
-/// // An hour of 1 KiB messages is 1.9 GB, which may fill 70 % of the disk.
-/// let best = report.recommended().expect("one small node is enough");
-/// assert_eq!((best.nodes, best.cores), (1, 2));
-/// assert_eq!(best.disk_bytes_per_node, Some(3_000_000_000));
-/// # Ok::<(), tidegate::Error>(())
-/// ```
-///
-/// # Errors
-/// The load has no rate, the scenario has faults, an option contradicts it, or the first run failed. A later failure
-/// gives a [partial report](StudyReport::stopped_by).
-pub fn plan(scenario: &Scenario, options: PlanOptions<'_>) -> Result<StudyReport<Plan>, Error> {
+/// See [`crate::plan()`].
+pub(crate) fn plan(scenario: &Spec, options: PlanOptions<'_>) -> Result<StudyReport<Plan>, Error> {
     let PlanOptions { common, request } = options;
     conduct(scenario, Target::Simulator, &common, &[], |lab| {
         tidegate_study::plan::run(lab, &request)

@@ -8,40 +8,12 @@ use tidegate_study::{Study as _, Vary};
 
 use super::options::common_options;
 use super::{Common, StudyReport, conduct, prepare};
-use crate::{Error, Scenario, Target};
+use crate::{Error, Target};
+use tidegate_scenario::Spec;
 
-/// Recommends one flow and number of outstanding acks for all `scenarios`, or compares server policies on them, by
-/// simulation.
-///
-/// Candidates are ranked by the workloads that they fail to carry, and then by their *regret*: how many times worse
-/// they are than each workload's own best setting.
-///
-/// ```
-/// use tidegate::{Scenario, TuneManyOptions};
-///
-/// let load = |rate: u32| format!(r#"
-///     network.latency = "10ms"
-///
-///     [[publishers]]
-///     arrival = "constant"
-///     rate_per_second = {rate}
-///     stop = "2s"
-/// "#);
-/// let scenarios = [Scenario::parse("slow.toml", &load(200))?, Scenario::parse("fast.toml", &load(2_000))?];
-/// let report = tidegate::tune_many(&scenarios, TuneManyOptions::default().repeats(1))?;
-///
-/// // The fast load needs a window of about 40 messages, and the slow one the smallest flow that gives it.
-/// let best = report.recommended().expect("both can be carried");
-/// assert_eq!((best.regret.not_carried, best.outstanding_acks), (0, Some(3)));
-/// assert!(best.flow.is_some_and(|flow| (14..30).contains(&flow)));
-/// # Ok::<(), tidegate::Error>(())
-/// ```
-///
-/// # Errors
-/// There is no scenario, one has no fast-ingest publisher, a variant is invalid, or the first run failed. A later
-/// failure gives a [partial report](StudyReport::stopped_by).
-pub fn tune_many(
-    scenarios: &[Scenario],
+/// See [`crate::tune_many()`].
+pub(crate) fn tune_many(
+    scenarios: &[Spec],
     options: TuneManyOptions<'_>,
 ) -> Result<StudyReport<Regrets>, Error> {
     let TuneManyOptions {
@@ -111,7 +83,12 @@ impl TuneManyOptions<'_> {
     }
 
     /// Compares the server policy of this scenario with nats-server's, instead of searching client settings.
-    pub fn policy(mut self, scenario: Scenario) -> Self {
+    #[allow(clippy::needless_pass_by_value, reason = "the signature is released")]
+    pub fn policy(self, scenario: crate::Scenario) -> Self {
+        self.policy_of(Spec::from(&scenario))
+    }
+
+    pub(crate) fn policy_of(mut self, scenario: Spec) -> Self {
         self.request.policies.push(scenario);
         self
     }

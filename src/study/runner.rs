@@ -109,7 +109,7 @@ impl Runner for StudyRunner<'_> {
                 .measure_ceiling(false)
                 .cancel(cancel)
                 .log(log);
-            match crate::run_report(&trial.scenario, target, options) {
+            match crate::run::run_report(&trial.scenario, target, options) {
                 _ if cancel.is_cancelled() => Err(StudyError::Cancelled),
                 Ok(result) => Ok(Sample::of(&result, slo)),
                 Err(Error::Input(error)) => Err(error.into()),

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
-use tidegate_scenario::{LiveServers, Scenario};
+use tidegate::Scenario;
+use tidegate_scenario::LiveServers;
 
 use crate::common::sandbox::{
     HANG_TIMEOUT, POLL_INTERVAL, Sandbox, project, replay_of, signal, signal_process, until, wait,

@@ -11,6 +11,7 @@ mod answers;
 mod calibrate;
 mod compare;
 mod compatibility;
+mod config;
 mod conform;
 mod diagnose;
 mod diagram;

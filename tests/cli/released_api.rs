@@ -13,6 +13,7 @@ use tidegate::seed::Seed;
 use tidegate::serve::{Hub, RealClock, serve};
 use tidegate::sim::{self, RunControl, SimError};
 use tidegate::watch::Watch;
+use tidegate_scenario::facade::Convert as _;
 
 const RELEASED: &str = "tests/released/1dbc15f";
 /// The files of `sims/` and `workloads/` in the release.
@@ -89,7 +90,7 @@ fn shipped_files_load_without_loss() {
             assert_eq!(json!(frozen), json!(current), "{file}");
             for (frozen, current) in frozen.publishers.iter().zip(&current.publishers) {
                 assert_eq!(frozen.moments, current.moments, "{file}");
-                let client = tidegate_driver::load::ClientCode::of(current);
+                let client = tidegate_driver::load::ClientCode::of(&current.convert());
                 assert_eq!(
                     format!("{:?}", ClientCode::of(frozen)),
                     format!("{client:?}")

@@ -10,10 +10,11 @@ pub(crate) mod tree;
 
 use std::sync::atomic::AtomicBool;
 
+use tidegate::Scenario;
 use tidegate::{RunOptions, RunResult, Target};
 use tidegate_core::seed::Seed;
 use tidegate_model::event::Observer;
-use tidegate_scenario::{Lane, Scenario};
+use tidegate_scenario::Lane;
 use tidegate_sim::{RunControl, SimOutcome, run as run_world};
 
 /// Runs `text` at `seed`.
@@ -40,7 +41,7 @@ pub(crate) fn run_in(
         progress: &mut |_| {},
         observer: observer.map(|observer| observer as _),
     };
-    run_world(scenario.setup(), Seed(seed), lane, control)
+    run_world(&scenario.setup().into(), Seed(seed), lane, control)
         .unwrap_or_else(|error| panic!("{}: {error}", scenario.file))
 }
 

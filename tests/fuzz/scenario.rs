@@ -3,19 +3,16 @@
 //! The corpus is in `__fuzz__/scenario_text/corpus`.
 
 use bolero::check;
-use tidegate_scenario::{Scenario, config_hash};
+use tidegate_scenario::Spec;
 
 /// What holds for every text.
 fn assert_parses_or_errors(text: &str) {
-    match Scenario::parse("fuzz.toml", text) {
+    match Spec::parse("fuzz.toml", text) {
         Ok(scenario) => {
-            let again = Scenario::from_settings("fuzz.toml", &scenario.settings);
+            let again = Spec::from_config("fuzz.toml", &scenario.config);
             let again = again.expect("resolved settings are valid");
-            assert_eq!(again.settings, scenario.settings);
-            assert_eq!(
-                config_hash(&again.settings),
-                config_hash(&scenario.settings)
-            );
+            assert_eq!(again.config, scenario.config);
+            assert_eq!(again.config.hash(), scenario.config.hash());
         }
         Err(error) => {
             let message = error.to_string();
@@ -63,7 +60,7 @@ fn corrupted_file_parses_or_errors() {
 #[test]
 fn arbitrary_override_applies_or_errors() {
     const GOOD: &str = include_str!("../../crates/scenario/src/tests/full.toml");
-    let good = Scenario::parse("fuzz.toml", GOOD).expect("the file is good");
+    let good = Spec::parse("fuzz.toml", GOOD).expect("the file is good");
     check!()
         .with_type::<(u8, String)>()
         .for_each(|(key, value)| {

@@ -8,7 +8,7 @@ use tidegate_core::seed::Seed;
 use tidegate_live::{Ended, LocalServers, ReadBack, RunOptions, Target, run};
 use tidegate_model::event::{Event, Observer, Outcome};
 use tidegate_report::{RunResult, Verdict};
-use tidegate_scenario::{Lane, Scenario, Substrate};
+use tidegate_scenario::{Lane, Spec, Substrate};
 
 use crate::common::servers::{block_on, local_server, no_interrupts};
 
@@ -25,16 +25,16 @@ const CLIENTS: [&str; 6] = [
 ];
 
 /// Two publishers with two batches of 300 messages each.
-fn scenario(client: &str, more: &str) -> Scenario {
+fn scenario(client: &str, more: &str) -> Spec {
     let text = format!(
         "format = 1\nabout = \"test\"\n[stream]\nallow_atomic = true\n[[publishers]]\n{client}\n\
          count = 2\nbatches = 2\nmessages = 300\npayload = \"64B\"\n{more}"
     );
-    Scenario::parse("test.toml", &text).unwrap()
+    Spec::parse("test.toml", &text).unwrap()
 }
 
-fn simulated(scenario: &Scenario, seed: u64) -> RunResult {
-    common::simulate(scenario, seed, WIRE)
+fn simulated(scenario: &Spec, seed: u64) -> RunResult {
+    common::simulate(&scenario.clone().into(), seed, WIRE)
 }
 
 /// The acks seen in a live run.
@@ -61,10 +61,10 @@ impl Observer for Acks {
     }
 }
 
-fn live(servers: &LocalServers, scenario: &Scenario) -> (ReadBack, Acks) {
+fn live(servers: &LocalServers, scenario: &Spec) -> (ReadBack, Acks) {
     block_on(async {
         let mut interrupts = no_interrupts();
-        let target = Target::prepare(servers.urls(), &scenario.settings.streams_of_run()).await;
+        let target = Target::prepare(servers.urls(), &scenario.config.streams_of_run()).await;
         let target = target.unwrap();
         let mut acks = Acks::default();
         let options = RunOptions {
@@ -108,7 +108,7 @@ fn real_server_stores_and_acks_every_mode() {
 fn wire_lane_runs_every_mode_deterministically() {
     for client in CLIENTS {
         let scenario = scenario(client, "");
-        assert_eq!(scenario.settings.lane(), WIRE);
+        assert_eq!(scenario.config.lane(), WIRE);
         assert!(scenario.check_simulatable(Lane::Event).is_err());
         let result = simulated(&scenario, 1);
         assert_eq!(
@@ -157,8 +157,8 @@ fn publishing_continues_after_rejection() {
     let more = format!("{too_large}{}\"\n", "x".repeat(500));
     for client in &CLIENTS[1..3] {
         let mut scenario = scenario(client, &more);
-        scenario.settings.stream.max_message_size = Some(tidegate_core::units::Bytes(300));
-        scenario.settings.expect.errors = vec![10_054];
+        scenario.config.stream.max_message_size = Some(tidegate_core::units::Bytes(300));
+        scenario.config.expect.errors = vec![10_054];
         let result = simulated(&scenario, 1);
         let totals = &result.totals;
         assert_eq!(

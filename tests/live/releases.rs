@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Command;
 
-use tidegate_scenario::{Defect, Scenario};
+use tidegate_scenario::{Defect, Spec};
 
 use crate::common::process::write_script;
 use crate::common::sandbox::{CommandOutput, Sandbox, project, wait};
@@ -179,11 +179,7 @@ fn patch_releases_have_their_backported_fixes() {
     ] {
         let text =
             format!("about = \"x\"\nformat = 1\n[server]\nversion = {version:?}\n[[publishers]]");
-        let server = Scenario::parse("x.toml", &text)
-            .unwrap()
-            .settings
-            .server
-            .unwrap();
+        let server = Spec::parse("x.toml", &text).unwrap().config.server.unwrap();
         assert_eq!(
             (server.version.text(), &server.repaired[..]),
             (model, repaired)

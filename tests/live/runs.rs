@@ -14,7 +14,7 @@ use tidegate_live::{
     RunOptions, SearchPaths, Source, Target, fetch_server, run,
 };
 use tidegate_model::event::{Event, Observer, Outcome};
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 use crate::common::process::{any_process_mentions, is_child, spawn_current_test};
 use crate::common::sandbox::until;
@@ -34,9 +34,9 @@ fn with_config(text: &str) -> Options {
     }
 }
 
-fn scenario(text: &str) -> Scenario {
+fn scenario(text: &str) -> Spec {
     let text = format!("format = 1\nabout = \"test\"\n{text}");
-    Scenario::parse("test.toml", &text).unwrap()
+    Spec::parse("test.toml", &text).unwrap()
 }
 
 /// Counts events and records batch outcomes.
@@ -99,10 +99,10 @@ fn run_options() -> RunOptions<'static> {
     }
 }
 
-fn run_live(urls: &[String], scenario: &Scenario) -> Result<(LiveOutcome, Tally), LiveError> {
+fn run_live(urls: &[String], scenario: &Spec) -> Result<(LiveOutcome, Tally), LiveError> {
     block_on(async {
         let mut interrupts = no_interrupts();
-        let target = Target::prepare(urls, &scenario.settings.streams_of_run()).await?;
+        let target = Target::prepare(urls, &scenario.config.streams_of_run()).await?;
         let mut tally = Tally::default();
         let options = run_options();
         let observers: &mut [&mut dyn Observer] = &mut [&mut tally];
@@ -148,7 +148,7 @@ subjects = 7
 fn check_both_clients(servers: usize, replicas: u8) {
     let cluster = LocalServers::start(servers, &options()).unwrap();
     let mut scenario = scenario(BOTH_CLIENTS);
-    scenario.settings.stream.replicas = replicas;
+    scenario.config.stream.replicas = replicas;
     let (outcome, tally) = run_live(cluster.urls(), &scenario).unwrap();
     assert_eq!(outcome.ended, Ended::Complete);
     assert_eq!(outcome.failures, []);
@@ -301,9 +301,9 @@ fn environment_errors_are_distinct() {
 #[test]
 fn existing_stream_must_match_and_is_kept() {
     let servers = local_server();
-    let create = |scenario: &Scenario| {
+    let create = |scenario: &Spec| {
         block_on(async {
-            let streams = scenario.settings.streams_of_run();
+            let streams = scenario.config.streams_of_run();
             let target = Target::prepare(servers.urls(), &streams).await.unwrap();
             assert!(target.created());
         });
@@ -331,7 +331,7 @@ messages = 5
     );
     create(&plain);
     let mut batched = plain.clone();
-    batched.settings.stream.allow_batched = true;
+    batched.config.stream.allow_batched = true;
     let error = run_live(servers.urls(), &batched).err().unwrap();
     assert!(matches!(error, LiveError::NoBatches { .. }), "{error}");
     // A scenario may deliberately provoke the rejection.
@@ -514,7 +514,7 @@ client = "jetstream-extra"
     );
     block_on(async {
         let mut interrupts = Interrupts::new().unwrap();
-        let streams = scenario.settings.streams_of_run();
+        let streams = scenario.config.streams_of_run();
         let target = Target::prepare(servers.urls(), &streams).await.unwrap();
         println!(
             "\nstarted {} {}",
@@ -771,7 +771,7 @@ payload = "8B"
     let servers = local_server();
     block_on(async {
         let mut interrupts = no_interrupts();
-        let streams = scenario.settings.streams_of_run();
+        let streams = scenario.config.streams_of_run();
         let target = Target::prepare(servers.urls(), &streams).await.unwrap();
         let options = run_options();
         let before = connections_of(&servers).await;
@@ -835,7 +835,7 @@ fn probes_leave_published_messages_intact() {
         let servers = local_server();
         let (outcome, calls) = block_on(async {
             let mut interrupts = no_interrupts();
-            let streams = scenario.settings.streams_of_run();
+            let streams = scenario.config.streams_of_run();
             let target = Target::prepare(servers.urls(), &streams).await.unwrap();
             let mut calls = Calls::default();
             let options = run_options();

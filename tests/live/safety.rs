@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 use tidegate_live::{Connector, LocalServers, Target};
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 use crate::common::sandbox::{CommandOutput, Sandbox, wait};
 use crate::common::servers::{block_on, local_server, local_server_with, server_binary};
@@ -323,10 +323,7 @@ fn refused_urls_hide_passwords() {
 #[test]
 fn only_one_run_creates_stream() {
     let servers = local_server();
-    let streams = Scenario::parse("a.toml", FILE)
-        .unwrap()
-        .settings
-        .streams_of_run();
+    let streams = Spec::parse("a.toml", FILE).unwrap().config.streams_of_run();
     block_on(async {
         let prepare = || Target::prepare(servers.urls(), &streams);
         let (one, other) = futures_util::future::join(prepare(), prepare()).await;

@@ -6,6 +6,7 @@
 mod common;
 
 mod clauses;
+mod facade;
 mod known;
 mod page;
 mod pages;

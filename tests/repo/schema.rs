@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use tidegate_scenario::{Scenario, scenario_schema};
+use tidegate::Scenario;
+use tidegate_scenario::scenario_schema;
 
 use crate::common::tree::{files, read};
 

@@ -2,9 +2,10 @@
 
 use std::sync::atomic::AtomicBool;
 
+use tidegate::Scenario;
 use tidegate_core::seed::Seed;
 use tidegate_observe::measure::Summary;
-use tidegate_scenario::{Lane, Scenario};
+use tidegate_scenario::Lane;
 use tidegate_sim::{RunControl, run};
 
 /// Three servers whose disks take a millisecond for each write, and requests of both kinds: those that
@@ -48,7 +49,7 @@ fn simulate(scenario: &Scenario) -> Summary {
         observer: None,
     };
     let seed = Seed(scenario.settings.seed);
-    run(&scenario.settings, seed, Lane::Event, outside)
+    run(&scenario.setup().into(), seed, Lane::Event, outside)
         .unwrap()
         .seen
         .summary

@@ -35,7 +35,7 @@ impl Runner for Simulator {
         (0..count).try_for_each(|index| {
             let Trial { scenario, seed, .. } = trial(index)?;
             let result = tidegate::run_report(
-                &scenario,
+                &scenario.into(),
                 Target::Simulator,
                 RunOptions::default().seed(seed),
             );
@@ -47,7 +47,8 @@ impl Runner for Simulator {
 fn in_lab<T>(keys: &[&str], work: impl FnOnce(&mut Lab<'_>) -> Result<T, StudyError>) -> T {
     let mut scenario = Scenario::parse_for("base", calibrate::BASE, RunsIn::Sim).unwrap();
     scenario.apply_set(keys).unwrap();
-    work(&mut Lab::new(&scenario, &mut Simulator, Some(6), String::new()).unwrap()).unwrap()
+    work(&mut Lab::new(&(&scenario).into(), &mut Simulator, Some(6), String::new()).unwrap())
+        .unwrap()
 }
 
 #[test]

@@ -4,7 +4,7 @@ use crate::common;
 
 use std::process::Command;
 
-use tidegate_scenario::Scenario;
+use tidegate::Scenario;
 
 use common::sandbox::{Sandbox, project};
 

@@ -2,10 +2,11 @@
 
 use crate::common;
 
+use tidegate::Scenario;
 use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, Observer};
 use tidegate_model::nats::Operation;
-use tidegate_scenario::{Lane, LiveServers, Scenario, Substrate};
+use tidegate_scenario::{Lane, LiveServers, Substrate};
 
 const LANES: [Lane; 2] = [Lane::Event, Lane::Wire(Substrate::Event)];
 /// 100 messages in one second.

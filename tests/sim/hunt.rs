@@ -185,7 +185,7 @@ fn only_the_reopened_batch_is_exempt() {
             publishers = [{{ count = 2, messages = 1, commit = 'message' }}]"
         );
         let scenario = Scenario::parse("reopened.toml", &text).unwrap();
-        let (findings, coverage) = tidegate_sim::check(scenario.setup(), None).unwrap();
+        let (findings, coverage) = tidegate_sim::check(&scenario.setup().into(), None).unwrap();
         assert!(coverage.reopened_a_batch());
         let found = findings.violations.into_iter();
         let mut found: Vec<_> = found

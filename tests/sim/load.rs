@@ -2,9 +2,10 @@
 
 use crate::common;
 
+use tidegate::Scenario;
 use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, Observer, Outcome};
-use tidegate_scenario::{Lane, Scenario, Substrate};
+use tidegate_scenario::{Lane, Substrate};
 
 const LANES: [Lane; 2] = [Lane::Event, Lane::Wire(Substrate::Event)];
 

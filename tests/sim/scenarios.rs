@@ -3,10 +3,11 @@
 
 use crate::common;
 
+use tidegate::types::scenario::{Expect, Scenario};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, Observer, Outcome};
 use tidegate_observe::measure::{LossReport, LostRange};
-use tidegate_scenario::{ClientKind, Defect, Expect, Lane, Scenario, Substrate};
+use tidegate_scenario::{ClientKind, Defect, Lane, Substrate};
 
 /// The built-in client runs in both lanes, and other clients in the wire lane only.
 fn lanes(scenario: &Scenario) -> Vec<Lane> {

@@ -16,9 +16,10 @@ use std::process::Command;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use tidegate::Scenario;
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
-use tidegate_scenario::{Lane, Scenario, Substrate};
+use tidegate_scenario::{Lane, Substrate};
 use tidegate_sim::determinism::{Difference, compare};
 use tidegate_sim::substrate::{
     EventSubstrate, LinkSettings, Links, Progress, Substrate as _, isolated,

@@ -4,10 +4,11 @@
 use crate::common;
 
 use crate::frames::{Answer, Batch, Frames};
+use tidegate::types::scenario::{FaultAction, Scenario, Settings};
 use tidegate::{RunOptions, Target};
 use tidegate_core::machine::Time;
 use tidegate_report::{RunResult, Verdict};
-use tidegate_scenario::{FaultAction, Lane, RunsIn, Scenario, Settings, Substrate};
+use tidegate_scenario::{Lane, RunsIn, Substrate};
 
 const WIRE: Lane = Lane::Wire(Substrate::Event);
 

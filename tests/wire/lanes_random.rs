@@ -10,10 +10,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::frames::{Answer, Batch, Frames, Sent, describe_difference};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use tidegate::Scenario;
 use tidegate_core::seed::{Generator, Seed};
 use tidegate_model::event::Outcome;
 use tidegate_model::nats::Operation;
-use tidegate_scenario::{Lane, Scenario, Substrate};
+use tidegate_scenario::{Lane, Substrate};
 
 const WIRE: Lane = Lane::Wire(Substrate::Event);
 const SEEDS: u64 = 250;

@@ -5,12 +5,13 @@ use crate::common;
 
 use std::sync::atomic::AtomicBool;
 
+use tidegate::Scenario;
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_model::event::{DropCause, Event, Observer, PublisherId};
 use tidegate_model::net::outbound::Exceeded;
 use tidegate_observe::measure::Summary;
-use tidegate_scenario::{Lane, Scenario, Substrate};
+use tidegate_scenario::{Lane, Substrate};
 use tidegate_sim::{RunControl, run};
 
 const LANES: [Lane; 2] = [Lane::Event, Lane::Wire(Substrate::Event)];
@@ -116,7 +117,12 @@ fn a_run_whose_clients_cannot_connect_ends() {
             progress: &mut |_| {},
             observer: None,
         };
-        let result = run(&scenario.settings, Seed(1), Lane::Wire(substrate), outside);
+        let result = run(
+            &scenario.setup().into(),
+            Seed(1),
+            Lane::Wire(substrate),
+            outside,
+        );
         let error = result.unwrap_err().to_string();
         let output = "network: 1 of 1 clients could not connect within 300 s";
         assert!(error.starts_with(output), "{error}");

@@ -18,7 +18,7 @@ use serde::Serialize;
 use serde_json::Value;
 use tidegate_observe::judge::cause;
 use tidegate_report::{Verdict, Warning};
-use tidegate_scenario as current;
+use tidegate_scenario::facade as current;
 
 use crate::convert::Convert;
 use crate::scenario::Settings;

@@ -10,6 +10,7 @@ pub use tidegate_driver::fault::{
     ClusterView, Effect, FaultSchedule, FaultTarget, FrameAction, Rolling, Timed, TimedKind,
     Transition, Triggers, Turn, kind_of,
 };
+use tidegate_scenario::facade;
 
 #[deprecated = "renamed to `FaultTarget`"]
 pub use tidegate_driver::fault::FaultTarget as Whom;
@@ -21,7 +22,8 @@ pub struct Faults(pub(crate) current::Faults);
 
 impl Faults {
     pub fn new(faults: &[Fault], publishers: u32) -> Self {
-        Self(current::Faults::new(&each(faults), publishers))
+        let faults: Vec<facade::Fault> = each(faults);
+        Self(current::Faults::new(&facade::each(&faults), publishers))
     }
 
     pub fn without_links(self, start: Time) -> Self {

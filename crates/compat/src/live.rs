@@ -1,5 +1,7 @@
 //! Runs against real servers.
 
+use std::pin::Pin;
+
 use crate::convert::{Convert, each};
 use crate::event::Observer;
 use crate::machine::Time;
@@ -11,9 +13,10 @@ pub use tidegate_live::{
     Access, BatchHistory, Clock, Connection, Connector, DEFAULT_VERSION, Download, Ended, Finding,
     History, Identity, Interrupts, LiveError, LocalServers, MonitorResponses, NoAnswers, Options,
     PublisherFailure, ReadBack, RunOptions, SearchPaths, Server, Source, TargetStream, block_on,
-    fetch_server, find_server, hangup_counts, lags_of, parse_version, progress, run_sharded, shard,
+    fetch_server, find_server, hangup_counts, lags_of, parse_version, progress, shard,
     without_credentials,
 };
+use tidegate_scenario::{Spec, facade};
 
 #[deprecated = "renamed to `SearchPaths`"]
 pub type Surroundings = SearchPaths;
@@ -39,15 +42,41 @@ impl LiveOutcome {
     }
 }
 
-fn thaw(scenario: &Scenario) -> Result<tidegate_scenario::Scenario, LiveError> {
-    scenario.thaw().map_err(|error| LiveError::Scenario {
-        file: error.file,
-        message: error.message,
+fn thaw(scenario: &Scenario) -> Result<Spec, LiveError> {
+    let current = scenario.thaw();
+    current
+        .map(|current| Spec::from(&current))
+        .map_err(|error| LiveError::Scenario {
+            file: error.file,
+            message: error.message,
+        })
+}
+
+fn thaw_streams(streams: &[StreamSettings]) -> Vec<tidegate_scenario::StreamSettings> {
+    let streams: Vec<facade::StreamSettings> = each(streams);
+    facade::each(&streams)
+}
+
+pub fn run_sharded<'a>(
+    scenario: &'a facade::Scenario,
+    target: &'a current::Target,
+    observers: &'a mut [&mut dyn Observer],
+    options: &'a RunOptions<'_>,
+    interrupts: &'a mut Interrupts,
+    sharding: &'a shard::Sharding,
+    shards: &'a mut shard::ShardResult,
+) -> Pin<Box<dyn Future<Output = Result<current::LiveOutcome, LiveError>> + 'a>> {
+    Box::pin(async move {
+        let scenario = Spec::from(scenario);
+        current::run_sharded(
+            &scenario, target, observers, options, interrupts, sharding, shards,
+        )
+        .await
     })
 }
 
 pub fn configuration(settings: &Settings) -> String {
-    current::configuration(&settings.convert())
+    current::configuration(&settings.thaw())
 }
 
 pub fn check_target(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
@@ -87,7 +116,7 @@ impl Target {
         servers: &[String],
         streams: &[StreamSettings],
     ) -> Result<Self, LiveError> {
-        current::Target::prepare(servers, &each(streams))
+        current::Target::prepare(servers, &thaw_streams(streams))
             .await
             .map(Self)
     }
@@ -97,7 +126,7 @@ impl Target {
         streams: &[StreamSettings],
         interrupts: &mut Interrupts,
     ) -> Result<Result<Self, u8>, LiveError> {
-        let streams = each(streams);
+        let streams = thaw_streams(streams);
         let target = current::Target::prepare_unless_interrupted(connector, &streams, interrupts);
         Ok(target.await?.map(Self))
     }

@@ -5,7 +5,6 @@ use async_nats::jetstream::Context;
 
 use crate::batch::fast::publisher;
 use crate::client::{BatchEnd, Message, Next, RawConnection, Source};
-use crate::convert::Convert;
 use crate::event::{Outcome, PublisherId};
 use crate::machine::Time;
 use crate::nats::{BatchSequence, GapMode};
@@ -21,7 +20,7 @@ pub use tidegate_driver::load::{
 pub use tidegate_driver::load::ProbeRequest as Ask;
 
 pub fn publisher_settings(group: &Publishers) -> publisher::Settings {
-    current::publisher_settings(&group.convert())
+    current::publisher_settings(&group.thaw())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,7 +83,7 @@ pub struct MessageMaker(current::MessageMaker);
 
 impl MessageMaker {
     pub fn new(group: &Publishers, publisher: u32, common: MessagesOfRun) -> Result<Self, String> {
-        current::MessageMaker::new(&group.convert(), publisher, common.0).map(Self)
+        current::MessageMaker::new(&group.thaw(), publisher, common.0).map(Self)
     }
 
     forward! {
@@ -124,7 +123,7 @@ impl Prober {
         settings: &Settings,
         id: u32,
     ) -> Result<Self, String> {
-        current::Prober::prepare(client, api, &settings.convert(), id)
+        current::Prober::prepare(client, api, &settings.thaw(), id)
             .await
             .map(Self)
     }

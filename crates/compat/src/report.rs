@@ -138,7 +138,7 @@ impl RunResult {
             record.notes.push(note.to_owned());
         }
         Self {
-            config_hash: format!("{:016x}", tidegate_scenario::config_hash(&config)),
+            config_hash: format!("{:016x}", tidegate_scenario::facade::config_hash(&config)),
             config: config.convert(),
             ..current::RunResult::new(record).convert()
         }

@@ -8,18 +8,22 @@ use crate::machine::Time;
 use crate::nats::version::ServerVersion;
 use crate::sim::SimError;
 use crate::units::{BitRate, Bytes, Span};
-use tidegate_scenario as current;
+use tidegate_scenario::Config;
+use tidegate_scenario::facade as current;
+pub use tidegate_scenario::facade::{
+    Consumers, CpuSettings, DiskSettings, FaultAction, LiveSettings, NetworkSettings, Probe,
+    RaftSettings,
+};
 pub use tidegate_scenario::{
-    AckPolicy, Arrival, Auto, BugOf, Calibration, ClientKind, Commit, Compression, Consumers,
-    CpuSettings, Defect, Discard, DiskSettings, Driver, ExpectedVerdict, FaultAction, FaultPlace,
-    FlowPolicy, FrameKind, GapSetting, Gate, HeaderRule, IDENTIFIED, InputError, Lane, LiveServers,
-    LiveSettings, MAX_LIVE_PAYLOAD, Measured, MomentOrigin, MomentShare, MomentUnit, Moments,
-    MomentsError, NetworkSettings, Objective, Pause, PayloadSize, PersistMode, Placement,
-    PortableScenario, Probe, ProbeOperation, ProfileName, ProtocolScenario, RaftSettings,
-    RateChange, Retention, RouteWay, RunsIn, SETTINGS_OF_REAL_SERVERS, ScenarioText, ServerRole,
-    SizeRange, SizeSpread, Slo, SloMetric, Storage, StreamImport, SubjectChoice, SubjectTemplate,
-    Subjects, Substrate, SyncPolicy, Timestamps, TimestampsFile, Trigger, WarmUp, Warning,
-    WeightedSize, paths_of_key, scenario_schema, synonyms, workload_schema,
+    AckPolicy, Arrival, Auto, BugOf, Calibration, ClientKind, Commit, Compression, Defect, Discard,
+    Driver, ExpectedVerdict, FaultPlace, FlowPolicy, FrameKind, GapSetting, Gate, HeaderRule,
+    IDENTIFIED, InputError, Lane, LiveServers, MAX_LIVE_PAYLOAD, Measured, MomentOrigin,
+    MomentShare, MomentUnit, Moments, MomentsError, Objective, Pause, PayloadSize, PersistMode,
+    Placement, PortableScenario, ProbeOperation, ProfileName, ProtocolScenario, RateChange,
+    Retention, RouteWay, RunsIn, SETTINGS_OF_REAL_SERVERS, ScenarioText, ServerRole, SizeRange,
+    SizeSpread, Slo, SloMetric, Storage, StreamImport, SubjectChoice, SubjectTemplate, Subjects,
+    Substrate, SyncPolicy, Timestamps, TimestampsFile, Trigger, WarmUp, Warning, WeightedSize,
+    paths_of_key, scenario_schema, synonyms, workload_schema,
 };
 
 #[deprecated = "renamed to `GapSetting`"]
@@ -190,6 +194,11 @@ fn in_file(file: &str, error: SimError) -> InputError {
     }
 }
 
+/// The internal form of the settings of 0.1.1.
+pub(crate) fn to_config(settings: &current::Settings) -> Config {
+    current::Setup::from(settings).into()
+}
+
 pub fn config_hash(settings: &Settings) -> u64 {
     current::config_hash(&settings.convert())
 }
@@ -217,8 +226,8 @@ impl Settings {
         self.keeping_format(&current::Settings::with_modelled_defaults(&self.convert()))
     }
 
-    pub(crate) fn thaw(&self) -> current::Settings {
-        self.convert()
+    pub(crate) fn thaw(&self) -> Config {
+        to_config(&self.convert())
     }
 
     /// Converts settings that were derived from these, so that incomplete ones stay marked.
@@ -243,6 +252,10 @@ impl StreamSettings {
 }
 
 impl Publishers {
+    pub(crate) fn thaw(&self) -> tidegate_scenario::Publishers {
+        current::Convert::convert(&Convert::<current::Publishers>::convert(self))
+    }
+
     methods_via! {
         current::Publishers:
         fn rate_changes(&self) -> Vec<(Time, Time)>;

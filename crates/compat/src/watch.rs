@@ -5,15 +5,22 @@ use crate::event::Observer;
 use crate::judge::Findings;
 use crate::machine::Time;
 use crate::measure::Summary;
-use crate::scenario::Settings;
+use crate::scenario::{Settings, to_config};
 use tidegate_driver::watch as current;
-pub use tidegate_driver::watch::{Observations, Observers, ShardObservations, judges};
+pub use tidegate_driver::watch::{Observations, Observers, ShardObservations};
 
 frozen! {
     #[derive(Clone, Debug)]
     struct Seen = current::Observations {
         trace_hash: Option<u64>, findings: Findings, summary: Summary,
     };
+}
+
+pub fn judges(
+    settings: &tidegate_scenario::facade::Settings,
+    server_watched: bool,
+) -> tidegate_observe::judge::Judges {
+    current::judges(&to_config(settings), server_watched)
 }
 
 pub struct Watch<'a>(Observers<'a>);
@@ -24,7 +31,7 @@ impl<'a> Watch<'a> {
         server_watched: bool,
         extra: Option<&'a mut dyn Observer>,
     ) -> Self {
-        Self(Observers::new(&settings.convert(), server_watched, extra))
+        Self(Observers::of(&settings.thaw(), server_watched, extra))
     }
 
     pub fn finish(self, end: Time) -> Seen {

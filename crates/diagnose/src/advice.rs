@@ -159,8 +159,8 @@ mod tests {
     #[test]
     fn every_bug_has_source_and_workaround() {
         for (name, text) in SCENARIOS {
-            let scenario = tidegate_scenario::Scenario::parse(name, text).unwrap();
-            let cause = &scenario.settings.expect.causes[0];
+            let scenario = tidegate_scenario::Spec::parse(name, text).unwrap();
+            let cause = &scenario.config.expect.causes[0];
             let bugs = known_bugs(cause, ProfileName::ALL);
             let bug = bugs
                 .iter()

@@ -21,7 +21,7 @@ use tidegate_core::seed::Seed;
 use tidegate_model::event::PublisherId;
 use tidegate_model::server::Server;
 use tidegate_model::server::disturb::{NodeFault, Routes};
-use tidegate_scenario::{Fault, FaultAction, FaultPlace, FrameKind, RouteWay, ServerRole, Setup};
+use tidegate_scenario::{Config, Fault, FaultAction, FaultPlace, FrameKind, RouteWay, ServerRole};
 
 /// What happens to one frame.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -155,7 +155,9 @@ impl TimedKind {
                 let down_for = fault.down_for.map_or(Time::ZERO, |span| span.0);
                 return Self::Rolling(down_for);
             }
-            FaultAction::Restart => (NodeFault::Shutdown, Some(NodeFault::Start)),
+            FaultAction::Restart | FaultAction::LameDuck => {
+                (NodeFault::Shutdown, Some(NodeFault::Start))
+            }
             FaultAction::Kill => (NodeFault::Kill, Some(NodeFault::Start)),
             FaultAction::PowerLoss => (NodeFault::PowerLoss, Some(NodeFault::Start)),
             FaultAction::Freeze => (NodeFault::Freeze(until), None),
@@ -334,7 +336,7 @@ impl Faults {
     /// Builds a scenario's faults. `publishers` is the initial count; more may connect later.
     pub fn new(faults: &[Fault], publishers: u32) -> Self {
         let mut built = Self {
-            triggers: Triggers::new(faults),
+            triggers: Triggers::of(faults),
             ..Self::default()
         };
         for (number, fault) in (0..).zip(faults) {
@@ -355,20 +357,20 @@ impl Faults {
     }
 
     /// Like [`Self::new`], for a modelled cluster, whose processes end as real ones do.
-    pub fn modelled(setup: Setup<'_>, publishers: u32, seed: Seed) -> Self {
-        let is_current = setup.format >= 2;
-        let indices = 0..setup.faults.len();
-        let exits = indices.map(|index| Exit::new(is_current, setup.extensions.lame_duck(index)));
+    pub fn modelled(config: &Config, publishers: u32, seed: Seed) -> Self {
+        let is_current = config.format >= 2;
+        let faults = config.faults.iter();
+        let exits = faults.map(|fault| Exit::new(is_current, fault.lame_duck()));
         // Without `[cluster]`, server 0 leads, whereas a real leader may be anywhere in the order of a
         // rolling restart. Starting with the leader causes 2.25 leader changes on average instead of 1.58.
-        let first_restart = match is_current && setup.cluster().is_none() {
+        let first_restart = match is_current && config.cluster.is_none() {
             true => seed.generator("rolling-restart", 0).random(),
             false => 0,
         };
         Self {
             exits: exits.collect(),
             first_restart,
-            ..Self::new(&setup.faults, publishers)
+            ..Self::new(&config.faults, publishers)
         }
     }
 

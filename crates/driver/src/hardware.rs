@@ -10,27 +10,25 @@ use tidegate_core::net::disk::Disk;
 use tidegate_core::units::Span;
 use tidegate_core::window::Window;
 use tidegate_model::server::{HardwareModel, NodeModel, ServerModel, Topology};
-use tidegate_scenario::{
-    ClientKind, ClusterSettings, CpuSettings, DiskSettings, Node, Settings, Setup,
-};
+use tidegate_scenario::{ClientKind, ClusterSettings, Config, CpuSettings, DiskSettings, Node};
 
 /// `serve` cannot know how many clients will connect, so a cluster has sockets for at least this many.
 const MIN_CONNECTIONS: u64 = 256;
 
 /// The scenario's hardware, or `None` if it has unlimited cores and free sockets.
-pub(crate) fn model(setup: Setup<'_>) -> Option<HardwareModel> {
-    let Some(cluster) = setup.cluster() else {
-        return Some(hosts(setup.cpu.as_ref()?, &setup));
+pub(crate) fn model(config: &Config) -> Option<HardwareModel> {
+    let Some(cluster) = config.cluster.as_ref() else {
+        return Some(hosts(config.cpu.as_ref()?, &config));
     };
-    let cpu = setup.cpu.clone().unwrap_or_default();
-    let mut model = hosts(&cpu, &setup);
+    let cpu = config.cpu.clone().unwrap_or_default();
+    let mut model = hosts(&cpu, &config);
     let costs = cpu.cluster_costs();
     model.shared = cluster.shared;
     model.servers = None;
     model.cpu.searches_idle = true;
-    model.proxied = cluster.shared && setup.disturbed_links().is_some();
-    if setup.connections() == setup.publisher_count() {
-        let clients = setup.publisher_count() + setup.probes.len() as u64;
+    model.proxied = cluster.shared && config.disturbed_links().is_some();
+    if config.connections() == config.publisher_count() {
+        let clients = config.publisher_count() + config.probes.len() as u64;
         model.connections = clients.max(MIN_CONNECTIONS) as u32;
     }
     model.topology = Some(topology(cluster));
@@ -40,7 +38,7 @@ pub(crate) fn model(setup: Setup<'_>) -> Option<HardwareModel> {
         model.tls_socket = costs.tls_socket;
         model.tls_kibibyte = costs.tls_kibibyte;
     }
-    model.consumers = consumers::models(&setup);
+    model.consumers = consumers::models(&config);
     model.deliver = costs.deliver;
     model.consumer_ack = costs.consumer_ack;
     model.consumer_update = costs.consumer_update;
@@ -93,8 +91,8 @@ fn speed_up<'a>(cluster: &ClusterSettings, costs: impl IntoIterator<Item = &'a m
     }
 }
 
-fn hosts(cpu: &CpuSettings, settings: &Settings) -> HardwareModel {
-    let client_costs = settings.publishers.iter().flat_map(|group| {
+fn hosts(cpu: &CpuSettings, config: &Config) -> HardwareModel {
+    let client_costs = config.publishers.iter().flat_map(|group| {
         let cost = if group.client == ClientKind::Core {
             Time::ZERO
         } else {
@@ -109,10 +107,10 @@ fn hosts(cpu: &CpuSettings, settings: &Settings) -> HardwareModel {
     model.cpu.pause = cpu.pause.0;
     model.shared = cpu.shared;
     // Local servers get their link faults from a proxy.
-    model.proxied = cpu.shared && cpu.servers.is_some() && settings.disturbed_links().is_some();
+    model.proxied = cpu.shared && cpu.servers.is_some() && config.disturbed_links().is_some();
     model.servers = cpu.servers;
     model.client_threads = cpu.client_threads;
-    model.connections = settings.connections() as u32;
+    model.connections = config.connections() as u32;
     model.socket = cpu.socket_cost.0;
     model.frame = cpu.frame_cost.0;
     model.frame_kibibyte = cpu.frame_kibibyte_cost.0;
@@ -124,7 +122,7 @@ fn hosts(cpu: &CpuSettings, settings: &Settings) -> HardwareModel {
     model.write_kibibyte = cpu.write_kibibyte_cost.0;
     model.stage = cpu.stage_cost.0;
     model.stage_file = cpu.stage_file_cost.0;
-    model.window = window(settings);
+    model.window = window(config);
     model
 }
 
@@ -154,11 +152,11 @@ const fn one_way(rtt: Span) -> Time {
 }
 
 /// From the end of a fixed warm-up until the last group stops.
-fn window(settings: &Settings) -> Window {
-    let groups = || settings.publishers.iter();
+fn window(config: &Config) -> Window {
+    let groups = || config.publishers.iter();
     let stops = groups().map(|group| group.stop.map_or(Time::NEVER, |stop| stop.0));
     let until = stops.max().unwrap_or(Time::NEVER);
     let start = groups().map(|group| group.start.0).min();
-    let warm_up = settings.warm_up.known().filter(|warm_up| *warm_up < until);
+    let warm_up = config.warm_up.known().filter(|warm_up| *warm_up < until);
     Window::new(start.max(warm_up).unwrap_or_default(), until)
 }

@@ -1,6 +1,7 @@
 //! Clients, load generation, faults and observers shared by simulated and live runs.
 
 pub mod client;
+mod facade;
 pub mod fault;
 pub mod hardware;
 pub mod load;

@@ -13,8 +13,8 @@ use tidegate_model::server::api::ApiRequest;
 use tidegate_model::server::{Action, ClusterModel, Server, ServerDefect, ServerModel};
 use tidegate_model::stream::config;
 use tidegate_scenario::{
-    BugOf, Defect, Discard, DiskSettings, FlowPolicy, PersistMode, ServerSettings, Settings, Setup,
-    Storage, StreamSettings, SyncPolicy,
+    BugOf, Config, Defect, Discard, DiskSettings, FlowPolicy, PersistMode, ServerSettings, Storage,
+    StreamSettings, SyncPolicy,
 };
 
 /// A scenario setting that the model does not support.
@@ -49,33 +49,30 @@ impl From<Server> for Modelled {
 ///
 /// # Errors
 /// Fails if the model does not support the server settings or rejects the stream.
-pub fn server<'a>(setup: impl Into<Setup<'a>>) -> Result<Modelled, NotModelled> {
-    let setup = setup.into();
-    seeded_server(setup, Seed(setup.seed))
+pub fn server(settings: &Config) -> Result<Modelled, NotModelled> {
+    seeded_server(settings, Seed(settings.seed))
 }
 
 /// Like [`server`], with the seed of the service times and the placement.
 ///
 /// # Errors
 /// See [`server`].
-pub fn seeded_server<'a>(setup: impl Into<Setup<'a>>, seed: Seed) -> Result<Modelled, NotModelled> {
-    let setup = setup.into();
-    let settings = setup.settings;
+pub fn seeded_server(settings: &Config, seed: Seed) -> Result<Modelled, NotModelled> {
     let wanted = settings.server.clone().unwrap_or_default();
     let disk = settings.disk.clone().unwrap_or_default();
     let mut model = server_model(&wanted, &disk);
     model.cluster = cluster(settings);
-    if let Some(cluster) = setup.cluster() {
+    if let Some(cluster) = settings.cluster.as_ref() {
         hardware::adapt(&mut model, cluster, &disk);
     }
     let mut server = Server::new(model);
-    if let Some(hardware) = hardware::model(setup) {
+    if let Some(hardware) = hardware::model(settings) {
         server.install_hardware(hardware, seed);
     }
     let mut beginning: Vec<Action> = Vec::new();
     let streams = settings.streams_of_run();
-    server.set_early_campaign(setup.extensions.campaigns_early_after_transfer());
-    server.set_policy(setup.custom_policy().map_err(|message| NotModelled {
+    server.set_early_campaign(settings.campaigns_early_after_transfer());
+    server.set_policy(settings.custom_policy().map_err(|message| NotModelled {
         key: "policy".to_owned(),
         message,
     })?);
@@ -103,7 +100,7 @@ pub fn seeded_server<'a>(setup: impl Into<Setup<'a>>, seed: Seed) -> Result<Mode
 }
 
 /// The Raft settings of the scenario's stream, or `None` for a single replica.
-pub fn raft(settings: &Settings) -> Option<raft::Settings> {
+pub fn raft(settings: &Config) -> Option<raft::Settings> {
     let members = settings.stream.replicas;
     let disk = settings.disk.clone().unwrap_or_default();
     (members > 1).then(|| raft::Settings {
@@ -114,7 +111,7 @@ pub fn raft(settings: &Settings) -> Option<raft::Settings> {
 }
 
 /// Builds a cluster with one server per replica.
-fn cluster(settings: &Settings) -> ClusterModel {
+fn cluster(settings: &Config) -> ClusterModel {
     let network = settings.network.clone().unwrap_or_default();
     let wanted = settings.raft.clone().unwrap_or_default();
     let default = ClusterModel::default();
@@ -153,7 +150,7 @@ fn cluster(settings: &Settings) -> ClusterModel {
 }
 
 /// Whether the scenario repairs `tail-dup-false-gap`, which every version has.
-pub(crate) fn replicates_duplicates(settings: &Settings) -> bool {
+pub(crate) fn replicates_duplicates(settings: &Config) -> bool {
     let bug = &Defect::TailDupFalseGap;
     settings.server.as_ref().is_some_and(|server| {
         server.repaired.contains(bug) || (server.all_repaired && !server.defects.contains(bug))
@@ -161,7 +158,7 @@ pub(crate) fn replicates_duplicates(settings: &Settings) -> bool {
 }
 
 /// The enabled Raft bugs: those of the server version, adjusted by the scenario.
-fn raft_defects(settings: &Settings) -> RaftDefects {
+fn raft_defects(settings: &Config) -> RaftDefects {
     let server = settings.server.clone().unwrap_or_default();
     let version = server.version;
     let own = RaftDefect::ALL.into_iter();

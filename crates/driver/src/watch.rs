@@ -9,10 +9,10 @@ use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, ExtendedEvent, Observer, PublisherId, TraceHasher};
 use tidegate_observe::judge::{ClientChecks, FaultScope, Findings, Judges, PublisherConfig};
 use tidegate_observe::measure::{Options, Recorder, Summary};
-use tidegate_scenario::{ClientKind, Fault, FaultAction, Publishers, Settings};
+use tidegate_scenario::{ClientKind, Config, Fault, FaultAction, Publishers};
 
 /// Creates the judges for a scenario. `server_watched` means that server-side events are available.
-pub fn judges(settings: &Settings, server_watched: bool) -> Judges {
+pub fn judges(settings: &Config, server_watched: bool) -> Judges {
     let publishers = settings.publishers.iter().flat_map(|group| {
         let config = PublisherConfig {
             ack_timeout: group.ack_timeout.0,
@@ -85,8 +85,8 @@ const SOCKET_SEEN: &str = "this client reads its inbox only during calls: ack la
 impl<'a> Observers<'a> {
     /// Creates the observers for a scenario. `server_watched` means that server-side events are
     /// available.
-    pub fn new(
-        settings: &Settings,
+    pub fn of(
+        settings: &Config,
         server_watched: bool,
         extra: Option<&'a mut dyn Observer>,
     ) -> Self {

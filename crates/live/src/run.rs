@@ -34,7 +34,7 @@ use tidegate_driver::client::ClientContext;
 use tidegate_driver::load::PayloadContent;
 use tidegate_model::event::Observer;
 use tidegate_observe::measure::{ConsumerSummary, GeneratorStats, ServerSeries};
-use tidegate_scenario::{Fault, IDENTIFIED, LiveSettings, Publishers, Scenario};
+use tidegate_scenario::{Fault, IDENTIFIED, LiveSettings, Publishers, Spec};
 
 /// How long to tolerate having no server, outside injected faults. This is enough for a restart.
 const NO_SERVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -117,7 +117,7 @@ impl LiveOutcome {
 /// Fails if the publishers cannot connect or the stream cannot be read back. Events already emitted
 /// remain valid.
 pub async fn run(
-    scenario: &Scenario,
+    scenario: &Spec,
     target: &Target,
     observers: &mut [&mut dyn Observer],
     options: &RunOptions<'_>,
@@ -142,7 +142,7 @@ pub async fn run(
 /// is generated in the crate that polls it.
 #[inline(never)]
 pub fn run_sharded<'a>(
-    scenario: &'a Scenario,
+    scenario: &'a Spec,
     target: &'a Target,
     observers: &'a mut [&mut dyn Observer],
     options: &'a RunOptions<'_>,
@@ -156,7 +156,7 @@ pub fn run_sharded<'a>(
 }
 
 async fn execute(
-    scenario: &Scenario,
+    scenario: &Spec,
     target: &Target,
     observers: &mut [&mut dyn Observer],
     options: &RunOptions<'_>,
@@ -164,7 +164,7 @@ async fn execute(
     sharding: &Sharding,
     shards: &mut ShardResult,
 ) -> Result<LiveOutcome, LiveError> {
-    let settings = &scenario.settings;
+    let config = &scenario.config;
     check_target(scenario, target)?;
     if options.own_servers.is_none() {
         tokio::select! {
@@ -210,8 +210,8 @@ async fn execute(
     let temporary = TemporaryConsumers::new(target.connection(), run);
     let verifier = Verifier {
         target,
-        settings,
-        content: PayloadContent::for_scenario(scenario.setup(), run),
+        config,
+        content: PayloadContent::of(&scenario.config, run),
         temporary: &temporary,
     };
     let result = run_load(
@@ -275,7 +275,7 @@ struct Prepared<'a> {
 
 /// Publishes with consumers, probes and faults running concurrently, then reads the stream back.
 async fn run_load(
-    scenario: &Scenario,
+    scenario: &Spec,
     Prepared {
         mut generator,
         cluster,
@@ -287,7 +287,7 @@ async fn run_load(
     (sharding, shards): (&Sharding, &mut ShardResult),
     (options, interrupts): (&RunOptions<'_>, &mut Interrupts),
 ) -> Result<LiveOutcome, LiveError> {
-    let settings = &scenario.settings;
+    let config = &scenario.config;
     let target = verifier.target;
     let preparing = async {
         let unreadable = match options.read_back && options.own_servers.is_none() {
@@ -330,13 +330,13 @@ async fn run_load(
             .map_or_else(Vec::new, LocalServers::cpu_ns)
     };
     let cpu_before = server_cpu();
-    let world = LiveWorld::new(settings, &mut observers)
+    let world = LiveWorld::new(config, &mut observers)
         .on_clock(clock)
         .relaying(relay)
         .with_status_callback(options.say);
     let chaos = cluster
         .as_ref()
-        .map(|cluster| Chaos::new(scenario.setup(), cluster, &world));
+        .map(|cluster| Chaos::new(&scenario.config, cluster, &world));
     let is_storage_low = Cell::new(false);
     let lost = async {
         tokio::select! {
@@ -348,7 +348,7 @@ async fn run_load(
             }
         }
     };
-    let live = settings.live.clone().unwrap_or_default();
+    let live = config.live.clone().unwrap_or_default();
     let monitor = Monitor::start(
         monitored(&live, options.own_servers),
         monitored_stream,
@@ -407,7 +407,7 @@ async fn run_load(
             *shards = generator.collect(&world, true).await;
             shards.interim = interim();
             hand_over();
-            guard_quickly(settings.probes.is_empty().then_some(0)).await;
+            guard_quickly(config.probes.is_empty().then_some(0)).await;
             return Err(error);
         }
         never = dispatcher.run() => match never {},
@@ -420,7 +420,7 @@ async fn run_load(
     *shards = generator.collect(&world, published.aborted).await;
     shards.interim = interim;
     // A restarted process counts from zero again.
-    if !settings
+    if !config
         .faults
         .iter()
         .any(|fault| fault.action.ends_servers())
@@ -453,7 +453,7 @@ async fn run_load(
         None => verifier.read_back(&world, probed).await,
     };
     if shards.has_lost_shards
-        && settings
+        && config
             .publishers
             .iter()
             .any(|group| only_counted(group).is_some())
@@ -465,7 +465,7 @@ async fn run_load(
     let settling = async {
         // Consumers must not drain their backlog on a faster network than the load had.
         let only_slows = |fault: &Fault| fault.delay.is_some() || fault.bandwidth.is_some();
-        if !is_interrupted && settings.faults.iter().all(only_slows) {
+        if !is_interrupted && config.faults.iter().all(only_slows) {
             consumers.drained().await;
         }
         if let Some(chaos) = &chaos {
@@ -525,7 +525,7 @@ async fn run_load(
     notes.append(&mut shards.server_errors);
     notes.extend((losses > 0).then(|| lost_connections(losses)));
     notes.extend(published.used_fallback.then(|| FALLBACK_NOTE.to_owned()));
-    notes.extend(settings.publishers.iter().filter_map(only_counted));
+    notes.extend(config.publishers.iter().filter_map(only_counted));
     notes.extend(
         target
             .streams()
@@ -564,16 +564,16 @@ fn monitored(live: &LiveSettings, own: Option<&LocalServers>) -> Vec<Monitored> 
 
 /// Sets up leader tracking, which runs with replicas or faults need.
 async fn cluster<'a>(
-    scenario: &Scenario,
+    scenario: &Spec,
     target: &Target,
     options: &RunOptions<'a>,
 ) -> Result<Option<Cluster<'a>>, LiveError> {
-    let settings = &scenario.settings;
+    let config = &scenario.config;
     let is_replicated = target
         .streams()
         .first()
         .is_some_and(|stream| stream.limit("num_replicas") > Some(1));
-    if !is_replicated && settings.faults.is_empty() {
+    if !is_replicated && config.faults.is_empty() {
         return Ok(None);
     }
     Cluster::connect(target, options.own_servers)
@@ -662,7 +662,7 @@ fn interrupted_outcome(target: &Target, signal: u8) -> LiveOutcome {
 /// # Errors
 /// Fails if messages are too large for the server, or if the run could remove existing messages without
 /// `allow_destructive`.
-pub fn check_target(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
+pub fn check_target(scenario: &Spec, target: &Target) -> Result<(), LiveError> {
     check_payloads(scenario, target)?;
     existing::check_subjects(scenario, target)?;
     check_non_destructive(scenario, target)

@@ -17,7 +17,7 @@ use tidegate_core::units::Bytes;
 use tidegate_driver::client::ClientContext as _;
 use tidegate_driver::watch::ShardObservations;
 use tidegate_observe::measure::{FloorRecorder, ServerSeries, ThroughputFloor};
-use tidegate_scenario::{Discard, SOAK_FROM, Settings, Storage, StreamSettings};
+use tidegate_scenario::{Config, Discard, SOAK_FROM, Storage, StreamSettings};
 
 /// From about here, a bucket of the time series spans several seconds.
 const FLOOR_FROM: Time = Time::from_secs(200);
@@ -49,30 +49,27 @@ pub struct Interim {
 }
 
 /// Whether the load is scheduled to last long enough for a soak test.
-pub fn is_long(settings: &Settings) -> bool {
-    last_stop(settings) >= SOAK_FROM
+pub fn is_long(config: &Config) -> bool {
+    last_stop(config) >= SOAK_FROM
 }
 
 /// An observer of the slowest seconds, if the run may last long enough to need one.
-pub fn floor_recorder(settings: &Settings) -> Option<FloorRecorder> {
-    (last_stop(settings) >= FLOOR_FROM || settings.time_limit.0 > SOAK_FROM)
+pub fn floor_recorder(config: &Config) -> Option<FloorRecorder> {
+    (last_stop(config) >= FLOOR_FROM || config.time_limit.0 > SOAK_FROM)
         .then(FloorRecorder::default)
 }
 
 /// What decides the size of a soak test's streams.
 #[derive(Clone, Copy)]
 pub struct Bounding<'a> {
-    settings: &'a Settings,
+    config: &'a Config,
     is_shared: bool,
 }
 
 impl<'a> Bounding<'a> {
     /// `is_shared` says whether other applications may use the servers.
-    pub const fn new(settings: &'a Settings, is_shared: bool) -> Self {
-        Self {
-            settings,
-            is_shared,
-        }
+    pub const fn new(config: &'a Config, is_shared: bool) -> Self {
+        Self { config, is_shared }
     }
 
     /// The `max_bytes` for each of `streams`, unless something else limits them.
@@ -82,17 +79,17 @@ impl<'a> Bounding<'a> {
         streams: &[StreamSettings],
     ) -> Option<Bytes> {
         let room = if self.is_shared {
-            room_per_stream(connection, self.settings, streams).await
+            room_per_stream(connection, self.config, streams).await
         } else {
             None
         };
-        stream_limit(self.settings, room)
+        stream_limit(self.config, room)
     }
 }
 
 /// The `max_bytes` for each stream, given the `room` that the free storage has for each.
-fn stream_limit(settings: &Settings, room: Option<u64>) -> Option<Bytes> {
-    let stream = &settings.stream;
+fn stream_limit(config: &Config, room: Option<u64>) -> Option<Bytes> {
+    let stream = &config.stream;
     let total = match stream.storage == Storage::Memory {
         true => MEMORY_BYTES,
         false => FILE_BYTES,
@@ -104,7 +101,7 @@ fn stream_limit(settings: &Settings, room: Option<u64>) -> Option<Bytes> {
     let is_bounded = stream.max_bytes.is_some()
         || stream.max_messages.is_some()
         || stream.max_age.is_some_and(|age| age.0 > Time::ZERO)
-        || largest_load(settings).is_some_and(|(_, bytes)| bytes <= limit as f64);
+        || largest_load(config).is_some_and(|(_, bytes)| bytes <= limit as f64);
     // A full stream that discards new messages would end the load.
     if is_bounded || stream.discard == Discard::New || limit < SMALLEST_USEFUL_BYTES {
         return None;
@@ -112,8 +109,8 @@ fn stream_limit(settings: &Settings, room: Option<u64>) -> Option<Bytes> {
     Some(Bytes(limit))
 }
 
-fn last_stop(settings: &Settings) -> Time {
-    let stops = settings.publishers.iter().filter_map(|group| group.stop);
+fn last_stop(config: &Config) -> Time {
+    let stops = config.publishers.iter().filter_map(|group| group.stop);
     stops.map(|stop| stop.0).fold(Time::ZERO, Time::max)
 }
 
@@ -193,7 +190,7 @@ impl Dispatcher<'_, '_, '_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_scenario::Scenario;
+    use tidegate_scenario::Spec;
 
     #[test]
     fn bounds_only_unbounded_streams() {
@@ -206,8 +203,8 @@ mod tests {
             ("arrival = 'constant'\nrate_per_second = 1", None),
         ] {
             let text = format!("[[publishers]]\ncount = 4\nbatches = 0\nstop = '2h'\n{text}");
-            let settings = Scenario::parse("soak.toml", &text).unwrap().settings;
-            let limit = stream_limit(&settings, None);
+            let config = Spec::parse("soak.toml", &text).unwrap().config;
+            let limit = stream_limit(&config, None);
             assert_eq!(limit.map(|limit| limit.0 >> 20), mebibytes, "{text}");
         }
     }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use super::text::{count, duration, error_code};
 use tidegate_observe::measure::{ApiCalls, Distribution};
-use tidegate_scenario::Expect;
+use tidegate_scenario::facade::Expect;
 
 /// ADR-50's bound on API calls, in nanoseconds: "Realistically we can't have those take more than 2
 /// seconds" ("Flow Control").

@@ -15,10 +15,13 @@ pub(super) struct ActiveFault<'r> {
     pub(super) span: Option<(u64, u64)>,
 }
 
-/// The faults that fired, in the order of the file.
-pub(super) fn active_faults(result: &RunResult) -> Vec<ActiveFault<'_>> {
+/// Those of the scenario's `faults` that fired, in the order of the file.
+pub(super) fn active_faults<'r>(
+    result: &'r RunResult,
+    faults: &'r [Fault],
+) -> Vec<ActiveFault<'r>> {
     let fired = result.faults.iter().filter_map(|times| {
-        let fault = result.config.faults.get(times.fault as usize)?;
+        let fault = faults.get(times.fault as usize)?;
         let first = *times.at_ns.first()?;
         let lasts = fault.frame.is_none() && fault.action != FaultAction::StepDown;
         let span = if lasts {
@@ -63,7 +66,8 @@ mod tests {
         record.summary.duration_ns = 10_000_000_000;
         record.summary.faults = vec![times];
         let result = RunResult::new(record);
-        let all = active_faults(&result);
+        let faults = result.scenario_faults();
+        let all = active_faults(&result, &faults);
         (all[0].timestamps.to_vec(), all[0].span)
     }
 

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::{FORMAT, RunReport, RunResult, RunSet, SetSummary, plausible, write_atomically};
 use crate::set::tally;
-use tidegate_scenario::{Extensions, InputError, Settings};
+use tidegate_scenario::InputError;
 
 /// Larger files are streamed. Smaller ones are parsed whole, which locates errors more precisely.
 const STREAM_FROM_BYTES: u64 = 4 << 20;
@@ -210,7 +210,7 @@ impl Stored {
 struct Loader<'a> {
     file: &'a str,
     /// The settings validated last; the runs of a set usually share them.
-    valid: Option<(Settings, Extensions)>,
+    valid: Option<Value>,
 }
 
 impl<'a> Loader<'a> {
@@ -237,10 +237,10 @@ impl<'a> Loader<'a> {
     fn accept(&mut self, run: &mut RunReport, source: &Value) -> Result<(), InputError> {
         let invalid = |(key, message)| self.error(Some(key), message);
         plausible::check(run, source).map_err(invalid)?;
-        let setup = (run.config.clone(), run.details.extensions.clone());
-        if self.valid.as_ref() != Some(&setup) {
+        let keys = run.setup().to_document();
+        if self.valid.as_ref() != Some(&keys) {
             plausible::check_config(run).map_err(invalid)?;
-            self.valid = Some(setup);
+            self.valid = Some(keys);
         }
         if source.get("warnings").is_none() {
             run.derive();
@@ -372,7 +372,7 @@ mod tests {
         let mut report = crate::synthetic::clustered();
         let error = ResultFile::parse("r.json", &report.to_json()).unwrap_err();
         assert_eq!(error.key.as_deref(), Some("extensions"));
-        report.details.extensions = Extensions::default();
+        report.details.extensions = Default::default();
         let read = ResultFile::parse("r.json", &report.to_json()).unwrap();
         assert_eq!(read.runs(), [report.result]);
     }

@@ -11,6 +11,7 @@ mod consumers;
 pub mod diagram;
 pub mod document;
 mod export;
+mod facade;
 mod fault_activity;
 mod file;
 mod labels;
@@ -35,7 +36,7 @@ pub use atomic::{AtomicFile, Unfinished, discard_unfinished, remove_stale, write
 pub use compare::{
     AnyMetric, Basis, Candidate, Comparison, Finding, Metric, PointMetric, Row, Rules, Side,
     SideDigest, SideSummary, StudyResult, compare, compare_digests, comparison_document,
-    comparison_page, comparison_table,
+    comparison_page, comparison_table, digests_document,
 };
 pub use document::STYLE;
 pub use export::{Column, csv, latency_log, parquet, series_csv, series_parquet};
@@ -43,7 +44,7 @@ pub use file::ResultFile;
 pub use perfetto::PerfettoWriter;
 pub use result::{
     Cost, FORMAT, RunLane, RunRecord, RunResult, Stall, Verdict, Violation, World, place,
-    replay_command, resolved, shell_word,
+    replay_command, resolved, shell_word, stored_config,
 };
 pub use run_document::{SetTable, describe_workload, page, set_table, table};
 pub use run_report::{ProcessCpu, RunDetails, RunReport};

@@ -1,7 +1,8 @@
 //! Offered against achieved load, and the flow that the server granted.
 
 use tidegate_observe::measure::{Distribution, GroupSummary, latency_histogram, rounded};
-use tidegate_scenario::{Arrival, ClientKind, Publishers};
+use tidegate_scenario::facade::Publishers;
+use tidegate_scenario::{Arrival, ClientKind};
 
 use crate::{RunResult, World};
 

@@ -65,7 +65,7 @@ impl Track {
 
 impl<W: Write> PerfettoWriter<W> {
     /// Starts a trace of a scenario with these faults. `out` should be buffered.
-    pub fn new(mut out: W, faults: &[Fault]) -> Self {
+    pub fn with_faults(mut out: W, faults: &[Fault]) -> Self {
         let header = r#"{"displayTimeUnit":"ns","traceEvents":[
 {"ph":"M","name":"process_name","pid":1,"tid":0,"ts":0,"args":{"name":"cluster"}}"#;
         Self {

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{RunReport, RunResult};
 use tidegate_observe::measure::{Distribution, LatencySeries};
-use tidegate_scenario::Scenario;
+use tidegate_scenario::facade::Scenario;
 
 /// The upper bound on any count or duration; 104 days in nanoseconds.
 const MAX_VALUE: f64 = (1_u64 << 53) as f64;

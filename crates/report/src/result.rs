@@ -14,7 +14,8 @@ use tidegate_observe::measure::{
     LeaderChange, LostRanges, Series, ServerSeries, StallTime, Summary, Throughput, Totals, Window,
     rounded,
 };
-use tidegate_scenario::{Lane, Settings, Substrate, config_hash};
+use tidegate_scenario::facade::{Convert as _, Settings, config_hash};
+use tidegate_scenario::{Config, Lane, Substrate};
 
 pub use tidegate_scenario::ExpectedVerdict as Verdict;
 
@@ -461,10 +462,15 @@ impl RunResult {
 /// The settings that a result stores and hashes. For a simulated run they include the model's
 /// parameters.
 pub fn resolved(world: World, settings: Settings) -> Settings {
-    let settings = settings.with_digests();
+    stored_config(world, &settings.convert()).convert()
+}
+
+/// Like [`resolved`], for every key.
+pub fn stored_config(world: World, config: &Config) -> Config {
+    let config = config.clone().with_digests();
     match world {
-        World::Sim => settings.with_modelled_defaults(),
-        World::Live => settings,
+        World::Sim => config.with_modelled_defaults(),
+        World::Live => config,
     }
 }
 

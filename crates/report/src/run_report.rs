@@ -10,9 +10,10 @@ use serde::de::{self, DeserializeSeed, IntoDeserializer as _, MapAccess, Visitor
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 use tidegate_observe::measure::{NodeUsage, ThroughputFloor};
-use tidegate_scenario::{Extensions, Setup};
+use tidegate_scenario::Config;
+use tidegate_scenario::facade::{Extensions, Resolved, Setup};
 
-use crate::{RunResult, Soak};
+use crate::{RunResult, Soak, stored_config};
 
 /// The result of one run, as stored in its file.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
@@ -74,6 +75,23 @@ impl RunReport {
     /// All keys of the scenario that was run.
     pub fn setup(&self) -> Setup<'_> {
         Setup::new(&self.result.config, &self.details.extensions)
+    }
+
+    /// All keys of the scenario that was run, as one tree.
+    #[doc(hidden)]
+    pub fn full_config(&self) -> Config {
+        self.setup().into()
+    }
+
+    /// The report of a run of `config`, with the keys that [`RunResult::config`] cannot hold.
+    #[doc(hidden)]
+    pub fn of(result: RunResult, config: &Config) -> Self {
+        let config = stored_config(result.world, config);
+        let mut report = Self::from(result);
+        report.details.extensions = Resolved::from(&config).extensions;
+        report.config_hash = format!("{:016x}", report.setup().config_hash());
+        report.name_idle_faults(&config.faults);
+        report
     }
 
     /// Drops the time series and the list of lost ranges; see [`RunResult::without_series`].

@@ -82,7 +82,11 @@ pub(super) fn record(shape: &Shape) -> RunRecord {
     record
 }
 
-fn add_failures(record: &mut RunRecord, settings: &mut tidegate_scenario::Settings, seconds: f64) {
+fn add_failures(
+    record: &mut RunRecord,
+    settings: &mut tidegate_scenario::facade::Settings,
+    seconds: f64,
+) {
     let at = |part: f64| (seconds * part * 1e9) as u64;
     settings.faults = serde_json::from_value(serde_json::json!([
         { "action": "drop", "frame": "flow-ack", "nth": 3 },

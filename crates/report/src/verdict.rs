@@ -7,7 +7,7 @@ use super::text::seconds;
 use super::{RunResult, Stall, Verdict, Violation};
 use tidegate_observe::judge::cause;
 use tidegate_observe::measure::{BatchOutcome, Ending, Totals};
-use tidegate_scenario::Expect;
+use tidegate_scenario::facade::Expect;
 
 /// A verdict with the unmet expectations.
 #[derive(Clone, Debug, PartialEq, Eq)]

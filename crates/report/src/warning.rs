@@ -2,7 +2,8 @@
 
 use tidegate_model::nats::header::{MESSAGE_ID, Status};
 use tidegate_observe::measure::GeneratorStats;
-use tidegate_scenario::{Arrival, ClientKind, Publishers, Warning};
+use tidegate_scenario::facade::Publishers;
+use tidegate_scenario::{Arrival, ClientKind, Fault, Warning};
 
 use crate::load::Shortfall;
 use crate::text::{byte_size, count, duration, percent};
@@ -31,6 +32,17 @@ impl RunResult {
                 percent(utilisation)
             );
             self.warn(Warning::PUBLISHER_SATURATED, message);
+        }
+    }
+
+    /// Restates the warning about faults without effect, with the names of the scenario's own `faults`.
+    pub(crate) fn name_idle_faults(&mut self, faults: &[Fault]) {
+        let (Some(stated), Some(named)) = (fault_without_effect(self), idle_faults(self, faults))
+        else {
+            return;
+        };
+        for warning in &mut self.warnings {
+            warning.message = warning.message.replace(&stated, &named);
         }
     }
 
@@ -195,39 +207,37 @@ fn nothing_measured(run: &RunResult) -> Option<String> {
 }
 
 fn fault_without_effect(run: &RunResult) -> Option<String> {
+    idle_faults(run, &run.scenario_faults())
+}
+
+fn idle_faults(run: &RunResult, faults: &[Fault]) -> Option<String> {
     let end = run.window.until_ns;
     // After the last batch, a fault can still affect probes and stored messages.
     let matters_later =
         !run.config.probes.is_empty() || run.totals.lost.is_some_and(|lost| lost > 0);
-    listed(
-        run.config
+    listed(faults.iter().enumerate().filter_map(|(index, fault)| {
+        let times = run
             .faults
             .iter()
-            .enumerate()
-            .filter_map(|(index, fault)| {
-                let times = run
-                    .faults
-                    .iter()
-                    .find(|times| times.fault as usize == index);
-                let what = match (
-                    times.and_then(|times| times.at_ns.first()),
-                    fault.start_time(),
-                ) {
-                    (None, Some(from)) if from.0.as_nanos() >= end => {
-                        format!(
-                            "never fired: it was due at {from}, but the load ended at {}",
-                            duration(end)
-                        )
-                    }
-                    (None, _) => "never fired".to_owned(),
-                    (Some(at), Some(_)) if *at > end && !matters_later => {
-                        format!("fired after the load had ended at {}", duration(end))
-                    }
-                    (Some(_), _) => return None,
-                };
-                Some(format!("fault {index} ({}) {what}", fault.word()))
-            }),
-    )
+            .find(|times| times.fault as usize == index);
+        let what = match (
+            times.and_then(|times| times.at_ns.first()),
+            fault.start_time(),
+        ) {
+            (None, Some(from)) if from.0.as_nanos() >= end => {
+                format!(
+                    "never fired: it was due at {from}, but the load ended at {}",
+                    duration(end)
+                )
+            }
+            (None, _) => "never fired".to_owned(),
+            (Some(at), Some(_)) if *at > end && !matters_later => {
+                format!("fired after the load had ended at {}", duration(end))
+            }
+            (Some(_), _) => return None,
+        };
+        Some(format!("fault {index} ({}) {what}", fault.word()))
+    }))
 }
 
 fn load_cut_short(run: &RunResult) -> Option<String> {

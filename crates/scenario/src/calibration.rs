@@ -14,7 +14,7 @@ use super::read::{parse_toml, read_text};
 use super::schema::{SIMULATOR_SECTIONS, without_null};
 use super::shown::shown_file;
 use super::{
-    CpuSettings, DiskSettings, NetworkSettings, RaftSettings, Scenario, ServerSettings, Settings,
+    Config, CpuSettings, DiskSettings, NetworkSettings, RaftSettings, ServerSettings, Spec,
     SyncPolicy,
 };
 use tidegate_core::machine::Time;
@@ -199,44 +199,6 @@ impl Calibration {
             shown_file(&self.name)
         )
     }
-
-    /// Names the settings that lie outside the measured range, if any do.
-    pub fn extrapolation(&self, settings: &Settings) -> Option<String> {
-        let Measured {
-            replicas,
-            max_publishers,
-            max_payload,
-            max_streams,
-            ..
-        } = &self.measured;
-        let (stream, publishers) = (&settings.stream, settings.publisher_count());
-        let payload = settings
-            .publishers
-            .iter()
-            .map(super::Publishers::largest_payload)
-            .max()?;
-        let (cpu, own) = (settings.cpu.as_ref()?, &self.tables["cpu"]);
-        let syncs = settings
-            .disk
-            .as_ref()
-            .is_some_and(|disk| disk.sync == SyncPolicy::Always);
-        let outside = [
-            (!replicas.contains(&stream.replicas))
-                .then(|| format!("R{} (not measured)", stream.replicas)),
-            (publishers > u64::from(*max_publishers))
-                .then(|| format!("{publishers} publishers (measured up to {max_publishers})")),
-            (payload > *max_payload)
-                .then(|| format!("{payload} payloads (measured up to {max_payload})")),
-            (stream.count > *max_streams)
-                .then(|| format!("{} streams (measured up to {max_streams})", stream.count)),
-            (own["cores"] != cpu.cores || own["shared"] != cpu.shared)
-                .then(|| "other hosts than those measured".to_owned()),
-            (syncs && self.tables["disk"]["sync_latency"].is_null())
-                .then(|| "synced writes (not measured)".to_owned()),
-        ];
-        let outside: Vec<String> = outside.into_iter().flatten().collect();
-        (!outside.is_empty()).then(|| format!("timing is extrapolated to {}", outside.join(", ")))
-    }
 }
 
 fn check(tables: &mut Value) -> Result<Measured, Problem> {
@@ -309,7 +271,47 @@ fn scaled(key: &str, value: &Value, factor: f64) -> Option<Value> {
     })
 }
 
-impl Scenario {
+impl Config {
+    /// Names the settings that lie outside the range that `calibration` measured, if any do.
+    pub fn extrapolation(&self, calibration: &Calibration) -> Option<String> {
+        let Measured {
+            replicas,
+            max_publishers,
+            max_payload,
+            max_streams,
+            ..
+        } = &calibration.measured;
+        let (stream, publishers) = (&self.stream, self.publisher_count());
+        let payload = self
+            .publishers
+            .iter()
+            .map(super::Publishers::largest_payload)
+            .max()?;
+        let (cpu, own) = (self.cpu.as_ref()?, &calibration.tables["cpu"]);
+        let syncs = self
+            .disk
+            .as_ref()
+            .is_some_and(|disk| disk.sync == SyncPolicy::Always);
+        let outside = [
+            (!replicas.contains(&stream.replicas))
+                .then(|| format!("R{} (not measured)", stream.replicas)),
+            (publishers > u64::from(*max_publishers))
+                .then(|| format!("{publishers} publishers (measured up to {max_publishers})")),
+            (payload > *max_payload)
+                .then(|| format!("{payload} payloads (measured up to {max_payload})")),
+            (stream.count > *max_streams)
+                .then(|| format!("{} streams (measured up to {max_streams})", stream.count)),
+            (own["cores"] != cpu.cores || own["shared"] != cpu.shared)
+                .then(|| "other hosts than those measured".to_owned()),
+            (syncs && calibration.tables["disk"]["sync_latency"].is_null())
+                .then(|| "synced writes (not measured)".to_owned()),
+        ];
+        let outside: Vec<String> = outside.into_iter().flatten().collect();
+        (!outside.is_empty()).then(|| format!("timing is extrapolated to {}", outside.join(", ")))
+    }
+}
+
+impl Spec {
     /// This scenario with each alternative set of costs of its calibration. Its own keys are left as they are.
     ///
     /// # Errors
@@ -356,8 +358,8 @@ mod tests {
         format!("{costs}[uncertainty]\n{factors}\n[measured]{measured}")
     }
 
-    fn scenario(top: &str) -> Scenario {
-        Scenario::parse("s.toml", &format!("{top}\n[[publishers]]")).unwrap()
+    fn scenario(top: &str) -> Spec {
+        Spec::parse("s.toml", &format!("{top}\n[[publishers]]")).unwrap()
     }
 
     #[test]
@@ -368,13 +370,13 @@ mod tests {
             ("format = 1", false),
             ("format = 1\ncalibration = 'reference'", true),
         ] {
-            assert_eq!(scenario(top).settings.cpu.is_some(), calibrated, "{top}");
+            assert_eq!(scenario(top).config.cpu.is_some(), calibrated, "{top}");
         }
     }
 
     #[test]
     fn explicit_keys_override_the_calibration() {
-        let (plain, changed) = (scenario("").settings, scenario("cpu.cores = 9").settings);
+        let (plain, changed) = (scenario("").config, scenario("cpu.cores = 9").config);
         assert_eq!(
             changed.cpu,
             Some(CpuSettings {
@@ -392,10 +394,10 @@ mod tests {
             Ok(Vec::new())
         );
         let live = simulated.for_world(RunsIn::Live).unwrap();
-        assert_eq!((&live.settings.cpu, &live.settings.server), (&None, &None));
+        assert_eq!((&live.config.cpu, &live.config.server), (&None, &None));
         assert_eq!(
-            live.for_world(RunsIn::Sim).unwrap().settings,
-            simulated.settings
+            live.for_world(RunsIn::Sim).unwrap().config,
+            simulated.config
         );
     }
 
@@ -406,13 +408,13 @@ mod tests {
         std::fs::write(&file, with_uncertainty(factors)).unwrap();
         let path = file.path().display();
         let text = format!("calibration = '{path}'\ncpu.ack_cost = '1us'\n[[publishers]]");
-        let base = Scenario::load_text("s.toml", &text, RunsIn::Sim, &[]).unwrap();
+        let base = Spec::load_text("s.toml", &text, RunsIn::Sim, &[]).unwrap();
         let alternatives = base.calibration_alternatives().unwrap();
         assert_eq!(alternatives.len(), 2);
         for alternative in alternatives {
             let (cpu, own) = (
-                alternative.settings.cpu.unwrap(),
-                base.settings.cpu.as_ref().unwrap(),
+                alternative.config.cpu.unwrap(),
+                base.config.cpu.as_ref().unwrap(),
             );
             assert_eq!(cpu.ack_cost, own.ack_cost);
             assert_ne!(cpu.entry_cost, own.entry_cost);
@@ -459,7 +461,7 @@ mod tests {
             if let Ok(calibration) = parsed {
                 let mut document = serde_json::json!({ "publishers": [{}] });
                 calibration.fill(&mut document);
-                assert!(Settings::deserialize(&document).is_ok(), "seed {seed}");
+                assert!(Config::deserialize(&document).is_ok(), "seed {seed}");
             }
         }
         assert!(outcomes.iter().all(|count| *count > 0));

@@ -3,8 +3,7 @@
 use super::check::MAX_OUTSTANDING_ACKS;
 use super::shown::shown;
 use super::{
-    Arrival, Compression, FaultAction, LiveServers, MomentShare, Scenario, Storage, SyncPolicy,
-    Warning,
+    Arrival, Compression, FaultAction, LiveServers, MomentShare, Spec, Storage, SyncPolicy, Warning,
 };
 use tidegate_core::machine::Time;
 
@@ -37,7 +36,7 @@ const CLUSTER_COSTS: [&str; 7] = [
     "cpu.consumer_update_cost",
 ];
 
-impl Scenario {
+impl Spec {
     /// The warnings that are known before a run on `servers`, or in the simulator. There is at most one per code.
     pub fn warnings(&self, servers: Option<LiveServers>) -> Vec<Warning> {
         let mut ignored = match servers {
@@ -63,7 +62,7 @@ impl Scenario {
 
     /// The notes that are known before a run on `servers`, or in the simulator.
     pub fn notes(&self, servers: Option<LiveServers>) -> Vec<String> {
-        let groups = self.settings.publishers.iter();
+        let groups = self.config.publishers.iter();
         let max = groups.map(|group| group.outstanding_acks).max();
         let beyond_the_adr = max.filter(|max| *max > MAX_OUTSTANDING_ACKS).map(|max| {
             format!(
@@ -71,13 +70,13 @@ impl Scenario {
                  orbit.go accept more, but other clients may not"
             )
         });
-        let is_flat_model = servers.is_none() && self.extensions.cluster.is_none();
+        let is_flat_model = servers.is_none() && self.config.cluster.is_none();
         let misleading = is_flat_model.then(|| self.simplifications()).flatten();
         beyond_the_adr.into_iter().chain(misleading).collect()
     }
 
     fn keys_without_effect(&self) -> Vec<String> {
-        let stream = &self.settings.stream;
+        let stream = &self.config.stream;
         let (is_single, in_memory) = (stream.replicas == 1, stream.storage == Storage::Memory);
         let mut reasons = Vec::new();
         let mut unless = |is_ignored: bool, key: &'static str, why: &str| {
@@ -85,7 +84,7 @@ impl Scenario {
                 reasons.push(format!("{key} has no effect {why}"));
             }
         };
-        if let Some(cluster) = &self.extensions.cluster {
+        if let Some(cluster) = &self.config.cluster {
             for (key, instead) in REPLACED_BY_CLUSTER {
                 unless(true, key, &format!("with [cluster], which uses {instead}"));
             }
@@ -94,8 +93,8 @@ impl Scenario {
             unless(cluster.zones == 1, "cluster.zone_rtt", "with one zone");
             unless(cluster.node_count() == 1, "cluster.rtt", "with one node");
             unless(in_memory, "cluster.disk", "on a memory stream");
-            let disk = self.settings.disk.as_ref();
-            let syncs = self.settings.stream.allow_atomic
+            let disk = self.config.disk.as_ref();
+            let syncs = self.config.stream.allow_atomic
                 || disk.is_some_and(|disk| disk.sync == SyncPolicy::Always);
             let why = "without synced writes";
             unless(in_memory || !syncs, "cluster.gomaxprocs", why);
@@ -108,8 +107,7 @@ impl Scenario {
                 "cpu.servers",
                 "on replicated streams without [cluster]",
             );
-            let has_routes =
-                !is_single || self.settings.cpu.iter().any(|cpu| cpu.servers > Some(1));
+            let has_routes = !is_single || self.config.cpu.iter().any(|cpu| cpu.servers > Some(1));
             unless(!has_routes, "network.route_latency", "with one server");
             unless(!has_routes, "network.route_bandwidth", "with one server");
         }
@@ -120,7 +118,7 @@ impl Scenario {
         if !self.has_source() {
             reasons.clear();
         }
-        reasons.extend(self.setup().ignored_by_simulator());
+        reasons.extend(self.config.ignored_by_simulator());
         reasons
     }
 
@@ -128,29 +126,28 @@ impl Scenario {
         // Studies change the arrivals directly, so only the resolved ones count.
         let is_constant =
             |index: usize| self.resolved["publishers"][index]["arrival"] == "constant";
-        let groups = self.settings.publishers.iter().enumerate();
+        let groups = self.config.publishers.iter().enumerate();
         groups.flat_map(move |(index, group)| {
-            let keys = self.extensions.group(index);
-            let spread = (keys.spread == Some(true) && !is_constant(index))
+            let spread = (group.spread == Some(true) && !is_constant(index))
                 .then_some("spread has no effect without constant arrivals");
-            let retry = (keys.retry_no_responders.is_some()
-                && !super::PublisherExtensions::can_retry(group))
-            .then_some("retry_no_responders has no effect without several fast or atomic batches");
+            let retry = (group.retry_no_responders.is_some() && !group.can_retry()).then_some(
+                "retry_no_responders has no effect without several fast or atomic batches",
+            );
             let notes = spread.into_iter().chain(retry);
             notes.map(move |note| format!("publishers.{index}.{note}"))
         })
     }
 
     fn idle_streams(&self) -> Option<String> {
-        let streams = u64::from(self.settings.stream.count);
-        let idle = streams.saturating_sub(self.settings.publisher_count());
+        let streams = u64::from(self.config.stream.count);
+        let idle = streams.saturating_sub(self.config.publisher_count());
         (idle > 0).then(|| {
             format!("{idle} of {streams} streams are idle, because a publisher uses only one")
         })
     }
 
     fn omitted_stream_settings(&self) -> Option<String> {
-        let omitted = &self.extensions.stream.as_ref()?.omitted;
+        let omitted = self.config.stream.omitted.as_ref()?;
         let names: Vec<_> = omitted.iter().map(|name| shown(name)).collect();
         (!names.is_empty()).then(|| {
             format!(
@@ -161,9 +158,9 @@ impl Scenario {
     }
 
     fn futile_step_down(&self) -> Vec<String> {
-        let mut faults = self.settings.faults.iter();
+        let mut faults = self.config.faults.iter();
         let found = faults.position(|fault| fault.action == FaultAction::StepDown);
-        let found = found.filter(|_| self.settings.stream.replicas == 1);
+        let found = found.filter(|_| self.config.stream.replicas == 1);
         Vec::from_iter(found.map(|index| {
             format!("fault {index} (step-down) has no other replica to transfer leadership to")
         }))
@@ -171,7 +168,7 @@ impl Scenario {
 
     /// Groups whose message limit is below the length of their replay file. With `stop`, the end is deliberate.
     fn truncated_replays(&self) -> Vec<String> {
-        let groups = self.settings.publishers.iter();
+        let groups = self.config.publishers.iter();
         let truncated = groups.filter(|group| group.batches != 0 && group.stop.is_none()).filter_map(|group| {
             let replay = group.timestamps.as_ref()?.read();
             let lines = group.moments.as_ref()?.ns.len() as u64;
@@ -193,14 +190,14 @@ impl Scenario {
     }
 
     fn synchronized_groups(&self) -> Vec<String> {
-        let groups = self.settings.publishers.iter().enumerate();
-        let mut synchronized = groups.filter(|(index, group)| {
+        let groups = self.config.publishers.iter();
+        let mut synchronized = groups.filter(|group| {
             group.arrival == Arrival::Constant
                 && group.count >= SYNCHRONIZED_PUBLISHERS
                 && group.stagger.0 == Time::ZERO
-                && self.extensions.group(*index).spread.is_none()
+                && group.spread.is_none()
         });
-        Vec::from_iter(synchronized.next().map(|(_, group)| {
+        Vec::from_iter(synchronized.next().map(|group| {
             format!(
                 "all {} publishers of group \"{}\" send at the same instants, which inflates latency; set \
                  `spread = true`, or `spread = false` to keep the bursts",
@@ -211,9 +208,9 @@ impl Scenario {
     }
 
     fn compressible_payloads(&self) -> Option<String> {
-        let mut groups = 0..self.settings.publishers.len();
-        let repeats = groups.any(|index| self.extensions.group(index).random_share.is_none());
-        (repeats && self.settings.stream.compression == Some(Compression::S2)).then(|| {
+        let mut groups = self.config.publishers.iter();
+        let repeats = groups.any(|group| group.random_share.is_none());
+        (repeats && self.config.stream.compression == Some(Compression::S2)).then(|| {
             "the default payloads repeat, so they compress far better than real data; set `random_share`, \
              for example to 0.5"
                 .to_owned()
@@ -222,12 +219,12 @@ impl Scenario {
 
     /// Where the model without `[cluster]` does not describe the hardware that the scenario suggests.
     fn simplifications(&self) -> Option<String> {
-        let settings = &self.settings;
-        let has_many = settings.publisher_count() > 1;
+        let config = &self.config;
+        let has_many = config.publisher_count() > 1;
         let is_set = |key| self.has_source() && self.is_explicit(key);
-        let disk = settings.disk.clone().unwrap_or_default();
+        let disk = config.disk.clone().unwrap_or_default();
         let is_synced = disk.sync == SyncPolicy::Always;
-        let cpu = settings.cpu.clone().unwrap_or_default();
+        let cpu = config.cpu.clone().unwrap_or_default();
         let found = [
             (
                 has_many && is_set("network.bandwidth"),
@@ -240,7 +237,7 @@ impl Scenario {
                 "there is no page cache, so every write waits for disk.write_latency",
             ),
             (
-                is_synced && settings.stream.count > 1,
+                is_synced && config.stream.count > 1,
                 "a server syncs one file at a time",
             ),
             (
@@ -265,8 +262,8 @@ impl Scenario {
 mod tests {
     use super::*;
 
-    fn scenario(top: &str, group: &str) -> Scenario {
-        Scenario::parse("s.toml", &format!("{top}\n[[publishers]]\n{group}")).unwrap()
+    fn scenario(top: &str, group: &str) -> Spec {
+        Spec::parse("s.toml", &format!("{top}\n[[publishers]]\n{group}")).unwrap()
     }
 
     const CONSTANT: &str = "count = 100\narrival = 'constant'\nrate_per_second = 1\n";

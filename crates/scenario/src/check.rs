@@ -14,9 +14,9 @@ use super::shown::shown;
 use super::sizes::{MAX_LIVE_PAYLOAD, check_sizes};
 use super::subjects::{check_group_subjects, check_stream_subjects};
 use super::{
-    BugOf, ClientKind, Discard, Expect, ExpectedVerdict, Gate, PersistMode, ProfileName,
-    Publishers, RaftSettings, ServerSettings, Settings, Setup, Slo, Storage, StreamSettings,
-    Timestamps, TimestampsFile, WarmUp, Warning,
+    BugOf, ClientKind, Config, Discard, Expect, ExpectedVerdict, Gate, PersistMode, ProfileName,
+    Publishers, RaftSettings, ServerSettings, Slo, Storage, StreamSettings, Timestamps,
+    TimestampsFile, WarmUp, Warning,
 };
 use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_model::nats::header::MESSAGE_ID;
@@ -37,7 +37,7 @@ pub(super) fn refuse(path: KeyPath, message: impl Into<String>) -> Checked {
     Err(Problem::new(path, message))
 }
 
-impl Settings {
+impl Config {
     /// Fills in the simulator-only sections, so that a result records the whole model.
     pub fn with_modelled_defaults(&self) -> Self {
         Self {
@@ -97,59 +97,56 @@ pub(super) fn check_keys_written(file: &Value) -> Checked {
 }
 
 /// Checks all constraints between keys.
-pub(super) fn check_settings(setup: Setup<'_>) -> Checked {
-    let settings = setup.settings;
-    if settings.about.contains(['\n', '\r']) {
+pub(super) fn check_config(config: &Config) -> Checked {
+    if config.about.contains(['\n', '\r']) {
         return refuse(key("about"), "must be a single line");
     }
-    check_warm_up(settings)?;
-    check_stream(&settings.stream)?;
-    if let Some(server) = &setup.extensions.server {
-        server.check()?;
+    check_warm_up(config)?;
+    check_stream(&config.stream)?;
+    config.check_server_options()?;
+    if let Some(cluster) = &config.cluster {
+        cluster.check(config.stream.replicas)?;
     }
-    if let Some(cluster) = setup.cluster() {
-        cluster.check(settings.stream.replicas)?;
-    }
-    if let Some(policy) = &setup.extensions.policy {
-        policy.check(settings.server.as_ref())?;
+    if let Some(policy) = &config.policy {
+        policy.check(config.server.as_ref())?;
     }
     let mut first = 0;
-    for (index, group) in settings.publishers.iter().enumerate() {
+    for (index, group) in config.publishers.iter().enumerate() {
         let path = group_path(index);
-        check_group(group, settings, &path)?;
-        check_group_subjects(group, first, &settings.stream, &path)?;
+        check_group(group, config, &path)?;
+        check_group_subjects(group, first, &config.stream, &path)?;
         first += u64::from(group.count);
     }
-    let publishers = settings.publisher_count();
+    let publishers = config.publisher_count();
     if publishers > MAX_PUBLISHERS {
         let message = format!("the total count is {publishers}; the maximum is {MAX_PUBLISHERS}");
         return refuse(key("publishers"), message);
     }
-    for index in 0..settings.faults.len() {
-        check_fault(setup, index, &fault_path(index))?;
+    for index in 0..config.faults.len() {
+        check_fault(config, index, &fault_path(index))?;
     }
-    check_probes(settings)?;
-    settings.check_consumers()?;
-    check_defects(settings)?;
-    if let Some(live) = &settings.live {
+    check_probes(config)?;
+    config.check_consumers()?;
+    check_defects(config)?;
+    if let Some(live) = &config.live {
         live.check()?;
     }
-    if let Some(raft) = &settings.raft {
+    if let Some(raft) = &config.raft {
         check_raft(raft)?;
     }
-    check_expect(&settings.expect)
+    check_expect(&config.expect)
 }
 
-fn check_warm_up(settings: &Settings) -> Checked {
-    match settings.warm_up {
-        WarmUp::Known(span) if span >= settings.time_limit => {
+fn check_warm_up(config: &Config) -> Checked {
+    match config.warm_up {
+        WarmUp::Known(span) if span >= config.time_limit => {
             let message = format!(
                 "{span} leaves nothing to measure; it must be shorter than time_limit, {}",
-                settings.time_limit
+                config.time_limit
             );
             refuse(key("warm_up"), message)
         }
-        WarmUp::Found(_) if !settings.faults.is_empty() => {
+        WarmUp::Found(_) if !config.faults.is_empty() => {
             let message = "\"auto\" cannot detect a steady state in a run with faults; set a \
                            duration such as \"2s\"";
             refuse(key("warm_up"), message)
@@ -221,7 +218,7 @@ fn check_stream(stream: &StreamSettings) -> Checked {
     Ok(())
 }
 
-fn check_group(group: &Publishers, settings: &Settings, path: &KeyPath) -> Checked {
+fn check_group(group: &Publishers, config: &Config, path: &KeyPath) -> Checked {
     if group.client == ClientKind::JetstreamExtra && group.outstanding_acks > MAX_OUTSTANDING_ACKS {
         let message = format!(
             "{} is out of range for jetstream-extra; expected 1 to {MAX_OUTSTANDING_ACKS}, or use client = \"core\"",
@@ -250,7 +247,7 @@ fn check_group(group: &Publishers, settings: &Settings, path: &KeyPath) -> Check
     {
         return refuse(path.key(name), "requires client = \"core\"");
     }
-    client_checks::check_atomic(group, settings, path)?;
+    client_checks::check_atomic(group, config, path)?;
     if let Some(interval) = group.ping_interval
         && interval >= group.ack_timeout
     {
@@ -260,7 +257,7 @@ fn check_group(group: &Publishers, settings: &Settings, path: &KeyPath) -> Check
         );
         return refuse(path.key("ping_interval"), message);
     }
-    check_times(group, settings, path)?;
+    check_times(group, config, path)?;
     check_pauses(group, path)?;
     check_headers(group, path)?;
     check_payload(group, path)?;
@@ -353,9 +350,9 @@ fn check_raft(raft: &RaftSettings) -> Checked {
     Ok(())
 }
 
-fn check_defects(settings: &Settings) -> Checked {
-    let defects = settings.server.iter().flat_map(|server| &server.defects);
-    let core = settings
+fn check_defects(config: &Config) -> Checked {
+    let defects = config.server.iter().flat_map(|server| &server.defects);
+    let core = config
         .publishers
         .iter()
         .any(|group| group.client == ClientKind::Core);
@@ -365,13 +362,13 @@ fn check_defects(settings: &Settings) -> Checked {
             BugOf::Publisher if !core => {
                 return refuse(path, "is a core client bug, but no group uses that client");
             }
-            BugOf::Raft(_) if settings.stream.replicas == 1 => {
+            BugOf::Raft(_) if config.stream.replicas == 1 => {
                 return refuse(path, "is a Raft bug, but the stream has replicas = 1");
             }
             BugOf::Server(_) | BugOf::Raft(_) | BugOf::Publisher | BugOf::Simulator => {}
         }
     }
-    settings.server.as_ref().map_or(Ok(()), check_repaired)
+    config.server.as_ref().map_or(Ok(()), check_repaired)
 }
 
 /// A repaired bug must exist in this version and must not also be enabled.

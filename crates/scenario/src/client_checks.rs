@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::check::{Checked, refuse};
 use super::path::KeyPath;
 use super::shown::shown;
-use super::{ClientKind, Commit, Expect, ExpectedVerdict, Publishers, ServerSettings, Settings};
+use super::{ClientKind, Commit, Config, Expect, ExpectedVerdict, Publishers, ServerSettings};
 use tidegate_observe::judge::{Judges, cause};
 
 /// Keys that apply only to fast ingest.
@@ -100,16 +100,16 @@ pub(super) fn atomic_batch_limit(
 }
 
 /// Rejects settings under which every atomic batch would fail.
-pub(super) fn check_atomic(group: &Publishers, settings: &Settings, path: &KeyPath) -> Checked {
+pub(super) fn check_atomic(group: &Publishers, config: &Config, path: &KeyPath) -> Checked {
     if !group.client.is_atomic() {
         return Ok(());
     }
     let word = group.client.word();
-    if !settings.stream.allow_atomic {
+    if !config.stream.allow_atomic {
         let message = format!("\"{word}\" needs stream.allow_atomic = true");
         return refuse(path.key("client"), message);
     }
-    let (max, owner) = atomic_batch_limit(group.client, settings.server.as_ref());
+    let (max, owner) = atomic_batch_limit(group.client, config.server.as_ref());
     if group.messages > max {
         let message = format!(
             "{} is out of range for client = \"{word}\"; expected 1 to {max}, the {owner}'s \

@@ -209,17 +209,24 @@ impl ClusterSettings {
 
 #[cfg(test)]
 mod tests {
-    use crate::{InputError, Scenario};
+    use crate::{InputError, Spec};
 
-    fn parse(cluster: &str) -> Result<Scenario, InputError> {
+    fn parse(cluster: &str) -> Result<Spec, InputError> {
         let text = format!("stream.replicas = 3\n[[publishers]]\n[cluster]\n{cluster}");
-        Scenario::parse("s.toml", &text)
+        Spec::parse("s.toml", &text)
     }
 
     #[test]
     fn an_empty_table_has_a_node_per_replica() {
         assert_eq!(
-            parse("").unwrap().setup().cluster().unwrap().nodes().len(),
+            parse("")
+                .unwrap()
+                .config
+                .cluster
+                .as_ref()
+                .unwrap()
+                .nodes()
+                .len(),
             3
         );
     }
@@ -229,7 +236,7 @@ mod tests {
         let scenario =
             parse("nodes = 4\nzones = 2\n[[cluster.node]]\nindex = 2\ncores = 2\nzone = 1")
                 .unwrap();
-        let nodes = scenario.setup().cluster().unwrap().nodes();
+        let nodes = scenario.config.cluster.as_ref().unwrap().nodes();
         let shapes: Vec<_> = nodes.iter().map(|node| (node.cores, node.zone)).collect();
         assert_eq!(shapes, [(8, 0), (8, 1), (2, 1), (8, 1)]);
         assert!(nodes[2].page_cache_bytes < nodes[0].page_cache_bytes);
@@ -239,7 +246,10 @@ mod tests {
     fn accepts_ethernet_speeds() {
         for nic in ["25G", "25 GbE", "25Gbps"] {
             let scenario = parse(&format!("nic = '{nic}'")).unwrap();
-            assert_eq!(scenario.setup().cluster().unwrap().nic.0, 25_000_000_000);
+            assert_eq!(
+                scenario.config.cluster.as_ref().unwrap().nic.0,
+                25_000_000_000
+            );
         }
     }
 

@@ -7,7 +7,7 @@ use super::check::{Checked, refuse};
 use super::path::KeyPath;
 use super::shown::shown;
 use super::stream::STREAM;
-use super::{Settings, Slo};
+use super::{Config, Slo};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_model::nats::subject;
@@ -100,7 +100,7 @@ impl Consumers {
     }
 }
 
-impl Settings {
+impl Config {
     /// The connections that consumers open: one per client, and one to sample the backlog.
     pub fn consumer_connections(&self) -> u64 {
         self.consumer_clients() + u64::from(!self.consumers.is_empty())

@@ -1,4 +1,4 @@
-//! A scenario as written, plus its overrides, and its resolution into validated [`Settings`].
+//! A scenario as written, plus its overrides, and its resolution into validated [`Config`].
 //!
 //! Some defaults depend on other keys, so changes are always made here and resolved afresh.
 
@@ -7,33 +7,31 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::check::{check_keys_written, check_settings};
+use super::check::{check_config, check_keys_written};
 use super::error::{InputError, Problem};
 use super::format::upgrade;
 use super::load_checks::check_arrivals;
 use super::path::KeyPath;
 use super::release::{apply_backports, apply_election_timers};
 use super::shape::check_shape;
-use super::shorthand::{SHORTHANDS, Shorthands};
-use super::shown::{shown, shown_file};
+use super::shorthand::Shorthands;
+use super::shown::shown_file;
 use super::spelling::normalize;
-use super::{
-    Calibration, Moments, MomentsError, Publishers, Resolved, Settings, TimestampsFile, set,
-};
+use super::{Calibration, Config, Moments, MomentsError, Override, Publishers, TimestampsFile};
 
 /// A change made after the file was parsed.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Edit {
     /// A `key=value` override.
-    Set(String),
-    /// A direct change to `Scenario::settings`, as the serialized settings before and after it.
+    Set(Override),
+    /// A direct change to `Spec::config`, as the serialised keys before and after it.
     Direct(Arc<Value>, Arc<Value>),
 }
 
 impl Edit {
-    pub(super) fn as_override(&self) -> Option<&str> {
+    pub(super) fn as_override(&self) -> Option<&Override> {
         match self {
-            Self::Set(text) => Some(text),
+            Self::Set(change) => Some(change),
             Self::Direct(..) => None,
         }
     }
@@ -73,9 +71,10 @@ impl Draft {
         for edit in edits {
             match edit {
                 Edit::Direct(before, after) => copy_difference(&mut self.written, before, after),
-                Edit::Set(text) => {
-                    let origin = format!("--set {}", shown(text));
-                    let paths = set::change(&mut self.written, text)
+                Edit::Set(change) => {
+                    let origin = change.label();
+                    let paths = change
+                        .apply(&mut self.written)
                         .map_err(|problem| problem.into_error(&origin, None))?;
                     for path in paths {
                         self.overridden.push((path, origin.clone()));
@@ -119,15 +118,14 @@ impl Draft {
     }
 
     /// Fills in defaults, loads replay files and validates the result.
-    pub(super) fn resolve(&mut self) -> Result<Resolved, Invalid> {
+    pub(super) fn resolve(&mut self) -> Result<Config, Invalid> {
         normalize(&mut self.written);
         check_shape(&self.written)?;
         let mut document = self.calibrated().map_err(Invalid::Replay)?;
         let malformed = |error: serde_json::Error| Problem::new(KeyPath::root(), error.to_string());
-        let shorthands: Shorthands = SHORTHANDS.take(&mut document).map_err(malformed)?;
-        let mut resolved = Resolved::from_document(document).map_err(malformed)?;
-        let settings = &mut resolved.settings;
-        for (index, group) in settings.publishers.iter_mut().enumerate() {
+        let shorthands = Shorthands::take(&mut document).map_err(malformed)?;
+        let mut config: Config = serde_json::from_value(document).map_err(malformed)?;
+        for (index, group) in config.publishers.iter_mut().enumerate() {
             let path = KeyPath::root().key("publishers").index(index);
             check_arrivals(group, &path)?;
             group.moments = self.replays.load(group, &path)?;
@@ -141,36 +139,36 @@ impl Draft {
                 }
             }
         }
-        super::profiles::apply_defaults(settings, &self.written);
-        apply_backports(settings, &self.written);
-        upgrade(settings, &self.written);
-        settings.add_probe_for_slo();
-        settings.add_consumers_for_slo();
-        settings.infer_stream(&self.written);
-        if let Some(cluster) = &mut resolved.extensions.cluster {
-            cluster.apply_defaults(settings.stream.replicas);
+        super::profiles::apply_defaults(&mut config, &self.written);
+        apply_backports(&mut config, &self.written);
+        upgrade(&mut config, &self.written);
+        config.add_probe_for_slo();
+        config.add_consumers_for_slo();
+        config.infer_stream(&self.written);
+        if let Some(cluster) = &mut config.cluster {
+            cluster.apply_defaults(config.stream.replicas);
         }
-        apply_election_timers(&mut resolved, &self.written);
-        check_settings(resolved.setup())?;
-        shorthands.lower(&mut resolved)?;
-        Ok(resolved)
+        apply_election_timers(&mut config, &self.written);
+        check_config(&config)?;
+        shorthands.lower(&mut config)?;
+        Ok(config)
     }
 }
 
 /// Rejects overrides that a group's client would ignore. The file's own keys are exempt, so that
 /// one file can be run with several clients.
-pub(super) fn check_overrides(resolved: Resolved, edits: &[Edit]) -> Result<Resolved, Invalid> {
-    let groups = resolved.settings.publishers.iter();
+pub(super) fn check_overrides(config: Config, edits: &[Edit]) -> Result<Config, Invalid> {
+    let groups = config.publishers.iter();
     let clients: Vec<Value> = groups
         .map(|group| json!({ "client": group.client.word() }))
         .collect();
     let mut written = json!({ "publishers": clients });
     for change in edits.iter().filter_map(Edit::as_override) {
         // An override that does not fit this skeleton is unrelated to clients.
-        let _ = set::change(&mut written, change);
+        let _ = change.apply(&mut written);
     }
     check_keys_written(&written)?;
-    Ok(resolved)
+    Ok(config)
 }
 
 /// Writes the values that differ between `before` and `after`, leaving other keys unset.
@@ -220,8 +218,8 @@ impl Replays {
     }
 
     /// Keeps timestamps that a caller assigned to a group directly.
-    pub(super) fn adopt(&mut self, settings: &Settings) {
-        for group in &settings.publishers {
+    pub(super) fn adopt(&mut self, config: &Config) {
+        for group in &config.publishers {
             if let (Some(timestamps), Some(replay)) = (&group.timestamps, &group.moments)
                 && !self
                     .loaded

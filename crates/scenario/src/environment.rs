@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use super::defect::Defect;
 use tidegate_core::machine::Time;
@@ -70,6 +71,13 @@ pub struct ServerSettings {
     /// Disables every known bug of this version, except those listed in `defects`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub all_repaired: bool,
+    /// More nats-server options for local servers, under their names in its configuration file. A value of
+    /// `"env://NAME"` is read from the environment. The simulator ignores them.
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        serialize_with = "super::live::optional_without_secrets"
+    )]
+    pub extra: Option<Map<String, Value>>,
 }
 
 impl Default for ServerSettings {
@@ -94,6 +102,7 @@ impl Default for ServerSettings {
             defects: Vec::new(),
             repaired: Vec::new(),
             all_repaired: false,
+            extra: None,
         }
     }
 }
@@ -213,6 +222,10 @@ pub struct RaftSettings {
     /// Size of applied append entries above which a snapshot is also taken.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1024GiB"))]
     pub snapshot_bytes: Bytes,
+    /// Whether replicas shorten their election timers after a leadership transfer. From format 2, it is on for
+    /// `server.version` 2.14.10 and 2.15.3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub early_campaign: Option<bool>,
 }
 
 impl Default for RaftSettings {
@@ -236,6 +249,7 @@ impl Default for RaftSettings {
             apply_cost: Span(Time::from_micros(1)),
             snapshot_entries: 65_536,
             snapshot_bytes: Bytes(8 << 20),
+            early_campaign: None,
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::check::{Checked, refuse};
 use super::path::KeyPath;
 use super::{
-    ClientKind, Fault, FaultAction, FaultPlace, FrameKind, RouteWay, Settings, Setup, Storage,
+    ClientKind, Config, Fault, FaultAction, FaultPlace, FrameKind, RouteWay, Storage,
     StreamSettings, Trigger,
 };
 use tidegate_core::machine::Time;
@@ -23,6 +23,7 @@ fn keys_of(action: FaultAction) -> &'static [&'static str] {
         FaultAction::RollingRestart => &["from", "down_for"],
         FaultAction::Kill
         | FaultAction::Restart
+        | FaultAction::LameDuck
         | FaultAction::PowerLoss
         | FaultAction::Freeze
         | FaultAction::HoldDisk => &["role", "server", "from", "until"],
@@ -56,10 +57,9 @@ const fn needs_end(action: FaultAction) -> bool {
 }
 
 /// Validates a fault against the rest of its scenario.
-pub(super) fn check_fault(setup: Setup<'_>, index: usize, path: &KeyPath) -> Checked {
-    let settings = setup.settings;
-    let (fault, word) = (&settings.faults[index], setup.fault_word(index));
-    let (publishers, stream) = (settings.publisher_count(), &settings.stream);
+pub(super) fn check_fault(config: &Config, index: usize, path: &KeyPath) -> Checked {
+    let fault = &config.faults[index];
+    let (publishers, stream) = (config.publisher_count(), &config.stream);
     if let Some(publisher) = fault.publisher.filter(|&one| u64::from(one) >= publishers) {
         let message = format!(
             "{publisher} is out of range; expected 0 to {}, a publisher index",
@@ -67,23 +67,21 @@ pub(super) fn check_fault(setup: Setup<'_>, index: usize, path: &KeyPath) -> Che
         );
         return refuse(path.key("publisher"), message);
     }
-    check_keys(fault, path, word)?;
-    check_lame_duck(setup, index, path)?;
+    check_keys(fault, path)?;
+    check_lame_duck(fault, path)?;
     match fault.action {
         FaultAction::Drop | FaultAction::Delay | FaultAction::Duplicate => {
             check_frame_fault(fault, path)?;
-            check_refusal(fault, settings, path)
+            check_refusal(fault, config, path)
         }
         _ => {
-            // A server may stay down after lame duck mode, unlike in its stand-in.
-            let needs_end = needs_end(fault.action) && setup.extensions.lame_duck(index).is_none();
-            check_span(fault, path, word, needs_end)?;
+            check_span(fault, path)?;
             check_trigger(fault, stream, path)?;
             check_ends_servers(fault, path)?;
             check_slowness(fault, path)?;
             check_limit(fault, path)?;
             if fault.action.is_of_server() {
-                check_server_fault(fault, setup, path)?;
+                check_server_fault(fault, config, path)?;
             }
             Ok(())
         }
@@ -91,7 +89,7 @@ pub(super) fn check_fault(setup: Setup<'_>, index: usize, path: &KeyPath) -> Che
 }
 
 /// Rejects keys that the action does not accept.
-fn check_keys(fault: &Fault, path: &KeyPath, word: &str) -> Checked {
+fn check_keys(fault: &Fault, path: &KeyPath) -> Checked {
     let written = [
         ("after", fault.after.is_some()),
         ("refused", fault.refused),
@@ -128,11 +126,7 @@ fn check_keys(fault: &Fault, path: &KeyPath, word: &str) -> Checked {
         Some((name, _)) => {
             let message = format!(
                 "is not valid for action \"{}\", which takes {}",
-                if fault.refused {
-                    fault.action.word()
-                } else {
-                    word
-                },
+                fault.action.word(),
                 taken.join(", ")
             );
             refuse(path.key(name), message)
@@ -140,14 +134,13 @@ fn check_keys(fault: &Fault, path: &KeyPath, word: &str) -> Checked {
     }
 }
 
-fn check_lame_duck(setup: Setup<'_>, index: usize, path: &KeyPath) -> Checked {
-    let keys = setup.extensions.fault(index);
+fn check_lame_duck(fault: &Fault, path: &KeyPath) -> Checked {
     let only_lame_duck = "is valid only for action \"lame-duck\"";
-    match setup.extensions.lame_duck(index) {
-        None if keys.lame_duck_grace_period.is_some() => {
+    match fault.lame_duck() {
+        None if fault.lame_duck_grace_period.is_some() => {
             refuse(path.key("lame_duck_grace_period"), only_lame_duck)
         }
-        None if keys.lame_duck_duration.is_some() => {
+        None if fault.lame_duck_duration.is_some() => {
             refuse(path.key("lame_duck_duration"), only_lame_duck)
         }
         Some(timing) if timing.grace >= timing.duration => refuse(
@@ -161,7 +154,8 @@ fn check_lame_duck(setup: Setup<'_>, index: usize, path: &KeyPath) -> Checked {
     }
 }
 
-fn check_span(fault: &Fault, path: &KeyPath, word: &str, needs_end: bool) -> Checked {
+fn check_span(fault: &Fault, path: &KeyPath) -> Checked {
+    let word = fault.word();
     let implied = fault.after.map(|_| Span::default());
     match (fault.from.or(implied), fault.until) {
         (None, _) => {
@@ -170,7 +164,7 @@ fn check_span(fault: &Fault, path: &KeyPath, word: &str, needs_end: bool) -> Che
             );
             refuse(path.key("from"), message)
         }
-        (Some(_), None) if needs_end => {
+        (Some(_), None) if needs_end(fault.action) => {
             let message = format!("is missing; action \"{word}\" needs an end time");
             refuse(path.key("until"), message)
         }
@@ -191,8 +185,8 @@ fn check_ends_servers(fault: &Fault, path: &KeyPath) -> Checked {
     Ok(())
 }
 
-fn check_server_fault(fault: &Fault, setup: Setup<'_>, path: &KeyPath) -> Checked {
-    let (word, stream) = (fault.action.word(), &setup.stream);
+fn check_server_fault(fault: &Fault, config: &Config, path: &KeyPath) -> Checked {
+    let (word, stream) = (fault.action.word(), &config.stream);
     if fault.role.is_some() && fault.server.is_some() {
         return refuse(path.key("server"), "conflicts with role; keep one of them");
     }
@@ -212,7 +206,7 @@ fn check_server_fault(fault: &Fault, setup: Setup<'_>, path: &KeyPath) -> Checke
         let message = format!("\"{word}\" needs a disk; this stream has storage = \"memory\"");
         return refuse(path.key("action"), message);
     }
-    let (servers, each) = match setup.cluster() {
+    let (servers, each) = match config.cluster.as_ref() {
         Some(cluster) => (cluster.node_count(), "a node of the cluster"),
         None => (stream.replicas, "one server per replica"),
     };
@@ -284,7 +278,7 @@ fn check_trigger(fault: &Fault, stream: &StreamSettings, path: &KeyPath) -> Chec
 }
 
 /// Only the core client's connection can be made to refuse a publish.
-fn check_refusal(fault: &Fault, settings: &Settings, path: &KeyPath) -> Checked {
+fn check_refusal(fault: &Fault, config: &Config, path: &KeyPath) -> Checked {
     if !fault.refused {
         return Ok(());
     }
@@ -302,7 +296,7 @@ fn check_refusal(fault: &Fault, settings: &Settings, path: &KeyPath) -> Checked 
             "conflicts with refused, which happens at the sender; remove it",
         );
     }
-    let groups = settings.publishers.iter();
+    let groups = config.publishers.iter();
     let mut clients =
         groups.flat_map(|group| std::iter::repeat_n(group.client, group.count as usize));
     let applies = match fault.publisher {

@@ -1,8 +1,9 @@
-//! `[[faults]]`: fault injection. `worlds` decides which faults a live run supports.
+//! `[[faults]]`: fault injection. `targets` decides which faults a live run supports.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use tidegate_core::machine::Time;
 use tidegate_core::units::{BitRate, Span};
 
 /// A fault. Its `action` determines which other keys apply.
@@ -63,6 +64,32 @@ pub struct Fault {
     /// Direction of a route fault.
     #[serde(default)]
     pub way: RouteWay,
+    /// For `lame-duck`, the time before the server starts to close its clients. Default: 10s, as in nats-server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
+    pub lame_duck_grace_period: Option<Span>,
+    /// For `lame-duck`, the time by which all clients are closed. Default: 2m, as in nats-server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-minimum" = "30s", "x-maximum" = "1h"))]
+    pub lame_duck_duration: Option<Span>,
+}
+
+/// The timing of a server in lame duck mode, from the start of the fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct LameDuck {
+    /// When the server starts to close its clients.
+    pub grace: Time,
+    /// When it has closed all of them, at the latest.
+    pub duration: Time,
+}
+
+impl LameDuck {
+    /// nats-server's `lame_duck_grace_period` and `lame_duck_duration`.
+    const DEFAULT: Self = Self {
+        grace: Time::from_secs(10),
+        duration: Time::from_secs(120),
+    };
 }
 
 const fn one() -> u64 {
@@ -90,7 +117,22 @@ impl Fault {
             server: None,
             peer: None,
             way: RouteWay::Both,
+            lame_duck_grace_period: None,
+            lame_duck_duration: None,
         }
+    }
+
+    /// Its timing, if the action is `lame-duck`.
+    pub fn lame_duck(&self) -> Option<LameDuck> {
+        let default = LameDuck::DEFAULT;
+        (self.action == FaultAction::LameDuck).then(|| LameDuck {
+            grace: self
+                .lame_duck_grace_period
+                .map_or(default.grace, |span| span.0),
+            duration: self
+                .lame_duck_duration
+                .map_or(default.duration, |span| span.0),
+        })
     }
 
     /// Whether it tampers with single frames, which cannot happen on a TCP connection.
@@ -210,6 +252,9 @@ pub enum FaultAction {
     SlowDisk,
     /// Blocks a server's disk writes until the end.
     HoldDisk,
+    /// Puts a server into lame duck mode: JetStream stops, and clients are closed gradually after a grace period. The
+    /// server restarts at `until`, if that is set.
+    LameDuck,
 }
 
 impl FaultAction {
@@ -227,6 +272,7 @@ impl FaultAction {
             | Self::RollingRestart => false,
             Self::Kill
             | Self::Restart
+            | Self::LameDuck
             | Self::PowerLoss
             | Self::Freeze
             | Self::CutRoutes
@@ -242,7 +288,7 @@ impl FaultAction {
     pub const fn ends_servers(self) -> bool {
         matches!(
             self,
-            Self::Kill | Self::Restart | Self::RollingRestart | Self::PowerLoss
+            Self::Kill | Self::Restart | Self::LameDuck | Self::RollingRestart | Self::PowerLoss
         )
     }
 
@@ -261,6 +307,7 @@ impl FaultAction {
             | Self::StepDown
             | Self::Kill
             | Self::Restart
+            | Self::LameDuck
             | Self::RollingRestart
             | Self::Freeze
             | Self::CutRoutes
@@ -306,6 +353,7 @@ impl FaultAction {
             Self::LimitRoutes => "limit-routes",
             Self::SlowDisk => "slow-disk",
             Self::HoldDisk => "hold-disk",
+            Self::LameDuck => "lame-duck",
         }
     }
 }

@@ -6,7 +6,7 @@
 use serde_json::Value;
 
 use super::client_checks::atomic_batch_limit;
-use super::{Publishers, Settings};
+use super::{Config, Publishers};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 
@@ -20,26 +20,26 @@ const LONGEST_RUN: Time = Time::from_secs(744 * 3_600);
 const DRAIN: Time = Time::from_secs(300);
 
 /// Applies the defaults of `settings.format` to the keys that `written` omits.
-pub(super) fn upgrade(settings: &mut Settings, written: &Value) {
-    if settings.format < 2 {
+pub(super) fn upgrade(config: &mut Config, written: &Value) {
+    if config.format < 2 {
         return;
     }
     let groups = written["publishers"].as_array().into_iter().flatten();
     let mut subjects = groups
         .map(|group| &group["subject"])
         .chain([&written["stream"]["subjects"]]);
-    if settings.stream.count > 1 && subjects.all(Value::is_null) {
-        settings.stream.subjects = vec!["tidegate.{stream}.>".to_owned()];
-        for group in &mut settings.publishers {
+    if config.stream.count > 1 && subjects.all(Value::is_null) {
+        config.stream.subjects = vec!["tidegate.{stream}.>".to_owned()];
+        for group in &mut config.publishers {
             "tidegate.{stream}.{publisher}".clone_into(&mut group.subject);
         }
     }
-    for (index, group) in settings.publishers.iter_mut().enumerate() {
+    for (index, group) in config.publishers.iter_mut().enumerate() {
         let omits = |key: &str| written["publishers"][index][key].is_null();
         let end = scheduled_end(group);
         if omits("messages") {
             if group.client.is_atomic() {
-                group.messages = atomic_batch_limit(group.client, settings.server.as_ref()).0;
+                group.messages = atomic_batch_limit(group.client, config.server.as_ref()).0;
             } else if end.is_some() && group.batches != 0 {
                 group.messages = u32::MAX;
             }
@@ -52,7 +52,7 @@ pub(super) fn upgrade(settings: &mut Settings, written: &Value) {
             && written["time_limit"].is_null()
         {
             let needed = (end + group.ack_timeout.0 + DRAIN).min(LONGEST_RUN);
-            settings.time_limit = settings.time_limit.max(Span(needed));
+            config.time_limit = config.time_limit.max(Span(needed));
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The scenario language: one TOML file describes a run, simulated or live.
 //!
 //! A *scenario* (`sims/`) may also configure the simulated environment; a *workload* (`workloads/`)
-//! does not. [`Scenario::load`] returns validated settings, or an error with the file, line, key
-//! and fix.
+//! does not. [`Spec::load`] returns a validated [`Config`], or an error with the file, line, key
+//! and fix. The shapes that the library has released are in [`facade`].
 
 mod arrival;
 mod calibration;
@@ -10,16 +10,16 @@ mod caveats;
 mod check;
 mod client_checks;
 mod cluster;
+mod config;
 mod consumers;
 mod cpu;
 mod defect;
 mod draft;
 mod environment;
 mod error;
-mod extensions;
+pub mod facade;
 mod fault_checks;
 mod faults;
-mod file;
 mod format;
 mod lines;
 mod live;
@@ -69,16 +69,14 @@ pub use redact::{
     redact_setting, redact_urls, referenced_variables, replay_note, user_info,
 };
 
+pub use config::{Auto, Config, Expect, ExpectedVerdict, SOAK_FROM, WarmUp};
 pub use environment::{
     DiskSettings, FlowPolicy, NetworkSettings, RaftSettings, ServerSettings, SyncPolicy,
 };
-pub use extensions::{
-    ExtendedAction, Extensions, FaultExtensions, LameDuck, PublisherExtensions, RaftExtensions,
-    Resolved, SOAK_FROM, Setup, StreamExtensions,
+pub use faults::{
+    Fault, FaultAction, FaultPlace, FrameKind, LameDuck, RouteWay, ServerRole, Trigger,
 };
-pub use faults::{Fault, FaultAction, FaultPlace, FrameKind, RouteWay, ServerRole, Trigger};
-pub use file::{Auto, Expect, ExpectedVerdict, Scenario, Settings, WarmUp};
-pub use live::{Driver, LiveSettings, MAX_LOCAL_SERVERS, ServerExtensions};
+pub use live::{Driver, LiveSettings, MAX_LOCAL_SERVERS};
 pub use only::RunsIn;
 pub use payload::{IDENTIFIED, PayloadSize, SizeRange, SizeSpread, WeightedSize};
 pub use policy::PolicySettings;
@@ -89,8 +87,9 @@ pub use publishers::{
     ClientKind, Commit, GapSetting, Gate, HeaderRule, Pause, ProfileName, Publishers,
     SubjectChoice, SubjectTemplate, Subjects,
 };
-pub use read::config_hash;
+pub use read::Spec;
 pub use schema::{scenario_schema, workload_schema};
+pub use set::Override;
 pub use shape::{nearest, paths_of_key};
 pub use sizes::MAX_LIVE_PAYLOAD;
 pub use slo::{Objective, Slo, SloMetric};

@@ -8,7 +8,7 @@ use super::check::{Checked, refuse};
 use super::path::KeyPath;
 use super::redact::redact_options;
 use super::shown::shown;
-use super::{LiveServers, RunsIn, Scenario, Settings, Setup};
+use super::{Config, LiveServers, RunsIn, Spec};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 
@@ -28,18 +28,17 @@ const RESERVED_OPTIONS: [(&str, &str); 3] = [
     ("jetstream", "store store_dir storedir"),
 ];
 
-/// Further keys of `[server]`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
-#[non_exhaustive]
-pub struct ServerExtensions {
-    /// More nats-server options for local servers, under their names in its configuration file. A value of
-    /// `"env://NAME"` is read from the environment. The simulator ignores them.
-    #[serde(serialize_with = "without_secrets")]
-    pub extra: Map<String, Value>,
+pub(super) fn optional_without_secrets<S: Serializer>(
+    extra: &Option<Map<String, Value>>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    match extra {
+        Some(extra) => without_secrets(extra, serializer),
+        None => serializer.serialize_none(),
+    }
 }
 
-fn without_secrets<S: Serializer>(
+pub(super) fn without_secrets<S: Serializer>(
     extra: &Map<String, Value>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
@@ -48,27 +47,28 @@ fn without_secrets<S: Serializer>(
     extra.serialize(serializer)
 }
 
-impl Setup<'_> {
+impl Config {
     /// Like [`to_document`](Self::to_document), with the secrets. It is for resolving again, and never for output.
-    pub(super) fn to_document_with_secrets(self) -> Value {
+    pub(super) fn to_document_with_secrets(&self) -> Value {
         let mut document = self.to_document();
-        if let Some(server) = &self.extensions.server {
-            document["server"]["extra"] = server.extra.clone().into();
+        if let Some(options) = self.server_options() {
+            document["server"]["extra"] = options.clone().into();
         }
         document
     }
-}
 
-impl ServerExtensions {
-    /// Refuses the options that tidegate sets itself.
-    pub(super) fn check(&self) -> Checked {
+    /// Refuses the server options that tidegate sets itself.
+    pub(super) fn check_server_options(&self) -> Checked {
+        let Some(options) = self.server_options() else {
+            return Ok(());
+        };
         let extra = KeyPath::root().key("server").key("extra");
         for (block, reserved) in RESERVED_OPTIONS {
             let (path, keys) = match block {
-                "" => (extra.clone(), Some(&self.extra)),
+                "" => (extra.clone(), Some(options)),
                 _ => (
                     extra.key(block),
-                    self.extra.get(block).and_then(Value::as_object),
+                    options.get(block).and_then(Value::as_object),
                 ),
             };
             let is_reserved = |key: &&String| {
@@ -84,7 +84,7 @@ impl ServerExtensions {
             }
         }
         // nats-server would read a second block that differs in case, and escape the check above.
-        let mut keys = self.extra.keys();
+        let mut keys = options.keys();
         match keys.find(|key| key.bytes().any(|byte| byte.is_ascii_uppercase())) {
             Some(key) => refuse(extra.key(key), "must be written in lower case"),
             None => Ok(()),
@@ -92,16 +92,17 @@ impl ServerExtensions {
     }
 }
 
-impl Scenario {
+impl Spec {
     /// How many local servers a live run starts by default: as many as the simulator has, within the limit.
     pub fn local_servers(&self) -> u8 {
         let simulated = self.simulated_servers().unwrap_or(1);
         let own = self
-            .setup()
-            .cluster()
+            .config
+            .cluster
+            .as_ref()
             .map(super::ClusterSettings::node_count);
         own.unwrap_or(simulated)
-            .max(self.settings.stream.replicas)
+            .max(self.config.stream.replicas)
             .min(MAX_LOCAL_SERVERS)
     }
 
@@ -143,10 +144,13 @@ impl Scenario {
 
     fn simulated_servers(&self) -> Option<u8> {
         let simulated = self.for_world(RunsIn::Sim).ok()?;
-        let setup = simulated.setup();
-        let nodes = setup.cluster().map(super::ClusterSettings::node_count);
-        let spread = nodes.or_else(|| setup.cpu.as_ref()?.servers);
-        Some(spread.unwrap_or(1).max(setup.stream.replicas))
+        let config = &simulated.config;
+        let nodes = config
+            .cluster
+            .as_ref()
+            .map(super::ClusterSettings::node_count);
+        let spread = nodes.or_else(|| config.cpu.as_ref()?.servers);
+        Some(spread.unwrap_or(1).max(config.stream.replicas))
     }
 }
 
@@ -225,7 +229,7 @@ impl LiveSettings {
     }
 }
 
-impl Settings {
+impl Config {
     /// The number of publisher connections in a live run: `live.connections`, capped at one per
     /// publisher.
     pub fn connections(&self) -> u64 {

@@ -5,7 +5,7 @@
 use super::check::{Checked, refuse};
 use super::format::scheduled_end;
 use super::path::KeyPath;
-use super::{Arrival, IDENTIFIED, PayloadSize, Publishers, Settings, SizeSpread, Timestamps};
+use super::{Arrival, Config, IDENTIFIED, PayloadSize, Publishers, SizeSpread, Timestamps};
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
 
@@ -188,7 +188,7 @@ fn check_spread(spread: &SizeSpread, largest: Bytes, path: &KeyPath) -> Checked 
     Ok(())
 }
 
-pub(super) fn check_times(group: &Publishers, settings: &Settings, path: &KeyPath) -> Checked {
+pub(super) fn check_times(group: &Publishers, config: &Config, path: &KeyPath) -> Checked {
     if group.batches == 0 && scheduled_end(group).is_none() {
         let message = "0 means \"until stop\"; set stop, or a batch count from 1 to 1000000";
         return refuse(path.key("batches"), message);
@@ -198,8 +198,8 @@ pub(super) fn check_times(group: &Publishers, settings: &Settings, path: &KeyPat
         let span = group.stagger.0.as_nanos().saturating_mul(others);
         group.start.0 + Time::from_nanos(span)
     };
-    if last_start >= settings.time_limit.0 {
-        let path = path.key(if group.start >= settings.time_limit {
+    if last_start >= config.time_limit.0 {
+        let path = path.key(if group.start >= config.time_limit {
             "start"
         } else {
             "stagger"
@@ -207,7 +207,7 @@ pub(super) fn check_times(group: &Publishers, settings: &Settings, path: &KeyPat
         let message = format!(
             "the last publisher would start at {}; time_limit is {}",
             Span(last_start),
-            settings.time_limit
+            config.time_limit
         );
         return refuse(path, message);
     }
@@ -263,14 +263,14 @@ fn check_stop(group: &Publishers, last_start: Time, path: &KeyPath) -> Checked {
 
 #[cfg(test)]
 mod tests {
-    use crate::Scenario;
+    use crate::Spec;
 
     #[test]
     fn median_below_default_min_names_median() {
         let refused = |more: &str| {
             let head = "format = 1\nabout = \"x\"\n[[publishers]]\n";
             let payload = format!("payload = {{ median = \"8B\", p99 = \"15B\"{more} }}");
-            let parsed = Scenario::parse("f.toml", &format!("{head}{payload}"));
+            let parsed = Spec::parse("f.toml", &format!("{head}{payload}"));
             parsed.err().map(|error| error.to_string())
         };
         assert_eq!(

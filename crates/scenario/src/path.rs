@@ -20,6 +20,10 @@ pub(super) enum Step {
 }
 
 impl Step {
+    fn is_wildcard(&self) -> bool {
+        matches!(self, Self::Key(name) if name == "*")
+    }
+
     fn dotted(&self) -> String {
         match self {
             Self::Key(name) => shown(name),
@@ -83,17 +87,32 @@ impl KeyPath {
 
     /// Whether `document` has a value at this path. `*` matches any item of a list.
     pub(super) fn exists_in(&self, document: &Value) -> bool {
-        fn exists(steps: &[Step], value: &Value) -> bool {
+        self.find_in(document).is_some()
+    }
+
+    /// The first value at this path in `document`. `*` matches any item of a list.
+    pub(super) fn find_in<'a>(&self, document: &'a Value) -> Option<&'a Value> {
+        fn find<'a>(steps: &[Step], value: &'a Value) -> Option<&'a Value> {
             match (steps, value) {
-                ([], _) => !value.is_null(),
-                ([Step::Key(name), rest @ ..], Value::Array(items)) if name == "*" => {
-                    items.iter().any(|item| exists(rest, item))
+                ([], Value::Null) => None,
+                ([], _) => Some(value),
+                ([step, rest @ ..], Value::Array(items)) if step.is_wildcard() => {
+                    items.iter().find_map(|item| find(rest, item))
                 }
-                ([Step::Key(name), rest @ ..], _) => exists(rest, &value[name]),
-                ([Step::Index(index), rest @ ..], _) => exists(rest, &value[index]),
+                ([Step::Key(name), rest @ ..], _) => find(rest, &value[name]),
+                ([Step::Index(index), rest @ ..], _) => find(rest, &value[index]),
             }
         }
-        exists(&self.0, document)
+        find(&self.0, document)
+    }
+
+    /// The rest of this path, if it starts with `prefix`. `*` in either matches any index.
+    pub(super) fn below(&self, prefix: &Self) -> Option<Self> {
+        let (start, rest) = self.0.split_at_checked(prefix.0.len())?;
+        let mut pairs = start.iter().zip(&prefix.0);
+        let matches = pairs
+            .all(|(ours, theirs)| ours == theirs || ours.is_wildcard() || theirs.is_wildcard());
+        matches.then(|| Self(rest.to_vec()))
     }
 
     fn with(&self, step: Step) -> Self {

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use super::check::{Checked, key, refuse};
 use super::error::Problem;
 use super::shown::shown;
-use super::{FlowPolicy, ServerSettings, Setup};
+use super::{Config, FlowPolicy, ServerSettings};
 use tidegate_core::units::{Bytes, Count, Span};
 use tidegate_model::batch::fast::policy::{CustomPolicy, Expression, Signal};
 
@@ -107,21 +107,21 @@ fn number_of(value: &Value) -> Option<f64> {
     count.or_else(bytes).ok()
 }
 
-impl Setup<'_> {
+impl Config {
     /// The compiled `[policy]`, if it changes anything.
     ///
     /// # Errors
     /// It was changed after validation, and is now invalid.
-    pub fn custom_policy(self) -> Result<Option<CustomPolicy>, String> {
-        let policy = self.extensions.policy.as_ref();
+    pub fn custom_policy(&self) -> Result<Option<CustomPolicy>, String> {
+        let policy = self.policy.as_ref();
         let policy = policy.filter(|policy| **policy != PolicySettings::default());
         let compiled = policy.map(PolicySettings::compile).transpose();
         compiled.map_err(|problem| problem.message)
     }
 
     /// The `[policy]` in one line, if it changes anything.
-    pub fn describe_policy(self) -> Option<String> {
-        let policy = self.extensions.policy.as_ref()?;
+    pub fn describe_policy(&self) -> Option<String> {
+        let policy = self.policy.as_ref()?;
         let parts = [
             (policy.flow.as_ref().or(policy.initial_flow.as_ref()))
                 .map(|_| "flow expression".to_owned()),
@@ -135,7 +135,9 @@ impl Setup<'_> {
     }
 
     /// Whether an expression chooses the flow, so that `server.flow_total` does not bound it.
-    pub fn has_flow_expression(self) -> bool {
-        (self.extensions.policy.as_ref()).is_some_and(|policy| policy.flow.is_some())
+    pub fn has_flow_expression(&self) -> bool {
+        self.policy
+            .as_ref()
+            .is_some_and(|policy| policy.flow.is_some())
     }
 }

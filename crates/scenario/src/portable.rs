@@ -5,13 +5,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::check::check_settings;
+use super::check::check_config;
 use super::draft::Draft;
 use super::error::Problem;
 use super::path::KeyPath;
 use super::redact::redact_document;
 use super::shape::check_shape;
-use super::{Calibration, InputError, Moments, Resolved, RunsIn, Scenario};
+use super::{Calibration, Config, InputError, Moments, RunsIn, Spec};
 
 /// Stands in for the names of the scenario and calibration files.
 const NAME: &str = "job";
@@ -19,8 +19,9 @@ const NAME: &str = "job";
 /// A scenario with the contents of its replay and calibration files, and without any path, URL or secret.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PortableScenario {
-    /// The resolved settings.
-    settings: Value,
+    /// Every key, with defaults filled in.
+    #[serde(rename = "settings")]
+    document: Value,
     /// The explicit keys, which a hunt does not vary.
     written: Value,
     /// By publisher group.
@@ -28,12 +29,11 @@ pub struct PortableScenario {
     calibration: Option<Calibration>,
 }
 
-impl Scenario {
+impl Spec {
     /// The scenario in a form that another machine can run.
     ///
     /// # Errors
     /// A direct change to the settings cannot be applied.
-    #[doc(hidden)]
     pub fn portable(&self) -> Result<PortableScenario, InputError> {
         let mut calibration = self.calibration().cloned();
         if let Some(own) = calibration.as_mut().filter(|it| !it.is_reference()) {
@@ -41,10 +41,10 @@ impl Scenario {
         }
         let name = calibration.as_ref().map_or("none", |it| &it.name);
         Ok(PortableScenario {
-            settings: exportable(self.current_document(), name),
+            document: exportable(self.config.to_document(), name),
             written: exportable(self.current_draft()?.written, name),
             replays: self
-                .settings
+                .config
                 .publishers
                 .iter()
                 .map(|group| group.moments.clone())
@@ -78,31 +78,31 @@ fn exportable(mut document: Value, calibration: &str) -> Value {
     document
 }
 
-impl PortableScenario {
+impl Spec {
     /// The scenario, which must have been resolved for `target`. Neither it nor its variants read a file.
     ///
     /// # Errors
     /// The settings are malformed, or invalid for a live run. Simulations may exceed the limits of a
     /// file, as the variants of a study do.
-    pub fn restore(self, target: RunsIn) -> Result<Scenario, InputError> {
+    pub fn from_portable(job: PortableScenario, target: RunsIn) -> Result<Self, InputError> {
         let invalid = |problem: Problem| problem.into_error(NAME, None);
-        let mut resolved = Resolved::from_document(self.settings.clone())
+        let mut config = Config::deserialize(&job.document)
             .map_err(|error| invalid(Problem::new(KeyPath::root(), error.to_string())))?;
-        for (group, replay) in resolved.settings.publishers.iter_mut().zip(self.replays) {
+        for (group, replay) in config.publishers.iter_mut().zip(job.replays) {
             group.moments = replay;
         }
         let is_live = target == RunsIn::Live;
         if is_live {
-            check_shape(&self.settings).map_err(invalid)?;
-            check_settings(resolved.setup()).map_err(invalid)?;
+            check_shape(&job.document).map_err(invalid)?;
+            check_config(&config).map_err(invalid)?;
         }
         let mut draft = Draft {
-            written: self.written,
+            written: job.written,
             is_live,
-            calibration: self.calibration.map(Arc::new),
+            calibration: job.calibration.map(Arc::new),
             ..Draft::default()
         };
-        draft.replays.adopt(&resolved.settings);
-        Ok(Scenario::assemble(NAME.to_owned(), resolved, draft, target))
+        draft.replays.adopt(&config);
+        Ok(Self::assemble(NAME.to_owned(), config, draft, target))
     }
 }

@@ -3,34 +3,34 @@
 use super::check::{Checked, refuse};
 use super::path::KeyPath;
 use super::shown::shown;
-use super::{Probe, Settings};
+use super::{Config, Probe};
 use tidegate_model::nats::subject::overlap;
 
 /// Maximum in-flight requests per probe, which bounds memory for untrusted files.
 const MAX_IN_FLIGHT: u64 = 100_000;
 
 /// Checks `[[probes]]` and `expect.api_latency`.
-pub(super) fn check_probes(settings: &Settings) -> Checked {
+pub(super) fn check_probes(config: &Config) -> Checked {
     let root = KeyPath::root();
-    for (index, probe) in settings.probes.iter().enumerate() {
+    for (index, probe) in config.probes.iter().enumerate() {
         let path = root.key("probes").index(index);
-        check_times(probe, settings, &path)?;
+        check_times(probe, config, &path)?;
         if probe.operation.publishes() {
-            check_stream(settings, &path)?;
+            check_stream(config, &path)?;
         }
     }
-    if settings.expect.api_latency.is_some() && settings.probes.is_empty() {
+    if config.expect.api_latency.is_some() && config.probes.is_empty() {
         let path = root.key("expect").key("api_latency");
         return refuse(path, "requires at least one [[probes]] section");
     }
     Ok(())
 }
 
-fn check_times(probe: &Probe, settings: &Settings, path: &KeyPath) -> Checked {
-    if probe.start >= settings.time_limit {
+fn check_times(probe: &Probe, config: &Config, path: &KeyPath) -> Checked {
+    if probe.start >= config.time_limit {
         let message = format!(
             "{} is not before time_limit, {}",
-            probe.start, settings.time_limit
+            probe.start, config.time_limit
         );
         return refuse(path.key("start"), message);
     }
@@ -53,13 +53,13 @@ fn check_times(probe: &Probe, settings: &Settings, path: &KeyPath) -> Checked {
 }
 
 /// Checks that the stream can store and acknowledge a probe's messages.
-fn check_stream(settings: &Settings, path: &KeyPath) -> Checked {
-    let stream = &settings.stream;
+fn check_stream(config: &Config, path: &KeyPath) -> Checked {
+    let stream = &config.stream;
     if stream.no_ack {
         let message = "waits for PubAcks, which stream.no_ack = true disables";
         return refuse(path.key("operation"), message);
     }
-    let own = settings.probe_filter();
+    let own = config.probe_filter();
     let mut filters = stream.subjects.iter();
     match filters.find(|filter| overlap(filter, &own)) {
         None => Ok(()),

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Settings, Slo, SloMetric, StreamSettings};
+use super::{Config, Slo, SloMetric, StreamSettings};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 
@@ -32,6 +32,19 @@ pub struct Probe {
     #[serde(default = "timeout")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub timeout: Span,
+}
+
+impl Probe {
+    /// A probe with every other key at its default.
+    pub(super) fn new(operation: ProbeOperation) -> Self {
+        Self {
+            operation,
+            every: every(),
+            start: Span::default(),
+            stop: None,
+            timeout: timeout(),
+        }
+    }
 }
 
 const fn every() -> Span {
@@ -73,7 +86,7 @@ impl ProbeOperation {
     }
 }
 
-impl Settings {
+impl Config {
     /// Adds a stream info probe if `expect.slo` bounds API latency and nothing would measure it.
     pub(super) fn add_probe_for_slo(&mut self) {
         let slo = self.expect.slo.iter().flat_map(|text| text.parse::<Slo>());

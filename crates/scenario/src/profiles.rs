@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Gate, ProfileName, Publishers, Settings};
+use super::{Config, Gate, ProfileName, Publishers};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_model::batch::fast::knobs::Knobs;
@@ -63,7 +63,7 @@ impl Publishers {
     }
 }
 
-impl Settings {
+impl Config {
     /// Whether the outcomes of `group` are what its client's calls return, and are judged as such.
     /// With the two original profiles, format 1 reports what became of the batch instead.
     pub fn reports_calls(&self, group: &Publishers) -> bool {
@@ -76,8 +76,8 @@ impl Settings {
 }
 
 /// Applies each client's own defaults to the keys that `written` omits.
-pub(super) fn apply_defaults(settings: &mut Settings, written: &Value) {
-    for (index, group) in settings.publishers.iter_mut().enumerate() {
+pub(super) fn apply_defaults(config: &mut Config, written: &Value) {
+    for (index, group) in config.publishers.iter_mut().enumerate() {
         let omits = |key: &str| written["publishers"][index][key].is_null();
         match group.profile {
             ProfileName::Javascript if omits("flow") => group.flow = 10,

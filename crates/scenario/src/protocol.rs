@@ -240,7 +240,7 @@ impl<P: Protocol> ProtocolScenario<P> {
     }
 }
 
-impl super::Scenario {
+impl super::Spec {
     /// Attributes an error to the line or override that set its key.
     pub fn locate(&self, error: InvalidKey) -> InputError {
         self.refuse(problem(error))

@@ -147,6 +147,19 @@ pub struct Publishers {
     /// Extra headers on some messages.
     #[schemars(length(min = 0, max = 1000))]
     pub headers: Vec<HeaderRule>,
+    /// Whether the publishers of a group with `constant` arrivals take turns, evenly spread over the interval between
+    /// two arrivals. Otherwise they all send at the same instant. `--rate` sets it, except in format 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spread: Option<bool>,
+    /// The share of each payload that is random, 0 to 1; the rest is zeros. By default, payloads repeat a 4 KiB
+    /// pattern and compress very well.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1))]
+    pub random_share: Option<f64>,
+    /// Whether a publisher backs off and starts another batch when the first message of one has no responders, as
+    /// during an election. Otherwise it stops. From format 2, it is on if `stop` is 10 minutes or more.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_no_responders: Option<bool>,
 }
 
 impl Default for Publishers {
@@ -191,6 +204,9 @@ impl Default for Publishers {
             pauses: Vec::new(),
             message_ids: false,
             headers: Vec::new(),
+            spread: None,
+            random_share: None,
+            retry_no_responders: None,
         }
     }
 }
@@ -394,6 +410,11 @@ impl SubjectTemplate {
 }
 
 impl Publishers {
+    /// Whether `retry_no_responders` can affect the group. Clients without batches always continue.
+    pub const fn can_retry(&self) -> bool {
+        self.batches != 1 && self.client.commits()
+    }
+
     /// For each rate change in order, when it begins and when it is complete for the whole group.
     /// The initial rate is not a change.
     pub fn rate_changes(&self) -> Vec<(Time, Time)> {

@@ -1,4 +1,4 @@
-//! Loads a [`Scenario`] from a file or text, and applies overrides to it.
+//! Loads a [`Spec`] from a file or text, and applies overrides to it.
 //!
 //! Loading parses the TOML, merges the world's `[only.*]` table, applies overrides, and then
 //! resolves the resulting `draft`. This module attributes each error to its line or override.
@@ -14,7 +14,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::check::check_keys_written;
 use super::draft::{Draft, Edit, Invalid, Replays, check_overrides};
 use super::error::{InputError, Problem};
-use super::extensions::realigned;
 use super::lines::{Lines, line_at, value_and_lines};
 use super::only::{Merged, ONLY, RunsIn, merged};
 use super::path::KeyPath;
@@ -22,9 +21,28 @@ use super::protocol::{NATS, take_protocol};
 use super::redact::is_secret_name;
 use super::shown::{shown, shown_file};
 use super::spelling::normalize;
-use super::{Calibration, Extensions, Resolved, Scenario, Settings, Setup};
+use super::{Calibration, Config, Override};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// A checked scenario, together with what its author wrote.
+///
+/// Some defaults depend on other keys, so an override resolves the written keys again. Direct changes to `config` are
+/// kept when that happens.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Spec {
+    /// The file name, as given by the user.
+    pub file: String,
+    /// Every key, with defaults filled in.
+    pub config: Config,
+    pub(super) source: Arc<Source>,
+    pub(super) runs_in: RunsIn,
+    /// The keys taken from this world's `[only.*]` table.
+    pub(super) only: Vec<KeyPath>,
+    pub(super) draft: Arc<Draft>,
+    /// All keys as last resolved, used to detect direct changes.
+    pub(super) resolved: Arc<Value>,
+}
 
 /// A parsed file, shared by all scenarios derived from it.
 #[derive(Debug, Default, PartialEq)]
@@ -42,9 +60,9 @@ impl Source {
     }
 }
 
-impl Scenario {
+impl Spec {
     /// Loads the file at `path` for `target`. The `key=value` overrides (see
-    /// [`Scenario::apply_set`]) are applied before defaults and validation.
+    /// [`Spec::apply_set`]) are applied before defaults and validation.
     ///
     /// # Errors
     /// The file is unreadable, not text or larger than 1 MiB; the scenario or an override is
@@ -55,7 +73,7 @@ impl Scenario {
         Self::from_text(path, &text, target, overrides, Replays::relative_to(folder))
     }
 
-    /// Like [`Scenario::load`], for text that errors refer to as `name`. Replay files are relative
+    /// Like [`Spec::load`], for text that errors refer to as `name`. Replay files are relative
     /// to the working directory.
     ///
     /// # Errors
@@ -72,7 +90,7 @@ impl Scenario {
     /// Loads the file at `path` for the simulator.
     ///
     /// # Errors
-    /// See [`Scenario::load`].
+    /// See [`Spec::load`].
     pub fn read(path: &str) -> Result<Self, InputError> {
         Self::read_for(path, RunsIn::Sim)
     }
@@ -80,7 +98,7 @@ impl Scenario {
     /// Loads the file at `path` for `target`.
     ///
     /// # Errors
-    /// See [`Scenario::load`].
+    /// See [`Spec::load`].
     pub fn read_for(path: &str, target: RunsIn) -> Result<Self, InputError> {
         Self::load(path, target, &[])
     }
@@ -97,7 +115,7 @@ impl Scenario {
     /// Parses `text` for `target`. The other world's `[only.*]` table is validated too.
     ///
     /// # Errors
-    /// See [`Scenario::parse`].
+    /// See [`Spec::parse`].
     pub fn parse_for(file: &str, text: &str, target: RunsIn) -> Result<Self, InputError> {
         Self::from_text(file, text, target, &[], Replays::default())
     }
@@ -106,38 +124,28 @@ impl Scenario {
     ///
     /// # Errors
     /// A value is out of range, or keys conflict.
-    pub fn from_settings(file: &str, settings: &Settings) -> Result<Self, InputError> {
-        Self::from_setup(file, settings.into())
+    pub fn from_config(file: &str, config: &Config) -> Result<Self, InputError> {
+        Self::from_document(file, config.to_document_with_secrets())
     }
 
-    /// Like [`Scenario::from_settings`], with extensions.
-    ///
-    /// # Errors
-    /// A value is out of range, or keys conflict.
-    pub fn from_setup(file: &str, setup: Setup<'_>) -> Result<Self, InputError> {
+    pub(super) fn from_document(file: &str, written: Value) -> Result<Self, InputError> {
         let file = shown_file(file);
         let mut draft = Draft {
-            written: setup.to_document_with_secrets(),
+            written,
             ..Draft::default()
         };
-        let resolved = draft
+        let config = draft
             .resolve()
             .map_err(|why| blame_overrides(why, &file, &[]))?;
-        Ok(Self::assemble(file, resolved, draft, RunsIn::Sim))
+        Ok(Self::assemble(file, config, draft, RunsIn::Sim))
     }
 
     /// A scenario that has no source text.
-    pub(super) fn assemble(file: String, resolved: Resolved, draft: Draft, target: RunsIn) -> Self {
-        let aligned_with = Arc::new(serialized(&resolved.settings));
+    pub(super) fn assemble(file: String, config: Config, draft: Draft, target: RunsIn) -> Self {
         Self {
             file,
-            resolved: match resolved.extensions.is_empty() {
-                true => Arc::clone(&aligned_with),
-                false => Arc::new(resolved.setup().to_document_with_secrets()),
-            },
-            aligned_with,
-            settings: resolved.settings,
-            extensions: Arc::new(resolved.extensions),
+            resolved: Arc::new(config.to_document_with_secrets()),
+            config,
             source: Arc::default(),
             runs_in: target,
             only: Vec::new(),
@@ -146,61 +154,19 @@ impl Scenario {
     }
 
     /// The same file, resolved again.
-    fn reassemble(&self, resolved: Resolved, draft: Draft, target: RunsIn) -> Self {
+    fn reassemble(&self, config: Config, draft: Draft, target: RunsIn) -> Self {
         Self {
             source: Arc::clone(&self.source),
             only: self.only.clone(),
-            ..Self::assemble(self.file.clone(), resolved, draft, target)
+            ..Self::assemble(self.file.clone(), config, draft, target)
         }
-    }
-
-    /// The keys that [`Scenario::settings`] cannot hold, such as `[cluster]`.
-    ///
-    /// If publisher groups or faults are added, removed or reordered directly, their keys follow when the scenario is
-    /// next run, overridden or passed to [`Scenario::for_world`].
-    pub fn extensions(&self) -> &Extensions {
-        &self.extensions
-    }
-
-    /// Allows direct changes to the extensions. Like those to the settings, they are validated only by a later
-    /// [`Scenario::apply_set`].
-    pub fn extensions_mut(&mut self) -> &mut Extensions {
-        self.extensions = self.current_extensions();
-        self.aligned_with = Arc::new(serialized(&self.settings));
-        Arc::make_mut(&mut self.extensions)
-    }
-
-    /// The settings and the extensions.
-    pub fn setup(&self) -> Setup<'_> {
-        Setup::new(&self.settings, &self.extensions)
-    }
-
-    /// The extensions, with their lists parallel to those of the settings as they are now.
-    fn current_extensions(&self) -> Arc<Extensions> {
-        if self.extensions.is_empty() {
-            return Arc::clone(&self.extensions);
-        }
-        let layer = serde_json::json!(*self.extensions);
-        let layer = realigned(&layer, &self.aligned_with, &serialized(&self.settings));
-        // Realigning only moves and removes valid items.
-        let Ok(mut extensions) = serde_json::from_value::<Extensions>(layer) else {
-            return Arc::clone(&self.extensions);
-        };
-        // Serialising replaced the secrets.
-        extensions.server.clone_from(&self.extensions.server);
-        Arc::new(extensions)
-    }
-
-    /// All keys, including direct changes, in the layout of a file.
-    pub(super) fn current_document(&self) -> Value {
-        Setup::new(&self.settings, &self.current_extensions()).to_document_with_secrets()
     }
 
     /// Applies `key=value` overrides, as `--set` does. The key is a dotted path such as
     /// `publishers.0.flow` or `publishers.*.flow`, and the value is TOML or bare text.
     ///
     /// Defaults are then resolved again, as if the file contained the new values. Direct changes to
-    /// [`Scenario::settings`] are kept, and replay files that are already loaded are reused.
+    /// [`Spec::config`] are kept, and replay files that are already loaded are reused.
     ///
     /// # Errors
     /// An override is malformed or makes the scenario invalid. The scenario is then unchanged.
@@ -208,7 +174,7 @@ impl Scenario {
         if changes.is_empty() {
             return Ok(());
         }
-        let edits = as_edits(changes);
+        let edits = as_edits(changes)?;
         let mut draft = self.current_draft()?;
         draft.apply(&edits)?;
         let resolved = draft
@@ -220,7 +186,7 @@ impl Scenario {
     }
 
     /// The same scenario with the `[only.*]` table of `target`. Overrides and direct changes to
-    /// [`Scenario::settings`] carry over.
+    /// [`Spec::config`] carry over.
     ///
     /// # Errors
     /// A change or a replay file is invalid in that world.
@@ -235,15 +201,11 @@ impl Scenario {
                     ..Draft::clone(&self.draft)
                 }),
             };
-            let mut scenario = Self {
+            return Ok(Self {
                 runs_in: target,
                 draft,
                 ..self.clone()
-            };
-            if !scenario.extensions.is_empty() {
-                scenario.extensions_mut();
-            }
-            return Ok(scenario);
+            });
         }
         let mut draft = self.current_draft()?;
         if self.source.only.is_none() {
@@ -262,10 +224,15 @@ impl Scenario {
         )
     }
 
-    /// The `key=value` overrides applied so far, verbatim and in order.
-    pub fn overrides(&self) -> Vec<String> {
-        let overrides = self.draft.edits.iter().filter_map(Edit::as_override);
-        overrides.map(str::to_owned).collect()
+    /// The overrides applied so far, in order.
+    pub fn overrides(&self) -> impl Iterator<Item = &Override> {
+        self.draft.edits.iter().filter_map(Edit::as_override)
+    }
+
+    /// Whether an override sets `key`, a dotted path in which `*` matches any item of a list.
+    pub fn is_overridden(&self, key: &str) -> bool {
+        self.overrides()
+            .any(|change| change.value_of(key).is_some())
     }
 
     /// Whether the file or an override sets `key`, a dotted path such as `publishers.0.messages`.
@@ -297,7 +264,7 @@ impl Scenario {
         take_protocol(&mut base, &lines, &file, NATS)?;
         let only = base.as_object_mut().and_then(|base| base.remove(ONLY));
         let source = Arc::new(Source { base, only, lines });
-        let edits = as_edits(overrides);
+        let edits = as_edits(overrides)?;
         let scenario = Self::from_source(&file, &source, target, &edits, replays)?;
         for other in RunsIn::ALL {
             if other != target && source.only.is_some() {
@@ -353,8 +320,8 @@ impl Scenario {
     /// The draft, including any direct changes to `settings` since it was last resolved.
     pub(super) fn current_draft(&self) -> Result<Draft, InputError> {
         let mut draft = Draft::clone(&self.draft);
-        draft.replays.adopt(&self.settings);
-        let current = self.current_document();
+        draft.replays.adopt(&self.config);
+        let current = self.config.to_document_with_secrets();
         if current != *self.resolved {
             draft.apply(&[Edit::Direct(Arc::clone(&self.resolved), Arc::new(current))])?;
         }
@@ -406,18 +373,14 @@ pub(super) fn parse_toml(file: &str, text: &str) -> Result<(Value, Lines), Input
         .map_err(|(problem, line)| problem.into_error(file, Some(line)))
 }
 
-fn as_edits<S: AsRef<str>>(overrides: &[S]) -> Vec<Edit> {
-    overrides
-        .iter()
-        .map(|text| Edit::Set(text.as_ref().to_owned()))
-        .collect()
+fn as_edits<S: AsRef<str>>(overrides: &[S]) -> Result<Vec<Edit>, InputError> {
+    let parsed = overrides.iter().map(|text| text.as_ref().parse());
+    parsed.map(|change| change.map(Edit::Set)).collect()
 }
 
 fn blame_overrides(why: Invalid, file: &str, edits: &[Edit]) -> InputError {
     let overrides = edits.iter().filter_map(Edit::as_override);
-    let flags: Vec<String> = overrides
-        .map(|text| format!("--set {}", shown(text)))
-        .collect();
+    let flags: Vec<String> = overrides.map(Override::label).collect();
     match why {
         Invalid::Replay(error) => error,
         Invalid::Key(problem) if flags.is_empty() => problem.into_error(file, None),
@@ -425,18 +388,6 @@ fn blame_overrides(why: Invalid, file: &str, edits: &[Edit]) -> InputError {
             problem.into_error(&format!("{file} with {}", flags.join(" ")), None)
         }
     }
-}
-
-fn serialized(settings: &Settings) -> Value {
-    // Serialization fails only for maps with non-string keys, and `Settings` has none.
-    serde_json::to_value(settings).unwrap_or_default()
-}
-
-/// A hash of the settings that ignores how they were spelled: XXH3 of their JSON with sorted keys.
-///
-/// Two runs with the same hash had the same configuration, including defaults.
-pub fn config_hash(settings: &Settings) -> u64 {
-    Setup::from(settings).config_hash()
 }
 
 pub(super) fn hash_of(value: &Value) -> u64 {
@@ -530,32 +481,32 @@ mod tests {
         (folder, file)
     }
 
-    fn replayed_times(scenario: &Scenario) -> Vec<u64> {
-        let moments = scenario.settings.publishers[1].moments.as_ref();
+    fn replayed_times(scenario: &Spec) -> Vec<u64> {
+        let moments = scenario.config.publishers[1].moments.as_ref();
         moments.unwrap().ns.to_vec()
     }
 
     #[test]
     fn timestamps_file_is_relative_and_hashed() {
         let (folder, file) = folder("0\n1us\n");
-        let scenario = Scenario::read(&file).unwrap();
+        let scenario = Spec::read(&file).unwrap();
         assert_eq!(replayed_times(&scenario), [0, 1_000]);
-        let hash = |scenario: &Scenario| config_hash(&scenario.settings.clone().with_digests());
+        let hash = |scenario: &Spec| scenario.config.clone().with_digests().hash();
         let before = hash(&scenario);
-        assert_eq!(before, hash(&Scenario::read(&file).unwrap()));
+        assert_eq!(before, hash(&Spec::read(&file).unwrap()));
         std::fs::write(folder.path().join("moments.txt"), "0\n2us\n").unwrap();
-        assert_ne!(before, hash(&Scenario::read(&file).unwrap()));
+        assert_ne!(before, hash(&Spec::read(&file).unwrap()));
         // Stored settings are valid without the replay file.
-        let kept = scenario.settings.with_digests();
-        let again = Scenario::from_settings("x", &kept).unwrap();
-        assert_eq!(again.settings, kept);
+        let kept = scenario.config.with_digests();
+        let again = Spec::from_config("x", &kept).unwrap();
+        assert_eq!(again.config, kept);
     }
 
     #[test]
     fn override_loads_timestamps_file() {
         let (folder, file) = folder("0\n1us\n");
         std::fs::write(folder.path().join("other.txt"), "5\n").unwrap();
-        let mut scenario = Scenario::read(&file).unwrap();
+        let mut scenario = Spec::read(&file).unwrap();
         scenario.apply_set(&["seed=3"]).unwrap();
         assert_eq!(replayed_times(&scenario), [0, 1_000]);
         scenario
@@ -572,14 +523,14 @@ mod tests {
     #[test]
     fn timestamps_errors_name_line_or_key() {
         let (folder, file) = folder("0\nsoon\n");
-        let error = Scenario::read(&file).unwrap_err().to_string();
+        let error = Spec::read(&file).unwrap_err().to_string();
         let wanted = format!(
             "{}:2: \"soon\" is not a timestamp",
             folder.path().join("moments.txt").display()
         );
         assert!(error.starts_with(&wanted), "{error}");
         std::fs::remove_file(folder.path().join("moments.txt")).unwrap();
-        let error = Scenario::read(&file).unwrap_err().to_string();
+        let error = Spec::read(&file).unwrap_err().to_string();
         assert!(
             error.contains("x.toml:7: publishers[1].timestamps: \"moments.txt\" cannot be read"),
             "{error}"
@@ -591,8 +542,8 @@ mod tests {
         let (_folder, file) = folder("0\n");
         let only = format!("{REPLAYS}[[only.live.publishers]]\nmessages = 5\n");
         std::fs::write(&file, only).unwrap();
-        assert_eq!(replayed_times(&Scenario::read(&file).unwrap()), [0]);
-        let live = Scenario::read_for(&file, RunsIn::Live).unwrap();
-        assert_eq!(live.settings.publishers[0].moments, None);
+        assert_eq!(replayed_times(&Spec::read(&file).unwrap()), [0]);
+        let live = Spec::read_for(&file, RunsIn::Live).unwrap();
+        assert_eq!(live.config.publishers[0].moments, None);
     }
 }

@@ -336,10 +336,10 @@ mod tests {
     #[test]
     fn secrets_stay_in_memory_only() {
         let text = "server.extra.jetstream.key = 's3'\n[[publishers]]";
-        let mut scenario = crate::Scenario::parse("x", text).unwrap();
+        let mut scenario = crate::facade::Scenario::parse("x", text).unwrap();
         scenario.extensions_mut();
         scenario.apply_set(&["seed=2"]).unwrap();
-        let copy = crate::Scenario::from_setup("y", scenario.setup()).unwrap();
+        let copy = crate::facade::Scenario::from_setup("y", scenario.setup()).unwrap();
         for scenario in [scenario, copy] {
             let scenario = scenario.for_world(crate::RunsIn::Live).unwrap();
             let server = scenario.extensions().server.as_ref().unwrap();

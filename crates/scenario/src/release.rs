@@ -2,30 +2,28 @@
 
 use serde_json::Value;
 
-use super::{Defect, RaftExtensions, Resolved, Settings};
+use super::{Config, Defect};
 use tidegate_model::nats::version::Release;
 
 /// The first release of each series that shortens election timers after a leadership transfer.
 const EARLY_CAMPAIGN: [&str; 2] = ["2.14.10", "2.15.3"];
 
 /// Enables the election timers of the release in `server.version`. Format 1 keeps its traces.
-pub(super) fn apply_election_timers(resolved: &mut Resolved, written: &Value) {
+pub(super) fn apply_election_timers(config: &mut Config, written: &Value) {
     let version = written["server"]["version"].as_str().unwrap_or_default();
-    if resolved.settings.format >= 2 && EARLY_CAMPAIGN.contains(&version) {
-        let raft = &mut resolved.extensions.raft;
-        raft.get_or_insert(RaftExtensions {
-            early_campaign: true,
-        });
+    if config.format >= 2 && EARLY_CAMPAIGN.contains(&version) {
+        let raft = config.raft.get_or_insert_default();
+        raft.early_campaign.get_or_insert(true);
     }
 }
 
 /// Adds the fixes of the release in `server.version` to `server.repaired`.
-pub(super) fn apply_backports(settings: &mut Settings, written: &Value) {
+pub(super) fn apply_backports(config: &mut Config, written: &Value) {
     let release = written["server"]["version"]
         .as_str()
         .and_then(Release::parse);
     if let Some(source) = release.and_then(|release| release.backports)
-        && let Some(server) = &mut settings.server
+        && let Some(server) = &mut config.server
     {
         for fixed in [
             Defect::PlainSizeLate,

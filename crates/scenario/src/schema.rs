@@ -9,10 +9,9 @@ use std::sync::OnceLock;
 
 use serde_json::{Map, Value};
 
-use super::Settings;
-use super::extensions::EXTENSIONS;
+use super::Config;
 use super::only::{ONLY, RunsIn, SHARED_KEYS};
-use super::shorthand::SHORTHANDS;
+use super::shorthand::Shorthands;
 
 /// Simulator-only sections, which workloads omit.
 pub(super) const SIMULATOR_SECTIONS: &[&str] = &["server", "disk", "network", "raft", "cpu"];
@@ -57,18 +56,8 @@ pub fn scenario_schema() -> &'static Value {
 pub(super) fn settings_schema() -> &'static Value {
     static SCHEMA: OnceLock<Value> = OnceLock::new();
     SCHEMA.get_or_init(|| {
-        let mut schema = released_schema().clone();
-        EXTENSIONS.extend(&mut schema);
-        SHORTHANDS.extend(&mut schema);
-        schema
-    })
-}
-
-/// The schema of [`Settings`] alone.
-pub(super) fn released_schema() -> &'static Value {
-    static SCHEMA: OnceLock<Value> = OnceLock::new();
-    SCHEMA.get_or_init(|| {
-        let mut schema = schemars::schema_for!(Settings).to_value();
+        let mut schema = schemars::schema_for!(Config).to_value();
+        Shorthands::extend(&mut schema);
         without_null(&mut schema);
         schema["title"] = "tidegate scenario".into();
         schema

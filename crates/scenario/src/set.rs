@@ -1,25 +1,88 @@
-//! Applies a `--set key=value` override to a parsed document.
+//! Parses a `--set key=value` override, and applies it to a document.
 
+use std::str::FromStr;
+
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use super::error::Problem;
+use super::error::{InputError, Problem};
 use super::lines::value_and_lines;
 use super::path::{KeyPath, Step};
 use super::schema::settings_schema;
 use super::shape::{nested_paths, resolved, unknown};
 use super::shown::shown;
+use super::spelling::walk;
 
-/// Applies `key=value` to `file` and returns the paths assigned.
-pub(super) fn change(file: &mut Value, change: &str) -> Result<Vec<KeyPath>, Problem> {
-    change_in(file, settings_schema(), change)
+/// A parsed `key=value` override of a NATS scenario.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Override {
+    /// The full key, even if a bare name such as `flow` was written.
+    path: KeyPath,
+    value: Value,
+    text: String,
 }
 
-/// Like [`change`], for the schema of any protocol.
+impl FromStr for Override {
+    type Err = InputError;
+
+    fn from_str(text: &str) -> Result<Self, InputError> {
+        let (path, value) = parse(settings_schema(), text)
+            .map_err(|problem| problem.into_error(&label(text), None))?;
+        Ok(Self {
+            path,
+            value,
+            text: text.to_owned(),
+        })
+    }
+}
+
+impl Override {
+    /// The override as it was written. It may contain a secret.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The value that it gives to `key`, directly or as part of a table. `*` in either key matches any item of a list.
+    pub fn value_of(&self, key: &str) -> Option<&Value> {
+        let key = KeyPath::parse(key)?;
+        key.below(&self.path)?.find_in(&self.value)
+    }
+
+    /// Like [`Self::value_of`], for a valid value in any of its spellings.
+    pub fn get<T: DeserializeOwned + JsonSchema>(&self, key: &str) -> Option<T> {
+        let mut value = self.value_of(key)?.clone();
+        walk(&mut value, schemars::schema_for!(T).as_value());
+        serde_json::from_value(value).ok()
+    }
+
+    /// The flag that an error message blames.
+    pub fn label(&self) -> String {
+        label(&self.text)
+    }
+
+    /// Changes `file`, and returns the paths assigned.
+    pub(super) fn apply(&self, file: &mut Value) -> Result<Vec<KeyPath>, Problem> {
+        let root = KeyPath::root();
+        assign(file, settings_schema(), root, &self.path, &self.value)
+    }
+}
+
+fn label(text: &str) -> String {
+    format!("--set {}", shown(text))
+}
+
+/// Applies `key=value` to a file with the schema of any protocol, and returns the paths assigned.
 pub(super) fn change_in(
     file: &mut Value,
     schema: &Value,
     change: &str,
 ) -> Result<Vec<KeyPath>, Problem> {
+    let (path, value) = parse(schema, change)?;
+    assign(file, schema, KeyPath::root(), &path, &value)
+}
+
+fn parse(schema: &Value, change: &str) -> Result<(KeyPath, Value), Problem> {
     let parts = change
         .split_once('=')
         .and_then(|(key, value)| Some((KeyPath::parse(key)?, value)));
@@ -38,7 +101,7 @@ pub(super) fn change_in(
     }
     let path = qualified(&path, schema).unwrap_or(path);
     let new = value_of(text).map_err(|problem| Problem::new(path.clone(), problem))?;
-    assign(file, schema, KeyPath::root(), &path, &new)
+    Ok((path, new))
 }
 
 /// The full path of a bare key of the publishers or the stream, unless both have it.
@@ -180,4 +243,37 @@ fn table_of<'a>(schema: &'a Value, name: &str) -> Option<&'a Map<String, Value>>
         return tables.find(|table| table.contains_key(name)).or(first);
     }
     schema["properties"].as_object()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Arrival;
+
+    #[test]
+    fn an_override_sets_only_its_own_key() {
+        let arrival = |text: &str, key: &str| {
+            let change: Override = text.parse().unwrap();
+            change.get::<Arrival>(key)
+        };
+        for text in [
+            "arrival=poisson",
+            "publishers.*.arrival=Poisson",
+            "publishers[1].arrival = 'poisson'",
+            "publishers.1={ arrival = 'poisson' }",
+            "publishers=[{}, { arrival = 'poisson' }]",
+        ] {
+            for key in ["publishers.1.arrival", "publishers.*.arrival"] {
+                assert_eq!(arrival(text, key), Some(Arrival::Poisson), "{text}");
+            }
+        }
+        for text in [
+            "stream.name=arrivals",
+            "about=publishers.1.arrival=poisson",
+            "publishers.0.arrival=poisson",
+            "publishers.1={ name = 'arrival' }",
+        ] {
+            assert_eq!(arrival(text, "publishers.1.arrival"), None, "{text}");
+        }
+    }
 }

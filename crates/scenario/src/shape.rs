@@ -1,6 +1,6 @@
 //! Validates keys, types, enumerations, ranges and lengths against the JSON Schema.
 //!
-//! A document that passes deserializes into `Settings`. Constraints between keys are in `check`.
+//! A document that passes deserializes into `Config`. Constraints between keys are in `check`.
 
 use serde_json::{Map, Value};
 

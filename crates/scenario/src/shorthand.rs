@@ -4,25 +4,29 @@ use std::sync::LazyLock;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
+use serde_json::{Map, Value};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::check::{Checked, refuse};
 use super::error::Problem;
-use super::extensions::Layer;
 use super::format::{LONGEST_LOAD, scheduled_end};
 use super::path::KeyPath;
-use super::{ClusterSettings, Fault, FaultAction, Resolved, Settings};
+use super::{ClusterSettings, Config, Fault, FaultAction};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 
-pub(super) static SHORTHANDS: LazyLock<Layer> = LazyLock::new(Layer::of::<Shorthands>);
+/// The keys of a [`FaultShorthand`], with their schemas.
+static FAULT_KEYS: LazyLock<Map<String, Value>> = LazyLock::new(|| {
+    let schema = schemars::schema_for!(FaultShorthand);
+    let keys = schema.as_value()["properties"].as_object();
+    keys.cloned().unwrap_or_default()
+});
 
 /// The limit of `faults` in the schema.
 const MAX_FAULTS: usize = 1_000;
 
 /// The shorthand keys of a file, in its layout.
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default)]
+#[derive(Default)]
 pub(super) struct Shorthands {
     faults: Vec<FaultShorthand>,
 }
@@ -47,20 +51,38 @@ struct FaultShorthand {
 }
 
 impl Shorthands {
+    /// Adds these keys to the schema of a file.
+    pub(super) fn extend(schema: &mut Value) {
+        for (key, definition) in FAULT_KEYS.iter() {
+            schema["$defs"]["Fault"]["properties"][key] = definition.clone();
+        }
+    }
+
+    /// Removes these keys from a document.
+    pub(super) fn take(document: &mut Value) -> Result<Self, serde_json::Error> {
+        let faults = document.get_mut("faults").and_then(Value::as_array_mut);
+        let mut shorthands = Self::default();
+        for fault in faults.into_iter().flatten() {
+            shorthands
+                .faults
+                .push(FaultShorthand::deserialize(&*fault)?);
+            if let Some(keys) = fault.as_object_mut() {
+                keys.retain(|key, _| !FAULT_KEYS.contains_key(key));
+            }
+        }
+        Ok(shorthands)
+    }
+
     /// Replaces each fault that has shorthand keys by plain ones. Those must be valid apart from their target.
     ///
     /// Copies go to the end of the list, so that the index in an error message is still that of the file.
-    pub(super) fn lower(&self, resolved: &mut Resolved) -> Checked {
-        let Resolved {
-            settings,
-            extensions,
-        } = resolved;
+    pub(super) fn lower(&self, config: &mut Config) -> Checked {
         for (index, shorthand) in self.faults.iter().enumerate() {
             let path = KeyPath::root().key("faults").index(index);
-            let fault = settings.faults[index].clone();
-            let servers = shorthand.servers(&fault, extensions.cluster.as_ref(), &path)?;
-            let offsets = shorthand.offsets(&fault, index, settings, &path)?;
-            let total = settings.faults.len() + servers.len() * offsets.len() - 1;
+            let fault = config.faults[index].clone();
+            let servers = shorthand.servers(&fault, config.cluster.as_ref(), &path)?;
+            let offsets = shorthand.offsets(&fault, index, config, &path)?;
+            let total = config.faults.len() + servers.len() * offsets.len() - 1;
             if total > MAX_FAULTS {
                 let (key, fix) = match shorthand.every {
                     Some(_) => ("every", "use a longer interval or fewer times"),
@@ -77,11 +99,8 @@ impl Shorthands {
                     ..shifted.clone()
                 })
             });
-            settings.faults[index] = plain.next().unwrap_or_else(|| fault.clone());
-            settings.faults.extend(plain);
-            if !extensions.faults.is_empty() {
-                extensions.faults.resize(total, extensions.fault(index));
-            }
+            config.faults[index] = plain.next().unwrap_or_else(|| fault.clone());
+            config.faults.extend(plain);
         }
         Ok(())
     }
@@ -158,7 +177,7 @@ impl FaultShorthand {
         &self,
         fault: &Fault,
         index: usize,
-        settings: &Settings,
+        config: &Config,
         path: &KeyPath,
     ) -> Result<Vec<Time>, Problem> {
         let invalid = |key, message: &str| Err(Problem::new(path.key(key), message));
@@ -186,13 +205,13 @@ impl FaultShorthand {
             );
             return invalid("every", &message);
         }
-        let ends = settings.publishers.iter().map(scheduled_end);
+        let ends = config.publishers.iter().map(scheduled_end);
         let load_ends = ends
             .collect::<Option<Vec<_>>>()
             .and_then(|ends| ends.into_iter().max());
         let end = match (self.times, load_ends) {
             (Some(_), _) => Time::NEVER,
-            (None, Some(end)) => end.min(settings.time_limit.0),
+            (None, Some(end)) => end.min(config.time_limit.0),
             (None, None) => {
                 let message =
                     "is missing; set it, or give the load a length with --duration or `stop`";
@@ -200,7 +219,7 @@ impl FaultShorthand {
             }
         };
         let interval = |repeat: usize| match self.random {
-            Some(true) => length + exponential(every.0.since(length), settings.seed, index, repeat),
+            Some(true) => length + exponential(every.0.since(length), config.seed, index, repeat),
             _ => every.0,
         };
         let mut offsets = vec![Time::ZERO];
@@ -228,22 +247,18 @@ fn exponential(mean: Time, seed: u64, fault: usize, repeat: usize) -> Time {
 
 #[cfg(test)]
 mod tests {
-    use crate::{InputError, Scenario};
+    use crate::{InputError, Spec};
 
-    fn parse(top: &str, fault: &str) -> Result<Scenario, InputError> {
+    fn parse(top: &str, fault: &str) -> Result<Spec, InputError> {
         let text = format!(
             "stream.replicas = 3\n{top}\n[[publishers]]\nstop = '10s'\n[[faults]]\n{}",
             fault.replace("; ", "\n")
         );
-        Scenario::parse("s.toml", &text)
+        Spec::parse("s.toml", &text)
     }
 
-    fn starts_ms(scenario: &Scenario) -> Vec<u64> {
-        let starts = scenario
-            .settings
-            .faults
-            .iter()
-            .filter_map(|fault| fault.from);
+    fn starts_ms(scenario: &Spec) -> Vec<u64> {
+        let starts = scenario.config.faults.iter().filter_map(|fault| fault.from);
         starts.map(|from| from.0.as_nanos() / 1_000_000).collect()
     }
 
@@ -253,7 +268,6 @@ mod tests {
     fn repeats_until_the_load_stops() {
         let mut scenario = parse("", STEP_DOWN).unwrap();
         assert_eq!(starts_ms(&scenario), [1_000, 4_000, 7_000]);
-        assert!(scenario.extensions().is_empty());
         scenario.apply_set(&["faults.0.every=5s"]).unwrap();
         assert_eq!(starts_ms(&scenario), [1_000, 6_000]);
         scenario.apply_set(&["faults.0.times=3"]).unwrap();
@@ -275,14 +289,9 @@ mod tests {
     fn a_zone_is_each_of_its_nodes() {
         let fault = "action = 'lame-duck'; from = '1s'; zone = 1";
         let scenario = parse("cluster = { nodes = 7, zones = 3 }", fault).unwrap();
-        let servers: Vec<_> = scenario
-            .settings
-            .faults
-            .iter()
-            .map(|it| it.server)
-            .collect();
+        let servers: Vec<_> = scenario.config.faults.iter().map(|it| it.server).collect();
         assert_eq!(servers, [Some(1), Some(4)]);
-        assert!(scenario.extensions().lame_duck(1).is_some());
+        assert!(scenario.config.faults[1].lame_duck().is_some());
     }
 
     #[test]

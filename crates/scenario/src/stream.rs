@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::Settings;
+use super::Config;
 use super::check::{Checked, refuse};
 use super::path::KeyPath;
 use tidegate_core::machine::Time;
@@ -75,6 +75,11 @@ pub struct StreamSettings {
     /// Other settings of the JetStream API, passed to the server as written. Live only.
     #[serde(skip_serializing_if = "Map::is_empty")]
     pub extra: Map<String, Value>,
+    /// Settings of the original stream that this one lacks, such as `"sources"`. The result warns that they were not
+    /// measured. `--stream-config` sets this key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 0, max = 100), inner(length(min = 1, max = 100)))]
+    pub omitted: Option<Vec<String>>,
 }
 
 impl Default for StreamSettings {
@@ -101,6 +106,7 @@ impl Default for StreamSettings {
             compression: None,
             placement: None,
             extra: Map::new(),
+            omitted: None,
         }
     }
 }
@@ -155,7 +161,7 @@ impl StreamSettings {
     }
 }
 
-impl Settings {
+impl Config {
     /// Fills in the defaults that depend on other keys. For a named stream, either its subjects or those of
     /// the publishers imply the other.
     pub(super) fn infer_stream(&mut self, written: &Value) {

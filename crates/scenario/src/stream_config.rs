@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 
 use super::check::{Checked, refuse};
 use super::path::KeyPath;
-use super::{ClientKind, Scenario, StreamSettings};
+use super::{ClientKind, Spec, StreamSettings};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 
@@ -95,19 +95,19 @@ impl StreamSettings {
     }
 }
 
-impl Scenario {
+impl Spec {
     /// The server settings that an existing stream must have: those that the scenario sets, and the
     /// features that its publishers use.
     pub fn required_stream_settings(&self) -> Vec<String> {
-        let stream = &self.settings.stream;
+        let stream = &self.config.stream;
         let current = json!(stream);
         let is_set = |key: &str| {
             self.draft.written["stream"].get(key).is_some()
                 || current[key] != self.resolved["stream"][key]
         };
-        let mut groups = self.settings.publishers.iter();
+        let mut groups = self.config.publishers.iter();
         let is_fast = groups.any(|group| group.client.is_fast_ingest() && !group.outside_stream);
-        let mut groups = self.settings.publishers.iter();
+        let mut groups = self.config.publishers.iter();
         let needs_acks = groups.any(|group| group.client != ClientKind::Publish);
         KEYS.into_iter()
             .filter(|(_, key)| {
@@ -125,7 +125,7 @@ impl Scenario {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamImport {
-    /// `key=value` overrides for [`Scenario::load`].
+    /// `key=value` overrides for [`Spec::load`].
     pub overrides: Vec<String>,
     /// Settings that were left out because they connect the stream to other streams or subjects.
     pub omitted: Vec<&'static str>,
@@ -263,16 +263,16 @@ mod tests {
     fn extra_settings_cannot_reach_other_streams() {
         for key in ["sources", "Mirror", "republi\u{17f}h", "NAME"] {
             let text = format!("stream.extra.'{key}' = 'JOBS'\n[[publishers]]");
-            let error = Scenario::parse("s.toml", &text).unwrap_err();
+            let error = Spec::parse("s.toml", &text).unwrap_err();
             assert!(error.message.contains("stream.name"), "{error}");
         }
     }
     use crate::RunsIn;
     use crate::tests::fragments;
 
-    fn load(text: &str) -> Result<Scenario, String> {
+    fn load(text: &str) -> Result<Spec, String> {
         let overrides = StreamImport::parse(text)?.overrides;
-        Scenario::load_text("x", "[[publishers]]", RunsIn::Live, &overrides)
+        Spec::load_text("x", "[[publishers]]", RunsIn::Live, &overrides)
             .map_err(|error| error.to_string())
     }
 
@@ -287,9 +287,9 @@ mod tests {
         let mut info = json!({ "config": config, "state": {} });
         info["config"]["republish"] = json!({ "dest": "live.>" });
         for document in [&config, &info] {
-            let settings = load(&document.to_string()).unwrap().settings;
-            assert_eq!(settings.publishers[0].subject, "orders.{publisher}.eu");
-            let created = settings.stream.server_config();
+            let loaded = load(&document.to_string()).unwrap().config;
+            assert_eq!(loaded.publishers[0].subject, "orders.{publisher}.eu");
+            let created = loaded.stream.server_config();
             for (setting, value) in config.as_object().unwrap() {
                 assert!(
                     StreamImport::is_equivalent(value, &created[setting]),
@@ -326,7 +326,7 @@ mod tests {
         for text in fragments(&parts).take(200) {
             let extra = json!({ format!("k{text}"): format!("v{text}") });
             let scenario = load(&json!({ "name": "S", "future": extra }).to_string()).unwrap();
-            assert_eq!(scenario.settings.stream.extra["future"], extra);
+            assert_eq!(scenario.config.stream.extra["future"], extra);
         }
     }
 }

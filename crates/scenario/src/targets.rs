@@ -10,8 +10,8 @@ use super::path::KeyPath;
 use super::shown::shown;
 use super::sizes::check_sizes;
 use super::{
-    ClientKind, Compression, FaultAction, MAX_LIVE_PAYLOAD, PersistMode, Publishers, Retention,
-    Scenario, Settings, Setup, Storage, Trigger,
+    ClientKind, Compression, Config, FaultAction, MAX_LIVE_PAYLOAD, PersistMode, Publishers,
+    Retention, Spec, Storage, Trigger,
 };
 use tidegate_core::units::Bytes;
 use tidegate_model::nats::MAX_PAYLOAD_BYTES;
@@ -72,7 +72,7 @@ pub enum Substrate {
     Turmoil,
 }
 
-impl Settings {
+impl Config {
     /// The default lane: the event lane if every client is `core`, otherwise the wire lane.
     pub fn lane(&self) -> Lane {
         if self
@@ -88,7 +88,7 @@ impl Settings {
 
     /// The first setting that `lane` does not support, as a key and a message.
     ///
-    /// [`Scenario::check_simulatable`] reports the same with a file and line.
+    /// [`Spec::check_simulatable`] reports the same with a file and line.
     pub fn not_simulated(&self, lane: Lane) -> Option<(String, String)> {
         self.unsupported_in(lane)
             .or_else(|| self.unsupported_by_model())
@@ -114,18 +114,11 @@ impl Settings {
     }
 }
 
-impl Settings {
+impl Config {
     /// A note that lists the settings that the simulator ignores, if there are any.
     pub fn ignored_by_simulator(&self) -> Option<String> {
-        Setup::from(self).ignored_by_simulator()
-    }
-}
-
-impl Setup<'_> {
-    /// A note that lists the settings that the simulator ignores, if there are any.
-    pub fn ignored_by_simulator(self) -> Option<String> {
         let stream = &self.stream;
-        let ignores_consumers = !self.consumers.is_empty() && self.cluster().is_none();
+        let ignores_consumers = !self.consumers.is_empty() && self.cluster.is_none();
         let keys = [
             ("consumers", ignores_consumers),
             ("stream.max_age", stream.expiry().is_some()),
@@ -152,7 +145,7 @@ impl Setup<'_> {
     }
 }
 
-impl Settings {
+impl Config {
     /// The `max_payload` that local servers need, if the default is too low.
     pub fn local_max_payload(&self) -> Option<Bytes> {
         /// Room for the headers that clients add.
@@ -240,14 +233,14 @@ impl Settings {
     }
 }
 
-impl Scenario {
+impl Spec {
     /// Checks that `lane` supports this scenario.
     ///
     /// # Errors
     /// The scenario has a non-core client in the event lane, too many publishers
     /// for the wire lane, or a cut, slow or limited link on turmoil.
     pub fn check_simulatable(&self, lane: Lane) -> Result<(), InputError> {
-        match self.settings.unsupported_in(lane) {
+        match self.config.unsupported_in(lane) {
             Some(problem) => Err(self.refuse(problem)),
             None => self.check_modelled(),
         }
@@ -258,7 +251,7 @@ impl Scenario {
     /// # Errors
     /// A message exceeds 1 MiB, a fault would lose data that is only in memory, or an SLO needs consumers.
     pub fn check_modelled(&self) -> Result<(), InputError> {
-        match self.settings.unsupported_by_model() {
+        match self.config.unsupported_by_model() {
             Some(problem) => Err(self.refuse(problem)),
             None => Ok(()),
         }
@@ -309,18 +302,14 @@ impl Scenario {
                 return Err(self.refuse(Problem::new(path, message)));
             }
         }
-        if self.extensions().policy.is_some() {
+        if self.config.policy.is_some() {
             let message = "is for the simulator only, because nats-server has no such option; move it to \
                            [only.sim.policy], or use `tidegate sim` or `tidegate serve`";
             return Err(self.refuse(Problem::new(key("policy"), message)));
         }
-        let early_campaign = key("raft").key("early_campaign");
-        if early_campaign.exists_in(&self.draft.written) {
-            let message = "is for the simulator only; move it to [only.sim.raft]";
-            return Err(self.refuse(Problem::new(early_campaign, message)));
-        }
+
         let default = Publishers::default().publish_cost;
-        for (index, group) in self.settings.publishers.iter().enumerate() {
+        for (index, group) in self.config.publishers.iter().enumerate() {
             let path = key("publishers").index(index).key("publish_cost");
             if group.publish_cost != default || self.writes(&path) {
                 let message = "is for the simulator only: remove it, or define the simulator's \
@@ -333,19 +322,22 @@ impl Scenario {
 
     /// The environment keys that are set, by section.
     fn environment_keys(&self) -> [(&'static str, Vec<KeyPath>); 5] {
-        let Settings {
+        let Config {
             server,
             disk,
             network,
             raft,
             ..
-        } = &self.settings;
+        } = &self.config;
+        // `server.extra` is for real servers.
+        let mut server = self.configured("server", server.as_ref());
+        server.retain(|path| *path != key("server").key("extra"));
         [
-            ("server", self.configured("server", server.as_ref())),
+            ("server", server),
             ("disk", self.configured("disk", disk.as_ref())),
             ("network", self.configured("network", network.as_ref())),
             ("raft", self.configured("raft", raft.as_ref())),
-            ("cpu", self.configured("cpu", self.settings.cpu.as_ref())),
+            ("cpu", self.configured("cpu", self.config.cpu.as_ref())),
         ]
     }
 
@@ -377,12 +369,12 @@ impl Scenario {
 
     /// The settings that this run ignores, with reasons.
     fn ignored(&self, servers: LiveServers) -> Vec<(KeyPath, &'static str)> {
-        let live = self.settings.live.as_ref();
+        let live = self.config.live.as_ref();
         match servers {
             LiveServers::Own(_) => {
                 let named = live.filter(|live| !live.monitor.is_empty());
                 let path = named.map(|_| key("live").key("monitor"));
-                let placement = self.settings.stream.placement.iter();
+                let placement = self.config.stream.placement.iter();
                 path.map(|path| (path, MONITOR_IGNORED))
                     .into_iter()
                     .chain(placement.map(|_| (key("stream").key("placement"), PLACEMENT_IGNORED)))
@@ -400,9 +392,9 @@ impl Scenario {
 
     /// nats-server does not start if `max_pending` is below `max_payload`.
     fn check_max_pending(&self, servers: LiveServers) -> Result<(), InputError> {
-        let server = self.settings.server.as_ref();
+        let server = self.config.server.as_ref();
         let largest = self
-            .settings
+            .config
             .local_max_payload()
             .unwrap_or(Bytes(MAX_PAYLOAD_BYTES as u64));
         let is_less = server.is_some_and(|server| server.max_pending < largest);
@@ -418,10 +410,10 @@ impl Scenario {
 
     /// Checks that every fault can be injected on these servers.
     fn check_live_faults(&self, servers: LiveServers) -> Result<(), InputError> {
-        let allowed = self.settings.live.as_ref();
+        let allowed = self.config.live.as_ref();
         let allowed = allowed.is_some_and(|live| live.allow_leader_changes);
-        let shares = self.settings.connections() < self.settings.publisher_count();
-        for (index, fault) in self.settings.faults.iter().enumerate() {
+        let shares = self.config.connections() < self.config.publisher_count();
+        for (index, fault) in self.config.faults.iter().enumerate() {
             if fault.refused {
                 continue;
             }
@@ -460,7 +452,7 @@ impl Scenario {
     }
 
     fn check_replicas(&self, servers: LiveServers) -> Result<(), InputError> {
-        let replicas = self.settings.stream.replicas;
+        let replicas = self.config.stream.replicas;
         let LiveServers::Own(count) = servers else {
             return Ok(());
         };
@@ -476,7 +468,7 @@ impl Scenario {
     }
 }
 
-impl Settings {
+impl Config {
     /// The publishers named by link faults, or `None` if no link or route fault needs a proxy.
     pub fn disturbed_links(&self) -> Option<BTreeSet<u32>> {
         let faults = self.faults.iter();

@@ -23,7 +23,7 @@ pub(super) fn fragments(parts: &[&str]) -> impl Iterator<Item = String> {
 const SMALL: &str = "format = 1\nabout = \"x\"\n[[publishers]]\n";
 
 fn error(text: &str) -> String {
-    Scenario::parse("f.toml", text).unwrap_err().to_string()
+    Spec::parse("f.toml", text).unwrap_err().to_string()
 }
 
 /// The error of the small file with `more` lines at its end, which start at line 4.
@@ -33,46 +33,43 @@ fn error_with(more: &str) -> String {
 
 #[test]
 fn a_small_file_has_the_documented_defaults() {
-    let scenario = Scenario::parse("f.toml", SMALL).unwrap();
+    let scenario = Spec::parse("f.toml", SMALL).unwrap();
     assert_eq!(scenario.file, "f.toml");
-    let settings = &scenario.settings;
-    assert_eq!(settings.publishers, [Publishers::default()]);
-    assert_eq!(settings.stream, StreamSettings::default());
+    let config = &scenario.config;
+    assert_eq!(config.publishers, [Publishers::default()]);
+    assert_eq!(config.stream, StreamSettings::default());
     assert_eq!(
-        (settings.seed, settings.time_limit),
+        (config.seed, config.time_limit),
         (1, Span(Time::from_secs(600)))
     );
-    assert_eq!(settings.server, None);
-    assert_eq!(settings.publisher_count(), 1);
+    assert_eq!(config.server, None);
+    assert_eq!(config.publisher_count(), 1);
 }
 
 #[test]
 fn parses_every_key() {
     let text = include_str!("tests/full.toml");
-    let settings = Scenario::parse("full.toml", text).unwrap().settings;
-    let rates = &settings.publishers[0].rates;
+    let config = Spec::parse("full.toml", text).unwrap().config;
+    let rates = &config.publishers[0].rates;
     assert_eq!((rates[0].per_second, rates[0].ramp), (1000.0, false));
     assert_eq!((rates[1].per_second, rates[1].ramp), (5000.5, true));
     assert_eq!(
-        settings.publishers[0].payload,
+        config.publishers[0].payload,
         PayloadSize::Range(SizeRange {
             min: Bytes(64),
             max: Bytes(1024)
         })
     );
     assert_eq!(
-        settings.publishers[0].pauses[0].span,
+        config.publishers[0].pauses[0].span,
         Span(Time::from_secs(2))
     );
-    assert_eq!(
-        settings.publishers[1].payload,
-        PayloadSize::Fixed(Bytes(128))
-    );
-    assert_eq!(settings.stream.max_bytes, Some(Bytes(1 << 30)));
-    assert_eq!(settings.network.unwrap().bandwidth, BitRate(1_000_000_000));
-    assert_eq!(settings.server.unwrap().defects, [Defect::StoreTwice]);
-    assert_eq!(settings.faults[1].action, FaultAction::Cut);
-    assert_eq!(settings.expect.errors, [10208]);
+    assert_eq!(config.publishers[1].payload, PayloadSize::Fixed(Bytes(128)));
+    assert_eq!(config.stream.max_bytes, Some(Bytes(1 << 30)));
+    assert_eq!(config.network.unwrap().bandwidth, BitRate(1_000_000_000));
+    assert_eq!(config.server.unwrap().defects, [Defect::StoreTwice]);
+    assert_eq!(config.faults[1].action, FaultAction::Cut);
+    assert_eq!(config.expect.errors, [10208]);
 }
 
 #[test]
@@ -783,8 +780,8 @@ fn rejects_conflicting_keys() {
         error.starts_with("f.toml:1: warm_up: \"auto\" cannot detect"),
         "{error}"
     );
-    let auto = Scenario::parse("f.toml", &format!("warm_up = \"auto\"\n{SMALL}")).unwrap();
-    assert_eq!(auto.settings.warm_up.known(), None);
+    let auto = Spec::parse("f.toml", &format!("warm_up = \"auto\"\n{SMALL}")).unwrap();
+    assert_eq!(auto.config.warm_up.known(), None);
 }
 
 /// Walks the schema and calls `visit` with the path and schema of each key, through `[0]` of lists.
@@ -815,8 +812,8 @@ fn each_key(schema: &Value, path: &str, visit: &mut dyn FnMut(&str, &Value, &Val
 }
 
 /// A file in which every list has an item, so that every key has a place.
-fn fully_populated() -> Scenario {
-    let mut scenario = Scenario::parse("full.toml", include_str!("tests/full.toml")).unwrap();
+fn fully_populated() -> Spec {
+    let mut scenario = Spec::parse("full.toml", include_str!("tests/full.toml")).unwrap();
     scenario
         .apply_set(&["cluster.node=[{ index = 0 }]"])
         .unwrap();
@@ -901,27 +898,24 @@ fn override_changes_named_key() {
             "seed=9",
         ])
         .unwrap();
-    let settings = &scenario.settings;
+    let config = &scenario.config;
     assert_eq!(
-        (settings.publishers[1].flow, settings.publishers[1].gap),
+        (config.publishers[1].flow, config.publishers[1].gap),
         (50, GapSetting::Ok)
     );
-    assert_eq!(settings.publishers[1].rate_per_second, Some(10.0));
-    assert_eq!(settings.stream.max_messages, Some(7));
-    assert_eq!(settings.about, "two words");
-    assert_eq!(settings.expect.errors, [503]);
-    assert_eq!(settings.seed, 9);
-    assert_eq!(
-        settings.publishers[0],
-        fully_populated().settings.publishers[0]
-    );
+    assert_eq!(config.publishers[1].rate_per_second, Some(10.0));
+    assert_eq!(config.stream.max_messages, Some(7));
+    assert_eq!(config.about, "two words");
+    assert_eq!(config.expect.errors, [503]);
+    assert_eq!(config.seed, 9);
+    assert_eq!(config.publishers[0], fully_populated().config.publishers[0]);
 }
 
 #[test]
 fn override_creates_missing_section() {
-    let mut scenario = Scenario::parse("f.toml", SMALL).unwrap();
+    let mut scenario = Spec::parse("f.toml", SMALL).unwrap();
     scenario.apply_set(&["network.latency=5ms"]).unwrap();
-    let network = scenario.settings.network.unwrap();
+    let network = scenario.config.network.unwrap();
     assert_eq!(network.latency, Span(Time::from_millis(5)));
     assert_eq!(network.window, NetworkSettings::default().window);
 }
@@ -977,7 +971,7 @@ fn invalid_override_changes_nothing() {
         ("format=3", "f.toml with --set format=3: format: 3 is newer"),
     ];
     for (change, expected) in table {
-        let before = Scenario::parse("f.toml", SMALL).unwrap();
+        let before = Spec::parse("f.toml", SMALL).unwrap();
         let mut scenario = before.clone();
         let error = scenario.apply_set(&[change]).unwrap_err().to_string();
         assert!(
@@ -992,7 +986,7 @@ fn invalid_override_changes_nothing() {
 fn reports_unreadable_files() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
-    let error = |name: &str| Scenario::read(&path(name)).unwrap_err().to_string();
+    let error = |name: &str| Spec::read(&path(name)).unwrap_err().to_string();
     assert!(error("missing.toml").contains("missing.toml: cannot be read: "));
     assert!(error("").contains("cannot be read: "));
     std::fs::write(path("bytes.toml"), b"about = 1\n\xff").unwrap();
@@ -1002,12 +996,12 @@ fn reports_unreadable_files() {
     std::fs::write(path("larger.toml"), vec![b'#'; (1 << 20) + 1]).unwrap();
     assert!(error("larger.toml").ends_with("is larger than 1 MiB, the largest file allowed"));
     std::fs::write(path("good.toml"), SMALL).unwrap();
-    assert!(Scenario::read(&path("good.toml")).is_ok());
+    assert!(Spec::read(&path("good.toml")).is_ok());
 }
 
 #[test]
 fn targets_reject_unsupported_settings() {
-    let parse = |more: &str| Scenario::parse("f.toml", &format!("{SMALL}{more}")).unwrap();
+    let parse = |more: &str| Spec::parse("f.toml", &format!("{SMALL}{more}")).unwrap();
     let replicas = parse("[stream]\nreplicas = 3");
     assert!(replicas.check_simulatable(Lane::Event).is_ok());
     let (one, three) = (LiveServers::Own(1), LiveServers::Own(3));
@@ -1034,9 +1028,9 @@ fn targets_reject_unsupported_settings() {
         ),
         "{error}"
     );
-    assert_eq!(extra.settings.lane(), Lane::Wire(Substrate::Event));
-    assert!(extra.check_simulatable(extra.settings.lane()).is_ok());
-    assert_eq!(parse("").settings.lane(), Lane::Event);
+    assert_eq!(extra.config.lane(), Lane::Wire(Substrate::Event));
+    assert!(extra.check_simulatable(extra.config.lane()).is_ok());
+    assert_eq!(parse("").config.lane(), Lane::Event);
     let turmoil = Lane::Wire(Substrate::Turmoil);
     for (more, part) in [
         ("count = 201", "publishers: 201 publishers are too many"),
@@ -1056,10 +1050,10 @@ fn targets_reject_unsupported_settings() {
     }
     assert!(extra.check_live(one, true).is_ok());
     assert_eq!(
-        extra.settings.not_simulated(Lane::Event).unwrap().0,
+        extra.config.not_simulated(Lane::Event).unwrap().0,
         "publishers[0].client"
     );
-    assert_eq!(parse("").settings.not_simulated(Lane::Event), None);
+    assert_eq!(parse("").config.not_simulated(Lane::Event), None);
     let monitored = parse("[live]\nmonitor = [\"http://127.0.0.1:1\"]");
     let ignored = "is ignored with local servers";
     let notes = monitored.check_live(one, false).unwrap();
@@ -1115,7 +1109,7 @@ fn targets_reject_unsupported_settings() {
 fn live_faults_require_permission() {
     let parse = |more: &str| {
         let text = format!("{SMALL}[stream]\nreplicas = 3\n{more}");
-        Scenario::parse_for("f.toml", &text, RunsIn::Live).unwrap()
+        Spec::parse_for("f.toml", &text, RunsIn::Live).unwrap()
     };
     let own = LiveServers::Own(3);
     for fault in [
@@ -1156,7 +1150,7 @@ fn live_faults_require_permission() {
         ("http://127.0.0.1:8222/ x", false),
     ] {
         let text = format!("{SMALL}[live]\nmonitor = [\"{url}\"]\n");
-        let read = Scenario::parse_for("f.toml", &text, RunsIn::Live);
+        let read = Spec::parse_for("f.toml", &text, RunsIn::Live);
         let key = read.err().and_then(|error| error.key);
         let wrong = (!allowed).then(|| "live.monitor[0]".to_owned());
         assert_eq!(key, wrong, "{url}");
@@ -1170,7 +1164,7 @@ fn live_faults_require_permission() {
 fn max_pending_must_fit_info() {
     let with = |pending: &str| {
         let text = format!("{SMALL}[server]\nmax_pending = \"{pending}\"\n");
-        Scenario::parse("f.toml", &text)
+        Spec::parse("f.toml", &text)
     };
     assert!(with("1KiB").is_ok());
     let error = with("1023B").unwrap_err();
@@ -1181,7 +1175,7 @@ fn max_pending_must_fit_info() {
 fn live_rejects_invalid_max_pending() {
     let with = |pending: &str| {
         let text = format!("{SMALL}[server]\nmax_pending = \"{pending}\"\n");
-        Scenario::parse("f.toml", &text).unwrap()
+        Spec::parse("f.toml", &text).unwrap()
     };
     let own = LiveServers::Own(1);
     assert_eq!(with("1MiB").check_live(own, true), Ok(Vec::new()));
@@ -1200,23 +1194,18 @@ fn target_applies_only_its_section() {
          from = \"1s\"\n[only.sim.network]\nlatency = \"3ms\"\n[only.live]\ntime_limit = \"9s\"\n\
          stream = {{ replicas = 1 }}\n[[only.live.faults]]\naction = \"kill\"\nfrom = \"2s\"\n"
     );
-    let read = |target| Scenario::parse_for("f.toml", &text, target).unwrap();
+    let read = |target| Spec::parse_for("f.toml", &text, target).unwrap();
     let (sim, live) = (read(RunsIn::Sim), read(RunsIn::Live));
-    assert_eq!(sim, Scenario::parse("f.toml", &text).unwrap());
-    assert_eq!(sim.settings.publishers, live.settings.publishers);
-    assert!(sim.settings.network.is_some() && live.settings.network.is_none());
-    assert_eq!(live.settings.time_limit.to_string(), "9s");
-    assert_eq!(sim.settings.time_limit.to_string(), "10m");
-    let stream = |file: &Scenario| {
-        (
-            file.settings.stream.name.clone(),
-            file.settings.stream.replicas,
-        )
-    };
+    assert_eq!(sim, Spec::parse("f.toml", &text).unwrap());
+    assert_eq!(sim.config.publishers, live.config.publishers);
+    assert!(sim.config.network.is_some() && live.config.network.is_none());
+    assert_eq!(live.config.time_limit.to_string(), "9s");
+    assert_eq!(sim.config.time_limit.to_string(), "10m");
+    let stream = |file: &Spec| (file.config.stream.name.clone(), file.config.stream.replicas);
     assert_eq!(stream(&sim), ("X".to_owned(), 3));
     assert_eq!(stream(&live), ("X".to_owned(), 1));
-    let actions = |file: &Scenario| {
-        file.settings
+    let actions = |file: &Spec| {
+        file.config
             .faults
             .iter()
             .map(|it| it.action)
@@ -1258,13 +1247,13 @@ fn target_errors_name_their_section() {
     ] {
         for target in RunsIn::ALL {
             let text = format!("{SMALL}{more}");
-            let error = Scenario::parse_for("f.toml", &text, target).unwrap_err();
+            let error = Spec::parse_for("f.toml", &text, target).unwrap_err();
             let error = error.to_string();
             assert!(error.starts_with(expected), "{more}: {error}");
         }
     }
     let text = format!("{SMALL}[[only.live.faults]]\naction = \"cut\"\nfrom = \"1s\"");
-    let file = Scenario::parse_for("f.toml", &text, RunsIn::Live).unwrap();
+    let file = Spec::parse_for("f.toml", &text, RunsIn::Live).unwrap();
     let error = file
         .check_live(LiveServers::Given, false)
         .unwrap_err()
@@ -1277,7 +1266,7 @@ fn target_errors_name_their_section() {
 
 #[test]
 fn local_servers_accept_server_settings() {
-    let parse = |more: &str| Scenario::parse("f.toml", &format!("{SMALL}{more}")).unwrap();
+    let parse = |more: &str| Spec::parse("f.toml", &format!("{SMALL}{more}")).unwrap();
     let limits = parse("[server]\nbatches_per_stream = 2\n[disk]\nsync = \"always\"");
     let own = limits.check_live(LiveServers::Own(1), true);
     assert_eq!(own, Ok(Vec::new()));
@@ -1296,7 +1285,7 @@ fn local_servers_accept_server_settings() {
 
 #[test]
 fn override_errors_name_the_override() {
-    let mut changed = Scenario::parse("f.toml", SMALL).unwrap();
+    let mut changed = Spec::parse("f.toml", SMALL).unwrap();
     changed
         .apply_set(&["publishers.0.flow=5", "stream.replicas=3"])
         .unwrap();
@@ -1306,7 +1295,7 @@ fn override_errors_name_the_override() {
         error.starts_with("f.toml with --set stream.replicas=3: stream.replicas: 3 replicas"),
         "{error}"
     );
-    let mut changed = Scenario::parse("f.toml", SMALL).unwrap();
+    let mut changed = Spec::parse("f.toml", SMALL).unwrap();
     changed.apply_set(&["publishers.0.count=10001"]).unwrap();
     assert!(changed.check_simulatable(Lane::Event).is_ok());
     let wire = Lane::Wire(Substrate::Event);
@@ -1318,7 +1307,7 @@ fn override_errors_name_the_override() {
         ),
         "{error}"
     );
-    let mut changed = Scenario::parse("f.toml", &format!("{SMALL}[network]\n")).unwrap();
+    let mut changed = Spec::parse("f.toml", &format!("{SMALL}[network]\n")).unwrap();
     changed
         .apply_set(&["server={ defects = [\"store-twice\"] }"])
         .unwrap();
@@ -1326,7 +1315,7 @@ fn override_errors_name_the_override() {
     let error = changed.check_live(one, false).unwrap_err().to_string();
     assert!(error.contains(" with --set server="), "{error}");
     for set in ["network.latency=1ms", "network.latency=100us"] {
-        let mut changed = Scenario::parse("f.toml", SMALL).unwrap();
+        let mut changed = Spec::parse("f.toml", SMALL).unwrap();
         changed.apply_set(&[set]).unwrap();
         let error = changed.check_live(one, false).unwrap_err().to_string();
         let expected =
@@ -1335,7 +1324,7 @@ fn override_errors_name_the_override() {
     }
     // What the file says itself has its line.
     let text = format!("{SMALL}[network]\nlatency = \"1ms\"\n");
-    let mut changed = Scenario::parse("f.toml", &text).unwrap();
+    let mut changed = Spec::parse("f.toml", &text).unwrap();
     changed.apply_set(&["seed=3"]).unwrap();
     let error = changed.check_live(one, false).unwrap_err().to_string();
     assert!(error.starts_with("f.toml:5: network.latency: "), "{error}");
@@ -1343,7 +1332,7 @@ fn override_errors_name_the_override() {
 
 #[test]
 fn list_override_error_explains_indexing() {
-    let mut scenario = Scenario::parse("f.toml", SMALL).unwrap();
+    let mut scenario = Spec::parse("f.toml", SMALL).unwrap();
     for (change, example) in [
         ("publishers.flow=5", "publishers.0.flow"),
         ("publishers.-1.flow=5", "publishers.0.flow"),
@@ -1360,7 +1349,7 @@ fn list_override_error_explains_indexing() {
 
 #[test]
 fn each_error_code_is_listed_once() {
-    let error = Scenario::parse("f.toml", &format!("{SMALL}[expect]\nerrors = [1]\n"));
+    let error = Spec::parse("f.toml", &format!("{SMALL}[expect]\nerrors = [1]\n"));
     let error = error.unwrap_err().to_string();
     let (_, list) = error.split_once("expected one of ").unwrap();
     let codes: Vec<u16> = list.split(", ").map(|code| code.parse().unwrap()).collect();
@@ -1372,7 +1361,7 @@ fn each_error_code_is_listed_once() {
 
 #[test]
 fn hash_ignores_spelling() {
-    let hash = |text: &str| config_hash(&Scenario::parse("f.toml", text).unwrap().settings);
+    let hash = |text: &str| Spec::parse("f.toml", text).unwrap().config.hash();
     let small = hash(SMALL);
     assert_eq!(
         small,
@@ -1390,13 +1379,13 @@ fn hash_ignores_spelling() {
 
 #[test]
 fn simulation_resolves_full_model() {
-    let small = Scenario::parse("f.toml", SMALL).unwrap().settings;
+    let small = Spec::parse("f.toml", SMALL).unwrap().config;
     let whole = small.with_modelled_defaults();
     assert_eq!(whole.server, Some(ServerSettings::default()));
     assert_eq!(whole.network, Some(NetworkSettings::default()));
     assert_eq!(whole.disk, Some(DiskSettings::default()));
     assert_eq!(whole.raft, Some(RaftSettings::default()));
-    let written = fully_populated().settings;
+    let written = fully_populated().config;
     assert_eq!(written.with_modelled_defaults(), written);
     let json = serde_json::to_value(&whole).unwrap();
     assert_eq!(json["server"]["message_cost"], "3600ns");
@@ -1404,18 +1393,15 @@ fn simulation_resolves_full_model() {
 
 #[test]
 fn resolved_settings_round_trip() {
-    let settings = fully_populated().settings;
-    let json = serde_json::to_value(&settings).unwrap();
+    let config = fully_populated().config;
+    let json = serde_json::to_value(&config).unwrap();
     assert_eq!(
         json["publishers"][0]["payload"],
         json!({ "min": "64B", "max": "1KiB" })
     );
-    assert_eq!(
-        Scenario::from_settings("f", &settings).unwrap().settings,
-        settings
-    );
-    let toml = toml::to_string(&settings).unwrap();
-    assert_eq!(Scenario::parse("f", &toml).unwrap().settings, settings);
+    assert_eq!(Spec::from_config("f", &config).unwrap().config, config);
+    let toml = toml::to_string(&config).unwrap();
+    assert_eq!(Spec::parse("f", &toml).unwrap().config, config);
 }
 
 #[test]
@@ -1429,11 +1415,11 @@ fn rejects_overrides_unsupported_by_client() {
         ),
         ("publishers.0.commit=none", "applies to batches"),
     ] {
-        let mut scenario = Scenario::parse("x.toml", text).unwrap();
+        let mut scenario = Spec::parse("x.toml", text).unwrap();
         let error = scenario.apply_set(&[change]).unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
     }
-    let mut scenario = Scenario::parse("x.toml", text).unwrap();
+    let mut scenario = Spec::parse("x.toml", text).unwrap();
     scenario.apply_set(&["publishers.0.messages=10"]).unwrap();
     scenario
         .apply_set(&["publishers.0.client=core", "publishers.0.flow=10"])

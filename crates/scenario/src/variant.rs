@@ -8,15 +8,14 @@ use super::draft::Draft;
 use super::redact::redact_document;
 use super::schema::settings_schema;
 use super::shape::words;
-use super::{Defect, InputError, Resolved, Scenario, ServerSettings, Settings};
+use super::{Config, Defect, InputError, ServerSettings, Spec};
 
-impl Scenario {
+impl Spec {
     /// The keys that the file, the overrides and direct changes set, without defaults. Secrets are references
     /// to the environment.
     ///
     /// # Errors
     /// A direct change to the settings cannot be applied.
-    #[doc(hidden)]
     pub fn document(&self) -> Result<Value, InputError> {
         let mut document = self.current_draft()?.written;
         remove_nulls(&mut document);
@@ -24,17 +23,9 @@ impl Scenario {
         Ok(document)
     }
 
-    /// Like [`resolve_variant`](Self::resolve_variant), for a document without extensions.
-    #[doc(hidden)]
-    pub fn variant(&self, document: &Value) -> Option<Settings> {
-        let resolved = self.resolve_variant(document)?;
-        resolved.extensions.is_empty().then_some(resolved.settings)
-    }
-
     /// Resolves an edited [`document`](Self::document), if it is valid. This parses no TOML and reuses the replay
     /// files that are loaded.
-    #[doc(hidden)]
-    pub fn resolve_variant(&self, document: &Value) -> Option<Resolved> {
+    pub fn resolve_variant(&self, document: &Value) -> Option<Config> {
         check_keys_written(document).ok()?;
         let mut draft = Draft {
             written: document.clone(),
@@ -48,7 +39,6 @@ impl Scenario {
 
 impl ServerSettings {
     /// The bugs that are enabled, explicitly or by the version, with their names.
-    #[doc(hidden)]
     pub fn named_defects(&self) -> Vec<(Defect, String)> {
         let is_enabled = |defect: &Defect| {
             let is_repaired = self.all_repaired || self.repaired.contains(defect);

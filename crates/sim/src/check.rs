@@ -11,7 +11,7 @@ use tidegate_driver::client::Publisher;
 use tidegate_driver::watch::judges;
 use tidegate_model::event::{Event, ExtendedEvent, Observer};
 use tidegate_observe::judge::{Findings, Judges};
-use tidegate_scenario::{Lane, Setup};
+use tidegate_scenario::{Config, Lane};
 
 /// Judges a scenario with its own seed and lane. The findings are those of [`run`](super::run()),
 /// except what follows in a batch once a duplicated message has reopened it. The event lane skips the
@@ -19,21 +19,20 @@ use tidegate_scenario::{Lane, Setup};
 ///
 /// # Errors
 /// Fails if the model does not support the scenario, or client code panics.
-pub fn check<'a>(
-    setup: impl Into<Setup<'a>>,
+pub fn check(
+    config: &Config,
     publisher: Option<&Publisher>,
 ) -> Result<(Findings, Coverage), SimError> {
-    let setup = setup.into();
-    let (seed, lane) = (Seed(setup.seed), setup.lane());
-    let mut history = History::new(setup);
+    let (seed, lane) = (Seed(config.seed), config.lane());
+    let mut history = History::new(config);
     let findings = if lane != Lane::Event || publisher.is_some() {
-        history.observe(|control| super::simulate(setup, seed, lane, publisher, control))?
+        history.observe(|control| super::simulate(config, seed, lane, publisher, control))?
     } else {
         let mut checks = Checks {
-            judges: judges(&setup, true),
+            judges: judges(&config, true),
             history: &mut history,
         };
-        let mut world = World::new(setup, seed, &mut checks)?;
+        let mut world = World::new(config, seed, &mut checks)?;
         if world.run(u64::MAX) == Progress::Over {
             world.finish(true);
         }
@@ -48,14 +47,13 @@ pub fn check<'a>(
 ///
 /// # Errors
 /// See [`simulate_program`](super::simulate_program).
-pub fn check_program<'a>(
-    setup: impl Into<Setup<'a>>,
+pub fn check_program(
+    config: &Config,
     program: &dyn Program,
 ) -> Result<(Findings, Coverage), SimError> {
-    let setup = setup.into();
-    let (seed, mut history) = (Seed(setup.seed), History::new(setup));
+    let (seed, mut history) = (Seed(config.seed), History::new(config));
     let findings =
-        history.observe(|control| super::simulate_program(setup, seed, program, control))?;
+        history.observe(|control| super::simulate_program(config, seed, program, control))?;
     Ok(history.review(findings))
 }
 
@@ -65,10 +63,10 @@ struct History<'a> {
 }
 
 impl<'a> History<'a> {
-    fn new(setup: Setup<'a>) -> Self {
+    fn new(config: &'a Config) -> Self {
         Self {
             coverage: Coverage::default(),
-            exemptions: Exemptions::new(&setup.settings.faults),
+            exemptions: Exemptions::new(&config.faults),
         }
     }
 

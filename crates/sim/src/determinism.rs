@@ -12,7 +12,7 @@ use super::{RunControl, SimError, run};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_model::event::{Event, Observer};
-use tidegate_scenario::{Lane, Resolved};
+use tidegate_scenario::{Config, Lane};
 
 /// Lines per chunk, and the channel capacity in chunks.
 const CHUNK: usize = 2_048;
@@ -80,7 +80,7 @@ pub struct Difference {
 ///
 /// The thread ends when the iterator is dropped.
 pub fn trace_in_a_thread(
-    scenario: impl Into<Resolved>,
+    scenario: impl Into<Config>,
     seed: Seed,
     lane: Lane,
 ) -> impl Iterator<Item = String> {

@@ -21,7 +21,7 @@ use tidegate_model::server::message::{
 use tidegate_model::server::{self, Server};
 use tidegate_observe::judge::{Findings, Judges};
 use tidegate_scenario::{
-    ClientKind, Commit, ExpectedVerdict, Lane, PayloadSize, Publishers, Settings, Setup, Storage,
+    ClientKind, Commit, Config, ExpectedVerdict, Lane, PayloadSize, Publishers, Storage,
 };
 
 use super::model;
@@ -46,17 +46,15 @@ pub struct Searched {
 ///
 /// # Errors
 /// The scenario needs more than one server, one batch per publisher or the core client.
-pub fn search<'a>(
-    setup: impl Into<Setup<'a>>,
+pub fn search(
+    settings: &Config,
     max_faults: u8,
     limits: &SearchLimits,
 ) -> Result<Searched, InvalidKey> {
-    let setup = setup.into();
-    if setup.cluster().is_some() {
+    if settings.cluster.is_some() {
         let message = "--exhaustive searches one server without timing; remove [cluster], or use `tidegate hunt`";
         return Err(InvalidKey::new("cluster", message));
     }
-    let settings = setup.settings;
     let mut state = State::new(&untimed(settings)?, max_faults)?;
     let expected = match settings.expect.verdict {
         ExpectedVerdict::Pass | ExpectedVerdict::Failed => Verdict::Pass,
@@ -88,7 +86,7 @@ pub fn search<'a>(
 }
 
 /// The scenario without faults and costs.
-fn untimed(settings: &Settings) -> Result<Settings, InvalidKey> {
+fn untimed(settings: &Config) -> Result<Config, InvalidKey> {
     let require = |holds: bool, key: &str, what: &str| {
         holds.then_some(()).ok_or_else(|| {
             InvalidKey::new(
@@ -188,7 +186,7 @@ struct State {
 }
 
 impl State {
-    fn new(settings: &Settings, max_faults: u8) -> Result<Self, InvalidKey> {
+    fn new(settings: &Config, max_faults: u8) -> Result<Self, InvalidKey> {
         let mut server = model::server(settings.into(), Seed(settings.seed), Lane::Event)
             .map_err(|error| InvalidKey::new(error.key, error.message))?
             .server;

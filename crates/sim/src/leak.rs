@@ -15,14 +15,14 @@ use std::hash::{BuildHasher, RandomState};
 
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
-use tidegate_scenario::{Defect, Settings};
+use tidegate_scenario::{Config, Defect};
 
 /// The maximum start delay, in milliseconds.
 const MAX_START_DELAY_MS: u64 = 1_000;
 
 /// The scenario's settings with any enabled leaks applied.
-pub(super) fn with_leaks(settings: &Settings) -> Cow<'_, Settings> {
-    let defects = settings.server.iter().flat_map(|server| &server.defects);
+pub(super) fn with_leaks(config: &Config) -> Cow<'_, Config> {
+    let defects = config.server.iter().flat_map(|server| &server.defects);
     let leaks: Vec<fn() -> Vec<u64>> = defects
         .filter_map(|defect| match defect {
             Defect::UnseededDraw => Some(unseeded_samples as fn() -> _),
@@ -30,14 +30,14 @@ pub(super) fn with_leaks(settings: &Settings) -> Cow<'_, Settings> {
             _ => None,
         })
         .collect();
-    let mut settings = Cow::Borrowed(settings);
+    let mut config = Cow::Borrowed(config);
     for leak in leaks {
         let moves = on_unseeded_thread(leak);
-        for (group, by) in settings.to_mut().publishers.iter_mut().zip(moves) {
+        for (group, by) in config.to_mut().publishers.iter_mut().zip(moves) {
             group.start = Span(group.start.0 + Time::from_millis(by));
         }
     }
-    settings
+    config
 }
 
 /// Runs `leak` on an unseeded thread. On a simulation thread, even these sources are deterministic.

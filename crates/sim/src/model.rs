@@ -8,22 +8,22 @@ use tidegate_driver::modelled::{self, Modelled};
 use tidegate_model::batch::fast::publisher;
 use tidegate_model::nats::version::ServerVersion;
 use tidegate_model::server::ServerDefect;
-use tidegate_scenario::{Defect, Lane, Publishers, Settings, Setup};
+use tidegate_scenario::{Config, Defect, Lane, Publishers};
 
 /// Builds the scenario's server and creates its stream.
 ///
 /// # Errors
 /// Fails if the lane or model does not support the scenario, or the server rejects the stream.
-pub(super) fn server(setup: Setup<'_>, seed: Seed, lane: Lane) -> Result<Modelled, SimError> {
-    if let Some((key, message)) = setup.not_simulated(lane) {
+pub(super) fn server(settings: &Config, seed: Seed, lane: Lane) -> Result<Modelled, SimError> {
+    if let Some((key, message)) = settings.not_simulated(lane) {
         return Err(SimError::new(&key, &message));
     }
-    modelled::seeded_server(setup, seed)
+    modelled::seeded_server(settings, seed)
         .map_err(|refused| SimError::new(&refused.key, &refused.message))
 }
 
 /// Settings shared by the hosts of a group.
-pub(super) fn group(group: &Publishers, settings: &Settings) -> Group {
+pub(super) fn group(group: &Publishers, settings: &Config) -> Group {
     let settings = PublisherDefects::of(settings).settings(group);
     Group {
         reply_bytes: fixed_reply_bytes(settings.flow, settings.gap),
@@ -45,7 +45,7 @@ pub(super) struct PublisherDefects {
 
 impl PublisherDefects {
     /// Reads the adjustments from a scenario.
-    pub(super) fn of(settings: &Settings) -> Self {
+    pub(super) fn of(settings: &Config) -> Self {
         let server = settings.server.as_ref();
         let defects = server.map_or(&[][..], |server| &server.defects);
         let version = server.map_or_else(ServerVersion::default, |server| server.version);

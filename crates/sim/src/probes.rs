@@ -11,7 +11,7 @@ use tidegate_model::server::message::{
 };
 use tidegate_model::server::{Input, Server};
 use tidegate_model::stream::config::StreamConfig;
-use tidegate_scenario::Settings;
+use tidegate_scenario::Config;
 
 /// The low half of a probe's reply tag. No batch has this number.
 const PROBE_TAG: u64 = u32::MAX as u64;
@@ -34,7 +34,7 @@ pub(super) struct ProbeHost {
 
 impl ProbeHost {
     /// Creates a scenario's probes.
-    pub(super) fn all(settings: &Settings, publishers: usize, server: &mut Server) -> Vec<Self> {
+    pub(super) fn all(settings: &Config, publishers: usize, server: &mut Server) -> Vec<Self> {
         let stream = &settings.stream.numbered(0).name;
         let config = server.stream(stream).map(|stream| stream.config().clone());
         let config = config.unwrap_or_default();
@@ -44,7 +44,7 @@ impl ProbeHost {
                 let subject = settings.probe_subject(id);
                 Self {
                     client: PublisherId(publishers as u32 + id),
-                    probe: Probe::new(id, own),
+                    probe: Probe::of(id, own),
                     stream: stream.clone(),
                     other: settings.other_stream().unwrap_or_default(),
                     config: config.clone(),

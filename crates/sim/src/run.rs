@@ -10,7 +10,7 @@ use tidegate_driver::client::Publisher;
 use tidegate_driver::hardware::HardwareUsage;
 use tidegate_driver::watch::{Observations, Observers};
 use tidegate_model::event::Observer;
-use tidegate_scenario::{Lane, Setup};
+use tidegate_scenario::{Config, Lane};
 
 /// Queue events between progress reports and cancellation checks.
 const STRIDE: u64 = 100_000;
@@ -54,13 +54,13 @@ pub struct Simulated {
 ///
 /// # Errors
 /// Fails if the model or the lane does not support the scenario.
-pub fn run<'a>(
-    setup: impl Into<Setup<'a>>,
+pub fn run(
+    config: &Config,
     seed: Seed,
     lane: Lane,
     control: RunControl<'_>,
 ) -> Result<SimOutcome, SimError> {
-    Ok(simulate(setup.into(), seed, lane, None, control)?.outcome)
+    Ok(simulate(config, seed, lane, None, control)?.outcome)
 }
 
 /// Like [`run`] or, with a `publisher`, like [`run_publisher`](super::run_publisher), which ignores `lane`.
@@ -68,20 +68,20 @@ pub fn run<'a>(
 /// # Errors
 /// See these functions.
 pub fn simulate(
-    setup: Setup<'_>,
+    config: &Config,
     seed: Seed,
     lane: Lane,
     publisher: Option<&Publisher>,
     control: RunControl<'_>,
 ) -> Result<Simulated, SimError> {
     if let Some(publisher) = publisher {
-        return wire::run_custom(setup, seed, publisher, control);
+        return wire::run_custom(config, seed, publisher, control);
     }
-    let settings = leak::with_leaks(setup.settings);
-    let setup = Setup::new(&settings, setup.extensions);
+    let config = leak::with_leaks(config);
+
     match lane {
-        Lane::Event => run_event_lane(setup, seed, control),
-        Lane::Wire(substrate) => wire::run(setup, seed, substrate, control),
+        Lane::Event => run_event_lane(&config, seed, control),
+        Lane::Wire(substrate) => wire::run(&config, seed, substrate, control),
     }
 }
 
@@ -91,24 +91,24 @@ pub fn simulate(
 /// # Errors
 /// Fails if the wire lane cannot run the scenario, or the program cannot be simulated.
 pub fn simulate_program(
-    setup: Setup<'_>,
+    config: &Config,
     seed: Seed,
     program: &dyn Program,
     control: RunControl<'_>,
 ) -> Result<Simulated, SimError> {
-    wire::run_program(setup, seed, program, control)
+    wire::run_program(config, seed, program, control)
 }
 
 fn run_event_lane(
-    setup: Setup<'_>,
+    config: &Config,
     seed: Seed,
     control: RunControl<'_>,
 ) -> Result<Simulated, SimError> {
     let observer = control
         .observer
         .map(|observer| observer as &mut dyn Observer);
-    let mut observers = Observers::new(&setup, true, observer);
-    let mut world = World::new(setup, seed, &mut observers)?;
+    let mut observers = Observers::of(&config, true, observer);
+    let mut world = World::new(config, seed, &mut observers)?;
     let (mut partial, mut unfinished, mut settled) = (false, false, false);
     loop {
         match world.run(STRIDE) {
@@ -129,7 +129,7 @@ fn run_event_lane(
         }
     }
     let (end, steps) = (world.now(), world.steps());
-    let usage = HardwareUsage::of(setup, world.server(), end);
+    let usage = HardwareUsage::of(config, world.server(), end);
     drop(world);
     if settled {
         observers.settle();

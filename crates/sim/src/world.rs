@@ -24,7 +24,7 @@ use tidegate_model::event::{BatchNumber, Event, Observer};
 use tidegate_model::nats::Operation;
 use tidegate_model::server::message::{ConnectionId, Control, Publish, ReplyTo};
 use tidegate_model::server::{Action, Input, Server, Source};
-use tidegate_scenario::{Lane, Setup};
+use tidegate_scenario::{Config, Lane};
 
 /// A running simulation.
 pub struct World<'a> {
@@ -66,43 +66,41 @@ impl<'a> World<'a> {
     ///
     /// # Errors
     /// Fails if the model does not support the scenario.
-    pub fn new<'s>(
-        setup: impl Into<Setup<'s>>,
+    pub fn new(
+        config: &Config,
         seed: Seed,
         observer: &'a mut dyn Observer,
     ) -> Result<Self, SimError> {
-        let setup = setup.into();
-        let settings = setup.settings;
-        let publishers: u32 = settings.publishers.iter().map(|group| group.count).sum();
-        let network = settings.network.clone().unwrap_or_default();
-        let faults = Faults::modelled(setup, publishers, seed);
-        let clients = publishers as usize + settings.probes.len();
+        let publishers: u32 = config.publishers.iter().map(|group| group.count).sum();
+        let network = config.network.clone().unwrap_or_default();
+        let faults = Faults::modelled(config, publishers, seed);
+        let clients = publishers as usize + config.probes.len();
         let Modelled {
             mut server,
             beginning,
-        } = model::server(setup, seed, Lane::Event)?;
+        } = model::server(config, seed, Lane::Event)?;
         let limits = server.model().patience;
         let mut fabric = Fabric::new(clients, &network, limits, faults, seed, observer);
         fabric.limit_links(publishers);
-        fabric.cuts_reset = settings.format >= 2;
+        fabric.cuts_reset = config.format >= 2;
         let horizon = fabric.queue.horizon();
-        if settings.time_limit.0 >= horizon {
+        if config.time_limit.0 >= horizon {
             let message = format!("must be less than {horizon} with {publishers} publishers");
             return Err(SimError::new("time_limit", &message));
         }
-        let groups: Vec<_> = settings
+        let groups: Vec<_> = config
             .publishers
             .iter()
-            .map(|group| Arc::new(model::group(group, settings)))
+            .map(|group| Arc::new(model::group(group, config)))
             .collect();
         let mut hosts = Vec::with_capacity(publishers as usize);
-        let prepared = HostSubjects::prepared_for(settings);
-        let mut plans = Plan::all(setup, seed);
-        for (group, shared) in settings.publishers.iter().zip(&groups) {
+        let prepared = HostSubjects::prepared_for(config);
+        let mut plans = Plan::all(config, seed);
+        for (group, shared) in config.publishers.iter().zip(&groups) {
             for _ in 0..group.count {
                 let Some((plan, _)) = plans.next() else { break };
                 let id = plan.publisher();
-                let template = group.subject_template(id.0, settings.stream.count);
+                let template = group.subject_template(id.0, config.stream.count);
                 let subjects = HostSubjects::new(template, prepared, &mut server);
                 hosts.push(Host::new(id, Arc::<Group>::clone(shared), plan, subjects));
             }
@@ -122,13 +120,13 @@ impl<'a> World<'a> {
             }
         }
         fabric.queue.arm(Wake::Server.index(clients), server.due());
-        let mut probes = ProbeHost::all(settings, hosts.len(), &mut server);
+        let mut probes = ProbeHost::all(config, hosts.len(), &mut server);
         for probe in &mut probes {
             probe.begin(clients, &mut fabric);
         }
         fabric.flush_events();
         let content = PayloadContent::new(seed.0);
-        let time_limit = settings.time_limit.0;
+        let time_limit = config.time_limit.0;
         Ok(Self {
             fabric,
             server,
@@ -138,7 +136,7 @@ impl<'a> World<'a> {
             content,
             next_batch: 0,
             done: 0,
-            stream: settings.stream.numbered(0).name,
+            stream: config.stream.numbered(0).name,
             replies: Vec::new(),
             reconnect: network.reconnect.0,
             severed: Vec::new(),

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 use crate::sample::Status;
 use crate::{Lab, Sample, StudyError, Trial};
@@ -57,7 +57,7 @@ pub(crate) struct Held {
 }
 
 /// Builds the scenario of a check.
-pub(crate) type Variant<'a> = &'a (dyn Fn(Check) -> Scenario + Sync);
+pub(crate) type Variant<'a> = &'a (dyn Fn(Check) -> Spec + Sync);
 
 impl Hold {
     pub(crate) fn runs(self) -> usize {
@@ -250,7 +250,7 @@ mod tests {
         ) -> Result<(), StudyError> {
             (0..count).try_for_each(|index| {
                 let Trial { scenario, seed } = trial(index)?;
-                let group = &scenario.settings.publishers[0];
+                let group = &scenario.config.publishers[0];
                 let slo_ratio = self.0(group.rate_per_second.unwrap(), seed, group.batches == 0);
                 let sample = Sample {
                     status: if slo_ratio < 1.0 {
@@ -268,10 +268,10 @@ mod tests {
     }
 
     fn held(ratio: fn(f64, u64, bool) -> f64) -> Option<Held> {
-        let scenario = Scenario::parse("test.toml", "[[publishers]]").unwrap();
+        let scenario = Spec::parse("test.toml", "[[publishers]]").unwrap();
         let variant = |check: Check| {
             let mut scenario = scenario.clone();
-            let group = &mut scenario.settings.publishers[0];
+            let group = &mut scenario.config.publishers[0];
             (group.rate_per_second, group.batches) = (Some(check.value), (!check.is_long).into());
             scenario
         };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use tidegate_report::World;
-use tidegate_scenario::{Calibration, InputError, LiveServers, Scenario, Setup, Slo};
+use tidegate_scenario::{Calibration, InputError, LiveServers, Slo, Spec};
 
 use crate::{Sample, workload};
 
@@ -33,15 +33,15 @@ pub enum StudyError {
 #[non_exhaustive]
 pub struct Trial {
     /// What to run.
-    pub scenario: Scenario,
+    pub scenario: Spec,
     /// The seed.
     pub seed: u64,
 }
 
 impl Trial {
     /// Repeat `n` has the same seed in every variant, so variants see the same arrivals and elections.
-    pub(crate) fn new(scenario: Scenario, repeat: usize) -> Self {
-        let seed = scenario.settings.seed.wrapping_add(repeat as u64);
+    pub(crate) fn new(scenario: Spec, repeat: usize) -> Self {
+        let seed = scenario.config.seed.wrapping_add(repeat as u64);
         Self { scenario, seed }
     }
 }
@@ -61,8 +61,8 @@ pub struct Forecast {
 }
 
 impl Forecast {
-    pub(crate) fn add(&mut self, scenario: &Scenario, runs: usize) {
-        let one = workload::forecast(&scenario.settings);
+    pub(crate) fn add(&mut self, scenario: &Spec, runs: usize) {
+        let one = workload::forecast(&scenario.config);
         self.runs += runs;
         self.seconds += one.seconds * runs as f64;
         self.bytes += one.bytes * runs as f64;
@@ -100,7 +100,7 @@ pub trait Runner {
 /// What every study starts from.
 #[non_exhaustive]
 pub struct Lab<'a> {
-    pub(crate) scenario: &'a Scenario,
+    pub(crate) scenario: &'a Spec,
     pub(crate) runner: &'a mut dyn Runner,
     pub(crate) slo: Slo,
     pub(crate) repeats: Option<usize>,
@@ -174,16 +174,16 @@ impl<'a> Lab<'a> {
     /// # Errors
     /// The runner's target cannot run the scenario, or the scenario does not measure what its SLO bounds.
     pub fn new(
-        scenario: &'a Scenario,
+        scenario: &'a Spec,
         runner: &'a mut dyn Runner,
         repeats: Option<usize>,
         replay: String,
     ) -> Result<Self, StudyError> {
-        let settings = &scenario.settings;
-        let slo = settings.expect.slo.as_deref().map(str::parse::<Slo>);
+        let config = &scenario.config;
+        let slo = config.expect.slo.as_deref().map(str::parse::<Slo>);
         let slo = slo.transpose().map_err(StudyError::Usage)?;
         let world = runner.servers().map_or(World::Sim, |_| World::Live);
-        let resolved = tidegate_report::resolved(world, settings.clone());
+        let resolved = tidegate_report::stored_config(world, config);
         let calibration = scenario.calibration();
         let header = Header {
             format: FORMAT,
@@ -192,11 +192,8 @@ impl<'a> Lab<'a> {
             file: scenario.file.clone(),
             workload: workload::describe(world, [scenario]),
             hardware: None,
-            seed: settings.seed,
-            config_hash: format!(
-                "{:016x}",
-                Setup::new(&resolved, scenario.extensions()).config_hash()
-            ),
+            seed: config.seed,
+            config_hash: format!("{:016x}", resolved.hash()),
             slo: slo.as_ref().map(Slo::to_string),
             replay,
             runs: 0,
@@ -221,14 +218,14 @@ impl<'a> Lab<'a> {
     }
 
     /// Adds the caveats of a scenario that the header lacks.
-    pub(crate) fn add_notes(&mut self, scenario: &Scenario) {
+    pub(crate) fn add_notes(&mut self, scenario: &Spec) {
         let (calibration, servers) = (scenario.calibration(), self.runner.servers());
-        let outside = calibration.and_then(|it| it.extrapolation(&scenario.settings));
-        let ignored = scenario.setup().ignored_by_simulator();
+        let outside = calibration.and_then(|it| scenario.config.extrapolation(it));
+        let ignored = scenario.config.ignored_by_simulator();
         let warnings = scenario.warnings(servers).into_iter();
         let notes = (outside.into_iter())
             .chain(ignored.filter(|_| servers.is_none()))
-            .chain(scenario.setup().describe_policy())
+            .chain(scenario.config.describe_policy())
             .chain(warnings.map(|warning| format!("warning {warning}")))
             .chain(scenario.notes(servers));
         for note in notes {
@@ -245,13 +242,13 @@ impl<'a> Lab<'a> {
     }
 
     /// Names the machines of a study whose variants reach from `first` to `last`.
-    pub(crate) fn describe_hardware(&mut self, first: &Scenario, last: &Scenario) {
+    pub(crate) fn describe_hardware(&mut self, first: &Spec, last: &Spec) {
         let [from, to] = [first, last].map(|scenario| {
-            let settings = &scenario.settings;
-            let has_routes = settings.stream.replicas > 1 && scenario.setup().cluster().is_none();
-            let latency = settings.network.clone().unwrap_or_default().route_latency;
+            let config = &scenario.config;
+            let has_routes = config.stream.replicas > 1 && scenario.config.cluster.is_none();
+            let latency = config.network.clone().unwrap_or_default().route_latency;
             let routes = has_routes.then(|| format!(", route latency {latency}"));
-            scenario.setup().hardware() + &routes.unwrap_or_default()
+            scenario.config.hardware() + &routes.unwrap_or_default()
         });
         self.header.hardware = Some(match self.runner.servers() {
             Some(LiveServers::Given) => format!("existing servers ({})", self.runner.target()),
@@ -263,7 +260,7 @@ impl<'a> Lab<'a> {
             None if from == to => from,
             None => format!("from {from}, to {to}"),
         });
-        let cluster = first.setup().cluster().filter(|_| !self.is_live());
+        let cluster = first.config.cluster.as_ref().filter(|_| !self.is_live());
         if cluster.is_some_and(|cluster| cluster.page_cache_full == Some(true)) {
             let note = "Runs start with a full page cache, so that the disks limit them as they would in the long run.";
             self.header.notes.push(note.to_owned());
@@ -274,10 +271,10 @@ impl<'a> Lab<'a> {
         self.header.world == World::Live
     }
 
-    pub(crate) fn check(&self, scenario: &Scenario) -> Result<(), InputError> {
+    pub(crate) fn check(&self, scenario: &Spec) -> Result<(), InputError> {
         match self.runner.servers() {
             Some(servers) => scenario.check_live(servers, false).map(drop),
-            None => scenario.check_simulatable(scenario.settings.lane()),
+            None => scenario.check_simulatable(scenario.config.lane()),
         }
     }
 
@@ -302,11 +299,7 @@ impl<'a> Lab<'a> {
         )
     }
 
-    pub(crate) fn run_one(
-        &mut self,
-        scenario: &Scenario,
-        repeat: usize,
-    ) -> Result<Sample, StudyError> {
+    pub(crate) fn run_one(&mut self, scenario: &Spec, repeat: usize) -> Result<Sample, StudyError> {
         let mut taken = None;
         self.run(
             1,

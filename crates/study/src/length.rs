@@ -1,7 +1,7 @@
 //! Bounds the messages of a simulated run, so that a study of a large cluster costs no more than one of a small one.
 
 use tidegate_core::machine::Time;
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 use crate::{Lab, Sample, StudyError, workload};
 
@@ -26,11 +26,8 @@ pub(crate) struct Pace {
 
 impl Pace {
     /// From a very short closed-loop simulation.
-    pub(crate) fn of_saturation(
-        lab: &mut Lab<'_>,
-        scenario: &Scenario,
-    ) -> Result<Self, StudyError> {
-        let max_messages = match scenario.setup().cluster() {
+    pub(crate) fn of_saturation(lab: &mut Lab<'_>, scenario: &Spec) -> Result<Self, StudyError> {
+        let max_messages = match scenario.config.cluster.as_ref() {
             Some(_) => MAX_CLUSTER_MESSAGES,
             None => MAX_MESSAGES,
         };
@@ -43,7 +40,7 @@ impl Pace {
         let brief = workload::saturated_for(scenario, PILOT_LENGTH);
         let pilot = lab.run_one(&brief, 0)?;
         // The wait for the last acks is a large part of so short a run.
-        let length = workload::length(&brief.settings).unwrap_or(PILOT_LENGTH);
+        let length = workload::length(&brief.config).unwrap_or(PILOT_LENGTH);
         let drain = pilot.p50_ns.unwrap_or(0.0) / length.as_nanos() as f64;
         let rate = pilot.throughput_per_second * (1.0 + drain);
         Ok(Self {
@@ -53,8 +50,8 @@ impl Pace {
     }
 
     /// The scenario's own rate, if it has one and is simulated.
-    pub(crate) fn or_offered(self, scenario: &Scenario) -> Self {
-        let offered = workload::total_rate(&scenario.settings);
+    pub(crate) fn or_offered(self, scenario: &Spec) -> Self {
+        let offered = workload::total_rate(&scenario.config);
         Self {
             rate: self.rate.map(|rate| offered.unwrap_or(rate)),
             ..self
@@ -62,27 +59,27 @@ impl Pace {
     }
 
     /// The scenario with a length in time. One that tidegate chooses is bounded.
-    pub(crate) fn timed(self, scenario: &Scenario) -> Scenario {
+    pub(crate) fn timed(self, scenario: &Spec) -> Spec {
         workload::timed(scenario, self.rate.map(|_| self.longest()))
     }
 
     /// The scenario as a closed loop, which is not much longer than it needs to be to measure its throughput.
-    pub(crate) fn saturated(self, scenario: &Scenario) -> Scenario {
+    pub(crate) fn saturated(self, scenario: &Spec) -> Spec {
         let enough = self.rate.map_or(Time::ZERO, |rate| {
             workload::seconds(SATURATED_MESSAGES / rate)
         });
-        let own = workload::length(&scenario.settings).unwrap_or(SATURATED_LENGTH);
+        let own = workload::length(&scenario.config).unwrap_or(SATURATED_LENGTH);
         let length = enough.min(own).max(SATURATED_LENGTH);
         workload::saturated_for(scenario, length.min(self.longest()))
     }
 
     /// A longer form of `saturated`, if filling and draining the windows was a noticeable part of the run `brief`.
-    pub(crate) fn lengthened(self, saturated: &Scenario, brief: &Sample) -> Option<Scenario> {
+    pub(crate) fn lengthened(self, saturated: &Spec, brief: &Sample) -> Option<Spec> {
         let round_trip = self.rate.and(brief.min_ack_latency_ns)? / 1e9;
         let window = brief.p50_ns? / 1e9;
         let enough = (SATURATED_ROUND_TRIPS * round_trip).max(SATURATED_WINDOWS * window);
         let length = workload::seconds(enough).min(self.longest());
-        (Some(length) > workload::length(&saturated.settings))
+        (Some(length) > workload::length(&saturated.config))
             .then(|| workload::saturated_for(saturated, length))
     }
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use tidegate_core::protocol::{Outcome, Protocol, Search};
 use tidegate_report::chart::{Plot, Scale, Unit};
 use tidegate_report::text::{count, duration};
-use tidegate_scenario::{ProtocolScenario, Scenario, config_hash};
+use tidegate_scenario::{ProtocolScenario, Spec};
 
 use crate::Document;
 use crate::document::{Table, rate};
@@ -67,11 +67,11 @@ impl ProtocolRun {
 
     /// The result of searching a NATS scenario.
     pub fn of_nats_search(
-        Scenario { file, settings, .. }: &Scenario,
+        Spec { file, config, .. }: &Spec,
         replay: String,
         outcome: Outcome,
     ) -> Self {
-        let groups = settings
+        let groups = config
             .publishers
             .iter()
             .map(|group| format!(", {} x {} messages", group.count, group.messages));
@@ -80,9 +80,9 @@ impl ProtocolRun {
                 "NATS fast ingest on one server{}",
                 groups.collect::<String>()
             ),
-            seed: settings.seed,
-            config: json!(settings),
-            ..Self::base("nats", file, config_hash(settings), replay, outcome)
+            seed: config.seed,
+            config: json!(config),
+            ..Self::base("nats", file, config.hash(), replay, outcome)
         }
     }
 

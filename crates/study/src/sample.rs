@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use tidegate_observe::measure::{BatchOutcome, Distribution, NodeUsage};
 use tidegate_report::text::{count, error_code, short};
 use tidegate_report::{Column, RunReport, RunResult, Verdict, Warning};
+use tidegate_scenario::facade::Convert as _;
 use tidegate_scenario::{Slo, SloMetric};
 
 use crate::document::{nanoseconds, rate};
@@ -261,7 +262,7 @@ fn failure(result: &RunResult) -> Option<(Status, String)> {
         ));
     }
     // Errors and gaps are how an injected fault shows; they count through their effect on the metrics.
-    if result.verdict == Verdict::Failed && !has_disruptions(&result.config) {
+    if result.verdict == Verdict::Failed && !has_disruptions(&result.config.convert()) {
         let rejected =
             name_errors(errors(result)).map(|errors| format!("the server replied with {errors}"));
         let why = rejected.or_else(|| result.unmet.first().cloned());

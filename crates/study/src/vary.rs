@@ -9,7 +9,7 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::{BitRate, Bytes, Count, Span};
 use tidegate_observe::measure::rounded;
 use tidegate_report::chart::{Scale, Unit};
-use tidegate_scenario::{Arrival, InputError, Scenario, redact_setting};
+use tidegate_scenario::{Arrival, InputError, Spec, redact_setting};
 
 use crate::{StudyError, workload};
 
@@ -132,10 +132,10 @@ pub(crate) fn combinations(dimensions: &[Vary]) -> impl Iterator<Item = Vec<usiz
 
 /// The scenario with one value of each dimension.
 pub(crate) fn variant(
-    base: &Scenario,
+    base: &Spec,
     dimensions: &[Vary],
     indices: &[usize],
-) -> Result<Scenario, InputError> {
+) -> Result<Spec, InputError> {
     let chosen = || {
         dimensions
             .iter()
@@ -154,7 +154,7 @@ pub(crate) fn variant(
         message,
     };
     let invalid = |message| refuse(None, message);
-    let apply = |scenario: &mut Scenario, overrides: &[String]| {
+    let apply = |scenario: &mut Spec, overrides: &[String]| {
         scenario
             .apply_set(overrides)
             .map_err(|error| refuse(error.key, error.message))
@@ -178,14 +178,14 @@ pub(crate) fn variant(
 
     // Totals are divided among the publishers that the variant has.
     let (before, after) = (
-        base.settings.publisher_count(),
-        scenario.settings.publisher_count(),
+        base.config.publisher_count(),
+        scenario.config.publisher_count(),
     );
     let redivide = |is_fixed: fn(&Vary) -> bool| before != after && dimensions.iter().any(is_fixed);
     let fixed_rate =
-        workload::total_rate(&base.settings).filter(|_| redivide(|vary| vary.fixed_total_rate));
+        workload::total_rate(&base.config).filter(|_| redivide(|vary| vary.fixed_total_rate));
     let mut shares = Vec::new();
-    for (index, group) in scenario.settings.publishers.iter().enumerate() {
+    for (index, group) in scenario.config.publishers.iter().enumerate() {
         if let Some(rate) = rate.or(fixed_rate) {
             shares.push(format!(
                 "publishers.{index}.rate_per_second={:?}",
@@ -193,8 +193,8 @@ pub(crate) fn variant(
             ));
             // As with --rate, publishers take turns. Format 1 keeps its traces.
             let is_spread = matches!(group.arrival, Arrival::Closed | Arrival::Constant)
-                && scenario.settings.format >= 2
-                && scenario.extensions().group(index).spread.is_none();
+                && scenario.config.format >= 2
+                && scenario.config.publishers[index].spread.is_none();
             shares.extend(is_spread.then(|| format!("publishers.{index}.spread=true")));
             shares.extend(
                 (group.arrival == Arrival::Closed)
@@ -425,12 +425,9 @@ mod tests {
             vary.to_string(),
             "server.extra.token=env://TIDEGATE_SECRET_TOKEN_1,env://TIDEGATE_SECRET_TOKEN_2"
         );
-        let base = Scenario::parse("x", "[[publishers]]").unwrap();
+        let base = Spec::parse("x", "[[publishers]]").unwrap();
         let second = variant(&base, &[vary], &[1]).unwrap();
-        assert_eq!(
-            second.extensions().server.as_ref().unwrap().extra["token"],
-            "s4"
-        );
+        assert_eq!(second.config.server_options().unwrap()["token"], "s4");
     }
 
     #[test]

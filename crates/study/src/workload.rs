@@ -3,10 +3,10 @@
 use statrs::distribution::{ContinuousCDF as _, Normal};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
-use tidegate_report::{World, describe_workload, resolved};
+use tidegate_report::{World, describe_workload, stored_config};
 use tidegate_scenario::{
-    Arrival, Fault, FaultAction, PayloadSize, Publishers, Scenario, Settings, Timestamps,
-    TimestampsFile, WarmUp,
+    Arrival, Config, Fault, FaultAction, PayloadSize, Publishers, Spec, Timestamps, TimestampsFile,
+    WarmUp,
 };
 
 use crate::Forecast;
@@ -25,15 +25,15 @@ const MIN_BURSTS: f64 = 8.0;
 /// Time after the last fault for an election and the backlog that it causes.
 const RECOVERY: Time = Time::from_secs(15);
 
-pub(crate) fn is_open_loop(settings: &Settings) -> bool {
-    settings
+pub(crate) fn is_open_loop(config: &Config) -> bool {
+    config
         .publishers
         .iter()
         .any(|group| group.arrival != Arrival::Closed)
 }
 
-pub(crate) fn latency_name(settings: &Settings) -> &'static str {
-    if is_open_loop(settings) {
+pub(crate) fn latency_name(config: &Config) -> &'static str {
+    if is_open_loop(config) {
         "response time"
     } else {
         ACK_LATENCY
@@ -41,11 +41,11 @@ pub(crate) fn latency_name(settings: &Settings) -> &'static str {
 }
 
 /// Whether every part of the run is like any other, so that it can be shortened.
-pub(crate) fn is_steady(settings: &Settings) -> bool {
-    !has_disruptions(settings) && has_steady_load(settings)
+pub(crate) fn is_steady(config: &Config) -> bool {
+    !has_disruptions(config) && has_steady_load(config)
 }
 
-pub(crate) fn has_steady_load(settings: &Settings) -> bool {
+pub(crate) fn has_steady_load(config: &Config) -> bool {
     let is_steady = |group: &Publishers| {
         let offsets = [group.start, group.stagger, group.stop_stagger];
         offsets == [Span::default(); 3]
@@ -53,26 +53,26 @@ pub(crate) fn has_steady_load(settings: &Settings) -> bool {
             && group.pauses.is_empty()
             && group.on_for.is_none()
             && group.arrival != Arrival::Replay
-            && group.stop == settings.publishers[0].stop
+            && group.stop == config.publishers[0].stop
     };
-    settings.publishers.iter().all(is_steady)
-        && settings
+    config.publishers.iter().all(is_steady)
+        && config
             .consumers
             .iter()
             .all(|group| group.start.0 == Time::ZERO)
 }
 
 /// Whether the load is steady and all its messages are alike, so that closed-loop throughput bounds its rate.
-pub(crate) fn is_uniform(settings: &Settings) -> bool {
-    let first = &settings.publishers[0];
+pub(crate) fn is_uniform(config: &Config) -> bool {
+    let first = &config.publishers[0];
     let is_alike =
         |group: &Publishers| group.payload == first.payload && group.client == first.client;
-    has_steady_load(settings) && settings.publishers.iter().all(is_alike)
+    has_steady_load(config) && config.publishers.iter().all(is_alike)
 }
 
 /// Whether the scenario has faults other than a permanently slow or narrow link or disk.
-pub(crate) fn has_disruptions(settings: &Settings) -> bool {
-    !settings.faults.iter().all(is_permanent)
+pub(crate) fn has_disruptions(config: &Config) -> bool {
+    !config.faults.iter().all(is_permanent)
 }
 
 fn is_permanent(fault: &Fault) -> bool {
@@ -81,8 +81,8 @@ fn is_permanent(fault: &Fault) -> bool {
 }
 
 /// When the last group stops, if any has a `stop`.
-pub(crate) fn length(settings: &Settings) -> Option<Time> {
-    settings
+pub(crate) fn length(config: &Config) -> Option<Time> {
+    config
         .publishers
         .iter()
         .filter_map(|group| Some(group.stop?.0))
@@ -91,68 +91,60 @@ pub(crate) fn length(settings: &Settings) -> Option<Time> {
 
 /// The scenario with a length in time rather than in messages, short enough to be run dozens of times. `longest`
 /// bounds the length that is chosen for a simulation, and is `None` for real servers.
-pub(crate) fn timed(scenario: &Scenario, longest: Option<Time>) -> Scenario {
+pub(crate) fn timed(scenario: &Spec, longest: Option<Time>) -> Spec {
     let mut timed = scenario.clone();
-    let settings = &mut timed.settings;
+    let config = &mut timed.config;
     let shortest = across_zones(scenario);
     let bounded = |length: Time| length.min(longest.unwrap_or(length)).max(shortest);
-    let may_shorten = is_steady(settings) && !has_given_length(scenario);
-    let warm_up = settings.warm_up.known().unwrap_or(Time::ZERO);
-    match (length(settings), may_shorten) {
-        (_, true) if longest.is_none() => set_length(settings, bounded(LIVE_LENGTH)),
-        (None, true) => set_length(settings, bounded(sim_length(settings))),
+    let may_shorten = is_steady(config) && !has_given_length(scenario);
+    let warm_up = config.warm_up.known().unwrap_or(Time::ZERO);
+    match (length(config), may_shorten) {
+        (_, true) if longest.is_none() => set_length(config, bounded(LIVE_LENGTH)),
+        (None, true) => set_length(config, bounded(sim_length(config))),
         (Some(length), true) if length > warm_up + bounded(MAX_SIM_LENGTH) => {
-            set_length(settings, bounded(MAX_SIM_LENGTH));
+            set_length(config, bounded(MAX_SIM_LENGTH));
         }
         (length, _) => {
-            let margin = if has_disruptions(settings) {
+            let margin = if has_disruptions(config) {
                 RECOVERY
             } else {
                 SIM_LENGTH
             };
-            let settled = last_change(settings).max(warm_up) + margin;
-            run_until(
-                settings,
-                length.map_or(settled, |length| length.max(settled)),
-            );
+            let settled = last_change(config).max(warm_up) + margin;
+            run_until(config, length.map_or(settled, |length| length.max(settled)));
         }
     }
     timed
 }
 
 /// A steady load that runs for `length`, or as much longer as its round trips and bursts need.
-pub(crate) fn lasting(scenario: &Scenario, length: Time) -> Scenario {
+pub(crate) fn lasting(scenario: &Spec, length: Time) -> Spec {
     let mut lasting = scenario.clone();
-    set_length(&mut lasting.settings, length.max(across_zones(scenario)));
+    set_length(&mut lasting.config, length.max(across_zones(scenario)));
     lasting
 }
 
 /// The scenario as a steady load of its peak rate, which the groups share in proportion to their own peaks.
-pub(crate) fn at_peak(scenario: &Scenario) -> Option<Scenario> {
-    let groups = scenario.settings.publishers.iter();
-    let share = total_rate(&scenario.settings)? / groups.filter_map(group_rate).sum::<f64>();
+pub(crate) fn at_peak(scenario: &Spec) -> Option<Spec> {
+    let groups = scenario.config.publishers.iter();
+    let share = total_rate(&scenario.config)? / groups.filter_map(group_rate).sum::<f64>();
     let mut steady = scenario.clone();
-    for group in &mut steady.settings.publishers {
+    for group in &mut steady.config.publishers {
         group.rate_per_second = Some(share * group_rate(group)? / f64::from(group.count));
         group.rates.clear();
         group.pauses.clear();
         (group.start, group.stagger, group.stop_stagger) = Default::default();
         (group.on_for, group.off_for) = (None, None);
     }
-    for group in &mut steady.settings.consumers {
+    for group in &mut steady.config.consumers {
         group.start = Span::default();
     }
     Some(steady)
 }
 
 /// Whether an override such as `--duration` sets the length of the run.
-pub(crate) fn has_given_length(scenario: &Scenario) -> bool {
-    let sets_stop = |set: &String| {
-        set.split('=')
-            .next()
-            .is_some_and(|key| key.trim().ends_with(".stop"))
-    };
-    scenario.overrides().iter().any(sets_stop)
+pub(crate) fn has_given_length(scenario: &Spec) -> bool {
+    scenario.is_overridden("publishers.*.stop")
 }
 
 /// Whole milliseconds, which keeps the lengths in a report readable.
@@ -161,10 +153,11 @@ pub(crate) fn seconds(seconds: f64) -> Time {
 }
 
 /// The length that covers enough round trips between a cluster's nodes.
-fn across_zones(scenario: &Scenario) -> Time {
+fn across_zones(scenario: &Spec) -> Time {
     let round_trip = scenario
-        .setup()
-        .cluster()
+        .config
+        .cluster
+        .as_ref()
         .map_or(Time::ZERO, |cluster| match cluster.zones {
             1 => cluster.rtt.0,
             _ => cluster.zone_rtt.0.max(cluster.rtt.0),
@@ -173,13 +166,13 @@ fn across_zones(scenario: &Scenario) -> Time {
 }
 
 /// A steady load that lasts `factor` times as long, after the same warm-up.
-pub(crate) fn stretched(scenario: &Scenario, factor: f64) -> Scenario {
+pub(crate) fn stretched(scenario: &Spec, factor: f64) -> Spec {
     let mut stretched = scenario.clone();
-    let settings = &mut stretched.settings;
+    let config = &mut stretched.config;
     let stretch =
         |span: &mut Span| span.0 = Time::from_nanos((span.0.as_nanos() as f64 * factor) as u64);
-    stretch(&mut settings.time_limit);
-    for group in &mut settings.publishers {
+    stretch(&mut config.time_limit);
+    for group in &mut config.publishers {
         group.stop.iter_mut().for_each(stretch);
         let count = match group.batches == 1 && !group.client.is_atomic() {
             true => &mut group.messages,
@@ -191,13 +184,13 @@ pub(crate) fn stretched(scenario: &Scenario, factor: f64) -> Scenario {
 }
 
 /// Near its limit a queue needs many messages to settle, so a load whose windows allow few per second runs longer.
-fn sim_length(settings: &Settings) -> Time {
+fn sim_length(config: &Config) -> Time {
     let window = |group: &Publishers| {
         f64::from(group.count) * f64::from(group.flow) * f64::from(group.outstanding_acks)
     };
-    let in_flight: f64 = settings.publishers.iter().map(window).sum();
+    let in_flight: f64 = config.publishers.iter().map(window).sum();
     let round_trip = 2.0
-        * settings
+        * config
             .network
             .clone()
             .unwrap_or_default()
@@ -209,12 +202,12 @@ fn sim_length(settings: &Settings) -> Time {
 }
 
 /// When the last fault ends, the last publisher starts or the rate last changes.
-fn last_change(settings: &Settings) -> Time {
-    let faults = settings
+fn last_change(config: &Config) -> Time {
+    let faults = config
         .faults
         .iter()
         .filter_map(|fault| Some(fault.until.or(fault.from)?.0));
-    let groups = settings.publishers.iter().map(|group| {
+    let groups = config.publishers.iter().map(|group| {
         let stagger = Time::from_nanos(
             group
                 .stagger
@@ -224,7 +217,7 @@ fn last_change(settings: &Settings) -> Time {
         );
         group.start.0 + stagger + group.rates.last().map_or(Time::ZERO, |change| change.at.0)
     });
-    let consumers = settings.consumers.iter().map(|group| group.start.0);
+    let consumers = config.consumers.iter().map(|group| group.start.0);
     faults
         .chain(groups)
         .chain(consumers)
@@ -234,35 +227,35 @@ fn last_change(settings: &Settings) -> Time {
 
 /// Runs for `length`, or longer if that is too few round trips or bursts to measure. Unless the scenario has
 /// its own warm-up, the first quarter is one: batches open, and the granted flow ramps up.
-fn set_length(settings: &mut Settings, length: Time) {
-    let network = settings
+fn set_length(config: &mut Config, length: Time) {
+    let network = config
         .network
         .iter()
         .map(|network| network.latency.0 + network.route_latency.0);
-    let delays = settings
+    let delays = config
         .faults
         .iter()
         .filter_map(|fault| Some(fault.delay?.0));
     let round_trip = 2 * network.chain(delays).map(Time::as_nanos).sum::<u64>();
-    let periods = settings
+    let periods = config
         .publishers
         .iter()
         .filter_map(|group| Some(f64::from(group.burst - 1) / group.rate_per_second? * 1e9));
     let bursts = (MIN_BURSTS * periods.fold(0.0, f64::max)) as u64;
     let mut length = length.max(Time::from_nanos(bursts.max(MIN_ROUND_TRIPS * round_trip)));
-    match settings.warm_up.known() {
+    match config.warm_up.known() {
         Some(warm_up) if warm_up > Time::ZERO => length += warm_up,
-        _ => settings.warm_up = WarmUp::Known(Span(Time::from_nanos(length.as_nanos() / 4))),
+        _ => config.warm_up = WarmUp::Known(Span(Time::from_nanos(length.as_nanos() / 4))),
     }
-    for group in &mut settings.publishers {
+    for group in &mut config.publishers {
         group.stop = None;
     }
-    run_until(settings, length);
+    run_until(config, length);
 }
 
 /// Lets every group run until its own `stop`, or else until this one.
-fn run_until(settings: &mut Settings, stop: Time) {
-    for group in &mut settings.publishers {
+fn run_until(config: &mut Config, stop: Time) {
+    for group in &mut config.publishers {
         group.stop.get_or_insert(Span(stop));
         // With one batch, `messages` was the length of the run. Otherwise it is the batch size.
         if group.batches == 1 && !group.client.is_atomic() {
@@ -271,54 +264,54 @@ fn run_until(settings: &mut Settings, stop: Time) {
         group.batches = 0;
     }
     // Consumers that need longer have already failed to keep up.
-    for group in &mut settings.consumers {
+    for group in &mut config.consumers {
         group.drain = group
             .drain
             .min(Span(Time::from_secs(1) + group.processing_time.0));
     }
-    settings.time_limit = settings.time_limit.max(Span(stop + Time::from_secs(60)));
+    config.time_limit = config.time_limit.max(Span(stop + Time::from_secs(60)));
 }
 
 /// All publishers at once and as fast as acks allow, without disruptions.
-pub(crate) fn saturated_for(scenario: &Scenario, length: Time) -> Scenario {
+pub(crate) fn saturated_for(scenario: &Spec, length: Time) -> Spec {
     let mut saturated = undisrupted(scenario);
-    let settings = &mut saturated.settings;
-    for group in &mut settings.publishers {
+    let config = &mut saturated.config;
+    for group in &mut config.publishers {
         set_arrival(group, Arrival::Closed, None);
         (group.start, group.stagger, group.stop_stagger) = Default::default();
         (group.on_for, group.off_for) = (None, None);
     }
-    for group in &mut settings.consumers {
+    for group in &mut config.consumers {
         group.start = Span::default();
     }
-    settings.warm_up = WarmUp::default();
-    set_length(settings, length.max(across_zones(scenario)));
+    config.warm_up = WarmUp::default();
+    set_length(config, length.max(across_zones(scenario)));
     saturated
 }
 
-pub(crate) fn undisrupted(scenario: &Scenario) -> Scenario {
+pub(crate) fn undisrupted(scenario: &Spec) -> Spec {
     let mut undisrupted = scenario.clone();
-    undisrupted.settings.faults.retain(is_permanent);
+    undisrupted.config.faults.retain(is_permanent);
     undisrupted
 }
 
 /// The scenario with all its groups publishing until `stop`, and no warm-up.
-pub(crate) fn ending_at(scenario: &Scenario, stop: Time) -> Scenario {
+pub(crate) fn ending_at(scenario: &Spec, stop: Time) -> Spec {
     let mut ending = scenario.clone();
-    let settings = &mut ending.settings;
-    settings.warm_up = WarmUp::default();
-    for group in &mut settings.publishers {
+    let config = &mut ending.config;
+    config.warm_up = WarmUp::default();
+    for group in &mut config.publishers {
         (group.start, group.stagger, group.stop_stagger) = Default::default();
         group.stop = None;
     }
-    run_until(settings, stop);
+    run_until(config, stop);
     ending
 }
 
 /// The configured round trip between publishers and servers. On real servers, only what a proxy adds.
-pub(crate) fn round_trip(settings: &Settings, live: bool) -> Time {
-    let network = (!live).then(|| settings.network.clone().unwrap_or_default().latency);
-    let slow = settings.faults.iter().filter(|fault| {
+pub(crate) fn round_trip(config: &Config, live: bool) -> Time {
+    let network = (!live).then(|| config.network.clone().unwrap_or_default().latency);
+    let slow = config.faults.iter().filter(|fault| {
         fault.action == FaultAction::Slow && fault.publisher.is_none() && is_permanent(fault)
     });
     let one_way = slow.filter_map(|fault| fault.delay).chain(network);
@@ -326,16 +319,16 @@ pub(crate) fn round_trip(settings: &Settings, live: bool) -> Time {
 }
 
 /// The scenario with a round trip that is longer by `extra`. Local servers get it from their proxy.
-pub(crate) fn with_longer_round_trip(scenario: &Scenario, extra: Time, live: bool) -> Scenario {
+pub(crate) fn with_longer_round_trip(scenario: &Spec, extra: Time, live: bool) -> Spec {
     let mut longer = scenario.clone();
-    let (settings, one_way) = (&mut longer.settings, Time::from_nanos(extra.as_nanos() / 2));
+    let (config, one_way) = (&mut longer.config, Time::from_nanos(extra.as_nanos() / 2));
     match live {
-        true => settings.faults.push(Fault {
+        true => config.faults.push(Fault {
             from: Some(Span::default()),
             delay: Some(Span(one_way)),
             ..Fault::new(FaultAction::Slow)
         }),
-        false => settings.network.get_or_insert_default().latency.0 += one_way,
+        false => config.network.get_or_insert_default().latency.0 += one_way,
     }
     longer
 }
@@ -379,8 +372,8 @@ fn rate_at(group: &Publishers, at: Time) -> f64 {
 }
 
 /// The highest rate that the groups offer together, if every group has a rate.
-pub(crate) fn total_rate(settings: &Settings) -> Option<f64> {
-    let groups = || settings.publishers.iter();
+pub(crate) fn total_rate(config: &Config) -> Option<f64> {
+    let groups = || config.publishers.iter();
     let changes = groups().flat_map(|group| {
         let rates = group.rates.iter().map(|change| group.start.0 + change.at.0);
         rates
@@ -395,9 +388,9 @@ pub(crate) fn total_rate(settings: &Settings) -> Option<f64> {
 }
 
 /// The scenario with its open-loop groups `factor` times as fast.
-pub(crate) fn scaled(scenario: &Scenario, factor: f64) -> Scenario {
+pub(crate) fn scaled(scenario: &Spec, factor: f64) -> Spec {
     let mut scaled = scenario.clone();
-    for group in &mut scaled.settings.publishers {
+    for group in &mut scaled.config.publishers {
         let changes = group.rates.iter_mut().map(|change| &mut change.per_second);
         for rate in changes
             .chain(&mut group.rate_per_second)
@@ -422,13 +415,13 @@ pub(crate) fn scaled(scenario: &Scenario, factor: f64) -> Scenario {
 
 /// The scenario at a total offered rate. Unless every group has a rate to scale, all publishers get equal
 /// shares as Poisson arrivals.
-pub(crate) fn at_rate(scenario: &Scenario, total: f64) -> Scenario {
-    if let Some(written) = total_rate(&scenario.settings) {
+pub(crate) fn at_rate(scenario: &Spec, total: f64) -> Spec {
+    if let Some(written) = total_rate(&scenario.config) {
         return scaled(scenario, total / written);
     }
     let mut open = scenario.clone();
-    let share = total / scenario.settings.publisher_count() as f64;
-    for group in &mut open.settings.publishers {
+    let share = total / scenario.config.publisher_count() as f64;
+    for group in &mut open.config.publishers {
         set_arrival(group, Arrival::Poisson, Some(share));
     }
     open
@@ -461,23 +454,23 @@ pub(crate) fn mean_payload(group: &Publishers) -> f64 {
 }
 
 /// The cost of one run. Load without a rate is assumed to reach 100,000 messages or 500 MB per second.
-pub(crate) fn forecast(settings: &Settings) -> Forecast {
+pub(crate) fn forecast(config: &Config) -> Forecast {
     let mut forecast = Forecast {
         runs: 1,
         ..Forecast::default()
     };
-    for group in &settings.publishers {
+    for group in &config.publishers {
         let (count, payload) = (f64::from(group.count), mean_payload(group));
         let rate = group_rate(group).unwrap_or_else(|| {
             *forecast.assumed_rate.insert((5e8 / payload).min(1e5)) * count
-                / settings.publisher_count() as f64
+                / config.publisher_count() as f64
         });
         let messages = match group.batches {
             0 => f64::INFINITY,
             batches => count * f64::from(batches) * f64::from(group.messages),
         };
         let seconds =
-            (messages / rate).min(group.stop.unwrap_or(settings.time_limit).0.as_secs_f64());
+            (messages / rate).min(group.stop.unwrap_or(config.time_limit).0.as_secs_f64());
         forecast.seconds = forecast.seconds.max(seconds);
         forecast.bytes += seconds * rate * payload;
     }
@@ -486,13 +479,10 @@ pub(crate) fn forecast(settings: &Settings) -> Forecast {
 
 /// `40 publishers, 2KiB, R3, 8 ms round trip, 40k msg/s offered`.
 /// Only what all `variants` have in common is named.
-pub(crate) fn describe<'a>(
-    world: World,
-    variants: impl IntoIterator<Item = &'a Scenario>,
-) -> String {
+pub(crate) fn describe<'a>(world: World, variants: impl IntoIterator<Item = &'a Spec>) -> String {
     let each = variants
         .into_iter()
-        .map(|scenario| traits(&resolved(world, scenario.settings.clone())));
+        .map(|scenario| traits(&stored_config(world, &scenario.config)));
     let common = each.reduce(|mut common, other| {
         common.retain(|part| other.contains(part));
         common
@@ -500,27 +490,27 @@ pub(crate) fn describe<'a>(
     common.unwrap_or_default().join(", ")
 }
 
-fn traits(settings: &Settings) -> Vec<String> {
-    let mut parts = describe_workload(settings);
-    parts.extend(total_rate(settings).map(|total| format!("{} offered", rate(total))));
-    parts.extend(has_disruptions(settings).then(|| "with faults".to_owned()));
+fn traits(config: &Config) -> Vec<String> {
+    let mut parts = describe_workload(config);
+    parts.extend(total_rate(config).map(|total| format!("{} offered", rate(total))));
+    parts.extend(has_disruptions(config).then(|| "with faults".to_owned()));
     parts
 }
 
 /// How long each run lasts, for the notes of a report.
-pub(crate) fn describe_length(settings: &Settings) -> Option<String> {
-    let warm_up = settings
+pub(crate) fn describe_length(config: &Config) -> Option<String> {
+    let warm_up = config
         .warm_up
         .known()
         .filter(|warm_up| *warm_up > Time::ZERO);
     let warm_up = warm_up.map(|warm_up| format!(", including {} of warm-up", Span(warm_up)));
-    let without = match settings.warm_up.known() {
+    let without = match config.warm_up.known() {
         Some(_) => ", and its slow start is measured unless you add --set warm_up=TIME",
         None => "",
     };
     Some(format!(
         "Each run lasts up to {}{}; --duration changes the length.",
-        Span(length(settings)?),
+        Span(length(config)?),
         warm_up.as_deref().unwrap_or(without)
     ))
 }
@@ -531,28 +521,24 @@ mod tests {
 
     const GROUP: &str = "[[publishers]]\narrival = 'constant'\nrate_per_second = 100\n";
 
-    fn prepared(text: &str) -> Settings {
-        timed(
-            &Scenario::parse("test.toml", text).unwrap(),
-            Some(Time::NEVER),
-        )
-        .settings
+    fn prepared(text: &str) -> Config {
+        timed(&Spec::parse("test.toml", text).unwrap(), Some(Time::NEVER)).config
     }
 
     #[test]
     fn groups_that_take_turns_all_run_and_do_not_add_up() {
-        let settings = prepared(&format!(
+        let config = prepared(&format!(
             "{GROUP}stop = '1s'\n{GROUP}name = 'late'\ncount = 2\nstart = '5s'"
         ));
-        assert_eq!(total_rate(&settings), Some(200.0));
-        assert_eq!(length(&settings), Some(Time::from_secs(9)));
+        assert_eq!(total_rate(&config), Some(200.0));
+        assert_eq!(length(&config), Some(Time::from_secs(9)));
     }
 
     #[test]
     fn lognormal_mean_exceeds_median() {
         let mean = |sizes: &str| {
-            let settings = prepared(&format!("{GROUP}payload = {{ {sizes} }}"));
-            mean_payload(&settings.publishers[0]).round()
+            let config = prepared(&format!("{GROUP}payload = {{ {sizes} }}"));
+            mean_payload(&config.publishers[0]).round()
         };
         // sigma = ln(10) / 2.326, and the mean is exp(sigma^2 / 2) times the median.
         assert_eq!(mean("median = '1000B', p99 = '10kB'"), 1_632.0);

@@ -15,7 +15,7 @@ use tidegate_core::units::Span;
 use tidegate_live::{Arrival, StreamSample};
 use tidegate_report::duration;
 use tidegate_report::text::{byte_size, count, short};
-use tidegate_scenario::{Scenario, StreamImport};
+use tidegate_scenario::{Spec, StreamImport};
 
 const SECOND: u64 = 1_000_000_000;
 /// A study runs the whole replay many times, so older messages are left out.
@@ -113,7 +113,7 @@ impl StreamArguments {
         for note in workload.notes() {
             print::note(&note);
         }
-        if let Err(error) = Scenario::read(files::name(&path)?) {
+        if let Err(error) = Spec::read(files::name(&path)?) {
             print::note(&format!("the stream's settings need an edit: {error}"));
         }
         let word = source::replay(Some(&path));

@@ -23,7 +23,7 @@ use tidegate_live::Clock;
 use tidegate_live::progress::Meter;
 use tidegate_observe::measure::LatencyHistogram;
 use tidegate_report::{RunReport, Warning, printable};
-use tidegate_scenario::{Fault, FaultAction, Settings};
+use tidegate_scenario::{Config, Fault, FaultAction};
 
 const CONTENT_TYPE: &str =
     "Content-Type: application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -89,11 +89,11 @@ impl Exporter {
     }
 
     /// Starts the metrics of a run from zero, and returns the meter that it must feed.
-    pub(super) fn begin(&self, settings: &Settings) -> Meter {
+    pub(super) fn begin(&self, config: &Config) -> Meter {
         let meter = Meter::default();
         self.state().run = Run {
             meter: meter.clone(),
-            faults: settings.faults.clone(),
+            faults: config.faults.clone(),
             is_active: true,
             ..Run::default()
         };

@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::run::{RedactedCommand, environment};
 use tidegate_model::event::PublisherId;
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 /// How long to wait for the rest of the output, which a process that left the group may hold open.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,7 +28,7 @@ impl ClientProcess {
     pub(super) fn start(
         command: &str,
         mut address: SocketAddr,
-        scenario: &Scenario,
+        scenario: &Spec,
     ) -> io::Result<Self> {
         if address.ip().is_unspecified() {
             address.set_ip(match address {
@@ -36,8 +36,8 @@ impl ClientProcess {
                 SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
             });
         }
-        let settings = &scenario.settings;
-        let group = settings.publishers.first().cloned().unwrap_or_default();
+        let config = &scenario.config;
+        let group = config.publishers.first().cloned().unwrap_or_default();
         // Stdout is reserved for the verdict.
         let (mut stdout, mut stderr) = (Stdio::from(io::stderr()), Stdio::inherit());
         let (copying, copied) = channel();
@@ -54,12 +54,7 @@ impl ClientProcess {
         let child = Command::new("sh")
             .args(["-c", command])
             .env("NATS_URL", format!("nats://{address}"))
-            .envs(environment(
-                &scenario.file,
-                settings,
-                &group,
-                PublisherId(0),
-            ))
+            .envs(environment(&scenario.file, config, &group, PublisherId(0)))
             .stdin(Stdio::null())
             .stdout(stdout)
             .stderr(stderr)

@@ -20,7 +20,7 @@ use tidegate_core::units::Span;
 use tidegate_model::event::Outcome;
 use tidegate_report::document::Document;
 use tidegate_report::{FORMAT, shell_word};
-use tidegate_scenario::{Commit, Scenario, Trigger, redact_override, replay_note};
+use tidegate_scenario::{Commit, Spec, Trigger, redact_override, replay_note};
 use tidegate_sim::serve::Clock as _;
 
 /// How long the server may take to read what an exited command left in its sockets.
@@ -31,7 +31,7 @@ const DRAIN: Time = Time::from_secs(10);
 /// Runs `command` once per scenario and prints the verdicts.
 pub(super) fn exec(
     command: &str,
-    scenarios: Vec<Scenario>,
+    scenarios: Vec<Spec>,
     arguments: &ServeArguments,
     interrupt: &Interrupt,
 ) -> Result<(), Failure> {
@@ -80,21 +80,21 @@ pub(super) fn exec(
 
 fn run(
     command: &str,
-    mut scenario: Scenario,
+    mut scenario: Spec,
     arguments: &ServeArguments,
     interrupt: &Interrupt,
 ) -> Result<Judged, Failure> {
     // Count fault times from the first message, however long the command takes to start.
     for fault in scenario
-        .settings
+        .config
         .faults
         .iter_mut()
         .filter(|fault| fault.from.is_some())
     {
         fault.after.get_or_insert(Trigger::Message);
     }
-    let settings = &scenario.settings;
-    let evidence = Rc::new(RefCell::new(Some(Evidence::new(settings))));
+    let config = &scenario.config;
+    let evidence = Rc::new(RefCell::new(Some(Evidence::new(config))));
     let ((status, malformed), served) = host(
         arguments,
         &scenario,
@@ -103,7 +103,7 @@ fn run(
             session.endpoint.borrow_mut().observe_publishers();
             let status =
                 supervise(command, &scenario, arguments.timeout, session, interrupt).await?;
-            let abandons = settings
+            let abandons = config
                 .publishers
                 .iter()
                 .any(|group| group.commit == Commit::None);
@@ -120,20 +120,20 @@ fn run(
         },
     )?;
     let evidence = evidence.take().expect("the evidence is taken once");
-    Ok(evidence.judge(settings, arguments.expect, served, status, malformed))
+    Ok(evidence.judge(config, arguments.expect, served, status, malformed))
 }
 
 /// Runs the command. Returns its exit status, or why it was killed.
 async fn supervise(
     command: &str,
-    scenario: &Scenario,
+    scenario: &Spec,
     timeout: Span,
     session: &Session,
     interrupt: &Interrupt,
 ) -> Result<Result<ExitStatus, String>, Failure> {
     let broken = |error| Failure::Surroundings(format!("--exec: cannot run sh: {error}"));
     let mut process = ClientProcess::start(command, session.address, scenario).map_err(broken)?;
-    let (started, time_limit) = (tokio::time::Instant::now(), scenario.settings.time_limit);
+    let (started, time_limit) = (tokio::time::Instant::now(), scenario.config.time_limit);
     let mut first_message = Time::ZERO;
     loop {
         tokio::time::sleep(POLL).await;

@@ -16,7 +16,8 @@ use tidegate_observe::measure::{BatchOutcome, Totals};
 use tidegate_report::diagram::{self, Explainer};
 use tidegate_report::document::{Banner, Line, Tone};
 use tidegate_report::{self as report, Stall, Verdict, Violation, printable};
-use tidegate_scenario::{Expect, Publishers, Settings};
+use tidegate_scenario::facade::Convert as _;
+use tidegate_scenario::{Config, Expect, Publishers};
 
 /// A real client cannot be replayed, so this many recent events are kept for the diagram.
 const HISTORY: usize = 1 << 19;
@@ -49,15 +50,15 @@ pub(super) struct Judged {
 }
 
 impl Evidence {
-    pub(super) fn new(settings: &Settings) -> Self {
-        let mut settings = settings.clone();
-        settings.publishers = vec![Publishers {
+    pub(super) fn new(config: &Config) -> Self {
+        let mut config = config.clone();
+        config.publishers = vec![Publishers {
             count: PUBLISHERS,
             ack_timeout: Span(SHORTEST_STALL),
             errors_count_as_acks: true,
             ..Publishers::default()
         }];
-        let mut observers = Observers::new(&settings, true, None);
+        let mut observers = Observers::of(&config, true, None);
         observers.check_clients(ClientChecks::Wire);
         Self {
             observers,
@@ -68,7 +69,7 @@ impl Evidence {
     /// Reaches the verdict. `status` is the command's exit status, or why it was killed.
     pub(super) fn judge(
         mut self,
-        settings: &Settings,
+        config: &Config,
         enforce: bool,
         served: Served,
         status: Result<ExitStatus, String>,
@@ -87,11 +88,11 @@ impl Evidence {
         let stalls: Vec<Stall> = seen.findings.stalls.into_iter().map(Into::into).collect();
         let totals = seen.summary.totals;
         let expect = if enforce {
-            settings.expect.clone()
+            config.expect.clone()
         } else {
-            allowances(&settings.expect)
+            allowances(&config.expect)
         };
-        let mut judgement = report::judge(&expect, &totals, &violations, &stalls, None);
+        let mut judgement = report::judge(&expect.convert(), &totals, &violations, &stalls, None);
 
         let exit_code = status.as_ref().ok().and_then(ExitStatus::code);
         let mut problems = Vec::from_iter(match status {
@@ -124,7 +125,7 @@ impl Evidence {
         judgement.unmet.extend(problems);
 
         let mut notes: Vec<String> = (0..)
-            .zip(&settings.faults)
+            .zip(&config.faults)
             .filter(|(index, _)| {
                 seen.summary
                     .faults
@@ -136,13 +137,13 @@ impl Evidence {
         if served.seen.unheard > 0 && served.seen.batches == 0 {
             notes.push(format!(
                 "check the subject: {}",
-                super::served(&settings.stream)
+                super::served(&config.stream)
             ));
         }
-        if expect != settings.expect {
+        if expect != config.expect {
             notes.push("[expect] only permits errors and gaps; add --expect to enforce its verdict and counts".to_owned());
         }
-        let diagram = Explainer::new(settings, &violations, &stalls).map(|mut explainer| {
+        let diagram = Explainer::of(config, &violations, &stalls).map(|mut explainer| {
             explainer.see_all(self.history.make_contiguous());
             explainer.finish()
         });

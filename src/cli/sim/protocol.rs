@@ -108,12 +108,12 @@ pub(super) fn search_nats(arguments: &SimArguments) -> Result<(), Failure> {
             events,
             findings,
             ..
-        } = exhaustive::search(scenario.setup(), arguments.max_faults.unwrap_or(1), limits)
+        } = exhaustive::search(&scenario.config, arguments.max_faults.unwrap_or(1), limits)
             .map_err(|error| arguments.workload.attribute(scenario.locate(error)))?;
         let violations: Vec<_> = findings.violations.into_iter().map(Into::into).collect();
         let stalls: Vec<_> = findings.stalls.into_iter().map(Into::into).collect();
         outcome.diagram =
-            Explainer::new(&scenario.settings, &violations, &stalls).map(|mut explainer| {
+            Explainer::of(&scenario.config, &violations, &stalls).map(|mut explainer| {
                 events
                     .iter()
                     .for_each(|(at, event)| explainer.see(*at, event));
@@ -121,7 +121,7 @@ pub(super) fn search_nats(arguments: &SimArguments) -> Result<(), Failure> {
             });
         Ok(ProtocolRun::of_nats_search(
             scenario,
-            arguments.command(files[index], scenario.settings.seed),
+            arguments.command(files[index], scenario.config.seed),
             outcome,
         ))
     })

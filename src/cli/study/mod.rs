@@ -26,11 +26,10 @@ use super::scale::ScaleArguments;
 use super::target::TargetArguments;
 use super::workload::WorkloadArguments;
 use crate::study::Common;
-use crate::{
-    CapacityOptions, Cluster, Error, Scenario, StudyReport, SweepOptions, Target, TuneOptions,
-};
+use crate::{CapacityOptions, Cluster, Error, StudyReport, SweepOptions, Target, TuneOptions};
 use tidegate_report::shell_word;
 use tidegate_scenario::LiveServers;
+use tidegate_scenario::Spec;
 
 /// The only study that both simulates and loads servers.
 const CONFIRM: &str = "tune --confirm";
@@ -187,7 +186,7 @@ pub(super) fn tune(
             .replay
             .extend(margin.map(|margin| format!(" --margin {margin}")));
         let options = TuneOptions::with(common).confirm(*confirm);
-        crate::tune(
+        crate::study::tune(
             scenario,
             target,
             margin.iter().copied().fold(options, TuneOptions::margin),
@@ -206,7 +205,7 @@ pub(super) fn capacity(
                 .iter()
                 .cloned()
                 .fold(CapacityOptions::with(common), CapacityOptions::vary);
-            crate::capacity(scenario, target, options)
+            crate::study::capacity(scenario, target, options)
         },
     )
 }
@@ -223,7 +222,7 @@ pub(super) fn sweep(arguments: &SweepArguments) -> Result<(), Failure> {
             .iter()
             .map(|vary| study.with_fixed_totals(vary))
             .fold(options, SweepOptions::vary);
-        crate::sweep(
+        crate::study::sweep(
             scenario,
             target,
             folder.into_iter().fold(options, SweepOptions::journal),
@@ -243,7 +242,7 @@ impl StudyArguments {
         &self,
         file: Option<&Path>,
         servers: Option<LiveServers>,
-    ) -> Result<Scenario, Failure> {
+    ) -> Result<Spec, Failure> {
         let mut scenario = self.workload.load(file, servers)?;
         scenario.apply_set(self.seed.map(|seed| format!("seed={seed}")).as_slice())?;
         Ok(scenario)
@@ -255,7 +254,7 @@ impl StudyArguments {
         command: &str,
         vary: &[Vary],
         run_study: impl FnOnce(
-            &Scenario,
+            &Spec,
             Target<'_>,
             Common<'_>,
             Option<&Path>,

@@ -6,12 +6,12 @@ use clap::{Arg, Args, ValueHint};
 use serde_json::Value;
 use tidegate_core::units::{Bytes, Count};
 use tidegate_report::shell_word;
-use tidegate_scenario::Arrival;
 use tidegate_study::plan::{Catalog, Survive};
 
 use super::StudyArguments;
 use crate::cli::{Failure, files};
-use crate::{Error, PlanOptions, Scenario};
+use crate::{Error, PlanOptions};
+use tidegate_scenario::Spec;
 
 pub(super) const COMMAND: &str = "plan";
 
@@ -105,7 +105,9 @@ fn adapt(argument: Arg) -> Arg {
     argument.help(help)
 }
 
-pub(in crate::cli) fn plan(arguments: &PlanArguments) -> Result<(), Failure> {
+pub(in crate::cli) fn plan(arguments: &mut PlanArguments) -> Result<(), Failure> {
+    // Even pacing would flatter a plan.
+    arguments.study.workload.rate_is_poisson = true;
     let study = &arguments.study;
     if !study.target.replay().is_empty() {
         return Err(Failure::Usage(
@@ -131,8 +133,8 @@ pub(in crate::cli) fn plan(arguments: &PlanArguments) -> Result<(), Failure> {
         common.replay.extend(flags);
         common.replay.extend(arguments.quick.then_some(" --quick"));
         let options = options.with_common(common);
-        crate::plan(
-            &arguments.complete(scenario)?,
+        crate::study::plan(
+            &arguments.with_max_age(scenario)?,
             folder.into_iter().fold(options, PlanOptions::folder),
         )
     })
@@ -179,24 +181,8 @@ impl PlanArguments {
         Ok(options)
     }
 
-    /// Applies `--max-age`, and replaces the even pacing that `--rate` implies, which would flatter a plan.
-    fn complete(&self, scenario: &Scenario) -> Result<Scenario, Error> {
+    fn with_max_age(&self, scenario: &Spec) -> Result<Spec, Error> {
         let mut scenario = scenario.clone();
-        let mut options = self.study.workload.options();
-        let sets_arrival = options.any(|(name, value)| {
-            name == "--set" && ["arrival", "spread"].iter().any(|key| value.contains(key))
-        });
-        for index in 0..scenario.settings.publishers.len() {
-            let is_stated = sets_arrival || scenario.says(&format!("publishers.{index}.arrival"));
-            if !is_stated && scenario.settings.publishers[index].arrival == Arrival::Constant {
-                let groups = &mut scenario.extensions_mut().publishers;
-                groups
-                    .get_mut(index)
-                    .into_iter()
-                    .for_each(|it| it.spread = None);
-                scenario.apply_set(&[format!("publishers.{index}.arrival=poisson")])?;
-            }
-        }
         if let Some(age) = &self.max_age {
             let change = format!("stream.max_age={}", Value::from(age.as_str()));
             scenario.apply_set(&[change]).map_err(|error| {

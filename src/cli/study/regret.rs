@@ -9,9 +9,10 @@ use tidegate_study::Vary;
 use tidegate_study::regret::Suite;
 
 use super::StudyArguments;
+use crate::TuneManyOptions;
 use crate::cli::Failure;
 use crate::cli::source::{self, Source};
-use crate::{Scenario, TuneManyOptions};
+use tidegate_scenario::Spec;
 
 const HEADING: &str = "Many workloads";
 
@@ -69,7 +70,7 @@ impl ManyArguments {
         study.execute("tune", &self.vary, |first, _, mut common, folder| {
             common.replay += &self.replay();
             let options = options.for_command(common, sources);
-            crate::tune_many(
+            crate::study::tune_many(
                 &[vec![first.clone()], others].concat(),
                 folder.into_iter().fold(options, TuneManyOptions::journal),
             )
@@ -81,7 +82,7 @@ impl ManyArguments {
             .by_mean(self.rank == Some(Rank::Mean))
             .weights(self.weights.clone());
         for file in &self.policy {
-            options = options.policy(load_policy(file)?);
+            options = options.policy_of(load_policy(file)?);
         }
         let dimensions = self.vary.iter().map(|vary| study.with_fixed_totals(vary));
         let options = dimensions.fold(options, TuneManyOptions::vary);
@@ -106,7 +107,7 @@ impl ManyArguments {
 }
 
 /// A scenario, or a file that has only the policy.
-fn load_policy(file: &Path) -> Result<Scenario, Failure> {
+fn load_policy(file: &Path) -> Result<Spec, Failure> {
     let source = Source::open(Some(file))?;
     let loaded = match source.load(RunsIn::Sim, &[]) {
         Err(error) if error.key.as_deref() == Some("publishers") => {

@@ -19,7 +19,7 @@ use tidegate_core::seed::Seed;
 use tidegate_driver::load::publisher_settings;
 use tidegate_model::event::PublisherId;
 use tidegate_report::shell_word;
-use tidegate_scenario::{Commit, Publishers, Settings};
+use tidegate_scenario::{Commit, Config, Publishers};
 use tidegate_sim::program::{Process, Program};
 
 /// Shims send connections to this address to the simulator. Without a shim, nothing listens there.
@@ -88,12 +88,12 @@ impl ShellCommand {
     pub(crate) const fn program<'a>(
         &'a self,
         file: &'a str,
-        settings: &'a Settings,
+        config: &'a Config,
     ) -> impl Program + 'a {
         Launcher {
             command: self,
             file,
-            settings,
+            config,
         }
     }
 }
@@ -101,7 +101,7 @@ impl ShellCommand {
 struct Launcher<'a> {
     command: &'a ShellCommand,
     file: &'a str,
-    settings: &'a Settings,
+    config: &'a Config,
 }
 
 impl Program for Launcher<'_> {
@@ -124,7 +124,7 @@ impl Program for Launcher<'_> {
                 prepend(require.as_ref(), " ", "NODE_OPTIONS"),
             ),
         ];
-        let shared = environment(self.file, self.settings, group, publisher);
+        let shared = environment(self.file, self.config, group, publisher);
         let variables = shared.map(|(name, value)| (name, value.into()));
         let child = Child::start(self.command, variables.into_iter().chain(own));
         Ok(Box::new(
@@ -136,11 +136,11 @@ impl Program for Launcher<'_> {
 /// The variables that describe a publisher to a command.
 pub(crate) fn environment(
     file: &str,
-    settings: &Settings,
+    config: &Config,
     group: &Publishers,
     publisher: PublisherId,
 ) -> [(&'static str, String); 10] {
-    let subjects = group.subject_template(publisher.0, settings.stream.count);
+    let subjects = group.subject_template(publisher.0, config.stream.count);
     let timeout_ms = group.ack_timeout.0.as_nanos() / 1_000_000;
     let commit = match group.commit {
         Commit::Eob => "eob",
@@ -150,7 +150,7 @@ pub(crate) fn environment(
     let gap = publisher_settings(group).gap;
     [
         ("TIDEGATE_SCENARIO", file.to_owned()),
-        ("TIDEGATE_STREAM", settings.stream.name.clone()),
+        ("TIDEGATE_STREAM", config.stream.name.clone()),
         ("TIDEGATE_SUBJECT", subjects.name(0)),
         ("TIDEGATE_MESSAGES", group.messages.to_string()),
         ("TIDEGATE_BATCHES", group.batches.to_string()),
@@ -166,10 +166,10 @@ pub(crate) fn environment(
 }
 
 /// A note that the scenario does not describe the load, with the keys that never reach a command.
-pub(super) fn ignored_keys(settings: &Settings) -> String {
+pub(super) fn ignored_keys(config: &Config) -> String {
     let default = Publishers::default();
     let is_set = |differs: &dyn Fn(&Publishers) -> bool| {
-        let mut groups = settings.publishers.iter();
+        let mut groups = config.publishers.iter();
         groups.any(|group| group.client.is_fast_ingest() && differs(group))
     };
     let keys = [

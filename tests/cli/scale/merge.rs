@@ -1,7 +1,6 @@
 //! Merged shards measure the same as one observer, and jobs carry a scenario unchanged.
 
 use rand::RngExt as _;
-use tidegate::{Lane, Scenario};
 use tidegate_control::{decode, encode};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
@@ -10,6 +9,7 @@ use tidegate_model::event::{Event, Observer};
 use tidegate_observe::measure::{CpuUsage, GeneratorStats, Series, latency_histogram};
 use tidegate_scenario::PortableScenario;
 use tidegate_scenario::RunsIn;
+use tidegate_scenario::{Lane, Spec};
 
 use crate::common::{files, run_in};
 
@@ -98,12 +98,18 @@ fn take_histograms(series: &mut Series) -> Vec<(usize, u64, u64)> {
 #[test]
 fn merged_shards_equal_one_observer() {
     for (shards, warm_up) in [(2, "0s"), (3, "auto"), (6, "1ms"), (6, "auto")] {
-        let scenario = Scenario::parse("mixed", MIXED).unwrap();
-        let mut settings = scenario.settings.clone();
-        settings.warm_up = serde_json::from_value(warm_up.into()).unwrap();
-        let observers = || Observers::new(&settings, false, None);
+        let scenario = Spec::parse("mixed", MIXED).unwrap();
+        let mut config = scenario.config.clone();
+        config.warm_up = serde_json::from_value(warm_up.into()).unwrap();
+        let observers = || Observers::of(&config, false, None);
         let mut seen = ClientEvents::default();
-        let end = run_in(&scenario, shards.into(), Lane::Event, Some(&mut seen)).end;
+        let end = run_in(
+            &scenario.clone().into(),
+            shards.into(),
+            Lane::Event,
+            Some(&mut seen),
+        )
+        .end;
         let mut whole = observers();
         for (_, (at, event)) in &seen.events {
             whole.see(*at, event);
@@ -164,15 +170,15 @@ fn saturation_is_judged_per_thread() {
 fn shipped_scenarios_travel_unchanged_except_for_paths() {
     for (folder, world) in [("sims/nats", RunsIn::Sim), ("workloads", RunsIn::Live)] {
         for file in files(folder) {
-            let scenario = Scenario::read_for(&file, world).unwrap();
+            let scenario = Spec::read_for(&file, world).unwrap();
             let job: PortableScenario = decode(&encode(&scenario.portable().unwrap())).unwrap();
             let text = format!("{job:?}");
             assert!(!text.contains(&file));
-            let mut restored = job.restore(world).unwrap().settings;
+            let mut restored = Spec::from_portable(job, world).unwrap().config;
             for (group, original) in restored
                 .publishers
                 .iter_mut()
-                .zip(&scenario.settings.publishers)
+                .zip(&scenario.config.publishers)
             {
                 assert!(
                     original
@@ -182,14 +188,14 @@ fn shipped_scenarios_travel_unchanged_except_for_paths() {
                 );
                 group.timestamps.clone_from(&original.timestamps);
             }
-            assert_eq!(restored, scenario.settings, "{file}");
+            assert_eq!(restored, scenario.config, "{file}");
         }
     }
 }
 
 #[test]
 fn a_damaged_job_is_rejected_or_intact() {
-    let scenario = Scenario::parse("mixed", MIXED).unwrap();
+    let scenario = Spec::parse("mixed", MIXED).unwrap();
     let job = encode(&scenario.portable().unwrap());
     let mut random = Seed(1).generator("damage", 0);
     for _ in 0..200 {

@@ -13,7 +13,7 @@ const STEADY: &str = "count = 12; arrival = 'poisson'; rate_per_second = 100; fl
 /// The server at 1 s, just before the faults, and at the end.
 fn before_and_after(top: &str, stop: &str, seed: u64) -> [Server; 2] {
     let (scenario, mut ignore) = (scenario(top, &format!("{STEADY}; stop = '{stop}'")), Ignore);
-    let mut world = World::new(scenario.setup(), Seed(seed), &mut ignore).unwrap();
+    let mut world = World::new(&scenario.setup().into(), Seed(seed), &mut ignore).unwrap();
     while world.now() < Time::from_millis(990) {
         world.run(1);
     }

@@ -113,7 +113,7 @@ fn no_resource_exceeds_its_limit() {
     for (seed, mut random) in seeds() {
         let case = Case::drawn(&mut random);
         let (scenario, mut ignore) = (case.scenario(), Ignore);
-        let mut world = World::new(scenario.setup(), Seed(seed), &mut ignore).unwrap();
+        let mut world = World::new(&scenario.setup().into(), Seed(seed), &mut ignore).unwrap();
         world.run(u64::MAX);
         let (server, seconds) = (world.server(), world.now().as_secs_f64());
         // A follower may lag, so only the leaders' work is certain.

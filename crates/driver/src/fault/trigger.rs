@@ -33,7 +33,7 @@ struct Waiting {
 
 impl Triggers {
     /// Collects the triggers and refused publishes among a scenario's faults.
-    pub fn new(faults: &[Fault]) -> Self {
+    pub fn of(faults: &[Fault]) -> Self {
         let mut triggers = Self::default();
         for (number, fault) in (0..).zip(faults) {
             if let Some(trigger) = fault.after {

@@ -4,25 +4,25 @@ use std::collections::BTreeMap;
 
 use tidegate_model::server::ConsumerModel;
 use tidegate_model::stream::subjects::matches;
-use tidegate_scenario::{AckPolicy, Retention, Settings};
+use tidegate_scenario::{AckPolicy, Config, Retention};
 
 /// Subjects per publisher that are compared with a filter.
 const SAMPLED_SUBJECTS: usize = 1_000;
 
 /// One model per consumer. As in a live run, clients with the same stream and filter may share one.
-pub(super) fn models(settings: &Settings) -> Vec<ConsumerModel> {
-    let streams = settings.stream.count;
-    let is_work_queue = settings.stream.retention == Some(Retention::WorkQueue);
-    let latency = settings.network.clone().unwrap_or_default().latency.0;
+pub(super) fn models(config: &Config) -> Vec<ConsumerModel> {
+    let streams = config.stream.count;
+    let is_work_queue = config.stream.retention == Some(Retention::WorkQueue);
+    let latency = config.network.clone().unwrap_or_default().latency.0;
     let mut models = Vec::new();
-    for group in &settings.consumers {
+    for group in &config.consumers {
         let mut clients = BTreeMap::<_, u32>::new();
         for client in 0..group.clients(streams) {
             let key = (client % streams, group.filter_of(client, streams));
             *clients.entry(key).or_default() += 1;
         }
         for ((stream, filter), clients) in clients {
-            let share = filter.map_or(1.0, |filter| matching_share(settings, stream, &filter));
+            let share = filter.map_or(1.0, |filter| matching_share(config, stream, &filter));
             let is_shared = group.shared.unwrap_or(is_work_queue);
             let mut model = ConsumerModel::default();
             model.stream = stream;
@@ -47,9 +47,9 @@ pub(super) fn models(settings: &Settings) -> Vec<ConsumerModel> {
 }
 
 /// The share of a stream's messages that match a filter, if all its publishers and their subjects are equally busy.
-fn matching_share(settings: &Settings, stream: u32, filter: &str) -> f64 {
-    let streams = settings.stream.count;
-    let groups = settings.publishers.iter();
+fn matching_share(config: &Config, stream: u32, filter: &str) -> f64 {
+    let streams = config.stream.count;
+    let groups = config.publishers.iter();
     let publishers = (0..).zip(groups.flat_map(|group| (0..group.count).map(move |_| group)));
     let (mut count, mut matching) = (0_u32, 0.0);
     for (publisher, group) in publishers.filter(|(id, _)| id % streams == stream) {

@@ -3,7 +3,7 @@
 use tidegate_core::machine::Time;
 use tidegate_model::server::{NodeLoad, Server};
 use tidegate_observe::measure::{LoopUsage, NodeUsage, Usage};
-use tidegate_scenario::{Node, Setup};
+use tidegate_scenario::{Config, Node};
 
 /// How a simulation used its hardware.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -26,17 +26,19 @@ pub struct HardwareUsage {
 
 impl HardwareUsage {
     /// The usage of a run that ended at `end`. It is empty if the server has no hardware.
-    pub fn of(setup: Setup<'_>, server: &Server, end: Time) -> Self {
+    pub fn of(config: &Config, server: &Server, end: Time) -> Self {
         let Some(load) = server.load() else {
             return Self::default();
         };
-        let seconds = super::window(&setup).overlap(Time::ZERO, end).as_secs_f64();
+        let seconds = super::window(&config)
+            .overlap(Time::ZERO, end)
+            .as_secs_f64();
         let share = |busy: Time| match seconds > 0.0 {
             true => busy.as_secs_f64() / seconds,
             false => 0.0,
         };
         let mut nodes = Vec::new();
-        if let Some(cluster) = setup.cluster() {
+        if let Some(cluster) = config.cluster.as_ref() {
             let hardware = cluster.nodes();
             for (index, load) in load.nodes.iter().enumerate() {
                 let host = &hardware[if cluster.shared { 0 } else { index }];

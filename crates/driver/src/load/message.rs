@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use super::{Identity, PayloadContent, Planned};
 use crate::client::{Appender, Message};
 use tidegate_model::nats::header::MESSAGE_ID;
-use tidegate_scenario::{HeaderRule, Publishers, Setup, SubjectTemplate};
+use tidegate_scenario::{Config, HeaderRule, Publishers, SubjectTemplate};
 
 /// Total size of the active payload buffers of all publishers, chosen to fit in the CPU cache. Each
 /// buffer is clamped to [`BUFFER_BYTES`]; a larger payload gets its own buffer.
@@ -55,20 +55,20 @@ pub struct MessagesOfRun {
 
 impl MessagesOfRun {
     /// Creates the shared settings for the run with ID `run`.
-    pub fn new<'a>(setup: impl Into<Setup<'a>>, run: u64) -> Self {
-        let settings = setup.into();
-        let publishers = usize::try_from(settings.publisher_count()).unwrap_or(usize::MAX);
+    pub fn new(config: &Config, run: u64) -> Self {
+        let config = config;
+        let publishers = usize::try_from(config.publisher_count()).unwrap_or(usize::MAX);
         let publishers = publishers.max(1);
         let (min, max) = BUFFER_BYTES.into_inner();
         // `MessageMaker::new` reports invalid rules.
-        let headers = settings
+        let headers = config
             .publishers
             .iter()
             .filter_map(|group| Some((group.headers.clone(), parse_headers(&group.headers).ok()?)));
         Self {
             run,
-            content: PayloadContent::for_scenario(settings, run),
-            streams: settings.stream.count,
+            content: PayloadContent::of(config, run),
+            streams: config.stream.count,
             buffer_bytes: (BUFFERS_BYTES / publishers).clamp(min, max),
             bytes_kept: BYTES_KEPT / publishers,
             prepared_subjects: prepared_subjects(publishers),

@@ -10,7 +10,7 @@ use bytes::BufMut;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use tidegate_core::machine::Time;
-use tidegate_scenario::{IDENTIFIED, Setup};
+use tidegate_scenario::{Config, IDENTIFIED};
 
 /// Smallest payload that can identify its message.
 pub const IDENTIFIED_BYTES: u32 = IDENTIFIED.0 as u32;
@@ -64,21 +64,14 @@ impl PayloadContent {
     pub const TIMESTAMPED_BYTES: u64 = TIMESTAMP.end as u64;
 
     /// Like [`PayloadContent::new`], with each group's random share, and timestamps if the scenario has consumers.
-    pub fn for_scenario<'a>(setup: impl Into<Setup<'a>>, run: u64) -> Self {
-        let (setup, mut end) = (setup.into(), 0);
-        let random = setup
-            .publishers
-            .iter()
-            .enumerate()
-            .filter_map(|(index, group)| {
-                end += group.count;
-                Some((
-                    end - group.count..end,
-                    setup.extensions.group(index).random_share?,
-                ))
-            });
+    pub fn of(config: &Config, run: u64) -> Self {
+        let mut end = 0;
+        let random = config.publishers.iter().filter_map(|group| {
+            end += group.count;
+            Some((end - group.count..end, group.random_share?))
+        });
         Self {
-            timestamps: !setup.consumers.is_empty(),
+            timestamps: !config.consumers.is_empty(),
             random: random.collect(),
             ..Self::new(run)
         }
@@ -216,8 +209,8 @@ mod tests {
     #[test]
     fn the_random_share_is_unique_and_verified() {
         let text = "[[publishers]]\n[[publishers]]\nname = 'b'\nrandom_share = 0.5\n[[consumers]]";
-        let scenario = tidegate_scenario::Scenario::parse("s.toml", text).unwrap();
-        let content = PayloadContent::for_scenario(scenario.setup(), 7);
+        let scenario = tidegate_scenario::Spec::parse("s.toml", text).unwrap();
+        let content = PayloadContent::of(&scenario.config, 7);
         let payload = |publisher, sequence| {
             let (identity, mut payload) = (
                 Identity {

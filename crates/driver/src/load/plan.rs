@@ -16,7 +16,7 @@ use tidegate_core::units::Span;
 use tidegate_model::batch::fast::knobs::Knobs;
 use tidegate_model::event::{Outcome, PublisherId};
 use tidegate_model::nats::BatchSequence;
-use tidegate_scenario::{Arrival, Commit, Pause, PublisherExtensions, Publishers, Setup};
+use tidegate_scenario::{Arrival, Commit, Config, Pause, Publishers};
 
 /// Initial backoff after no responders, and of a closed loop after two consecutive rejected batches. It doubles up
 /// to the maximum, and prevents a busy retry loop.
@@ -65,8 +65,8 @@ struct Shared {
 }
 
 impl Shared {
-    fn of(group: &Publishers, keys: PublisherExtensions, zipf: &Arc<[u64]>) -> Self {
-        let is_spread = keys.spread == Some(true) && group.arrival == Arrival::Constant;
+    fn of(group: &Publishers, zipf: &Arc<[u64]>) -> Self {
+        let is_spread = group.spread == Some(true) && group.arrival == Arrival::Constant;
         let scheduled = group.rates.iter().map(|change| change.per_second);
         let rate = scheduled.chain(group.rate_per_second).reduce(f64::max);
         let rate = rate.filter(|rate| is_spread && *rate > 0.0);
@@ -159,29 +159,22 @@ impl DutyCycle {
 
 impl Plan {
     /// Returns the plan and group of every publisher, in publisher ID order.
-    pub fn all<'a>(
-        setup: impl Into<Setup<'a>>,
-        seed: Seed,
-    ) -> impl Iterator<Item = (Self, &'a Publishers)> {
-        let setup: Setup<'a> = setup.into();
-        let (settings, extensions) = (setup.settings, setup.extensions);
-        let zipf = zipf_weights(&settings.publishers);
-        let groups = settings.publishers.iter().enumerate();
-        let places = groups.flat_map(move |(position, group)| {
-            let shared = Shared::of(group, extensions.group(position), &zipf);
-            (0..group.count).map(move |index| (group, position, shared.clone(), index))
+    pub fn all(config: &Config, seed: Seed) -> impl Iterator<Item = (Self, &Publishers)> {
+        let zipf = zipf_weights(&config.publishers);
+        let groups = config.publishers.iter();
+        let places = groups.flat_map(move |group| {
+            let shared = Shared::of(group, &zipf);
+            (0..group.count).map(move |index| (group, shared.clone(), index))
         });
         (0..)
             .zip(places)
-            .map(move |(number, (group, position, shared, index))| {
+            .map(move |(number, (group, shared, index))| {
                 let mut plan = Self::new(group, shared, PublisherId(number), index, seed);
-                plan.knobs = settings
-                    .reports_calls(group)
-                    .then(|| group.resolved_knobs());
-                plan.retries = setup.retries_no_responders(position).then_some(0);
+                plan.knobs = config.reports_calls(group).then(|| group.resolved_knobs());
+                plan.retries = config.retries_no_responders(group).then_some(0);
                 // The count is part of the trace, which format 1 keeps.
-                if settings.format >= 2 {
-                    plan.offered_until = settings.time_limit.0;
+                if config.format >= 2 {
+                    plan.offered_until = config.time_limit.0;
                 }
                 (plan, group)
             })
@@ -488,16 +481,12 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_scenario::{RateChange, Scenario, Settings};
+    use tidegate_scenario::{Config, RateChange, Spec};
 
     fn plan(group: &Publishers) -> Plan {
         Plan::new(
             group,
-            Shared::of(
-                group,
-                PublisherExtensions::default(),
-                &zipf_weights([group]),
-            ),
+            Shared::of(group, &zipf_weights([group])),
             PublisherId(0),
             0,
             Seed(1),
@@ -666,8 +655,8 @@ mod tests {
             let text = format!(
                 "format = 2\n[[publishers]]\narrival = 'constant'\nrate_per_second = 1000\n{keys}"
             );
-            let scenario = tidegate_scenario::Scenario::parse("s.toml", &text).unwrap();
-            let (mut plan, _) = Plan::all(scenario.setup(), Seed(1)).next().unwrap();
+            let scenario = tidegate_scenario::Spec::parse("s.toml", &text).unwrap();
+            let (mut plan, _) = Plan::all(&scenario.config, Seed(1)).next().unwrap();
             let mut now = Time::ZERO;
             let attempts = outcomes.iter().map_while(|outcome| {
                 loop {
@@ -1023,11 +1012,7 @@ mod tests {
             ..Publishers::default()
         };
         for index in 0..3 {
-            let shared = Shared::of(
-                &group,
-                PublisherExtensions::default(),
-                &zipf_weights([&group]),
-            );
+            let shared = Shared::of(&group, &zipf_weights([&group]));
             let mut plan = Plan::new(&group, shared, PublisherId(index), index, Seed(1));
             let stop = Time::from_secs(5 + 2 * u64::from(index));
             assert!(matches!(
@@ -1042,8 +1027,8 @@ mod tests {
     fn spread_publishers_take_turns() {
         let text =
             "[[publishers]]\ncount = 4\narrival = 'constant'\nrate_per_second = 10\nspread = true";
-        let scenario = Scenario::parse("s.toml", text).unwrap();
-        let first: Vec<_> = Plan::all(scenario.setup(), Seed(1))
+        let scenario = Spec::parse("s.toml", text).unwrap();
+        let first: Vec<_> = Plan::all(&scenario.config, Seed(1))
             .skip(1)
             .map(|(mut plan, _)| plan.step(Time::ZERO))
             .collect();
@@ -1057,8 +1042,8 @@ mod tests {
     fn numbers_publishers_across_groups() {
         let text =
             "format = 1\nabout = \"x\"\n[[publishers]]\ncount = 2\n[[publishers]]\nname = \"b\"\n";
-        let settings: Settings = toml::from_str(text).unwrap();
-        let found: Vec<_> = Plan::all(&settings, Seed(1))
+        let config: Config = toml::from_str(text).unwrap();
+        let found: Vec<_> = Plan::all(&config, Seed(1))
             .map(|(plan, group)| (plan.publisher().0, group.name.as_str()))
             .collect();
         assert_eq!(found, [(0, "publishers"), (1, "publishers"), (2, "b")]);

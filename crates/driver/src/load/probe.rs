@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use tidegate_core::machine::{Machine, Sink, Time};
 use tidegate_model::event::{ApiOperation, Event};
 use tidegate_model::nats::StreamSequence;
-use tidegate_scenario::{Probe as Settings, ProbeOperation};
+use tidegate_scenario::{Probe as Config, ProbeOperation};
 
 /// Maximum number of messages that a probe publishes in advance.
 const MAX_PREPUBLISHED: u64 = 1_000;
@@ -100,20 +100,20 @@ struct Open {
 
 impl Probe {
     /// Creates probe `id` of the scenario.
-    pub fn new(id: u32, settings: &Settings) -> Self {
-        let (every, timeout) = (settings.every.0, settings.timeout.0);
+    pub fn of(id: u32, config: &Config) -> Self {
+        let (every, timeout) = (config.every.0, config.timeout.0);
         let within_timeout = timeout.as_nanos() / every.as_nanos().max(1) + 1;
         Self {
             id,
-            operation: settings.operation,
+            operation: config.operation,
             every,
             timeout,
-            stop: settings.stop.map_or(Time::NEVER, |stop| stop.0),
-            next: settings.start.0,
+            stop: config.stop.map_or(Time::NEVER, |stop| stop.0),
+            next: config.start.0,
             late: VecDeque::new(),
             prepublished: VecDeque::new(),
             // Enough that the stock runs out only if a publish takes longer than the request timeout.
-            prepublish_target: match settings.operation {
+            prepublish_target: match config.operation {
                 ProbeOperation::MessageDelete => within_timeout.min(MAX_PREPUBLISHED) as usize,
                 ProbeOperation::MessageGet => 1,
                 ProbeOperation::Purge
@@ -322,9 +322,9 @@ mod tests {
     const MS: fn(u64) -> Time = Time::from_millis;
 
     fn probe(operation: ProbeOperation) -> Probe {
-        Probe::new(
+        Probe::of(
             3,
-            &Settings {
+            &Config {
                 operation,
                 every: Span(MS(10)),
                 start: Span(MS(100)),

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{PROBE_PAYLOAD_BYTES, Probe, ProbeAction, ProbeInput, ProbeRequest, Timed};
 use tidegate_core::machine::{Machine as _, Time};
 use tidegate_model::nats::StreamSequence;
-use tidegate_scenario::{ProbeOperation, Settings};
+use tidegate_scenario::{Config, ProbeOperation};
 
 /// One probe with its connection.
 pub struct Prober {
@@ -37,7 +37,7 @@ impl Prober {
     pub async fn prepare(
         client: Client,
         api: &str,
-        settings: &Settings,
+        settings: &Config,
         id: u32,
     ) -> Result<Self, String> {
         let Some(wanted) = settings.probes.get(id as usize) else {
@@ -54,7 +54,7 @@ impl Prober {
         Ok(Self {
             client,
             api: api.to_owned(),
-            probe: Probe::new(id, wanted),
+            probe: Probe::of(id, wanted),
             inbox,
             answers,
             stream,

@@ -13,7 +13,7 @@ use crate::error::{LiveError, advice, clean};
 use crate::streams::ownership;
 use crate::streams::target::Target;
 use tidegate_model::nats::header::{BATCH_COMMIT, BATCH_ID, BATCH_SEQUENCE, Headers};
-use tidegate_scenario::{AckPolicy, ClientKind, Commit, Publishers, Scenario, Settings};
+use tidegate_scenario::{AckPolicy, ClientKind, Commit, Config, Publishers, Spec};
 
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The length of the NUID that identifies an atomic batch.
@@ -22,23 +22,22 @@ const BATCH_ID_BYTES: usize = 22;
 const NEVER_STORED: &str = "NATS/1.0\r\nNats-Expected-Stream: tidegate.preflight\r\n\r\n";
 
 /// Checks the owners of all subjects, publish permissions and subscriptions.
-pub(crate) async fn check_account(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
+pub(crate) async fn check_account(scenario: &Spec, target: &Target) -> Result<(), LiveError> {
     check_inboxes(scenario, target).await?;
     let streams: Vec<_> = target.streams().iter().map(|it| &it.config).collect();
     let (connector, connection) = (target.connector(), target.connection());
-    if let Some(why) =
-        ownership::conflict(&scenario.settings, &streams, connector, connection).await
+    if let Some(why) = ownership::conflict(&scenario.config, &streams, connector, connection).await
     {
         return Err(refuse(scenario, why));
     }
-    check_consumer_acks(&scenario.settings, target).await?;
-    check_subjects(&scenario.settings, target).await
+    check_consumer_acks(&scenario.config, target).await?;
+    check_subjects(&scenario.config, target).await
 }
 
 /// Checks that every message fits `max_payload`. An oversized one would close its connection.
-pub(crate) fn check_payloads(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
+pub(crate) fn check_payloads(scenario: &Spec, target: &Target) -> Result<(), LiveError> {
     let limit = target.connection().max_payload as u64;
-    for (index, group) in scenario.settings.publishers.iter().enumerate() {
+    for (index, group) in scenario.config.publishers.iter().enumerate() {
         let largest = largest_message(group);
         if largest > limit {
             return Err(refuse(
@@ -134,8 +133,8 @@ pub(crate) fn largest_message(group: &Publishers) -> u64 {
 }
 
 /// Subscribes to as many batch inboxes as the busiest connection needs.
-async fn check_inboxes(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
-    let settings = &scenario.settings;
+async fn check_inboxes(scenario: &Spec, target: &Target) -> Result<(), LiveError> {
+    let settings = &scenario.config;
     if target.connector().inbox_prefix().contains('.')
         && let Some(index) = settings
             .publishers
@@ -174,7 +173,7 @@ async fn check_inboxes(scenario: &Scenario, target: &Target) -> Result<(), LiveE
 }
 
 /// Checks the first and last subject of every publisher.
-async fn check_subjects(settings: &Settings, target: &Target) -> Result<(), LiveError> {
+async fn check_subjects(settings: &Config, target: &Target) -> Result<(), LiveError> {
     let permissions = target.connection().permissions().await;
     let mut publishers = 0..;
     for (index, group) in settings.publishers.iter().enumerate() {
@@ -211,7 +210,7 @@ async fn check_subjects(settings: &Settings, target: &Target) -> Result<(), Live
 }
 
 /// Consumers whose acks are denied would stop after their first batch.
-async fn check_consumer_acks(settings: &Settings, target: &Target) -> Result<(), LiveError> {
+async fn check_consumer_acks(settings: &Config, target: &Target) -> Result<(), LiveError> {
     if settings
         .consumers
         .iter()
@@ -246,7 +245,7 @@ async fn trial(target: &Target, frames: &str) -> Option<String> {
     tokio::time::timeout(TRIAL_TIMEOUT, exchange).await.ok()?
 }
 
-fn refuse(scenario: &Scenario, message: String) -> LiveError {
+fn refuse(scenario: &Spec, message: String) -> LiveError {
     LiveError::Scenario {
         file: scenario.file.clone(),
         message,

@@ -26,7 +26,7 @@ pub(super) async fn sample_until_drained(
     all: &[Consumer],
     recorder: &RefCell<ConsumerRecorder>,
 ) {
-    let group = &context.settings.consumers[index];
+    let group = &context.config.consumers[index];
     let interval = Time::from_nanos(INTERVAL_PER_CONSUMER.as_nanos() as u64 * all.len() as u64);
     // Each consumer, with the last stream sequence that it has to reach.
     let mut consumers: Vec<_> = all
@@ -94,7 +94,7 @@ async fn total_backlog(
 async fn backlog(context: &Context, consumer: &Consumer) -> Result<u64, Option<LiveError>> {
     let info = request(context, &format!("CONSUMER.INFO.{}", consumer.id)).await?;
     let count = |value: &Value| value.as_u64().unwrap_or(0);
-    let in_progress = match context.settings.consumers[consumer.group].ack_policy {
+    let in_progress = match context.config.consumers[consumer.group].ack_policy {
         AckPolicy::None => count(&info["delivered"]["consumer_seq"])
             .saturating_sub(consumer.consumer_sequence.get()),
         _ => count(&info["num_ack_pending"]).saturating_sub(consumer.skipped.get()),

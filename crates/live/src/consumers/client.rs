@@ -48,7 +48,7 @@ impl Client<'_> {
     }
 
     fn group(&self) -> &Consumers {
-        &self.context.settings.consumers[self.consumer.group]
+        &self.context.config.consumers[self.consumer.group]
     }
 
     async fn consume(&self, inbox: &mut Inbox) -> io::Result<Infallible> {
@@ -140,7 +140,7 @@ impl Client<'_> {
         let is_ours = match message.payload.len() < IDENTIFIED_BYTES as usize {
             true => self
                 .context
-                .settings
+                .config
                 .publishers
                 .iter()
                 .any(|group| group.payload.smallest().0 <= message.payload.len() as u64),

@@ -25,7 +25,7 @@ use setup::Consumer;
 use tidegate_core::machine::Time;
 use tidegate_driver::load::PayloadContent;
 use tidegate_observe::measure::{ConsumerRecorder, ConsumerSummary};
-use tidegate_scenario::{Scenario, Settings};
+use tidegate_scenario::{Config, Spec};
 
 /// The share of a core above which the thread may have limited delivery.
 const SATURATED_PERCENT: u64 = 85;
@@ -56,7 +56,7 @@ impl ConsumerLoad {
     /// # Errors
     /// Fails if a consumer is unsafe or refused, or a connection cannot be opened.
     pub(crate) async fn connect(
-        scenario: &Scenario,
+        scenario: &Spec,
         target: &Target,
         temporary: &TemporaryConsumers<'_>,
         content: PayloadContent,
@@ -66,19 +66,20 @@ impl ConsumerLoad {
         let (report, result) = oneshot::channel();
         let consumers = setup::create(scenario, target, temporary).await?;
         if !consumers.is_empty() {
-            let (settings, connector) = (scenario.settings.clone(), target.connector().clone());
+            let (config, connector) = (scenario.config.clone(), target.connector().clone());
             let (ready, is_ready) = oneshot::channel();
-            let work = move || {
-                let runtime = tokio::runtime::Builder::new_current_thread()
-                    .enable_all()
-                    .build()
-                    .ok()?;
-                report
-                    .send(runtime.block_on(run(
-                        settings, connector, content, consumers, ready, received,
-                    ))?)
-                    .ok()
-            };
+            let work =
+                move || {
+                    let runtime = tokio::runtime::Builder::new_current_thread()
+                        .enable_all()
+                        .build()
+                        .ok()?;
+                    report
+                        .send(runtime.block_on(run(
+                            config, connector, content, consumers, ready, received,
+                        ))?)
+                        .ok()
+                };
             std::thread::Builder::new()
                 .name("consumers".to_owned())
                 .spawn(work)
@@ -122,7 +123,7 @@ impl ConsumerLoad {
 
 /// What the clients and the sampler share.
 struct Context {
-    settings: Settings,
+    config: Config,
     connector: Connector,
     control: Connection,
     content: PayloadContent,
@@ -134,7 +135,7 @@ struct Context {
 
 /// The body of the thread. Returns `None` if the run never started.
 async fn run(
-    settings: Settings,
+    config: Config,
     connector: Connector,
     content: PayloadContent,
     consumers: Vec<Consumer>,
@@ -147,7 +148,7 @@ async fn run(
             .flat_map(|consumer| std::iter::repeat_n(consumer, consumer.clients))
     };
     // Numbered after the publishers, so that a fault on one publisher's link affects no consumer.
-    let routes = (settings.publisher_count() as u32..)
+    let routes = (config.publisher_count() as u32..)
         .map(Route::Client)
         .take(clients().count());
     let connecting = async {
@@ -165,9 +166,9 @@ async fn run(
     let Command::Start(clock) = commands.recv().await? else {
         return None;
     };
-    let recorders = recorders(&settings);
+    let recorders = recorders(&config);
     let context = &Context {
-        settings,
+        config,
         connector,
         control,
         content,
@@ -216,26 +217,26 @@ async fn run(
             .map(|recorder| recorder.into_inner().finish(load_end))
             .collect(),
         notes: notes(
-            &context.settings,
+            &context.config,
             spent.cpu_ns * 100 / spent.publishing_ns.max(1),
         ),
     })
 }
 
-fn recorders(settings: &Settings) -> Vec<RefCell<ConsumerRecorder>> {
-    let warm_up = settings.warm_up.known().unwrap_or(Time::ZERO);
-    let load_start = settings
+fn recorders(config: &Config) -> Vec<RefCell<ConsumerRecorder>> {
+    let warm_up = config.warm_up.known().unwrap_or(Time::ZERO);
+    let load_start = config
         .publishers
         .iter()
         .map(|group| group.start)
         .min()
         .unwrap_or_default();
-    let groups = settings.consumers.iter();
+    let groups = config.consumers.iter();
     groups
         .map(|group| {
             ConsumerRecorder::new(
                 &group.name,
-                group.clients(settings.stream.count),
+                group.clients(config.stream.count),
                 group.start.max(load_start).0,
                 warm_up,
             )
@@ -244,10 +245,10 @@ fn recorders(settings: &Settings) -> Vec<RefCell<ConsumerRecorder>> {
         .collect()
 }
 
-fn notes(settings: &Settings, cpu_percent: u64) -> Vec<String> {
+fn notes(config: &Config, cpu_percent: u64) -> Vec<String> {
     let mut notes = Vec::new();
     let min = PayloadContent::TIMESTAMPED_BYTES;
-    if settings
+    if config
         .publishers
         .iter()
         .any(|group| group.payload.smallest().0 < min)

@@ -10,7 +10,7 @@ use crate::error::LiveError;
 use crate::streams::target::{Target, TargetStream};
 use crate::streams::temporary::{CONCURRENT_CALLS, TemporaryConsumers};
 use tidegate_core::machine::Time;
-use tidegate_scenario::{AckPolicy, Consumers, IDENTIFIED, Scenario, Settings};
+use tidegate_scenario::{AckPolicy, Config, Consumers, IDENTIFIED, Spec};
 
 /// If tidegate is killed, the server deletes a consumer after its longest planned pause plus this time.
 const INACTIVE_MARGIN: Time = Time::from_secs(300);
@@ -39,11 +39,11 @@ pub(super) struct Consumer {
 
 /// Creates the consumers of all groups, in group order.
 pub(super) async fn create(
-    scenario: &Scenario,
+    scenario: &Spec,
     target: &Target,
     temporary: &TemporaryConsumers<'_>,
 ) -> Result<Vec<Consumer>, LiveError> {
-    let settings = &scenario.settings;
+    let settings = &scenario.config;
     let streams = target.streams();
     // Clients with the same key share a consumer.
     let mut planned = BTreeMap::new();
@@ -118,7 +118,7 @@ pub(super) async fn create(
 }
 
 /// Why this group cannot consume from this stream, if it cannot.
-fn conflict(settings: &Settings, group: &Consumers, stream: &TargetStream) -> Option<&'static str> {
+fn conflict(settings: &Config, group: &Consumers, stream: &TargetStream) -> Option<&'static str> {
     let has_short_payloads = settings
         .publishers
         .iter()

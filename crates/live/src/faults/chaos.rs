@@ -26,7 +26,7 @@ use tidegate_driver::fault::{
 };
 use tidegate_model::event::Event;
 use tidegate_model::server::disturb::{NodeFault, Routes};
-use tidegate_scenario::Setup;
+use tidegate_scenario::{Config, FaultAction};
 
 /// The maximum wait for the servers to recover after publishing.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -52,7 +52,7 @@ pub(crate) struct Chaos<'a, 'o> {
     frozen: RefCell<Vec<bool>>,
     /// Whether each server is in lame duck mode.
     draining: RefCell<Vec<bool>>,
-    setup: Setup<'a>,
+    config: &'a Config,
     notes: RefCell<Vec<String>>,
     /// Whether a process or route fault was injected.
     needs_recovery: Cell<bool>,
@@ -61,18 +61,18 @@ pub(crate) struct Chaos<'a, 'o> {
 impl<'a, 'o> Chaos<'a, 'o> {
     /// Prepares to inject the faults of `setup` into `cluster`, emitting events to `world`.
     pub(crate) fn new(
-        setup: Setup<'a>,
+        config: &'a Config,
         cluster: &'a Cluster<'a>,
         world: &'a LiveWorld<'o>,
     ) -> Self {
         let servers = cluster.own().map_or(0, LocalServers::count);
         Self {
-            schedule: RefCell::new(FaultSchedule::new(Faults::new(&setup.faults, 0).timed())),
+            schedule: RefCell::new(FaultSchedule::new(Faults::new(&config.faults, 0).timed())),
             cluster,
             world,
             frozen: RefCell::new(vec![false; servers]),
             draining: RefCell::new(vec![false; servers]),
-            setup,
+            config,
             notes: RefCell::new(cluster.key().into_iter().collect()),
             needs_recovery: Cell::new(false),
         }
@@ -282,11 +282,7 @@ impl<'a, 'o> Chaos<'a, 'o> {
                 self.world.leader_may_be_deposed();
             }
         }
-        let is_lame_duck = self
-            .setup
-            .extensions
-            .lame_duck(timed.fault as usize)
-            .is_some();
+        let is_lame_duck = self.config.faults[timed.fault as usize].action == FaultAction::LameDuck;
         self.draining.borrow_mut()[usize::from(server)] |= is_lame_duck;
         self.signal(server, node, fault, is_lame_duck);
     }

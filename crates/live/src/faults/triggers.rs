@@ -19,7 +19,7 @@ pub(crate) struct SharedTriggers {
 impl SharedTriggers {
     pub(crate) fn new(faults: &[Fault]) -> Self {
         Self {
-            triggers: RefCell::new(Triggers::new(faults)),
+            triggers: RefCell::new(Triggers::of(faults)),
             fired: Notify::new(),
         }
     }

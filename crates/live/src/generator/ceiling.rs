@@ -13,7 +13,7 @@ use tidegate_core::seed::Seed;
 use tidegate_core::units::{Bytes, Span};
 use tidegate_driver::watch::Observers;
 use tidegate_scenario::{
-    Arrival, Moments, PayloadSize, Publishers, Scenario, Settings, WarmUp, WeightedSize,
+    Arrival, Config, Moments, PayloadSize, Publishers, Spec, WarmUp, WeightedSize,
 };
 
 /// Duration of the measurement.
@@ -32,12 +32,12 @@ pub struct Ceilings {
 /// Boxed for the same reason as [`run_sharded`](crate::run_sharded).
 #[inline(never)]
 fn measure_boxed<'a>(
-    settings: &'a Settings,
+    config: &'a Config,
     file: &'a str,
     seed: Seed,
     interrupts: &'a mut Interrupts,
 ) -> LocalBoxFuture<'a, Result<Result<f64, u8>, LiveError>> {
-    Box::pin(measure(settings, file, seed, interrupts))
+    Box::pin(measure(config, file, seed, interrupts))
 }
 
 impl Ceilings {
@@ -49,36 +49,36 @@ impl Ceilings {
     /// Fails if the sink cannot be started or reached, or if a publisher fails.
     pub async fn measure(
         &mut self,
-        scenario: &Scenario,
+        scenario: &Spec,
         seed: Seed,
         interrupts: &mut Interrupts,
     ) -> Result<Result<f64, u8>, LiveError> {
-        let settings = without_pacing(&scenario.settings);
+        let config = without_pacing(&scenario.config);
         let mut known = self.known.iter();
-        if let Some((_, ceiling)) = known.find(|(fleet, _)| *fleet == settings.publishers) {
+        if let Some((_, ceiling)) = known.find(|(fleet, _)| *fleet == config.publishers) {
             return Ok(Ok(*ceiling));
         }
-        let measured = measure_boxed(&settings, &scenario.file, seed, interrupts).await?;
+        let measured = measure_boxed(&config, &scenario.file, seed, interrupts).await?;
         if let Ok(ceiling) = measured {
-            self.known.push((settings.publishers, ceiling));
+            self.known.push((config.publishers, ceiling));
         }
         Ok(measured)
     }
 }
 
 async fn measure(
-    settings: &Settings,
+    config: &Config,
     file: &str,
     seed: Seed,
     interrupts: &mut Interrupts,
 ) -> Result<Result<f64, u8>, LiveError> {
     let sink = Sink::start()?;
     let connector = Connector::new(&[sink.url()])?;
-    let fleet = Fleet::connect(settings.into(), file, seed, seed.0, &connector).await?;
-    let mut watch = Observers::new(settings, false, None);
+    let fleet = Fleet::connect(config.into(), file, seed, seed.0, &connector).await?;
+    let mut watch = Observers::of(config, false, None);
     let observers: &mut [&mut dyn tidegate_model::event::Observer] = &mut [&mut watch];
-    let world = LiveWorld::new(settings, observers);
-    let published = fleet.run(settings, &world, pending(), interrupts).await;
+    let world = LiveWorld::new(config, observers);
+    let published = fleet.run(config, &world, pending(), interrupts).await;
     if let Ended::Signal(signal) = published.ended {
         return Ok(Err(signal));
     }
@@ -99,14 +99,14 @@ async fn measure(
 }
 
 /// Returns the same publishers with all pacing removed.
-fn without_pacing(settings: &Settings) -> Settings {
-    let mut settings = settings.clone();
-    let all: u64 = settings
+fn without_pacing(config: &Config) -> Config {
+    let mut config = config.clone();
+    let all: u64 = config
         .publishers
         .iter()
         .map(|group| u64::from(group.count))
         .sum();
-    for group in &mut settings.publishers {
+    for group in &mut config.publishers {
         let kept = u64::from(group.count) * MAX_PUBLISHERS / all.max(MAX_PUBLISHERS);
         group.count = u32::try_from(kept.max(1)).unwrap_or(group.count);
         group.arrival = Arrival::Closed;
@@ -128,9 +128,9 @@ fn without_pacing(settings: &Settings) -> Settings {
         group.batches = 0;
         group.ack_timeout = group.ack_timeout.max(Span(TIMEOUT));
     }
-    settings.warm_up = WarmUp::default();
-    settings.time_limit = Span(SPAN);
-    settings
+    config.warm_up = WarmUp::default();
+    config.time_limit = Span(SPAN);
+    config
 }
 
 /// Samples the size column of a replay file. Its range alone would overstate the cost of skewed sizes.
@@ -150,13 +150,13 @@ fn sample_sizes(replay: &Moments) -> Option<PayloadSize> {
 mod tests {
     use super::*;
 
-    fn scenario() -> Scenario {
+    fn scenario() -> Spec {
         let text = "format = 1\nabout = \"Slow.\"\n[[publishers]]\ncount = 2\nflow = 7\n\
                     messages = 50\npayload = \"64B\"\narrival = \"constant\"\nrate_per_second = 1\n\
                     start = \"1m\"\nstop = \"2m\"\n[[publishers]]\nclient = \"jetstream-extra\"\n\
                     messages = 50\ncommit = \"message\"\n[[publishers]]\nclient = \"atomic\"\n\
                     messages = 50\n[stream]\nallow_atomic = true\n";
-        Scenario::parse("slow.toml", text).unwrap()
+        Spec::parse("slow.toml", text).unwrap()
     }
 
     #[tokio::test]
@@ -170,7 +170,7 @@ mod tests {
         };
         let ceiling = measure().await;
         assert!(ceiling.is_finite() && ceiling > 0.0, "{ceiling}");
-        let unpaced = &without_pacing(&scenario.settings).publishers[0];
+        let unpaced = &without_pacing(&scenario.config).publishers[0];
         assert_eq!(
             (unpaced.arrival, unpaced.start.0, unpaced.stop),
             (Arrival::Closed, Time::ZERO, None)
@@ -181,9 +181,9 @@ mod tests {
 
     #[test]
     fn large_fleet_is_sampled() {
-        let mut settings = scenario().settings;
-        settings.publishers[0].count = 10_000;
-        let fleet = without_pacing(&settings).publishers;
+        let mut config = scenario().config;
+        config.publishers[0].count = 10_000;
+        let fleet = without_pacing(&config).publishers;
         assert_eq!((fleet[0].count, fleet[1].count), (255, 1));
         assert_eq!((fleet[0].flow, fleet[0].messages), (7, 50));
     }

@@ -33,7 +33,7 @@ use tidegate_model::nats::Operation;
 use tidegate_observe::measure::{
     CpuUsage, GeneratorStats, LateStarts, LatencyHistogram, latency_histogram,
 };
-use tidegate_scenario::{Arrival, Driver, Settings, Setup};
+use tidegate_scenario::{Arrival, Config, Driver};
 
 /// Maximum concurrent connection attempts.
 const CONNECTING: usize = 32;
@@ -114,8 +114,8 @@ pub(crate) struct LiveWorld<'o> {
 
 impl<'o> LiveWorld<'o> {
     /// Creates the environment for a run and starts its clock.
-    pub(crate) fn new(settings: &Settings, observers: &'o mut [&'o mut dyn Observer]) -> Self {
-        let is_open_loop = settings
+    pub(crate) fn new(config: &Config, observers: &'o mut [&'o mut dyn Observer]) -> Self {
+        let is_open_loop = config
             .publishers
             .iter()
             .any(|group| group.arrival != Arrival::Closed);
@@ -131,7 +131,7 @@ impl<'o> LiveWorld<'o> {
             stopped: Cell::new(None),
             stopping: Notify::new(),
             alarms: Alarms::default(),
-            triggers: SharedTriggers::new(&settings.faults),
+            triggers: SharedTriggers::new(&config.faults),
             relay: Relay::default(),
             on_status: |_| {},
         }
@@ -334,31 +334,31 @@ impl Fleet {
     /// # Errors
     /// Fails if a connection cannot be opened or a header is invalid.
     pub(crate) async fn connect(
-        settings: Setup<'_>,
+        config: &Config,
         file: &str,
         seed: Seed,
         run: u64,
         connector: &Connector,
     ) -> Result<Self, LiveError> {
-        reserve_descriptors(&settings, Shard::ALL, 0, connector)?;
-        Self::connect_shard(settings, file, seed, run, connector, Shard::ALL).await
+        reserve_descriptors(&config, Shard::ALL, 0, connector)?;
+        Self::connect_shard(config, file, seed, run, connector, Shard::ALL).await
     }
 
     /// Like [`Fleet::connect`], for the publishers of one shard, after [`reserve_descriptors`].
     pub(crate) async fn connect_shard(
-        settings: Setup<'_>,
+        config: &Config,
         file: &str,
         seed: Seed,
         run: u64,
         connector: &Connector,
         shard: Shard,
     ) -> Result<Self, LiveError> {
-        let total = settings.connections();
+        let total = config.connections();
         let numbers: Vec<u32> = shard.connections(total).collect();
-        let groups = (0..).zip(&settings.settings.publishers);
+        let groups = (0..).zip(&config.publishers);
         let group_of = groups.flat_map(|(index, group)| (0..group.count).map(move |_| index));
-        let messages = MessagesOfRun::new(settings, run);
-        let raw_connections = RawConnections::of(&settings, total);
+        let messages = MessagesOfRun::new(config, run);
+        let raw_connections = RawConnections::of(&config, total);
         let opened: Vec<_> = stream::iter(shard.connections(total))
             .map(|number| {
                 PublisherConnection::open(connector, number, raw_connections.inbox_id(number, run))
@@ -367,7 +367,7 @@ impl Fleet {
             .try_collect()
             .await?;
         let (connections, drivers): (Vec<_>, Vec<_>) = opened.into_iter().unzip();
-        let members = Plan::all(settings, seed)
+        let members = Plan::all(config, seed)
             .zip(group_of)
             .zip((0..total as u32).cycle())
             .filter_map(|(member, number)| {
@@ -396,7 +396,7 @@ impl Fleet {
             used_fallback: raw_connections.is_incomplete(&numbers, &drivers),
             drivers: drivers.into_iter().flatten().collect(),
             _connections: connections,
-            time_limit: settings.time_limit.0,
+            time_limit: config.time_limit.0,
         })
     }
 
@@ -404,12 +404,12 @@ impl Fleet {
     /// second signal skips the wait for open batches.
     pub(crate) async fn run(
         self,
-        settings: &Settings,
+        config: &Config,
         world: &LiveWorld<'_>,
         lost: impl Future<Output = LiveError>,
         interrupts: &mut Interrupts,
     ) -> Published {
-        let mut losses = vec![Losses::default(); settings.publisher_count() as usize];
+        let mut losses = vec![Losses::default(); config.publisher_count() as usize];
         for member in &self.members {
             losses[member.plan.publisher().0 as usize] = member.losses.clone();
         }
@@ -417,18 +417,18 @@ impl Fleet {
         let idle = self
             .members
             .iter()
-            .map(|member| settings.publishers[member.group].start.0)
+            .map(|member| config.publishers[member.group].start.0)
             .min();
         let mut runners: Vec<_> = self
             .members
             .into_iter()
             .map(|member| {
-                let group = &settings.publishers[member.group];
+                let group = &config.publishers[member.group];
                 let publisher = member.plan.publisher();
-                let mut settings = publisher_settings(group);
-                settings.profile.ping_while_opening &= member.early_pings;
+                let mut config = publisher_settings(group);
+                config.profile.ping_while_opening &= member.early_pings;
                 let (plan, maker) = (member.plan, member.maker);
-                let runner = Runner::new(world, member.transport, settings, plan, maker);
+                let runner = Runner::new(world, member.transport, config, plan, maker);
                 (publisher, &group.name, runner)
             })
             .collect();
@@ -486,10 +486,10 @@ impl Fleet {
 struct RawConnections(Vec<bool>);
 
 impl RawConnections {
-    fn of(settings: &Settings, connections: u64) -> Self {
-        let live = settings.live.clone().unwrap_or_default();
+    fn of(config: &Config, connections: u64) -> Self {
+        let live = config.live.clone().unwrap_or_default();
         let mut own = vec![live.driver == Driver::Own; connections as usize];
-        let groups = settings.publishers.iter();
+        let groups = config.publishers.iter();
         let codes = groups
             .flat_map(|group| std::iter::repeat_n(ClientCode::of(group), group.count as usize));
         for (publisher, code) in codes.enumerate() {
@@ -578,16 +578,15 @@ pub(crate) fn announce_grace(world: &LiveWorld<'_>) {
 
 /// Makes room for the connections of `shard`, the consumers, and the runtimes of additional `threads`.
 pub(crate) fn reserve_descriptors(
-    settings: &Settings,
+    config: &Config,
     shard: Shard,
     threads: u32,
     connector: &Connector,
 ) -> Result<(), LiveError> {
     const PER_RUNTIME: u64 = 4;
-    let connections = shard.connections(settings.connections()).len() as u64;
+    let connections = shard.connections(config.connections()).len() as u64;
     // A consumer may also hold a timer.
-    let others =
-        2 * settings.consumer_connections() + PER_RUNTIME * connections.min(threads.into());
+    let others = 2 * config.consumer_connections() + PER_RUNTIME * connections.min(threads.into());
     raise_descriptor_limit(connections + others, connector.descriptors())
 }
 
@@ -621,7 +620,7 @@ mod tests {
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
     use super::*;
-    use tidegate_scenario::Scenario;
+    use tidegate_scenario::Spec;
 
     const HEADER: &str = "format = 1\nabout = \"Fleet.\"\n[[publishers]]\n";
 
@@ -641,21 +640,21 @@ mod tests {
 
     /// Publishes to `url` until the scenario or `stop` ends, and returns the payload sizes.
     async fn publish(
-        scenario: &Scenario,
+        scenario: &Spec,
         url: String,
         stop: impl Future<Output = LiveError>,
     ) -> Vec<u32> {
-        let settings = &scenario.settings;
+        let config = &scenario.config;
         let connector = Connector::new(&[url]).unwrap();
-        let fleet = Fleet::connect(settings.into(), "", Seed(1), 1, &connector)
+        let fleet = Fleet::connect(config.into(), "", Seed(1), 1, &connector)
             .await
             .unwrap();
         let mut interrupts = Interrupts::from_channel(tokio::sync::broadcast::channel(1).1);
         let mut sizes = Sizes(Vec::new());
         {
             let observers: &mut [&mut dyn Observer] = &mut [&mut sizes];
-            let world = LiveWorld::new(settings, observers);
-            let run = fleet.run(settings, &world, stop, &mut interrupts);
+            let world = LiveWorld::new(config, observers);
+            let run = fleet.run(config, &world, stop, &mut interrupts);
             tokio::time::timeout(Duration::from_secs(120), run)
                 .await
                 .unwrap();
@@ -686,7 +685,7 @@ mod tests {
         });
         let text =
             format!("{HEADER}payload = \"0B\"\nack_timeout = \"1h\"\nping_interval = \"2ms\"\n");
-        let scenario = Scenario::parse("pings.toml", &text).unwrap();
+        let scenario = Spec::parse("pings.toml", &text).unwrap();
         assert_eq!(
             publish(&scenario, url, async { server.await.unwrap() }).await,
             [0]
@@ -701,7 +700,7 @@ mod tests {
         let file = folder.path().join("replay.toml");
         let text = "[[publishers]]\narrival = \"replay\"\ntimestamps = \"log.csv\"\nack_timeout = \"1h\"\n";
         std::fs::write(&file, text).unwrap();
-        let scenario = Scenario::read(file.to_str().unwrap()).unwrap();
+        let scenario = Spec::read(file.to_str().unwrap()).unwrap();
         let sink = crate::generator::sink::Sink::start().unwrap();
         let sizes = publish(&scenario, sink.url(), std::future::pending()).await;
         assert_eq!(sizes, [100, 3_000, 17]);

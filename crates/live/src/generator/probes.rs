@@ -19,7 +19,7 @@ use tidegate_core::machine::Time;
 use tidegate_driver::client::ClientContext;
 use tidegate_driver::load::{Prober, Timed};
 use tidegate_model::event::Event;
-use tidegate_scenario::{Scenario, Settings};
+use tidegate_scenario::{Config, Spec};
 
 /// The connected probes of a run.
 pub(crate) struct Probes {
@@ -42,12 +42,12 @@ impl Probes {
     ///
     /// # Errors
     /// Fails if a connection cannot be opened or the stream already exists.
-    pub(crate) async fn connect(scenario: &Scenario, target: &Target) -> Result<Self, LiveError> {
-        let settings = &scenario.settings;
-        let other = settings.other_stream();
-        let thread = match settings.probes.len() {
+    pub(crate) async fn connect(scenario: &Spec, target: &Target) -> Result<Self, LiveError> {
+        let config = &scenario.config;
+        let other = config.other_stream();
+        let thread = match config.probes.len() {
             0 => None,
-            _ => Some(Thread::start(settings.clone(), target.connector().clone()).await?),
+            _ => Some(Thread::start(config.clone(), target.connector().clone()).await?),
         };
         // Create the stream last, so that earlier failures need no cleanup.
         if let Some(name) = &other {
@@ -150,7 +150,7 @@ async fn make(target: &Target, name: &str) -> Result<(), LiveError> {
 }
 
 impl Thread {
-    async fn start(settings: Settings, connector: Connector) -> Result<Self, LiveError> {
+    async fn start(config: Config, connector: Connector) -> Result<Self, LiveError> {
         let (begin, begun) = oneshot::channel();
         let (publishing, published) = oneshot::channel::<()>();
         let (sender, events) = mpsc::unbounded_channel();
@@ -163,7 +163,7 @@ impl Thread {
             runtime.block_on(async {
                 // Kept so that they learn of servers that join.
                 let mut connections = Vec::new();
-                let probers = prepare(&settings, &connector, &mut connections).await;
+                let probers = prepare(&config, &connector, &mut connections).await;
                 let (probers, problem) = match probers {
                     Ok(probers) => (probers, Ok(())),
                     Err(problem) => (Vec::new(), Err(problem)),
@@ -204,15 +204,15 @@ impl Thread {
 }
 
 async fn prepare(
-    settings: &Settings,
+    config: &Config,
     connector: &Connector,
     connections: &mut Vec<Connection>,
 ) -> Result<Vec<Prober>, LiveError> {
-    let mut probers = Vec::with_capacity(settings.probes.len());
-    for id in 0..settings.probes.len() as u32 {
+    let mut probers = Vec::with_capacity(config.probes.len());
+    for id in 0..config.probes.len() as u32 {
         let connection = connector.connect().await?;
         connections.push(connection.clone());
-        let prober = Prober::prepare(connection.client, &connection.api_prefix, settings, id).await;
+        let prober = Prober::prepare(connection.client, &connection.api_prefix, config, id).await;
         probers.push(prober.map_err(|reason| LiveError::Unreachable {
             servers: connector.shown().to_owned(),
             reason: format!("probe {id}: {reason}"),

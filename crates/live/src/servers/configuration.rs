@@ -3,35 +3,32 @@
 use serde_json::{Value, json};
 
 use tidegate_core::machine::Time;
-use tidegate_scenario::{DiskSettings, SECRET_PREFIX, ServerSettings, Settings, Setup, SyncPolicy};
+use tidegate_scenario::{Config, DiskSettings, Fault, SECRET_PREFIX, ServerSettings, SyncPolicy};
 
 /// Returns local server configuration for the
 /// [`SETTINGS_OF_REAL_SERVERS`](tidegate_scenario::SETTINGS_OF_REAL_SERVERS) that differ from their
 /// defaults. It may be empty.
-pub fn configuration(settings: &Settings) -> String {
-    render(&options(settings.into()))
+pub fn configuration(config: &Config) -> String {
+    render(&options(config))
 }
 
 /// The server options that a scenario asks for. Its own keys take precedence over `server.extra`.
-pub(super) fn options(setup: Setup<'_>) -> Value {
-    let server = setup.server.clone().unwrap_or_default();
-    let disk = setup.disk.clone().unwrap_or_default();
+pub(super) fn options(config: &Config) -> Value {
+    let server = config.server.clone().unwrap_or_default();
+    let disk = config.disk.clone().unwrap_or_default();
     let defaults = keyed(&ServerSettings::default(), &DiskSettings::default());
     let changed = keyed(&server, &disk).into_iter();
     let mut keys: Vec<_> = changed.filter(|key| !defaults.contains(key)).collect();
     keys.extend(
-        setup
+        config
             .local_max_payload()
             .map(|limit| ("max_payload", json!(limit.0))),
     );
-    if let Some(timing) =
-        (0..setup.faults.len()).find_map(|fault| setup.extensions.lame_duck(fault))
-    {
+    if let Some(timing) = config.faults.iter().find_map(Fault::lame_duck) {
         keys.push(("lame_duck_grace_period", duration(timing.grace)));
         keys.push(("lame_duck_duration", duration(timing.duration)));
     }
-    let extra = setup.extensions.server.as_ref();
-    let mut options = extra.map_or_else(|| json!({}), |server| server.extra.clone().into());
+    let mut options = Value::from(config.server_options().cloned().unwrap_or_default());
     for (path, value) in keys {
         let nested = path
             .rsplit('.')
@@ -141,11 +138,11 @@ fn is_name(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_scenario::{SETTINGS_OF_REAL_SERVERS, Scenario};
+    use tidegate_scenario::{SETTINGS_OF_REAL_SERVERS, Spec};
 
     fn with(sections: &str) -> String {
         let text = format!("format = 1\nabout = \"x\"\n[[publishers]]\n{sections}");
-        render(&options(Scenario::parse("x.toml", &text).unwrap().setup()))
+        render(&options(&Spec::parse("x.toml", &text).unwrap().config))
     }
 
     #[test]

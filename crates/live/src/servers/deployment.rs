@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::servers::affinity::{Pinned, available_cores};
 use crate::servers::configuration::{merge, options};
 use tidegate_core::machine::Time;
-use tidegate_scenario::{ClusterSettings, Node, Scenario};
+use tidegate_scenario::{ClusterSettings, Node, Spec};
 
 /// The most replicas that a stream can have.
 const MAX_REPLICAS: usize = 5;
@@ -41,17 +41,17 @@ impl Deployment {
     }
 
     /// The scenario's cluster on `count` servers, as far as this machine can provide it.
-    pub fn of(scenario: &Scenario, count: u8) -> Self {
+    pub fn of(scenario: &Spec, count: u8) -> Self {
         Self::on_cores(scenario, count, &available_cores())
     }
 
-    fn on_cores(scenario: &Scenario, count: u8, available: &[usize]) -> Self {
-        let setup = scenario.setup();
+    fn on_cores(scenario: &Spec, count: u8, available: &[usize]) -> Self {
+        let config = &scenario.config;
         let mut deployment = Self {
-            options: options(setup),
+            options: options(config),
             ..Self::plain(count.into())
         };
-        let Some(mut cluster) = setup.cluster().cloned() else {
+        let Some(mut cluster) = config.cluster.as_ref().cloned() else {
             return deployment;
         };
         cluster.nodes = Some(count);
@@ -62,7 +62,7 @@ impl Deployment {
         deployment.delays = (zones > 1 || scenario.is_explicit("cluster.rtt")).then(|| {
             [cluster.rtt, cluster.zone_rtt].map(|rtt| Time::from_nanos(rtt.0.as_nanos() / 2))
         });
-        deployment.spreads_replicas = zones > 1 && zones >= setup.stream.replicas.into();
+        deployment.spreads_replicas = zones > 1 && zones >= config.stream.replicas.into();
         deployment.tls = cluster.tls;
         deployment.cores = assign_cores(&cluster, &nodes, available);
         deployment
@@ -153,7 +153,7 @@ mod tests {
 
     fn deploy(cluster: &str, count: u8) -> Deployment {
         let text = format!("stream.replicas = 3\n[[publishers]]\n[cluster]\n{cluster}");
-        let scenario = Scenario::parse("x.toml", &text).unwrap();
+        let scenario = Spec::parse("x.toml", &text).unwrap();
         Deployment::on_cores(&scenario, count, &[0, 1, 2, 3, 4, 5, 8])
     }
 

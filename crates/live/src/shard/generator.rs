@@ -10,7 +10,7 @@ use super::{Command, Feed, LoadJob, Relay, Shard, ShardResult, Sharding, Shards,
 use crate::generator::fleet::{Ended, Fleet, LiveWorld, Published, announce_grace};
 use crate::{Clock, History, Interrupts, LiveError, RunOptions, Target};
 use tidegate_observe::measure::CpuUsage;
-use tidegate_scenario::{Scenario, Trigger};
+use tidegate_scenario::{Spec, Trigger};
 
 /// How long an aborted run waits for the results of its shards.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,20 +26,20 @@ pub(crate) enum Generator {
 impl Generator {
     /// Connects all publishers. `run` identifies the run in payloads.
     pub(crate) async fn connect(
-        scenario: &Scenario,
+        scenario: &Spec,
         target: &Target,
         run: u64,
         options: &RunOptions<'_>,
         sharding: &Sharding,
     ) -> Result<Self, LiveError> {
-        let Scenario { settings, file, .. } = scenario;
+        let Spec { config, file, .. } = scenario;
         let refuse = |message| LiveError::Scenario {
             file: file.clone(),
             message,
         };
-        let (connections, meter) = (settings.connections(), sharding.meter.as_ref());
+        let (connections, meter) = (config.connections(), sharding.meter.as_ref());
         let is_shared = |threads: NonZero<u32>| threads.get() > 1 && connections > 1;
-        let counting = settings
+        let counting = config
             .faults
             .iter()
             .position(|fault| fault.refused || fault.after.is_some_and(Trigger::is_of_publisher));
@@ -66,7 +66,7 @@ impl Generator {
                 (options.say)(&format!(
                     "using {connections} of {} workers, one per connection; {} to use all",
                     workers.count(),
-                    if connections < settings.publisher_count() {
+                    if connections < config.publisher_count() {
                         "raise live.connections"
                     } else {
                         "add publishers"
@@ -91,7 +91,7 @@ impl Generator {
         let is_busy = sharding.is_soak || sharding.watcher.is_some();
         if counting.is_some() || !(is_shared(threads) || is_busy) {
             let fleet = Fleet::connect(
-                scenario.setup(),
+                &scenario.config,
                 file,
                 options.seed,
                 run,
@@ -134,7 +134,7 @@ impl Generator {
     /// See [`Fleet::run`]. What shards measured is left to [`Generator::collect`].
     pub(crate) async fn run(
         &mut self,
-        scenario: &Scenario,
+        scenario: &Spec,
         world: &LiveWorld<'_>,
         lost: impl Future<Output = LiveError>,
         interrupts: &mut Interrupts,
@@ -142,7 +142,7 @@ impl Generator {
         let shards = match self {
             Self::Inline(fleet) => {
                 let fleet = fleet.take().expect("a generator runs once");
-                return fleet.run(&scenario.settings, world, lost, interrupts).await;
+                return fleet.run(&scenario.config, world, lost, interrupts).await;
             }
             Self::Sharded(shards) => shards,
         };

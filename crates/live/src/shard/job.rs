@@ -11,7 +11,7 @@ use crate::progress::Meter;
 use crate::streams::ownership;
 use crate::{Connection, Connector, LiveError};
 use tidegate_core::seed::Seed;
-use tidegate_scenario::{PortableScenario, RunsIn, Settings};
+use tidegate_scenario::{Config, PortableScenario, RunsIn, Spec};
 
 /// One worker's share of a live run. It names no server and carries no credentials.
 #[derive(Serialize, Deserialize)]
@@ -38,9 +38,9 @@ impl LoadJob {
         threads: Option<NonZero<u32>>,
         meter: &Meter,
     ) -> Result<Shards, LiveError> {
-        let scenario = self.scenario.restore(RunsIn::Live).map_err(refused)?;
+        let scenario = Spec::from_portable(self.scenario, RunsIn::Live).map_err(refused)?;
         let connector = target.renewed();
-        check_streams(&scenario.settings, &self.stream_created, &connector).await?;
+        check_streams(&scenario.config, &self.stream_created, &connector).await?;
         let threads = threads
             .or(self.threads)
             .unwrap_or_else(|| default_threads(0));
@@ -61,14 +61,14 @@ impl LoadJob {
 
 /// Checks that every message will go to a stream that the coordinator has prepared.
 async fn check_streams(
-    settings: &Settings,
+    config: &Config,
     created: &Value,
     connector: &Connector,
 ) -> Result<(), LiveError> {
     let connection = connector.connect().await?;
-    let leaves_streams = settings.publishers.iter().any(|group| group.outside_stream);
+    let leaves_streams = config.publishers.iter().any(|group| group.outside_stream);
     let mut configs = Vec::new();
-    for (number, stream) in (0..).zip(settings.streams_of_run()) {
+    for (number, stream) in (0..).zip(config.streams_of_run()) {
         let info = stream_info(&connection, &stream.name).await?;
         if info.is_null() || (number == 0 && info["created"] != *created) {
             return Err(refused(format!(
@@ -79,7 +79,7 @@ async fn check_streams(
         }
         let filters = info["config"]["subjects"].as_array().into_iter().flatten();
         let filters: Vec<_> = filters.filter_map(Value::as_str).collect();
-        if leaves_streams || settings.misplaced_subject(number, &filters).is_some() {
+        if leaves_streams || config.misplaced_subject(number, &filters).is_some() {
             return Err(refused(format!(
                 "it publishes outside stream {}; run it without workers",
                 stream.name
@@ -89,7 +89,7 @@ async fn check_streams(
     }
     // The worker has its own inbox prefix, and may be connected to another domain.
     let configs: Vec<_> = configs.iter().collect();
-    let conflict = ownership::conflict(settings, &configs, connector, &connection).await;
+    let conflict = ownership::conflict(config, &configs, connector, &connection).await;
     conflict.map_or(Ok(()), |why| Err(refused(why)))
 }
 

@@ -20,14 +20,14 @@ use tidegate_core::seed::Seed;
 use tidegate_driver::client::ClientContext as _;
 use tidegate_driver::watch::Observers;
 use tidegate_model::event::{Event, Observer};
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 /// Time for every thread to wake up before the start.
 const START_NOTICE: Duration = Duration::from_millis(5);
 
 /// What the threads of a run have in common.
 pub(super) struct Load {
-    pub(super) scenario: Scenario,
+    pub(super) scenario: Spec,
     pub(super) seed: Seed,
     pub(super) run: u64,
     pub(super) reporting: Reporting,
@@ -42,15 +42,10 @@ impl Load {
         threads: NonZero<u32>,
         meter: Option<&Meter>,
     ) -> Result<Shards, LiveError> {
-        reserve_descriptors(
-            &self.scenario.settings,
-            shard,
-            threads.get(),
-            &self.connector,
-        )?;
+        reserve_descriptors(&self.scenario.config, shard, threads.get(), &self.connector)?;
         let (load, mut shards) = (Arc::new(self), Shards::new(|_| {}));
         let failed = |error| LiveError::system("cannot start a generator thread", error);
-        for shard in shard.split(threads, load.scenario.settings.connections()) {
+        for shard in shard.split(threads, load.scenario.config.connections()) {
             let (load, link) = (Arc::clone(&load), shards.link(meter));
             let work = move || match tokio::runtime::Builder::new_current_thread()
                 .enable_all()
@@ -78,9 +73,9 @@ impl Load {
     }
 
     async fn publish(&self, shard: Shard, link: &mut Link) -> Result<ShardResult, LiveError> {
-        let Scenario { settings, file, .. } = &self.scenario;
+        let Spec { config, file, .. } = &self.scenario;
         let fleet = Fleet::connect_shard(
-            self.scenario.setup(),
+            &self.scenario.config,
             file,
             self.seed,
             self.run,
@@ -89,10 +84,10 @@ impl Load {
         )
         .await?;
         let mut meter = link.meter.take();
-        let observers = Observers::new(settings, false, meter.as_mut().map(|meter| meter as _));
+        let observers = Observers::of(config, false, meter.as_mut().map(|meter| meter as _));
         let (observers, floor) = (
             RefCell::new(observers),
-            soak::floor_recorder(settings).map(RefCell::new),
+            soak::floor_recorder(config).map(RefCell::new),
         );
         let floor_until = |end| floor.as_ref().map(|floor| floor.borrow().until(end));
         let snapshot = |at, is_final| Snapshot {
@@ -111,7 +106,7 @@ impl Load {
             );
             let mut all: Vec<&mut dyn Observer> = vec![&mut shared];
             all.extend(floor.as_mut().map(|floor| floor as &mut dyn Observer));
-            let world = LiveWorld::new(settings, &mut all).on_clock(clock);
+            let world = LiveWorld::new(config, &mut all).on_clock(clock);
             let (stop, stops) = broadcast::channel(1);
             clock.started().await;
             let aborted = async {
@@ -123,7 +118,7 @@ impl Load {
             };
             let published = fleet
                 .run(
-                    settings,
+                    config,
                     &world,
                     aborted,
                     &mut Interrupts::from_channel(stops),

@@ -7,7 +7,7 @@ use crate::connection::preflight::largest_message;
 use crate::streams::guard::{fastest_rate, largest_load_of};
 use tidegate_core::units::Span;
 use tidegate_driver::load::PROBE_PAYLOAD_BYTES;
-use tidegate_scenario::{Arrival, ClientKind, Publishers, Settings};
+use tidegate_scenario::{Arrival, ClientKind, Config, Publishers};
 
 /// What a store adds to the subject, headers and payload (`memStoreMsgSize` and `fileStoreMsgSize` in nats-server).
 const MEMORY_OVERHEAD: u64 = 16;
@@ -39,12 +39,7 @@ pub(super) struct Demand {
 
 impl Demand {
     /// The demand on the stream with this `index` and server `config`.
-    pub(super) fn of(
-        settings: &Settings,
-        index: usize,
-        stream: &Footprint,
-        config: &Value,
-    ) -> Self {
+    pub(super) fn of(settings: &Config, index: usize, stream: &Footprint, config: &Value) -> Self {
         let limit = |name: &str| {
             let limit = config[name].as_f64().filter(|limit| *limit > 0.0);
             limit.unwrap_or(f64::INFINITY)
@@ -114,7 +109,7 @@ impl Demand {
 }
 
 /// The groups that publish to the stream with this `index`, and how many of their publishers do.
-fn publishers_of(settings: &Settings, index: usize) -> Vec<(&Publishers, f64)> {
+fn publishers_of(settings: &Config, index: usize) -> Vec<(&Publishers, f64)> {
     let streams = u64::from(settings.stream.count);
     // Publishers are assigned to streams round-robin.
     let among_first = |publishers: u64| publishers.saturating_sub(index as u64).div_ceil(streams);
@@ -130,7 +125,7 @@ fn publishers_of(settings: &Settings, index: usize) -> Vec<(&Publishers, f64)> {
     groups
 }
 
-fn longest_subject(settings: &Settings, group: &Publishers) -> u64 {
+fn longest_subject(settings: &Config, group: &Publishers) -> u64 {
     let last_publisher = settings.publisher_count().saturating_sub(1) as u32;
     let template = group.subject_template(last_publisher, settings.stream.count);
     template.name(group.subjects.saturating_sub(1)).len() as u64
@@ -174,14 +169,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use tidegate_scenario::Scenario;
+    use tidegate_scenario::Spec;
 
     /// The demand of two publishers whose messages take 1,000 bytes in a memory store.
     fn demand(group: &str, stream: &str) -> Demand {
         let text = format!(
             "[stream]\nstorage = 'memory'\n{stream}\n[[publishers]]\ncount = 2\npayload = '974B'\n{group}"
         );
-        let settings = Scenario::parse("x.toml", &text).unwrap().settings;
+        let settings = Spec::parse("x.toml", &text).unwrap().config;
         let config = settings.stream.server_config();
         let stream = Footprint::from_info(&json!({ "config": config }));
         Demand::of(&settings, 0, &stream, &config)

@@ -11,13 +11,13 @@ use serde_json::json;
 use crate::connection::connect::Connection;
 use pool::{Footprint, Pool};
 use source::Survey;
-use tidegate_scenario::{Settings, StreamSettings};
+use tidegate_scenario::{Config, StreamSettings};
 pub(crate) use watch::StorageWatch;
 
 /// The largest `max_bytes` that all of `streams`, which do not exist yet, could reserve and fill, if a limit is known.
 pub(crate) async fn room_per_stream(
     connection: &Connection,
-    settings: &Settings,
+    config: &Config,
     streams: &[StreamSettings],
 ) -> Option<u64> {
     let footprint = |stream: &StreamSettings| Footprint {
@@ -25,13 +25,13 @@ pub(crate) async fn room_per_stream(
         ..Footprint::from_info(&json!({ "config": stream.server_config() }))
     };
     let own: Vec<_> = streams.iter().map(footprint).collect();
-    let survey = Survey::take(connection, monitors(settings), &own).await;
+    let survey = Survey::take(connection, monitors(config), &own).await;
     let room = |pool: &Pool| pool.free().min(pool.unreserved()) / pool.total(&own, |_| 1.0);
     survey.pools(&own).iter().map(|it| room(it) as u64).min()
 }
 
-fn monitors(settings: &Settings) -> &[String] {
-    settings.live.as_ref().map_or(&[], |live| &live.monitor)
+fn monitors(config: &Config) -> &[String] {
+    config.live.as_ref().map_or(&[], |live| &live.monitor)
 }
 
 fn size(bytes: f64) -> String {

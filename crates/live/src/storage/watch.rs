@@ -17,7 +17,7 @@ use super::{monitors, size};
 use crate::error::LiveError;
 use crate::streams::target::Target;
 use crate::streams::temporary::CONCURRENT_CALLS;
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 /// The part of the storage that is free at the start and that a run leaves to others. It is larger if the test
 /// messages stay afterwards.
@@ -82,12 +82,12 @@ impl<'a> StorageWatch<'a> {
     /// # Errors
     /// Refuses a load that does not fit, or that could not be stopped in time.
     pub(crate) async fn prepare(
-        scenario: &'a Scenario,
+        scenario: &'a Spec,
         target: &'a Target,
         has_workers: bool,
     ) -> Result<Self, LiveError> {
         let mut watch = Self::survey(scenario, target, has_workers).await;
-        let live = scenario.settings.live.as_ref();
+        let live = scenario.config.live.as_ref();
         if live.is_some_and(|live| live.allow_destructive) {
             let risk = watch
                 .gauges()
@@ -150,18 +150,18 @@ impl<'a> StorageWatch<'a> {
         self.until_low().await
     }
 
-    async fn survey(scenario: &'a Scenario, target: &'a Target, has_workers: bool) -> Self {
-        let (settings, mut watch) = (&scenario.settings, Self::idle(target));
+    async fn survey(scenario: &'a Spec, target: &'a Target, has_workers: bool) -> Self {
+        let (config, mut watch) = (&scenario.config, Self::idle(target));
         for (index, stream) in target.streams().iter().enumerate() {
             let footprint = Footprint::from_info(&json!({
                 "config": stream.config, "state": stream.state, "cluster": stream.cluster,
             }));
-            let demand = Demand::of(settings, index, &footprint, &stream.config);
+            let demand = Demand::of(config, index, &footprint, &stream.config);
             watch.demands.push(demand);
             watch.streams.get_mut().push(footprint);
         }
         let own = watch.streams.borrow().clone();
-        let survey = Survey::take(target.connection(), monitors(settings), &own).await;
+        let survey = Survey::take(target.connection(), monitors(config), &own).await;
         let pools = survey.pools(&own);
         watch.notes = survey.failures;
         watch.notes.extend(unwatched_servers(&pools, &own));

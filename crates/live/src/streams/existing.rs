@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::error::{LiveError, clean};
 use crate::streams::target::{Target, TargetStream};
 use tidegate_model::nats::subject;
-use tidegate_scenario::{Scenario, StreamImport, StreamSettings};
+use tidegate_scenario::{Spec, StreamImport, StreamSettings};
 
 /// Compares the `required` settings, or all that are `wanted`, with those `found`.
 pub(crate) fn compare(
@@ -57,8 +57,8 @@ fn show(config: &Value, setting: &str) -> String {
 
 /// Checks that each existing stream captures the messages meant for it. They might otherwise reach another
 /// stream, which the guard has not inspected.
-pub(crate) fn check_subjects(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
-    let settings = &scenario.settings;
+pub(crate) fn check_subjects(scenario: &Spec, target: &Target) -> Result<(), LiveError> {
+    let settings = &scenario.config;
     for (number, stream) in (0..)
         .zip(target.streams())
         .filter(|(_, stream)| !stream.created)

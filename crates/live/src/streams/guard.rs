@@ -7,9 +7,7 @@ use crate::streams::target::{Target, TargetStream};
 use tidegate_core::units::Span;
 use tidegate_driver::load::PROBE_PAYLOAD_BYTES;
 use tidegate_model::nats::header::{ROLLUP, SCHEDULE, SCHEDULE_NEXT};
-use tidegate_scenario::{
-    Arrival, Probe, ProbeOperation, Publishers, Scenario, Settings, StreamSettings,
-};
+use tidegate_scenario::{Arrival, Config, Probe, ProbeOperation, Publishers, Spec, StreamSettings};
 
 /// Headers that remove other messages. A schedule replaces earlier messages on its subject, or ends
 /// another schedule.
@@ -51,7 +49,7 @@ impl Removal {
     }
 
     /// If `settings` could remove messages, returns the responsible key and an explanation.
-    fn by(self, settings: &Settings) -> Option<(String, String)> {
+    fn by(self, settings: &Config) -> Option<(String, String)> {
         if let Some(limit) = self.limit {
             let how = "discards its oldest messages at this limit".to_owned();
             return Some((format!("stream.{limit}"), how));
@@ -78,8 +76,8 @@ impl Removal {
 ///
 /// # Errors
 /// Fails if it might not and `allow_destructive` is unset.
-pub(crate) fn check_non_destructive(scenario: &Scenario, target: &Target) -> Result<(), LiveError> {
-    let settings = &scenario.settings;
+pub(crate) fn check_non_destructive(scenario: &Spec, target: &Target) -> Result<(), LiveError> {
+    let settings = &scenario.config;
     let live = settings.live.as_ref();
     if live.is_some_and(|live| live.allow_destructive) {
         return Ok(());
@@ -117,7 +115,7 @@ pub(crate) fn check_non_destructive(scenario: &Scenario, target: &Target) -> Res
 
 /// If `settings` could fill an existing stream that then rejects the application's messages, returns the limit's
 /// key and an explanation. Test messages stay, so a run may take only half of the room that is left.
-fn filling(stream: &TargetStream, settings: &Settings) -> Option<(String, String)> {
+fn filling(stream: &TargetStream, settings: &Config) -> Option<(String, String)> {
     if stream.created || stream.config["discard"] != "new" {
         return None;
     }
@@ -149,7 +147,7 @@ fn filling(stream: &TargetStream, settings: &Settings) -> Option<(String, String
 }
 
 /// An upper estimate of the messages and bytes that one stream receives, if the settings bound them.
-pub(crate) fn largest_load(settings: &Settings) -> Option<(f64, f64)> {
+pub(crate) fn largest_load(settings: &Config) -> Option<(f64, f64)> {
     largest_load_of(settings, |group| {
         group.largest_message().0 + group.subject.len() as u64 + OVERHEAD_BYTES
     })
@@ -157,7 +155,7 @@ pub(crate) fn largest_load(settings: &Settings) -> Option<(f64, f64)> {
 
 /// Like [`largest_load`], given the most bytes that a message of each group takes in the stream.
 pub(crate) fn largest_load_of(
-    settings: &Settings,
+    settings: &Config,
     stored_size: impl Fn(&Publishers) -> u64,
 ) -> Option<(f64, f64)> {
     let seconds = |span: Span| span.0.as_nanos() as f64 / 1e9;
@@ -209,9 +207,9 @@ mod tests {
 
     use super::*;
 
-    fn settings(group: &str) -> Settings {
+    fn settings(group: &str) -> Config {
         let text = format!("format = 1\nabout = \"x\"\n[[publishers]]\n{group}");
-        Scenario::parse("x.toml", &text).unwrap().settings
+        Spec::parse("x.toml", &text).unwrap().config
     }
 
     fn key(group: &str, config: &Value, messages: u64) -> Option<String> {

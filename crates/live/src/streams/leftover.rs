@@ -8,14 +8,10 @@ use crate::error::LiveError;
 use crate::verification::readback::{Origin, UntaggedPublishers, Verifier, until_quiet};
 use crate::verification::reading::{Reading, Stored};
 use tidegate_driver::load::PayloadContent;
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 /// Whether a study created `stream`, its run has disconnected, and every message in it is provably that run's.
-pub(super) async fn is_leftover(
-    target: &Target,
-    stream: &TargetStream,
-    scenario: &Scenario,
-) -> bool {
+pub(super) async fn is_leftover(target: &Target, stream: &TargetStream, scenario: &Spec) -> bool {
     let (metadata, connection) = (&stream.config["metadata"], target.connection());
     let inboxes = format!("{}.", target.connector().inbox_prefix());
     let is_inbox = |owner: &&str| {
@@ -37,8 +33,8 @@ pub(super) async fn is_leftover(
     let temporary = TemporaryConsumers::new(connection, run_id(owner, u64::MAX));
     let verifier = Verifier {
         target,
-        settings: &scenario.settings,
-        content: PayloadContent::for_scenario(scenario.setup(), run),
+        config: &scenario.config,
+        content: PayloadContent::of(&scenario.config, run),
         temporary: &temporary,
     };
     let no_shorts = UntaggedPublishers::default();

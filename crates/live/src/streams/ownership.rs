@@ -12,7 +12,7 @@ use crate::connection::access::API;
 use crate::connection::connect::{Connection, Connector};
 use crate::error::{LiveError, clean};
 use tidegate_model::nats::subject;
-use tidegate_scenario::{AckPolicy, Publishers, Settings};
+use tidegate_scenario::{AckPolicy, Config, Publishers};
 
 /// A group with more subjects than this is judged by its wildcard filter alone.
 const MAX_ENUMERATED: u64 = 100_000;
@@ -38,7 +38,7 @@ struct Claim<'a> {
 /// Explains how the run would put messages into a stream that is not meant for them, if it would. `streams` are
 /// the configurations of the run's streams, as the server reports them.
 pub(crate) async fn conflict(
-    settings: &Settings,
+    settings: &Config,
     streams: &[&Value],
     connector: &Connector,
     connection: &Connection,
@@ -74,7 +74,7 @@ pub(crate) async fn conflict(
     None
 }
 
-fn claims<'a>(settings: &'a Settings, streams: &[&'a Value], inbox_prefix: &str) -> Vec<Claim<'a>> {
+fn claims<'a>(settings: &'a Config, streams: &[&'a Value], inbox_prefix: &str) -> Vec<Claim<'a>> {
     let mut claims = Vec::new();
     let mut add = |user, filter| claims.push(Claim { user, filter });
     let mut first = 0;
@@ -197,7 +197,7 @@ impl Api<'_> {
     async fn owner(
         &self,
         claim: &Claim<'_>,
-        settings: &Settings,
+        settings: &Config,
         own: &[&Value],
         is_required: bool,
     ) -> Result<Option<String>, LiveError> {

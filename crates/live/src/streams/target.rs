@@ -19,7 +19,7 @@ use crate::streams::guard::Removal;
 use crate::streams::leftover::is_leftover;
 use tidegate_core::units::Bytes;
 use tidegate_model::nats::error_code::ErrorCode;
-use tidegate_scenario::{Scenario, StreamSettings};
+use tidegate_scenario::{Spec, StreamSettings};
 
 /// Timeout for a pending stream creation or deletion after a signal.
 const GRACE: Duration = Duration::from_secs(5);
@@ -184,7 +184,7 @@ impl Target {
         connector: Connector,
         streams: &[StreamSettings],
         required: Option<Vec<String>>,
-        study: Option<&Scenario>,
+        study: Option<&Spec>,
         soak: Option<Bounding<'_>>,
         interrupts: &mut Interrupts,
     ) -> Result<Result<Self, u8>, LiveError> {
@@ -255,7 +255,7 @@ impl Target {
     async fn remove_leftovers(
         &self,
         streams: &[StreamSettings],
-        scenario: &Scenario,
+        scenario: &Spec,
     ) -> Result<(), LiveError> {
         for StreamSettings { name, .. } in streams {
             let (subject, nothing) = (format!("STREAM.INFO.{name}"), json!({}));

@@ -20,7 +20,7 @@ use tidegate_driver::load::{IDENTIFIED_BYTES, Identity, PayloadContent, prepared
 use tidegate_model::event::Event;
 use tidegate_model::nats::header::{MESSAGE_ID, ROLLUP, SCHEDULE, SCHEDULE_NEXT, TTL};
 use tidegate_model::nats::{BatchSequence, StreamSequence};
-use tidegate_scenario::{Publishers, Settings};
+use tidegate_scenario::{Config, Publishers};
 
 /// Messages in flight may be stored after publishers stop. Streams are polled until they have not grown
 /// for this long, at most `ROUNDS` times.
@@ -34,7 +34,7 @@ const CLOCK_SKEW: Time = Time::from_secs(60);
 /// Inspects the streams of one run.
 pub(crate) struct Verifier<'a> {
     pub(crate) target: &'a Target,
-    pub(crate) settings: &'a Settings,
+    pub(crate) config: &'a Config,
     pub(crate) content: PayloadContent,
     pub(crate) temporary: &'a TemporaryConsumers<'a>,
 }
@@ -51,23 +51,22 @@ pub(crate) enum Origin {
 impl Verifier<'_> {
     /// The terms on which a [`Follower`](super::follower::Follower) judges the run.
     pub(crate) fn following_rules(&self) -> (UntaggedPublishers, LossRules) {
-        let (settings, shorts) = (self.settings, self.untagged_publishers());
+        let (config, shorts) = (self.config, self.untagged_publishers());
         let mut streams = self.target.streams().iter();
         // Eviction can overtake the reader anywhere, not only at the start.
-        let evicts =
-            streams.any(|it| drops(settings, it, settings.time_limit.0) != Eviction::Nothing);
+        let evicts = streams.any(|it| drops(config, it, config.time_limit.0) != Eviction::Nothing);
         let drops = match evicts {
             true => Eviction::Any,
             false => Eviction::Nothing,
         };
-        let rules = loss_rules(settings, drops, shorts.publishers.clone());
+        let rules = loss_rules(config, drops, shorts.publishers.clone());
         (shorts, rules)
     }
 
     fn untagged_publishers(&self) -> UntaggedPublishers {
-        let (settings, mut streams) = (self.settings, self.target.streams().iter());
+        let (config, mut streams) = (self.config, self.target.streams().iter());
         let is_transformed = streams.any(|stream| stream.config["subject_transform"].is_object());
-        UntaggedPublishers::new(&settings.publishers, settings.stream.count, is_transformed)
+        UntaggedPublishers::new(&config.publishers, config.stream.count, is_transformed)
     }
 
     #[inline]
@@ -76,7 +75,7 @@ impl Verifier<'_> {
             let subject = String::from_utf8_lossy(message.subject);
             let is_short = message.payload.len() < IDENTIFIED_BYTES as usize;
             return match shorts.subjects.get(&*shorts.key(&subject)) {
-                _ if self.settings.is_of_probe(&subject) => Origin::Probe,
+                _ if self.config.is_of_probe(&subject) => Origin::Probe,
                 Some(bucket) if is_short => Origin::Short(*bucket),
                 _ => Origin::Foreign,
             };
@@ -129,7 +128,7 @@ impl Verifier<'_> {
         probed: Option<u64>,
         may_read: bool,
     ) {
-        let terms = loss_rules(self.settings, Eviction::Nothing, BTreeMap::new());
+        let terms = loss_rules(self.config, Eviction::Nothing, BTreeMap::new());
         let streams = self.target.streams();
         // The least and the most that this run has stored in each stream.
         let mut own = vec![(0, 0); streams.len()];
@@ -170,7 +169,7 @@ impl Verifier<'_> {
         probed: Option<u64>,
         emit: impl Fn(Event),
     ) -> Result<ReadBack, LiveError> {
-        let (target, settings) = (self.target, self.settings);
+        let (target, config) = (self.target, self.config);
         let streams = || target.streams().iter();
         let shorts = self.untagged_publishers();
         let mut reader = Reader::default();
@@ -200,9 +199,9 @@ impl Verifier<'_> {
             .map(|end| end.read_to - end.stream.last_sequence)
             .sum();
         let drops = streams()
-            .map(|stream| drops(settings, stream, world.now()))
+            .map(|stream| drops(config, stream, world.now()))
             .max();
-        let terms = loss_rules(settings, drops.unwrap_or_default(), shorts.publishers);
+        let terms = loss_rules(config, drops.unwrap_or_default(), shorts.publishers);
         let mut result = reader.finish(&world.history(), &terms, between, probed);
         // Other clients may be writing to an existing stream.
         result.complete = is_stable && (target.created() || result.foreign == 0);
@@ -385,9 +384,9 @@ impl UntaggedPublishers {
 }
 
 /// Collects the settings that explain missing messages. `buckets` covers publishers with short payloads.
-fn loss_rules(settings: &Settings, drops: Eviction, buckets: BTreeMap<u32, u32>) -> LossRules {
+fn loss_rules(config: &Config, drops: Eviction, buckets: BTreeMap<u32, u32>) -> LossRules {
     let mut end = 0;
-    let groups = settings.publishers.iter().map(|group| {
+    let groups = config.publishers.iter().map(|group| {
         end += group.count;
         let rules = group.headers.iter();
         let ids = rules.filter(|rule| rule.name == MESSAGE_ID);
@@ -407,7 +406,7 @@ fn loss_rules(settings: &Settings, drops: Eviction, buckets: BTreeMap<u32, u32>)
 }
 
 /// What the stream may have removed in the time `elapsed` since the run started.
-fn drops(settings: &Settings, stream: &TargetStream, elapsed: Time) -> Eviction {
+fn drops(config: &Config, stream: &TargetStream, elapsed: Time) -> Eviction {
     let drops_old = stream.config["discard"] != "new";
     let of_a_subject = stream.limit("max_msgs_per_subject").is_some()
         && stream.config["discard_new_per_subject"] != true;
@@ -418,7 +417,7 @@ fn drops(settings: &Settings, stream: &TargetStream, elapsed: Time) -> Eviction 
         .limit("max_age")
         .is_some_and(|age| age < (elapsed + CLOCK_SKEW).as_nanos());
     let overtakes = expires || (is_limited && !stream.created);
-    let mut rules = settings.publishers.iter().flat_map(|group| &group.headers);
+    let mut rules = config.publishers.iter().flat_map(|group| &group.headers);
     let removing = [ROLLUP, TTL, SCHEDULE, SCHEDULE_NEXT];
     let removes = rules.any(|rule| removing.contains(&rule.name.as_str()));
     if of_a_subject || removes || overtakes || stream.removes_consumed() {
@@ -434,7 +433,7 @@ fn drops(settings: &Settings, stream: &TargetStream, elapsed: Time) -> Eviction 
 mod tests {
     use super::*;
     use tidegate_core::units::Bytes;
-    use tidegate_scenario::{PayloadSize, Scenario};
+    use tidegate_scenario::{PayloadSize, Spec};
 
     /// Returns whether the stream settled and after how many polls, given which polls find messages.
     async fn settle(finding: impl Fn(u32) -> bool) -> (bool, u32) {
@@ -479,7 +478,7 @@ mod tests {
     fn derives_allowed_loss_from_scenario() {
         let drops_of = |text: &str| {
             let text = format!("format = 1\nabout = \"test\"\n{text}");
-            let settings = Scenario::parse("test.toml", &text).unwrap().settings;
+            let config = Spec::parse("test.toml", &text).unwrap().config;
             let stream = TargetStream {
                 leader: None,
                 cluster: serde_json::Value::Null,
@@ -487,10 +486,10 @@ mod tests {
                 created: true,
                 last_sequence: 0,
                 removal: Default::default(),
-                config: settings.stream.server_config(),
+                config: config.stream.server_config(),
                 state: serde_json::Value::Null,
             };
-            drops(&settings, &stream, Time::from_secs(5))
+            drops(&config, &stream, Time::from_secs(5))
         };
         let publishers = "[[publishers]]\n";
         assert_eq!(drops_of(publishers), Eviction::Nothing);

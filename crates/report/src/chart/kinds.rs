@@ -443,7 +443,7 @@ pub(super) fn over_time(
         ),
         x_label: "Elapsed time".to_owned(),
         x: Axis::time(result.series.end_ns.max(result.duration_ns)),
-        marks: marks::of(result),
+        marks: marks::of(result, &result.scenario_faults()),
         panels,
     }
 }

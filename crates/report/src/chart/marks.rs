@@ -5,20 +5,15 @@ use super::canvas::Paint;
 use crate::RunResult;
 use crate::fault_activity::{ActiveFault, active_faults};
 use crate::text::{printable, shortened};
-use tidegate_scenario::{Extensions, Fault, FaultAction, FrameKind};
+use tidegate_scenario::{Fault, FaultAction, FrameKind};
 
 /// Above this many events of one kind, neighbouring events are merged into bands.
 const MAX_INSTANTS: usize = 24;
 /// Above this many leader changes, labels that name the leader could not be matched with their lines.
 const MAX_NAMED_LEADERS: usize = 10;
 
-/// The marks of a run.
-pub(super) fn of(result: &RunResult) -> Vec<Mark> {
-    with_extensions(result, &Extensions::default())
-}
-
-/// Like [`of`], with the names of the faults that only `extensions` describe.
-pub(super) fn with_extensions(result: &RunResult, extensions: &Extensions) -> Vec<Mark> {
+/// The marks of a run whose scenario has these faults.
+pub(super) fn of(result: &RunResult, faults: &[Fault]) -> Vec<Mark> {
     let mut marks = Vec::new();
     let (warm_up, label) = match (result.config.warm_up.known(), &result.window.warm_up) {
         (Some(known), _) => (known.as_nanos(), "warm-up"),
@@ -33,15 +28,15 @@ pub(super) fn with_extensions(result: &RunResult, extensions: &Extensions) -> Ve
             paint: Paint::Grey,
         });
     }
-    marks.extend(events(result, extensions));
+    marks.extend(events(result, faults));
     marks
 }
 
 /// The faults, leader changes and stalls of a run.
-fn events(result: &RunResult, extensions: &Extensions) -> Vec<Mark> {
-    let faults = active_faults(result).into_iter();
+fn events(result: &RunResult, faults: &[Fault]) -> Vec<Mark> {
+    let faults = active_faults(result, faults).into_iter();
     let mut marks: Vec<Mark> = faults
-        .flat_map(|fault| fault_marks(&fault, extensions, result.duration_ns))
+        .flat_map(|fault| fault_marks(&fault, result.duration_ns))
         .collect();
     let is_crowded = result.leader_changes.len() > MAX_NAMED_LEADERS;
     for change in &result.leader_changes {
@@ -63,14 +58,21 @@ fn events(result: &RunResult, extensions: &Extensions) -> Vec<Mark> {
     marks
 }
 
+/// One of the runs that share a time axis.
+pub(super) struct MarkedRun<'a> {
+    pub(super) result: &'a RunResult,
+    pub(super) faults: &'a [Fault],
+    pub(super) paint: Paint,
+}
+
 /// The marks of several runs on a shared axis that ends at `end`. An event common to all runs is marked once;
 /// any other event takes the colour of its run.
-pub(super) fn shared_marks(runs: &[(&RunResult, Paint)], end: u64) -> Vec<Mark> {
+pub(super) fn shared_marks(runs: &[MarkedRun<'_>], end: u64) -> Vec<Mark> {
     // Events within 1 % of the axis look simultaneous.
     let near = end as f64 / 100.0;
     let mut each: Vec<Vec<Mark>> = runs
         .iter()
-        .map(|(run, _)| events(run, &Extensions::default()))
+        .map(|run| events(run.result, run.faults))
         .collect();
     let mut marks = Vec::new();
     if let Some((first, others)) = each.split_first_mut() {
@@ -87,9 +89,9 @@ pub(super) fn shared_marks(runs: &[(&RunResult, Paint)], end: u64) -> Vec<Mark> 
             false
         });
     }
-    for (of_run, (_, paint)) in each.into_iter().zip(runs) {
+    for (of_run, run) in each.into_iter().zip(runs) {
         let own = of_run.into_iter().map(|mark| Mark {
-            paint: *paint,
+            paint: run.paint,
             ..mark
         });
         marks.extend(own);
@@ -108,8 +110,8 @@ fn is_equivalent(one: &Mark, other: &Mark, near: f64) -> bool {
     one.label == other.label && is_near(one.from, other.from) && ends
 }
 
-fn fault_marks(fault: &ActiveFault<'_>, extensions: &Extensions, end: u64) -> Vec<Mark> {
-    let name = name_of(fault.fault, fault.number as usize, extensions);
+fn fault_marks(fault: &ActiveFault<'_>, end: u64) -> Vec<Mark> {
+    let name = name_of(fault.fault);
     let band = fault.span.map(|(from, until)| Mark {
         from: from as f64,
         until: Some(until as f64),
@@ -153,11 +155,8 @@ fn instant(at: u64, label: &str, paint: Paint) -> Mark {
     }
 }
 
-/// A short label for the fault with this index in its scenario.
-pub(crate) fn name_of(fault: &Fault, index: usize, extensions: &Extensions) -> String {
-    if extensions.lame_duck(index).is_some() {
-        return "lame duck".to_owned();
-    }
+/// A short label for a fault.
+pub(crate) fn name_of(fault: &Fault) -> String {
     let action = match fault.action {
         FaultAction::Drop if fault.refused => "refuse",
         FaultAction::Drop => "drop",
@@ -169,6 +168,7 @@ pub(crate) fn name_of(fault: &Fault, index: usize, extensions: &Extensions) -> S
         FaultAction::Limit => "limited link",
         FaultAction::Kill => "server killed",
         FaultAction::Restart => "server restarted",
+        FaultAction::LameDuck => "lame duck",
         FaultAction::RollingRestart => "rolling restart",
         FaultAction::PowerLoss => "power loss",
         FaultAction::Freeze => "server frozen",
@@ -227,7 +227,7 @@ mod tests {
         let labels = |changes: usize| {
             let mut result = with_leaders(&vec![1_000; changes]);
             result.leader_changes[1].leader = Some("n1".to_owned());
-            Vec::from_iter(of(&result).into_iter().map(|mark| mark.label))
+            Vec::from_iter(of(&result, &[]).into_iter().map(|mark| mark.label))
         };
         assert_eq!(labels(2), ["no leader", "leader: n1"]);
         assert_eq!(labels(40)[..2], ["", "new leader"]);
@@ -237,7 +237,12 @@ mod tests {
     #[test]
     fn shared_marks_are_drawn_once() {
         let (one, other) = (with_leaders(&[1_000, 5_000]), with_leaders(&[1_050, 7_000]));
-        let sides = [(&one, Paint::Blue), (&other, Paint::Orange)];
+        let marked = |result, paint| MarkedRun {
+            result,
+            faults: &[],
+            paint,
+        };
+        let sides = [marked(&one, Paint::Blue), marked(&other, Paint::Orange)];
         let marks = shared_marks(&sides, 10_000_000_000);
         let drawn: Vec<_> = marks.iter().map(|mark| (mark.from, mark.paint)).collect();
         let expected = [

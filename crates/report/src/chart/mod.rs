@@ -27,6 +27,7 @@ pub use heat_map::HeatMap;
 pub use kinds::{flow, gaps, latency_curve, latency_over_time, throughput};
 pub(super) use marks::name_of as fault_name;
 pub use output::ChartError;
+pub(crate) use overlay::overlays_with_faults;
 pub use overlay::{MOST_SIDES, overlays};
 pub use plot::{Caption, Plot, Scale, Unit};
 pub use servers::servers;
@@ -145,8 +146,9 @@ pub fn all(result: &RunResult) -> Vec<Chart> {
 /// and utilisation.
 pub(crate) fn of_report(report: &RunReport) -> Vec<Chart> {
     let mut charts = all(report);
+    let faults = report.full_config().faults;
     for chart in charts.iter_mut().filter(|chart| !chart.marks.is_empty()) {
-        chart.marks = marks::with_extensions(report, &report.details.extensions);
+        chart.marks = marks::of(report, &faults);
     }
     if let Some(floor) = &report.details.throughput_floor
         && let Some(chart) = charts.iter_mut().find(|chart| chart.name == "throughput")

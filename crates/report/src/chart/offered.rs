@@ -1,7 +1,8 @@
 //! The offered rate of open-loop load over time. Results store only the total, so it is derived from the scenario.
 
 use tidegate_core::units::Span;
-use tidegate_scenario::{Arrival, Publishers};
+use tidegate_scenario::Arrival;
+use tidegate_scenario::facade::Publishers;
 
 use super::lines::{Points, rates_of};
 use crate::{RunResult, Warning};

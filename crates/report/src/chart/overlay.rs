@@ -8,6 +8,7 @@ use super::sparse::Cadence;
 use super::{Chart, Panel, Shape, marks, offered};
 use crate::text::{duration, printable, shortened_front};
 use crate::{RunResult, Side};
+use tidegate_scenario::Fault;
 
 /// A colour for each side, the baseline first.
 const PAINTS: [Paint; 6] = [
@@ -27,7 +28,20 @@ const SMOOTHED_BUCKETS: u64 = 10;
 
 /// All comparison charts, for up to [`MOST_SIDES`] sides.
 pub fn overlays(sides: &[&Side]) -> Vec<Chart> {
-    vec![throughput(sides), latency(sides), latency_over_time(sides)]
+    let first_runs = sides.iter().map(|side| side.runs.first());
+    let faults: Vec<_> = first_runs
+        .map(|run| run.map(RunResult::scenario_faults).unwrap_or_default())
+        .collect();
+    overlays_with_faults(sides, &faults)
+}
+
+/// Like [`overlays`], given the faults of each side's first run.
+pub(crate) fn overlays_with_faults(sides: &[&Side], faults: &[Vec<Fault>]) -> Vec<Chart> {
+    vec![
+        with_marks(throughput(sides), sides, faults),
+        latency(sides),
+        with_marks(latency_over_time(sides), sides, faults),
+    ]
 }
 
 fn throughput(sides: &[&Side]) -> Chart {
@@ -56,7 +70,7 @@ fn throughput(sides: &[&Side]) -> Chart {
         )
     }));
     panel.layers.extend(peak);
-    over_time(sides, "compare-throughput", "Throughput", panel)
+    frame(sides, "compare-throughput", "Throughput", panel)
 }
 
 fn latency_over_time(sides: &[&Side]) -> Chart {
@@ -75,7 +89,7 @@ fn latency_over_time(sides: &[&Side]) -> Chart {
         lines,
     );
     let title = format!("{} over time", latency.title());
-    over_time(sides, "compare-latency-over-time", &title, panel)
+    frame(sides, "compare-latency-over-time", &title, panel)
 }
 
 fn latency(sides: &[&Side]) -> Chart {
@@ -153,11 +167,17 @@ fn name(side: &Side) -> String {
     shortened_front(&printable(&side.name), 40).into_owned()
 }
 
-/// A time chart with the event marks of all sides.
-fn over_time(sides: &[&Side], name: &'static str, title: &str, panel: Panel) -> Chart {
-    let mut chart = frame(sides, name, title, panel);
-    let firsts = sides.iter().zip(PAINTS);
-    let firsts = firsts.filter_map(|(side, paint)| Some((side.runs.first()?, paint)));
+/// Adds the event marks of all sides to a time chart.
+fn with_marks(mut chart: Chart, sides: &[&Side], faults: &[Vec<Fault>]) -> Chart {
+    let firsts = sides.iter().zip(faults).zip(PAINTS);
+    let firsts = firsts.filter_map(|((side, faults), paint)| {
+        let result = side.runs.first()?;
+        Some(marks::MarkedRun {
+            result,
+            faults,
+            paint,
+        })
+    });
     chart.marks = marks::shared_marks(&firsts.collect::<Vec<_>>(), end(sides));
     if !chart.marks.is_empty() && sides.iter().any(|side| side.runs.len() > 1) {
         let note = "; faults and leader changes are from the first run of each side";

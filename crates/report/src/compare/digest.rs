@@ -7,7 +7,8 @@ use tidegate_observe::measure::{LatencyHistogram, latency_histogram};
 use super::{AnyMetric, Side, SideSummary};
 use crate::set::{SetWarning, merge, tally};
 use crate::{RunReport, RunResult, World};
-use tidegate_scenario::Extensions;
+use tidegate_scenario::Config;
+use tidegate_scenario::facade::Convert as _;
 
 /// The number of runs that are kept whole, for charts.
 const SAMPLE_RUNS: usize = 50;
@@ -17,8 +18,8 @@ const SAMPLE_RUNS: usize = 50;
 pub struct SideDigest {
     pub(super) summary: SideSummary,
     pub(super) sample: Vec<RunResult>,
-    /// The first run's scenario keys beyond its `config`.
-    pub(super) extensions: Extensions,
+    /// Every scenario key of the first run.
+    pub(super) config: Option<Config>,
     values: BTreeMap<AnyMetric, Vec<f64>>,
     pub(super) ack_latency: LatencyHistogram,
     pub(super) response_time: LatencyHistogram,
@@ -42,7 +43,7 @@ impl SideDigest {
                 warnings: Vec::new(),
             },
             sample: Vec::new(),
-            extensions: Extensions::default(),
+            config: None,
             values: BTreeMap::new(),
             ack_latency: latency_histogram(),
             response_time: latency_histogram(),
@@ -62,14 +63,13 @@ impl SideDigest {
 
     /// Adds a run with its details.
     pub fn add_report(&mut self, run: &RunReport) {
-        if self.sample.is_empty() {
-            self.extensions.clone_from(&run.details.extensions);
-        }
+        self.config.get_or_insert_with(|| run.full_config());
         self.add(run);
     }
 
     /// Adds a run.
     pub fn add(&mut self, run: &RunResult) {
+        self.config.get_or_insert_with(|| run.config.convert());
         if self.sample.len() < SAMPLE_RUNS {
             self.sample.push(run.clone());
         }

@@ -2,7 +2,9 @@
 
 use serde::Serialize;
 
-use super::{AnyMetric, Candidate, Comparison, Finding, Metric, Row, Side, SideSummary};
+use super::{
+    AnyMetric, Candidate, Comparison, Finding, Metric, Row, Side, SideDigest, SideSummary,
+};
 use crate::chart::{self, Caption, Chart, ChartError, Plot, Scale, Unit};
 use crate::document::{Banner, Block, Document, Line, Table, Text, Tone};
 use crate::text::percent;
@@ -38,6 +40,27 @@ pub fn comparison_document<M: Copy + Into<AnyMetric> + Serialize>(
     sides: &[&Side],
 ) -> Document {
     let overlays = sides.first().map(|_| chart::overlays(sides));
+    full(comparison, describe, overlays.unwrap_or_default())
+}
+
+/// Like [`comparison_document`], for the samples of digests, which know every key of their scenarios.
+pub fn digests_document<M: Copy + Into<AnyMetric> + Serialize>(
+    comparison: &Comparison<M>,
+    digests: Vec<SideDigest>,
+) -> Document {
+    let configs = digests.iter().map(|digest| digest.config.as_ref());
+    let faults: Vec<_> = configs
+        .map(|config| {
+            config
+                .map(|config| config.faults.clone())
+                .unwrap_or_default()
+        })
+        .collect();
+    let samples: Vec<Side> = digests.into_iter().map(SideDigest::into_sample).collect();
+    let sides: Vec<&Side> = samples.iter().collect();
+    let overlays = sides
+        .first()
+        .map(|_| chart::overlays_with_faults(&sides, &faults));
     full(comparison, describe, overlays.unwrap_or_default())
 }
 

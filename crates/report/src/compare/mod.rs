@@ -17,7 +17,7 @@ mod study;
 
 pub use any_metric::AnyMetric;
 pub use digest::SideDigest;
-pub use document::{comparison_document, comparison_page, comparison_table};
+pub use document::{comparison_document, comparison_page, comparison_table, digests_document};
 pub use metric::Metric;
 pub use outcome::{Basis, Candidate, Comparison, Finding, Row, SideSummary};
 pub use study::{PointMetric, StudyResult};

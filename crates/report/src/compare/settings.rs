@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use tidegate_scenario::Setup;
 
 use super::SideDigest;
 
@@ -25,8 +24,7 @@ pub(super) fn differing_settings(baseline: &SideDigest, candidate: &SideDigest) 
     }
     let (mut before, mut after) = (BTreeMap::new(), BTreeMap::new());
     for (side, leaves) in [(baseline, &mut before), (candidate, &mut after)] {
-        let setup = Setup::new(&side.sample[0].config, &side.extensions);
-        gather_leaves(&setup.to_document(), "", leaves);
+        gather_leaves(&side.config.as_ref()?.to_document(), "", leaves);
         // As in the config hash, a calibration counts through its values, not through its path.
         leaves.remove("calibration");
     }

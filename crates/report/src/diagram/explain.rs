@@ -1,5 +1,6 @@
 //! Builds the sequence diagram of a stall or violation from the events of its batch.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::text::duration;
@@ -10,7 +11,7 @@ use tidegate_model::event::{DropCause, Event, Observer};
 use tidegate_model::nats::{BatchSequence, Operation};
 use tidegate_model::raft::RaftEvent;
 use tidegate_observe::judge::cause;
-use tidegate_scenario::{Fault, FaultAction, Settings};
+use tidegate_scenario::{Config, Fault, FaultAction};
 
 /// The number of rows in a finished diagram.
 const ROWS: usize = 32;
@@ -23,7 +24,7 @@ const PUBLISHER: usize = 0;
 ///
 /// Arrows are drawn at the time of sending, between the publisher and the latest stream leader.
 pub struct Explainer<'s> {
-    faults: &'s [Fault],
+    faults: Cow<'s, [Fault]>,
     publisher: Option<u32>,
     batch: Option<u32>,
     until: Time,
@@ -88,8 +89,25 @@ impl Kind {
 impl<'s> Explainer<'s> {
     /// Explains the first violation, or else the first stall, preferring the causes that the scenario
     /// expects and stalls that are not outages. Returns `None` if there is no finding.
-    pub fn new(settings: &'s Settings, violations: &[Violation], stalls: &[Stall]) -> Option<Self> {
-        let is_other = |cause| !settings.expect.causes.contains(cause);
+    pub fn of(config: &'s Config, violations: &[Violation], stalls: &[Stall]) -> Option<Self> {
+        let faults = Cow::Borrowed(config.faults.as_slice());
+        Self::with_faults(
+            faults,
+            config.stream.replicas,
+            &config.expect.causes,
+            violations,
+            stalls,
+        )
+    }
+
+    pub(crate) fn with_faults(
+        faults: Cow<'s, [Fault]>,
+        replicas: u8,
+        expected_causes: &[String],
+        violations: &[Violation],
+        stalls: &[Stall],
+    ) -> Option<Self> {
+        let is_other = |cause| !expected_causes.contains(cause);
         let (publisher, batch, at_ns, verdict, cause, text) =
             match violations.iter().min_by_key(|found| is_other(&found.cause)) {
                 Some(found) => (
@@ -119,11 +137,11 @@ impl<'s> Explainer<'s> {
             || "publishers".to_owned(),
             |index| format!("publisher {index}"),
         ));
-        for server in 0..settings.stream.replicas {
+        for server in 0..replicas {
             diagram.participant(format!("server {server}"));
         }
         Some(Self {
-            faults: &settings.faults,
+            faults,
             publisher,
             batch,
             until: Time::from_nanos(at_ns),
@@ -286,11 +304,11 @@ impl<'s> Explainer<'s> {
             Event::Fault { fault, server } if self.is_affected_by(fault) => {
                 let column = server.map_or(PUBLISHER, |server| self.server(server));
                 self.fault_columns.insert(fault, column);
-                (column, labels::fault(self.faults, fault))
+                (column, labels::fault(&self.faults, fault))
             }
             Event::Healed { fault } if self.fault_columns.contains_key(&fault) => (
                 self.fault_columns[&fault],
-                labels::fault(self.faults, fault) + " ends",
+                labels::fault(&self.faults, fault) + " ends",
             ),
             // The first election precedes the run and is not a leader change.
             Event::Raft {

@@ -14,15 +14,22 @@ use parquet::file::properties::WriterProperties;
 use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::types::Type;
 
-use super::{RunResult, printable};
+use super::{RunReport, RunResult, printable};
 use table::{Values, columns};
 
 pub use log::latency_log;
 pub use table::Column;
 
-/// A run's time series as CSV.
+impl RunReport {
+    /// The time series as a table for [`csv`] or [`parquet()`].
+    pub fn series_columns(&self) -> Vec<Column> {
+        columns(self, &self.full_config().faults)
+    }
+}
+
+/// A run's time series as CSV. A [`RunResult`] calls lame duck mode a restart; [`RunReport::series_columns`] does not.
 pub fn series_csv(result: &RunResult) -> String {
-    csv(&columns(result))
+    csv(&columns(result, &result.scenario_faults()))
 }
 
 /// A table as CSV with a header line. Unknown values are empty, and short columns are padded.
@@ -63,7 +70,7 @@ fn quoted(text: &str) -> String {
 /// # Errors
 /// The Parquet writer fails.
 pub fn series_parquet(result: &RunResult) -> Result<Vec<u8>, ParquetError> {
-    parquet(&columns(result))
+    parquet(&columns(result, &result.scenario_faults()))
 }
 
 /// A table as a Parquet file. Unknown values are null, and short columns are padded.

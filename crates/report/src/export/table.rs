@@ -7,6 +7,7 @@ use crate::fault_activity::active_faults;
 use tidegate_observe::measure::{
     ApiSeries, ConsumerSample, LatencySeries, MOMENTS, ServerSeries, rounded,
 };
+use tidegate_scenario::Fault;
 
 /// A named column of a table to export. `None` is an unknown value.
 #[derive(Clone, Debug)]
@@ -53,13 +54,13 @@ pub(super) enum Values {
 }
 
 /// All columns: a fixed set up to `faults`, then those of the run's probes, servers and consumers.
-pub(super) fn columns(result: &RunResult) -> Vec<Column> {
+pub(super) fn columns(result: &RunResult, faults: &[Fault]) -> Vec<Column> {
     let mut table = Table::new(result);
     table.add_messages();
     table.add_latencies();
     table.add_flow();
     table.add_leaders();
-    table.add_faults();
+    table.add_faults(faults);
     for (operation, api) in &result.series.api {
         table.add_api(operation, api);
     }
@@ -215,9 +216,9 @@ impl<'r> Table<'r> {
     }
 
     /// Adds the active faults of each interval by index and action, as in `0:kill 2:cut`.
-    fn add_faults(&mut self) {
+    fn add_faults(&mut self, faults: &[Fault]) {
         let mut rows = vec![None; self.spans.len()];
-        for fault in active_faults(self.result) {
+        for fault in active_faults(self.result, faults) {
             let mut hit = vec![false; self.spans.len()];
             for at in fault.timestamps {
                 if let Some(row) = self.row_of(*at) {
@@ -329,7 +330,7 @@ mod tests {
     }
 
     fn counts(result: &RunResult, name: &str) -> Vec<Option<u64>> {
-        let mut columns = columns(result).into_iter();
+        let mut columns = columns(result, &result.scenario_faults()).into_iter();
         match columns.find(|column| column.name == name).unwrap().values {
             Values::Counts(values) => values,
             Values::Levels(_) | Values::Texts(_) => panic!("{name} has no counts"),
@@ -337,7 +338,7 @@ mod tests {
     }
 
     fn texts(result: &RunResult, name: &str) -> Vec<String> {
-        let mut columns = columns(result).into_iter();
+        let mut columns = columns(result, &result.scenario_faults()).into_iter();
         match columns.find(|column| column.name == name).unwrap().values {
             Values::Texts(values) => values.into_iter().map(Option::unwrap_or_default).collect(),
             Values::Counts(_) | Values::Levels(_) => panic!("{name} has no texts"),
@@ -348,7 +349,7 @@ mod tests {
     fn columns_are_documented_and_ordered() {
         let page = include_str!("../../../../docs/results.md");
         let result = crate::synthetic::faulty_result();
-        let all = columns(&result);
+        let all = columns(&result, &[]);
         for column in &all {
             let name = column.name.replace("_update_", "_OPERATION_");
             let name = name.replace("_purge_", "_OPERATION_");
@@ -360,7 +361,7 @@ mod tests {
         let names = |columns: &[Column]| -> Vec<String> {
             columns.iter().map(|column| column.name.clone()).collect()
         };
-        let of_every_run = names(&columns(&run()));
+        let of_every_run = names(&columns(&run(), &[]));
         assert_eq!(of_every_run.last().unwrap(), "faults");
         assert_eq!(names(&all)[..of_every_run.len()], of_every_run);
     }

@@ -1,6 +1,6 @@
 //! The first lines of a run's report: the verdict, what was run on what, and the reasons.
 
-use tidegate_scenario::{PayloadSize, Settings};
+use tidegate_scenario::{Config, PayloadSize};
 
 use super::{more, rows};
 use crate::document::{Banner, Line, Text, Tone};
@@ -14,10 +14,10 @@ const MAX_FINDINGS: usize = 5;
 pub(super) const MAX_LONG_WAITS: usize = 3;
 
 /// The number of publishers, message size, replicas, streams and round trip, as far as `settings` state them.
-pub fn describe_workload(settings: &Settings) -> Vec<String> {
-    let mut sizes = settings.publishers.iter().map(|group| &group.payload);
+pub fn describe_workload(config: &Config) -> Vec<String> {
+    let mut sizes = config.publishers.iter().map(|group| &group.payload);
     let mut parts = vec![
-        match settings.publisher_count() {
+        match config.publisher_count() {
             1 => "1 publisher".to_owned(),
             count => format!("{count} publishers"),
         },
@@ -27,11 +27,11 @@ pub fn describe_workload(settings: &Settings) -> Vec<String> {
             }
             _ => "mixed sizes".to_owned(),
         },
-        format!("R{}", settings.stream.replicas),
+        format!("R{}", config.stream.replicas),
     ];
-    let streams = settings.stream.count;
+    let streams = config.stream.count;
     parts.extend((streams > 1).then(|| format!("{streams} streams")));
-    if let Some(network) = &settings.network {
+    if let Some(network) = &config.network {
         let round_trip = 2 * network.latency.0.as_nanos();
         parts.push(format!("{} round trip", duration(round_trip)));
     }
@@ -49,9 +49,11 @@ pub(super) fn full(report: &RunReport) -> Banner {
     let mut banner = first_line(report, run);
     let lines = &mut banner.lines;
     lines.extend(about(report).map(Line::muted));
-    lines.push(Line::muted(describe_workload(&report.config).join(", ")));
+    lines.push(Line::muted(
+        describe_workload(&report.full_config()).join(", "),
+    ));
     lines.extend(hardware(report).map(Line::muted));
-    lines.extend(report.setup().describe_policy().map(Line::muted));
+    lines.extend(report.full_config().describe_policy().map(Line::muted));
     lines.push(Line::new(headline(report)));
     let unmet = report.unmet.iter();
     lines.extend(unmet.map(|unmet| Line::labelled(Tone::Bad, "unmet", unmet.as_str())));
@@ -151,7 +153,7 @@ fn about(result: &RunResult) -> Option<&str> {
 fn hardware(report: &RunReport) -> Option<String> {
     let hardware = report.details.hardware.clone();
     let hardware = match report.world {
-        World::Sim => hardware.unwrap_or_else(|| report.setup().hardware()),
+        World::Sim => hardware.unwrap_or_else(|| report.full_config().hardware()),
         World::Live => return rows::server_note(report).map(|note| format!("Servers: {note}")),
     };
     Some(format!("Hardware: {hardware}"))

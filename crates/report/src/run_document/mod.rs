@@ -94,7 +94,7 @@ impl RunReport {
     }
 
     fn scenario_text(&self) -> String {
-        let mut scenario = self.setup().to_document();
+        let mut scenario = self.full_config().to_document();
         remove_nulls(&mut scenario);
         toml::to_string(&scenario).unwrap_or_else(|_| crate::file::to_json(&scenario))
     }

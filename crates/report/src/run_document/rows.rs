@@ -159,11 +159,12 @@ fn batch_text(result: &RunResult) -> String {
 
 /// Faults and leader changes in time order, each with its time. Faults that never fired come last.
 pub(super) fn timeline(result: &RunReport) -> Vec<(String, String)> {
-    let numbered = result.config.faults.iter().enumerate();
+    let config = result.full_config();
+    let numbered = config.faults.iter().enumerate();
     let faults = numbered.map(|(number, fault)| {
         let mut fired = result.faults.iter();
         let fired = fired.find(|times| times.fault as usize == number);
-        let name = fault_name(fault, number, &result.details.extensions);
+        let name = fault_name(fault);
         let mut what = format!("fault {number}: {name}");
         for server in fired.into_iter().flat_map(|times| &times.servers) {
             let _ = write!(what, ", {server}");

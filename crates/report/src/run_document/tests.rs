@@ -306,7 +306,7 @@ fn first_lines_name_hardware() {
     let cpu = report
         .config
         .cpu
-        .insert(tidegate_scenario::CpuSettings::default());
+        .insert(tidegate_scenario::facade::CpuSettings::default());
     (cpu.cores, cpu.shared) = (2, true);
     assert!(line(report).starts_with("Hardware: 1 server and the publishers share 2 cores"));
 }

@@ -1,13 +1,13 @@
 //! Describes the simulated hardware in one line.
 
 use super::{ClusterSettings, Node};
-use crate::Setup;
+use crate::Config;
 use tidegate_core::units::{BitRate, Bytes};
 
-impl Setup<'_> {
+impl Config {
     /// The simulated hardware, such as `3 nodes, each 8 cores, 10Gbit/s, disk 125MiB/s,3000iops,1ms`.
-    pub fn hardware(self) -> String {
-        if let Some(cluster) = self.cluster() {
+    pub fn hardware(&self) -> String {
+        if let Some(cluster) = &self.cluster {
             return cluster.describe();
         }
         let spread = self.cpu.as_ref().and_then(|cpu| cpu.servers);
@@ -71,7 +71,7 @@ fn counted(count: u32, noun: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::Scenario;
+    use crate::Spec;
 
     #[test]
     fn names_the_hardware() {
@@ -91,8 +91,8 @@ mod tests {
             ),
             ("format = 1", "1 server with unlimited cores, disk 1GB/s"),
         ] {
-            let scenario = Scenario::parse("s.toml", &format!("{top}\n[[publishers]]")).unwrap();
-            assert_eq!(scenario.setup().hardware(), expected);
+            let scenario = Spec::parse("s.toml", &format!("{top}\n[[publishers]]")).unwrap();
+            assert_eq!(scenario.config.hardware(), expected);
         }
     }
 }

@@ -2,9 +2,9 @@
 
 use super::*;
 
-fn load(group: &str, overrides: &[&str]) -> Result<Scenario, InputError> {
+fn load(group: &str, overrides: &[&str]) -> Result<Spec, InputError> {
     let overrides: Vec<String> = overrides.iter().map(ToString::to_string).collect();
-    Scenario::load_text(
+    Spec::load_text(
         "f.toml",
         &format!("[[publishers]]\n{group}"),
         RunsIn::Sim,
@@ -26,23 +26,20 @@ fn stop_sets_the_length_in_format_2_only() {
         ),
     ] {
         let overrides = [format, "publishers.0.stop=1h"];
-        let settings = load(group, &overrides).unwrap().settings;
-        let first = &settings.publishers[0];
+        let config = load(group, &overrides).unwrap().config;
+        let first = &config.publishers[0];
         assert_eq!(
             (
                 first.messages,
                 first.batches,
-                &*settings.time_limit.to_string()
+                &*config.time_limit.to_string()
             ),
             expected
         );
         let mut later = load(group, &[]).unwrap();
         later.apply_set(&overrides).unwrap();
-        assert_eq!(later.settings, settings);
-        assert_eq!(
-            Scenario::from_settings("", &settings).unwrap().settings,
-            settings
-        );
+        assert_eq!(later.config, config);
+        assert_eq!(Spec::from_config("", &config).unwrap().config, config);
     }
 }
 
@@ -53,28 +50,27 @@ fn overrides_and_edits_survive_target_change() {
         &["publishers.*.flow=50"],
     )
     .unwrap();
-    scenario.settings.publishers[0].count = 3;
-    scenario.settings.publishers[1].stop = None;
-    scenario.settings.stream.replicas = 3;
+    scenario.config.publishers[0].count = 3;
+    scenario.config.publishers[1].stop = None;
+    scenario.config.stream.replicas = 3;
     scenario
         .apply_set(&["stream.subjects.0=tidegate.*"])
         .unwrap();
-    scenario.settings.publishers[1].count = 4;
+    scenario.config.publishers[1].count = 4;
     let live = scenario.for_world(RunsIn::Live).unwrap();
-    let groups = live.settings.publishers.iter();
+    let groups = live.config.publishers.iter();
     let groups: Vec<_> = groups.map(|it| (it.count, it.flow, it.messages)).collect();
     assert_eq!(groups, [(3, 50, 10_000), (4, 50, 10_000)]);
-    assert_eq!((live.settings.seed, live.settings.stream.replicas), (9, 3));
+    assert_eq!((live.config.seed, live.config.stream.replicas), (9, 3));
     assert_eq!(
-        live.overrides(),
+        live.overrides()
+            .map(crate::Override::text)
+            .collect::<Vec<_>>(),
         ["publishers.*.flow=50", "stream.subjects.0=tidegate.*"]
     );
     assert!(live.is_explicit("seed") && live.is_explicit("publishers.1.flow"));
     assert!(!scenario.is_explicit("seed") && !live.is_explicit("publishers.*.messages"));
-    assert_eq!(
-        live.for_world(RunsIn::Sim).unwrap().settings,
-        scenario.settings
-    );
+    assert_eq!(live.for_world(RunsIn::Sim).unwrap().config, scenario.config);
 }
 
 #[test]
@@ -99,24 +95,21 @@ fn a_replay_file_sets_length_and_sizes_and_is_read_once() {
     let mut scenario = load(&group, &["publishers.0.timestamps.share=deal"]).unwrap();
     drop(file);
     scenario.apply_set(&["seed=2"]).unwrap();
-    let size = |it: &Scenario| it.settings.publishers[0].moments.as_ref().unwrap().size(0);
+    let size = |it: &Spec| it.config.publishers[0].moments.as_ref().unwrap().size(0);
     assert_eq!(size(&scenario), Some(20));
-    assert_eq!(
-        scenario.settings.publishers[0].payload.smallest(),
-        Bytes(20)
-    );
-    assert_eq!(scenario.settings.time_limit.to_string(), "3905s");
-    assert!(Scenario::from_settings("", &scenario.settings.clone().with_digests()).is_ok());
+    assert_eq!(scenario.config.publishers[0].payload.smallest(), Bytes(20));
+    assert_eq!(scenario.config.time_limit.to_string(), "3905s");
+    assert!(Spec::from_config("", &scenario.config.clone().with_digests()).is_ok());
     let error = scenario
         .apply_set(&["publishers.0.message_ids=true"])
         .unwrap_err();
     assert!(error.message.contains("max_payload"), "{error}");
     scenario.apply_set(&["publishers.0.payload=64"]).unwrap();
     assert_eq!(size(&scenario), None);
-    let replay = scenario.settings.publishers[0].moments.as_mut().unwrap();
+    let replay = scenario.config.publishers[0].moments.as_mut().unwrap();
     *replay = replay.sped_up(2.0);
     scenario.apply_set(&["seed=3"]).unwrap();
-    assert_eq!(scenario.settings.time_limit.to_string(), "2105s");
+    assert_eq!(scenario.config.time_limit.to_string(), "2105s");
 }
 
 #[test]
@@ -132,7 +125,7 @@ fn an_api_objective_adds_a_probe_if_there_is_none() {
     ] {
         let probes = load(more, &[&format!("expect.slo={slo}")])
             .unwrap()
-            .settings
+            .config
             .probes;
         let operations: Vec<_> = probes.iter().map(|probe| probe.operation).collect();
         assert_eq!(operations, expected);
@@ -167,7 +160,7 @@ fn spellings_equal_their_canonical_form() {
                 &[&format!("{key}={value}")],
             )
             .unwrap()
-            .settings
+            .config
         };
         assert_eq!(with(spelling), with(canonical));
     }

@@ -3,7 +3,7 @@
 use tidegate_driver::load::prepared_subjects;
 use tidegate_model::server::Server;
 use tidegate_model::server::message::SubjectId;
-use tidegate_scenario::{Settings, SubjectTemplate};
+use tidegate_scenario::{Config, SubjectTemplate};
 
 /// A replicated run with up to this many subjects interns them all in advance. Snapshot timing
 /// depends on the highest stored subject ID (`Stream::parts`), so ID order affects its trace.
@@ -19,14 +19,14 @@ pub(crate) struct HostSubjects {
 
 impl HostSubjects {
     /// How many subjects each publisher interns before the run.
-    pub(crate) fn prepared_for(settings: &Settings) -> usize {
-        let groups = settings.publishers.iter();
+    pub(crate) fn prepared_for(config: &Config) -> usize {
+        let groups = config.publishers.iter();
         let total: u64 = groups
             .map(|group| u64::from(group.count) * u64::from(group.subjects))
             .sum();
-        match settings.stream.replicas > 1 && total <= MAX_REPLICATED {
+        match config.stream.replicas > 1 && total <= MAX_REPLICATED {
             true => usize::MAX,
-            false => prepared_subjects(settings.publisher_count() as usize),
+            false => prepared_subjects(config.publisher_count() as usize),
         }
     }
 

@@ -19,7 +19,7 @@ use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, Event, ExtendedEvent, Observer, Outcome};
 use tidegate_model::nats::BatchSequence;
 use tidegate_model::nats::reply::{Parsed, parse};
-use tidegate_scenario::{ClientKind, Settings};
+use tidegate_scenario::{ClientKind, Config};
 
 /// A batch ID and a reply that reports a failure.
 type Failure = (String, ControlFrame);
@@ -49,12 +49,12 @@ struct Received {
 impl<'a> HiddenValues<'a> {
     /// Taps the connections that this thread opens from now on. Drop it before the substrate.
     pub(super) fn new(
-        settings: &Settings,
+        config: &Config,
         numbers: &Rc<RefCell<Batches>>,
         observers: Observers<'a>,
     ) -> Self {
         let (sender, failures) = channel();
-        let mut groups = settings.publishers.iter();
+        let mut groups = config.publishers.iter();
         let is_needed = groups.any(|group| group.client == ClientKind::JetstreamExtra);
         let sink = move || Some(failure_sink(sender.clone()));
         Self {

@@ -16,7 +16,7 @@ use tidegate_core::machine::Time;
 use tidegate_driver::client::{CustomClient, connection_of_a_publisher};
 use tidegate_driver::load::{ClientCode, MessageMaker, Plan, Prober, Runner, Transport};
 use tidegate_model::batch::fast::publisher;
-use tidegate_scenario::Settings;
+use tidegate_scenario::Config;
 
 /// The JetStream API subject prefix.
 const API: &str = "$JS.API";
@@ -122,7 +122,7 @@ async fn begin(shared: &Shared, clients: usize) {
 /// Runs probe `id`, one of `clients` clients in total.
 pub(super) async fn probe(
     context: PublisherContext,
-    settings: Rc<Settings>,
+    settings: Rc<Config>,
     id: u32,
     clients: usize,
 ) {

@@ -25,7 +25,7 @@ use tidegate_driver::load::{ClientCode, MessageMaker, MessagesOfRun, Plan};
 use tidegate_driver::watch::Observers;
 use tidegate_model::event::{Observer, PublisherId};
 use tidegate_observe::judge::ClientChecks;
-use tidegate_scenario::{Lane, Setup, Substrate as SubstrateName};
+use tidegate_scenario::{Config, Lane, Substrate as SubstrateName};
 
 /// Runs a scenario on a dedicated thread.
 ///
@@ -33,7 +33,7 @@ use tidegate_scenario::{Lane, Setup, Substrate as SubstrateName};
 /// Fails if the model does not support the scenario, or if this platform cannot run third-party
 /// clients in simulated time.
 pub(crate) fn run(
-    setup: Setup<'_>,
+    settings: &Config,
     seed: Seed,
     substrate: SubstrateName,
     control: RunControl<'_>,
@@ -41,15 +41,15 @@ pub(crate) fn run(
     patch::require()?;
     let lane = Lane::Wire(substrate);
     isolated(seed, || {
-        let links = Links::all(link(&setup));
+        let links = Links::all(link(&settings));
         match substrate {
             SubstrateName::Event => {
                 let substrate = EventSubstrate::new(links, seed.child("substrate", 0))?;
-                World::new(setup, seed, lane, substrate, Replacement::None)?.run(control)
+                World::new(settings, seed, lane, substrate, Replacement::None)?.run(control)
             }
             SubstrateName::Turmoil => {
                 let substrate = TurmoilSubstrate::new(links, seed.child("substrate", 0))?;
-                World::new(setup, seed, lane, substrate, Replacement::None)?.run(control)
+                World::new(settings, seed, lane, substrate, Replacement::None)?.run(control)
             }
         }
     })?
@@ -59,46 +59,47 @@ pub(crate) fn run(
 ///
 /// # Errors
 /// Fails if the wire lane cannot run the scenario in this build, or if the publisher ignores its options.
-pub fn run_publisher<'a>(
-    setup: impl Into<Setup<'a>>,
+pub fn run_publisher(
+    settings: &Config,
     seed: Seed,
     publisher: &Publisher,
     control: RunControl<'_>,
 ) -> Result<SimOutcome, SimError> {
-    Ok(run_custom(setup.into(), seed, publisher, control)?.outcome)
+    Ok(run_custom(settings, seed, publisher, control)?.outcome)
 }
 
 /// Like [`run_publisher`], with the use of the hardware.
 pub(crate) fn run_custom(
-    setup: Setup<'_>,
+    settings: &Config,
     seed: Seed,
     publisher: &Publisher,
     control: RunControl<'_>,
 ) -> Result<Simulated, SimError> {
-    run_replaced(setup, seed, Replacement::Publisher(publisher), control)
+    run_replaced(settings, seed, Replacement::Publisher(publisher), control)
 }
 
 /// Runs a scenario with a process of `program` in place of each fast publisher.
 pub(crate) fn run_program(
-    setup: Setup<'_>,
+    settings: &Config,
     seed: Seed,
     program: &dyn Program,
     control: RunControl<'_>,
 ) -> Result<Simulated, SimError> {
-    run_replaced(setup, seed, Replacement::Program(program), control)
+    run_replaced(settings, seed, Replacement::Program(program), control)
 }
 
 fn run_replaced(
-    setup: Setup<'_>,
+    settings: &Config,
     seed: Seed,
     replacement: Replacement<'_>,
     control: RunControl<'_>,
 ) -> Result<Simulated, SimError> {
     patch::require()?;
     isolated(seed, || {
-        let substrate = EventSubstrate::new(Links::all(link(&setup)), seed.child("substrate", 0))?;
+        let substrate =
+            EventSubstrate::new(Links::all(link(&settings)), seed.child("substrate", 0))?;
         let lane = Lane::Wire(SubstrateName::Event);
-        World::new(setup, seed, lane, substrate, replacement)?.run(control)
+        World::new(settings, seed, lane, substrate, replacement)?.run(control)
     })?
 }
 
@@ -118,7 +119,7 @@ const POLL_INTERVAL: Time = Time::from_micros(100);
 
 /// A running simulation.
 struct World<'s, S> {
-    settings: Setup<'s>,
+    settings: &'s Config,
     /// Present for a user's own publisher. Dropped before the substrate, whose network it wraps.
     taps: Option<Taps>,
     programs: Option<Programs<'s>>,
@@ -143,13 +144,12 @@ enum Ended {
 
 impl<'s, S: Substrate> World<'s, S> {
     fn new(
-        setup: Setup<'s>,
+        settings: &'s Config,
         seed: Seed,
         lane: Lane,
         mut substrate: S,
         replacement: Replacement<'s>,
     ) -> Result<Self, SimError> {
-        let settings = setup.settings;
         let (mut taps, mut programs) = match replacement {
             Replacement::None => (None, None),
             Replacement::Publisher(publisher) => (Some(Taps::install(publisher)), None),
@@ -158,7 +158,7 @@ impl<'s, S: Substrate> World<'s, S> {
         let publishers: u32 = settings.publishers.iter().map(|group| group.count).sum();
         let clock = substrate.clock();
         let shared = Rc::new(share(
-            setup,
+            settings,
             seed,
             lane,
             clock,
@@ -171,8 +171,8 @@ impl<'s, S: Substrate> World<'s, S> {
         let group_of =
             groups.flat_map(|(index, group)| (0..group.count).map(move |nth| (index, nth)));
         let clients = publishers as usize + settings.probes.len();
-        let messages = MessagesOfRun::new(setup, seed.0);
-        for ((plan, group), (index, nth)) in Plan::all(setup, seed).zip(group_of) {
+        let messages = MessagesOfRun::new(settings, seed.0);
+        for ((plan, group), (index, nth)) in Plan::all(settings, seed).zip(group_of) {
             let publisher = plan.publisher();
             let maker = MessageMaker::new(group, publisher.0, messages.clone());
             let maker = maker.map_err(|message| {
@@ -220,7 +220,7 @@ impl<'s, S: Substrate> World<'s, S> {
         link_faults.retain(|fault| fault.kind.is_of_links());
         link_faults.sort_by_key(|fault| fault.from);
         Ok(Self {
-            settings: setup,
+            settings,
             taps,
             programs,
             substrate,
@@ -242,12 +242,11 @@ impl<'s, S: Substrate> World<'s, S> {
             let (ended, _) = self.drive(stop, progress, None)?;
             return self.judge_programs(ended, observer);
         }
-        let mut observers = Observers::new(&self.settings, true, observer);
+        let mut observers = Observers::of(&self.settings, true, observer);
         if self.taps.is_some() {
             observers.check_clients(ClientChecks::Wire);
         }
-        let mut observers =
-            HiddenValues::new(self.settings.settings, &self.shared.batches, observers);
+        let mut observers = HiddenValues::new(self.settings, &self.shared.batches, observers);
         let (ended, mut steps) = self.drive(stop, progress, Some(&mut observers))?;
         if let Some(misuse) = self.taps.as_ref().and_then(Taps::misuse) {
             return Err(SimError::new("publisher", misuse));
@@ -321,7 +320,7 @@ impl<'s, S: Substrate> World<'s, S> {
         }
         programs.complete(&self.shared.log);
         let settings = programs.judged_settings(&self.settings);
-        let mut observers = Observers::new(&settings, true, observer);
+        let mut observers = Observers::of(&settings, true, observer);
         observers.check_clients(programs.checks());
         let steps = self.shared.log.drain(&mut observers);
         let mut simulated = self.conclude(ended, observers, steps);

@@ -15,7 +15,7 @@ use tidegate_driver::fault::Faults;
 use tidegate_driver::load::PayloadContent;
 use tidegate_model::event::PublisherId;
 use tidegate_model::server::front::Options;
-use tidegate_scenario::{Lane, Settings, Setup, Substrate as SubstrateName};
+use tidegate_scenario::{Config, Lane, Substrate as SubstrateName};
 
 /// Turmoil's timer resolution.
 const TICK: Time = Time::from_millis(1);
@@ -24,8 +24,8 @@ const TICK: Time = Time::from_millis(1);
 const FIRST_INSTANT: Time = Time::from_nanos(1);
 
 /// The link settings for every publisher.
-pub(super) fn link(settings: &Settings) -> LinkSettings {
-    let network = settings.network.clone().unwrap_or_default();
+pub(super) fn link(config: &Config) -> LinkSettings {
+    let network = config.network.clone().unwrap_or_default();
     LinkSettings {
         latency: network.latency.0,
         jitter: network.jitter.0,
@@ -36,22 +36,21 @@ pub(super) fn link(settings: &Settings) -> LinkSettings {
 
 /// Creates the server endpoint and the state that all hosts share.
 pub(super) fn share(
-    setup: Setup<'_>,
+    config: &Config,
     seed: Seed,
     lane: Lane,
     clock: Rc<dyn Clock>,
     publishers: u32,
     has_programs: bool,
 ) -> Result<Shared, SimError> {
-    let settings = setup.settings;
     let slack = match lane {
         Lane::Wire(SubstrateName::Turmoil) => TICK,
         Lane::Event | Lane::Wire(SubstrateName::Event) => Time::ZERO,
     };
     // The substrate applies link faults. The endpoint applies frame and server faults, which must
     // wait until all clients have connected and the run clock has started.
-    let mut faults = Faults::modelled(setup, publishers, seed).without_links(FIRST_INSTANT);
-    let mut link = link(settings);
+    let mut faults = Faults::modelled(config, publishers, seed).without_links(FIRST_INSTANT);
+    let mut link = link(config);
     link.latency += slack;
     let clock = Rc::new(RunClock::new(clock, slack));
     let log = Log::new(publishers, link, faults.take_triggers(), Rc::clone(&clock));
@@ -70,14 +69,14 @@ pub(super) fn share(
         // An application may read its messages back.
         options.contents_bytes_max = Options::default().contents_bytes_max;
         options.blank_contents = false;
-        let mut groups = settings.publishers.iter();
+        let mut groups = config.publishers.iter();
         if groups.all(|group| group.client.is_fast_ingest()) {
             // Payloads may hold a process ID or the real date, which must not change the trace hash.
             options.digest = |_| 0;
         }
     }
     let mut endpoint = ServerEndpoint::new(
-        model::server(setup, seed, lane)?,
+        model::server(config, seed, lane)?,
         options,
         faults,
         seed,

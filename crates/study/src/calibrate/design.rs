@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
-use tidegate_scenario::{ClientKind, InputError, Scenario};
+use tidegate_scenario::{ClientKind, InputError, Spec};
 
 use self::Variant::{Async, Atomic, Memory, Plain, Poisson, Pooled, Streams};
 use crate::document::rate;
@@ -162,10 +162,10 @@ impl Case {
     /// `base` with this load, measured for `length` after `warm_up`.
     pub(super) fn scenario(
         self,
-        base: &Scenario,
+        base: &Spec,
         warm_up: Time,
         length: Time,
-    ) -> Result<Scenario, InputError> {
+    ) -> Result<Spec, InputError> {
         let Self {
             replicas,
             publishers,
@@ -210,7 +210,7 @@ impl Case {
             Pooled(count) => Some(format!("live.connections={count}")),
             Plain | Poisson(_) | Async => None,
         });
-        match (cores, &base.settings.cpu) {
+        match (cores, &base.config.cpu) {
             (Some(cores), Some(_)) => keys.push(format!("cpu.cores={cores}")),
             // Local servers are confined to the cores of a shared cluster.
             (Some(cores), None) => keys.push(format!("cluster={{shared=true,cores={cores}}}")),

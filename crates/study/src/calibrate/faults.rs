@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tidegate_report::text::percent;
-use tidegate_scenario::{InputError, Scenario};
+use tidegate_scenario::{InputError, Spec};
 
 use super::measure::median;
 use crate::{Forecast, Lab, Sample, StudyError, Trial};
@@ -122,7 +122,7 @@ pub(super) fn measure(lab: &mut Lab<'_>) -> Result<Vec<FaultRuns>, StudyError> {
 /// Simulates the settings that were measured.
 pub(super) fn compare(
     lab: &mut Lab<'_>,
-    base: &Scenario,
+    base: &Spec,
     measured: &[FaultRuns],
 ) -> Result<Vec<FaultPoint>, StudyError> {
     let mut points = Vec::new();
@@ -164,7 +164,7 @@ pub(super) fn summary(points: &[FaultPoint]) -> Option<String> {
     })
 }
 
-fn scenario(base: &Scenario, fault: &str, stop: &str) -> Result<Scenario, InputError> {
+fn scenario(base: &Spec, fault: &str, stop: &str) -> Result<Spec, InputError> {
     let keys = format!("{LOAD} publishers.0.stop={stop} faults=[{{from='500ms',{fault}}}]");
     let mut scenario = base.clone();
     scenario.apply_set(&keys.split(' ').collect::<Vec<_>>())?;

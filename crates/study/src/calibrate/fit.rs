@@ -10,7 +10,7 @@
 use rmpfit::{MPFitter, MPResult};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
-use tidegate_scenario::{Scenario, Uncertainty};
+use tidegate_scenario::{Spec, Uncertainty};
 
 use super::design::Case;
 use super::measure::{
@@ -61,7 +61,7 @@ const CORES: [u16; 5] = [4, 1, 2, 8, 16];
 struct Problem<'p, 'l> {
     lab: &'p mut Lab<'l>,
     measurements: &'p Measurements,
-    scenarios: Vec<Scenario>,
+    scenarios: Vec<Spec>,
     parameters: Vec<Parameter>,
     start: Vec<f64>,
     /// The factor by which the starting costs were scaled.
@@ -119,7 +119,7 @@ pub(super) fn rescale(
     let prior = lab.scenario;
     let mut problem = Problem::new(lab, measurements)?;
     problem.announce(SCALING_PASSES);
-    if let (None, Some(cpu)) = (measurements.hosts.cores, &prior.settings.cpu) {
+    if let (None, Some(cpu)) = (measurements.hosts.cores, &prior.config.cpu) {
         problem.cores = cpu.cores;
     }
     let offsets = vec![0.0; problem.parameters.len()];
@@ -129,7 +129,7 @@ pub(super) fn rescale(
 }
 
 /// `base` with these keys.
-pub(super) fn calibrated(base: &Scenario, entries: &[Entry]) -> Result<Scenario, StudyError> {
+pub(super) fn calibrated(base: &Spec, entries: &[Entry]) -> Result<Spec, StudyError> {
     let keys: Vec<String> = entries
         .iter()
         .map(|entry| format!("{}={}", entry.key, entry.value))
@@ -157,7 +157,7 @@ impl<'p, 'l> Problem<'p, 'l> {
             scenarios: scenarios.collect::<Result<_, _>>()?,
             start: parameters
                 .iter()
-                .map(|one| one.start(&lab.scenario.settings, measurements))
+                .map(|one| one.start(&lab.scenario.config, measurements))
                 .collect(),
             slowdown: 1.0,
             targets: observations.iter().map(Observation::median).collect(),
@@ -365,15 +365,15 @@ impl<'p, 'l> Problem<'p, 'l> {
         let missing: Vec<usize> = (0..figures.len())
             .filter(|index| figures[*index].is_none())
             .collect();
-        let model = calibrated(self.lab.scenario, &self.entries(offsets))?.settings;
+        let model = calibrated(self.lab.scenario, &self.entries(offsets))?.config;
         // Within a draw each case keeps its seed, so that differences come from the parameters.
         let trial = |index: usize| {
             let mut scenario = self.scenarios[missing[index]].clone();
-            let (settings, model) = (&mut scenario.settings, model.clone());
-            (settings.cpu, settings.server, settings.raft) = (model.cpu, model.server, model.raft);
-            (settings.disk, settings.network) = (model.disk, model.network);
+            let (config, model) = (&mut scenario.config, model.clone());
+            (config.cpu, config.server, config.raft) = (model.cpu, model.server, model.raft);
+            (config.disk, config.network) = (model.disk, model.network);
             let fewer = self.measurements.observations[missing[index]].case.cores;
-            if let (Some(cpu), Some(cores)) = (&mut settings.cpu, fewer) {
+            if let (Some(cpu), Some(cores)) = (&mut config.cpu, fewer) {
                 cpu.cores = cores;
             }
             Trial::new(scenario, self.draw * self.scenarios.len() + missing[index])

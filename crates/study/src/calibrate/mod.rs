@@ -10,7 +10,7 @@ mod report;
 
 use serde::{Deserialize, Serialize};
 use tidegate_report::text::percent;
-use tidegate_scenario::{Calibration, Scenario};
+use tidegate_scenario::{Calibration, Spec};
 
 use self::accuracy::{Accuracy, Point};
 use self::faults::FaultPoint;
@@ -172,10 +172,10 @@ pub fn check(lab: &mut Lab<'_>, measurements: Measurements) -> Result<Comparison
 /// own. `None` on real servers, and for a calibration without alternatives.
 pub(crate) fn throughput_range(
     lab: &mut Lab<'_>,
-    saturating: &Scenario,
+    saturating: &Spec,
 ) -> Result<Option<[f64; 2]>, StudyError> {
     // Without `[cluster]`, the reference describes the machine that it was measured on, and not the user's.
-    let is_transferred = lab.header.is_calibrated || saturating.setup().cluster().is_some();
+    let is_transferred = lab.header.is_calibrated || saturating.config.cluster.is_some();
     let mut scenarios = saturating.calibration_alternatives()?;
     if lab.is_live() || !is_transferred || scenarios.is_empty() {
         return Ok(None);
@@ -215,7 +215,7 @@ fn noise(measurements: &Measurements) -> Option<String> {
 
 fn compare(
     lab: &mut Lab<'_>,
-    base: &Scenario,
+    base: &Spec,
     measurements: Measurements,
     is_check: bool,
 ) -> Result<Comparison, StudyError> {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tidegate_core::machine::Time;
 use tidegate_core::units::{BitRate, Bytes, Span};
 use tidegate_scenario::{
-    Calibration, DiskSettings, Measured, NetworkSettings, Scenario, Settings, Uncertainty,
+    Calibration, Config, DiskSettings, Measured, NetworkSettings, Spec, Uncertainty,
 };
 
 use super::design::{Case, Variant};
@@ -127,7 +127,7 @@ impl Parameter {
     }
 
     /// The starting value: nanoseconds, or a share.
-    pub(super) fn start(self, reference: &Settings, measurements: &Measurements) -> f64 {
+    pub(super) fn start(self, reference: &Config, measurements: &Measurements) -> f64 {
         if self.key == "network.latency" {
             return one_way_latency(measurements.fastest_ack.0.as_nanos() as f64);
         }
@@ -137,11 +137,8 @@ impl Parameter {
         {
             return one_way_latency((replicated.0 - measurements.fastest_ack.0).as_nanos() as f64);
         }
-        let settings = json!(reference.with_modelled_defaults());
-        let value = self
-            .key
-            .split('.')
-            .fold(&settings, |table, key| &table[key]);
+        let config = json!(reference.with_modelled_defaults());
+        let value = self.key.split('.').fold(&config, |table, key| &table[key]);
         // A ratio of 1 is not serialised.
         nanoseconds(value).unwrap_or_else(|| value.as_f64().unwrap_or(1.0).max(0.01))
     }
@@ -196,13 +193,8 @@ impl Entry {
 }
 
 /// The keys of the starting calibration that `entries` lack. Costs among them are multiplied by `slowdown`.
-pub(super) fn inherited(prior: &Scenario, entries: &[Entry], slowdown: f64) -> Vec<Entry> {
-    let costs = prior
-        .settings
-        .cpu
-        .clone()
-        .unwrap_or_default()
-        .cluster_costs();
+pub(super) fn inherited(prior: &Spec, entries: &[Entry], slowdown: f64) -> Vec<Entry> {
+    let costs = prior.config.cpu.clone().unwrap_or_default().cluster_costs();
     let defaults = [
         ("cpu.sync_cost", costs.sync),
         ("cpu.tls_socket_cost", costs.tls_socket),

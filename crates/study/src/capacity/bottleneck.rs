@@ -4,7 +4,7 @@ use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_report::Warning;
-use tidegate_scenario::{ClientKind, ClusterSettings, FaultAction, Scenario, Settings};
+use tidegate_scenario::{ClientKind, ClusterSettings, Config, FaultAction, Spec};
 
 use super::nodes::{self, Limit};
 use super::search::Search;
@@ -59,20 +59,20 @@ impl Resource {
         }
     }
 
-    fn doubled(self, scenario: &Scenario) -> Scenario {
+    fn doubled(self, scenario: &Spec) -> Spec {
         let mut scenario = scenario.clone();
-        let cluster = scenario.extensions_mut().cluster.as_mut();
+        let cluster = scenario.config.cluster.as_mut();
         cluster
             .into_iter()
             .for_each(|cluster| self.double_nodes(cluster));
-        if self == Self::Window && scenario.setup().has_flow_expression() {
+        if self == Self::Window && scenario.config.has_flow_expression() {
             // The expression may grant no more, whatever is requested.
-            let groups = scenario.settings.publishers.iter_mut();
+            let groups = scenario.config.publishers.iter_mut();
             for group in groups.filter(|group| group.client.is_fast_ingest()) {
                 group.outstanding_acks = group.outstanding_acks.saturating_mul(2);
             }
         } else {
-            self.double(&mut scenario.settings);
+            self.double(&mut scenario.config);
         }
         scenario
     }
@@ -99,17 +99,17 @@ impl Resource {
         }
     }
 
-    fn double(self, settings: &mut Settings) {
+    fn double(self, config: &mut Config) {
         let halve = |spans: &mut [&mut Span]| {
             for span in spans {
                 span.0 = Time::from_nanos(span.0.as_nanos() / 2);
             }
         };
-        let server = settings.server.get_or_insert_default();
+        let server = config.server.get_or_insert_default();
         match self {
             Self::Window => {
                 server.flow_total = server.flow_total.saturating_mul(2);
-                for group in &mut settings.publishers {
+                for group in &mut config.publishers {
                     match group.client {
                         client if client.is_fast_ingest() => {
                             group.flow = group.flow.saturating_mul(2);
@@ -123,14 +123,14 @@ impl Resource {
                 }
             }
             Self::Server => {
-                let raft = settings.raft.get_or_insert_default();
+                let raft = config.raft.get_or_insert_default();
                 halve(&mut [&mut server.message_cost, &mut server.kibibyte_cost]);
                 halve(&mut [
                     &mut raft.propose_cost,
                     &mut raft.propose_kibibyte_cost,
                     &mut raft.apply_cost,
                 ]);
-                if let Some(cpu) = &mut settings.cpu {
+                if let Some(cpu) = &mut config.cpu {
                     halve(&mut [
                         &mut cpu.wake_cost,
                         &mut cpu.socket_cost,
@@ -146,10 +146,10 @@ impl Resource {
                 }
             }
             Self::Disk => {
-                let disk = settings.disk.get_or_insert_default();
+                let disk = config.disk.get_or_insert_default();
                 halve(&mut [&mut disk.write_latency, &mut disk.sync_latency]);
                 disk.bytes_per_second.0 *= 2;
-                let slow_disks = settings
+                let slow_disks = config
                     .faults
                     .iter_mut()
                     .filter(|fault| fault.action == FaultAction::SlowDisk);
@@ -160,9 +160,9 @@ impl Resource {
                 );
             }
             Self::Network => {
-                let network = settings.network.get_or_insert_default();
+                let network = config.network.get_or_insert_default();
                 network.window.0 *= 2;
-                let limits = settings
+                let limits = config
                     .faults
                     .iter_mut()
                     .filter_map(|fault| fault.bandwidth.as_mut());
@@ -174,12 +174,12 @@ impl Resource {
             }
             Self::Consumers => {}
             Self::Generator => {
-                if let Some(cpu) = &mut settings.cpu {
+                if let Some(cpu) = &mut config.cpu {
                     cpu.client_threads *= 2;
                     halve(&mut [&mut cpu.library_cost]);
                 }
                 halve(
-                    &mut settings
+                    &mut config
                         .publishers
                         .iter_mut()
                         .map(|group| &mut group.publish_cost)
@@ -232,7 +232,7 @@ pub(super) struct Upgrade {
 /// In the simulator: doubles each resource in turn, and names the one that helps most.
 pub(super) fn by_experiment(
     lab: &mut Lab<'_>,
-    saturated: &Scenario,
+    saturated: &Spec,
     baseline: &Sample,
 ) -> Result<Bottleneck, StudyError> {
     let trial = |index: usize| Trial::new(Resource::ALL[index].doubled(saturated), 0);

@@ -4,7 +4,7 @@ use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
 use tidegate_scenario::{
-    ClusterSettings, Fault, FaultAction, LiveServers, Scenario, ServerRole, WarmUp,
+    ClusterSettings, Fault, FaultAction, LiveServers, ServerRole, Spec, WarmUp,
 };
 
 use super::range::{Range, Subject};
@@ -42,10 +42,10 @@ pub(crate) struct Outage {
 impl Outage {
     /// The outages to compare, or why there are none.
     pub(crate) fn all(
-        scenario: &Scenario,
+        scenario: &Spec,
         servers: Option<LiveServers>,
     ) -> Result<Vec<Self>, &'static str> {
-        let settings = &scenario.settings;
+        let config = &scenario.config;
         let each = |count: u8, recovery| {
             let outage = |server| Self {
                 server: Some(server),
@@ -53,49 +53,50 @@ impl Outage {
             };
             Ok((0..count).map(outage).collect())
         };
-        let replicas = settings.stream.replicas;
+        let replicas = config.stream.replicas;
         match servers {
             _ if replicas < 3 => Err("the stream is unavailable without its server"),
             Some(LiveServers::Given) => Err("tidegate stops only servers that it started"),
-            _ if workload::has_disruptions(settings) => Err("the scenario has its own faults"),
+            _ if workload::has_disruptions(config) => Err("the scenario has its own faults"),
             // Local servers are alike, so stopping the only leader would differ only in the wait.
-            Some(LiveServers::Own(_)) if settings.stream.count == 1 => Ok(vec![Self {
+            Some(LiveServers::Own(_)) if config.stream.count == 1 => Ok(vec![Self {
                 server: None,
                 recovery: RECONNECT,
             }]),
             Some(LiveServers::Own(count)) => each(count, LIVE_ELECTION),
             None => each(
                 scenario
-                    .setup()
-                    .cluster()
+                    .config
+                    .cluster
+                    .as_ref()
                     .map_or(replicas, ClusterSettings::node_count),
                 SIM_ELECTION,
             ),
         }
     }
 
-    pub(crate) fn apply(self, mut scenario: Scenario) -> Scenario {
+    pub(crate) fn apply(self, mut scenario: Spec) -> Spec {
         // A full page cache would drain during the wait, and then hide the limit of the disk.
-        let cluster = scenario.extensions_mut().cluster.as_mut();
+        let cluster = scenario.config.cluster.as_mut();
         if let Some(cluster) = cluster.filter(|cluster| cluster.page_cache_full == Some(true)) {
             cluster.memory = Some(MIN_MEMORY);
             cluster.node.iter_mut().for_each(|node| node.memory = None);
         }
-        let settings = &mut scenario.settings;
-        settings.faults.push(Fault {
+        let config = &mut scenario.config;
+        config.faults.push(Fault {
             from: Some(Span(Time::from_millis(1))),
             server: self.server,
             role: self.server.is_none().then_some(ServerRole::Follower),
             ..Fault::new(FaultAction::Kill)
         });
         let delayed = |time: Time| Span(time + self.recovery);
-        settings.warm_up = WarmUp::Known(delayed(settings.warm_up.known().unwrap_or(Time::ZERO)));
-        settings.time_limit = delayed(settings.time_limit.0);
-        for group in &mut settings.publishers {
+        config.warm_up = WarmUp::Known(delayed(config.warm_up.known().unwrap_or(Time::ZERO)));
+        config.time_limit = delayed(config.time_limit.0);
+        for group in &mut config.publishers {
             group.start = delayed(group.start.0);
             group.stop = group.stop.map(|stop| delayed(stop.0));
         }
-        for group in &mut settings.consumers {
+        for group in &mut config.consumers {
             group.start = delayed(group.start.0);
         }
         scenario
@@ -106,7 +107,7 @@ impl Degraded {
     /// Ranks the outages by their closed-loop throughput, and searches the worst up to the rate `healthy`.
     pub(super) fn find(
         lab: &mut Lab<'_>,
-        scenario: &Scenario,
+        scenario: &Spec,
         pace: Pace,
         outages: &[Outage],
         healthy: f64,
@@ -114,7 +115,7 @@ impl Degraded {
     ) -> Result<Self, StudyError> {
         let saturated = &pace.saturated(scenario);
         let share = (FULL_LENGTH_SERVERS / outages.len() as f64).min(1.0);
-        let length = workload::length(&saturated.settings).map_or(0.0, Time::as_secs_f64);
+        let length = workload::length(&saturated.config).map_or(0.0, Time::as_secs_f64);
         let brief = workload::saturated_for(saturated, workload::seconds(length * share));
         let mut ranked: Vec<(Outage, Sample)> = Vec::new();
         lab.run(

@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tidegate_core::machine::Time;
 use tidegate_observe::measure::NodeUsage;
-use tidegate_scenario::{ClientKind, Scenario, Slo};
+use tidegate_scenario::{ClientKind, Slo, Spec};
 
 use self::bottleneck::Resource;
 use self::degraded::{Degraded, Outage};
@@ -154,8 +154,8 @@ pub fn run(lab: &mut Lab<'_>, vary: Option<&Vary>) -> Result<Capacity, StudyErro
     let mut measure = || {
         let pace = Pace::of_saturation(lab, base)?;
         let timed = pace.timed(base);
-        findings.duration_ns = workload::length(&timed.settings).map(Time::as_nanos);
-        findings.warm_up_ns = timed.settings.warm_up.known().map(Time::as_nanos);
+        findings.duration_ns = workload::length(&timed.config).map(Time::as_nanos);
+        findings.warm_up_ns = timed.config.warm_up.known().map(Time::as_nanos);
         lab.header.notes.extend(method(&timed, repeats));
         let unmeasured = outages.as_ref().err();
         lab.header
@@ -182,13 +182,13 @@ pub fn run(lab: &mut Lab<'_>, vary: Option<&Vary>) -> Result<Capacity, StudyErro
     Ok(Capacity {
         header: lab.finish(outcome)?,
         findings,
-        need_per_second: workload::total_rate(&base.settings),
+        need_per_second: workload::total_rate(&base.config),
         server_errors: lab.errors.clone(),
-        is_disrupted: workload::has_disruptions(&base.settings),
+        is_disrupted: workload::has_disruptions(&base.config),
         slo: lab.slo.clone(),
         vary: vary.cloned(),
         curve_workload,
-        window_advice: crate::tune::window_advice(base.setup()),
+        window_advice: crate::tune::window_advice(&base.config),
     })
 }
 
@@ -196,7 +196,7 @@ pub fn run(lab: &mut Lab<'_>, vary: Option<&Vary>) -> Result<Capacity, StudyErro
 fn survey(
     lab: &mut Lab<'_>,
     range: &mut Range,
-    timed: &Scenario,
+    timed: &Spec,
     pace: Pace,
     repeats: usize,
 ) -> Result<(), StudyError> {
@@ -224,7 +224,7 @@ fn survey(
     Ok(())
 }
 
-fn forecast<'a>(lab: &Lab<'_>, searches: impl Iterator<Item = (&'a Scenario, usize)>) -> Forecast {
+fn forecast<'a>(lab: &Lab<'_>, searches: impl Iterator<Item = (&'a Spec, usize)>) -> Forecast {
     let upgrades = if lab.is_live() {
         0
     } else {
@@ -232,7 +232,7 @@ fn forecast<'a>(lab: &Lab<'_>, searches: impl Iterator<Item = (&'a Scenario, usi
     };
     let mut forecast = Forecast::default();
     for (scenario, repeats) in searches {
-        let length = workload::length(&workload::timed(scenario, None).settings);
+        let length = workload::length(&workload::timed(scenario, None).config);
         forecast.add(
             &workload::saturated_for(scenario, length.unwrap_or(Time::ZERO)),
             5 + 7 * repeats + range::expected_checks(lab.is_live()) + upgrades,
@@ -241,10 +241,10 @@ fn forecast<'a>(lab: &Lab<'_>, searches: impl Iterator<Item = (&'a Scenario, usi
     forecast
 }
 
-fn check(lab: &Lab<'_>, scenario: &Scenario) -> Result<(), StudyError> {
+fn check(lab: &Lab<'_>, scenario: &Spec) -> Result<(), StudyError> {
     lab.check(scenario)?;
     if scenario
-        .settings
+        .config
         .publishers
         .iter()
         .any(|group| group.client == ClientKind::Publish)
@@ -257,7 +257,7 @@ fn check(lab: &Lab<'_>, scenario: &Scenario) -> Result<(), StudyError> {
     Ok(())
 }
 
-fn variants(lab: &Lab<'_>, vary: &Vary) -> Result<Vec<Scenario>, StudyError> {
+fn variants(lab: &Lab<'_>, vary: &Vary) -> Result<Vec<Spec>, StudyError> {
     let count = vary.values.len();
     if count > MAX_CURVE_POINTS {
         return Err(StudyError::Usage(format!(
@@ -273,12 +273,12 @@ fn variants(lab: &Lab<'_>, vary: &Vary) -> Result<Vec<Scenario>, StudyError> {
         .collect()
 }
 
-fn method(scenario: &Scenario, repeats: usize) -> impl Iterator<Item = String> {
-    let arrivals = match workload::total_rate(&scenario.settings) {
+fn method(scenario: &Spec, repeats: usize) -> impl Iterator<Item = String> {
+    let arrivals = match workload::total_rate(&scenario.config) {
         Some(_) => {
             "Rates are totals over all publishers, with the workload's own arrival pattern (evenly spaced for --rate)."
         }
-        None if workload::is_open_loop(&scenario.settings) => {
+        None if workload::is_open_loop(&scenario.config) => {
             "Not every group has a rate to scale, so all publishers get equal Poisson arrivals; the scenario's bursts and proportions are not kept."
         }
         None => "Rates are totals, shared equally by the publishers as Poisson arrivals.",
@@ -287,15 +287,15 @@ fn method(scenario: &Scenario, repeats: usize) -> impl Iterator<Item = String> {
         1 => "one search".to_owned(),
         _ => format!("the lowest of {repeats} searches"),
     };
-    let long_run = match workload::is_steady(&scenario.settings) {
+    let long_run = match workload::is_steady(&scenario.config) {
         true => format!(" and in a run {LONG_RUN} times as long"),
         false => String::new(),
     };
     let checks = format!(
         "The capacity comes from {searches}, lowered until it held on other seeds{long_run}."
     );
-    let cluster = scenario.setup().cluster();
-    let placement = cluster.filter(|cluster| cluster.node_count() > scenario.settings.stream.replicas).map(|_| {
+    let cluster = scenario.config.cluster.as_ref();
+    let placement = cluster.filter(|cluster| cluster.node_count() > scenario.config.stream.replicas).map(|_| {
         "Placement depends on the seed, as it does on chance in nats-server. The capacity is that of the worst placement \
          tried, so more nodes may not raise it, and the utilisation is that of one placement."
             .to_owned()
@@ -303,15 +303,11 @@ fn method(scenario: &Scenario, repeats: usize) -> impl Iterator<Item = String> {
     [arrivals.to_owned(), checks]
         .into_iter()
         .chain(placement)
-        .chain(workload::describe_length(&scenario.settings))
+        .chain(workload::describe_length(&scenario.config))
 }
 
 impl Findings {
-    fn measure_headroom(
-        &mut self,
-        lab: &mut Lab<'_>,
-        scenario: &Scenario,
-    ) -> Result<(), StudyError> {
+    fn measure_headroom(&mut self, lab: &mut Lab<'_>, scenario: &Spec) -> Result<(), StudyError> {
         let Some(max_rate) = self.range.max_rate_per_second else {
             return Ok(());
         };
@@ -335,7 +331,7 @@ impl Findings {
         &mut self,
         lab: &mut Lab<'_>,
         vary: &Vary,
-        variants: &[Scenario],
+        variants: &[Spec],
         repeats: usize,
     ) -> Result<(), StudyError> {
         let mut by_publishers = Vec::new();
@@ -347,7 +343,7 @@ impl Findings {
             by_publishers.extend(
                 range
                     .max_rate_per_second
-                    .map(|rate| (scenario.settings.publisher_count() as f64, rate)),
+                    .map(|rate| (scenario.config.publisher_count() as f64, rate)),
             );
             self.points.push(Point {
                 values: json!({ &vary.key: vary.json(index) }),
@@ -355,7 +351,7 @@ impl Findings {
             });
         }
         // With several groups, the varied count is not the number of publishers.
-        let one_group = lab.scenario.settings.publishers.len() == 1;
+        let one_group = lab.scenario.config.publishers.len() == 1;
         if one_group && vary.path().starts_with("publishers") && vary.path().ends_with(".count") {
             self.usl = Usl::fit(&by_publishers);
         }

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use tidegate_core::machine::Time;
-use tidegate_scenario::{Arrival, Scenario};
+use tidegate_scenario::{Arrival, Spec};
 
 use super::bottleneck::Bottleneck;
 use super::degraded::Outage;
@@ -80,7 +80,7 @@ pub(super) struct Range {
 
 /// What is searched.
 pub(super) struct Subject<'a> {
-    pub(super) scenario: &'a Scenario,
+    pub(super) scenario: &'a Spec,
     /// The closed-loop run of the same cluster.
     pub(super) baseline: &'a Sample,
     /// The servers to stop, one per run and the worst first, and the rate that holds with all of them up.
@@ -88,7 +88,7 @@ pub(super) struct Subject<'a> {
 }
 
 impl Subject<'_> {
-    fn variant(&self, rate: f64, is_long: bool, turn: usize) -> Scenario {
+    fn variant(&self, rate: f64, is_long: bool, turn: usize) -> Spec {
         let scenario = workload::at_rate(self.scenario, rate);
         let scenario = match is_long {
             true => workload::stretched(&scenario, LONG_RUN),
@@ -124,7 +124,7 @@ impl Range {
             return Ok(Vec::new());
         }
         let saturation = Some(baseline.throughput_per_second)
-            .filter(|rate| *rate > 0.0 && workload::is_uniform(&scenario.settings));
+            .filter(|rate| *rate > 0.0 && workload::is_uniform(&scenario.config));
         // One live run is too uncertain to end a search.
         let known = saturation.filter(|_| !lab.is_live());
         let healthy = subject.degraded.map(|(_, rate)| rate);
@@ -155,9 +155,9 @@ impl Range {
         ceiling: f64,
         repeats: usize,
     ) -> Result<Vec<Search>, StudyError> {
-        let settings = &subject.scenario.settings;
-        let seconds = workload::length(settings).map_or(1.0, Time::as_secs_f64);
-        let publishers = settings.publisher_count() as f64;
+        let config = &subject.scenario.config;
+        let seconds = workload::length(config).map_or(1.0, Time::as_secs_f64);
+        let publishers = config.publisher_count() as f64;
         let start = (0.85 * subject.baseline.throughput_per_second).max(publishers);
         let mut plan = Plan {
             start,
@@ -216,8 +216,8 @@ impl Range {
             .reduce(f64::min);
         let lowest = lowers().map(|edge| rate(edge.inside)).fold(0.0, f64::max);
 
-        let settings = &subject.scenario.settings;
-        let is_long = lab.is_live() && workload::length(settings) >= Some(LONG_LIVE_RUN);
+        let config = &subject.scenario.config;
+        let is_long = lab.is_live() && workload::length(config) >= Some(LONG_LIVE_RUN);
         let default = match (lab.is_live(), subject.degraded) {
             (true, _) => LIVE_HOLD,
             (false, Some(_)) => DEGRADED_HOLD,
@@ -225,7 +225,7 @@ impl Range {
         };
         let hold = Hold {
             first_repeat: searches.len(),
-            long_run: workload::is_steady(settings) && !is_long,
+            long_run: workload::is_steady(config) && !is_long,
             bound: too_low.unwrap_or(0.0).min(found),
             ..default
         };
@@ -274,7 +274,7 @@ impl Range {
                 .hold(lab, subject, hold, min)?
                 .map_or(max, |held| held.value);
             // With random arrivals, the wait for a flow ack differs between runs.
-            let groups = subject.variant(min, false, 0).settings.publishers;
+            let groups = subject.variant(min, false, 0).config.publishers;
             if groups.iter().any(|group| group.arrival == Arrival::Poisson) {
                 min = (min * hold.step).min(max);
             }
@@ -309,9 +309,9 @@ impl Range {
     pub(super) fn judge_need(
         &mut self,
         lab: &mut Lab<'_>,
-        scenario: &Scenario,
+        scenario: &Spec,
     ) -> Result<(), StudyError> {
-        let Some(need) = workload::total_rate(&scenario.settings) else {
+        let Some(need) = workload::total_rate(&scenario.config) else {
             return Ok(());
         };
         let mut is_met = self.max_rate_per_second.is_some_and(|max| need <= max);

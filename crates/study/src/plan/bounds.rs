@@ -73,9 +73,9 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
 
 /// The limits that only more streams can lift.
 pub(super) fn of_stream(problem: &Problem, stream: Load, cpu_speed: f64) -> Option<Shortfall> {
-    let settings = &problem.scenario.settings;
-    let server = settings.server.clone().unwrap_or_default();
-    let mut groups = settings.publishers.iter();
+    let config = &problem.scenario.config;
+    let server = config.server.clone().unwrap_or_default();
+    let mut groups = config.publishers.iter();
     let batches = match groups.all(|group| group.client.is_fast_ingest()) {
         true => stream.publishers,
         false => 0.0,
@@ -120,10 +120,10 @@ fn exceeding(excess: f64, reason: impl FnOnce() -> String) -> Option<Shortfall> 
 
 /// The CPU time per second, on all nodes, that no batching can save: reading, checking, copying and storing.
 fn cpu_seconds(problem: &Problem, load: Load) -> f64 {
-    let settings = &problem.scenario.settings;
-    let cpu = settings.cpu.clone().unwrap_or_default();
-    let server = settings.server.clone().unwrap_or_default();
-    let raft = settings.raft.clone().unwrap_or_default();
+    let config = &problem.scenario.config;
+    let cpu = config.cpu.clone().unwrap_or_default();
+    let server = config.server.clone().unwrap_or_default();
+    let raft = config.raft.clone().unwrap_or_default();
     let cost = |message: Span, kibibyte: Span| {
         load.rate * message.0.as_secs_f64() + load.body_rate / KIB * kibibyte.0.as_secs_f64()
     };

@@ -6,7 +6,7 @@ mod read;
 use serde::Serialize;
 use tidegate_core::units::{BitRate, Bytes};
 use tidegate_report::text::byte_size;
-use tidegate_scenario::{ClusterSettings, DiskSpec, InputError, Scenario, Storage, nearest};
+use tidegate_scenario::{ClusterSettings, DiskSpec, InputError, Spec, Storage, nearest};
 
 use super::Request;
 use crate::StudyError;
@@ -89,7 +89,7 @@ impl Catalog {
     }
 
     /// What the user should know about the way the file was read.
-    pub(super) fn notes(&self, scenario: &Scenario) -> Vec<String> {
+    pub(super) fn notes(&self, scenario: &Spec) -> Vec<String> {
         let lacks = |key: &str, is_absent: fn(&Entry) -> bool| {
             self.entries.iter().any(is_absent) && !scenario.is_explicit(&format!("cluster.{key}"))
         };
@@ -140,7 +140,7 @@ struct Fixed {
 }
 
 impl Fixed {
-    fn of(scenario: &Scenario, cluster: &ClusterSettings) -> Self {
+    fn of(scenario: &Spec, cluster: &ClusterSettings) -> Self {
         let is_set = |key: &str| scenario.is_explicit(&format!("cluster.{key}"));
         Self {
             cores: is_set("cores").then_some(cluster.cores),
@@ -196,9 +196,14 @@ impl Fixed {
 }
 
 impl Offer {
-    pub(super) fn new(request: &Request, scenario: &Scenario) -> Result<Self, StudyError> {
+    pub(super) fn new(request: &Request, scenario: &Spec) -> Result<Self, StudyError> {
         let usage = |message: String| Err(StudyError::Usage(message));
-        let cluster = scenario.setup().cluster().cloned().unwrap_or_default();
+        let cluster = scenario
+            .config
+            .cluster
+            .as_ref()
+            .cloned()
+            .unwrap_or_default();
         let fixed = Fixed::of(scenario, &cluster);
         let catalog = request.catalog.as_ref();
         if catalog.is_none() && request.storage_price.or(request.traffic_price).is_some() {
@@ -208,7 +213,7 @@ impl Offer {
             );
         }
         let mut entries = catalog.map_or_else(
-            || fixed.built_in(scenario.settings.stream.storage),
+            || fixed.built_in(scenario.config.stream.storage),
             |catalog| catalog.entries.clone(),
         );
         if let Some(name) = &request.node_type {

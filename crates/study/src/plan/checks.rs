@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use tidegate_scenario::{DiskSpec, Fault, Scenario, Storage};
+use tidegate_scenario::{DiskSpec, Fault, Spec, Storage};
 
 use super::Survive;
 use super::problem::Problem;
@@ -117,7 +117,7 @@ pub(super) fn stages(problem: &Problem, nodes: u8) -> Vec<Vec<Check>> {
 }
 
 impl Check {
-    pub(super) fn trial(self, problem: &Problem, scenario: &Scenario) -> Trial {
+    pub(super) fn trial(self, problem: &Problem, scenario: &Spec) -> Trial {
         let scenario = match self.kind {
             Kind::Load => scenario.clone(),
             Kind::Long => workload::stretched(scenario, LONG_RUN),
@@ -127,16 +127,21 @@ impl Check {
     }
 
     /// Stops the node or the zone, and starts the load once every stream has a leader again.
-    pub(super) fn degrade(self, survive: Survive, scenario: Scenario) -> Scenario {
+    pub(super) fn degrade(self, survive: Survive, scenario: Spec) -> Spec {
         let outages = Outage::all(&scenario, None).unwrap_or_default();
         let Some((first, outage)) =
             (self.down).and_then(|it| Some((it, outages.get(usize::from(it))?)))
         else {
             return scenario;
         };
-        let cluster = scenario.setup().cluster().cloned().unwrap_or_default();
+        let cluster = scenario
+            .config
+            .cluster
+            .as_ref()
+            .cloned()
+            .unwrap_or_default();
         let mut scenario = outage.apply(killable(scenario));
-        let faults = &mut scenario.settings.faults;
+        let faults = &mut scenario.config.faults;
         if let (Survive::Zone, Some(kill)) = (survive, faults.last().cloned()) {
             // Nodes are assigned to the zones in turn.
             let others = (first..cluster.node_count()).step_by(cluster.zones.into());
@@ -207,10 +212,10 @@ impl Check {
 }
 
 /// The simulator kills only servers with file storage, so a memory stream becomes one on a fast disk.
-pub(super) fn killable(mut scenario: Scenario) -> Scenario {
-    if scenario.settings.stream.storage == Storage::Memory {
-        scenario.settings.stream.storage = Storage::File;
-        if let Some(cluster) = &mut scenario.extensions_mut().cluster {
+pub(super) fn killable(mut scenario: Spec) -> Spec {
+    if scenario.config.stream.storage == Storage::Memory {
+        scenario.config.stream.storage = Storage::File;
+        if let Some(cluster) = &mut scenario.config.cluster {
             cluster.disk = DiskSpec::default();
         }
     }

@@ -248,13 +248,13 @@ fn mean_digits(from: f64, to: f64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_scenario::Scenario;
+    use tidegate_scenario::Spec;
 
     use super::*;
 
     fn record_bytes(text: &str) -> f64 {
         let text = format!("[[publishers]]\narrival = 'poisson'\nrate_per_second = 1\n{text}");
-        let settings = Scenario::parse("test.toml", &text).unwrap().settings;
+        let settings = Spec::parse("test.toml", &text).unwrap().config;
         publisher_load(&settings.stream, &settings.publishers[0], 0, 1).record_rate
     }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::{Map, Value, json};
 use tidegate_report::shell_word;
-use tidegate_scenario::{RunsIn, SETTINGS_OF_REAL_SERVERS, Scenario, StreamSettings, replay_note};
+use tidegate_scenario::{RunsIn, SETTINGS_OF_REAL_SERVERS, Spec, StreamSettings, replay_note};
 
 use super::problem::Problem;
 use super::search::Passed;
@@ -37,11 +37,11 @@ pub(super) fn all(problem: &Problem, best: &Passed) -> Result<Vec<(String, Strin
     )];
     if let Some(check) = best.hardest(true) {
         let mut degraded = check.degrade(problem.survive, best.scenario.clone());
-        degraded.settings.seed = degraded.settings.seed.wrapping_add(check.repeat as u64);
+        degraded.config.seed = degraded.config.seed.wrapping_add(check.repeat as u64);
         let text = DEGRADED_COMMENT.to_owned() + &scenario(problem, &degraded)?;
         files.push((DEGRADED.to_owned(), text));
     }
-    let simulated = &best.scenario.settings.stream;
+    let simulated = &best.scenario.config.stream;
     let streams = StreamSettings {
         count: simulated.count,
         subjects: simulated.subjects.clone(),
@@ -66,7 +66,7 @@ pub(super) fn confirm_command(file: &str) -> String {
 }
 
 /// The keys that only one target applies go into its `[only.*]` table, so that neither warns about them.
-fn scenario(problem: &Problem, scenario: &Scenario) -> Result<String, StudyError> {
+fn scenario(problem: &Problem, scenario: &Spec) -> Result<String, StudyError> {
     let mut document = scenario.document()?;
     document["about"] = "Written by tidegate plan".into();
     if let Some(calibration) = calibration_path(&problem.original) {
@@ -76,7 +76,7 @@ fn scenario(problem: &Problem, scenario: &Scenario) -> Result<String, StudyError
     let groups = document["publishers"].as_array_mut().into_iter().flatten();
     for group in groups.filter(is_endless) {
         // From format 2, `stop` implies both.
-        if scenario.settings.format >= 2 {
+        if scenario.config.format >= 2 {
             take(group, |key| ["messages", "batches"].contains(&key));
         }
     }
@@ -120,9 +120,9 @@ fn scenario(problem: &Problem, scenario: &Scenario) -> Result<String, StudyError
 }
 
 /// The absolute path of the user's calibration, since the plan is saved in another folder.
-fn calibration_path(scenario: &Scenario) -> Option<String> {
+fn calibration_path(scenario: &Spec) -> Option<String> {
     let calibration = scenario.calibration().filter(|it| !it.is_reference())?;
-    let is_override = (scenario.overrides().iter()).any(|it| it.starts_with("calibration"));
+    let is_override = scenario.is_overridden("calibration");
     let folder = Path::new(&scenario.file).parent().filter(|_| !is_override);
     let path = folder
         .unwrap_or_else(|| Path::new(""))

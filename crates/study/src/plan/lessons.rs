@@ -41,9 +41,9 @@ impl Lesson {
             let busiest = Limit::busiest(&sample.nodes, |part| parts.contains(&part));
             busiest.is_none_or(|limit| limit.utilisation < IDLE)
         };
-        let settings = &problem.scenario.settings;
-        let syncs = (settings.disk.iter()).any(|disk| disk.sync == SyncPolicy::Always)
-            || settings.publishers.iter().any(|it| it.client.is_atomic());
+        let config = &problem.scenario.config;
+        let syncs = (config.disk.iter()).any(|disk| disk.sync == SyncPolicy::Always)
+            || config.publishers.iter().any(|it| it.client.is_atomic());
         Self {
             failed: failed.clone(),
             shortfall,

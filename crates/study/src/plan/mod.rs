@@ -189,7 +189,7 @@ pub fn run(lab: &mut Lab<'_>, request: &Request) -> Result<Plan, StudyError> {
     });
     lab.header.notes = report::notes(&problem, best, request, lab.scenario);
     if let Some(best) = best {
-        lab.header.hardware = Some(best.scenario.setup().hardware());
+        lab.header.hardware = Some(best.scenario.config.hardware());
     }
     let alternatives = search.accepted.iter().skip(1);
     let configs = files.iter().filter(|(name, _)| name.ends_with(".json"));

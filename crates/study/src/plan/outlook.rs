@@ -3,7 +3,7 @@
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
-use tidegate_scenario::{Fault, FaultAction, Scenario};
+use tidegate_scenario::{Fault, FaultAction, Spec};
 
 use super::checks::{self, Check};
 use super::problem::Problem;
@@ -65,7 +65,7 @@ pub(super) struct GrowthPoint {
     pub(super) cost: f64,
 }
 
-fn run_all(lab: &mut Lab<'_>, runs: &[(Scenario, usize)]) -> Result<Vec<Sample>, StudyError> {
+fn run_all(lab: &mut Lab<'_>, runs: &[(Spec, usize)]) -> Result<Vec<Sample>, StudyError> {
     let mut samples = Vec::new();
     lab.run(
         runs.len(),
@@ -92,8 +92,8 @@ impl Outlook {
             return Ok(());
         }
         let mut scenario = checks::killable(best.scenario.clone());
-        let length = workload::length(&scenario.settings).unwrap_or(Time::ZERO);
-        scenario.settings.faults.push(Fault {
+        let length = workload::length(&scenario.config).unwrap_or(Time::ZERO);
+        scenario.config.faults.push(Fault {
             from: Some(Span(Time::from_nanos(length.as_nanos() / 3))),
             ..Fault::new(FaultAction::Kill)
         });

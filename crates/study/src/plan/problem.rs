@@ -3,7 +3,7 @@
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_scenario::{
-    ClientKind, ClusterSettings, RunsIn, Scenario, Slo, SloMetric, StreamSettings, WarmUp,
+    ClientKind, ClusterSettings, RunsIn, Slo, SloMetric, Spec, StreamSettings, WarmUp,
 };
 
 use super::catalog::Offer;
@@ -22,11 +22,11 @@ const MIN_LENGTH: Time = Time::from_millis(280);
 #[derive(Clone)]
 pub(super) struct Problem {
     /// The steady load on a `[cluster]`, without a length.
-    pub(super) scenario: Scenario,
+    pub(super) scenario: Spec,
     /// The stream as real servers see it, with its retention.
     pub(super) stream: StreamSettings,
     /// The scenario as the user wrote it.
-    pub(super) original: Scenario,
+    pub(super) original: Spec,
     pub(super) slo: Slo,
     pub(super) rate: f64,
     /// The average rate as a share of `rate`.
@@ -57,7 +57,7 @@ impl Problem {
                 original.file
             ));
         };
-        let peak = workload::total_rate(&flat.settings).unwrap_or(1.0);
+        let peak = workload::total_rate(&flat.config).unwrap_or(1.0);
         if request.average_rate.is_some_and(|average| average > peak) {
             return usage(format!(
                 "--average-rate is above the peak of {}; lower it, or raise --rate",
@@ -65,27 +65,32 @@ impl Problem {
             ));
         }
         let mut remarks = Vec::new();
-        if !workload::has_steady_load(&original.settings) {
+        if !workload::has_steady_load(&original.config) {
             remarks.push(format!(
                 "The load varies over time, so the plan sustains its peak, and stores {} on average.",
                 rate(request.average_rate.unwrap_or(peak - surplus))
             ));
         }
         let live = original.for_world(RunsIn::Live);
-        let stream = live.as_ref().unwrap_or(original).settings.stream.clone();
+        let stream = live.as_ref().unwrap_or(original).config.stream.clone();
         prepare(&mut scenario)?;
 
-        let cluster = scenario.setup().cluster().cloned().unwrap_or_default();
-        let settings = &scenario.settings;
-        let survive = survive(request.survive, settings.stream.replicas, cluster.zones)?;
+        let cluster = scenario
+            .config
+            .cluster
+            .as_ref()
+            .cloned()
+            .unwrap_or_default();
+        let config = &scenario.config;
+        let survive = survive(request.survive, config.stream.replicas, cluster.zones)?;
         if survive == Survive::None && request.survive != Some(Survive::None) {
             remarks.push(format!(
                 "R{} streams are unavailable while one of their nodes is down, so the plan survives no failure; \
                  use --replicas 3 for that.",
-                settings.stream.replicas
+                config.stream.replicas
             ));
         }
-        let mut streams = (original.is_explicit("stream.count")).then_some(settings.stream.count);
+        let mut streams = (original.is_explicit("stream.count")).then_some(config.stream.count);
         if streams.is_none() && scenario.clone().apply_set(&["stream.count=2"]).is_err() {
             streams = Some(1);
             remarks.push(
@@ -121,11 +126,11 @@ impl Problem {
     }
 
     pub(super) const fn replicas(&self) -> u8 {
-        self.scenario.settings.stream.replicas
+        self.scenario.config.stream.replicas
     }
 
     pub(super) fn publishers(&self) -> u32 {
-        self.scenario.settings.publisher_count() as u32
+        self.scenario.config.publisher_count() as u32
     }
 
     /// The nodes that are left after the worst failure.
@@ -139,26 +144,26 @@ impl Problem {
     }
 
     /// The load with the length of one run.
-    pub(super) fn timed(&self) -> Scenario {
-        let given = workload::length(&self.scenario.settings)
+    pub(super) fn timed(&self) -> Spec {
+        let given = workload::length(&self.scenario.config)
             .filter(|_| workload::has_given_length(&self.original));
         let messages = MESSAGES.max(MESSAGES_PER_PUBLISHER * f64::from(self.publishers()));
         let enough = workload::seconds(messages / self.rate);
         let length = given.unwrap_or_else(|| enough.clamp(MIN_LENGTH, workload::MAX_SIM_LENGTH));
         let mut scenario = self.scenario.clone();
-        scenario.settings.warm_up = WarmUp::default();
+        scenario.config.warm_up = WarmUp::default();
         workload::lasting(&scenario, length)
     }
 
     /// The shortest time from a publish to its ack, in seconds: the network alone.
     pub(super) fn round_trip(&self) -> f64 {
-        let cluster = self.scenario.setup().cluster();
+        let cluster = self.scenario.config.cluster.as_ref();
         let quorum = cluster.map_or(Time::ZERO, |cluster| match self.replicas() {
             1 => Time::ZERO,
             replicas if replicas.div_ceil(self.zones) <= replicas / 2 => cluster.zone_rtt.0,
             _ => cluster.rtt.0.min(cluster.zone_rtt.0),
         });
-        (workload::round_trip(&self.scenario.settings, false) + quorum).as_secs_f64()
+        (workload::round_trip(&self.scenario.config, false) + quorum).as_secs_f64()
     }
 
     /// The tightest latency objective, in seconds.
@@ -170,22 +175,22 @@ impl Problem {
 }
 
 fn check(lab: &Lab<'_>, request: &Request) -> Result<(), StudyError> {
-    let Scenario { file, settings, .. } = lab.scenario;
+    let Spec { file, config, .. } = lab.scenario;
     let is_uneven = |cluster: &ClusterSettings| cluster.shared || !cluster.node.is_empty();
     let is_positive = |value: f64| value.is_finite() && value > 0.0;
     let mut prices = request.storage_price.iter().chain(&request.traffic_price);
-    let mut groups = settings.publishers.iter();
+    let mut groups = config.publishers.iter();
     if lab.is_live() {
         usage("plans are searched in the simulator; confirm one with `tidegate live`")
-    } else if lab.scenario.extensions().policy.is_some() {
+    } else if lab.scenario.config.policy.is_some() {
         usage(format!(
             "{file}: a plan is for real servers, which have no [policy]; remove it, or use `tidegate capacity`"
         ))
-    } else if workload::has_disruptions(settings) {
+    } else if workload::has_disruptions(config) {
         usage(format!(
             "{file}: a plan injects its own failures; remove the faults, and choose one with --survive"
         ))
-    } else if lab.scenario.setup().cluster().is_some_and(is_uneven) {
+    } else if lab.scenario.config.cluster.as_ref().is_some_and(is_uneven) {
         usage(format!(
             "{file}: a plan has identical, separate nodes; remove cluster.node and cluster.shared, or use `tidegate capacity`"
         ))
@@ -207,14 +212,14 @@ fn check(lab: &Lab<'_>, request: &Request) -> Result<(), StudyError> {
 }
 
 /// Adds the cluster and timers that outlast an election, and removes what the simulator ignores.
-fn prepare(scenario: &mut Scenario) -> Result<(), StudyError> {
-    let stream = &mut scenario.settings.stream;
+fn prepare(scenario: &mut Spec) -> Result<(), StudyError> {
+    let stream = &mut scenario.config.stream;
     (stream.max_age, stream.retention, stream.compression) = (None, None, None);
     stream.placement = None;
     stream.extra.clear();
     let mut changes = vec!["cluster.page_cache_full=true".to_owned()];
-    let is_replicated = scenario.settings.stream.replicas >= 3;
-    for (index, group) in scenario.settings.publishers.iter().enumerate() {
+    let is_replicated = scenario.config.stream.replicas >= 3;
+    for (index, group) in scenario.config.publishers.iter().enumerate() {
         let is_set = |key: &str| scenario.is_explicit(&format!("publishers.{index}.{key}"));
         if is_replicated && !is_set("ack_timeout") && !is_set("ping_interval") {
             let (timeout, ping) = (Span(ACK_TIMEOUTS[2]), Span(PING_INTERVALS[1]));

@@ -1,16 +1,16 @@
 //! Turns replayed traffic into a steady load: Poisson arrivals at the rate of its busiest second, with its sizes.
 
 use tidegate_core::units::Bytes;
-use tidegate_scenario::{Arrival, MomentShare, Moments, PayloadSize, Scenario, WeightedSize};
+use tidegate_scenario::{Arrival, MomentShare, Moments, PayloadSize, Spec, WeightedSize};
 
 const SECOND: u64 = 1_000_000_000;
 /// The most sizes that a payload can list.
 const STRATA: usize = 100;
 
 /// The scenario without replays, and the messages per second by which their peaks exceed their averages.
-pub(super) fn flattened(scenario: &Scenario) -> (Scenario, f64) {
+pub(super) fn flattened(scenario: &Spec) -> (Spec, f64) {
     let (mut flat, mut surplus) = (scenario.clone(), 0.0);
-    for group in &mut flat.settings.publishers {
+    for group in &mut flat.config.publishers {
         let (Some(moments), Some(file)) = (group.moments.take(), group.timestamps.take()) else {
             continue;
         };

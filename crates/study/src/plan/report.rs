@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use tidegate_report::text::{byte_rate, byte_size, count, three_digits};
 use tidegate_report::{Column, shell_word};
-use tidegate_scenario::{Arrival, Compression, Retention, Scenario, Storage, SyncPolicy};
+use tidegate_scenario::{Arrival, Compression, Retention, Spec, Storage, SyncPolicy};
 
 use super::catalog::Period;
 use super::problem::Problem;
@@ -404,9 +404,9 @@ pub(super) fn notes(
     problem: &Problem,
     best: Option<&Passed>,
     request: &Request,
-    original: &Scenario,
+    original: &Spec,
 ) -> Vec<String> {
-    let mut groups = problem.scenario.settings.publishers.iter();
+    let mut groups = problem.scenario.config.publishers.iter();
     let arrivals = match groups.all(|group| group.arrival == Arrival::Poisson) {
         true => {
             "Arrivals are Poisson, as from independent clients; --set arrival=constant paces them evenly."
@@ -433,9 +433,9 @@ pub(super) fn notes(
             counted(checks::placements(problem, candidate.nodes) as u32, "random placement"),
             rate(problem.rate / problem.target)
         ));
-        notes.extend(workload::describe_length(&scenario.settings));
-        let group = &scenario.settings.publishers[0];
-        if group.ack_timeout != original.settings.publishers[0].ack_timeout {
+        notes.extend(workload::describe_length(&scenario.config));
+        let group = &scenario.config.publishers[0];
+        if group.ack_timeout != original.config.publishers[0].ack_timeout {
             let timeout = group.ack_timeout;
             notes.push(format!(
                 "Publishers need an ack timeout of {timeout} to outlast an election."
@@ -444,13 +444,13 @@ pub(super) fn notes(
         notes.extend(group.ping_interval.map(|interval| {
             format!("The pause after a leader loss assumes that waiting publishers ping every {interval}.")
         }));
-        if (scenario.settings.disk.iter()).any(|disk| disk.sync == SyncPolicy::Always) {
+        if (scenario.config.disk.iter()).any(|disk| disk.sync == SyncPolicy::Always) {
             notes.push(
                 "The servers need `sync_interval: always` in their `jetstream` block.".to_owned(),
             );
         }
         let calibration = scenario.calibration();
-        let outside = calibration.and_then(|it| it.extrapolation(&scenario.settings));
+        let outside = calibration.and_then(|it| scenario.config.extrapolation(it));
         let warnings = scenario.warnings(None).into_iter();
         let others = outside.into_iter().chain(scenario.notes(None));
         let others = others.chain(warnings.map(|warning| format!("warning {warning}")));

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 use super::checks::{self, Cause, Check, Kind, Shortfall};
 use super::lessons::Lesson;
@@ -39,7 +39,7 @@ pub(super) enum Depth {
 pub(super) struct Passed {
     pub(super) candidate: Candidate,
     pub(super) window: Window,
-    pub(super) scenario: Scenario,
+    pub(super) scenario: Spec,
     pub(super) runs: Vec<(Check, Sample)>,
 }
 
@@ -350,7 +350,7 @@ impl<'a> Search<'a> {
     fn execute(
         &mut self,
         lab: &mut Lab<'_>,
-        mut runs: Vec<(RunKey, Scenario)>,
+        mut runs: Vec<(RunKey, Spec)>,
     ) -> Result<(), StudyError> {
         runs.retain(|(key, _)| !self.samples.contains_key(key));
         if runs.is_empty() {

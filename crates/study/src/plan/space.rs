@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::rc::Rc;
 
 use serde_json::Value;
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 use super::bounds;
 use super::catalog::{HOURS_PER_MONTH, NodeType};
@@ -61,11 +61,7 @@ impl Candidate {
     }
 
     /// The load on this cluster.
-    pub(super) fn scenario(
-        &self,
-        problem: &Problem,
-        window: &Window,
-    ) -> Result<Scenario, StudyError> {
+    pub(super) fn scenario(&self, problem: &Problem, window: &Window) -> Result<Spec, StudyError> {
         let node = self.hardware(problem);
         let text = |value: &dyn ToString| Value::from(value.to_string());
         let mut changes = vec![
@@ -164,7 +160,7 @@ fn cost(problem: &Problem, node: &NodeType, nodes: u8, demand: &Demand) -> Cost 
 struct Loads<'a> {
     problem: &'a Problem,
     /// The load with several streams, which changes the default subjects.
-    split: Scenario,
+    split: Spec,
     known: BTreeMap<u32, Streams>,
 }
 
@@ -190,7 +186,7 @@ impl<'a> Loads<'a> {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(slot) => slot.insert(Streams::new(
                 self.problem,
-                &scenario.settings.publishers,
+                &scenario.config.publishers,
                 count,
             )),
         }

@@ -33,12 +33,12 @@ pub(super) struct GroupWindow {
 impl Window {
     /// The first choice for streams that have up to `publishers` publishers each.
     pub(super) fn first(problem: &Problem, publishers: f64) -> Self {
-        let length = workload::length(&problem.timed().settings).map_or(0.0, Time::as_secs_f64);
+        let length = workload::length(&problem.timed().config).map_or(0.0, Time::as_secs_f64);
         let wait =
             (problem.latency_limit()).map(|limit| WAIT_SHARE * (limit - problem.round_trip()));
         let mut window = Self::widest(problem, publishers);
         for one in &mut window.0 {
-            let group = &problem.scenario.settings.publishers[one.group];
+            let group = &problem.scenario.config.publishers[one.group];
             let in_run = group.rate_per_second.unwrap_or(0.0) * length / FLOWS_PER_RUN;
             let flow = wait.map_or(in_run, |wait| filled_within(group, wait).min(in_run));
             one.flow = (flow as u16).clamp(one.lowest, one.highest);
@@ -48,9 +48,9 @@ impl Window {
 
     /// The largest window that the server and the fixed settings allow.
     pub(super) fn widest(problem: &Problem, publishers: f64) -> Self {
-        let settings = &problem.scenario.settings;
+        let config = &problem.scenario.config;
         let share = granted_flow(problem, publishers);
-        let groups = settings.publishers.iter().enumerate();
+        let groups = config.publishers.iter().enumerate();
         let groups = groups.filter(|(_, group)| group.client.is_fast_ingest());
         let window = |(index, group): (usize, &Publishers)| {
             let is_fixed =
@@ -99,7 +99,7 @@ impl Window {
     pub(super) fn tightest(&self, problem: &Problem, publishers: f64) -> Option<(f64, f64)> {
         let share = granted_flow(problem, publishers);
         let sizes = self.0.iter().map(|one| {
-            let group = &problem.scenario.settings.publishers[one.group];
+            let group = &problem.scenario.config.publishers[one.group];
             let size = f64::from(one.flow.min(share)) * f64::from(one.acks);
             (in_flight(problem, group), size)
         });
@@ -118,7 +118,7 @@ impl Window {
 
 /// The server divides a fixed flow among the open batches of a stream.
 fn granted_flow(problem: &Problem, publishers: f64) -> u16 {
-    let server = problem.scenario.settings.server.clone().unwrap_or_default();
+    let server = problem.scenario.config.server.clone().unwrap_or_default();
     ((f64::from(server.flow_total) / publishers) as u16).max(1)
 }
 

@@ -224,7 +224,7 @@ fn method(matrix: &Matrix, rank: Rank, resolution: f64) -> Vec<String> {
         ),
     });
     let is_written = |one: &Workload| {
-        one.group.is_none() && one.scenario.settings.warm_up.known() == Some(Time::ZERO)
+        one.group.is_none() && one.scenario.config.warm_up.known() == Some(Time::ZERO)
     };
     notes.extend(matrix.workloads.iter().any(is_written).then(|| {
         "Some workloads have no warm-up, so their regret includes the start of the batches. For long-lived \
@@ -271,7 +271,7 @@ impl Effects {
     fn of(matrix: &Matrix, policy: Candidate) -> Self {
         let all = || 0..matrix.workloads.len();
         let is_open = |at: &usize| matrix.workloads[*at].is_open_loop();
-        let is_calm = |at: &usize| !has_disruptions(&matrix.workloads[*at].scenario.settings);
+        let is_calm = |at: &usize| !has_disruptions(&matrix.workloads[*at].scenario.config);
         let cost_ratio = |at| matrix.against_stock(at, policy).filter(|it| it.is_finite());
         let value_ratio = |at| Some(matrix.value(at, policy)? / matrix.value(at, STOCK)?);
         let cpu = |at, candidate| matrix.mean(at, candidate, |it| it.servers_cpu_ns);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use tidegate_scenario::{InputError, Scenario, Slo};
+use tidegate_scenario::{InputError, Slo, Spec};
 
 use super::policy::Policy;
 use super::workloads::Workload;
@@ -25,16 +25,12 @@ pub(super) enum Candidate {
 }
 
 impl Candidate {
-    pub(super) fn on(
-        self,
-        scenario: &Scenario,
-        policies: &[Policy],
-    ) -> Result<Scenario, InputError> {
+    pub(super) fn on(self, scenario: &Spec, policies: &[Policy]) -> Result<Spec, InputError> {
         match self {
             Self::Policy(index) => policies[index].apply(scenario),
             Self::Client { flow, acks } => {
                 let mut scenario = scenario.clone();
-                let groups = scenario.settings.publishers.iter_mut();
+                let groups = scenario.config.publishers.iter_mut();
                 for group in groups.filter(|group| group.client.is_fast_ingest()) {
                     (group.flow, group.outstanding_acks) = (flow, acks);
                 }
@@ -239,8 +235,8 @@ impl Matrix {
 
     /// The best client setting for a workload, with its cost.
     pub(super) fn best(&self, workload: usize) -> Option<(Candidate, f64)> {
-        let settings = self.row(workload).filter(|one| one.window().is_some());
-        let costs = settings.filter_map(|one| Some((one, self.cost(workload, one)?)));
+        let config = self.row(workload).filter(|one| one.window().is_some());
+        let costs = config.filter_map(|one| Some((one, self.cost(workload, one)?)));
         costs.min_by(|a, b| a.1.total_cmp(&b.1))
     }
 

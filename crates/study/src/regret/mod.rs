@@ -16,7 +16,7 @@ mod workloads;
 use std::path::PathBuf;
 
 use serde_json::json;
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub use self::findings::{Choice, Regret, Regrets};
@@ -41,7 +41,7 @@ pub struct Request {
     /// Ranks by the weighted mean instead of the 95th percentile. Weights imply it.
     pub by_mean: bool,
     /// Scenarios whose server policies are compared with nats-server's.
-    pub policies: Vec<Scenario>,
+    pub policies: Vec<Spec>,
     /// For each scenario, the shell word that names it in a command, after a space. By default, its file.
     pub sources: Vec<String>,
     /// The folder in which finished runs are saved, so that the same study resumes.
@@ -54,7 +54,7 @@ pub struct Request {
 /// The request contradicts itself, a workload or policy is invalid, or the first run failed.
 pub fn run(
     lab: &mut Lab<'_>,
-    scenarios: &[Scenario],
+    scenarios: &[Spec],
     request: &Request,
 ) -> Result<Regrets, StudyError> {
     let (policy_axes, axes): (Vec<_>, Vec<_>) =
@@ -88,15 +88,15 @@ pub fn run(
 /// Makes the header speak of all workloads, instead of the first scenario.
 fn describe(
     lab: &mut Lab<'_>,
-    scenarios: &[Scenario],
+    scenarios: &[Spec],
     workloads: &[workloads::Workload],
     suite: Option<Suite>,
 ) {
     let all = || workloads.iter().map(|workload| &workload.scenario);
     scenarios.iter().for_each(|one| lab.add_notes(one));
-    if let Some(largest) = all().max_by_key(|one| one.settings.stream.replicas) {
+    if let Some(largest) = all().max_by_key(|one| one.config.stream.replicas) {
         lab.describe_hardware(largest, largest);
-        if all().any(|one| one.setup().hardware() != largest.setup().hardware()) {
+        if all().any(|one| one.config.hardware() != largest.config.hardware()) {
             let hardware = lab.header.hardware.iter_mut();
             hardware.for_each(|hardware| hardware.insert_str(0, "varies; for example, "));
         }
@@ -114,12 +114,12 @@ fn describe(
         count if common.is_empty() => format!("{count} workloads"),
         count => format!("{count} workloads, all with {common}"),
     };
-    if all().any(|one| one.settings.expect.slo != scenarios[0].settings.expect.slo) {
+    if all().any(|one| one.config.expect.slo != scenarios[0].config.expect.slo) {
         header.slo = None;
     }
     if all().any(|one| one.calibration() != scenarios[0].calibration()) {
         header.calibration = Some("each workload's own calibration".to_owned());
     }
-    let hashes = all().flat_map(|one| one.setup().config_hash().to_le_bytes());
+    let hashes = all().flat_map(|one| one.config.hash().to_le_bytes());
     header.config_hash = format!("{:016x}", xxh3_64(&Vec::from_iter(hashes)));
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use tidegate_scenario::{InputError, Scenario, ServerSettings};
+use tidegate_scenario::{InputError, ServerSettings, Spec};
 
 use crate::vary::{combinations, variant};
 use crate::{StudyError, Vary};
@@ -20,9 +20,9 @@ pub(super) struct Policy {
 }
 
 impl Policy {
-    fn of(name: String, scenario: &Scenario) -> Self {
+    fn of(name: String, scenario: &Spec) -> Self {
         let mut overrides = Vec::new();
-        let table = json!(scenario.extensions().policy);
+        let table = json!(scenario.config.policy);
         for (key, value) in table.as_object().into_iter().flatten() {
             match value {
                 Value::Object(parameters) => overrides.extend(
@@ -35,7 +35,7 @@ impl Policy {
         Self { name, overrides }
     }
 
-    pub(super) fn apply(&self, scenario: &Scenario) -> Result<Scenario, InputError> {
+    pub(super) fn apply(&self, scenario: &Spec) -> Result<Spec, InputError> {
         let mut scenario = scenario.clone();
         scenario.apply_set(&self.overrides)?;
         Ok(scenario)
@@ -43,22 +43,22 @@ impl Policy {
 }
 
 /// The flow keys of `[server]` that differ from nats-server's, with both values.
-fn server_keys(scenario: &Scenario) -> impl Iterator<Item = (&'static str, Value, Value)> {
-    let own = json!(scenario.settings.server.clone().unwrap_or_default());
+fn server_keys(scenario: &Spec) -> impl Iterator<Item = (&'static str, Value, Value)> {
+    let own = json!(scenario.config.server.clone().unwrap_or_default());
     let default = json!(ServerSettings::default());
     let keys =
         ["flow_total", "flow_policy"].map(|key| (key, own[key].clone(), default[key].clone()));
     keys.into_iter().filter(|(_, own, default)| own != default)
 }
 
-pub(super) fn has_own(scenario: &Scenario) -> bool {
+pub(super) fn has_own(scenario: &Spec) -> bool {
     !Policy::of(String::new(), scenario).overrides.is_empty()
 }
 
 /// The scenario with nats-server's own policy.
-pub(super) fn without_policy(scenario: &Scenario) -> Result<Scenario, InputError> {
+pub(super) fn without_policy(scenario: &Spec) -> Result<Spec, InputError> {
     let resets = server_keys(scenario).map(|(key, _, default)| format!("server.{key}={default}"));
-    let table = (scenario.extensions().policy.is_some()).then(|| "policy={}".to_owned());
+    let table = (scenario.config.policy.is_some()).then(|| "policy={}".to_owned());
     let mut scenario = scenario.clone();
     scenario.apply_set(&Vec::from_iter(resets.chain(table)))?;
     Ok(scenario)
@@ -67,8 +67,8 @@ pub(super) fn without_policy(scenario: &Scenario) -> Result<Scenario, InputError
 /// nats-server's policy, then every combination of `axes` on each of `files` or, without any, on the workloads' own.
 /// Empty if client settings are to be compared instead.
 pub(super) fn candidates(
-    workloads: &[Scenario],
-    files: &[Scenario],
+    workloads: &[Spec],
+    files: &[Spec],
     axes: &[Vary],
 ) -> Result<Vec<Policy>, StudyError> {
     if files.is_empty() && axes.is_empty() {

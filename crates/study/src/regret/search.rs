@@ -37,10 +37,10 @@ impl Grid {
             false => (&[1, 3, 10, 30, 100, 500], 1.5),
         };
         let highest = matrix.workloads.iter().map(|workload| {
-            let setup = workload.scenario.setup();
-            match setup.has_flow_expression() {
+            let config = &workload.scenario.config;
+            match config.has_flow_expression() {
                 true => u16::MAX,
-                false => setup.server.clone().unwrap_or_default().flow_total,
+                false => config.server.clone().unwrap_or_default().flow_total,
             }
         });
         let highest = highest.max().unwrap_or(0);
@@ -57,7 +57,7 @@ impl Grid {
     }
 
     /// The first pass. Two outstanding acks rarely beat three, so a coarse grid leaves them to [`Grid::rivals`].
-    fn settings(&self) -> Vec<Candidate> {
+    fn config(&self) -> Vec<Candidate> {
         let fewest = if self.is_fine {
             2
         } else {
@@ -103,15 +103,15 @@ impl Grid {
 
 /// The setting that all workloads have, if they agree.
 pub(super) fn current(matrix: &Matrix) -> Option<Candidate> {
-    let mut settings = matrix.workloads.iter().map(|workload| {
-        let setting = Setting::current(&workload.scenario.settings).filter(|it| !it.per_group)?;
+    let mut config = matrix.workloads.iter().map(|workload| {
+        let setting = Setting::current(&workload.scenario.config).filter(|it| !it.per_group)?;
         Some(Candidate::Client {
             flow: setting.flow,
             acks: setting.outstanding_acks,
         })
     });
-    let first = settings.next()?;
-    first.filter(|_| settings.all(|other| other == first))
+    let first = config.next()?;
+    first.filter(|_| config.all(|other| other == first))
 }
 
 /// The candidates that get all seeds whatever their rank.
@@ -127,7 +127,7 @@ pub(super) fn baselines(matrix: &Matrix) -> Vec<Candidate> {
 
 pub(super) fn forecast(matrix: &Matrix) -> Forecast {
     let repeated = baselines(matrix).len() + REFINEMENTS;
-    let each = Grid::of(matrix).settings().len() + repeated * matrix.repeats;
+    let each = Grid::of(matrix).config().len() + repeated * matrix.repeats;
     Forecast {
         runs: (each * matrix.workloads.len()).saturating_sub(matrix.runs.resumed),
         ..Forecast::default()
@@ -136,7 +136,7 @@ pub(super) fn forecast(matrix: &Matrix) -> Forecast {
 
 pub(super) fn run(lab: &mut Lab<'_>, matrix: &mut Matrix, rank: Rank) -> Result<(), StudyError> {
     let (grid, repeats) = (Grid::of(matrix), matrix.repeats);
-    matrix.measure(lab, matrix.columns(&grid.settings()), 1)?;
+    matrix.measure(lab, matrix.columns(&grid.config()), 1)?;
     matrix.measure(lab, matrix.columns(&baselines(matrix)), repeats)?;
     let mut known = BTreeSet::from_iter(matrix.candidates());
     loop {
@@ -206,7 +206,7 @@ fn settle_optima(lab: &mut Lab<'_>, matrix: &mut Matrix, grid: &Grid) -> Result<
         let between = Vec::from_iter(open.flat_map(|&(at, best)| {
             let middles = grid.bisect(best, matrix.row(at));
             // Requests above the server's share differ only while the batches open.
-            let share = FlowBudget::of(matrix.workloads[at].scenario.setup()).map(|it| it.share);
+            let share = FlowBudget::of(&matrix.workloads[at].scenario.config).map(|it| it.share);
             let is_granted = move |one: &Candidate| {
                 (one.window().zip(share))
                     .is_none_or(|((flow, _), share)| grid.is_fine || flow <= share)

@@ -1,7 +1,7 @@
 //! The workloads of a study: files, their variants, or the members of a suite.
 
 use tidegate_report::shell_word;
-use tidegate_scenario::{ClientKind, Scenario, Slo, redact_override};
+use tidegate_scenario::{ClientKind, Slo, Spec, redact_override};
 
 use super::Request;
 use super::matrix::{Candidate, Matrix};
@@ -21,7 +21,7 @@ pub(super) struct Workload {
     /// The load shape of a suite's member.
     pub(super) group: Option<String>,
     pub(super) weight: f64,
-    pub(super) scenario: Scenario,
+    pub(super) scenario: Spec,
     pub(super) slo: Slo,
     /// The `sim` command for this workload as it is written.
     pub(super) replay: String,
@@ -32,14 +32,14 @@ pub(super) struct Workload {
 
 impl Workload {
     pub(super) fn is_open_loop(&self) -> bool {
-        workload::is_open_loop(&self.scenario.settings)
+        workload::is_open_loop(&self.scenario.config)
     }
 
     /// The candidate whose runs stand for this one. In a suite's closed loops all batches stay open, so after the
     /// warm-up all requests above the server's share behave alike.
     pub(super) fn representative(&self, candidate: Candidate) -> Candidate {
         let is_saturated = self.member.is_some() && !self.is_open_loop();
-        let budget = FlowBudget::of(self.scenario.setup()).filter(|_| is_saturated);
+        let budget = FlowBudget::of(&self.scenario.config).filter(|_| is_saturated);
         match (candidate.window(), budget) {
             (Some((flow, acks)), Some(budget)) if flow >= budget.share => Candidate::Client {
                 flow: budget.total,
@@ -50,8 +50,9 @@ impl Workload {
     }
 
     fn note_replay(&mut self) {
-        let overrides = self.scenario.overrides().into_iter();
-        let sets = overrides.map(|set| format!(" --set {}", shell_word(&redact_override(&set))));
+        let overrides = self.scenario.overrides();
+        let sets =
+            overrides.map(|set| format!(" --set {}", shell_word(&redact_override(set.text()))));
         self.replay = format!("tidegate sim{}{}", self.source, String::from_iter(sets));
     }
 }
@@ -63,7 +64,7 @@ fn usage<T>(message: String) -> Result<T, StudyError> {
 /// Builds and validates the workloads. Their rates and lengths are left to [`complete`].
 pub(super) fn draft(
     lab: &Lab<'_>,
-    scenarios: &[Scenario],
+    scenarios: &[Spec],
     request: &Request,
     axes: &[Vary],
     compares_policies: bool,
@@ -93,7 +94,7 @@ pub(super) fn draft(
                 let mut scenario = varied.clone();
                 scenario.apply_set(&additions(&varied, *member, compares_policies))?;
                 lab.check(&scenario)?;
-                let slo = scenario.settings.expect.slo.as_deref().map(str::parse);
+                let slo = scenario.config.expect.slo.as_deref().map(str::parse);
                 workloads.push(Workload {
                     name: Vec::from_iter(own.into_iter().chain(values)).join(", "),
                     group: member.map(Member::group),
@@ -111,13 +112,13 @@ pub(super) fn draft(
 }
 
 /// The member's shape, and a probe of the API latency that a policy causes.
-fn additions(base: &Scenario, member: Option<Member>, compares_policies: bool) -> Vec<String> {
+fn additions(base: &Spec, member: Option<Member>, compares_policies: bool) -> Vec<String> {
     let mut changes = member.map_or_else(Vec::new, Member::shape);
-    let is_core = base.settings.publishers[0].client == ClientKind::Core;
+    let is_core = base.config.publishers[0].client == ClientKind::Core;
     if member.is_some() && is_core && !base.is_explicit("publishers.0.ping_interval") {
         changes.push("publishers.0.ping_interval=250ms".to_owned());
     }
-    if compares_policies && base.settings.probes.is_empty() {
+    if compares_policies && base.config.probes.is_empty() {
         // A purge waits for Raft, but a user's stream may deny it.
         let operation = member.map_or("info", |_| "purge");
         changes.push(format!(r#"probes=[{{operation="{operation}"}}]"#));
@@ -126,7 +127,7 @@ fn additions(base: &Scenario, member: Option<Member>, compares_policies: bool) -
 }
 
 fn check(
-    scenarios: &[Scenario],
+    scenarios: &[Spec],
     request: &Request,
     axes: &[Vary],
     members: usize,
@@ -158,14 +159,14 @@ fn check(
     }
 }
 
-fn check_variant(scenario: &Scenario, is_base_of_suite: bool) -> Result<(), StudyError> {
+fn check_variant(scenario: &Spec, is_base_of_suite: bool) -> Result<(), StudyError> {
     let mut keys = suite::KEYS.into_iter().filter(|_| is_base_of_suite);
     if let Some((key, option)) = keys.find(|(key, _)| scenario.is_explicit(key)) {
         return usage(format!(
             "the suite sets {key} itself; remove {option}, or describe your own workloads with files and --vary"
         ));
     }
-    match (scenario.settings.publishers.iter()).any(|group| group.client.is_fast_ingest()) {
+    match (scenario.config.publishers.iter()).any(|group| group.client.is_fast_ingest()) {
         true => Ok(()),
         false => usage(format!(
             "{}: no publisher uses fast ingest, so there is no flow to tune; remove the file, or set client = \"core\"",

@@ -122,7 +122,7 @@ pub fn run(
             rounds.record(sample)
         });
     lab.header.runs = rounds.runs;
-    let latency = workload::latency_name(&scenario(0)?.settings);
+    let latency = workload::latency_name(&scenario(0)?.config);
     Ok(rounds.finish(lab.finish(outcome)?, dimensions, latency))
 }
 

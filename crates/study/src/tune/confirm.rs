@@ -45,7 +45,7 @@ pub fn confirm(
             &mut simulated.saturated,
             &mut simulated.undisrupted,
         ] {
-            scenario.settings.network.get_or_insert_default().latency.0 =
+            scenario.config.network.get_or_insert_default().latency.0 =
                 Time::from_nanos(latency as u64);
         }
         live.header.notes.push(format!(

@@ -1,7 +1,7 @@
 //! The highest load and the longest round trip up to which a setting holds.
 
 use serde::Serialize;
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 use super::margin::Stress;
 use super::ranking::Candidate;
@@ -77,7 +77,7 @@ struct Edge {
 }
 
 impl Search {
-    pub(super) fn stressed(&self, stress: Stress, factor: f64, stretch: f64) -> Scenario {
+    pub(super) fn stressed(&self, stress: Stress, factor: f64, stretch: f64) -> Spec {
         let round_trips = if self.is_predictable {
             ROUND_TRIPS_IF_PREDICTED
         } else {
@@ -89,9 +89,9 @@ impl Search {
 
     /// `None` if the setting's closed-loop throughput does not predict where it saturates.
     fn window(&self, one: &Candidate) -> Option<Window> {
-        let settings = &self.scenario.settings;
-        let (saturation, rate) = one.saturation.zip(workload::total_rate(settings))?;
-        let in_flight = one.window() * settings.publisher_count() as f64;
+        let config = &self.scenario.config;
+        let (saturation, rate) = one.saturation.zip(workload::total_rate(config))?;
+        let in_flight = one.window() * config.publisher_count() as f64;
         (self.is_predictable && !one.setting.per_group).then_some(Window {
             shortest_ns: 1e9 * in_flight / saturation,
             offered_ns: 1e9 * in_flight / rate,
@@ -189,7 +189,7 @@ impl Search {
     }
 
     pub(super) fn limits(&self, lab: &mut Lab<'_>, best: &Candidate) -> Result<Limits, StudyError> {
-        let rate = workload::total_rate(&self.scenario.settings);
+        let rate = workload::total_rate(&self.scenario.config);
         let mut bound_by_slo = false;
         let mut limit = |stress, furthest: f64| {
             let wanted = GUARD * self.wanted.factor(stress);
@@ -212,7 +212,7 @@ impl Search {
                     .apply(&self.stressed(stress, check.value, stretch))
             };
             let mut hold = if lab.is_live() { LIVE_HOLD } else { SIM_HOLD };
-            hold.long_run &= workload::is_steady(&self.scenario.settings);
+            hold.long_run &= workload::is_steady(&self.scenario.config);
             if edge.beyond.is_none() && self.is_lightly_loaded(best, stress, edge.factor) {
                 (hold.seeds, hold.long_run) = (1, false);
             }

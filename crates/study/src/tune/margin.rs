@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::Serialize;
 use tidegate_core::machine::Time;
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 use crate::workload;
 
@@ -133,8 +133,8 @@ pub(super) struct RoundTrip {
 }
 
 impl RoundTrip {
-    pub(super) fn new(scenario: &Scenario, fastest_ack_ns: f64, is_live: bool) -> Self {
-        let configured = workload::round_trip(&scenario.settings, is_live);
+    pub(super) fn new(scenario: &Spec, fastest_ack_ns: f64, is_live: bool) -> Self {
+        let configured = workload::round_trip(&scenario.config, is_live);
         Self {
             configured,
             unit_ns: match configured {
@@ -164,11 +164,11 @@ impl RoundTrip {
     /// `round_trips`, and then `stretch` times as long.
     pub(super) fn stressed(
         self,
-        scenario: &Scenario,
+        scenario: &Spec,
         stress: Stress,
         factor: f64,
         (round_trips, stretch): (f64, f64),
-    ) -> Scenario {
+    ) -> Spec {
         let (stressed, round_trip_ns) = match stress {
             Stress::Load => (workload::scaled(scenario, factor), self.unit_ns),
             Stress::RoundTrip => {
@@ -179,10 +179,10 @@ impl RoundTrip {
                 )
             }
         };
-        if !workload::is_steady(&stressed.settings) {
+        if !workload::is_steady(&stressed.config) {
             return stressed;
         }
-        let seconds = workload::forecast(&stressed.settings).seconds;
+        let seconds = workload::forecast(&stressed.config).seconds;
         let enough = (round_trips * round_trip_ns / 1e9 / seconds).clamp(1.0, 1e3);
         workload::stretched(&stressed, stretch * enough)
     }

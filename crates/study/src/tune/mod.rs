@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tidegate_core::units::Span;
-use tidegate_scenario::{LiveServers, Scenario, Slo};
+use tidegate_scenario::{LiveServers, Slo, Spec};
 
 pub use self::confirm::confirm;
 use self::limits::Limits;
@@ -150,20 +150,20 @@ impl Review {
 
 fn prepare(lab: &mut Lab<'_>, margin: Option<Margin>) -> Result<Search, StudyError> {
     let scenario = lab.scenario;
-    let settings = &scenario.settings;
-    if margin.is_some() && !workload::is_open_loop(settings) {
+    let config = &scenario.config;
+    if margin.is_some() && !workload::is_open_loop(config) {
         return Err(StudyError::Usage(
             "a margin applies to a stated load; add --rate, or remove --margin".to_owned(),
         ));
     }
-    let current = Setting::current(settings).ok_or_else(|| {
+    let current = Setting::current(config).ok_or_else(|| {
         StudyError::Usage(format!(
             "{}: no publisher uses fast ingest, so there is no flow to tune; set client = \"core\", or use \
              `tidegate sweep` for other keys",
             scenario.file
         ))
     })?;
-    let disrupted = workload::has_disruptions(settings);
+    let disrupted = workload::has_disruptions(config);
     let default_repeats = if disrupted || lab.is_live() { 5 } else { 3 };
     lab.describe_hardware(scenario, scenario);
     let margin = margin.unwrap_or_default();
@@ -172,13 +172,13 @@ fn prepare(lab: &mut Lab<'_>, margin: Option<Margin>) -> Result<Search, StudyErr
         true => margin,
         false => margin.with_factor(Stress::RoundTrip, 1.0),
     };
-    if !can_delay && workload::is_open_loop(settings) {
+    if !can_delay && workload::is_open_loop(config) {
         let note = "A longer round trip was not tested, because tidegate cannot add latency to existing servers.";
         lab.header.notes.push(note.to_owned());
     }
     let pace = Pace::of_saturation(lab, scenario)?;
     let scenario = shortened(scenario, pace.or_offered(scenario), lab.is_live());
-    let settings = &scenario.settings;
+    let config = &scenario.config;
     Ok(Search {
         saturated: pace.saturated(&scenario),
         undisrupted: pace
@@ -191,18 +191,18 @@ fn prepare(lab: &mut Lab<'_>, margin: Option<Margin>) -> Result<Search, StudyErr
         round_trip: RoundTrip::new(&scenario, 0.0, lab.is_live()),
         can_delay,
         is_predictable: !lab.is_live()
-            && workload::is_uniform(settings)
-            && settings.publishers[0].client.is_fast_ingest(),
+            && workload::is_uniform(config)
+            && config.publishers[0].client.is_fast_ingest(),
         baselines: [
             current,
             current.with_window(CLIENT_DEFAULT.0, CLIENT_DEFAULT.1),
         ],
         template: if disrupted {
-            current.with_safe_timers(settings)
+            current.with_safe_timers(config)
         } else {
             current
         },
-        flows: setting::coarse_flows(scenario.setup(), lab.is_live()),
+        flows: setting::coarse_flows(&scenario.config, lab.is_live()),
         repeats: lab.repeats.unwrap_or(default_repeats),
         candidates: BTreeMap::new(),
         scenario,
@@ -210,19 +210,18 @@ fn prepare(lab: &mut Lab<'_>, margin: Option<Margin>) -> Result<Search, StudyErr
 }
 
 /// A steady load gets the length that suits a study. In the simulator, one that ends soon anyway runs as written.
-pub(crate) fn shortened(scenario: &Scenario, pace: Pace, live: bool) -> Scenario {
-    let settings = &scenario.settings;
-    let seconds = workload::forecast(settings).seconds;
+pub(crate) fn shortened(scenario: &Spec, pace: Pace, live: bool) -> Spec {
+    let config = &scenario.config;
+    let seconds = workload::forecast(config).seconds;
     let is_short = seconds <= workload::MAX_SIM_LENGTH.as_secs_f64();
     // Otherwise the fastest settings would win by finishing before the fault.
-    let outruns_faults = settings
+    let outruns_faults = config
         .faults
         .iter()
         .filter_map(|fault| fault.from)
         .any(|from| seconds < 3.0 * from.0.as_secs_f64());
-    let ends_by_count = !workload::is_open_loop(settings) && workload::length(settings).is_none();
-    match (workload::is_steady(settings) && (live || !is_short))
-        || (outruns_faults && ends_by_count)
+    let ends_by_count = !workload::is_open_loop(config) && workload::length(config).is_none();
+    match (workload::is_steady(config) && (live || !is_short)) || (outruns_faults && ends_by_count)
     {
         true => pace.timed(scenario),
         false => scenario.clone(),
@@ -234,7 +233,7 @@ fn forecast(search: &Search) -> Forecast {
     let timers = match search.is_disrupted() {
         true => search
             .template
-            .timer_variants(search.baselines[0], &search.scenario.settings)
+            .timer_variants(search.baselines[0], &search.scenario.config)
             .len(),
         false => 0,
     };
@@ -269,7 +268,7 @@ impl Tuning {
     }
 
     fn conclude(mut header: Header, search: Search, review: Review, slo: Slo) -> Self {
-        let settings = &search.scenario.settings;
+        let config = &search.scenario.config;
         let goal = match search.is_open_loop() {
             true => format!(
                 "the lowest response time p99 that carries {}",
@@ -295,7 +294,7 @@ impl Tuning {
             search.candidates.len(),
             search.repeats
         ));
-        header.notes.extend(workload::describe_length(settings));
+        header.notes.extend(workload::describe_length(config));
         let ranking = search.ranking();
         let best = search.best().filter(|_| !header.partial);
         let [current, default] = search.baselines.map(|setting| {
@@ -312,7 +311,7 @@ impl Tuning {
         });
         Self {
             objective,
-            latency: workload::latency_name(settings),
+            latency: workload::latency_name(config),
             recommended: best.cloned(),
             reason: best.map(|best| reason::explain(&search, best)),
             margin: search.is_open_loop().then_some(search.wanted),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
-use tidegate_scenario::{ClientKind, Fault, FaultAction, Gate, ProfileName, Scenario};
+use tidegate_scenario::{ClientKind, Fault, FaultAction, Gate, ProfileName, Spec};
 
 use super::ranking::Candidate;
 use super::search::Search;
@@ -49,7 +49,7 @@ impl Search {
         };
         let mut samples = candidate.samples.clone();
         let has_changes = samples.iter().any(|sample| sample.leader_changes > 0);
-        if !has_changes && !lab.is_live() && self.scenario.settings.stream.replicas >= 3 {
+        if !has_changes && !lab.is_live() && self.scenario.config.stream.replicas >= 3 {
             let scenario = setting.apply(&self.with_leader_killed(candidate));
             samples.clear();
             let trial = |repeat| Trial::new(scenario.clone(), repeat);
@@ -70,8 +70,8 @@ impl Search {
         Ok(())
     }
 
-    fn with_leader_killed(&self, candidate: &Candidate) -> Scenario {
-        let settings = &self.scenario.settings;
+    fn with_leader_killed(&self, candidate: &Candidate) -> Spec {
+        let settings = &self.scenario.config;
         let throughput = candidate.summary.throughput().max(1.0);
         let filling = candidate.window() * settings.publisher_count() as f64 / throughput;
         let round_trip = self.fastest_ack_ns() / 1e9;
@@ -79,7 +79,7 @@ impl Search {
         let kill = workload::seconds(SETTLING_ROUND_TRIPS * round_trip).max(filled);
         let mut scenario =
             workload::ending_at(&workload::undisrupted(&self.scenario), kill + filled);
-        scenario.settings.faults.push(Fault {
+        scenario.config.faults.push(Fault {
             from: Some(Span(kill)),
             ..Fault::new(FaultAction::Kill)
         });
@@ -102,7 +102,7 @@ impl Search {
                 .iter()
                 .position(|sample| sample.cause.as_ref() == Some(cause));
             let mut scenario = example.apply(failed.map_or(&self.saturated, |_| &self.scenario));
-            let groups = scenario.settings.publishers.iter_mut();
+            let groups = scenario.config.publishers.iter_mut();
             for group in groups.filter(|group| group.client.is_fast_ingest()) {
                 (group.client, group.profile) = (ClientKind::Core, ProfileName::Adr);
                 (group.gate, group.knobs) = (Gate::AfterPublish, None);

@@ -1,7 +1,7 @@
 //! Explains a recommendation from what happened at the neighbouring flows, and the limits of the window.
 
 use tidegate_report::text::count;
-use tidegate_scenario::Setup;
+use tidegate_scenario::Config;
 
 use super::ranking::{Candidate, HEADROOM, NEGLIGIBLE, THROUGHPUT_SLACK};
 use super::search::Search;
@@ -14,7 +14,7 @@ pub(super) fn explain(search: &Search, best: &Candidate) -> String {
     if best.setting.per_group {
         return "no setting shared by all groups does better".to_owned();
     }
-    let budget = FlowBudget::of(search.scenario.setup());
+    let budget = FlowBudget::of(&search.scenario.config);
     let cap_of = |one: &Candidate| {
         budget.filter(|budget| {
             one.setting.flow >= budget.share
@@ -133,17 +133,17 @@ fn drawback(search: &Search, best: &Candidate, other: &Candidate) -> Option<Stri
 
 /// Explains a load that no window can carry at the measured round-trip time.
 pub(super) fn window_ceiling(search: &Search) -> Option<String> {
-    let settings = &search.scenario.settings;
+    let config = &search.scenario.config;
     let round_trip = Some(search.fastest_ack_ns()).filter(|fastest| *fastest > 0.0)?;
-    let budget = FlowBudget::of(search.scenario.setup())?;
+    let budget = FlowBudget::of(&search.scenario.config)?;
     let window =
         u64::from(budget.publishers.max(budget.total.into())) * u64::from(MAX_OUTSTANDING_ACKS);
     let ceiling = window as f64 * 1e9 / round_trip;
-    let all_fast = settings
+    let all_fast = config
         .publishers
         .iter()
         .all(|group| group.client.is_fast_ingest());
-    (all_fast && ceiling * f64::from(settings.stream.count) < workload::total_rate(settings)?).then(|| {
+    (all_fast && ceiling * f64::from(config.stream.count) < workload::total_rate(config)?).then(|| {
         format!(
             "The server lets these publishers have {} messages in flight per stream: at most {} at a round trip of {}. Use more streams, or shorten the round trip.",
             count(window), rate(ceiling), nanoseconds(round_trip)
@@ -152,9 +152,9 @@ pub(super) fn window_ceiling(search: &Search) -> Option<String> {
 }
 
 /// How fast-ingest publishers can get a larger window, given what the server grants.
-pub(crate) fn window_advice(setup: Setup<'_>) -> Option<String> {
-    let current = Setting::current(setup.settings).filter(|current| !current.per_group)?;
-    let share = FlowBudget::of(setup)?.share;
+pub(crate) fn window_advice(config: &Config) -> Option<String> {
+    let current = Setting::current(config).filter(|current| !current.per_group)?;
+    let share = FlowBudget::of(config)?.share;
     Some(
         match (
             current.flow < share,

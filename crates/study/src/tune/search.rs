@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 use super::limits::GUARD;
 use super::margin::{Margin, RoundTrip, Stress};
@@ -27,11 +27,11 @@ pub(super) const FINALISTS: usize = 3;
 const OUTAGE_FACTOR: f64 = 2.0;
 
 pub(super) struct Search {
-    pub(super) scenario: Scenario,
+    pub(super) scenario: Spec,
     /// Its closed-loop form, which measures peak throughput.
-    pub(super) saturated: Scenario,
+    pub(super) saturated: Spec,
     /// Its form without faults.
-    pub(super) undisrupted: Scenario,
+    pub(super) undisrupted: Spec,
     pub(super) outage_sets_p99: bool,
     pub(super) wanted: Margin,
     /// The same, or the widest margin that a setting has.
@@ -53,11 +53,11 @@ pub(super) struct Search {
 
 impl Search {
     pub(super) fn is_open_loop(&self) -> bool {
-        workload::is_open_loop(&self.scenario.settings)
+        workload::is_open_loop(&self.scenario.config)
     }
 
     pub(super) fn is_disrupted(&self) -> bool {
-        workload::has_disruptions(&self.scenario.settings)
+        workload::has_disruptions(&self.scenario.config)
     }
 
     pub(super) fn fastest_ack_ns(&self) -> f64 {
@@ -105,7 +105,7 @@ impl Search {
         {
             let variants = best
                 .setting
-                .timer_variants(self.baselines[0], &self.scenario.settings);
+                .timer_variants(self.baselines[0], &self.scenario.config);
             self.confirm(lab, &variants.into_iter().collect())?;
         }
         if let Some(best) = self.best() {
@@ -443,7 +443,7 @@ impl Search {
     fn execute(
         &mut self,
         lab: &mut Lab<'_>,
-        scenario: &Scenario,
+        scenario: &Spec,
         runs: &[(Setting, usize)],
         record: impl Fn(&mut Candidate, Sample),
     ) -> Result<(), StudyError> {

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
-use tidegate_scenario::{ClientKind, Publishers, Scenario, Settings, Setup};
+use tidegate_scenario::{ClientKind, Config, Publishers, Spec};
 
 use crate::workload;
 
@@ -36,8 +36,8 @@ pub(crate) struct Setting {
     pub(crate) per_group: bool,
 }
 
-fn tunable(settings: &Settings) -> impl Iterator<Item = &Publishers> {
-    settings
+fn tunable(config: &Config) -> impl Iterator<Item = &Publishers> {
+    config
         .publishers
         .iter()
         .filter(|group| group.client.is_fast_ingest())
@@ -45,8 +45,8 @@ fn tunable(settings: &Settings) -> impl Iterator<Item = &Publishers> {
 
 impl Setting {
     /// What the scenario says, if it has a fast-ingest publisher.
-    pub(crate) fn current(settings: &Settings) -> Option<Self> {
-        let mut groups = tunable(settings).map(|group| Self {
+    pub(crate) fn current(config: &Config) -> Option<Self> {
+        let mut groups = tunable(config).map(|group| Self {
             flow: group.flow,
             outstanding_acks: group.outstanding_acks,
             ack_timeout: group.ack_timeout,
@@ -56,7 +56,7 @@ impl Setting {
         let first = groups.next()?;
         Some(Self {
             per_group: groups.any(|other| other != first),
-            outstanding_acks: tunable(settings)
+            outstanding_acks: tunable(config)
                 .map(|group| group.outstanding_acks)
                 .find(|acks| *acks > MAX_OUTSTANDING_ACKS)
                 .unwrap_or(first.outstanding_acks),
@@ -83,22 +83,22 @@ impl Setting {
     }
 
     /// Timers that outlast an election and notice its end quickly.
-    pub(super) fn with_safe_timers(self, settings: &Settings) -> Self {
+    pub(super) fn with_safe_timers(self, config: &Config) -> Self {
         Self {
             ack_timeout: self.ack_timeout.max(Span(ACK_TIMEOUTS[2])),
-            ping_interval: ping_intervals(settings).next(),
+            ping_interval: ping_intervals(config).next(),
             ..self
         }
     }
 
     /// This window with each combination of timers, including those of `current`.
-    pub(super) fn timer_variants(self, current: Self, settings: &Settings) -> Vec<Self> {
+    pub(super) fn timer_variants(self, current: Self, config: &Config) -> Vec<Self> {
         let timeouts = ACK_TIMEOUTS
             .map(Span)
             .into_iter()
             .chain([current.ack_timeout]);
         let variants = timeouts.flat_map(|ack_timeout| {
-            let pings = ping_intervals(settings)
+            let pings = ping_intervals(config)
                 .map(Some)
                 .chain([current.ping_interval]);
             pings.map(move |ping_interval| Self {
@@ -112,10 +112,10 @@ impl Setting {
             .collect()
     }
 
-    pub(super) fn apply(self, scenario: &Scenario) -> Scenario {
+    pub(super) fn apply(self, scenario: &Spec) -> Spec {
         let mut scenario = scenario.clone();
-        let tunes_timers = workload::has_disruptions(&scenario.settings);
-        let groups = scenario.settings.publishers.iter_mut();
+        let tunes_timers = workload::has_disruptions(&scenario.config);
+        let groups = scenario.config.publishers.iter_mut();
         for group in groups.filter(|group| group.client.is_fast_ingest() && !self.per_group) {
             group.flow = self.flow;
             group.outstanding_acks = self.outstanding_acks;
@@ -140,8 +140,8 @@ impl fmt::Display for Setting {
 }
 
 /// Only tidegate's own client can set its ping interval.
-fn ping_intervals(settings: &Settings) -> impl Iterator<Item = Span> {
-    let settable = tunable(settings).all(|group| group.client == ClientKind::Core);
+fn ping_intervals(config: &Config) -> impl Iterator<Item = Span> {
+    let settable = tunable(config).all(|group| group.client == ClientKind::Core);
     PING_INTERVALS
         .map(Span)
         .into_iter()
@@ -158,13 +158,11 @@ pub(crate) struct FlowBudget {
 
 impl FlowBudget {
     /// `None` if an expression chooses the flow.
-    pub(crate) fn of(setup: Setup<'_>) -> Option<Self> {
-        let settings = setup.settings;
-        let total = settings.server.clone().unwrap_or_default().flow_total;
-        let publishers = (tunable(settings).map(|group| group.count).sum::<u32>()
-            / settings.stream.count)
-            .max(1);
-        (!setup.has_flow_expression()).then(|| Self {
+    pub(crate) fn of(config: &Config) -> Option<Self> {
+        let total = config.server.clone().unwrap_or_default().flow_total;
+        let publishers =
+            (tunable(config).map(|group| group.count).sum::<u32>() / config.stream.count).max(1);
+        (!config.has_flow_expression()).then(|| Self {
             total,
             publishers,
             share: (u32::from(total) / publishers).max(1) as u16,
@@ -173,13 +171,12 @@ impl FlowBudget {
 }
 
 /// The flows of the first, coarse pass. None is higher than the server would grant.
-pub(super) fn coarse_flows(setup: Setup<'_>, live: bool) -> Vec<u16> {
-    let settings = setup.settings;
-    let Some(budget) = FlowBudget::of(setup) else {
+pub(super) fn coarse_flows(config: &Config, live: bool) -> Vec<u16> {
+    let Some(budget) = FlowBudget::of(config) else {
         return SIM_FLOWS.to_vec();
     };
     // While only some publishers have a batch open, each is granted more.
-    let always_active = workload::is_steady(settings) && settings.publishers.len() == 1;
+    let always_active = workload::is_steady(config) && config.publishers.len() == 1;
     let highest = if always_active {
         budget.share
     } else {

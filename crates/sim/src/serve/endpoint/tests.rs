@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::*;
 use tidegate_model::net::outbound::Exceeded;
 use tidegate_model::server::front::Options;
-use tidegate_scenario::{Scenario, Settings};
+use tidegate_scenario::{Config, Spec};
 
 const CONNECT: &str = "CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true}\r\n";
 
@@ -25,12 +25,12 @@ struct Fixture {
     seen: Seen,
 }
 
-fn settings(faults: &str) -> Settings {
+fn settings(faults: &str) -> Config {
     let text = format!(
         "format = 1\nabout = \"x\"\n[stream]\nname = \"S\"\nsubjects = [\"t.>\"]\n\
          [[publishers]]\ncount = 9\nsubject = \"t.a\"\n{faults}"
     );
-    Scenario::parse("test.toml", &text).unwrap().settings
+    Spec::parse("test.toml", &text).unwrap().config
 }
 
 impl Fixture {
@@ -39,7 +39,7 @@ impl Fixture {
         Self::of(&settings(faults))
     }
 
-    fn of(settings: &Settings) -> Self {
+    fn of(settings: &Config) -> Self {
         let server = tidegate_driver::modelled::server(settings).unwrap();
         let seen = Seen::default();
         let faults = Faults::new(&settings.faults, 0);

@@ -24,7 +24,7 @@ use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_core::units::Span;
 use tidegate_observe::judge::{ClientChecks, Findings};
-use tidegate_scenario::{Publishers, Settings};
+use tidegate_scenario::{Config, Publishers};
 
 /// Each process may need 100 MB.
 const MAX_PROCESSES: u32 = 64;
@@ -42,10 +42,10 @@ impl<'a> Programs<'a> {
     /// Checks that the scenario has publishers to replace.
     pub(super) fn new(
         program: &'a dyn Program,
-        settings: &Settings,
+        config: &Config,
         seed: Seed,
     ) -> Result<Self, SimError> {
-        let groups = settings.publishers.iter();
+        let groups = config.publishers.iter();
         let fast = groups.filter(|group| group.client.is_fast_ingest());
         match fast.map(|group| group.count).sum::<u32>() {
             0 => Err(error(
@@ -107,16 +107,16 @@ impl<'a> Programs<'a> {
     }
 
     /// The settings for the judges. A program may ignore `ack_timeout`, so a shorter one that it showed takes its place.
-    pub(super) fn judged_settings(&self, settings: &Settings) -> Settings {
+    pub(super) fn judged_settings(&self, config: &Config) -> Config {
         let shown = self.traffic.iter();
         let shown = shown.filter_map(|one| one.borrow().ack_timeout()).min();
-        let mut settings = settings.clone();
-        for group in &mut settings.publishers {
+        let mut config = config.clone();
+        for group in &mut config.publishers {
             if group.client.is_fast_ingest() {
                 group.ack_timeout = Span(group.ack_timeout.0.min(shown.unwrap_or(Time::NEVER)));
             }
         }
-        settings
+        config
     }
 
     /// How much the events reveal about the clients.

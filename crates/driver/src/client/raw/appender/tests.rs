@@ -16,7 +16,7 @@ use tidegate_model::event::{BatchNumber, Event, Outcome};
 use tidegate_model::nats::ack::{FlowAck, PubAck};
 use tidegate_model::nats::wire::{ClientFrame, Decoder, Limits};
 use tidegate_model::nats::{BatchSequence, Operation, StreamSequence};
-use tidegate_scenario::Scenario;
+use tidegate_scenario::Spec;
 
 const MAX_PAYLOAD: usize = 5_000;
 
@@ -73,7 +73,7 @@ impl Recording {
     /// Runs one publisher, acknowledging everything whenever it stops sending.
     fn of(group: &str, forbids_fast_path: bool) -> Self {
         let text = format!("[[publishers]]\nmessages = 1100\nbatches = 2\n{group}");
-        let settings = Scenario::parse("test.toml", &text).unwrap().settings;
+        let settings = Spec::parse("test.toml", &text).unwrap().config;
         let (plan, group) = Plan::all(&settings, Seed(1)).next().unwrap();
         let maker = MessageMaker::new(group, 0, MessagesOfRun::new(&settings, 9)).unwrap();
         let raw = RawConnection::new("_INBOX.x".to_owned(), MAX_PAYLOAD);

@@ -1,47 +1,27 @@
-//! The top level of a scenario file, and its `[expect]` section.
+//! [`Config`], which holds every key of a scenario in the layout of its file, and the `[expect]` section.
 //!
 //! Ranges are declared as schema attributes and enforced by `shape`.
-
-use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::draft::Draft;
-use super::only::RunsIn;
-use super::path::KeyPath;
-use super::read::Source;
 use super::{
-    Consumers, CpuSettings, DiskSettings, Extensions, Fault, LiveSettings, NetworkSettings, Probe,
-    Publishers, RaftSettings, ServerSettings, StreamSettings,
+    ClusterSettings, Consumers, CpuSettings, DiskSettings, Fault, LiveSettings, NetworkSettings,
+    PolicySettings, Probe, Publishers, RaftSettings, ServerSettings, StreamSettings,
 };
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 
-/// A parsed and checked file.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Scenario {
-    /// The file name, as given by the user.
-    pub file: String,
-    /// The settings, with defaults filled in.
-    pub settings: Settings,
-    pub(super) source: Arc<Source>,
-    pub(super) runs_in: RunsIn,
-    /// The keys taken from this world's `[only.*]` table.
-    pub(super) only: Vec<KeyPath>,
-    pub(super) draft: Arc<Draft>,
-    pub(super) extensions: Arc<Extensions>,
-    /// The serialized settings whose lists those of `extensions` are parallel to.
-    pub(super) aligned_with: Arc<serde_json::Value>,
-    /// All keys as last resolved, used to detect direct changes.
-    pub(super) resolved: Arc<serde_json::Value>,
-}
+/// Load that is scheduled for this long is a soak test, unless the user decides.
+pub const SOAK_FROM: Time = Time::from_secs(600);
 
+// Stored hashes cover the serialised keys, so a new key must be skipped while it is unset.
 /// A scenario or workload file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Settings {
-    /// Format version, 1 or 2. The versions differ only in their defaults.
+#[schemars(rename = "Settings")]
+pub struct Config {
+    /// Format version, 1 or 2. Format 1 keeps the defaults and the simulated behaviour of 0.1.0.
     #[schemars(range(min = 1, max = 2))]
     #[serde(default = "latest_format")]
     pub format: u32,
@@ -69,7 +49,7 @@ pub struct Settings {
     /// Publisher groups; at least one is required.
     #[schemars(length(min = 1, max = 1000))]
     pub publishers: Vec<Publishers>,
-    /// Consumer groups; live only.
+    /// Consumer groups. The simulator runs them only with `[cluster]`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 0, max = 100))]
     pub consumers: Vec<Consumers>,
@@ -93,6 +73,12 @@ pub struct Settings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 4096))]
     pub calibration: Option<String>,
+    /// The servers, their hardware and their zones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterSettings>,
+    /// An experimental flow policy and ack timer for the simulated server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy: Option<PolicySettings>,
     /// Options for live runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub live: Option<LiveSettings>,
@@ -103,6 +89,46 @@ pub struct Settings {
     /// Expected results.
     #[serde(default)]
     pub expect: Expect,
+}
+
+impl Config {
+    /// Every key at its default. It is not valid until it has a publisher group.
+    pub(super) fn without_publishers() -> Self {
+        Self::deserialize(serde_json::json!({ "publishers": [] }))
+            .expect("every other key has a default")
+    }
+
+    /// All keys as a document in the layout of a file, with references in place of secrets.
+    pub fn to_document(&self) -> serde_json::Value {
+        serde_json::json!(self)
+    }
+
+    /// A hash that ignores how the keys were spelled: XXH3 of their JSON with sorted keys.
+    pub fn hash(&self) -> u64 {
+        let mut document = self.to_document();
+        // A calibration counts through its values, not through the spelling of its path.
+        if let Some(keys) = document.as_object_mut() {
+            keys.remove("calibration");
+        }
+        super::read::hash_of(&document)
+    }
+
+    /// Whether the publishers of `group` continue after a batch that had no responders.
+    pub fn retries_no_responders(&self, group: &Publishers) -> bool {
+        let is_soak = group.stop.is_some_and(|stop| stop.0 >= SOAK_FROM);
+        let default = is_soak && self.format >= 2 && !group.outside_stream;
+        group.retry_no_responders.unwrap_or(default)
+    }
+
+    /// Whether replicas shorten their election timers after a leadership transfer.
+    pub fn campaigns_early_after_transfer(&self) -> bool {
+        self.raft.as_ref().and_then(|raft| raft.early_campaign) == Some(true)
+    }
+
+    /// The further options for local servers, if there are any.
+    pub fn server_options(&self) -> Option<&serde_json::Map<String, serde_json::Value>> {
+        self.server.as_ref()?.extra.as_ref()
+    }
 }
 
 const fn latest_format() -> u32 {

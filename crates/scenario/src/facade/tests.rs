@@ -1,6 +1,9 @@
-//! New tables, keys and values survive every way in which a scenario is copied or changed.
+//! The keys that `Settings` lacks survive every way in which a scenario is copied or changed.
 
-use crate::{Fault, FaultAction, RunsIn, Scenario, Setup, config_hash};
+use serde_json::json;
+
+use super::{Extensions, Fault, FaultAction, Resolved, Scenario, Settings, Setup, config_hash};
+use crate::{Config, RunsIn, Spec};
 
 const FILE: &str = "stream.replicas = 3\ncluster.cores = 4\n[[publishers]]\n[[publishers]]\nname = 'b'\n\
                     random_share = 0.5\n[[faults]]\naction = 'step-down'\nfrom = '1s'\n[[faults]]\n\
@@ -106,4 +109,62 @@ fn direct_changes_to_extensions_survive_overrides() {
     scenario.extensions_mut().cluster.as_mut().unwrap().cores = 16;
     scenario.apply_set(&["seed=2"]).unwrap();
     assert_eq!(scenario.setup().cluster().unwrap().cores, 16);
+}
+
+#[test]
+fn a_group_edited_to_equal_its_neighbour_keeps_its_own_keys() {
+    let text =
+        "publishers = [{ flow = 10, random_share = 0.25 }, { flow = 2, random_share = 0.75 }]";
+    for flows in [[2, 2], [10, 10], [2, 5]] {
+        let mut scenario = Scenario::parse("s.toml", text).unwrap();
+        for (group, flow) in scenario.settings.publishers.iter_mut().zip(flows) {
+            group.flow = flow;
+        }
+        let groups = Spec::from(&scenario).config.publishers;
+        let shares: Vec<_> = groups.iter().map(|group| group.random_share).collect();
+        assert_eq!(shares, [Some(0.25), Some(0.75)], "{flows:?}");
+    }
+}
+
+#[test]
+fn the_released_shapes_hold_every_key_of_the_config() {
+    let text = format!(
+        "stream.omitted = ['sources']\nraft.early_campaign = false\npolicy.ack_delay = '1ms'\n\
+         server.extra.jetstream.key = 'secret'\n{FILE}"
+    );
+    let config = Spec::parse("s.toml", &text).unwrap().config;
+    let released = Resolved::from(&config);
+    assert_eq!(Config::from(released.setup()), config);
+    assert_eq!(released.setup().to_document(), json!(config));
+}
+
+#[test]
+fn stored_keys_without_a_field_are_kept_and_follow_their_item() {
+    let stored = json!({
+        "publishers": [{ "later": 1 }, { "spread": true }],
+        "stream": { "later": 2 },
+    });
+    let extensions: Extensions = serde_json::from_value(stored.clone()).unwrap();
+    assert_eq!(json!(extensions), stored);
+
+    let before = scenario().settings;
+    let mut after = before.clone();
+    after.publishers.reverse();
+    let moved = json!(extensions.realigned(&before, &after));
+    assert_eq!(
+        moved["publishers"],
+        json!([{ "spread": true }, { "later": 1 }])
+    );
+
+    let error = Scenario::from_setup("s.toml", Setup::new(&before, &extensions)).unwrap_err();
+    assert!(error.key.unwrap().ends_with(".later"));
+}
+
+#[test]
+fn a_released_table_refuses_keys_that_it_would_drop() {
+    let config = json!(Spec::parse("s.toml", FILE).unwrap().config);
+    let error = serde_json::from_value::<Settings>(config).unwrap_err();
+    assert!(error.to_string().contains("cannot hold cluster"), "{error}");
+    let error = serde_json::from_value::<Fault>(json!({ "action": "lame-duck" })).unwrap_err();
+    assert!(error.to_string().contains("cannot hold action"), "{error}");
 }
