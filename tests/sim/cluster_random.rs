@@ -186,6 +186,21 @@ fn judges_pass_under_server_failures() {
 }
 
 #[test]
+fn memory_replicas_restart_without_violations() {
+    let seeds = common::env_or("TIDEGATE_CLUSTER_SEEDS", 250);
+    let mut runs_with_loss = 0;
+    for seed in 0..seeds {
+        let text = world(seed).replace("storage = \"file\"", "storage = \"memory\"");
+        let seen = common::run(&text, seed).seen;
+        let first = seen.findings.violations.first();
+        assert_eq!(first, None, "seed {seed}\n{text}");
+        runs_with_loss += u64::from(seen.summary.totals.lost_to_power > 0);
+    }
+    // Most runs keep a replica running, and a fifth stop all of them.
+    assert!((1..seeds / 2).contains(&runs_with_loss), "{runs_with_loss}");
+}
+
+#[test]
 fn nodes_fail_without_violations() {
     let seeds = common::env_or("TIDEGATE_CLUSTER_SEEDS", 250);
     let mut lost = 0;

@@ -21,6 +21,7 @@ mod judges;
 mod known_bugs;
 mod leader_changes;
 mod load;
+mod memory_streams;
 mod offered;
 mod pulsar;
 mod raft;

@@ -11,7 +11,7 @@ use super::shown::shown;
 use super::sizes::check_sizes;
 use super::{
     ClientKind, Compression, Config, FaultAction, MAX_LIVE_PAYLOAD, PersistMode, Publishers,
-    Retention, Spec, Storage, Trigger,
+    Retention, Spec, Trigger,
 };
 use tidegate_core::units::Bytes;
 use tidegate_model::nats::MAX_PAYLOAD_BYTES;
@@ -178,12 +178,6 @@ impl Config {
         }
         for (index, fault) in self.faults.iter().enumerate() {
             let path = key("faults").index(index).key("action");
-            if fault.action.ends_servers() && self.stream.storage == Storage::Memory {
-                return refuse(
-                    path,
-                    &format!("\"{}\" needs storage = \"file\"", fault.action.word()),
-                );
-            }
             if fault.action == FaultAction::Kill && self.stream.persist_mode == PersistMode::Async {
                 return refuse(path, "\"kill\" needs persist_mode = \"default\"");
             }
@@ -249,7 +243,7 @@ impl Spec {
     /// Checks the limits of the server model, which apply to every lane and to `serve`.
     ///
     /// # Errors
-    /// A message exceeds 1 MiB, a fault would lose data that is only in memory, or an SLO needs consumers.
+    /// A message exceeds 1 MiB, a kill would lose asynchronous writes, or an SLO needs consumers.
     pub fn check_modelled(&self) -> Result<(), InputError> {
         match self.config.unsupported_by_model() {
             Some(problem) => Err(self.refuse(problem)),

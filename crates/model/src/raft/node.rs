@@ -453,6 +453,12 @@ impl<E: Entry, S: State> Node<E, S> {
 
     // Restart.
 
+    /// Discards a log that was in memory, with its snapshot. The term file is on disk and survives (`initRaftNode`).
+    /// [`Input::Restarted`] must follow.
+    pub(crate) fn discard_log(&mut self) {
+        self.log = Log::default();
+    }
+
     /// Restarts from disk and replays the entries known to be committed (`initRaftNode`).
     fn restart(&mut self, now: Time, restart: Restart, out: &mut dyn Sink<Action<E, S>>) {
         let mut log = std::mem::take(&mut self.log);

@@ -259,6 +259,18 @@ impl Server {
         Ok(ApiAnswer::Done)
     }
 
+    /// Removes the memory streams. Only a cluster's meta group would have kept their configuration over a restart.
+    pub(super) fn forget_memory_streams(&mut self, out: &mut dyn Sink<Action>) {
+        let in_memory = self
+            .streams()
+            .filter(|stream| stream.config().storage == Storage::Memory);
+        let names: Vec<_> = in_memory.map(|stream| stream.name().clone()).collect();
+        for name in names {
+            // The stream exists, so this cannot fail.
+            let _ = self.delete(&name, out);
+        }
+    }
+
     fn message(&self, name: &str, which: &Which) -> Answer {
         let stream = self.stream(name).ok_or(ErrorCode::StreamNotFound)?;
         let found = match which {

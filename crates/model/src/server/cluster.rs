@@ -275,6 +275,9 @@ impl Server {
                 Some(HostedStream::Standalone(_)) | None => {}
             }
         }
+        if what == NodeFault::Start && self.servers.up.len() == 1 {
+            self.forget_memory_streams(out);
+        }
         if let Some(hardware) = self.hardware.as_mut().filter(|_| what.ends_process()) {
             hardware.reset_disk(server.into());
         }

@@ -1,4 +1,4 @@
-//! What a stream on a single server keeps after a power loss. Replicas recover from their Raft log
+//! What a stream on a single server keeps when its process ends. Replicas recover from their Raft log
 //! instead.
 
 use super::Action;
@@ -51,8 +51,10 @@ impl Host {
         out: &mut dyn Sink<Action>,
     ) {
         self.sync(now, disk);
+        let is_in_memory = self.stream.config().storage == Storage::Memory;
         match fault {
             NodeFault::Start => self.begin_syncs(now, disk),
+            _ if is_in_memory && fault.ends_process() => self.lose_after(StreamSequence(0), out),
             NodeFault::PowerLoss => self.lose_unsynced(disk, out),
             _ => {}
         }
@@ -61,9 +63,14 @@ impl Host {
 
     fn lose_unsynced(&mut self, disk: &Disk, out: &mut dyn Sink<Action>) {
         let syncs_each_write = disk.syncs() && self.stream.writes_files();
-        let last = self.durability.synced;
+        if !syncs_each_write {
+            self.lose_after(self.durability.synced, out);
+        }
+    }
+
+    fn lose_after(&mut self, last: StreamSequence, out: &mut dyn Sink<Action>) {
         let lost = self.stream.log().last().0 - last.0;
-        if lost > 0 && !syncs_each_write && self.stream.config().storage == Storage::File {
+        if lost > 0 {
             self.stream.truncate(last);
             out.emit(Action::Fact(Fact::Rewound { last, lost }));
         }

@@ -9,7 +9,7 @@ use crate::text::{
 };
 use crate::{RunReport, RunResult, World, consumers};
 use tidegate_observe::measure::{Distribution, FaultTimes};
-use tidegate_scenario::Fault;
+use tidegate_scenario::{Fault, Storage};
 
 /// Shown in place of a value that was not measured.
 pub(super) const UNKNOWN: &str = "n/a";
@@ -85,7 +85,11 @@ pub(super) fn total_rows(result: &RunResult) -> Vec<(&'static str, String)> {
         rows.push(("in flight", count(in_flight)));
     }
     if totals.lost_to_power > 0 {
-        rows.push(("power loss", count(totals.lost_to_power)));
+        let label = match result.config.stream.storage {
+            Storage::File => "power loss",
+            Storage::Memory => "lost from memory",
+        };
+        rows.push((label, count(totals.lost_to_power)));
     }
     for (name, messages) in [
         ("acked and lost", totals.acknowledged_lost),

@@ -2,6 +2,7 @@
 
 use super::Group;
 use super::replica::Proposal;
+use crate::nats::StreamSequence;
 use crate::raft::message::{lengthened, short};
 use crate::raft::{self, LogIndex, NodeId, RaftEvent, Restart, Term};
 use crate::server::Action;
@@ -49,7 +50,8 @@ impl Group {
             raft::Fact::Recovered { last } => {
                 let member = &self.members[index];
                 let lost_power = member.recovering_from == Some(Restart::AfterPowerLoss);
-                let may_lose = lost_power && !member.node.settings().sync_always;
+                let lost_unsynced = lost_power && !member.node.settings().sync_always;
+                let may_lose = lost_unsynced || self.is_in_memory();
                 RaftEvent::Recovered { last, may_lose }
             }
             raft::Fact::AskedForCatchup => RaftEvent::AskedForCatchup,
@@ -64,7 +66,21 @@ impl Group {
     /// Reports data loss if a fully caught-up new leader lacks messages that were reported as
     /// stored.
     pub(super) fn emit_rewound(&mut self, leader: usize, out: &mut dyn Sink<Action>) {
-        let last = self.members[leader].host.stream.log().last();
+        self.emit_loss_after(self.members[leader].host.stream.log().last(), out);
+    }
+
+    /// Reports the loss of a memory stream's messages if no running replica has any of them. Without a restart,
+    /// no new leader would.
+    pub(super) fn emit_loss_of_last_copy(&mut self, out: &mut dyn Sink<Action>) {
+        let has_copy = self.members.all().iter().any(|member| {
+            member.host.crash_kind().is_none() && member.node.log().last_index() > LogIndex(0)
+        });
+        if self.is_in_memory() && !has_copy {
+            self.emit_loss_after(StreamSequence(0), out);
+        }
+    }
+
+    fn emit_loss_after(&mut self, last: StreamSequence, out: &mut dyn Sink<Action>) {
         if last < self.last_reported {
             let lost = self.last_reported.0 - last.0;
             self.last_reported = last;

@@ -1,7 +1,8 @@
 //! Applies process, disk and route faults to a replica group.
 //!
 //! A terminated process loses its memory. Its Raft log and message store are recovered from disk,
-//! and entries already in the store are not applied again.
+//! and entries already in the store are not applied again. A memory stream has neither on disk, so its replica
+//! restarts empty and catches up from the leader.
 
 use super::replica::{FULLY_APPLIED, Input, Member, Snapshot};
 use super::route::RouteMessage;
@@ -14,6 +15,7 @@ use crate::server::disturb::{NodeFault, Routes};
 use crate::server::message::Loss;
 use crate::server::model::ServerDefect;
 use crate::stream::Stream;
+use crate::stream::config::Storage;
 use crate::stream::proposal::Proposal;
 use tidegate_core::machine::{Sink, Time};
 use tidegate_core::net::fault::LinkFault;
@@ -31,6 +33,11 @@ impl Group {
             let mut members = self.members.all().iter();
             members.all(|member| member.node.log().last_index() >= applied)
         })
+    }
+
+    /// Whether the messages and the Raft log are kept only in memory.
+    pub(super) fn is_in_memory(&self) -> bool {
+        self.initial_stream.config().storage == Storage::Memory
     }
 
     /// Whether the leader of a later term has stored an entry.
@@ -62,6 +69,7 @@ impl Group {
                 self.on_host(now, index, context.servers, out, |host, out| {
                     host.inject(fault, out);
                 });
+                self.emit_loss_of_last_copy(out);
             }
             NodeFault::Shutdown => self.shut_down(now, index, context, out),
             NodeFault::Start => self.start(now, index, context, out),
@@ -239,7 +247,11 @@ impl Group {
         for from in (0..self.servers()).filter(|from| *from != index) {
             self.heal(now, from, index);
         }
-        if restart == Restart::AfterPowerLoss {
+        let is_in_memory = self.is_in_memory();
+        if is_in_memory {
+            self.members[index].node.discard_log();
+        }
+        if is_in_memory || restart == Restart::AfterPowerLoss {
             self.reset_stream(index, None, context);
         }
         let member = &mut self.members[index];
