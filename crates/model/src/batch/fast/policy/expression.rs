@@ -138,6 +138,29 @@ impl Hash for Expression {
     }
 }
 
+/// What `then` passes to `else` when the condition is false: a quiet NaN with a payload that no arithmetic produces.
+const NOT_CHOSEN: u64 = 0x7ff8_0000_0000_0001;
+
+/// `result`, unless an operand is not a number. IEEE 754 would let a comparison, `min`, `max` or `pow` hide that.
+fn if_defined(a: f64, b: f64, result: f64) -> f64 {
+    if a.is_nan() || b.is_nan() {
+        f64::NAN
+    } else {
+        result
+    }
+}
+
+/// The branch that `condition` selects, whatever the other branch is.
+fn choose(condition: f64, if_true: f64, if_false: f64) -> f64 {
+    if condition.is_nan() {
+        f64::NAN
+    } else if condition == 0.0 {
+        if_false
+    } else {
+        if_true
+    }
+}
+
 /// The operators of the lowered form, in which functions of several arguments are infix.
 #[derive(Clone, Debug)]
 struct Operators;
@@ -155,25 +178,29 @@ impl MakeOperators<f64> for Operators {
             Operator::make_bin(name, operator)
         };
         vec![
-            binary("min", 0, f64::min),
-            binary("max", 0, f64::max),
-            binary("pow", 0, libm::pow),
-            binary("then", 0, |a, b| if a == 0.0 { f64::NAN } else { b }),
-            binary("else", 0, |a, b| if a.is_nan() { b } else { a }),
-            binary("||", 1, |a, b| f64::from(a != 0.0 || b != 0.0)),
-            binary("&&", 2, |a, b| f64::from(a != 0.0 && b != 0.0)),
-            binary("==", 3, |a, b| f64::from(a == b)),
-            binary("!=", 3, |a, b| f64::from(a != b)),
-            binary("<", 4, |a, b| f64::from(a < b)),
-            binary("<=", 4, |a, b| f64::from(a <= b)),
-            binary(">", 4, |a, b| f64::from(a > b)),
-            binary(">=", 4, |a, b| f64::from(a >= b)),
+            binary("min", 0, |a, b| if_defined(a, b, a.min(b))),
+            binary("max", 0, |a, b| if_defined(a, b, a.max(b))),
+            binary("pow", 0, |a, b| if_defined(a, b, libm::pow(a, b))),
+            binary("then", 0, |a, b| choose(a, b, f64::from_bits(NOT_CHOSEN))),
+            binary(
+                "else",
+                0,
+                |a, b| if a.to_bits() == NOT_CHOSEN { b } else { a },
+            ),
+            binary("||", 1, |a, b| choose(a, 1.0, choose(b, 1.0, 0.0))),
+            binary("&&", 2, |a, b| choose(a, choose(b, 1.0, 0.0), 0.0)),
+            binary("==", 3, |a, b| if_defined(a, b, f64::from(a == b))),
+            binary("!=", 3, |a, b| if_defined(a, b, f64::from(a != b))),
+            binary("<", 4, |a, b| if_defined(a, b, f64::from(a < b))),
+            binary("<=", 4, |a, b| if_defined(a, b, f64::from(a <= b))),
+            binary(">", 4, |a, b| if_defined(a, b, f64::from(a > b))),
+            binary(">=", 4, |a, b| if_defined(a, b, f64::from(a >= b))),
             binary("+", 5, |a, b| a + b),
             binary("-", 5, |a, b| a - b),
             binary("*", 6, |a, b| a * b),
             binary("/", 6, |a, b| a / b),
             Operator::make_unary("neg", |a: f64| -a),
-            Operator::make_unary("not", |a: f64| f64::from(a == 0.0)),
+            Operator::make_unary("not", |a: f64| choose(a, 0.0, 1.0)),
             Operator::make_unary("abs", f64::abs),
             Operator::make_unary("floor", f64::floor),
             Operator::make_unary("ceil", f64::ceil),

@@ -108,6 +108,35 @@ fn random_text_is_compiled_or_located() {
 }
 
 #[test]
+fn an_undefined_value_spreads_unless_its_branch_is_skipped() {
+    for text in [
+        "if(1, 0/0, 7)",
+        "if(0, 7, 0/0)",
+        "if(0/0, 3, 7)",
+        "if(0/0 > 1, 3, 7)",
+        "if(1, if(1, 0/0, 3), 7)",
+        "clamp(0/0, 3, 9)",
+        "min(3, 0/0)",
+        "max(0/0, 3)",
+        "pow(0/0, 0)",
+        "!(0/0)",
+        "1 && 0/0",
+        "0/0 || 1",
+    ] {
+        assert!(value(text).is_nan(), "{text}");
+    }
+    for (text, expected) in [
+        ("if(0, 0/0, 7)", 7.0),
+        ("if(1, 3, 0/0)", 3.0),
+        ("if(1, if(0, 0/0, 3), 7)", 3.0),
+        ("0 && 0/0", 0.0),
+        ("1 || 0/0", 1.0),
+    ] {
+        assert_eq!(value(text), expected, "{text}");
+    }
+}
+
+#[test]
 fn logic_binds_loosest() {
     assert_eq!(value("flow > 5 && rate >= 1 || !(acked != 3)"), 1.0);
     assert_eq!(value("flow == 7 && rate + 1 <= 1"), 0.0);
