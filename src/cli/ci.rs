@@ -1,6 +1,8 @@
 //! `--markdown` and `--junit`: a command's verdict in the formats that CI systems display.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
 use tidegate_report::document::{Banner, Document, Tone};
@@ -10,7 +12,7 @@ use super::{Failure, files};
 
 #[derive(Args, Debug, Default)]
 pub(super) struct CiArguments {
-    /// Write the summary as Markdown, for a job summary or a pull request
+    /// Write the summary as Markdown, for a job summary or a pull request; $GITHUB_STEP_SUMMARY is appended to
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     markdown: Option<PathBuf>,
     /// Write the verdicts as JUnit XML
@@ -55,7 +57,11 @@ impl CiArguments {
                 alone.push(Banner::new(command, Tone::Bad, reason));
                 text = alone.markdown();
             }
-            write(path, text)?;
+            if is_step_summary(path) {
+                append(path, &text).map_err(|error| files::cannot_write(path, &error))?;
+            } else {
+                write(path, text)?;
+            }
         }
         if let Some(path) = &self.junit {
             write(
@@ -65,4 +71,26 @@ impl CiArguments {
         }
         outcome
     }
+}
+
+/// Whether `path` is the job summary of GitHub Actions, which every command of a step adds to.
+fn is_step_summary(path: &Path) -> bool {
+    let Some(summary) = std::env::var_os("GITHUB_STEP_SUMMARY").map(PathBuf::from) else {
+        return false;
+    };
+    match (path.canonicalize(), summary.canonicalize()) {
+        (Ok(path), Ok(summary)) => path == summary,
+        _ => path == summary,
+    }
+}
+
+/// Adds `text` as a new paragraph.
+fn append(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = File::options().append(true).create(true).open(path)?;
+    let separator = if file.metadata()?.len() > 0 {
+        "\n\n"
+    } else {
+        ""
+    };
+    file.write_all(format!("{separator}{text}").as_bytes())
 }

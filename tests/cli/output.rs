@@ -155,3 +155,43 @@ fn terminal_gets_colour_unless_disabled() {
     assert!(!run("NO_COLOR", "1").unwrap().out.contains("\x1b[1;32m"));
     assert!(!run("TERM", "dumb").unwrap().out.contains('\x1b'));
 }
+
+#[test]
+fn markdown_is_appended_to_the_step_summary_only() {
+    let sandbox = Sandbox::with(&[("summary", "## Load tests"), ("other.md", "## Load tests")]);
+    for file in ["summary", "./summary", "other.md"] {
+        let mut command = sandbox.command(&["sim", "--messages", "5", "--markdown", file]);
+        command.env("GITHUB_STEP_SUMMARY", sandbox.path("summary"));
+        crate::sandbox::wait(command.spawn().unwrap()).expect(0);
+    }
+    let read = |name| std::fs::read_to_string(sandbox.path(name)).unwrap();
+    assert!(read("summary").starts_with("## Load tests\n\n"));
+    assert_eq!(read("summary").matches("PASS").count(), 2);
+    assert!(!read("other.md").contains("Load tests"));
+}
+
+#[test]
+fn output_files_are_written_through_links() {
+    let sandbox = Sandbox::with(&[("target", ""), ("log", "before\n")]);
+    std::os::unix::fs::symlink("target", sandbox.path("link")).unwrap();
+    let mut command = sandbox.command(&[
+        "sim",
+        "--messages",
+        "5",
+        "--junit",
+        "link",
+        "--markdown",
+        "/dev/fd/2",
+    ]);
+    command.stderr(
+        std::fs::File::options()
+            .append(true)
+            .open(sandbox.path("log"))
+            .unwrap(),
+    );
+    crate::sandbox::wait(command.spawn().unwrap()).expect(0);
+    let read = |name| std::fs::read_to_string(sandbox.path(name)).unwrap();
+    assert!(sandbox.path("link").is_symlink());
+    assert!(read("target").contains("<testsuite"));
+    assert!(read("log").starts_with("before\n") && read("log").contains("PASS"));
+}

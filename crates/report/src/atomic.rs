@@ -12,7 +12,8 @@ const PREFIX: &str = ".tidegate-";
 
 /// A file being written. Dropping it before [`AtomicFile::commit`] leaves nothing behind.
 ///
-/// Devices and pipes are written directly, because a rename would replace them with a regular file.
+/// A symbolic link is followed. Devices, pipes and names of open files, such as `/dev/stdout`, are written directly,
+/// because a rename would replace them.
 #[derive(Debug)]
 pub struct AtomicFile {
     path: PathBuf,
@@ -35,6 +36,9 @@ impl AtomicFile {
             Ok(metadata) if metadata.is_dir() => return Err(io::ErrorKind::IsADirectory.into()),
             Ok(metadata) if !metadata.is_file() => {
                 Kind::Direct(File::options().write(true).open(path)?)
+            }
+            Ok(_) if is_open_file(&link_target(path)?) => {
+                Kind::Direct(File::options().append(true).open(path)?)
             }
             Ok(_) | Err(_) => Kind::Temporary(temporary_beside(path, ".part")?),
         };
@@ -181,6 +185,7 @@ impl Temporary {
     /// The rename fails.
     pub(super) fn persist(self, path: &Path) -> io::Result<()> {
         let Self { file, mark } = self;
+        let path = link_target(path)?;
         // Hold the lock so that the rename cannot race with signal cleanup.
         let locked = unfinished();
         let done = file.persist(path);
@@ -190,8 +195,30 @@ impl Temporary {
     }
 }
 
+/// Where a write to `path` ends up. The file need not exist.
+fn link_target(path: &Path) -> io::Result<PathBuf> {
+    /// The limit of Linux, `MAXSYMLINKS`.
+    const MAX_LINKS: usize = 40;
+    let mut path = path.to_owned();
+    for _ in 0..MAX_LINKS {
+        if is_open_file(&path) || !path.is_symlink() {
+            return Ok(path);
+        }
+        let target = path.read_link()?;
+        path.pop();
+        path.push(target);
+    }
+    Err(io::Error::other("too many levels of symbolic links"))
+}
+
+/// Whether `path` names a file descriptor.
+fn is_open_file(path: &Path) -> bool {
+    path.starts_with("/dev/fd") || path.starts_with("/proc/self/fd")
+}
+
 /// Creates a temporary file next to `path`, creating the folder if needed.
 pub(super) fn temporary_beside(path: &Path, suffix: &str) -> io::Result<Temporary> {
+    let path = link_target(path)?;
     let folder = match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),
@@ -280,6 +307,24 @@ mod tests {
         write_atomically(Path::new("/dev/null"), b"new").unwrap();
         let null = Path::new("/dev/null").metadata().unwrap();
         assert!(null.file_type().is_char_device());
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn writes_through_symbolic_links() {
+        use std::os::unix::fs::symlink;
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        symlink("second", path("first")).unwrap();
+        symlink("inner/target", path("second")).unwrap();
+        // The target does not exist before the first write.
+        for text in ["old", "new"] {
+            write_atomically(&path("first"), text.as_bytes()).unwrap();
+            assert_eq!(std::fs::read_to_string(path("inner/target")).unwrap(), text);
+            assert!(path("first").is_symlink() && path("second").is_symlink());
+        }
+        symlink("loop", path("loop")).unwrap();
+        assert!(write_atomically(&path("loop"), b"new").is_err());
     }
 
     #[test]
