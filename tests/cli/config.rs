@@ -48,10 +48,12 @@ fn plan_and_its_library_call_agree() {
             "[[publishers]]\ncount = 4\narrival = '{arrival}'\nrate_per_second = 500\nstop = '200ms'"
         );
         let sandbox = Sandbox::with(&[("s.toml", &text)]);
-        let printed = run(&sandbox, "plan s.toml --quick --repeats 1");
+        let printed = run(&sandbox, "plan s.toml --quick --repeats 1 --out p");
         let scenario = Scenario::parse("s.toml", &text).unwrap();
-        let options = PlanOptions::default().quick(true).repeats(1);
-        let returned = json!(tidegate::plan(&scenario, options).unwrap());
+        let options = PlanOptions::default().quick(true).repeats(1).folder("p");
+        // Both go through text, because parsing may round the last digit of a number.
+        let returned = json!(tidegate::plan(&scenario, options).unwrap()).to_string();
+        let returned: Value = serde_json::from_str(&returned).unwrap();
         assert!(printed["recommended"].is_object());
         for key in ["config_hash", "recommended"] {
             assert_eq!(printed[key], returned[key], "{arrival}: {key}");
@@ -86,7 +88,7 @@ fn every_export_names_lame_duck_mode() {
     let sandbox = Sandbox::with(&[("s.toml", LAME_DUCK)]);
     for command in [
         "sim s.toml --out run --trace t.perfetto.json",
-        "report run --data csv,parquet --out pages",
+        "report run --data all --out pages",
         "compare run run --out pages",
     ] {
         let output = sandbox.run(&command.split(' ').collect::<Vec<_>>());
