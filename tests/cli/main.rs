@@ -9,6 +9,7 @@ use common::sandbox;
 
 mod answers;
 mod calibrate;
+mod combinations;
 mod compare;
 mod compatibility;
 mod config;
