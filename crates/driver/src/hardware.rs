@@ -31,7 +31,7 @@ pub(crate) fn model(config: &Config) -> Option<HardwareModel> {
         let clients = config.publisher_count() + config.probes.len() as u64;
         model.connections = clients.max(MIN_CONNECTIONS) as u32;
     }
-    model.topology = Some(topology(cluster));
+    model.topology = Some(topology(config, cluster));
     model.stage_file = costs.stage_store;
     model.sync = costs.sync;
     if cluster.tls {
@@ -126,7 +126,9 @@ fn hosts(cpu: &CpuSettings, config: &Config) -> HardwareModel {
     model
 }
 
-fn topology(cluster: &ClusterSettings) -> Topology {
+fn topology(config: &Config, cluster: &ClusterSettings) -> Topology {
+    let starts = config.publishers.iter().map(|group| group.start.0);
+    let load_start = starts.min().unwrap_or(Time::ZERO);
     let node = |node: Node| {
         let mut model = NodeModel::default();
         model.cores = node.cores as u16;
@@ -138,6 +140,7 @@ fn topology(cluster: &ClusterSettings) -> Topology {
         model.disk.latency = node.disk.latency;
         model.disk.cache_bytes = node.page_cache_bytes;
         model.disk.starts_full = cluster.page_cache_full == Some(true);
+        model.disk.load_start = load_start;
         model
     };
     let mut topology = Topology::default();

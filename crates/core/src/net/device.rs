@@ -26,6 +26,8 @@ pub struct DeviceModel {
     pub cache_bytes: u64,
     /// Whether the cache starts full, as after a long overload.
     pub starts_full: bool,
+    /// When the load starts. A cache that starts full fills only then, since it would drain while the device is idle.
+    pub load_start: Time,
 }
 
 /// A time for each of the two limits.
@@ -51,6 +53,8 @@ pub struct Device {
     model: DeviceModel,
     /// The work of writing a full cache back.
     cache: DeviceTime,
+    /// When the cache becomes full, unless that has happened or never will.
+    fills_at: Option<Time>,
     /// When all writes, and when the synced ones, are on the device.
     all: DeviceTime,
     synced: DeviceTime,
@@ -66,7 +70,8 @@ impl Device {
         Self {
             model,
             cache,
-            all: if model.starts_full { cache } else { idle },
+            fills_at: model.starts_full.then_some(model.load_start),
+            all: idle,
             synced: idle,
             window,
             accepted: idle,
@@ -105,6 +110,10 @@ impl Device {
 
     /// Adds work, and returns when it is past the `queued` times and the cache has room for it.
     fn accept(&mut self, now: Time, work: DeviceTime, queued: DeviceTime) -> Time {
+        if let Some(start) = self.fills_at.take_if(|start| now >= *start) {
+            self.all = DeviceTime::default();
+            self.all.queue(start, self.cache);
+        }
         self.all.queue(now, work);
         let transfer = queued.transfer.max(self.all.transfer - self.cache.transfer);
         let operations = (queued.operations).max(self.all.operations - self.cache.operations);
@@ -157,6 +166,7 @@ mod tests {
             latency: MS(4),
             cache_bytes: 50 * MB,
             starts_full,
+            load_start: Time::ZERO,
         };
         Device::new(model, Window::new(Time::ZERO, Time::NEVER))
     }
@@ -173,6 +183,17 @@ mod tests {
     #[test]
     fn full_cache_throttles_at_once() {
         assert_eq!(device(true).write(Time::ZERO, 10 * MB), MS(100));
+    }
+
+    #[test]
+    fn cache_fills_when_load_starts() {
+        let model = DeviceModel {
+            load_start: MS(9_000),
+            ..device(true).model
+        };
+        let mut device = Device::new(model, Window::new(Time::ZERO, Time::NEVER));
+        assert_eq!(device.write(MS(10), MB), MS(10));
+        assert_eq!(device.write(MS(9_000), 10 * MB), MS(9_100));
     }
 
     #[test]
