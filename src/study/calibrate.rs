@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use tidegate_scenario::{LiveServers, RunsIn};
-use tidegate_study::Lab;
+use tidegate_study::Evaluator;
 use tidegate_study::calibrate::{self, Comparison, Hosts, Measurements, Options};
 
 use super::options::{Common, common_options};
@@ -130,14 +130,13 @@ pub fn calibrate(
         false => "fitting the simulator; the servers are no longer loaded",
     });
     let mut runner = StudyRunner::new(Target::Simulator, common);
-    let comparison =
-        Lab::new(&simulated, &mut runner, None, common.replay.clone()).and_then(|mut lab| {
-            match is_check {
-                true => calibrate::check(&mut lab, measurements),
-                false if options.rescales => calibrate::rescale(&mut lab, measurements),
-                false => calibrate::fit(&mut lab, measurements),
-            }
-        });
+    let comparison = Evaluator::new(&simulated, &mut runner, None, common.replay.clone()).and_then(
+        |mut evaluator| match is_check {
+            true => calibrate::check(&mut evaluator, measurements),
+            false if options.rescales => calibrate::rescale(&mut evaluator, measurements),
+            false => calibrate::fit(&mut evaluator, measurements),
+        },
+    );
     Ok(StudyReport::new(comparison.map_err(error_of)?, None, None))
 }
 
@@ -200,14 +199,18 @@ fn measure(
 
     let mut cluster = cluster.threads(threads.into());
     let mut runner = StudyRunner::new(Target::Live(&mut cluster), common).without_read_back();
-    let measured = Lab::new(&scenario, &mut runner, common.repeats, String::new())
-        .and_then(|mut lab| calibrate::measure(&mut lab, &design));
+    let measured = Evaluator::new(&scenario, &mut runner, common.repeats, String::new())
+        .and_then(|mut evaluator| calibrate::measure(&mut evaluator, &design));
     drop(runner);
     let measured = measured.and_then(|(mut measurements, mut notes)| {
         if design.unseen && local >= 3 {
             let mut runner = StudyRunner::new(Target::Live(&mut cluster), common);
-            let mut lab = Lab::new(&scenario, &mut runner, common.repeats, String::new())?;
-            notes.extend(calibrate::measure_faults(&mut lab, &mut measurements)?);
+            let mut evaluator =
+                Evaluator::new(&scenario, &mut runner, common.repeats, String::new())?;
+            notes.extend(calibrate::measure_faults(
+                &mut evaluator,
+                &mut measurements,
+            )?);
         }
         Ok((measurements, notes))
     });

@@ -14,7 +14,7 @@ use tidegate_scenario::RunsIn;
 use tidegate_study::capacity::Capacity;
 use tidegate_study::sweep::Sweep;
 use tidegate_study::tune::Tuning;
-use tidegate_study::{Lab, Study, StudyError, Vary};
+use tidegate_study::{Evaluator, Study, StudyError, Vary};
 
 pub(crate) use self::calibrate::local_servers;
 pub use self::calibrate::{CalibrateOptions, CalibrationSource, calibrate};
@@ -41,8 +41,8 @@ pub(crate) fn tune(
         margin,
     } = options;
     if !confirm {
-        return conduct(scenario, target, &common, &[], |lab| {
-            tidegate_study::tune::run(lab, margin)
+        return conduct(scenario, target, &common, &[], |evaluator| {
+            tidegate_study::tune::run(evaluator, margin)
         });
     }
     if matches!(target, Target::Simulator) {
@@ -57,7 +57,7 @@ pub(crate) fn tune(
     };
     conduct(scenario, target, &common, &[], |live| {
         let mut runner = StudyRunner::new(Target::Simulator, &lenient);
-        let mut simulator = Lab::new(&simulated, &mut runner, None, String::new())?;
+        let mut simulator = Evaluator::new(&simulated, &mut runner, None, String::new())?;
         tidegate_study::tune::confirm(&mut simulator, live, margin)
     })
 }
@@ -69,8 +69,8 @@ pub(crate) fn capacity(
     options: CapacityOptions<'_>,
 ) -> Result<StudyReport<Capacity>, Error> {
     let CapacityOptions { common, vary } = options;
-    conduct(scenario, target, &common, vary.as_slice(), |lab| {
-        tidegate_study::capacity::run(lab, vary.as_ref())
+    conduct(scenario, target, &common, vary.as_slice(), |evaluator| {
+        tidegate_study::capacity::run(evaluator, vary.as_ref())
     })
 }
 
@@ -81,18 +81,14 @@ pub(crate) fn sweep(
     options: SweepOptions<'_>,
 ) -> Result<StudyReport<Sweep>, Error> {
     let SweepOptions {
-        common,
+        mut common,
         dimensions,
-        journal,
-        keep_journal,
     } = options;
-    let report = conduct(scenario, target, &common, &dimensions, |lab| {
-        tidegate_study::sweep::run(lab, &dimensions, journal.as_deref())
-    })?;
-    if !keep_journal {
-        report.findings.saved();
-    }
-    Ok(report)
+    // A sweep keeps its own journal.
+    let journal = common.journal.take();
+    conduct(scenario, target, &common, &dimensions, |evaluator| {
+        tidegate_study::sweep::run(evaluator, &dimensions, journal.as_deref())
+    })
 }
 
 fn conduct<F: Study>(
@@ -100,7 +96,7 @@ fn conduct<F: Study>(
     target: Target<'_>,
     options: &Common<'_>,
     dimensions: &[Vary],
-    study: impl FnOnce(&mut Lab<'_>) -> Result<F, StudyError>,
+    study: impl FnOnce(&mut Evaluator<'_>) -> Result<F, StudyError>,
 ) -> Result<StudyReport<F>, Error> {
     let world = match target {
         Target::Simulator => RunsIn::Sim,
@@ -108,20 +104,27 @@ fn conduct<F: Study>(
     };
     let scenario = prepare(scenario, world, dimensions)?;
     let mut runner = StudyRunner::new(target, options);
-    let mut lab = Lab::new(
+    let mut evaluator = Evaluator::new(
         &scenario,
         &mut runner,
         options.repeats,
         options.replay.clone(),
     )
     .map_err(error_of)?;
-    let findings = study(&mut lab).map_err(error_of)?;
+    if let Some(folder) = &options.journal {
+        evaluator.resume_from(folder).map_err(error_of)?;
+    }
+    let findings = study(&mut evaluator).map_err(error_of)?;
     let permitted = scenario.config.expect.warnings.as_slice();
-    Ok(StudyReport::new(
+    let report = StudyReport::new(
         findings,
-        lab.into_error().map(error_of),
+        evaluator.into_error().map(error_of),
         options.strict.then_some(permitted),
-    ))
+    );
+    if !options.keep_journal {
+        report.document.remove_journal();
+    }
+    Ok(report)
 }
 
 /// The scenario for `world`, with the defaults that differ in a study.

@@ -22,6 +22,10 @@ pub(crate) struct Common<'a> {
     /// Runs the simulations instead of local threads.
     pub(crate) coordinator: Option<&'a Coordinator>,
     pub(crate) watcher: Option<&'a dyn Watcher>,
+    /// The folder in which finished runs are recorded, so that the same study resumes.
+    pub(crate) journal: Option<PathBuf>,
+    /// Whether the caller removes the journal, once it has saved the report.
+    pub(crate) keep_journal: bool,
 }
 
 /// Follows the progress of a study.
@@ -52,6 +56,8 @@ impl Default for Common<'_> {
             replay: String::new(),
             coordinator: None,
             watcher: None,
+            journal: None,
+            keep_journal: false,
         }
     }
 }
@@ -102,11 +108,25 @@ macro_rules! common_options {
 }
 pub(super) use common_options;
 
+/// The builder method of the studies that can resume.
+macro_rules! journal_option {
+    () => {
+        /// Records finished runs in this existing folder, so that the same study resumes after an interruption. On real
+        /// servers, only a sweep does.
+        pub fn journal(mut self, folder: impl Into<std::path::PathBuf>) -> Self {
+            self.common.journal = Some(folder.into());
+            self
+        }
+    };
+}
+pub(super) use journal_option;
+
 /// The same, for the studies of a user's scenario.
 macro_rules! scenario_options {
     ($options:ident) => {
         impl $options<'_> {
             common_options!();
+            journal_option!();
 
             /// Treats the warnings that `expect.warnings` does not permit as [unmet](crate::StudyReport::unmet)
             /// expectations. Live runs also refuse existing streams and ignored settings.
@@ -176,9 +196,6 @@ impl CapacityOptions<'_> {
 pub struct SweepOptions<'a> {
     pub(super) common: Common<'a>,
     pub(super) dimensions: Vec<Vary>,
-    pub(super) journal: Option<PathBuf>,
-    /// Whether the caller removes the journal, once it has saved the report.
-    pub(crate) keep_journal: bool,
 }
 
 scenario_options!(SweepOptions);
@@ -187,12 +204,6 @@ impl SweepOptions<'_> {
     /// Adds a key and its values. The sweep runs every combination.
     pub fn vary(mut self, vary: Vary) -> Self {
         self.dimensions.push(vary);
-        self
-    }
-
-    /// Records finished runs in this existing folder, so that the same sweep resumes after an interruption.
-    pub fn journal(mut self, folder: impl Into<PathBuf>) -> Self {
-        self.journal = Some(folder.into());
         self
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use tidegate_study::plan::{Catalog, Plan, Request, Survive};
 
-use super::options::common_options;
+use super::options::{common_options, journal_option};
 use super::{Common, StudyReport, conduct};
 use crate::{Error, Target};
 use tidegate_scenario::Spec;
@@ -12,8 +12,8 @@ use tidegate_scenario::Spec;
 /// See [`crate::plan()`].
 pub(crate) fn plan(scenario: &Spec, options: PlanOptions<'_>) -> Result<StudyReport<Plan>, Error> {
     let PlanOptions { common, request } = options;
-    conduct(scenario, Target::Simulator, &common, &[], |lab| {
-        tidegate_study::plan::run(lab, &request)
+    conduct(scenario, Target::Simulator, &common, &[], |evaluator| {
+        tidegate_study::plan::run(evaluator, &request)
     })
 }
 
@@ -29,6 +29,7 @@ pub struct PlanOptions<'a> {
 
 impl PlanOptions<'_> {
     common_options!();
+    journal_option!();
 
     /// Treats the warnings that `expect.warnings` does not permit as [unmet](crate::StudyReport::unmet) expectations.
     pub fn strict(mut self, strict: bool) -> Self {

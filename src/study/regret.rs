@@ -1,12 +1,10 @@
 //! `tune` over many workloads, and its options.
 
-use std::path::PathBuf;
-
 use tidegate_scenario::RunsIn;
+use tidegate_study::Vary;
 use tidegate_study::regret::{Regrets, Request, Suite};
-use tidegate_study::{Study as _, Vary};
 
-use super::options::common_options;
+use super::options::{common_options, journal_option};
 use super::{Common, StudyReport, conduct, prepare};
 use crate::{Error, Target};
 use tidegate_scenario::Spec;
@@ -16,23 +14,15 @@ pub(crate) fn tune_many(
     scenarios: &[Spec],
     options: TuneManyOptions<'_>,
 ) -> Result<StudyReport<Regrets>, Error> {
-    let TuneManyOptions {
-        common,
-        request,
-        keep_journal,
-    } = options;
+    let TuneManyOptions { common, request } = options;
     let dimensions = &request.dimensions;
     let prepared = (scenarios.iter()).map(|one| prepare(one, RunsIn::Sim, dimensions));
     let prepared = prepared.collect::<Result<Vec<_>, _>>()?;
     let first = prepared.first();
     let first = first.ok_or_else(|| Error::Refused("tune_many needs a scenario".to_owned()))?;
-    let report = conduct(first, Target::Simulator, &common, dimensions, |lab| {
-        tidegate_study::regret::run(lab, &prepared, &request)
-    })?;
-    if !keep_journal {
-        report.findings.saved();
-    }
-    Ok(report)
+    conduct(first, Target::Simulator, &common, dimensions, |evaluator| {
+        tidegate_study::regret::run(evaluator, &prepared, &request)
+    })
 }
 
 /// Options of [`tune_many`](crate::tune_many). The defaults are those of the command line.
@@ -41,12 +31,11 @@ pub(crate) fn tune_many(
 pub struct TuneManyOptions<'a> {
     common: Common<'a>,
     request: Request,
-    /// Whether the caller removes the journal, once it has saved the report.
-    keep_journal: bool,
 }
 
 impl TuneManyOptions<'_> {
     common_options!();
+    journal_option!();
 
     /// Treats the warnings that `expect.warnings` does not permit as [unmet](crate::StudyReport::unmet) expectations.
     pub fn strict(mut self, strict: bool) -> Self {
@@ -62,11 +51,7 @@ impl TuneManyOptions<'_> {
     ) -> TuneManyOptions<'_> {
         let mut request = self.request;
         request.sources = sources;
-        TuneManyOptions {
-            common,
-            request,
-            keep_journal: true,
-        }
+        TuneManyOptions { common, request }
     }
 
     /// Runs each workload of a suite on the hardware and client of the only scenario.
@@ -102,12 +87,6 @@ impl TuneManyOptions<'_> {
     /// Ranks by the mean regret, with one weight for each scenario.
     pub fn weights(mut self, weights: Vec<f64>) -> Self {
         self.request.weights = weights;
-        self
-    }
-
-    /// Records finished runs in this existing folder, so that the same study resumes after an interruption.
-    pub fn journal(mut self, folder: impl Into<PathBuf>) -> Self {
-        self.request.journal = Some(folder.into());
         self
     }
 }

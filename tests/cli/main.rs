@@ -13,6 +13,7 @@ mod combinations;
 mod compare;
 mod compatibility;
 mod config;
+mod confirmation;
 mod conform;
 mod diagnose;
 mod diagram;

@@ -3,7 +3,7 @@
 use tidegate::{RunOptions, Scenario, Target};
 use tidegate_scenario::{LiveServers, RunsIn, Slo};
 use tidegate_study::calibrate::{self, Options};
-use tidegate_study::{Forecast, Lab, Runner, Sample, StudyError, Trial};
+use tidegate_study::{Evaluator, Forecast, Runner, Sample, StudyError, Trial};
 
 /// Several times slower than the reference, which keeps the test short, and in other proportions.
 const CLUSTER: &str = "cpu.servers=3 network.latency=0s network.route_latency=0s cpu.variation=0.3 cpu.pause=500us \
@@ -44,10 +44,13 @@ impl Runner for Simulator {
     }
 }
 
-fn in_lab<T>(keys: &[&str], work: impl FnOnce(&mut Lab<'_>) -> Result<T, StudyError>) -> T {
+fn with_evaluator<T>(
+    keys: &[&str],
+    work: impl FnOnce(&mut Evaluator<'_>) -> Result<T, StudyError>,
+) -> T {
     let mut scenario = Scenario::parse_for("base", calibrate::BASE, RunsIn::Sim).unwrap();
     scenario.apply_set(keys).unwrap();
-    work(&mut Lab::new(&(&scenario).into(), &mut Simulator, Some(6), String::new()).unwrap())
+    work(&mut Evaluator::new(&(&scenario).into(), &mut Simulator, Some(6), String::new()).unwrap())
         .unwrap()
 }
 
@@ -61,11 +64,13 @@ fn a_fit_recovers_the_predictions_of_a_known_cluster() {
         options.max_publishers,
     ) = (true, Some(2), Some(60));
     options.fewer_cores = Some(1);
-    let (measurements, _) = in_lab(&cluster, |lab| calibrate::measure(lab, &options));
+    let (measurements, _) = with_evaluator(&cluster, |evaluator| {
+        calibrate::measure(evaluator, &options)
+    });
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(
         &file,
-        in_lab(&[], |lab| calibrate::fit(lab, measurements))
+        with_evaluator(&[], |evaluator| calibrate::fit(evaluator, measurements))
             .fitted
             .unwrap(),
     )

@@ -9,7 +9,7 @@ use tidegate_report::document::{self, Banner, Block, Line, Tone};
 use tidegate_report::text::{count, duration, short};
 use tidegate_report::{Column, World};
 
-use crate::lab::Header;
+use crate::header::Header;
 
 const MODEL_CAVEAT: &str = " Limits set by windows and round trips carry over to your hardware; for CPU- or \
     disk-bound figures, run `tidegate calibrate` and add --calibration.";
@@ -32,9 +32,6 @@ pub trait Study {
     fn attachments(&self) -> &[(String, String)] {
         &[]
     }
-
-    /// Called once the results are on disk.
-    fn saved(&self) {}
 }
 
 /// A report: the answer, then the evidence.
@@ -76,6 +73,14 @@ impl Document {
             diagram: None,
             tables: Vec::new(),
             appendix: Vec::new(),
+        }
+    }
+
+    /// Removes the journal of a complete study, once its results are safe.
+    pub fn remove_journal(&self) {
+        if let Some(journal) = &self.header.journal {
+            // A journal that stays behind is complete, and harmless.
+            let _ = std::fs::remove_file(journal);
         }
     }
 

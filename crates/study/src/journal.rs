@@ -2,28 +2,40 @@
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{Sample, StudyError};
+use crate::StudyError;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-pub(crate) struct Journal {
+pub(crate) struct Journal<T> {
     path: PathBuf,
     /// Opened by the first use, so that a study that never runs leaves nothing.
     file: Option<File>,
+    records: PhantomData<T>,
 }
 
-impl Journal {
+impl<T> Journal<T> {
+    /// Closes the file.
+    pub(crate) fn into_path(self) -> PathBuf {
+        self.path
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Journal<T> {
     /// The name depends on `identity`, so only the same study by the same version finds the file.
     pub(crate) fn new(folder: &Path, identity: &Value) -> Self {
         let hash = xxh3_64(identity.to_string().as_bytes());
         Self {
             path: folder.join(format!("resume-{hash:016x}-{VERSION}.jsonl")),
             file: None,
+            records: PhantomData,
         }
     }
 
@@ -42,11 +54,11 @@ impl Journal {
         notes.min()
     }
 
-    /// Reads up to `limit` samples, and drops a last line that a crash left incomplete.
+    /// Reads up to `limit` records, and drops a last line that a crash left incomplete.
     pub(crate) fn replay(
         &mut self,
         limit: usize,
-        mut take: impl FnMut(Sample),
+        mut take: impl FnMut(T),
     ) -> Result<(), StudyError> {
         if !self.path.exists() {
             return Ok(());
@@ -57,7 +69,7 @@ impl Journal {
                 let mut line = Vec::new();
                 reader.read_until(b'\n', &mut line)?;
                 match serde_json::from_slice(&line) {
-                    Ok(sample) if line.ends_with(b"\n") => take(sample),
+                    Ok(record) if line.ends_with(b"\n") => take(record),
                     _ => break,
                 }
                 length += line.len() as u64;
@@ -66,15 +78,10 @@ impl Journal {
         })
     }
 
-    pub(crate) fn append(&mut self, sample: &Sample) -> Result<(), StudyError> {
+    pub(crate) fn append(&mut self, record: &T) -> Result<(), StudyError> {
         self.with_file(|mut file| {
-            file.write_all((serde_json::to_string(sample)? + "\n").as_bytes())
+            file.write_all((serde_json::to_string(record)? + "\n").as_bytes())
         })
-    }
-
-    pub(crate) fn remove(&self) {
-        // A journal that stays behind is complete, and harmless.
-        let _ = std::fs::remove_file(&self.path);
     }
 
     fn with_file(&mut self, work: impl FnOnce(&File) -> io::Result<()>) -> Result<(), StudyError> {
@@ -100,6 +107,7 @@ impl Journal {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Sample;
 
     #[test]
     fn a_torn_line_is_dropped_and_another_sweep_starts_afresh() {

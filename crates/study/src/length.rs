@@ -3,7 +3,7 @@
 use tidegate_core::machine::Time;
 use tidegate_scenario::Spec;
 
-use crate::{Lab, Sample, StudyError, workload};
+use crate::{Evaluator, Sample, StudyError, workload};
 
 /// Enough for a p99.9, and for queues to settle.
 const MAX_MESSAGES: f64 = 600_000.0;
@@ -26,19 +26,22 @@ pub(crate) struct Pace {
 
 impl Pace {
     /// From a very short closed-loop simulation.
-    pub(crate) fn of_saturation(lab: &mut Lab<'_>, scenario: &Spec) -> Result<Self, StudyError> {
+    pub(crate) fn of_saturation(
+        evaluator: &mut Evaluator<'_>,
+        scenario: &Spec,
+    ) -> Result<Self, StudyError> {
         let max_messages = match scenario.config.cluster.as_ref() {
             Some(_) => MAX_CLUSTER_MESSAGES,
             None => MAX_MESSAGES,
         };
-        if lab.is_live() {
+        if evaluator.is_live() {
             return Ok(Self {
                 rate: None,
                 max_messages,
             });
         }
         let brief = workload::saturated_for(scenario, PILOT_LENGTH);
-        let pilot = lab.run_one(&brief, 0)?;
+        let pilot = evaluator.run_one(&brief, 0)?;
         // The wait for the last acks is a large part of so short a run.
         let length = workload::length(&brief.config).unwrap_or(PILOT_LENGTH);
         let drain = pilot.p50_ns.unwrap_or(0.0) / length.as_nanos() as f64;

@@ -1,19 +1,26 @@
 //! Studies made of many runs: [`sweep`], [`tune`], [`regret`], [`capacity`], [`plan`] and [`calibrate`].
 //!
-//! A study decides what to run next and draws the conclusion. A [`Runner`] executes the runs, so this crate
-//! depends on neither the simulator nor the live client.
+//! A study decides what to run next and draws the conclusion. It asks an [`Evaluator`] for the results, and a
+//! [`Runner`] executes the runs, so this crate depends on neither the simulator nor the live client.
 
+mod bisect;
 pub mod calibrate;
 pub mod capacity;
+mod confirmation;
 mod document;
 mod estimate;
-mod hold;
+mod evaluator;
+#[cfg(test)]
+mod fake;
+mod header;
 mod journal;
-mod lab;
 mod length;
+mod limit;
+mod outage;
 pub mod plan;
 mod protocol;
 pub mod regret;
+mod runner;
 mod sample;
 pub mod sweep;
 pub mod tune;
@@ -21,7 +28,8 @@ mod vary;
 mod workload;
 
 pub use document::{Document, Study};
-pub use lab::{Forecast, Lab, Runner, StudyError, Trial};
+pub use evaluator::Evaluator;
 pub use protocol::ProtocolRun;
+pub use runner::{Forecast, Runner, StudyError, Trial};
 pub use sample::Sample;
 pub use vary::Vary;

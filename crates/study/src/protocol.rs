@@ -9,7 +9,7 @@ use tidegate_scenario::{ProtocolScenario, Spec};
 
 use crate::Document;
 use crate::document::{Table, rate};
-use crate::lab::Header;
+use crate::header::Header;
 
 /// An [`Outcome`], with everything needed to report and reproduce it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -54,10 +54,10 @@ that stalls is never recommended.
 With several files, --vary or --suite, one setting is chosen for all workloads: the one that fails
 to carry the fewest, and then has the lowest p95 regret. Regret is how many times worse it is than
 a workload's own best setting. With --policy, or --vary on a key of [policy], server flow policies
-are ranked instead. These studies are simulated, and resume after Ctrl-C.
+are ranked instead. These studies are simulated.
 
-Runs in the simulator unless --local, --servers or --context is given.
-Exits with 1, and shows the closest setting, if none meets the objective.";
+Runs in the simulator unless --local, --servers or --context is given. A simulated study resumes
+after Ctrl-C. Exits with 1, and shows the closest setting, if none holds on fresh seeds.";
 
 const CAPACITY_HELP: &str = "\
 Examples:
@@ -68,11 +68,12 @@ Examples:
 An SLO can bound any percentile (p50, p99.9, max), api_p99, throughput, loss, gap_rate and
 longest_wait; on real servers also e2e_p99, delivery_rate and backlog. Without one, capacity is
 the highest rate that is carried. A latency SLO also has a minimum rate, because at low rates a
-message waits for the next flow ack. The capacity is checked on other seeds and in a longer run.
+message waits for the next flow ack. The capacity is confirmed on fresh seeds and in a longer run.
 With --rate, the answer says whether the cluster is enough, and --strict exits with 1 if it is not.
 
 Runs in the simulator unless --local, --servers or --context is given. The search overloads its
-target. Exits with 1, and shows the closest rate, if none meets the SLO.";
+target. Exits with 1, and shows the closest rate, if none is confirmed. A simulated study resumes
+after Ctrl-C.";
 
 const SWEEP_HELP: &str = "\
 Examples:
@@ -215,18 +216,12 @@ pub(super) fn sweep(arguments: &SweepArguments) -> Result<(), Failure> {
     if let Some(result) = dispatch(study.file.as_slice(), arguments) {
         return result;
     }
-    study.execute("sweep", vary, |scenario, target, common, folder| {
-        let mut options = SweepOptions::with(common);
-        options.keep_journal = true;
+    study.execute("sweep", vary, |scenario, target, common, _| {
         let options = vary
             .iter()
             .map(|vary| study.with_fixed_totals(vary))
-            .fold(options, SweepOptions::vary);
-        crate::study::sweep(
-            scenario,
-            target,
-            folder.into_iter().fold(options, SweepOptions::journal),
-        )
+            .fold(SweepOptions::with(common), SweepOptions::vary);
+        crate::study::sweep(scenario, target, options)
     })
 }
 
@@ -279,6 +274,8 @@ impl StudyArguments {
             strict: self.strict,
             replay: self.replay(command, vary),
             coordinator: coordinator.as_ref(),
+            journal: output.folder().map(Path::to_path_buf),
+            keep_journal: true,
             ..bar.options(self.jobs, &interrupt)
         };
         let target = cluster.as_mut().map_or(Target::Simulator, Target::Live);

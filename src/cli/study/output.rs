@@ -90,7 +90,7 @@ impl<'a> Output<'a> {
         let mut json = AtomicFile::create(&path(".json"))?;
         write_json(study, &mut json)?;
         json.commit()?;
-        study.saved();
+        document.remove_journal();
         for (name, text) in study.attachments() {
             write_atomically(&folder.join(name), text.as_bytes())?;
         }

@@ -67,13 +67,10 @@ impl ManyArguments {
         let files = std::iter::once(study.file.as_deref());
         let files = files.chain(self.others.iter().map(|file| Some(file.as_path())));
         let sources = files.map(source::replay).collect();
-        study.execute("tune", &self.vary, |first, _, mut common, folder| {
+        study.execute("tune", &self.vary, |first, _, mut common, _| {
             common.replay += &self.replay();
             let options = options.for_command(common, sources);
-            crate::study::tune_many(
-                &[vec![first.clone()], others].concat(),
-                folder.into_iter().fold(options, TuneManyOptions::journal),
-            )
+            crate::study::tune_many(&[vec![first.clone()], others].concat(), options)
         })
     }
 

@@ -5,7 +5,7 @@ use tidegate_report::text::percent;
 use tidegate_scenario::{InputError, Spec};
 
 use super::measure::median;
-use crate::{Forecast, Lab, Sample, StudyError, Trial};
+use crate::{Evaluator, Forecast, Sample, StudyError, Trial};
 
 /// A single run varies by half of the mean.
 const LIVE_REPEATS: usize = 5;
@@ -93,24 +93,24 @@ impl FaultPoint {
 }
 
 /// Runs each fault on local servers, in interleaved rounds.
-pub(super) fn measure(lab: &mut Lab<'_>) -> Result<Vec<FaultRuns>, StudyError> {
-    let rounds = lab.repeats.unwrap_or(LIVE_REPEATS);
+pub(super) fn measure(evaluator: &mut Evaluator<'_>) -> Result<Vec<FaultRuns>, StudyError> {
+    let rounds = evaluator.repeats.unwrap_or(LIVE_REPEATS);
     let mut forecast = Forecast::default();
     let mut all = Vec::new();
     for (name, fault, stop) in SETTINGS {
-        let scenario = scenario(lab.scenario, fault, stop)?;
+        let scenario = scenario(evaluator.scenario, fault, stop)?;
         forecast.add(&scenario, rounds);
         let (setting, runs) = (name.to_owned(), Vec::new());
         all.push((scenario, FaultRuns { setting, runs }));
     }
-    lab.runner.begin(forecast);
+    evaluator.runner.begin(forecast);
     for round in 0..rounds {
         for (scenario, measured) in &mut all {
-            match lab.run_one(scenario, round) {
+            match evaluator.run_one(scenario, round) {
                 Ok(sample) => measured.runs.extend(Damage::of(&sample)),
                 Err(StudyError::Environment(why)) => {
                     let note = format!("A run of \"{}\" is left out: {why}.", measured.setting);
-                    lab.header.notes.push(note);
+                    evaluator.header.notes.push(note);
                 }
                 Err(error) => return Err(error),
             }
@@ -121,7 +121,7 @@ pub(super) fn measure(lab: &mut Lab<'_>) -> Result<Vec<FaultRuns>, StudyError> {
 
 /// Simulates the settings that were measured.
 pub(super) fn compare(
-    lab: &mut Lab<'_>,
+    evaluator: &mut Evaluator<'_>,
     base: &Spec,
     measured: &[FaultRuns],
 ) -> Result<Vec<FaultPoint>, StudyError> {
@@ -133,7 +133,7 @@ pub(super) fn compare(
         };
         let scenario = scenario(base, fault, stop)?;
         let mut simulated = Vec::new();
-        lab.run(
+        evaluator.run(
             SIMULATED_REPEATS,
             |repeat| Trial::new(scenario.clone(), repeat),
             |_, sample| simulated.extend(Damage::of(&sample)),

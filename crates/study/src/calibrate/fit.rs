@@ -18,7 +18,7 @@ use super::measure::{
     THROUGHPUT, median,
 };
 use super::parameters::{Entry, Parameter, deployment, inherited};
-use crate::{Forecast, Lab, StudyError, Trial};
+use crate::{Evaluator, Forecast, StudyError, Trial};
 
 /// The weight of each metric in a case. Latency scatters more than throughput, and in a closed loop p50 mostly repeats
 /// it. CPU time says little about costs while cores are idle, because runtimes then spin.
@@ -59,7 +59,7 @@ const SCALING_PASSES: usize = 3;
 const CORES: [u16; 5] = [4, 1, 2, 8, 16];
 
 struct Problem<'p, 'l> {
-    lab: &'p mut Lab<'l>,
+    evaluator: &'p mut Evaluator<'l>,
     measurements: &'p Measurements,
     scenarios: Vec<Spec>,
     parameters: Vec<Parameter>,
@@ -85,9 +85,12 @@ pub(super) struct Fitted {
     pub(super) speed: f64,
 }
 
-/// Fits every parameter. The lab's scenario provides the starting values.
-pub(super) fn fit(lab: &mut Lab<'_>, measurements: &Measurements) -> Result<Fitted, StudyError> {
-    let mut problem = Problem::new(lab, measurements)?;
+/// Fits every parameter. The evaluator's scenario provides the starting values.
+pub(super) fn fit(
+    evaluator: &mut Evaluator<'_>,
+    measurements: &Measurements,
+) -> Result<Fitted, StudyError> {
+    let mut problem = Problem::new(evaluator, measurements)?;
     let count = problem.parameters.len();
     let evaluations =
         DIFFERENCES.len() * (count + GAINS.len()) + ALTERNATIVES * ALTERNATIVE_GAINS.len();
@@ -111,13 +114,13 @@ pub(super) fn fit(lab: &mut Lab<'_>, measurements: &Measurements) -> Result<Fitt
     Ok(problem.conclude(&offsets, uncertainty))
 }
 
-/// Fits one factor on all costs of the lab's calibration.
+/// Fits one factor on all costs of the evaluator's calibration.
 pub(super) fn rescale(
-    lab: &mut Lab<'_>,
+    evaluator: &mut Evaluator<'_>,
     measurements: &Measurements,
 ) -> Result<Fitted, StudyError> {
-    let prior = lab.scenario;
-    let mut problem = Problem::new(lab, measurements)?;
+    let prior = evaluator.scenario;
+    let mut problem = Problem::new(evaluator, measurements)?;
     problem.announce(SCALING_PASSES);
     if let (None, Some(cpu)) = (measurements.hosts.cores, &prior.config.cpu) {
         problem.cores = cpu.cores;
@@ -140,7 +143,10 @@ pub(super) fn calibrated(base: &Spec, entries: &[Entry]) -> Result<Spec, StudyEr
 }
 
 impl<'p, 'l> Problem<'p, 'l> {
-    fn new(lab: &'p mut Lab<'l>, measurements: &'p Measurements) -> Result<Self, StudyError> {
+    fn new(
+        evaluator: &'p mut Evaluator<'l>,
+        measurements: &'p Measurements,
+    ) -> Result<Self, StudyError> {
         let (parameters, observations) = (Parameter::all(measurements), &measurements.observations);
         let scenarios = observations.iter().map(|one| {
             let half = Time::from_nanos(measurements.length().as_nanos() / 2);
@@ -151,13 +157,13 @@ impl<'p, 'l> Problem<'p, 'l> {
                 measurements.length()
             };
             one.case
-                .scenario(lab.scenario, measurements.warm_up.0, length)
+                .scenario(evaluator.scenario, measurements.warm_up.0, length)
         });
         Ok(Self {
             scenarios: scenarios.collect::<Result<_, _>>()?,
             start: parameters
                 .iter()
-                .map(|one| one.start(&lab.scenario.config, measurements))
+                .map(|one| one.start(&evaluator.scenario.config, measurements))
                 .collect(),
             slowdown: 1.0,
             targets: observations.iter().map(Observation::median).collect(),
@@ -165,14 +171,14 @@ impl<'p, 'l> Problem<'p, 'l> {
             cores: measurements.hosts.cores.unwrap_or(CORES[0]),
             evaluated: Vec::new(),
             draw: 0,
-            lab,
+            evaluator,
             measurements,
             parameters,
         })
     }
 
     fn announce(&mut self, evaluations: usize) {
-        self.lab.runner.begin(Forecast {
+        self.evaluator.runner.begin(Forecast {
             runs: evaluations * self.scenarios.len(),
             ..Forecast::default()
         });
@@ -180,7 +186,7 @@ impl<'p, 'l> Problem<'p, 'l> {
 
     fn conclude(&self, offsets: &[f64], uncertainty: Uncertainty) -> Fitted {
         let mut entries = self.entries(offsets);
-        entries.extend(inherited(self.lab.scenario, &entries, self.slowdown));
+        entries.extend(inherited(self.evaluator.scenario, &entries, self.slowdown));
         Fitted {
             entries,
             uncertainty,
@@ -365,7 +371,7 @@ impl<'p, 'l> Problem<'p, 'l> {
         let missing: Vec<usize> = (0..figures.len())
             .filter(|index| figures[*index].is_none())
             .collect();
-        let model = calibrated(self.lab.scenario, &self.entries(offsets))?.config;
+        let model = calibrated(self.evaluator.scenario, &self.entries(offsets))?.config;
         // Within a draw each case keeps its seed, so that differences come from the parameters.
         let trial = |index: usize| {
             let mut scenario = self.scenarios[missing[index]].clone();
@@ -378,7 +384,7 @@ impl<'p, 'l> Problem<'p, 'l> {
             }
             Trial::new(scenario, self.draw * self.scenarios.len() + missing[index])
         };
-        self.lab.run(missing.len(), trial, |index, sample| {
+        self.evaluator.run(missing.len(), trial, |index, sample| {
             figures[missing[index]] = Some(Figures::of(&sample));
         })?;
         let figures: Vec<Figures> = figures.into_iter().flatten().collect();

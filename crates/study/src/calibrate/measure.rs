@@ -12,7 +12,7 @@ use super::design::{self, Case, Variant};
 use super::faults::FaultRuns;
 use super::{Hosts, Options};
 use crate::sample::Status;
-use crate::{Forecast, Lab, Sample, StudyError};
+use crate::{Evaluator, Forecast, Sample, StudyError};
 
 const DEFAULT_ROUNDS: usize = 6;
 const QUICK_ROUNDS: usize = 2;
@@ -200,7 +200,10 @@ impl Measurements {
     }
 }
 
-pub(super) fn measure(lab: &mut Lab<'_>, options: &Options) -> Result<Measurements, StudyError> {
+pub(super) fn measure(
+    evaluator: &mut Evaluator<'_>,
+    options: &Options,
+) -> Result<Measurements, StudyError> {
     #[expect(
         clippy::disallowed_methods,
         reason = "live runs have a budget of wall time"
@@ -211,8 +214,8 @@ pub(super) fn measure(lab: &mut Lab<'_>, options: &Options) -> Result<Measuremen
         Options { quick: true, .. } => (design::QUICK, QUICK_ROUNDS),
         Options { .. } => (design::FITTED, DEFAULT_ROUNDS),
     };
-    let rounds = lab.repeats.unwrap_or(rounds);
-    let is_single = matches!(lab.runner.servers(), Some(LiveServers::Own(1 | 2)));
+    let rounds = evaluator.repeats.unwrap_or(rounds);
+    let is_single = matches!(evaluator.runner.servers(), Some(LiveServers::Own(1 | 2)));
     let mut cases: Vec<Case> = design.iter().copied().map(Case::new).collect();
     // These come last, because local servers restart when their cores change.
     if let Some(cores) = options
@@ -238,9 +241,12 @@ pub(super) fn measure(lab: &mut Lab<'_>, options: &Options) -> Result<Measuremen
         case.publishers = case
             .publishers
             .min(options.max_publishers.unwrap_or(u32::MAX));
-        forecast.add(&case.scenario(lab.scenario, MIN_WARM_UP, length)?, rounds);
+        forecast.add(
+            &case.scenario(evaluator.scenario, MIN_WARM_UP, length)?,
+            rounds,
+        );
     }
-    let control = Case::pilot(1).scenario(lab.scenario, MIN_WARM_UP, length)?;
+    let control = Case::pilot(1).scenario(evaluator.scenario, MIN_WARM_UP, length)?;
     let is_controlled = |index: usize, case: &Case| {
         !options.quick && index.is_multiple_of(CONTROL_INTERVAL) && case.cores.is_none()
     };
@@ -248,11 +254,11 @@ pub(super) fn measure(lab: &mut Lab<'_>, options: &Options) -> Result<Measuremen
         .zip(&cases)
         .filter(|(index, case)| is_controlled(*index, case));
     forecast.add(&control, controls.count() * rounds);
-    lab.runner.begin(forecast);
+    evaluator.runner.begin(forecast);
 
     let mut pilot = |replicas| {
-        lab.run_one(
-            &Case::pilot(replicas).scenario(lab.scenario, MIN_WARM_UP, length)?,
+        evaluator.run_one(
+            &Case::pilot(replicas).scenario(evaluator.scenario, MIN_WARM_UP, length)?,
             0,
         )
     };
@@ -260,10 +266,11 @@ pub(super) fn measure(lab: &mut Lab<'_>, options: &Options) -> Result<Measuremen
     let replicated = match (!is_single).then(|| pilot(3)).transpose() {
         // A standalone server rejects the stream.
         Err(error)
-            if lab.runner.servers() == Some(LiveServers::Given)
+            if evaluator.runner.servers() == Some(LiveServers::Given)
                 && !matches!(error, StudyError::Cancelled) =>
         {
-            lab.header
+            evaluator
+                .header
                 .notes
                 .push(format!("R3 was not measured: {error}"));
             None
@@ -276,7 +283,7 @@ pub(super) fn measure(lab: &mut Lab<'_>, options: &Options) -> Result<Measuremen
     let slowest = replicated.as_ref().unwrap_or(&single);
     for case in &mut cases {
         // On an existing cluster, whether a lone publisher connects to the leader is a matter of chance.
-        if replicated.is_some() && lab.runner.servers() == Some(LiveServers::Given) {
+        if replicated.is_some() && evaluator.runner.servers() == Some(LiveServers::Given) {
             case.publishers = case.publishers.max(3);
         }
         if let Variant::Poisson(percent) = case.variant {
@@ -307,20 +314,24 @@ pub(super) fn measure(lab: &mut Lab<'_>, options: &Options) -> Result<Measuremen
         control: Vec::new(),
         faults: Vec::new(),
     };
-    let scenarios = cases
-        .iter()
-        .map(|case| case.scenario(lab.scenario, measurements.warm_up.0, measurements.length()));
+    let scenarios = cases.iter().map(|case| {
+        case.scenario(
+            evaluator.scenario,
+            measurements.warm_up.0,
+            measurements.length(),
+        )
+    });
     let scenarios = scenarios.collect::<Result<Vec<_>, _>>()?;
     let mut problems = vec![None; cases.len()];
     for round in 0..rounds {
         let mut failed = 0;
         for (index, scenario) in scenarios.iter().enumerate() {
             if is_controlled(index, &cases[index]) {
-                let sample = lab.run_one(&control, round)?;
+                let sample = evaluator.run_one(&control, round)?;
                 measurements.control.push(THROUGHPUT(&Figures::of(&sample)));
             }
             // An account may forbid some cases, such as memory storage or many streams.
-            let why = match lab.run_one(scenario, round) {
+            let why = match evaluator.run_one(scenario, round) {
                 Ok(sample) if sample.status < Status::Failed => {
                     measurements.observations[index]
                         .runs
@@ -340,13 +351,15 @@ pub(super) fn measure(lab: &mut Lab<'_>, options: &Options) -> Result<Measuremen
             problems[index] = Some(why);
         }
         let done = round as u32 + 1;
-        if lab.is_live() && lab.repeats.is_none() && started.elapsed() / done * (done + 1) > BUDGET
+        if evaluator.is_live()
+            && evaluator.repeats.is_none()
+            && started.elapsed() / done * (done + 1) > BUDGET
         {
             break;
         }
     }
     for (case, problem) in cases.iter().zip(&problems) {
-        lab.header.notes.extend(
+        evaluator.header.notes.extend(
             problem
                 .iter()
                 .map(|why| format!("Failed runs of {case} are left out: {why}.")),

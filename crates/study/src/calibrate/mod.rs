@@ -18,8 +18,8 @@ use self::fit::Fitted;
 pub use self::measure::Measurements;
 use self::measure::{Figures, THROUGHPUT};
 pub(crate) use self::parameters::one_way_latency;
-use crate::lab::Header;
-use crate::{Forecast, Lab, StudyError, Trial};
+use crate::header::Header;
+use crate::{Evaluator, Forecast, StudyError, Trial};
 
 /// The scenario from which all cases are derived.
 pub const BASE: &str = "[stream]\nsubjects = [\"tidegate.{stream}.>\"]\n\
@@ -92,63 +92,72 @@ pub struct Comparison {
     pub fitted: Option<String>,
 }
 
-/// Measures the lab's target. Its scenario must derive from [`BASE`]. Also returns notes for the user.
+/// Measures the evaluator's target. Its scenario must derive from [`BASE`]. Also returns notes for the user.
 ///
 /// # Errors
 /// A run could not be executed, or too many settings failed.
 pub fn measure(
-    lab: &mut Lab<'_>,
+    evaluator: &mut Evaluator<'_>,
     options: &Options,
 ) -> Result<(Measurements, Vec<String>), StudyError> {
-    Ok((measure::measure(lab, options)?, lab.header.notes.clone()))
+    Ok((
+        measure::measure(evaluator, options)?,
+        evaluator.header.notes.clone(),
+    ))
 }
 
-/// Adds runs with leader and follower faults to `measurements`. The lab must have at least three local servers, and
+/// Adds runs with leader and follower faults to `measurements`. The evaluator must have at least three local servers, and
 /// read its streams back. Also returns notes for the user.
 ///
 /// # Errors
 /// A run could not be executed.
 pub fn measure_faults(
-    lab: &mut Lab<'_>,
+    evaluator: &mut Evaluator<'_>,
     measurements: &mut Measurements,
 ) -> Result<Vec<String>, StudyError> {
-    measurements.faults = faults::measure(lab)?;
-    Ok(lab.header.notes.clone())
+    measurements.faults = faults::measure(evaluator)?;
+    Ok(evaluator.header.notes.clone())
 }
 
-/// Fits a calibration to `measurements`, in a lab that simulates.
+/// Fits a calibration to `measurements`, in an evaluator that simulates.
 ///
 /// # Errors
 /// A simulation could not be executed.
-pub fn fit(lab: &mut Lab<'_>, measurements: Measurements) -> Result<Comparison, StudyError> {
+pub fn fit(
+    evaluator: &mut Evaluator<'_>,
+    measurements: Measurements,
+) -> Result<Comparison, StudyError> {
     let fitted = match noise(&measurements) {
-        None => fit::fit(lab, &measurements)?,
+        None => fit::fit(evaluator, &measurements)?,
         Some(_) => Fitted::default(),
     };
-    conclude(lab, measurements, &fitted, None)
+    conclude(evaluator, measurements, &fitted, None)
 }
 
-/// Scales the costs of the lab's calibration by one factor, to the speed that `measurements` show.
+/// Scales the costs of the evaluator's calibration by one factor, to the speed that `measurements` show.
 ///
 /// # Errors
 /// A simulation could not be executed.
-pub fn rescale(lab: &mut Lab<'_>, measurements: Measurements) -> Result<Comparison, StudyError> {
-    let fitted = fit::rescale(lab, &measurements)?;
-    let prior = lab.scenario.calibration();
-    let mut comparison = conclude(lab, measurements, &fitted, prior)?;
+pub fn rescale(
+    evaluator: &mut Evaluator<'_>,
+    measurements: Measurements,
+) -> Result<Comparison, StudyError> {
+    let fitted = fit::rescale(evaluator, &measurements)?;
+    let prior = evaluator.scenario.calibration();
+    let mut comparison = conclude(evaluator, measurements, &fitted, prior)?;
     comparison.speed = Some(fitted.speed);
     Ok(comparison)
 }
 
 /// `kept` is the calibration whose measured range still applies.
 fn conclude(
-    lab: &mut Lab<'_>,
+    evaluator: &mut Evaluator<'_>,
     measurements: Measurements,
     fitted: &Fitted,
     kept: Option<&Calibration>,
 ) -> Result<Comparison, StudyError> {
-    let calibrated = fit::calibrated(lab.scenario, &fitted.entries)?;
-    let mut comparison = compare(lab, &calibrated, measurements, false)?;
+    let calibrated = fit::calibrated(evaluator.scenario, &fitted.entries)?;
+    let mut comparison = compare(evaluator, &calibrated, measurements, false)?;
     comparison.fitted = comparison.problem.is_none().then(|| {
         let measured = parameters::measured(&comparison.measurements, kept);
         let accuracy = comparison.accuracy.to_string();
@@ -157,32 +166,35 @@ fn conclude(
     Ok(comparison)
 }
 
-/// Compares the calibration of the lab's scenario with `measurements`.
+/// Compares the calibration of the evaluator's scenario with `measurements`.
 ///
 /// # Errors
 /// A simulation could not be executed.
-pub fn check(lab: &mut Lab<'_>, measurements: Measurements) -> Result<Comparison, StudyError> {
-    lab.runner.begin(Forecast::default());
-    let mut base = lab.scenario.clone();
+pub fn check(
+    evaluator: &mut Evaluator<'_>,
+    measurements: Measurements,
+) -> Result<Comparison, StudyError> {
+    evaluator.runner.begin(Forecast::default());
+    let mut base = evaluator.scenario.clone();
     base.apply_set(&[format!("cpu.servers={}", measurements.servers())])?;
-    compare(lab, &base, measurements, true)
+    compare(evaluator, &base, measurements, true)
 }
 
 /// The lowest and highest throughput of `saturating` over the alternative costs of its calibration, as factors on its
 /// own. `None` on real servers, and for a calibration without alternatives.
 pub(crate) fn throughput_range(
-    lab: &mut Lab<'_>,
+    evaluator: &mut Evaluator<'_>,
     saturating: &Spec,
 ) -> Result<Option<[f64; 2]>, StudyError> {
     // Without `[cluster]`, the reference describes the machine that it was measured on, and not the user's.
-    let is_transferred = lab.header.is_calibrated || saturating.config.cluster.is_some();
+    let is_transferred = evaluator.header.is_calibrated || saturating.config.cluster.is_some();
     let mut scenarios = saturating.calibration_alternatives()?;
-    if lab.is_live() || !is_transferred || scenarios.is_empty() {
+    if evaluator.is_live() || !is_transferred || scenarios.is_empty() {
         return Ok(None);
     }
     scenarios.insert(0, saturating.clone());
     let mut rates = Vec::new();
-    lab.run(
+    evaluator.run(
         scenarios.len(),
         |index| Trial::new(scenarios[index].clone(), 0),
         |_, sample| rates.push(sample.throughput_per_second.max(1.0)),
@@ -214,7 +226,7 @@ fn noise(measurements: &Measurements) -> Option<String> {
 }
 
 fn compare(
-    lab: &mut Lab<'_>,
+    evaluator: &mut Evaluator<'_>,
     base: &Spec,
     measurements: Measurements,
     is_check: bool,
@@ -232,7 +244,7 @@ fn compare(
             index % SIMULATED_REPEATS,
         )
     };
-    lab.run(scenarios.len() * SIMULATED_REPEATS, trial, |_, sample| {
+    evaluator.run(scenarios.len() * SIMULATED_REPEATS, trial, |_, sample| {
         simulated.push(Figures::of(&sample));
     })?;
     let pairs = observations.iter().zip(simulated.chunks(SIMULATED_REPEATS));
@@ -240,7 +252,7 @@ fn compare(
         .map(|(one, runs)| Point::new(one, Figures::median(runs)))
         .collect();
     let accuracy = Accuracy::of(&points, &measurements);
-    let faults = faults::compare(lab, base, &measurements.faults)?;
+    let faults = faults::compare(evaluator, base, &measurements.faults)?;
     let misfit = (accuracy.throughput.median_error > MAX_ERROR).then(|| {
         let advice = match is_check {
             true => "if only their speed has changed, use --rescale, and otherwise calibrate again",
@@ -250,7 +262,7 @@ fn compare(
         };
         format!("the simulator does not match these servers ({accuracy}); {advice}")
     });
-    let mut header = lab.finish(Ok(()))?;
+    let mut header = evaluator.finish(Ok(()))?;
     header.world = tidegate_report::World::Live;
     header.workload = format!(
         "nats-server {}; {}",

@@ -9,7 +9,7 @@ use tidegate_scenario::{ClientKind, ClusterSettings, Config, FaultAction, Spec};
 use super::nodes::{self, Limit};
 use super::search::Search;
 use crate::document::{change, nanoseconds};
-use crate::{Lab, Sample, StudyError, Trial};
+use crate::{Evaluator, Sample, StudyError, Trial};
 
 /// A resource that is busier than this is saturated.
 const SATURATED: f64 = 0.9;
@@ -231,13 +231,13 @@ pub(super) struct Upgrade {
 
 /// In the simulator: doubles each resource in turn, and names the one that helps most.
 pub(super) fn by_experiment(
-    lab: &mut Lab<'_>,
+    evaluator: &mut Evaluator<'_>,
     saturated: &Spec,
     baseline: &Sample,
 ) -> Result<Bottleneck, StudyError> {
     let trial = |index: usize| Trial::new(Resource::ALL[index].doubled(saturated), 0);
     let mut upgrades = Vec::new();
-    lab.run(Resource::ALL.len(), trial, |index, sample| {
+    evaluator.run(Resource::ALL.len(), trial, |index, sample| {
         let gain = sample.throughput_per_second / baseline.throughput_per_second.max(1.0) - 1.0;
         upgrades.push(Upgrade {
             resource: Resource::ALL[index],

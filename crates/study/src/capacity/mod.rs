@@ -2,7 +2,7 @@
 
 mod bottleneck;
 mod charts;
-pub(crate) mod degraded;
+mod degraded;
 pub(crate) mod nodes;
 mod range;
 mod report;
@@ -18,15 +18,16 @@ use tidegate_observe::measure::NodeUsage;
 use tidegate_scenario::{ClientKind, Slo, Spec};
 
 use self::bottleneck::Resource;
-use self::degraded::{Degraded, Outage};
+use self::degraded::Degraded;
 use self::range::{Range, Subject};
 use self::search::Probe;
 use self::usl::Usl;
-use crate::hold::LONG_RUN;
-use crate::lab::Header;
+use crate::confirmation::LONG_RUN;
+use crate::header::Header;
 use crate::length::Pace;
+use crate::outage::Outage;
 use crate::vary::variant;
-use crate::{Forecast, Lab, StudyError, Trial, Vary, calibrate, workload};
+use crate::{Evaluator, Forecast, StudyError, Trial, Vary, calibrate, workload};
 
 const LIVE_REPEATS: usize = 5;
 const UTILISATIONS: [f64; 3] = [0.5, 0.7, 0.85];
@@ -90,7 +91,7 @@ struct Point {
 }
 
 impl Capacity {
-    /// The highest total rate that meets the SLO, in messages per second. `None` if no rate does.
+    /// The highest total rate that meets the SLO, in messages per second. `None` if no rate was confirmed.
     pub const fn max_rate_per_second(&self) -> Option<f64> {
         self.findings.range.max_rate_per_second
     }
@@ -128,64 +129,66 @@ impl Capacity {
 ///
 /// # Errors
 /// The scenario has no acks to measure, a variant is invalid, or the first run failed.
-pub fn run(lab: &mut Lab<'_>, vary: Option<&Vary>) -> Result<Capacity, StudyError> {
-    let base = lab.scenario;
-    check(lab, base)?;
-    let variants = vary.map_or_else(|| Ok(Vec::new()), |vary| variants(lab, vary))?;
+pub fn run(evaluator: &mut Evaluator<'_>, vary: Option<&Vary>) -> Result<Capacity, StudyError> {
+    let base = evaluator.scenario;
+    check(evaluator, base)?;
+    let variants = vary.map_or_else(|| Ok(Vec::new()), |vary| variants(evaluator, vary))?;
     let at_any_rate = |scenario| [1.0, 2.0].map(|rate| workload::at_rate(scenario, rate));
-    lab.header.workload = workload::describe(lab.header.world, &at_any_rate(base));
+    evaluator.header.workload = workload::describe(evaluator.header.world, &at_any_rate(base));
     let curve_workload = workload::describe(
-        lab.header.world,
+        evaluator.header.world,
         &variants.iter().flat_map(at_any_rate).collect::<Vec<_>>(),
     );
-    lab.describe_hardware(base, base);
-    let outages = Outage::all(base, lab.runner.servers());
-    let repeats = lab
+    evaluator.describe_hardware(base, base);
+    let outages = Outage::of_each_server(evaluator, base);
+    let repeats = evaluator
         .repeats
-        .unwrap_or_else(|| if lab.is_live() { LIVE_REPEATS } else { 1 });
+        .unwrap_or_else(|| if evaluator.is_live() { LIVE_REPEATS } else { 1 });
     // Variants and the degraded cluster are searched once, unless the user asks for more.
-    let other_repeats = lab.repeats.unwrap_or(1);
+    let other_repeats = evaluator.repeats.unwrap_or(1);
     let others = variants.iter().chain(outages.as_ref().ok().map(|_| base));
     let searches = others.map(|scenario| (scenario, other_repeats));
-    let forecast = forecast(lab, searches.chain([(base, repeats)]));
-    lab.runner.begin(forecast);
+    let forecast = forecast(evaluator, searches.chain([(base, repeats)]));
+    evaluator.begin(forecast);
 
     let mut findings = Findings::default();
     let mut measure = || {
-        let pace = Pace::of_saturation(lab, base)?;
+        let pace = Pace::of_saturation(evaluator, base)?;
         let timed = pace.timed(base);
         findings.duration_ns = workload::length(&timed.config).map(Time::as_nanos);
         findings.warm_up_ns = timed.config.warm_up.known().map(Time::as_nanos);
-        lab.header.notes.extend(method(&timed, repeats));
+        evaluator.header.notes.extend(method(&timed, repeats));
         let unmeasured = outages.as_ref().err();
-        lab.header
+        evaluator
+            .header
             .notes
             .extend(unmeasured.map(|why| format!("Not measured with one server down: {why}.")));
 
-        survey(lab, &mut findings.range, &timed, pace, repeats)?;
-        findings.measure_headroom(lab, &timed)?;
+        survey(evaluator, &mut findings.range, &timed, pace, repeats)?;
+        findings.measure_headroom(evaluator, &timed)?;
         if let Some(rate) = findings.range.max_rate_per_second {
-            let factors = calibrate::throughput_range(lab, &pace.saturated(&timed))?;
+            let factors = calibrate::throughput_range(evaluator, &pace.saturated(&timed))?;
             findings.calibration_range_per_second =
                 factors.map(|factors| factors.map(|factor| (rate * factor).round()));
         }
         if let (Ok(outages), Some(healthy)) = (&outages, findings.range.unguarded) {
-            let mut degraded = Degraded::find(lab, &timed, pace, outages, healthy, other_repeats)?;
+            let mut degraded =
+                Degraded::find(evaluator, &timed, pace, outages, healthy, other_repeats)?;
             degraded.range.limit_to(&findings.range);
             findings.one_server_down = Some(degraded);
         }
         vary.map_or(Ok(()), |vary| {
-            findings.trace_curve(lab, vary, &variants, other_repeats)
+            findings.trace_curve(evaluator, vary, &variants, other_repeats)
         })
     };
     let outcome = measure();
     Ok(Capacity {
-        header: lab.finish(outcome)?,
+        header: evaluator.finish(outcome)?,
         findings,
         need_per_second: workload::total_rate(&base.config),
-        server_errors: lab.errors.clone(),
+        server_errors: evaluator.errors.clone(),
         is_disrupted: workload::has_disruptions(&base.config),
-        slo: lab.slo.clone(),
+        slo: evaluator.slo.clone(),
         vary: vary.cloned(),
         curve_workload,
         window_advice: crate::tune::window_advice(&base.config),
@@ -194,28 +197,31 @@ pub fn run(lab: &mut Lab<'_>, vary: Option<&Vary>) -> Result<Capacity, StudyErro
 
 /// Finds the range of `timed`, and what limits it.
 fn survey(
-    lab: &mut Lab<'_>,
+    evaluator: &mut Evaluator<'_>,
     range: &mut Range,
     timed: &Spec,
     pace: Pace,
     repeats: usize,
 ) -> Result<(), StudyError> {
     let saturated = &pace.saturated(timed);
-    let baseline = lab.run_one(saturated, 0)?;
+    let baseline = evaluator.run_one(saturated, 0)?;
     let longer = pace.lengthened(saturated, &baseline);
-    let longer = longer.map(|longer| lab.run_one(&longer, 0)).transpose()?;
+    let longer = longer
+        .map(|longer| evaluator.run_one(&longer, 0))
+        .transpose()?;
     let subject = Subject {
         scenario: timed,
         baseline: longer.as_ref().unwrap_or(&baseline),
         degraded: None,
+        is_live: evaluator.is_live(),
     };
-    let searches = range.find(lab, &subject, repeats)?;
-    range.judge_need(lab, timed)?;
+    let searches = range.find(evaluator, &subject, repeats)?;
+    range.judge_need(evaluator, timed)?;
     // In the simulator, what limits the throughput is known even if no rate meets the SLO.
-    if range.max_rate_per_second.is_some() || !(lab.is_live() || searches.is_empty()) {
-        range.bottleneck = match lab.is_live() {
+    if range.max_rate_per_second.is_some() || !(evaluator.is_live() || searches.is_empty()) {
+        range.bottleneck = match evaluator.is_live() {
             true => bottleneck::by_observation(&baseline, &searches),
-            false => bottleneck::by_experiment(lab, saturated, &baseline)?,
+            false => bottleneck::by_experiment(evaluator, saturated, &baseline)?,
         };
         if let Some(top) = &range.top {
             range.bottleneck.locate(subject.baseline, top);
@@ -224,8 +230,11 @@ fn survey(
     Ok(())
 }
 
-fn forecast<'a>(lab: &Lab<'_>, searches: impl Iterator<Item = (&'a Spec, usize)>) -> Forecast {
-    let upgrades = if lab.is_live() {
+fn forecast<'a>(
+    evaluator: &Evaluator<'_>,
+    searches: impl Iterator<Item = (&'a Spec, usize)>,
+) -> Forecast {
+    let upgrades = if evaluator.is_live() {
         0
     } else {
         Resource::ALL.len()
@@ -235,14 +244,14 @@ fn forecast<'a>(lab: &Lab<'_>, searches: impl Iterator<Item = (&'a Spec, usize)>
         let length = workload::length(&workload::timed(scenario, None).config);
         forecast.add(
             &workload::saturated_for(scenario, length.unwrap_or(Time::ZERO)),
-            5 + 7 * repeats + range::expected_checks(lab.is_live()) + upgrades,
+            5 + 7 * repeats + range::EXPECTED_CHECKS + upgrades,
         );
     }
     forecast
 }
 
-fn check(lab: &Lab<'_>, scenario: &Spec) -> Result<(), StudyError> {
-    lab.check(scenario)?;
+fn check(evaluator: &Evaluator<'_>, scenario: &Spec) -> Result<(), StudyError> {
+    evaluator.check(scenario)?;
     if scenario
         .config
         .publishers
@@ -257,7 +266,7 @@ fn check(lab: &Lab<'_>, scenario: &Spec) -> Result<(), StudyError> {
     Ok(())
 }
 
-fn variants(lab: &Lab<'_>, vary: &Vary) -> Result<Vec<Spec>, StudyError> {
+fn variants(evaluator: &Evaluator<'_>, vary: &Vary) -> Result<Vec<Spec>, StudyError> {
     let count = vary.values.len();
     if count > MAX_CURVE_POINTS {
         return Err(StudyError::Usage(format!(
@@ -267,8 +276,8 @@ fn variants(lab: &Lab<'_>, vary: &Vary) -> Result<Vec<Spec>, StudyError> {
     }
     (0..count)
         .map(|index| {
-            let scenario = variant(lab.scenario, std::slice::from_ref(vary), &[index])?;
-            check(lab, &scenario).map(|()| scenario)
+            let scenario = variant(evaluator.scenario, std::slice::from_ref(vary), &[index])?;
+            check(evaluator, &scenario).map(|()| scenario)
         })
         .collect()
 }
@@ -292,7 +301,7 @@ fn method(scenario: &Spec, repeats: usize) -> impl Iterator<Item = String> {
         false => String::new(),
     };
     let checks = format!(
-        "The capacity comes from {searches}, lowered until it held on other seeds{long_run}."
+        "A capacity comes from {searches}, and is lowered until it holds on fresh seeds{long_run}."
     );
     let cluster = scenario.config.cluster.as_ref();
     let placement = cluster.filter(|cluster| cluster.node_count() > scenario.config.stream.replicas).map(|_| {
@@ -307,7 +316,11 @@ fn method(scenario: &Spec, repeats: usize) -> impl Iterator<Item = String> {
 }
 
 impl Findings {
-    fn measure_headroom(&mut self, lab: &mut Lab<'_>, scenario: &Spec) -> Result<(), StudyError> {
+    fn measure_headroom(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+        scenario: &Spec,
+    ) -> Result<(), StudyError> {
         let Some(max_rate) = self.range.max_rate_per_second else {
             return Ok(());
         };
@@ -319,7 +332,7 @@ impl Findings {
             .unwrap_or_default();
         let rate = |index: usize| max_rate * UTILISATIONS[index];
         let trial = |index| Trial::new(workload::at_rate(scenario, rate(index)), 0);
-        lab.run(UTILISATIONS.len(), trial, |index, sample| {
+        evaluator.run(UTILISATIONS.len(), trial, |index, sample| {
             self.headroom.push(Headroom {
                 utilisation: UTILISATIONS[index],
                 probe: Probe::new(rate(index), sample),
@@ -329,7 +342,7 @@ impl Findings {
 
     fn trace_curve(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         vary: &Vary,
         variants: &[Spec],
         repeats: usize,
@@ -337,9 +350,9 @@ impl Findings {
         let mut by_publishers = Vec::new();
         for (index, scenario) in variants.iter().enumerate() {
             let mut range = Range::default();
-            let pace = Pace::of_saturation(lab, scenario)?;
+            let pace = Pace::of_saturation(evaluator, scenario)?;
             let timed = pace.timed(scenario);
-            survey(lab, &mut range, &timed, pace, repeats)?;
+            survey(evaluator, &mut range, &timed, pace, repeats)?;
             by_publishers.extend(
                 range
                     .max_rate_per_second
@@ -351,7 +364,7 @@ impl Findings {
             });
         }
         // With several groups, the varied count is not the number of publishers.
-        let one_group = lab.scenario.config.publishers.len() == 1;
+        let one_group = evaluator.scenario.config.publishers.len() == 1;
         if one_group && vary.path().starts_with("publishers") && vary.path().ends_with(".count") {
             self.usl = Usl::fit(&by_publishers);
         }

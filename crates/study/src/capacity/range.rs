@@ -5,12 +5,13 @@ use tidegate_core::machine::Time;
 use tidegate_scenario::{Arrival, Spec};
 
 use super::bottleneck::Bottleneck;
-use super::degraded::Outage;
 use super::search::{LowerEnd, Plan, Probe, Search};
+use crate::confirmation::LONG_RUN;
 use crate::estimate::Estimate;
-use crate::hold::{Check, Held, Hold, LONG_RUN, round_down};
+use crate::limit::{Check, ConfirmedLimit, LimitSearch, STEP, Variant, round_down};
+use crate::outage::Outage;
 use crate::sample::{self, Status};
-use crate::{Lab, Sample, StudyError, workload};
+use crate::{Evaluator, Sample, StudyError, workload};
 
 pub(super) const SIM_PLAN: Plan = Plan {
     start: 0.0,
@@ -23,26 +24,14 @@ pub(super) const SIM_PLAN: Plan = Plan {
 };
 /// Live runs scatter by more than this, so repeats are a better use of time than finer steps.
 const LIVE_RESOLUTION: f64 = 1.06;
-const SIM_HOLD: Hold = Hold {
-    first_repeat: 0,
-    seeds: 4,
-    long_run: true,
-    final_seeds: 4,
-    step: 0.97,
-    bound: 0.0,
-};
-/// Each of the three worst servers is down in at least one run.
-const DEGRADED_HOLD: Hold = Hold {
-    seeds: 2,
-    final_seeds: 3,
-    ..SIM_HOLD
-};
-const LIVE_HOLD: Hold = Hold {
-    seeds: 2,
-    final_seeds: 3,
-    step: 1.0 / LIVE_RESOLUTION,
-    ..SIM_HOLD
-};
+/// The seeds that screen the maximum rate of a healthy simulated cluster.
+const SCREENING_SEEDS: usize = 4;
+/// The same for the minimum rate, which varies less.
+const MIN_RATE_SCREENING_SEEDS: usize = 3;
+/// The same on real servers, and with a server down, where the healthy rate has been screened already.
+const FEW_SCREENING_SEEDS: usize = 2;
+/// About how many runs confirm both ends of a range.
+pub(super) const EXPECTED_CHECKS: usize = 16;
 /// A live run of this length needs no longer one.
 const LONG_LIVE_RUN: Time = Time::from_secs(30);
 
@@ -85,6 +74,7 @@ pub(super) struct Subject<'a> {
     pub(super) baseline: &'a Sample,
     /// The servers to stop, one per run and the worst first, and the rate that holds with all of them up.
     pub(super) degraded: Option<(&'a [Outage], f64)>,
+    pub(super) is_live: bool,
 }
 
 impl Subject<'_> {
@@ -95,22 +85,17 @@ impl Subject<'_> {
             false => scenario,
         };
         match self.degraded {
-            Some((outages, _)) => outages[turn % outages.len()].apply(scenario),
+            Some((outages, _)) => outages[turn % outages.len()].before_load(scenario, self.is_live),
             None => scenario,
         }
     }
-}
-
-/// The runs that the checks of one range are expected to take.
-pub(super) fn expected_checks(is_live: bool) -> usize {
-    if is_live { LIVE_HOLD } else { SIM_HOLD }.runs() + 3
 }
 
 impl Range {
     /// Fills in the range and returns its searches. After an error it holds the probes so far, and no conclusion.
     pub(super) fn find(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         subject: &Subject<'_>,
         repeats: usize,
     ) -> Result<Vec<Search>, StudyError> {
@@ -126,13 +111,13 @@ impl Range {
         let saturation = Some(baseline.throughput_per_second)
             .filter(|rate| *rate > 0.0 && workload::is_uniform(&scenario.config));
         // One live run is too uncertain to end a search.
-        let known = saturation.filter(|_| !lab.is_live());
+        let known = saturation.filter(|_| !evaluator.is_live());
         let healthy = subject.degraded.map(|(_, rate)| rate);
         let ceiling = known
             .into_iter()
             .chain(healthy)
             .fold(f64::INFINITY, f64::min);
-        let searches = self.search(lab, subject, ceiling, repeats)?;
+        let searches = self.search(evaluator, subject, ceiling, repeats)?;
         if 2 * self.searches_without_result >= repeats {
             self.closest = searches.last().and_then(Search::closest).cloned();
             return Ok(searches);
@@ -140,17 +125,17 @@ impl Range {
         let overloaded = self
             .probes
             .iter()
-            .filter(|probe| lab.is_live() && probe.sample.status == Status::Overloaded);
+            .filter(|probe| evaluator.is_live() && probe.sample.status == Status::Overloaded);
         let goodputs = overloaded.map(|probe| probe.sample.throughput_per_second);
         self.saturation_per_second = saturation.map(|rate| goodputs.fold(rate, f64::max));
         let ceiling = ceiling.min(self.saturation_per_second.unwrap_or(ceiling));
-        self.check(lab, subject, &searches, ceiling)?;
+        self.check(evaluator, subject, &searches, ceiling)?;
         Ok(searches)
     }
 
     fn search(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         subject: &Subject<'_>,
         ceiling: f64,
         repeats: usize,
@@ -164,7 +149,7 @@ impl Range {
             // Enough messages for a percentile, and no batch idle for long.
             floor: (200.0 / seconds).max(2.0 * publishers).min(start / 4.0),
             ceiling,
-            resolution: if lab.is_live() {
+            resolution: if evaluator.is_live() {
                 LIVE_RESOLUTION
             } else {
                 SIM_PLAN.resolution
@@ -178,7 +163,7 @@ impl Range {
         while searches.len() < repeats && 2 * self.searches_without_result < repeats {
             let mut search = Search::new(plan);
             while let Some(rate) = search.next_rate() {
-                let sample = lab.run_one(&subject.variant(rate, false, 0), searches.len())?;
+                let sample = evaluator.run_one(&subject.variant(rate, false, 0), searches.len())?;
                 let probe = Probe::new(rate, sample);
                 self.probes.push(probe.clone());
                 search.probes.push(probe);
@@ -200,7 +185,7 @@ impl Range {
     /// Narrows the range that all searches found to the part that also holds in other runs.
     fn check(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         subject: &Subject<'_>,
         searches: &[Search],
         ceiling: f64,
@@ -216,34 +201,69 @@ impl Range {
             .reduce(f64::min);
         let lowest = lowers().map(|edge| rate(edge.inside)).fold(0.0, f64::max);
 
+        let floor = searches.iter().map(Search::floor).fold(found, f64::min);
+
         let config = &subject.scenario.config;
-        let is_long = lab.is_live() && workload::length(config) >= Some(LONG_LIVE_RUN);
-        let default = match (lab.is_live(), subject.degraded) {
-            (true, _) => LIVE_HOLD,
-            (false, Some(_)) => DEGRADED_HOLD,
-            (false, None) => SIM_HOLD,
-        };
-        let hold = Hold {
-            first_repeat: searches.len(),
+        let is_long = subject.is_live && workload::length(config) >= Some(LONG_LIVE_RUN);
+        let has_few_seeds = subject.is_live || subject.degraded.is_some();
+        let downwards = LimitSearch {
+            bound: round_down(too_low.unwrap_or(floor).min(found)),
+            step: if subject.is_live {
+                LIVE_RESOLUTION.recip()
+            } else {
+                STEP
+            },
+            screening_seeds: if has_few_seeds {
+                FEW_SCREENING_SEEDS
+            } else {
+                SCREENING_SEEDS
+            },
             long_run: workload::is_steady(config) && !is_long,
-            bound: too_low.unwrap_or(0.0).min(found),
-            ..default
+            guard_band: true,
+            ..LimitSearch::at(found, subject.scenario, searches.len())
         };
-        let Some(top) = self.hold(lab, subject, hold, found)? else {
-            self.closest = self
-                .checks
-                .iter()
-                .rfind(|probe| !probe.meets_slo())
-                .cloned();
+        let Some(top) = self.confirm(evaluator, subject, downwards)? else {
             return Ok(());
         };
-        let max = round_down(top.value);
+        let max = top.value;
+
+        if subject.degraded.is_none() {
+            // With random arrivals, the wait for a flow ack differs between runs.
+            let groups = subject.variant(max, false, 0).config.publishers;
+            let is_random = groups.iter().any(|group| group.arrival == Arrival::Poisson);
+            let upwards = LimitSearch {
+                start: lowest.min(max),
+                bound: max,
+                step: downwards.step.recip(),
+                screening_seeds: if too_low.is_some() && !subject.is_live {
+                    MIN_RATE_SCREENING_SEEDS
+                } else {
+                    0
+                },
+                long_run: false,
+                guard_band: too_low.is_some() && is_random,
+                ..downwards
+            };
+            let earlier = self.checks.len();
+            // This search ends without a result only if a run fails at the maximum rate, which refutes that too.
+            let Some(bottom) = self.confirm(evaluator, subject, upwards)? else {
+                return Ok(());
+            };
+            let failed = self.checks[earlier..].iter().filter(|it| !it.meets_slo());
+            let too_low = failed.map(rate).chain(too_low).reduce(f64::min);
+            self.min_rate_per_second = Some(bottom.value);
+            self.min_rate_interval = too_low.map(|low| [low.min(bottom.value), bottom.value]);
+        }
+
         let too_high = uppers()
             .filter_map(|edge| edge.outside.map(rate))
             .reduce(f64::max);
-        let high = too_high.or_else(|| ceiling.is_finite().then_some(ceiling));
+        let failed = self.checks.iter().filter(|probe| !probe.meets_slo());
+        let high = too_high
+            .or_else(|| ceiling.is_finite().then_some(ceiling))
+            .or_else(|| failed.map(rate).filter(|it| *it > max).reduce(f64::max));
         // Other runs may disagree again by as much as these did.
-        let doubt = (top.unguarded / found).min(hold.step);
+        let doubt = (top.unguarded / found).min(downwards.step);
         self.max_rate_interval = high.map(|high| [round_down(max * doubt), high.min(ceiling)]);
         self.max_rate_per_second = Some(max);
         self.unguarded = Some(top.unguarded);
@@ -253,62 +273,50 @@ impl Range {
             .map(|sample| Some(sample.bytes_per_second));
         self.max_bytes_per_second = Estimate::of(bytes).map(|bytes| bytes.mean);
         self.warnings = sample::distinct(top.samples.iter().flat_map(|sample| &sample.warnings));
-        self.warnings
-            .extend(top.is_marginal.then(|| sample::UNSTABLE.to_owned()));
         self.top = top.samples.into_iter().next();
-        if subject.degraded.is_some() {
-            return Ok(());
-        }
-
-        let mut min = lowest.min(max);
-        if too_low.is_some() && !lab.is_live() {
-            let hold = Hold {
-                seeds: 3,
-                long_run: false,
-                final_seeds: 0,
-                step: 1.0 / hold.step,
-                bound: max,
-                ..hold
-            };
-            min = self
-                .hold(lab, subject, hold, min)?
-                .map_or(max, |held| held.value);
-            // With random arrivals, the wait for a flow ack differs between runs.
-            let groups = subject.variant(min, false, 0).config.publishers;
-            if groups.iter().any(|group| group.arrival == Arrival::Poisson) {
-                min = (min * hold.step).min(max);
-            }
-        }
-        self.min_rate_per_second = Some(min);
-        self.min_rate_interval = too_low.map(|low| [low.min(min), min]);
         Ok(())
     }
 
-    fn hold(
+    /// Searches one end of the range. If nothing holds, the last failure becomes the closest probe.
+    fn confirm(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         subject: &Subject<'_>,
-        hold: Hold,
-        start: f64,
-    ) -> Result<Option<Held>, StudyError> {
+        search: LimitSearch,
+    ) -> Result<Option<ConfirmedLimit>, StudyError> {
         let variant = |check: Check| {
             let turn = if check.is_long { 0 } else { check.repeat };
             subject.variant(check.value, check.is_long, turn)
         };
+        let limit = self.record_checks(evaluator, search, &variant)?;
+        if limit.is_none() {
+            self.closest = self.checks.iter().rfind(|it| !it.meets_slo()).cloned();
+        }
+        Ok(limit)
+    }
+
+    fn record_checks(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+        search: LimitSearch,
+        variant: Variant<'_>,
+    ) -> Result<Option<ConfirmedLimit>, StudyError> {
         let mut log = Vec::new();
-        let held = hold.run(lab, start, &variant, &mut log);
+        let limit = search.run(evaluator, variant, &mut log);
+        let first_seed = evaluator.scenario.config.seed;
         self.checks
             .extend(log.into_iter().map(|(check, sample)| Probe {
                 is_long: check.is_long,
+                seed: Some(first_seed.wrapping_add(check.repeat as u64)),
                 ..Probe::new(check.value, sample)
             }));
-        held
+        limit
     }
 
     /// Decides whether the scenario's own rate is within the range.
     pub(super) fn judge_need(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         scenario: &Spec,
     ) -> Result<(), StudyError> {
         let Some(need) = workload::total_rate(&scenario.config) else {
@@ -318,9 +326,9 @@ impl Range {
         if self.min_rate_per_second.is_some_and(|min| need < min) {
             // Without a lower end, nothing is known below the lowest probe.
             is_met &= self.min_rate_interval.is_none() && {
-                let probe = Probe::new(need, lab.run_one(scenario, 0)?);
-                self.checks.push(probe.clone());
-                probe.meets_slo()
+                let search = LimitSearch::at(need, scenario, self.searches);
+                self.record_checks(evaluator, search, &|_| scenario.clone())?
+                    .is_some()
             };
         }
         self.need_met = Some(is_met);

@@ -216,10 +216,6 @@ impl Capacity {
             );
             warn(Some(UNSTABLE), Some(detail));
         }
-        if range.warnings.iter().any(|code| code == UNSTABLE) {
-            let detail = "Even at lower rates, runs meet the SLO by less than they scatter, so some will miss it.";
-            warn(None, Some(detail.to_owned()));
-        }
         let mut headroom = self.findings.headroom.iter().map(|row| &row.probe);
         if let Some(probe) = headroom.find(|probe| {
             !probe.meets_slo() && Some(probe.rate_per_second) > range.min_rate_per_second
@@ -294,7 +290,13 @@ impl Capacity {
         let closest = range
             .closest
             .iter()
-            .map(|probe| format!("Closest: {}.", failure(probe)));
+            .map(|probe| match probe.seed {
+                Some(seed) => format!(
+                    "Some runs pass, but no rate was confirmed. The last one tried fails with seed {seed}: {}.",
+                    failure(probe)
+                ),
+                None => format!("Closest: {}.", failure(probe)),
+            });
         document.details.extend(closest);
         let evidence = range.bottleneck.evidence.iter();
         document.details.extend(evidence.map(|evidence| {
@@ -485,6 +487,7 @@ fn cells(
         rate_per_second,
         is_long,
         sample,
+        ..
     }: &Probe,
 ) -> Vec<String> {
     vec![

@@ -5,8 +5,8 @@
 
 use serde::Serialize;
 
-use crate::Sample;
 use crate::sample::Status;
+use crate::{Sample, bisect};
 
 /// One run at a total offered rate.
 #[derive(Clone, Debug, Serialize)]
@@ -15,6 +15,9 @@ pub(super) struct Probe {
     /// Whether it ran longer than the others.
     #[serde(rename = "long", skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_long: bool,
+    /// Set for the runs that confirm a rate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) seed: Option<u64>,
     #[serde(flatten)]
     pub(super) sample: Sample,
 }
@@ -25,6 +28,7 @@ impl Probe {
         Self {
             rate_per_second,
             is_long: false,
+            seed: None,
             sample,
         }
     }
@@ -77,6 +81,11 @@ impl Search {
             plan,
             probes: Vec::new(),
         }
+    }
+
+    /// The lowest rate that may be probed.
+    pub(super) const fn floor(&self) -> f64 {
+        self.plan.floor
     }
 
     /// The next rate to probe, or `None` when the search is over.
@@ -151,7 +160,7 @@ impl Search {
     }
 
     fn midpoint(&self, low: f64, high: f64) -> Option<f64> {
-        (high / low > self.plan.resolution).then(|| (low * high).sqrt())
+        bisect::midpoint(low, high, self.plan.resolution)
     }
 
     fn descend(&self) -> Option<f64> {

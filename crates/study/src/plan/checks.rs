@@ -2,15 +2,15 @@
 
 use std::cmp::Ordering;
 
-use tidegate_scenario::{DiskSpec, Fault, Spec, Storage};
+use tidegate_scenario::Spec;
 
 use super::Survive;
 use super::problem::Problem;
 use super::report::share;
-use crate::capacity::degraded::Outage;
 use crate::capacity::nodes::{Limit, Part};
+use crate::confirmation::LONG_RUN;
 use crate::document::rate;
-use crate::hold::LONG_RUN;
+use crate::outage::Outage;
 use crate::sample::Status;
 use crate::{Sample, Trial, workload};
 
@@ -20,13 +20,11 @@ const PLACEMENTS: usize = 12;
 const HEALTHY_PLACEMENTS: usize = 3;
 /// The runs of one stage execute in parallel, and a failure skips the later stages.
 const STAGE: usize = 4;
-/// The SLO must be met by this many standard deviations, since users run a plan with each node down on many seeds.
-const DEVIATIONS: f64 = 3.0;
 /// The wait for the last acks lowers the throughput of a short run by up to this factor.
 const DRAIN: f64 = 1.2;
 
 /// One run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Check {
     pub(super) kind: Kind,
     pub(super) repeat: usize,
@@ -34,7 +32,7 @@ pub(super) struct Check {
     pub(super) down: Option<u8>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// The load must meet the SLO below the target utilisation.
     Load,
@@ -85,15 +83,7 @@ pub(super) fn placements(problem: &Problem, nodes: u8) -> usize {
 
 /// All checks, in stages of growing cost.
 pub(super) fn stages(problem: &Problem, nodes: u8) -> Vec<Vec<Check>> {
-    let check = |kind, repeat: usize| Check {
-        kind,
-        repeat,
-        down: match problem.survive {
-            Survive::Node => Some((repeat % usize::from(nodes)) as u8),
-            Survive::Zone => Some((repeat % usize::from(problem.zones)) as u8),
-            Survive::None => None,
-        },
-    };
+    let check = |kind, repeat| Check::in_turn(problem, nodes, kind, repeat);
     let count = placements(problem, nodes);
     let mut later = Vec::from_iter((1..count).map(|repeat| check(Kind::Load, repeat)));
     later.insert(later.len().min(1), check(Kind::Stress, 0));
@@ -117,6 +107,16 @@ pub(super) fn stages(problem: &Problem, nodes: u8) -> Vec<Vec<Check>> {
 }
 
 impl Check {
+    /// The check in which it is the turn of one node or zone to be down.
+    pub(super) fn in_turn(problem: &Problem, nodes: u8, kind: Kind, repeat: usize) -> Self {
+        let down = match problem.survive {
+            Survive::Node => Some((repeat % usize::from(nodes)) as u8),
+            Survive::Zone => Some((repeat % usize::from(problem.zones)) as u8),
+            Survive::None => None,
+        };
+        Self { kind, repeat, down }
+    }
+
     pub(super) fn trial(self, problem: &Problem, scenario: &Spec) -> Trial {
         let scenario = match self.kind {
             Kind::Load => scenario.clone(),
@@ -128,29 +128,11 @@ impl Check {
 
     /// Stops the node or the zone, and starts the load once every stream has a leader again.
     pub(super) fn degrade(self, survive: Survive, scenario: Spec) -> Spec {
-        let outages = Outage::all(&scenario, None).unwrap_or_default();
-        let Some((first, outage)) =
-            (self.down).and_then(|it| Some((it, outages.get(usize::from(it))?)))
-        else {
-            return scenario;
-        };
-        let cluster = scenario
-            .config
-            .cluster
-            .as_ref()
-            .cloned()
-            .unwrap_or_default();
-        let mut scenario = outage.apply(killable(scenario));
-        let faults = &mut scenario.config.faults;
-        if let (Survive::Zone, Some(kill)) = (survive, faults.last().cloned()) {
-            // Nodes are assigned to the zones in turn.
-            let others = (first..cluster.node_count()).step_by(cluster.zones.into());
-            faults.extend(others.skip(1).map(|server| Fault {
-                server: Some(server),
-                ..kill.clone()
-            }));
+        match (self.down, survive) {
+            (None, _) => scenario,
+            (Some(zone), Survive::Zone) => Outage::Zone(zone).before_load(scenario, false),
+            (Some(node), _) => Outage::Server(node).before_load(scenario, false),
         }
-        scenario
     }
 
     /// `with server 1 down`.
@@ -211,32 +193,7 @@ impl Check {
     }
 }
 
-/// The simulator kills only servers with file storage, so a memory stream becomes one on a fast disk.
-pub(super) fn killable(mut scenario: Spec) -> Spec {
-    if scenario.config.stream.storage == Storage::Memory {
-        scenario.config.stream.storage = Storage::File;
-        if let Some(cluster) = &mut scenario.config.cluster {
-            cluster.disk = DiskSpec::default();
-        }
-    }
-    scenario
-}
-
 /// The busiest resource that the target utilisation applies to.
 pub(super) fn busiest(sample: &Sample) -> Option<Limit> {
     Limit::busiest(&sample.nodes, |part| part != Part::SerialLoop)
-}
-
-/// Fails runs that all meet the SLO, but so narrowly that another seed is likely to miss it.
-pub(super) fn judge_scatter<'a>(samples: impl Iterator<Item = &'a Sample>) -> Option<Shortfall> {
-    let ratios = Vec::from_iter(samples.map(|sample| sample.slo_ratio));
-    let count = ratios.len() as f64;
-    let mean = ratios.iter().sum::<f64>() / count;
-    let squares: f64 = ratios.iter().map(|ratio| (ratio - mean).powi(2)).sum();
-    let excess = mean + DEVIATIONS * (squares / (count - 1.0).max(1.0)).sqrt();
-    (excess > 1.0).then(|| Shortfall {
-        cause: Cause::Slow,
-        excess,
-        reason: "the SLO is met by less than the seeds scatter".to_owned(),
-    })
 }

@@ -25,7 +25,6 @@ const LIVE_STREAM_KEYS: [&str; 6] = [
 ];
 const DEGRADED_COMMENT: &str = "\
 # The plan during its worst failure, for `tidegate sim`. The load starts once every stream has a leader again.
-# The memory is small so that the page cache, which drains during that wait, cannot hide a slow disk.
 ";
 
 /// The names and contents of all files.

@@ -33,8 +33,8 @@ use self::problem::Problem;
 use self::search::{Depth, Search};
 pub use self::summary::Design;
 use self::summary::Rejection;
-use crate::lab::Header;
-use crate::{Forecast, Lab, StudyError, workload};
+use crate::header::Header;
+use crate::{Evaluator, Forecast, StudyError, workload};
 
 /// A first estimate, for the progress bar.
 const EXPECTED_RUNS: [usize; 2] = [80, 220];
@@ -140,10 +140,10 @@ impl Plan {
 ///
 /// # Errors
 /// The load has no rate, the request contradicts the scenario, or the first run failed.
-pub fn run(lab: &mut Lab<'_>, request: &Request) -> Result<Plan, StudyError> {
-    let (problem, remarks) = Problem::new(lab, request)?;
-    lab.header.workload = workload::describe(lab.header.world, [&problem.scenario]);
-    lab.runner.begin(Forecast {
+pub fn run(evaluator: &mut Evaluator<'_>, request: &Request) -> Result<Plan, StudyError> {
+    let (problem, remarks) = Problem::new(evaluator, request)?;
+    evaluator.header.workload = workload::describe(evaluator.header.world, [&problem.scenario]);
+    evaluator.begin(Forecast {
         runs: EXPECTED_RUNS[usize::from(!request.quick)],
         ..Forecast::default()
     });
@@ -151,29 +151,29 @@ pub fn run(lab: &mut Lab<'_>, request: &Request) -> Result<Plan, StudyError> {
     let mut search = Search::new(&problem)?;
     let mut outlook = Outlook::default();
     let mut measure = || {
-        search.find_provisional(lab)?;
-        let Some(mut best) = search.next(lab, Depth::Full)? else {
+        search.find_provisional(evaluator)?;
+        let Some(mut best) = search.next(evaluator, Depth::Full)? else {
             search.provisional = None;
             return Ok(());
         };
         search.accepted.push(best.clone());
-        if let Some(narrower) = search.with_fewer_acks(lab, &best)? {
+        if let Some(narrower) = search.with_fewer_acks(evaluator, &best)? {
             best = narrower;
             search.accepted[0] = best.clone();
         }
-        outlook.measure_failover(lab, &problem, &best)?;
-        outlook.measure_uncertainty(lab, &problem, &best)?;
+        outlook.measure_failover(evaluator, &best)?;
+        outlook.measure_uncertainty(evaluator, &problem, &best)?;
         if request.quick {
             return Ok(());
         }
-        outlook.measure_latency(lab, &problem, &best)?;
+        outlook.measure_latency(evaluator, &problem, &best)?;
         while search.accepted.len() <= ALTERNATIVES {
-            let Some(next) = search.next(lab, Depth::Full)? else {
+            let Some(next) = search.next(evaluator, Depth::Full)? else {
                 break;
             };
             search.accepted.push(next);
         }
-        outlook.estimate_growth(lab, &problem, &search)
+        outlook.estimate_growth(evaluator, &problem, &search)
     };
     let outcome = measure();
 
@@ -187,14 +187,14 @@ pub fn run(lab: &mut Lab<'_>, request: &Request) -> Result<Plan, StudyError> {
         file: Some(path(files::SCENARIO)),
         ..Design::of(&problem, best, is_confirmed)
     });
-    lab.header.notes = report::notes(&problem, best, request, lab.scenario);
+    evaluator.header.notes = report::notes(&problem, best, request, evaluator.scenario);
     if let Some(best) = best {
-        lab.header.hardware = Some(best.scenario.config.hardware());
+        evaluator.header.hardware = Some(best.scenario.config.hardware());
     }
     let alternatives = search.accepted.iter().skip(1);
     let configs = files.iter().filter(|(name, _)| name.ends_with(".json"));
     Ok(Plan {
-        header: lab.finish(outcome)?,
+        header: evaluator.finish(outcome)?,
         rate_per_second: problem.rate,
         survive: problem.survive,
         target_utilisation: problem.target,
@@ -210,7 +210,7 @@ pub fn run(lab: &mut Lab<'_>, request: &Request) -> Result<Plan, StudyError> {
         recommended,
         files,
         folder,
-        slo: lab.slo.clone(),
+        slo: evaluator.slo.clone(),
         zones: problem.zones,
     })
 }

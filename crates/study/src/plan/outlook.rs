@@ -2,14 +2,14 @@
 
 use serde::Serialize;
 use tidegate_core::machine::Time;
-use tidegate_core::units::Span;
-use tidegate_scenario::{Fault, FaultAction, Spec};
 
-use super::checks::{self, Check};
+use super::checks::{self, Check, Kind};
 use super::problem::Problem;
 use super::search::{Depth, Passed, Search};
+use crate::limit::{self, LimitSearch};
+use crate::outage::Outage;
 use crate::sample::Status;
-use crate::{Lab, Sample, StudyError, Trial, workload};
+use crate::{Evaluator, Sample, StudyError, Trial, workload};
 
 const FAILOVERS: usize = 4;
 const LOAD_FACTORS: [f64; 7] = [0.5, 0.75, 1.0, 1.25, 1.5, 2.0, 3.0];
@@ -22,7 +22,7 @@ pub(super) struct Outlook {
     /// Null if the calibration states no uncertainty.
     pub(super) calibration_range: Option<CalibrationRange>,
     pub(super) latency: Vec<LatencyPoint>,
-    /// The highest tried rate up to which the SLO held, healthy and degraded.
+    /// The highest tried rate that holds, on the hardest placements and on fresh ones.
     pub(super) headroom_rate_per_second: Option<f64>,
     pub(super) growth: Vec<GrowthPoint>,
 }
@@ -65,40 +65,50 @@ pub(super) struct GrowthPoint {
     pub(super) cost: f64,
 }
 
-fn run_all(lab: &mut Lab<'_>, runs: &[(Spec, usize)]) -> Result<Vec<Sample>, StudyError> {
-    let mut samples = Vec::new();
-    lab.run(
-        runs.len(),
-        |index| Trial::new(runs[index].0.clone(), runs[index].1),
-        |_, sample| samples.push(sample),
-    )?;
-    Ok(samples)
-}
-
 fn extent(samples: &[Sample], figure: impl Fn(&Sample) -> Option<f64>) -> [f64; 2] {
     let values = Vec::from_iter(samples.iter().filter_map(figure));
     [f64::min, f64::max].map(|pick| values.iter().copied().reduce(pick).unwrap_or(0.0))
+}
+
+/// The highest of the load `factors` that holds on fresh placements. The plan's own checks have confirmed a factor of 1.
+fn confirm_headroom(
+    evaluator: &mut Evaluator<'_>,
+    problem: &Problem,
+    best: &Passed,
+    factors: &[f64],
+) -> Result<f64, StudyError> {
+    let repeats = best.runs.iter().map(|(check, _)| check.repeat + 1);
+    let first_repeat = repeats.max().unwrap_or(0);
+    let variant = |run: limit::Check| {
+        let check = Check::in_turn(problem, best.candidate.nodes, Kind::Load, run.repeat);
+        check.degrade(problem.survive, workload::scaled(&best.scenario, run.value))
+    };
+    for &factor in factors.iter().rev() {
+        let search = LimitSearch::at(factor, &best.scenario, first_repeat);
+        if search.run(evaluator, &variant, &mut Vec::new())?.is_some() {
+            return Ok(factor);
+        }
+    }
+    Ok(1.0)
 }
 
 impl Outlook {
     /// The load ends once the windows have filled. The publishers then only wait, which costs nothing to simulate.
     pub(super) fn measure_failover(
         &mut self,
-        lab: &mut Lab<'_>,
-        problem: &Problem,
+        evaluator: &mut Evaluator<'_>,
         best: &Passed,
     ) -> Result<(), StudyError> {
-        if problem.replicas() < 3 {
+        if Outage::Leader.check(evaluator, &best.scenario).is_err() {
             return Ok(());
         }
-        let mut scenario = checks::killable(best.scenario.clone());
-        let length = workload::length(&scenario.config).unwrap_or(Time::ZERO);
-        scenario.config.faults.push(Fault {
-            from: Some(Span(Time::from_nanos(length.as_nanos() / 3))),
-            ..Fault::new(FaultAction::Kill)
-        });
-        let runs = Vec::from_iter((0..FAILOVERS).map(|repeat| (scenario.clone(), repeat)));
-        let samples = run_all(lab, &runs)?;
+        let length = workload::length(&best.scenario.config).unwrap_or(Time::ZERO);
+        let kill = Time::from_nanos(length.as_nanos() / 3);
+        let scenario = Outage::Leader.at(kill, best.scenario.clone());
+        let trials: Vec<Trial> = (0..FAILOVERS)
+            .map(|repeat| Trial::new(scenario.clone(), repeat))
+            .collect();
+        let samples = evaluator.run_all(&trials)?;
         self.failover = Some(Failover {
             runs: FAILOVERS,
             pause_ns: extent(&samples, |it| Some(it.longest_wait_ns)),
@@ -110,7 +120,7 @@ impl Outlook {
 
     pub(super) fn measure_uncertainty(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         problem: &Problem,
         best: &Passed,
     ) -> Result<(), StudyError> {
@@ -121,12 +131,11 @@ impl Outlook {
         scenarios.push(best.scenario.clone());
         // A healthy cluster can be the busier one, because it writes one more replica.
         let hardest = [true, false].map(|is_degraded| best.hardest(is_degraded));
-        let mut runs = Vec::new();
+        let mut trials = Vec::new();
         for check in hardest.into_iter().flatten() {
-            let run = |scenario| (check.degrade(problem.survive, scenario), check.repeat);
-            runs.extend(scenarios.iter().cloned().map(run));
+            trials.extend(scenarios.iter().map(|it| check.trial(problem, it)));
         }
-        let samples = run_all(lab, &runs)?;
+        let samples = evaluator.run_all(&trials)?;
         self.calibration_range = Some(CalibrationRange {
             utilisation: extent(&samples, |it| Some(checks::busiest(it)?.utilisation)),
             p99_ns: extent(&samples, |it| it.p99_ns),
@@ -138,7 +147,7 @@ impl Outlook {
     /// Raises the rate on the hardest placements, until the SLO is missed.
     pub(super) fn measure_latency(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         problem: &Problem,
         best: &Passed,
     ) -> Result<(), StudyError> {
@@ -146,10 +155,14 @@ impl Outlook {
             .into_iter()
             .filter_map(|it| best.hardest(it))
             .collect();
+        let mut passed = Vec::new();
         for factor in LOAD_FACTORS {
             let scenario = workload::scaled(&best.scenario, factor);
-            let run = |it: &Check| (it.degrade(problem.survive, scenario.clone()), it.repeat);
-            let samples = run_all(lab, &Vec::from_iter(hardest.iter().map(run)))?;
+            let trials: Vec<Trial> = hardest
+                .iter()
+                .map(|check| check.trial(problem, &scenario))
+                .collect();
+            let samples = evaluator.run_all(&trials)?;
             let rate_per_second = factor * problem.rate;
             let points = hardest.iter().zip(&samples);
             self.latency
@@ -159,19 +172,23 @@ impl Outlook {
                     status: sample.status,
                     p99_ns: sample.p99_ns,
                 }));
-            match samples.iter().all(|sample| sample.status == Status::Ok) {
-                _ if factor < 1.0 => {}
-                true => self.headroom_rate_per_second = Some(rate_per_second),
-                false => break,
+            if factor <= 1.0 {
+                continue;
             }
+            if samples.iter().any(|sample| sample.status != Status::Ok) {
+                break;
+            }
+            passed.push(factor);
         }
+        let factor = confirm_headroom(evaluator, problem, best, &passed)?;
+        self.headroom_rate_per_second = Some(factor * problem.rate);
         Ok(())
     }
 
     /// Searches on from the best plan at higher loads, with fewer checks and no smaller nodes.
     pub(super) fn estimate_growth(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         problem: &Problem,
         search: &Search<'_>,
     ) -> Result<(), StudyError> {
@@ -192,7 +209,7 @@ impl Outlook {
                         && it.hardware(problem).cores >= cores
                         && (it.tier >= last.tier || it.streams >= last.streams)
                 });
-                let Some(passed) = search.next(lab, Depth::Estimate)? else {
+                let Some(passed) = search.next(evaluator, Depth::Estimate)? else {
                     break;
                 };
                 (last, lessons) = (passed.candidate, search.lessons);

@@ -9,8 +9,9 @@ use tidegate_scenario::{
 use super::catalog::Offer;
 use super::{Request, Survive, replay};
 use crate::document::rate;
+use crate::outage::{MIN_REPLICAS, Outage};
 use crate::tune::setting::{ACK_TIMEOUTS, PING_INTERVALS};
-use crate::{Lab, StudyError, workload};
+use crate::{Evaluator, StudyError, workload};
 
 const DEFAULT_TARGET: f64 = 0.7;
 /// Enough for a p99. There are many runs, so each is short.
@@ -47,9 +48,12 @@ fn usage<T>(message: impl Into<String>) -> Result<T, StudyError> {
 
 impl Problem {
     /// Also returns the ways in which the question had to be changed.
-    pub(super) fn new(lab: &Lab<'_>, request: &Request) -> Result<(Self, Vec<String>), StudyError> {
-        let original = lab.scenario;
-        check(lab, request)?;
+    pub(super) fn new(
+        evaluator: &Evaluator<'_>,
+        request: &Request,
+    ) -> Result<(Self, Vec<String>), StudyError> {
+        let original = evaluator.scenario;
+        check(evaluator, request)?;
         let (flat, surplus) = replay::flattened(original);
         let Some(mut scenario) = workload::at_peak(&flat) else {
             return usage(format!(
@@ -90,6 +94,14 @@ impl Problem {
                 config.stream.replicas
             ));
         }
+        if survive != Survive::None
+            && let Err(why) = Outage::Leader.check(evaluator, &scenario)
+        {
+            return usage(format!(
+                "{}: a plan is checked with a node down, but {why}; use --survive none",
+                original.file
+            ));
+        }
         let mut streams = (original.is_explicit("stream.count")).then_some(config.stream.count);
         if streams.is_none() && scenario.clone().apply_set(&["stream.count=2"]).is_err() {
             streams = Some(1);
@@ -100,7 +112,7 @@ impl Problem {
         let problem = Self {
             stream,
             original: original.clone(),
-            slo: lab.slo.clone(),
+            slo: evaluator.slo.clone(),
             rate: peak,
             duty: request.average_rate.unwrap_or(peak - surplus) / peak,
             target: request.utilisation.unwrap_or(DEFAULT_TARGET),
@@ -110,7 +122,7 @@ impl Problem {
             nodes: (original.is_explicit("cluster.nodes")).then_some(cluster.node_count()),
             streams,
             has_disk_size: request.disk_size.is_some(),
-            placements: lab.repeats,
+            placements: evaluator.repeats,
             scenario,
         };
         Ok((problem, remarks))
@@ -174,15 +186,15 @@ impl Problem {
     }
 }
 
-fn check(lab: &Lab<'_>, request: &Request) -> Result<(), StudyError> {
-    let Spec { file, config, .. } = lab.scenario;
+fn check(evaluator: &Evaluator<'_>, request: &Request) -> Result<(), StudyError> {
+    let Spec { file, config, .. } = evaluator.scenario;
     let is_uneven = |cluster: &ClusterSettings| cluster.shared || !cluster.node.is_empty();
     let is_positive = |value: f64| value.is_finite() && value > 0.0;
     let mut prices = request.storage_price.iter().chain(&request.traffic_price);
     let mut groups = config.publishers.iter();
-    if lab.is_live() {
+    if evaluator.is_live() {
         usage("plans are searched in the simulator; confirm one with `tidegate live`")
-    } else if lab.scenario.config.policy.is_some() {
+    } else if evaluator.scenario.config.policy.is_some() {
         usage(format!(
             "{file}: a plan is for real servers, which have no [policy]; remove it, or use `tidegate capacity`"
         ))
@@ -190,7 +202,13 @@ fn check(lab: &Lab<'_>, request: &Request) -> Result<(), StudyError> {
         usage(format!(
             "{file}: a plan injects its own failures; remove the faults, and choose one with --survive"
         ))
-    } else if lab.scenario.config.cluster.as_ref().is_some_and(is_uneven) {
+    } else if evaluator
+        .scenario
+        .config
+        .cluster
+        .as_ref()
+        .is_some_and(is_uneven)
+    {
         usage(format!(
             "{file}: a plan has identical, separate nodes; remove cluster.node and cluster.shared, or use `tidegate capacity`"
         ))
@@ -218,7 +236,7 @@ fn prepare(scenario: &mut Spec) -> Result<(), StudyError> {
     stream.placement = None;
     stream.extra.clear();
     let mut changes = vec!["cluster.page_cache_full=true".to_owned()];
-    let is_replicated = scenario.config.stream.replicas >= 3;
+    let is_replicated = scenario.config.stream.replicas >= MIN_REPLICAS;
     for (index, group) in scenario.config.publishers.iter().enumerate() {
         let is_set = |key: &str| scenario.is_explicit(&format!("publishers.{index}.{key}"));
         if is_replicated && !is_set("ack_timeout") && !is_set("ping_interval") {
@@ -233,7 +251,7 @@ fn prepare(scenario: &mut Spec) -> Result<(), StudyError> {
 
 fn survive(wanted: Option<Survive>, replicas: u8, zones: u8) -> Result<Survive, StudyError> {
     match wanted.unwrap_or(Survive::Node) {
-        _ if replicas < 3 => Ok(Survive::None),
+        _ if replicas < MIN_REPLICAS => Ok(Survive::None),
         Survive::Zone if replicas - replicas.div_ceil(zones) <= replicas / 2 => usage(format!(
             "--survive zone: R{replicas} streams in {} lose their quorum with a zone; add --zones {}",
             super::counted(zones.into(), "zone"),

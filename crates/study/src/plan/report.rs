@@ -12,8 +12,8 @@ use super::problem::Problem;
 use super::search::Passed;
 use super::summary::Rejection;
 use super::{Design, Plan, Request, Survive, checks, counted, files};
+use crate::confirmation::LONG_RUN;
 use crate::document::{Table, nanoseconds, or_dash, rate};
-use crate::hold::LONG_RUN;
 use crate::{Document, Study, workload};
 
 /// The node types whose failure the summary explains. The page and the JSON list every candidate.
@@ -101,7 +101,7 @@ impl Plan {
         ];
         let parts = Vec::from_iter(parts.into_iter().flatten());
         document.answer = format!("{label}: {}", parts.join(", "));
-        document.success = true;
+        document.success = best.confirmed;
         document.warnings.clone_from(&best.warnings);
         let lines = [
             Some(self.cost(best)),
@@ -219,13 +219,13 @@ impl Plan {
 
     fn headroom(&self) -> Option<String> {
         let held = self.outlook.headroom_rate_per_second?;
-        let last = self.outlook.latency.last()?.rate_per_second;
-        let end = match last > held {
-            true => format!("but not at {}", rate(last)),
-            false => "the highest rate tried".to_owned(),
+        let mut tried = self.outlook.latency.iter().map(|it| it.rate_per_second);
+        let end = match tried.find(|rate| *rate > held) {
+            Some(next) => format!("but not at {}", rate(next)),
+            None => "the highest rate tried".to_owned(),
         };
         Some(format!(
-            "Headroom: on the hardest placement, the {} at {} ({} times the load), {end}.",
+            "Headroom: the {} at {} ({} times the load), {end}.",
             if self.header.slo.is_some() {
                 "SLO holds"
             } else {
@@ -469,10 +469,6 @@ pub(super) fn notes(
         (
             problem.zones > 1,
             "Traffic between zones covers replication and forwarding, before compression, and not clients or consumers.",
-        ),
-        (
-            stream.storage == Storage::Memory && replicas >= 3,
-            "Runs with a failure use file storage on an nvme disk, since the simulator cannot kill a memory stream's server.",
         ),
         (
             stream.compression == Some(Compression::S2),

@@ -11,8 +11,9 @@ use super::space::{self, Candidate};
 use super::summary::Rejection;
 use super::window::Window;
 use super::{bounds, counted};
+use crate::confirmation::Confirmation;
 use crate::document::nanoseconds;
-use crate::{Lab, Sample, StudyError};
+use crate::{Evaluator, Sample, StudyError, Trial};
 
 /// The runs after which the search for the best plan, and then for each further one, gives up.
 const MAX_RUNS: usize = 800;
@@ -45,8 +46,6 @@ pub(super) struct Passed {
 
 /// A shortfall, and the run that showed it.
 type Failure = (Shortfall, Sample);
-/// The node type, the nodes, the streams, the window and the check.
-type RunKey = (usize, u8, u32, Window, Check);
 
 pub(super) struct Search<'a> {
     problem: &'a Problem,
@@ -54,7 +53,6 @@ pub(super) struct Search<'a> {
     /// The candidates before this one are decided.
     position: usize,
     pub(super) lessons: Vec<Lesson>,
-    samples: BTreeMap<RunKey, Sample>,
     /// For each node type and count, the stream count that came closest.
     rejected: BTreeMap<(usize, u8), (Candidate, Shortfall)>,
     /// In order of cost.
@@ -89,7 +87,6 @@ impl<'a> Search<'a> {
             candidates: space::candidates(problem)?,
             position: 0,
             lessons: Vec::new(),
-            samples: BTreeMap::new(),
             rejected: BTreeMap::new(),
             accepted: Vec::new(),
             provisional: None,
@@ -102,7 +99,10 @@ impl<'a> Search<'a> {
     }
 
     /// Tries ever larger node types, each with the fewest nodes that could work, to have some plan early.
-    pub(super) fn find_provisional(&mut self, lab: &mut Lab<'_>) -> Result<(), StudyError> {
+    pub(super) fn find_provisional(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+    ) -> Result<(), StudyError> {
         let (mut seen, mut floor) = (BTreeSet::new(), 0.0);
         for index in 0..self.candidates.len() {
             let candidate = self.candidates[index].clone();
@@ -118,11 +118,11 @@ impl<'a> Search<'a> {
                 continue;
             }
             floor = 1.5 * candidate.cost.total();
-            self.provisional = self.settle(lab, &candidate, Depth::Provisional)?;
+            self.provisional = self.settle(evaluator, &candidate, Depth::Provisional)?;
             if self.provisional.is_some() {
                 let name = &candidate.hardware(self.problem).name;
                 let nodes = candidate.nodes;
-                lab.runner.log(&format!(
+                evaluator.runner.log(&format!(
                     "{nodes} × {name} passes the first checks; searching for the cheapest plan that passes all"
                 ));
             }
@@ -136,12 +136,12 @@ impl<'a> Search<'a> {
     /// The next candidate that passes, apart from those that only add to an accepted one.
     pub(super) fn next(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         depth: Depth,
     ) -> Result<Option<Passed>, StudyError> {
         let best = self.accepted.first().map(|it| it.candidate.cost.total());
         let is_first = depth == Depth::Full && best.is_none();
-        let last_run = lab.header.runs + if is_first { MAX_RUNS } else { MAX_FURTHER_RUNS };
+        let last_run = evaluator.header.runs + if is_first { MAX_RUNS } else { MAX_FURTHER_RUNS };
         while self.position < self.candidates.len() && !self.is_hopeless() {
             let rest = &self.candidates[self.position..];
             let layout = |it: &Candidate| (it.node_type, it.nodes);
@@ -150,7 +150,7 @@ impl<'a> Search<'a> {
             if best.is_some_and(|best| options[0].cost.total() > MAX_ALTERNATIVE_COST * best) {
                 break;
             }
-            if lab.header.runs >= last_run {
+            if evaluator.header.runs >= last_run {
                 self.has_given_up |= is_first;
                 break;
             }
@@ -165,9 +165,9 @@ impl<'a> Search<'a> {
                     None => open.push(candidate),
                 }
             }
-            self.screen(lab, &open)?;
+            self.screen(evaluator, &open)?;
             for candidate in open {
-                if let Some(passed) = self.settle(lab, &candidate, depth)? {
+                if let Some(passed) = self.settle(evaluator, &candidate, depth)? {
                     self.rejected.remove(&layout(&candidate));
                     return Ok(Some(passed));
                 }
@@ -178,8 +178,8 @@ impl<'a> Search<'a> {
 
     /// The same plan with a smaller window, which loses fewer messages with a leader, if it is as good otherwise.
     pub(super) fn with_fewer_acks(
-        &mut self,
-        lab: &mut Lab<'_>,
+        &self,
+        evaluator: &mut Evaluator<'_>,
         best: &Passed,
     ) -> Result<Option<Passed>, StudyError> {
         let Some(window) = best.window.with_fewer_acks() else {
@@ -188,7 +188,9 @@ impl<'a> Search<'a> {
         let p99 = |(_, sample): &(Check, Sample)| sample.p99_ns.unwrap_or(0.0);
         let mut narrower = None;
         for depth in [Depth::Provisional, Depth::Full] {
-            narrower = self.verify(lab, &best.candidate, &window, depth)?.ok();
+            narrower = self
+                .verify(evaluator, &best.candidate, &window, depth)?
+                .ok();
             narrower.take_if(|narrower| {
                 let own: f64 = narrower.runs.iter().map(p99).sum();
                 own > TOLERANCE
@@ -253,27 +255,31 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Makes the first run of several candidates at once.
-    fn screen(&mut self, lab: &mut Lab<'_>, candidates: &[Candidate]) -> Result<(), StudyError> {
-        let mut runs = Vec::new();
+    /// Makes the first run of several candidates at once, so that it is in the cache when their turn comes.
+    fn screen(
+        &self,
+        evaluator: &mut Evaluator<'_>,
+        candidates: &[Candidate],
+    ) -> Result<(), StudyError> {
+        let mut trials = Vec::new();
         for candidate in candidates {
             let window = Window::first(self.problem, candidate.demand.busiest_stream.publishers);
             let check = checks::stages(self.problem, candidate.nodes)[0][0];
             let scenario = candidate.scenario(self.problem, &window)?;
-            runs.push((key(candidate, &window, check), scenario));
+            trials.push(check.trial(self.problem, &scenario));
         }
-        self.execute(lab, runs)
+        evaluator.run_all(&trials).map(drop)
     }
 
     /// Adjusts the window until the candidate passes, or records why it fails.
     fn settle(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         candidate: &Candidate,
         depth: Depth,
     ) -> Result<Option<Passed>, StudyError> {
         let mut window = Window::first(self.problem, candidate.demand.busiest_stream.publishers);
-        let mut closest = match self.verify(lab, candidate, &window, depth)? {
+        let mut closest = match self.verify(evaluator, candidate, &window, depth)? {
             Ok(passed) => return Ok(Some(passed)),
             Err(failure) => failure,
         };
@@ -288,7 +294,7 @@ impl<'a> Search<'a> {
                 break;
             };
             window = next;
-            match self.verify(lab, candidate, &window, depth)? {
+            match self.verify(evaluator, candidate, &window, depth)? {
                 Ok(passed) => return Ok(Some(passed)),
                 Err(failure) if failure.0.cause != cause => break,
                 Err(failure) if failure.0.excess < closest.0.excess => closest = failure,
@@ -303,8 +309,8 @@ impl<'a> Search<'a> {
     }
 
     fn verify(
-        &mut self,
-        lab: &mut Lab<'_>,
+        &self,
+        evaluator: &mut Evaluator<'_>,
         candidate: &Candidate,
         window: &Window,
         depth: Depth,
@@ -325,10 +331,12 @@ impl<'a> Search<'a> {
             .into_iter()
             .take(count)
         {
-            let key = |check: &Check| key(candidate, window, *check);
-            let runs = stage.iter().map(|it| (key(it), passed.scenario.clone()));
-            self.execute(lab, runs.collect())?;
-            let runs = Vec::from_iter(stage.iter().map(|it| (*it, self.samples[&key(it)].clone())));
+            let trials: Vec<Trial> = stage
+                .iter()
+                .map(|check| check.trial(problem, &passed.scenario))
+                .collect();
+            let samples = evaluator.run_all(&trials)?;
+            let runs: Vec<(Check, Sample)> = stage.into_iter().zip(samples).collect();
             let failures = runs
                 .iter()
                 .filter_map(|(check, sample)| Some((check.judge(problem, sample)?, sample)));
@@ -337,31 +345,30 @@ impl<'a> Search<'a> {
             }
             passed.runs.extend(runs);
         }
-        let is_degraded = passed.runs[0].0.down.is_some();
-        let alike = (passed.at_load()).filter(|(check, _)| check.down.is_some() == is_degraded);
-        let scatter = checks::judge_scatter(alike.map(|(_, sample)| sample));
-        Ok(match scatter.filter(|_| depth == Depth::Full) {
-            Some(shortfall) => Err((shortfall, passed.runs[0].1.clone())),
-            None => Ok(passed),
-        })
-    }
-
-    /// Executes the runs that have not been made yet.
-    fn execute(
-        &mut self,
-        lab: &mut Lab<'_>,
-        mut runs: Vec<(RunKey, Spec)>,
-    ) -> Result<(), StudyError> {
-        runs.retain(|(key, _)| !self.samples.contains_key(key));
-        if runs.is_empty() {
-            return Ok(());
+        if depth != Depth::Full {
+            return Ok(Ok(passed));
         }
-        let problem = self.problem;
-        lab.run(
-            runs.len(),
-            |index| runs[index].0.4.trial(problem, &runs[index].1),
-            |index, sample| drop(self.samples.insert(runs[index].0.clone(), sample)),
-        )
+        let is_degraded = passed.runs[0].0.down.is_some();
+        let alike: Vec<Sample> = passed
+            .at_load()
+            .filter(|(check, _)| check.down.is_some() == is_degraded)
+            .map(|(_, sample)| sample.clone())
+            .collect();
+        let (excess, reason) = match Confirmation::of_simulations(&alike) {
+            Confirmation::Held => return Ok(Ok(passed)),
+            // The next window or candidate is a cheaper remedy than many more seeds.
+            Confirmation::Marginal { unlucky_ratio } => (
+                unlucky_ratio,
+                "the SLO is met by less than the seeds scatter",
+            ),
+            Confirmation::Failed => (1.0, "a run fails"),
+        };
+        let shortfall = Shortfall {
+            cause: Cause::Slow,
+            excess,
+            reason: reason.to_owned(),
+        };
+        Ok(Err((shortfall, passed.runs[0].1.clone())))
     }
 
     /// The failed candidates that cost less than `limit`, the most expensive first.
@@ -403,14 +410,4 @@ impl<'a> Search<'a> {
             super::report::price(next.cost.total())
         ))
     }
-}
-
-fn key(candidate: &Candidate, window: &Window, check: Check) -> RunKey {
-    let Candidate {
-        node_type,
-        nodes,
-        streams,
-        ..
-    } = *candidate;
-    (node_type, nodes, streams, window.clone(), check)
 }

@@ -11,8 +11,7 @@ use super::score::{Rank, Scores, percentile};
 use super::search::{self, DEFAULTS, Grid};
 use super::workloads::Workload;
 use crate::Sample;
-use crate::journal::Journal;
-use crate::lab::Header;
+use crate::header::Header;
 use crate::workload::has_disruptions;
 
 /// The regret of client settings or server policies over many workloads, and the best of them.
@@ -33,9 +32,6 @@ pub struct Regrets {
     /// The flows of the first pass.
     #[serde(skip)]
     pub(super) flows: Vec<u16>,
-    /// The journal of a complete study, needed until the results are saved.
-    #[serde(skip)]
-    pub(super) journal: Option<Journal>,
 }
 
 /// How many times worse than each workload's best client setting. The statistics cover the workloads that are carried.
@@ -153,8 +149,8 @@ impl Regrets {
         &self.baselines
     }
 
-    pub(super) fn conclude(header: Header, mut matrix: Matrix, rank: Rank) -> Self {
-        let (grid, journal) = (Grid::of(&matrix), matrix.runs.journal.take());
+    pub(super) fn conclude(header: Header, matrix: &Matrix, rank: Rank) -> Self {
+        let grid = Grid::of(matrix);
         let mut regrets = Self {
             header,
             ranked_by: rank,
@@ -165,25 +161,21 @@ impl Regrets {
             candidates: Vec::new(),
             workloads: Vec::new(),
             flows: grid.flows,
-            journal,
         };
-        let (notes, resumed) = (&mut regrets.header.notes, matrix.runs.resumed);
-        notes.extend((resumed > 0).then(|| format!("Resumed after {resumed} finished runs.")));
         if regrets.header.partial {
-            let resume = "Run the same command again to resume.";
-            notes.extend(regrets.journal.take().map(|_| resume.to_owned()));
             return regrets;
         }
-        notes.extend(method(&matrix, rank, grid.resolution));
+        let notes = method(matrix, rank, grid.resolution);
+        regrets.header.notes.extend(notes);
 
-        let scores = Scores::of(&matrix);
-        let choice = |candidate| Choice::of(&matrix, &scores, candidate);
+        let scores = Scores::of(matrix);
+        let choice = |candidate| Choice::of(matrix, &scores, candidate);
         let ranking = scores.ranking(rank);
         let best = ranking.first().filter(|(_, regret)| regret.p95.is_some());
         let best = best.map(|(candidate, _)| *candidate);
         let baselines = match regrets.compares_policies {
             true => vec![STOCK],
-            false => search::baselines(&matrix),
+            false => search::baselines(matrix),
         };
         let mut listed = Vec::from_iter(ranking.iter().map(|(candidate, _)| *candidate));
         regrets.recommended = best.map(choice);
@@ -192,7 +184,7 @@ impl Regrets {
         regrets.baselines = baselines.iter().copied().map(choice).collect();
         listed.extend(baselines);
         regrets.workloads = (0..matrix.workloads.len())
-            .map(|index| Outcome::of(&matrix, &scores, index, best, &listed))
+            .map(|index| Outcome::of(matrix, &scores, index, best, &listed))
             .collect();
         regrets
     }

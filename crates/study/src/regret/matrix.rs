@@ -1,19 +1,20 @@
 //! The runs of each candidate on each workload.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use tidegate_scenario::{InputError, Slo, Spec};
+use tidegate_scenario::{InputError, Spec};
 
 use super::policy::Policy;
 use super::workloads::Workload;
-use crate::journal::Journal;
 use crate::sample::Status;
-use crate::{Lab, Sample, StudyError, Trial};
+use crate::{Evaluator, Sample, StudyError, Trial};
 
 /// nats-server's own policy.
 pub(super) const STOCK: Candidate = Candidate::Policy(0);
 /// A policy harms a workload that it makes worse than this, relative to nats-server's.
 pub(super) const TOLERANCE: f64 = 1.1;
+/// The scenarios of this many runs are in memory at once, which still keeps a large pool of workers busy.
+const MAX_BATCH: usize = 4_096;
 
 /// Something that is tried on a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,44 +48,11 @@ impl Candidate {
     }
 }
 
-/// Executes runs, or takes them from the journal. The search is deterministic, so their order identifies them.
-pub(super) struct Runs {
-    pub(super) journal: Option<Journal>,
-    pub(super) resumed: usize,
-    recorded: VecDeque<Sample>,
-}
-
-impl Runs {
-    pub(super) fn execute(
-        &mut self,
-        lab: &mut Lab<'_>,
-        count: usize,
-        slo: &Slo,
-        trial: &(dyn Fn(usize) -> Result<Trial, StudyError> + Sync),
-    ) -> Result<Vec<Sample>, StudyError> {
-        let known = count.min(self.recorded.len());
-        let mut samples = Vec::from_iter(self.recorded.drain(..known));
-        lab.header.runs += known;
-        if known < count {
-            let mut take = |_, mut sample: Sample| {
-                sample.nodes = Vec::new();
-                (self.journal.iter_mut()).try_for_each(|journal| journal.append(&sample))?;
-                lab.header.runs += 1;
-                samples.push(sample);
-                Ok(())
-            };
-            (lab.runner).run(count - known, slo, &|index| trial(known + index), &mut take)?;
-        }
-        Ok(samples)
-    }
-}
-
 pub(super) struct Matrix {
     pub(super) workloads: Vec<Workload>,
     /// Empty unless policies are compared. The first is nats-server's.
     pub(super) policies: Vec<Policy>,
     pub(super) repeats: usize,
-    pub(super) runs: Runs,
     /// By workload. A candidate's runs end with the first that does not carry the load.
     cells: Vec<BTreeMap<Candidate, Vec<Sample>>>,
     /// The candidates of all cells that were asked for.
@@ -92,34 +60,21 @@ pub(super) struct Matrix {
 }
 
 impl Matrix {
-    pub(super) fn resume(
-        workloads: Vec<Workload>,
-        policies: Vec<Policy>,
-        repeats: usize,
-        mut journal: Option<Journal>,
-    ) -> Result<Self, StudyError> {
-        let mut recorded = VecDeque::new();
-        if let Some(journal) = &mut journal {
-            journal.replay(usize::MAX, |sample| recorded.push_back(sample))?;
-        }
-        Ok(Self {
+    pub(super) fn new(workloads: Vec<Workload>, policies: Vec<Policy>, repeats: usize) -> Self {
+        Self {
             cells: vec![BTreeMap::new(); workloads.len()],
             requested: BTreeSet::new(),
             workloads,
             policies,
             repeats,
-            runs: Runs {
-                journal,
-                resumed: recorded.len(),
-                recorded,
-            },
-        })
+        }
     }
 
-    /// Gives each cell `seeds` runs, or as many as show that it does not carry its load. Returns whether any ran.
+    /// Gives each cell `seeds` runs, or as many as show that it does not carry its load. Returns whether any cell
+    /// got a run.
     pub(super) fn measure(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         cells: impl IntoIterator<Item = (usize, Candidate)>,
         seeds: usize,
     ) -> Result<bool, StudyError> {
@@ -127,7 +82,8 @@ impl Matrix {
             self.requested.insert(candidate);
             (at, self.workloads[at].representative(candidate))
         });
-        let (cells, before) = (BTreeSet::from_iter(cells), lab.header.runs);
+        let cells: BTreeSet<(usize, Candidate)> = cells.collect();
+        let mut has_grown = false;
         for repeat in 0..seeds {
             let mut due = Vec::from_iter(cells.iter().copied());
             due.retain(|&(workload, candidate)| {
@@ -135,20 +91,23 @@ impl Matrix {
                 samples.len() == repeat && samples.iter().all(is_carried)
             });
             let slo = |cell: &(usize, Candidate)| &self.workloads[cell.0].slo;
-            for batch in due.chunk_by(|a, b| slo(a) == slo(b)) {
-                let trial = |index: usize| {
-                    let (workload, candidate) = batch[index];
+            has_grown |= !due.is_empty();
+            let batches = due.chunk_by(|a, b| slo(a) == slo(b));
+            for batch in batches.flat_map(|batch| batch.chunks(MAX_BATCH)) {
+                let mut trials = Vec::new();
+                for &(workload, candidate) in batch {
                     let scenario = &self.workloads[workload].scenario;
-                    Ok(Trial::new(candidate.on(scenario, &self.policies)?, repeat))
-                };
-                let samples = (self.runs).execute(lab, batch.len(), slo(&batch[0]), &trial)?;
-                for (&(workload, candidate), sample) in batch.iter().zip(samples) {
+                    trials.push(Trial::new(candidate.on(scenario, &self.policies)?, repeat));
+                }
+                evaluator.run_against(slo(&batch[0]), &trials, |index, mut sample| {
+                    let (workload, candidate) = batch[index];
+                    sample.nodes = Vec::new();
                     let cell = self.cells[workload].entry(candidate).or_default();
                     cell.push(sample);
-                }
+                })?;
             }
         }
-        Ok(lab.header.runs > before)
+        Ok(has_grown)
     }
 
     /// The cells of `candidates` on every workload.

@@ -13,9 +13,6 @@ mod search;
 mod suite;
 mod workloads;
 
-use std::path::PathBuf;
-
-use serde_json::json;
 use tidegate_scenario::Spec;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -23,8 +20,7 @@ pub use self::findings::{Choice, Regret, Regrets};
 use self::matrix::Matrix;
 use self::score::Rank;
 pub use self::suite::Suite;
-use crate::journal::Journal;
-use crate::{Lab, StudyError, Vary};
+use crate::{Evaluator, StudyError, Vary};
 
 const DEFAULT_REPEATS: usize = 3;
 
@@ -44,16 +40,14 @@ pub struct Request {
     pub policies: Vec<Spec>,
     /// For each scenario, the shell word that names it in a command, after a space. By default, its file.
     pub sources: Vec<String>,
-    /// The folder in which finished runs are saved, so that the same study resumes.
-    pub journal: Option<PathBuf>,
 }
 
-/// Measures the candidates on every workload. The lab's scenario is the first of `scenarios`.
+/// Measures the candidates on every workload. The evaluator's scenario is the first of `scenarios`.
 ///
 /// # Errors
 /// The request contradicts itself, a workload or policy is invalid, or the first run failed.
 pub fn run(
-    lab: &mut Lab<'_>,
+    evaluator: &mut Evaluator<'_>,
     scenarios: &[Spec],
     request: &Request,
 ) -> Result<Regrets, StudyError> {
@@ -61,47 +55,45 @@ pub fn run(
         (request.dimensions.iter().cloned()).partition(Vary::varies_policy);
     crate::vary::check_distinct(&request.dimensions)?;
     let policies = policy::candidates(scenarios, &request.policies, &policy_axes)?;
-    let drafts = workloads::draft(lab, scenarios, request, &axes, !policies.is_empty())?;
+    let drafts = workloads::draft(evaluator, scenarios, request, &axes, !policies.is_empty())?;
     if let Some(first) = drafts.first() {
         (policies.iter()).try_for_each(|policy| policy.apply(&first.scenario).map(drop))?;
     }
-    describe(lab, scenarios, &drafts, request.suite);
+    describe(evaluator, scenarios, &drafts, request.suite);
     if !request.policies.is_empty() && scenarios.iter().any(policy::has_own) {
         let note = "The workloads' own server policy is ignored; each compared policy replaces it.";
-        lab.header.notes.push(note.to_owned());
+        evaluator.header.notes.push(note.to_owned());
     }
 
-    let repeats = lab.repeats.unwrap_or(DEFAULT_REPEATS);
+    let repeats = evaluator.repeats.unwrap_or(DEFAULT_REPEATS);
     let rank = match request.by_mean || !request.weights.is_empty() {
         true => Rank::Mean,
         false => Rank::P95,
     };
-    let identity = json!([lab.header, repeats, rank, request.weights, policies]);
-    let journal = (request.journal.as_deref()).map(|folder| Journal::new(folder, &identity));
-    let mut matrix = Matrix::resume(drafts, policies, repeats, journal)?;
-    lab.runner.begin(search::forecast(&matrix));
-    let outcome =
-        workloads::complete(lab, &mut matrix).and_then(|()| search::run(lab, &mut matrix, rank));
-    Ok(Regrets::conclude(lab.finish(outcome)?, matrix, rank))
+    let mut matrix = Matrix::new(drafts, policies, repeats);
+    evaluator.begin(search::forecast(&matrix));
+    let outcome = workloads::complete(evaluator, &mut matrix)
+        .and_then(|()| search::run(evaluator, &mut matrix, rank));
+    Ok(Regrets::conclude(evaluator.finish(outcome)?, &matrix, rank))
 }
 
 /// Makes the header speak of all workloads, instead of the first scenario.
 fn describe(
-    lab: &mut Lab<'_>,
+    evaluator: &mut Evaluator<'_>,
     scenarios: &[Spec],
     workloads: &[workloads::Workload],
     suite: Option<Suite>,
 ) {
     let all = || workloads.iter().map(|workload| &workload.scenario);
-    scenarios.iter().for_each(|one| lab.add_notes(one));
+    scenarios.iter().for_each(|one| evaluator.add_notes(one));
     if let Some(largest) = all().max_by_key(|one| one.config.stream.replicas) {
-        lab.describe_hardware(largest, largest);
+        evaluator.describe_hardware(largest, largest);
         if all().any(|one| one.config.hardware() != largest.config.hardware()) {
-            let hardware = lab.header.hardware.iter_mut();
+            let hardware = evaluator.header.hardware.iter_mut();
             hardware.for_each(|hardware| hardware.insert_str(0, "varies; for example, "));
         }
     }
-    let header = &mut lab.header;
+    let header = &mut evaluator.header;
     let files = scenarios.iter().map(|scenario| scenario.file.as_str());
     header.file = match (suite, scenarios.len()) {
         (Some(suite), _) => format!("suite {suite}"),

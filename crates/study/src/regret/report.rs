@@ -82,12 +82,6 @@ impl Study for Regrets {
     fn write_json(&self, out: &mut dyn Write) -> io::Result<()> {
         Ok(serde_json::to_writer_pretty(out, self)?)
     }
-
-    fn saved(&self) {
-        self.journal
-            .iter()
-            .for_each(crate::journal::Journal::remove);
-    }
 }
 
 impl Regrets {

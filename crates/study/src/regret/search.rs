@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::matrix::{Candidate, Matrix, STOCK};
 use super::score::{Rank, Scores};
 use crate::tune::setting::{FlowBudget, MAX_OUTSTANDING_ACKS, Setting};
-use crate::{Forecast, Lab, StudyError};
+use crate::{Evaluator, Forecast, StudyError, bisect};
 
 /// The defaults of today's clients.
 pub(super) const DEFAULTS: [(Candidate, &str); 3] = [
@@ -92,10 +92,8 @@ impl Grid {
         let flows = BTreeSet::from_iter(row.filter(|it| it.1 == acks).map(|it| it.0));
         let neighbours = [flows.range(..flow).next_back(), flows.range(flow..).nth(1)];
         let middles = neighbours.into_iter().flatten().filter_map(|&other| {
-            let (low, high) = (f64::from(other.min(flow)), f64::from(other.max(flow)));
-            let middle = (low * high).sqrt().round() as u16;
-            let is_new = high / low > self.resolution && !flows.contains(&middle);
-            is_new.then_some(Candidate::Client { flow: middle, acks })
+            let flow = bisect::flow_between(flow, other, self.resolution)?;
+            Some(Candidate::Client { flow, acks })
         });
         middles.collect()
     }
@@ -129,57 +127,61 @@ pub(super) fn forecast(matrix: &Matrix) -> Forecast {
     let repeated = baselines(matrix).len() + REFINEMENTS;
     let each = Grid::of(matrix).config().len() + repeated * matrix.repeats;
     Forecast {
-        runs: (each * matrix.workloads.len()).saturating_sub(matrix.runs.resumed),
+        runs: each * matrix.workloads.len(),
         ..Forecast::default()
     }
 }
 
-pub(super) fn run(lab: &mut Lab<'_>, matrix: &mut Matrix, rank: Rank) -> Result<(), StudyError> {
+pub(super) fn run(
+    evaluator: &mut Evaluator<'_>,
+    matrix: &mut Matrix,
+    rank: Rank,
+) -> Result<(), StudyError> {
     let (grid, repeats) = (Grid::of(matrix), matrix.repeats);
-    matrix.measure(lab, matrix.columns(&grid.config()), 1)?;
-    matrix.measure(lab, matrix.columns(&baselines(matrix)), repeats)?;
+    matrix.measure(evaluator, matrix.columns(&grid.config()), 1)?;
+    matrix.measure(evaluator, matrix.columns(&baselines(matrix)), repeats)?;
     let mut known = BTreeSet::from_iter(matrix.candidates());
     loop {
-        settle_optima(lab, matrix, &grid)?;
+        settle_optima(evaluator, matrix, &grid)?;
         let ranking = Scores::of(matrix).ranking(rank);
         let Some(&(best, regret)) = ranking.first() else {
             return Ok(());
         };
-        if matrix.measure(lab, matrix.columns(&[best]), repeats)? {
+        if matrix.measure(evaluator, matrix.columns(&[best]), repeats)? {
             continue;
         }
         let rivals = grid.rivals(best, &known);
         for &rival in &rivals {
             known.insert(rival);
-            if weigh_likely_failures(lab, matrix, rival)? <= regret.not_carried_weight {
-                matrix.measure(lab, matrix.columns(&[rival]), 1)?;
+            if weigh_likely_failures(evaluator, matrix, rival)? <= regret.not_carried_weight {
+                matrix.measure(evaluator, matrix.columns(&[rival]), 1)?;
             }
         }
         // More seeds can only add failures.
         let second = (ranking.get(1))
             .filter(|(_, other)| other.not_carried_weight <= regret.not_carried_weight);
         let second = Vec::from_iter(second.map(|(second, _)| *second));
-        if rivals.is_empty() && !matrix.measure(lab, matrix.columns(&second), repeats)? {
-            return recheck_regressions(lab, matrix, best);
+        if rivals.is_empty() && !matrix.measure(evaluator, matrix.columns(&second), repeats)? {
+            return recheck_regressions(evaluator, matrix, best);
         }
     }
 }
 
 fn recheck_regressions(
-    lab: &mut Lab<'_>,
+    evaluator: &mut Evaluator<'_>,
     matrix: &mut Matrix,
     best: Candidate,
 ) -> Result<(), StudyError> {
     let regressions = matrix.regressions(best);
     let cells = Vec::from_iter(regressions.flat_map(|at| [(at, best), (at, STOCK)]));
     matrix
-        .measure(lab, cells, RECHECK * matrix.repeats)
+        .measure(evaluator, cells, RECHECK * matrix.repeats)
         .map(drop)
 }
 
 /// Tries a setting only on the workloads that the next smaller window does not carry, and weighs its failures.
 fn weigh_likely_failures(
-    lab: &mut Lab<'_>,
+    evaluator: &mut Evaluator<'_>,
     matrix: &mut Matrix,
     setting: Candidate,
 ) -> Result<f64, StudyError> {
@@ -189,7 +191,11 @@ fn weigh_likely_failures(
         let smaller = matrix.row(at).filter(|other| size(other) < size(&setting));
         (smaller.max_by_key(size)).is_some_and(|other| matrix.cost(at, other).is_none())
     }));
-    matrix.measure(lab, at_risk.iter().map(|&at| (at, setting)), matrix.repeats)?;
+    matrix.measure(
+        evaluator,
+        at_risk.iter().map(|&at| (at, setting)),
+        matrix.repeats,
+    )?;
     let failures = at_risk
         .iter()
         .filter(|&&at| matrix.cost(at, setting).is_none());
@@ -197,7 +203,11 @@ fn weigh_likely_failures(
 }
 
 /// Finds each workload's best setting. The lowest of many single runs is lucky, so it must hold on all seeds.
-fn settle_optima(lab: &mut Lab<'_>, matrix: &mut Matrix, grid: &Grid) -> Result<(), StudyError> {
+fn settle_optima(
+    evaluator: &mut Evaluator<'_>,
+    matrix: &mut Matrix,
+    grid: &Grid,
+) -> Result<(), StudyError> {
     loop {
         let workloads = 0..matrix.workloads.len();
         let optima = Vec::from_iter(workloads.filter_map(|at| Some((at, matrix.best(at)?.0))));
@@ -216,8 +226,8 @@ fn settle_optima(lab: &mut Lab<'_>, matrix: &mut Matrix, grid: &Grid) -> Result<
                 .filter(is_granted)
                 .map(move |middle| (at, middle))
         }));
-        let has_run =
-            matrix.measure(lab, between, 1)? || matrix.measure(lab, optima, matrix.repeats)?;
+        let has_run = matrix.measure(evaluator, between, 1)?
+            || matrix.measure(evaluator, optima, matrix.repeats)?;
         if !has_run {
             return Ok(());
         }

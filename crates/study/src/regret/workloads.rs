@@ -10,7 +10,7 @@ use super::suite::{self, Member};
 use crate::length::Pace;
 use crate::tune::setting::FlowBudget;
 use crate::vary::{combinations, variant};
-use crate::{Lab, StudyError, Trial, Vary, tune, workload};
+use crate::{Evaluator, StudyError, Trial, Vary, tune, workload};
 
 const MAX_WORKLOADS: usize = 2_000;
 /// The widest window that nats-server grants.
@@ -63,7 +63,7 @@ fn usage<T>(message: String) -> Result<T, StudyError> {
 
 /// Builds and validates the workloads. Their rates and lengths are left to [`complete`].
 pub(super) fn draft(
-    lab: &Lab<'_>,
+    evaluator: &Evaluator<'_>,
     scenarios: &[Spec],
     request: &Request,
     axes: &[Vary],
@@ -93,7 +93,7 @@ pub(super) fn draft(
                 let own = own.or_else(|| is_named.then(|| file.file.clone()));
                 let mut scenario = varied.clone();
                 scenario.apply_set(&additions(&varied, *member, compares_policies))?;
-                lab.check(&scenario)?;
+                evaluator.check(&scenario)?;
                 let slo = scenario.config.expect.slo.as_deref().map(str::parse);
                 workloads.push(Workload {
                     name: Vec::from_iter(own.into_iter().chain(values)).join(", "),
@@ -176,15 +176,22 @@ fn check_variant(scenario: &Spec, is_base_of_suite: bool) -> Result<(), StudyErr
 }
 
 /// Gives a suite's open loops their rates, and other workloads the length that suits a study.
-pub(super) fn complete(lab: &mut Lab<'_>, matrix: &mut Matrix) -> Result<(), StudyError> {
+pub(super) fn complete(
+    evaluator: &mut Evaluator<'_>,
+    matrix: &mut Matrix,
+) -> Result<(), StudyError> {
     let mut pilots = Vec::new();
     for one in &matrix.workloads {
         if let Some(key) = one.member.filter(|(member, _)| member.pilot().is_none()) {
             pilots.push((key, WIDEST.on(&without_policy(&one.scenario)?, &[])?));
         }
     }
-    let trial = |index: usize| Ok(Trial::new(pilots[index].1.clone(), 0));
-    let samples = (matrix.runs).execute(lab, pilots.len(), &Slo::default(), &trial)?;
+    let trials: Vec<Trial> = pilots
+        .iter()
+        .map(|(_, scenario)| Trial::new(scenario.clone(), 0))
+        .collect();
+    let mut samples = Vec::new();
+    evaluator.run_against(&Slo::default(), &trials, |_, sample| samples.push(sample))?;
     for one in &mut matrix.workloads {
         let pilot = one.member.and_then(|(member, variant)| {
             let key = (member.pilot()?, variant);
@@ -196,7 +203,7 @@ pub(super) fn complete(lab: &mut Lab<'_>, matrix: &mut Matrix) -> Result<(), Stu
         }
         one.note_replay();
         if one.member.is_none() {
-            let pace = Pace::of_saturation(lab, &one.scenario)?.or_offered(&one.scenario);
+            let pace = Pace::of_saturation(evaluator, &one.scenario)?.or_offered(&one.scenario);
             one.scenario = tune::shortened(&one.scenario, pace, false);
         }
     }

@@ -10,11 +10,11 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 pub use self::protocol::ProtocolSweep;
+use crate::header::Header;
 use crate::journal::Journal;
-use crate::lab::Header;
 use crate::sample::{Status, Summary};
 use crate::vary::{MAX_VALUES, check_distinct, count_combinations, indices, variant};
-use crate::{Forecast, Lab, Sample, StudyError, Trial, Vary, workload};
+use crate::{Evaluator, Forecast, Sample, StudyError, Trial, Vary, workload};
 
 const DEFAULT_REPEATS: usize = 3;
 const MAX_RUNS: usize = MAX_VALUES;
@@ -28,9 +28,6 @@ pub struct Sweep {
     repeats: usize,
     latency: &'static str,
     points: Grid,
-    /// The journal of a complete sweep, needed until the results are saved.
-    #[serde(skip)]
-    journal: Option<Journal>,
 }
 
 /// One combination of values. Its figures are means over the repeats.
@@ -82,57 +79,69 @@ struct Grid {
 /// # Errors
 /// A point is invalid, the grid is too large, or the first run failed.
 pub fn run(
-    lab: &mut Lab<'_>,
+    evaluator: &mut Evaluator<'_>,
     dimensions: &[Vary],
     journal: Option<&Path>,
 ) -> Result<Sweep, StudyError> {
-    let repeats = lab.repeats.unwrap_or(DEFAULT_REPEATS);
+    let repeats = evaluator.repeats.unwrap_or(DEFAULT_REPEATS);
     let points = count_points(dimensions, repeats)?;
-    let base = lab.scenario;
+    let base = evaluator.scenario;
     let scenario = |point| variant(base, dimensions, &indices(dimensions, point));
     if scenario(0)?.calibration() != scenario(points - 1)?.calibration() {
-        lab.header.calibration = Some("each point's own calibration".to_owned());
+        evaluator.header.calibration = Some("each point's own calibration".to_owned());
     }
     // The extremes are the likeliest to be invalid, so a large grid fails quickly.
-    lab.header.workload =
-        workload::describe(lab.header.world, &[scenario(0)?, scenario(points - 1)?]);
-    lab.describe_hardware(&scenario(0)?, &scenario(points - 1)?);
+    evaluator.header.workload = workload::describe(
+        evaluator.header.world,
+        &[scenario(0)?, scenario(points - 1)?],
+    );
+    evaluator.describe_hardware(&scenario(0)?, &scenario(points - 1)?);
 
-    let journal =
-        journal.map(|folder| Journal::new(folder, &json!([lab.header, lab.runner.target()])));
+    let journal = journal.map(|folder| {
+        Journal::new(
+            folder,
+            &json!([evaluator.header, evaluator.runner.target()]),
+        )
+    });
     let mut rounds = Rounds::resume(points, repeats, journal)?;
     let resumed = rounds.resumed;
-    rounds.restart.iter().for_each(|note| lab.runner.log(note));
+    rounds
+        .restart
+        .iter()
+        .for_each(|note| evaluator.runner.log(note));
     let mut forecast = Forecast::default();
     for (point, finished) in rounds.samples.iter().enumerate() {
         let scenario = scenario(point)?;
-        lab.check(&scenario)?;
+        evaluator.check(&scenario)?;
         forecast.add(&scenario, repeats - finished.len());
     }
-    lab.runner.begin(forecast);
+    evaluator.runner.begin(forecast);
     let trial = |index| {
         Ok(Trial::new(
             scenario((resumed + index) % points)?,
             (resumed + index) / points,
         ))
     };
-    let outcome = lab
+    let outcome = evaluator
         .runner
-        .run(forecast.runs, &lab.slo, &trial, &mut |_, sample| {
+        .run(forecast.runs, &evaluator.slo, &trial, &mut |_, sample| {
             rounds.record(sample)
         });
-    lab.header.runs = rounds.runs;
+    evaluator.header.runs = rounds.runs;
     let latency = workload::latency_name(&scenario(0)?.config);
-    Ok(rounds.finish(lab.finish(outcome)?, dimensions, latency))
+    Ok(rounds.finish(evaluator.finish(outcome)?, dimensions, latency))
 }
 
 /// The samples of a sweep. Each round runs every point once, so drift of a live cluster affects all
 /// points alike.
+///
+/// A sweep never asks for a run twice, and it also resumes on real servers and for other protocols. So it bypasses
+/// the evaluator's cache, and its journal identifies runs by their order.
 struct Rounds {
     /// By point.
     samples: Vec<Vec<Sample>>,
     repeats: usize,
-    journal: Option<Journal>,
+    journal: Option<Journal<Sample>>,
     resumed: usize,
     /// Set if only another version's journal was found.
     restart: Option<String>,
@@ -143,7 +152,7 @@ impl Rounds {
     fn resume(
         points: usize,
         repeats: usize,
-        mut journal: Option<Journal>,
+        mut journal: Option<Journal<Sample>>,
     ) -> Result<Self, StudyError> {
         let mut samples: Vec<_> = (0..points).map(|_| Vec::with_capacity(repeats)).collect();
         let mut resumed = 0;
@@ -179,7 +188,7 @@ impl Rounds {
         let Self {
             samples,
             repeats,
-            mut journal,
+            journal,
             resumed,
             restart,
             ..
@@ -189,10 +198,8 @@ impl Rounds {
             (resumed > 0).then(|| format!("Resumed after {resumed} runs of an interrupted sweep.")),
         );
         header.notes.push(format!("Runs per point: {repeats}. Figures are means, ± their 95 % confidence interval; the status is that of the worst run."));
-        if journal.take_if(|_| header.partial).is_some() {
-            header
-                .notes
-                .push("Run the same command again to resume.".to_owned());
+        if let Some(journal) = journal {
+            header.close_journal(journal);
         }
         let finished = samples
             .into_iter()
@@ -210,7 +217,6 @@ impl Rounds {
         }
         Sweep {
             header,
-            journal,
             keys: dimensions.iter().map(|vary| vary.key.clone()).collect(),
             repeats,
             latency,

@@ -9,7 +9,7 @@ use tidegate_core::seed::Seed;
 use tidegate_scenario::{InputError, ProtocolScenario};
 
 use super::{DEFAULT_REPEATS, Journal, Rounds, Sweep, count_points, indices};
-use crate::lab::Header;
+use crate::header::Header;
 use crate::sample::Status;
 use crate::{Sample, StudyError, Vary};
 

@@ -6,7 +6,7 @@ use tidegate_report::chart::{Chart, HeatMap, Plot, Scale, Unit};
 use tidegate_report::text::{percent, short};
 use tidegate_report::{Column, Warning};
 
-use super::{Journal, Sweep, indices};
+use super::{Sweep, indices};
 use crate::document::{Table, nanoseconds, or_dash, rate, spaced};
 use crate::estimate::show;
 use crate::sample::{self, Metric, Status, Summary};
@@ -85,10 +85,6 @@ impl Study for Sweep {
         });
         keys.chain(sample::columns(&summaries.iter().collect::<Vec<_>>()))
             .collect()
-    }
-
-    fn saved(&self) {
-        self.journal.iter().for_each(Journal::remove);
     }
 
     fn write_json(&self, out: &mut dyn Write) -> io::Result<()> {

@@ -41,6 +41,11 @@ impl Tuning {
             .wanted
             .describe_all()
             .filter(|_| self.margin_met == Some(false))?;
+        if self.search.required == self.search.wanted {
+            return Some(format!(
+                "This setting does not carry {wanted} on every seed, so rely on the limits above."
+            ));
+        }
         Some(format!(
             "No setting carries {wanted}, so this one has about the widest margin. `tidegate capacity` shows what limits it."
         ))

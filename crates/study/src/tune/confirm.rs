@@ -13,7 +13,7 @@ use super::{MARGIN_RUNS, Margin, Review, Tuning, forecast, prepare};
 use crate::calibrate::one_way_latency;
 use crate::document::{Table, change, nanoseconds, rate};
 use crate::sample::Status;
-use crate::{Forecast, Lab, StudyError};
+use crate::{Evaluator, Forecast, StudyError};
 
 /// What the simulator predicted for the settings that were then measured.
 #[derive(Serialize)]
@@ -28,8 +28,8 @@ pub(super) struct Prediction {
 /// # Errors
 /// The scenario has no fast-ingest publisher, the search failed, or the first live run failed.
 pub fn confirm(
-    simulator: &mut Lab<'_>,
-    live: &mut Lab<'_>,
+    simulator: &mut Evaluator<'_>,
+    live: &mut Evaluator<'_>,
     margin: Option<Margin>,
 ) -> Result<Tuning, StudyError> {
     let (mut simulated, mut measured) = (prepare(simulator, margin)?, prepare(live, margin)?);

@@ -7,13 +7,16 @@ use super::margin::Stress;
 use super::ranking::Candidate;
 use super::search::Search;
 use super::setting::Setting;
-use crate::hold::{Check, Hold, round_down};
+use crate::confirmation::LONG_RUN;
+use crate::limit::{Check, LimitSearch, round_down};
 use crate::sample::Status;
-use crate::{Lab, StudyError, workload};
+use crate::{Evaluator, Sample, StudyError, bisect, workload};
 
 /// A margin is tested this much further out, so that it survives the guard band of the limits.
 pub(super) const GUARD: f64 = 1.035;
+/// A limit is bisected to about one step of its confirmation.
 const RESOLUTION: f64 = 1.04;
+/// Live runs scatter by about this much.
 const LIVE_RESOLUTION: f64 = 1.15;
 /// The factors of load and round trip at which simulations end the search, unless the margin is wider. Live runs
 /// stop at the margin.
@@ -24,27 +27,13 @@ const FEW_SETTINGS: usize = 25;
 /// Only a run of many round trips shows a slowly growing backlog, unless the saturation throughput predicts it.
 const ROUND_TRIPS: f64 = 100.0;
 const ROUND_TRIPS_IF_PREDICTED: f64 = 10.0;
-/// Queues of single publishers build up slowly, so one long run shows more than several short ones.
-const LONG_RUN: f64 = 6.0;
 /// Up to this utilisation, queues settle within a few windows.
 const LIGHT_LOAD: f64 = 0.7;
 /// The settings with the largest windows are tried for the widest margin, unless they give up this much throughput.
 const NEAR_PEAK: f64 = 0.9;
 const WIDEST: usize = 2;
-const SIM_HOLD: Hold = Hold {
-    first_repeat: 1,
-    seeds: 2,
-    long_run: true,
-    final_seeds: 3,
-    step: 0.97,
-    bound: 1.0,
-};
-const LIVE_HOLD: Hold = Hold {
-    seeds: 1,
-    long_run: false,
-    final_seeds: 1,
-    ..SIM_HOLD
-};
+/// The seeds that screen a limit. One is enough on real servers, and where no backlog can build up.
+const SCREENING_SEEDS: usize = 2;
 
 /// Up to where the load is carried and the SLO is met. Each limit applies with the other quantity as stated.
 #[derive(Clone, Copy, Serialize)]
@@ -60,6 +49,32 @@ pub(super) struct Limits {
     /// Whether nothing failed, for the load and for the round trip.
     #[serde(skip)]
     pub(super) is_open: [bool; 2],
+    /// Whether a run with another seed was overloaded within the margin.
+    #[serde(skip)]
+    pub(super) refutes_margin: bool,
+}
+
+/// A run in which a setting that had passed its repeats failed under the stated conditions.
+pub(super) struct Refutation {
+    pub(super) setting: Setting,
+    /// The scenario of that run, before the setting is applied.
+    pub(super) scenario: Spec,
+    pub(super) repeat: usize,
+    pub(super) sample: Sample,
+}
+
+/// What fresh seeds show about the best setting.
+pub(super) enum Verdict<T> {
+    Confirmed(T),
+    Refuted(Box<Refutation>),
+}
+
+/// The confirmed limit of one stress.
+struct StressLimit {
+    factor: f64,
+    is_open: bool,
+    is_bound_by_slo: bool,
+    refutes_margin: bool,
 }
 
 /// The time for one full window of every publisher. A longer round trip adds at most its own length to the first.
@@ -124,37 +139,38 @@ impl Search {
     /// Bisects between `low`, which is taken to pass, and `high`. A run passes with a status up to `worst`.
     fn edge(
         &self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         (setting, stress): (Setting, Stress),
-        (mut low, mut high): (f64, f64),
+        (low, high): (f64, f64),
         worst: Status,
     ) -> Result<Edge, StudyError> {
-        let resolution = if lab.is_live() {
+        let resolution = if evaluator.is_live() {
             LIVE_RESOLUTION
         } else {
             RESOLUTION
         };
-        let (mut factor, mut beyond) = (high, None);
-        loop {
-            match lab
-                .run_one(&setting.apply(&self.stressed(stress, factor, 1.0)), 0)?
-                .status
-            {
-                status if status <= worst => low = factor,
-                status => (high, beyond) = (factor, Some(status)),
+        let mut beyond = None;
+        let mut passes = |factor: f64| -> Result<bool, StudyError> {
+            let scenario = setting.apply(&self.stressed(stress, factor, 1.0));
+            let status = evaluator.run_one(&scenario, 0)?.status;
+            if status > worst {
+                beyond = Some(status);
             }
-            if high / low <= resolution {
-                return Ok(Edge {
-                    factor: low,
-                    beyond,
-                });
-            }
-            factor = (low * high).sqrt();
-        }
+            Ok(status <= worst)
+        };
+        let factor = if passes(high)? {
+            high
+        } else {
+            bisect::last_passing(low, high, resolution, passes)?
+        };
+        Ok(Edge { factor, beyond })
     }
 
     /// Lowers the required margin to the widest that any setting has.
-    pub(super) fn narrow_margin(&mut self, lab: &mut Lab<'_>) -> Result<(), StudyError> {
+    pub(super) fn narrow_margin(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+    ) -> Result<(), StudyError> {
         let mut usable: Vec<&Candidate> = self.ranking().order;
         usable.retain(|one| one.summary.status == Status::Ok);
         let highest = usable.iter().map(|one| one.peak()).fold(0.0, f64::max);
@@ -170,7 +186,7 @@ impl Search {
                     self.ceiling(&self.candidates[&setting], stress),
                 );
                 let range = (1.0, wanted.min(ceiling));
-                let edge = self.edge(lab, (setting, stress), range, Status::MissesSlo)?;
+                let edge = self.edge(evaluator, (setting, stress), range, Status::MissesSlo)?;
                 width *= edge.factor;
                 if edge.beyond.is_some() || ceiling < wanted {
                     // One more step lets settings of about the same width compete.
@@ -188,53 +204,120 @@ impl Search {
         Ok(())
     }
 
-    pub(super) fn limits(&self, lab: &mut Lab<'_>, best: &Candidate) -> Result<Limits, StudyError> {
-        let rate = workload::total_rate(&self.scenario.config);
-        let mut bound_by_slo = false;
-        let mut limit = |stress, furthest: f64| {
-            let wanted = GUARD * self.wanted.factor(stress);
-            let furthest = if lab.is_live() {
-                wanted
-            } else {
-                wanted.max(furthest)
-            };
-            let high = self.ceiling(best, stress).min(furthest);
-            let required = (GUARD * self.required.factor(stress)).min(high);
-            let subject = (best.setting, stress);
-            let mut edge = self.edge(lab, subject, (1.0, required), Status::Ok)?;
-            bound_by_slo |= edge.beyond == Some(Status::MissesSlo);
-            if edge.beyond.is_none() && high > required {
-                edge = self.edge(lab, subject, (required, high), Status::Ok)?;
-            }
-            let variant = |check: Check| {
-                let stretch = if check.is_long { LONG_RUN } else { 1.0 };
-                best.setting
-                    .apply(&self.stressed(stress, check.value, stretch))
-            };
-            let mut hold = if lab.is_live() { LIVE_HOLD } else { SIM_HOLD };
-            hold.long_run &= workload::is_steady(&self.scenario.config);
-            if edge.beyond.is_none() && self.is_lightly_loaded(best, stress, edge.factor) {
-                (hold.seeds, hold.long_run) = (1, false);
-            }
-            let held = hold.run(lab, edge.factor, &variant, &mut Vec::new())?;
-            let is_open = held.as_ref().is_some_and(|held| held.unguarded == furthest);
-            Ok::<_, StudyError>((held.map_or(1.0, |held| held.value), is_open))
-        };
-        let reach = if self.candidates.len() < FEW_SETTINGS {
+    /// Confirms the best setting on fresh seeds: an open loop at its limits, and a closed loop, which has none, as it is.
+    pub(super) fn verdict(
+        &self,
+        evaluator: &mut Evaluator<'_>,
+        best: &Candidate,
+    ) -> Result<Verdict<Option<Limits>>, StudyError> {
+        if !self.is_open_loop() {
+            let search = LimitSearch::at(1.0, &self.scenario, self.repeats);
+            let scenario = |_| self.scenario.clone();
+            let mut log = Vec::new();
+            let variant = |check| best.setting.apply(&scenario(check));
+            return Ok(match search.run(evaluator, &variant, &mut log)? {
+                Some(_) => Verdict::Confirmed(None),
+                None => refuted(best.setting, log, scenario),
+            });
+        }
+        let [load_reach, round_trip_reach] = if self.candidates.len() < FEW_SETTINGS {
             SHORT_REACH
         } else {
             REACH
         };
-        let (load_factor, is_load_open) = limit(Stress::Load, reach[0])?;
-        let round_trip = self.can_delay.then(|| limit(Stress::RoundTrip, reach[1]));
-        let round_trip = round_trip.transpose()?;
-        Ok(Limits {
-            load_factor,
-            rate_per_second: rate.map(|rate| round_down(rate * load_factor)),
-            round_trip_ns: round_trip
-                .map(|(factor, _)| round_down(self.round_trip.nanoseconds(factor))),
-            bound_by_slo,
-            is_open: [is_load_open, round_trip.is_some_and(|(_, is_open)| is_open)],
-        })
+        let load = match self.limit(evaluator, best, Stress::Load, load_reach)? {
+            Verdict::Confirmed(limit) => limit,
+            Verdict::Refuted(refutation) => return Ok(Verdict::Refuted(refutation)),
+        };
+        let rate = workload::total_rate(&self.scenario.config);
+        let mut limits = Limits {
+            load_factor: load.factor,
+            rate_per_second: rate.map(|rate| round_down(rate * load.factor)),
+            round_trip_ns: None,
+            bound_by_slo: load.is_bound_by_slo,
+            is_open: [load.is_open, false],
+            refutes_margin: load.refutes_margin,
+        };
+        if self.can_delay {
+            let limit = match self.limit(evaluator, best, Stress::RoundTrip, round_trip_reach)? {
+                Verdict::Confirmed(limit) => limit,
+                Verdict::Refuted(refutation) => return Ok(Verdict::Refuted(refutation)),
+            };
+            limits.round_trip_ns = Some(round_down(self.round_trip.nanoseconds(limit.factor)));
+            limits.bound_by_slo |= limit.is_bound_by_slo;
+            limits.is_open[1] = limit.is_open;
+            limits.refutes_margin |= limit.refutes_margin;
+        }
+        Ok(Verdict::Confirmed(Some(limits)))
     }
+
+    /// Finds the highest factor of one stress that holds, up to `reach`.
+    fn limit(
+        &self,
+        evaluator: &mut Evaluator<'_>,
+        best: &Candidate,
+        stress: Stress,
+        reach: f64,
+    ) -> Result<Verdict<StressLimit>, StudyError> {
+        let is_live = evaluator.is_live();
+        let wanted = GUARD * self.wanted.factor(stress);
+        let furthest = if is_live { wanted } else { wanted.max(reach) };
+        let high = self.ceiling(best, stress).min(furthest);
+        let required = (GUARD * self.required.factor(stress)).min(high);
+        let subject = (best.setting, stress);
+        let mut edge = self.edge(evaluator, subject, (1.0, required), Status::Ok)?;
+        let misses_slo_within_margin = edge.beyond == Some(Status::MissesSlo);
+        if edge.beyond.is_none() && high > required {
+            edge = self.edge(evaluator, subject, (required, high), Status::Ok)?;
+        }
+
+        let is_light = edge.beyond.is_none() && self.is_lightly_loaded(best, stress, edge.factor);
+        let is_thorough = !is_live && !is_light;
+        let search = LimitSearch {
+            bound: 1.0,
+            screening_seeds: if is_thorough { SCREENING_SEEDS } else { 1 },
+            long_run: is_thorough && workload::is_steady(&self.scenario.config),
+            guard_band: true,
+            ..LimitSearch::at(edge.factor, &self.scenario, self.repeats)
+        };
+        let scenario = |check: Check| {
+            let stretch = if check.is_long { LONG_RUN } else { 1.0 };
+            self.stressed(stress, check.value, stretch)
+        };
+        let mut log = Vec::new();
+        let variant = |check| best.setting.apply(&scenario(check));
+        let Some(limit) = search.run(evaluator, &variant, &mut log)? else {
+            return Ok(refuted(best.setting, log, scenario));
+        };
+        let worst_within_margin = log
+            .iter()
+            .filter(|(check, _)| check.value <= self.required.factor(stress))
+            .map(|(_, sample)| sample.status)
+            .max()
+            .unwrap_or_default();
+        Ok(Verdict::Confirmed(StressLimit {
+            factor: limit.value,
+            is_open: limit.unguarded == furthest,
+            is_bound_by_slo: misses_slo_within_margin || worst_within_margin == Status::MissesSlo,
+            refutes_margin: worst_within_margin > Status::MissesSlo,
+        }))
+    }
+}
+
+/// The last failure in the `log` of a search that found no limit.
+fn refuted<T>(
+    setting: Setting,
+    log: Vec<(Check, Sample)>,
+    scenario: impl Fn(Check) -> Spec,
+) -> Verdict<T> {
+    let (check, sample) = log
+        .into_iter()
+        .rfind(|(_, sample)| sample.status != Status::Ok)
+        .expect("only a failed run ends a search without a limit");
+    Verdict::Refuted(Box::new(Refutation {
+        setting,
+        scenario: scenario(check),
+        repeat: check.repeat,
+        sample,
+    }))
 }

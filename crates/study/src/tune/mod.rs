@@ -19,7 +19,7 @@ use tidegate_core::units::Span;
 use tidegate_scenario::{LiveServers, Slo, Spec};
 
 pub use self::confirm::confirm;
-use self::limits::Limits;
+use self::limits::{Limits, Verdict};
 pub use self::margin::Margin;
 use self::margin::{RoundTrip, Stress};
 use self::price::ClientBug;
@@ -27,13 +27,16 @@ use self::ranking::{Candidate, HEADROOM, THROUGHPUT_SLACK};
 pub(crate) use self::reason::window_advice;
 use self::search::{FINALISTS, Search};
 use self::setting::{OUTSTANDING_ACKS, Setting};
-use crate::lab::Header;
+use crate::header::Header;
 use crate::length::Pace;
 use crate::sample::Status;
-use crate::{Forecast, Lab, StudyError, workload};
+use crate::{Evaluator, Forecast, StudyError, workload};
 
 /// About how many runs test margins and limits.
 const MARGIN_RUNS: usize = 30;
+/// The search ends without a recommendation once fresh seeds have refuted this many settings. The failures are then
+/// hardly due to the settings, and a further one might pass by luck.
+const MAX_REFUTATIONS: usize = 3;
 /// The flow and outstanding acks that most clients default to.
 const CLIENT_DEFAULT: (u16, u8) = (100, 2);
 
@@ -63,6 +66,9 @@ pub struct Tuning {
     candidates: Vec<Candidate>,
     #[serde(skip_serializing_if = "Option::is_none")]
     simulated: Option<confirm::Prediction>,
+    /// Whether `closest` passed its repeats, and failed only on a fresh seed.
+    #[serde(skip)]
+    is_refuted: bool,
     #[serde(skip)]
     search: Search,
     #[serde(skip)]
@@ -102,6 +108,10 @@ struct Baseline {
 /// What is measured once the best setting is known.
 #[derive(Default)]
 struct Review {
+    /// The best setting that holds on fresh seeds.
+    confirmed: Option<Setting>,
+    /// The best one that passed its repeats, but does not.
+    refuted: Option<Setting>,
     limits: Option<Limits>,
     with_two_acks: Option<Setting>,
     client_bugs: Vec<ClientBug>,
@@ -111,45 +121,73 @@ struct Review {
 ///
 /// # Errors
 /// The scenario has no such publisher, or the first run failed.
-pub fn run(lab: &mut Lab<'_>, margin: Option<Margin>) -> Result<Tuning, StudyError> {
-    let mut search = prepare(lab, margin)?;
-    lab.runner.begin(forecast(&search));
+pub fn run(evaluator: &mut Evaluator<'_>, margin: Option<Margin>) -> Result<Tuning, StudyError> {
+    let mut search = prepare(evaluator, margin)?;
+    evaluator.begin(forecast(&search));
     let mut review = Review::default();
     let outcome = search
-        .run(lab)
-        .and_then(|()| review.measure(lab, &mut search));
+        .run(evaluator)
+        .and_then(|()| review.measure(evaluator, &mut search));
     Ok(Tuning::conclude(
-        lab.finish(outcome)?,
+        evaluator.finish(outcome)?,
         search,
         review,
-        lab.slo.clone(),
+        evaluator.slo.clone(),
     ))
 }
 
 impl Review {
-    fn measure(&mut self, lab: &mut Lab<'_>, search: &mut Search) -> Result<(), StudyError> {
-        if search
-            .best()
-            .is_some_and(|best| best.setting.outstanding_acks == 1)
-        {
-            self.with_two_acks = search.best_with_two_acks(lab)?;
+    fn measure(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+        search: &mut Search,
+    ) -> Result<(), StudyError> {
+        self.confirm_best(evaluator, search)?;
+        self.client_bugs = search.client_bugs(evaluator)?;
+        if let Some(best) = self.confirmed {
+            for setting in BTreeSet::from([best, search.baselines[0]]) {
+                search.measure_loss(evaluator, setting)?;
+            }
         }
-        self.client_bugs = search.client_bugs(lab)?;
-        let Some(best) = search.best().cloned() else {
-            return Ok(());
-        };
-        for setting in BTreeSet::from([best.setting, search.baselines[0]]) {
-            search.measure_loss(lab, setting)?;
-        }
-        if search.is_open_loop() {
-            self.limits = Some(search.limits(lab, &best)?);
+        Ok(())
+    }
+
+    /// Takes the settings from the best on, until one holds on fresh seeds.
+    fn confirm_best(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+        search: &mut Search,
+    ) -> Result<(), StudyError> {
+        for _ in 0..MAX_REFUTATIONS {
+            // This repeats further settings, one of which may turn out to be the best.
+            let with_two_acks = match search.best() {
+                Some(best) if best.setting.outstanding_acks == 1 => {
+                    search.best_with_two_acks(evaluator)?
+                }
+                _ => None,
+            };
+            let Some(best) = search.best() else {
+                break;
+            };
+            match search.verdict(evaluator, best)? {
+                Verdict::Confirmed(limits) => {
+                    self.confirmed = Some(best.setting);
+                    self.limits = limits;
+                    self.with_two_acks = with_two_acks;
+                    break;
+                }
+                Verdict::Refuted(refutation) => {
+                    self.refuted.get_or_insert(refutation.setting);
+                    search.reconsider(evaluator, &refutation)?;
+                }
+            }
         }
         Ok(())
     }
 }
 
-fn prepare(lab: &mut Lab<'_>, margin: Option<Margin>) -> Result<Search, StudyError> {
-    let scenario = lab.scenario;
+fn prepare(evaluator: &mut Evaluator<'_>, margin: Option<Margin>) -> Result<Search, StudyError> {
+    let scenario = evaluator.scenario;
     let config = &scenario.config;
     if margin.is_some() && !workload::is_open_loop(config) {
         return Err(StudyError::Usage(
@@ -164,20 +202,24 @@ fn prepare(lab: &mut Lab<'_>, margin: Option<Margin>) -> Result<Search, StudyErr
         ))
     })?;
     let disrupted = workload::has_disruptions(config);
-    let default_repeats = if disrupted || lab.is_live() { 5 } else { 3 };
-    lab.describe_hardware(scenario, scenario);
+    let default_repeats = if disrupted || evaluator.is_live() {
+        5
+    } else {
+        3
+    };
+    evaluator.describe_hardware(scenario, scenario);
     let margin = margin.unwrap_or_default();
-    let can_delay = lab.runner.servers() != Some(LiveServers::Given);
+    let can_delay = evaluator.runner.servers() != Some(LiveServers::Given);
     let wanted = match can_delay {
         true => margin,
         false => margin.with_factor(Stress::RoundTrip, 1.0),
     };
     if !can_delay && workload::is_open_loop(config) {
         let note = "A longer round trip was not tested, because tidegate cannot add latency to existing servers.";
-        lab.header.notes.push(note.to_owned());
+        evaluator.header.notes.push(note.to_owned());
     }
-    let pace = Pace::of_saturation(lab, scenario)?;
-    let scenario = shortened(scenario, pace.or_offered(scenario), lab.is_live());
+    let pace = Pace::of_saturation(evaluator, scenario)?;
+    let scenario = shortened(scenario, pace.or_offered(scenario), evaluator.is_live());
     let config = &scenario.config;
     Ok(Search {
         saturated: pace.saturated(&scenario),
@@ -188,9 +230,9 @@ fn prepare(lab: &mut Lab<'_>, margin: Option<Margin>) -> Result<Search, StudyErr
         wanted,
         required: wanted,
         needs_headroom: margin.factor(Stress::Load) >= 1.0 + HEADROOM,
-        round_trip: RoundTrip::new(&scenario, 0.0, lab.is_live()),
+        round_trip: RoundTrip::new(&scenario, 0.0, evaluator.is_live()),
         can_delay,
-        is_predictable: !lab.is_live()
+        is_predictable: !evaluator.is_live()
             && workload::is_uniform(config)
             && config.publishers[0].client.is_fast_ingest(),
         baselines: [
@@ -202,8 +244,8 @@ fn prepare(lab: &mut Lab<'_>, margin: Option<Margin>) -> Result<Search, StudyErr
         } else {
             current
         },
-        flows: setting::coarse_flows(&scenario.config, lab.is_live()),
-        repeats: lab.repeats.unwrap_or(default_repeats),
+        flows: setting::coarse_flows(&scenario.config, evaluator.is_live()),
+        repeats: evaluator.repeats.unwrap_or(default_repeats),
         candidates: BTreeMap::new(),
         scenario,
     })
@@ -296,7 +338,12 @@ impl Tuning {
         ));
         header.notes.extend(workload::describe_length(config));
         let ranking = search.ranking();
-        let best = search.best().filter(|_| !header.partial);
+        let confirmed = review.confirmed.filter(|_| !header.partial);
+        let best = confirmed.map(|setting| &search.candidates[&setting]);
+        let refuted = review.refuted.map(|setting| &search.candidates[&setting]);
+        let limits = review.limits.filter(|_| best.is_some());
+        let has_margin =
+            search.required == search.wanted && limits.is_some_and(|it| !it.refutes_margin);
         let [current, default] = search.baselines.map(|setting| {
             let candidate = search.candidates.get(&setting)?.clone();
             // The figures of a run that stalled or failed cover only the part that worked.
@@ -315,19 +362,16 @@ impl Tuning {
             recommended: best.cloned(),
             reason: best.map(|best| reason::explain(&search, best)),
             margin: search.is_open_loop().then_some(search.wanted),
-            margin_met: search
-                .is_open_loop()
-                .then_some(best.is_some() && search.required == search.wanted),
-            limits: review.limits,
+            margin_met: search.is_open_loop().then_some(has_margin),
+            limits,
             with_two_acks: review
                 .with_two_acks
                 .map(|setting| search.candidates[&setting].clone()),
             client_bugs: review.client_bugs,
             outage_sets_p99: search.outage_sets_p99,
-            closest: ranking
-                .order
-                .first()
-                .copied()
+            is_refuted: refuted.is_some(),
+            closest: refuted
+                .or_else(|| ranking.order.first().copied())
                 .filter(|_| best.is_none() && !header.partial)
                 .cloned(),
             current,

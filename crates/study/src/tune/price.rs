@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use tidegate_core::machine::Time;
-use tidegate_core::units::Span;
-use tidegate_scenario::{ClientKind, Fault, FaultAction, Gate, ProfileName, Spec};
+use tidegate_scenario::{ClientKind, Gate, ProfileName, Spec};
 
 use super::ranking::Candidate;
 use super::search::Search;
 use super::setting::Setting;
+use crate::outage::Outage;
 use crate::sample::Status;
-use crate::{Lab, StudyError, Trial, workload};
+use crate::{Evaluator, StudyError, Trial, workload};
 
 /// The leader is killed once the granted flow has settled.
 const SETTLING_ROUND_TRIPS: f64 = 20.0;
@@ -41,7 +41,7 @@ impl Search {
     /// Fills in the loss per leader change: from the scenario's own faults, or by killing a simulated leader.
     pub(super) fn measure_loss(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         setting: Setting,
     ) -> Result<(), StudyError> {
         let Some(candidate) = self.candidates.get(&setting) else {
@@ -49,11 +49,13 @@ impl Search {
         };
         let mut samples = candidate.samples.clone();
         let has_changes = samples.iter().any(|sample| sample.leader_changes > 0);
-        if !has_changes && !lab.is_live() && self.scenario.config.stream.replicas >= 3 {
+        let can_kill =
+            !evaluator.is_live() && Outage::Leader.check(evaluator, &self.undisrupted).is_ok();
+        if !has_changes && can_kill {
             let scenario = setting.apply(&self.with_leader_killed(candidate));
             samples.clear();
             let trial = |repeat| Trial::new(scenario.clone(), repeat);
-            lab.run(LOSS_REPEATS, trial, |_, mut sample| {
+            evaluator.run(LOSS_REPEATS, trial, |_, mut sample| {
                 // The run may end before the election does.
                 sample.leader_changes = sample.leader_changes.max(1);
                 samples.push(sample);
@@ -77,17 +79,15 @@ impl Search {
         let round_trip = self.fastest_ack_ns() / 1e9;
         let filled = workload::seconds(3.0 * filling).clamp(MIN_SETTLING, ELECTION);
         let kill = workload::seconds(SETTLING_ROUND_TRIPS * round_trip).max(filled);
-        let mut scenario =
-            workload::ending_at(&workload::undisrupted(&self.scenario), kill + filled);
-        scenario.config.faults.push(Fault {
-            from: Some(Span(kill)),
-            ..Fault::new(FaultAction::Kill)
-        });
-        scenario
+        let scenario = workload::ending_at(&workload::undisrupted(&self.scenario), kill + filled);
+        Outage::Leader.at(kill, scenario)
     }
 
     /// Repeats one setting per cause with the reference client.
-    pub(super) fn client_bugs(&self, lab: &mut Lab<'_>) -> Result<Vec<ClientBug>, StudyError> {
+    pub(super) fn client_bugs(
+        &self,
+        evaluator: &mut Evaluator<'_>,
+    ) -> Result<Vec<ClientBug>, StudyError> {
         let mut by_cause: BTreeMap<&String, Vec<&Candidate>> = BTreeMap::new();
         for one in self.candidates.values() {
             if let Some(cause) = &one.summary.cause {
@@ -107,7 +107,7 @@ impl Search {
                 (group.client, group.profile) = (ClientKind::Core, ProfileName::Adr);
                 (group.gate, group.knobs) = (Gate::AfterPublish, None);
             }
-            if lab.run_one(&scenario, failed.unwrap_or(0))?.status < Status::Stall {
+            if evaluator.run_one(&scenario, failed.unwrap_or(0))?.status < Status::Stall {
                 bugs.push(ClientBug {
                     cause: cause.clone(),
                     problem: summary.problem.clone().unwrap_or_default(),

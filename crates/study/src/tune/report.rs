@@ -46,6 +46,12 @@ impl Study for Tuning {
                 self.candidates.iter().flat_map(|one| &one.samples),
             );
             let hopeless = hopeless.or_else(|| super::reason::window_ceiling(&self.search));
+            let refuted = "It passed the search but failed on a fresh seed, and no other setting was confirmed.";
+            let hopeless = if self.is_refuted {
+                Some(refuted.to_owned())
+            } else {
+                hopeless
+            };
             document.details.push(hopeless.unwrap_or_else(|| {
                 let highest = self.candidates.iter().map(Candidate::peak).fold(0.0, f64::max);
                 format!(

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_scenario::Spec;
 
-use super::limits::GUARD;
+use super::limits::{GUARD, Refutation};
 use super::margin::{Margin, RoundTrip, Stress};
 use super::ranking::{Candidate, HEADROOM, Ranking};
 use super::setting::{OUTSTANDING_ACKS, Setting};
 use crate::sample::{Status, Summary};
-use crate::{Lab, Sample, StudyError, Trial, workload};
+use crate::{Evaluator, Sample, StudyError, Trial, bisect, workload};
 
 /// Flows within this factor of each other are not bisected further.
 const SIM_RESOLUTION: f64 = 1.02;
@@ -87,17 +87,17 @@ impl Search {
             .best(self.baselines[0], self.is_disrupted())
     }
 
-    pub(super) fn run(&mut self, lab: &mut Lab<'_>) -> Result<(), StudyError> {
+    pub(super) fn run(&mut self, evaluator: &mut Evaluator<'_>) -> Result<(), StudyError> {
         let grid = self
             .flows
             .iter()
             .flat_map(|flow| OUTSTANDING_ACKS.map(|acks| self.template.with_window(*flow, acks)));
-        self.survey(lab, &grid.chain(self.baselines).collect())?;
-        self.refine(lab)?;
-        self.confirm_finalists(lab)?;
+        self.survey(evaluator, &grid.chain(self.baselines).collect())?;
+        self.refine(evaluator)?;
+        self.confirm_finalists(evaluator)?;
         if self.best().is_none() && self.drop_margin() {
-            self.refine(lab)?;
-            self.confirm_finalists(lab)?;
+            self.refine(evaluator)?;
+            self.confirm_finalists(evaluator)?;
         }
         if let Some(best) = self
             .best()
@@ -106,19 +106,19 @@ impl Search {
             let variants = best
                 .setting
                 .timer_variants(self.baselines[0], &self.scenario.config);
-            self.confirm(lab, &variants.into_iter().collect())?;
+            self.confirm(evaluator, &variants.into_iter().collect())?;
         }
         if let Some(best) = self.best() {
             // Completes the heat map's column, and shows what the other ack counts cost.
             let column =
                 OUTSTANDING_ACKS.map(|acks| self.template.with_window(best.setting.flow, acks));
-            self.measure(lab, &column.into(), 1)?;
-            while self.test_headroom(lab, &self.leaders())? {}
+            self.measure(evaluator, &column.into(), 1)?;
+            while self.test_headroom(evaluator, &self.leaders())? {}
         }
         let best = self.best().map(|best| best.setting);
-        self.measure_peaks(lab)?;
+        self.measure_peaks(evaluator)?;
         match best.is_some_and(|best| self.candidates[&best].summary.status != Status::Ok) {
-            true => self.confirm_finalists(lab),
+            true => self.confirm_finalists(evaluator),
             false => Ok(()),
         }
     }
@@ -126,43 +126,81 @@ impl Search {
     /// Measures the first settings, and derives the objective from them.
     pub(super) fn survey(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         settings: &BTreeSet<Setting>,
     ) -> Result<(), StudyError> {
-        self.measure(lab, settings, 1)?;
-        self.measure_peaks(lab)?;
-        self.round_trip = RoundTrip::new(&self.scenario, self.fastest_ack_ns(), lab.is_live());
+        self.measure(evaluator, settings, 1)?;
+        self.measure_peaks(evaluator)?;
+        self.round_trip =
+            RoundTrip::new(&self.scenario, self.fastest_ack_ns(), evaluator.is_live());
         let working = self
             .candidates
             .values()
             .filter(|one| one.summary.status <= Status::MissesSlo);
         let lowest = working.min_by(|a, b| a.p99().total_cmp(&b.p99()));
         if let Some(lowest) = lowest.filter(|_| self.is_disrupted()) {
-            let without_faults = lab
+            let without_faults = evaluator
                 .run_one(&lowest.setting.apply(&self.undisrupted), 0)?
                 .p99_ns;
             self.outage_sets_p99 =
                 without_faults.is_some_and(|p99| lowest.p99() > OUTAGE_FACTOR * p99);
-            self.measure_without_faults(lab)?;
+            self.measure_without_faults(evaluator)?;
         }
         match self.is_open_loop() {
-            true => self.narrow_margin(lab),
+            true => self.narrow_margin(evaluator),
             false => Ok(()),
         }
     }
 
-    fn refine(&mut self, lab: &mut Lab<'_>) -> Result<(), StudyError> {
+    fn refine(&mut self, evaluator: &mut Evaluator<'_>) -> Result<(), StudyError> {
         loop {
-            while self.test_headroom(lab, &self.leaders())? {}
-            let next = match lab.is_live() {
+            while self.test_headroom(evaluator, &self.leaders())? {}
+            let next = match evaluator.is_live() {
                 true => self.refinements(self.leaders(), LIVE_RESOLUTION),
                 false => self.refinements(&self.leaders() | &self.near_misses(), SIM_RESOLUTION),
             };
             if next.is_empty() {
                 return Ok(());
             }
-            self.measure(lab, &next, 1)?;
+            self.measure(evaluator, &next, 1)?;
         }
+    }
+
+    /// Rules out every setting that fails the run which refuted the best one, and repeats the next finalists.
+    pub(super) fn reconsider(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+        refutation: &Refutation,
+    ) -> Result<(), StudyError> {
+        let seed = self
+            .scenario
+            .config
+            .seed
+            .wrapping_add(refutation.repeat as u64);
+        let rule_out = |candidate: &mut Candidate, sample: Sample| {
+            if sample.status != Status::Ok {
+                let problem = sample.problem.map(|why| format!("{why} with seed {seed}"));
+                candidate.rule_out(sample.status, problem, sample.cause);
+            }
+        };
+        if let Some(refuted) = self.candidates.get_mut(&refutation.setting) {
+            rule_out(refuted, refutation.sample.clone());
+        }
+        // A live run does not repeat with its seed, so it says nothing about other settings.
+        if !evaluator.is_live() {
+            let runs: Vec<(Setting, usize)> = self
+                .candidates
+                .values()
+                .filter(|one| one.summary.status == Status::Ok)
+                .map(|one| (one.setting, refutation.repeat))
+                .collect();
+            self.execute(evaluator, &refutation.scenario, &runs, rule_out)?;
+        }
+        self.confirm_finalists(evaluator)?;
+        if self.best().is_none() && self.drop_margin() {
+            self.confirm_finalists(evaluator)?;
+        }
+        Ok(())
     }
 
     /// For when the few settings with a margin do not hold up. Returns whether that admits any other.
@@ -183,7 +221,7 @@ impl Search {
     /// Confirms the best setting with two outstanding acks, for the clients that one would stall.
     pub(super) fn best_with_two_acks(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
     ) -> Result<Option<Setting>, StudyError> {
         loop {
             let ranking =
@@ -198,7 +236,7 @@ impl Search {
             if is_tested && leader.samples.len() == self.repeats {
                 return Ok(Some(setting));
             }
-            self.confirm(lab, &[setting].into())?;
+            self.confirm(evaluator, &[setting].into())?;
         }
     }
 
@@ -253,21 +291,21 @@ impl Search {
                 .skip(1)
                 .find(measured)
                 .map(|high| (flow, high));
-            let gaps = below
-                .into_iter()
-                .chain(above)
-                .map(|(low, high)| (f64::from(low), f64::from(high)));
-            let midpoints = gaps
-                .filter(|(low, high)| high / low > resolution)
-                .map(|(low, high)| (low * high).sqrt().round() as u16);
+            let gaps = below.into_iter().chain(above);
+            let midpoints =
+                gaps.filter_map(|(low, high)| bisect::flow_between(low, high, resolution));
             next.extend(midpoints.filter(|flow| !measured(flow)).map(at));
         }
         next
     }
 
     /// Repeats the most promising settings, until one holds up or none is left.
-    fn confirm_finalists(&mut self, lab: &mut Lab<'_>) -> Result<(), StudyError> {
-        let min_rounds = if lab.is_live() { 1 } else { SIM_FINAL_ROUNDS };
+    fn confirm_finalists(&mut self, evaluator: &mut Evaluator<'_>) -> Result<(), StudyError> {
+        let min_rounds = if evaluator.is_live() {
+            1
+        } else {
+            SIM_FINAL_ROUNDS
+        };
         for round in 1.. {
             let ranking = self.ranking();
             let promising: Vec<Setting> = ranking
@@ -285,7 +323,7 @@ impl Search {
                 .chain(fastest)
                 .chain(self.baselines)
                 .collect();
-            self.confirm(lab, &finalists)?;
+            self.confirm(evaluator, &finalists)?;
             // A baseline that holds up is not enough: the next candidates may still beat it.
             let ranking = self.ranking();
             let holds = |setting: &Setting| ranking.holds(&self.candidates[setting]);
@@ -298,17 +336,17 @@ impl Search {
 
     pub(super) fn confirm(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         settings: &BTreeSet<Setting>,
     ) -> Result<(), StudyError> {
-        self.measure(lab, settings, self.repeats)?;
-        self.test_headroom(lab, settings).map(drop)
+        self.measure(evaluator, settings, self.repeats)?;
+        self.test_headroom(evaluator, settings).map(drop)
     }
 
     /// Brings each setting to `repeats` runs, interleaved.
     fn measure(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         settings: &BTreeSet<Setting>,
         repeats: usize,
     ) -> Result<(), StudyError> {
@@ -322,20 +360,25 @@ impl Search {
         let runs: Vec<(Setting, usize)> = runs
             .filter(|(setting, repeat)| *repeat >= done(*setting))
             .collect();
-        self.execute(lab, &self.scenario.clone(), &runs, |candidate, sample| {
-            candidate.samples.push(sample);
-            // A stall that only the closed-loop run revealed still counts.
-            let earlier =
-                std::mem::replace(&mut candidate.summary, Summary::of(&candidate.samples));
-            if earlier.runs > 0 && earlier.status > candidate.summary.status {
-                candidate.rule_out(earlier.status, earlier.problem, earlier.cause);
-            }
-        })?;
-        self.measure_without_faults(lab)
+        self.execute(
+            evaluator,
+            &self.scenario.clone(),
+            &runs,
+            |candidate, sample| {
+                candidate.samples.push(sample);
+                // A stall that only the closed-loop run revealed still counts.
+                let earlier =
+                    std::mem::replace(&mut candidate.summary, Summary::of(&candidate.samples));
+                if earlier.runs > 0 && earlier.status > candidate.summary.status {
+                    candidate.rule_out(earlier.status, earlier.problem, earlier.cause);
+                }
+            },
+        )?;
+        self.measure_without_faults(evaluator)
     }
 
     /// Timers make no difference without faults, so each window runs once.
-    fn measure_without_faults(&mut self, lab: &mut Lab<'_>) -> Result<(), StudyError> {
+    fn measure_without_faults(&mut self, evaluator: &mut Evaluator<'_>) -> Result<(), StudyError> {
         let known = self
             .candidates
             .values()
@@ -358,7 +401,7 @@ impl Search {
             }
         }
         self.execute(
-            lab,
+            evaluator,
             &self.undisrupted.clone(),
             &runs,
             |candidate, sample| {
@@ -371,12 +414,12 @@ impl Search {
     /// whether there were any.
     fn test_headroom(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         settings: &BTreeSet<Setting>,
     ) -> Result<bool, StudyError> {
         let is_due =
             |one: &Candidate| settings.contains(&one.setting) && one.summary.status == Status::Ok;
-        self.measure_peaks(lab)?;
+        self.measure_peaks(evaluator)?;
         let untested = self.open_loop_runs(|one| is_due(one) && one.has_margin.is_none());
         for stress in self.required.stresses() {
             let factor = GUARD * self.required.factor(stress);
@@ -391,7 +434,7 @@ impl Search {
                 is_open && !self.is_lightly_loaded(one, stress, factor)
             });
             let scenario = self.stressed(stress, factor, 1.0);
-            self.execute(lab, &scenario, &runs, |candidate, sample| {
+            self.execute(evaluator, &scenario, &runs, |candidate, sample| {
                 candidate.fails_under = (sample.status > Status::MissesSlo).then_some(stress);
             })?;
         }
@@ -408,7 +451,7 @@ impl Search {
         }
         let runs = self.open_loop_runs(|one| is_due(one) && one.has_headroom.is_none());
         let heavier = workload::scaled(&self.scenario, 1.0 + HEADROOM);
-        self.execute(lab, &heavier, &runs, |candidate, sample| {
+        self.execute(evaluator, &heavier, &runs, |candidate, sample| {
             candidate.has_headroom = Some(sample.status <= Status::MissesSlo);
             candidate.peak_per_second = Some(candidate.peak().max(sample.throughput_per_second));
         })?;
@@ -416,20 +459,29 @@ impl Search {
     }
 
     /// Every setting that carries an open loop has the same throughput, so the Pareto front needs their peaks.
-    pub(super) fn measure_peaks(&mut self, lab: &mut Lab<'_>) -> Result<(), StudyError> {
+    pub(super) fn measure_peaks(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+    ) -> Result<(), StudyError> {
         let runs = self.open_loop_runs(|one| {
             let is_compared =
                 one.summary.status <= Status::MissesSlo || one.setting == self.baselines[0];
             is_compared && one.saturation.is_none()
         });
-        self.execute(lab, &self.saturated.clone(), &runs, |candidate, sample| {
-            candidate.saturation = Some(sample.throughput_per_second);
-            candidate.peak_per_second = Some(candidate.peak().max(sample.throughput_per_second));
-            // A client that stalls with a full window will stall in the first burst.
-            if sample.status >= Status::Stall {
-                candidate.rule_out(sample.status, sample.problem, sample.cause);
-            }
-        })
+        self.execute(
+            evaluator,
+            &self.saturated.clone(),
+            &runs,
+            |candidate, sample| {
+                candidate.saturation = Some(sample.throughput_per_second);
+                candidate.peak_per_second =
+                    Some(candidate.peak().max(sample.throughput_per_second));
+                // A client that stalls with a full window will stall in the first burst.
+                if sample.status >= Status::Stall {
+                    candidate.rule_out(sample.status, sample.problem, sample.cause);
+                }
+            },
+        )
     }
 
     fn open_loop_runs(&self, select: impl Fn(&Candidate) -> bool) -> Vec<(Setting, usize)> {
@@ -442,13 +494,13 @@ impl Search {
 
     fn execute(
         &mut self,
-        lab: &mut Lab<'_>,
+        evaluator: &mut Evaluator<'_>,
         scenario: &Spec,
         runs: &[(Setting, usize)],
         record: impl Fn(&mut Candidate, Sample),
     ) -> Result<(), StudyError> {
         let trial = |index: usize| Trial::new(runs[index].0.apply(scenario), runs[index].1);
-        lab.run(runs.len(), trial, |index, mut sample| {
+        evaluator.run(runs.len(), trial, |index, mut sample| {
             sample.nodes = Vec::new();
             let setting = runs[index].0;
             record(

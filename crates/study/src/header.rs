@@ -1,0 +1,110 @@
+//! What every study reports about itself.
+
+use std::path::PathBuf;
+
+use serde::Serialize;
+use tidegate_report::World;
+use tidegate_scenario::{Calibration, Slo, Spec};
+
+use crate::journal::Journal;
+use crate::workload;
+
+/// Version of the JSON documents of studies.
+const FORMAT: u32 = 1;
+
+/// The fields that the documents of all studies share.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Header {
+    format: u32,
+    tool_version: &'static str,
+    pub(crate) world: World,
+    pub(crate) file: String,
+    pub(crate) workload: String,
+    /// The machines, as far as they are known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hardware: Option<String>,
+    pub(crate) seed: u64,
+    pub(crate) config_hash: String,
+    /// The name and origin of the simulator's calibration.
+    pub(crate) calibration: Option<String>,
+    /// Whether the calibration is the user's own.
+    #[serde(skip)]
+    pub(crate) is_calibrated: bool,
+    pub(crate) slo: Option<String>,
+    pub(crate) replay: String,
+    pub(crate) runs: usize,
+    pub(crate) partial: bool,
+    pub(crate) notes: Vec<String>,
+    /// `None` for NATS load, whose reports add figures and caveats of their own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) protocol: Option<String>,
+    /// The journal of a complete study, which is needed until the results are saved.
+    #[serde(skip)]
+    pub(crate) journal: Option<PathBuf>,
+}
+
+impl Header {
+    /// A header for a study of `scenario`, before the first run.
+    pub(crate) fn new(world: World, scenario: &Spec, slo: Option<&Slo>, replay: String) -> Self {
+        let resolved = tidegate_report::stored_config(world, &scenario.config);
+        let calibration = scenario.calibration();
+        Self {
+            format: FORMAT,
+            tool_version: env!("CARGO_PKG_VERSION"),
+            world,
+            file: scenario.file.clone(),
+            workload: workload::describe(world, [scenario]),
+            hardware: None,
+            seed: scenario.config.seed,
+            config_hash: format!("{:016x}", resolved.hash()),
+            slo: slo.map(Slo::to_string),
+            replay,
+            runs: 0,
+            partial: false,
+            protocol: None,
+            notes: Vec::new(),
+            calibration: calibration.map(Calibration::describe),
+            is_calibrated: calibration.is_some_and(|calibration| !calibration.is_reference()),
+            journal: None,
+        }
+    }
+
+    /// Keeps the journal of a partial study for the next attempt, and says so.
+    pub(crate) fn close_journal<T>(&mut self, journal: Journal<T>) {
+        if self.partial {
+            let note = "Run the same command again to resume.";
+            self.notes.push(note.to_owned());
+        } else {
+            self.journal = Some(journal.into_path());
+        }
+    }
+
+    pub(crate) fn hardware_line(&self) -> Option<String> {
+        self.hardware
+            .as_ref()
+            .map(|hardware| format!("Hardware: {hardware}"))
+    }
+
+    /// A header for simulations of `protocol`, before the first run.
+    pub(crate) fn simulated(protocol: &str, file: &str, config_hash: &str, replay: &str) -> Self {
+        Self {
+            format: FORMAT,
+            tool_version: env!("CARGO_PKG_VERSION"),
+            world: World::Sim,
+            file: file.to_owned(),
+            workload: String::new(),
+            hardware: None,
+            seed: 0,
+            config_hash: config_hash.to_owned(),
+            slo: None,
+            replay: replay.to_owned(),
+            runs: 0,
+            partial: false,
+            notes: Vec::new(),
+            calibration: None,
+            is_calibrated: false,
+            protocol: Some(protocol.to_owned()),
+            journal: None,
+        }
+    }
+}
