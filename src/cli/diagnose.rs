@@ -25,10 +25,10 @@ Examples:
 To capture, run nats-server with -V, or save the output of:
   nats sub 'orders.>' '_INBOX.>' --timestamp
 
-Files may be compressed with gzip, and have the prefixes of docker logs or kubectl logs. Reports and
-scenarios contain no payloads, headers, subjects or host names. Nothing is sent anywhere.
+Logs may be text, syslog, JSON lines or CSV, oldest or newest first, and compressed with gzip. Reports
+and scenarios contain no payloads, headers, subjects or host names. Nothing is sent anywhere.
 
-Exit codes: 0 no findings, 1 findings, 2 invalid usage or input, 3 environment failure;
+Exit codes: 0 healthy or inconclusive, 1 findings, 2 invalid usage or input, 3 environment failure;
 129, 130 or 143 interrupted by a signal.";
 
 #[derive(Args, Debug)]
@@ -131,7 +131,11 @@ impl DiagnoseArguments {
     }
 
     fn save_reproductions(&self, diagnosis: &mut Diagnosis) -> Result<(), Failure> {
-        if diagnosis.findings.is_empty() {
+        if diagnosis
+            .findings
+            .iter()
+            .all(|finding| finding.sketch.is_none())
+        {
             return Ok(());
         }
         let interrupt = Interrupt::catch()?;

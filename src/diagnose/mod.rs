@@ -31,7 +31,10 @@ pub(crate) fn reproduce(
     budget: Duration,
     stop: &Arc<AtomicBool>,
 ) -> Vec<Reproduced> {
-    let space = Reproductions::new(finding);
+    let Some(sketch) = &finding.sketch else {
+        return Vec::new();
+    };
+    let space = Reproductions::new(finding, sketch);
     let Some(last) = space.candidates().checked_sub(1) else {
         return Vec::new();
     };

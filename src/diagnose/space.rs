@@ -1,7 +1,7 @@
 //! The candidates of a finding as a search space, in which a problem is a run that matches the capture.
 
 use serde_json::{Value, json};
-use tidegate_diagnose::{Candidate, Explanation, Finding, Kind, Replay};
+use tidegate_diagnose::{Candidate, Explanation, Finding, Kind, Replay, Sketch};
 use tidegate_hunt::{Problem, Reproduction, Size, Space, Trial};
 
 use crate::hunt::to_toml;
@@ -10,14 +10,16 @@ use tidegate_scenario::Spec;
 
 pub(super) struct Reproductions<'a> {
     finding: &'a Finding,
+    sketch: &'a Sketch,
     candidates: Vec<Candidate>,
 }
 
 impl<'a> Reproductions<'a> {
-    pub(super) fn new(finding: &'a Finding) -> Self {
+    pub(super) fn new(finding: &'a Finding, sketch: &'a Sketch) -> Self {
         Self {
             finding,
-            candidates: finding.sketch.candidates(),
+            sketch,
+            candidates: sketch.candidates(),
         }
     }
 
@@ -35,7 +37,7 @@ impl<'a> Reproductions<'a> {
             RunOptions::default().observer(&mut replay),
         )
         .ok()?;
-        self.finding.sketch.matches(&replay).then_some(result)
+        self.sketch.matches(&replay).then_some(result)
     }
 }
 
@@ -62,11 +64,14 @@ impl Space for Reproductions<'_> {
 
     fn check(&self, candidate: &Candidate) -> Trial {
         let mut trial = Trial::default();
-        let Some(result) = self.replay(&self.finding.sketch.document(candidate)) else {
+        let Some(result) = self.replay(&self.sketch.document(candidate)) else {
             return trial;
         };
         for explanation in &self.finding.explanations {
-            if explanation.profiles.contains(&candidate.profile()) && shows(&result, explanation) {
+            if explanation.can_be_reproduced()
+                && explanation.profiles.contains(&candidate.profile())
+                && shows(&result, explanation)
+            {
                 let id = format!("{}/{}", explanation.cause, candidate.trigger());
                 trial.report(Problem::new(
                     explanation.kind.word(),
@@ -84,13 +89,13 @@ impl Space for Reproductions<'_> {
 
     fn size(&self, candidate: &Candidate) -> Size {
         let faults = u64::from(candidate.trigger() != "none");
-        Size::new(faults, self.finding.sketch.messages(candidate))
+        Size::new(faults, self.sketch.messages(candidate))
     }
 
     fn reproduce(&self, candidate: &Candidate, problem: &Problem) -> Result<Reproduction, String> {
         let differs = || "the replay differs".to_owned();
         let cause = problem.id.split('/').next().unwrap_or_default();
-        let mut document = self.finding.sketch.document(candidate);
+        let mut document = self.sketch.document(candidate);
         let result = self.replay(&document).ok_or_else(differs)?;
         document["about"] = format!("Reproduces a capture: {}.", problem.cause).into();
         document["expect"] = json!({ "verdict": result.verdict });

@@ -47,7 +47,7 @@ async def read_frame(reader):
 async def request(port, subject, body=""):
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
-        writer.write(f'CONNECT {{"verbose":false}}\r\nSUB reply 1\r\nPUB {subject} reply {len(body)}\r\n{body}\r\n'.encode())
+        writer.write(f'CONNECT {{"verbose":false,"user":"admin","pass":"admin"}}\r\nSUB reply 1\r\nPUB {subject} reply {len(body)}\r\n{body}\r\n'.encode())
         while not (frame := (await asyncio.wait_for(read_frame(reader), 1))[0]).startswith(b"MSG"):
             pass
         return json.loads(frame.split(b"\r\n")[1])
@@ -60,6 +60,15 @@ class Recording:
         self.case, self.folder = case, folder
         self.ports = [free_port() for _ in range(case.get("replicas", 1))]
         self.servers, self.counts, self.tasks, self.leader = [], {}, [], 0
+        self.configs = []
+
+    def configure(self, index, extra):
+        (self.folder / f"n{index}.conf").write_text(self.configs[index] + extra)
+
+    async def launch(self, index):
+        return await asyncio.create_subprocess_exec(
+            os.environ["NATS_SERVER"], "-c", f"n{index}.conf", "-l", f"n{index}.log", *self.case.get("flags", ["-V"]),
+            cwd=self.folder)
 
     async def start(self):
         routes = [free_port() for _ in self.ports]
@@ -68,15 +77,15 @@ class Recording:
             if len(routes) > 1:
                 urls = ", ".join(f"nats://127.0.0.1:{route}" for route in routes)
                 config += f"cluster {{ name: c, listen: 127.0.0.1:{routes[index]}, no_advertise: true, routes: [{urls}] }}\n"
-            (self.folder / f"n{index}.conf").write_text(config + self.case.get("config", ""))
-            self.servers.append(await asyncio.create_subprocess_exec(
-                os.environ["NATS_SERVER"], "-c", f"n{index}.conf", "-l", f"n{index}.log", *self.case.get("flags", ["-V"]),
-                cwd=self.folder))
+            self.configs.append(config.replace("store_dir", self.case.get("jetstream", "") + "\nstore_dir"))
+            self.configure(index, self.case.get("config", ""))
+            self.servers.append(await self.launch(index))
         stream = {"name": "ORDERS", "subjects": ["orders.>"], "allow_batched": True, "num_replicas": len(routes)}
+        self.stream = stream | self.case.get("stream", {})
         for _ in range(100):
             await asyncio.sleep(0.3)
             try:
-                created = await request(self.ports[0], "$JS.API.STREAM.CREATE.ORDERS", json.dumps(stream | self.case.get("stream", {})))
+                created = await request(self.ports[0], "$JS.API.STREAM.CREATE.ORDERS", json.dumps(self.stream))
             except (OSError, TimeoutError):
                 continue
             if "error" not in created:
@@ -89,6 +98,19 @@ class Recording:
         match fault["action"]:
             case "step-down":
                 await request(self.ports[self.leader], "$JS.API.STREAM.LEADER.STEPDOWN.ORDERS")
+            case "api":
+                await request(self.ports[self.leader], f'$JS.API.{fault["subject"]}', json.dumps(fault["body"]) if "body" in fault else "")
+            case "update":
+                await request(self.ports[self.leader], "$JS.API.STREAM.UPDATE.ORDERS", json.dumps(self.stream | fault["stream"]))
+            case "reload":
+                self.configure(self.leader, fault["config"])
+                self.servers[self.leader].send_signal(signal.SIGHUP)
+            case "restart" | "crash" as action:
+                self.servers[self.leader].send_signal(signal.SIGTERM if action == "restart" else signal.SIGKILL)
+                await self.servers[self.leader].wait()
+                self.servers[self.leader] = await self.launch(self.leader)
+            case "lame-duck":
+                self.servers[self.leader].send_signal(signal.SIGUSR2)
             case "stop-leader":
                 self.servers[self.leader].terminate()
             case "kill-leader":
@@ -118,6 +140,9 @@ class Recording:
                             frame = b""
                         case "duplicate":
                             frame += frame
+                        case "enlarge":
+                            subject, reply = frame.split()[1:3]
+                            frame = b"PUB %s %s %d\r\n%s\r\n" % (subject, reply, fault["bytes"], b"x" * fault["bytes"])
                         case "hold":
                             await asyncio.sleep(fault["for"])
                         case "cut":
@@ -132,7 +157,10 @@ class Recording:
     async def proxy(self, reader, writer):
         # A client of the leader's server would lose its connection when that server is killed.
         port = self.ports[(self.leader + self.case.get("server", 0)) % len(self.ports)]
-        upstream, to_server = await asyncio.open_connection("127.0.0.1", port)
+        try:
+            upstream, to_server = await asyncio.open_connection("127.0.0.1", port)
+        except OSError:
+            return writer.close()
         pumps = [asyncio.create_task(self.pump(*ends)) for ends in ((reader, to_server), (upstream, writer))]
         await asyncio.wait(pumps, return_when=asyncio.FIRST_COMPLETED)
         writer.close()
@@ -171,30 +199,32 @@ class Recording:
         if output.startswith(b"{"):
             result = json.loads(output)
             return f'{result["verdict"]} {[found["cause"] for found in result["stalls"] + result["violations"]]}'
-        return (output or errors).decode().strip().splitlines()[-1]
+        return (output or errors or b"no output").decode().strip().splitlines()[-1]
 
     async def record(self, out):
         name, watcher = self.case["name"], None
         try:
             await self.start()
-            if "sub" in self.case:
+            # The output of `sub` is the capture. `watch` only adds a subscriber, which suppresses status 503.
+            if subjects := self.case.get("sub", self.case.get("watch")):
                 watcher = await asyncio.create_subprocess_exec(
-                    os.environ["NATS"], "--no-context", "-s", f"127.0.0.1:{self.ports[0]}", "sub", *self.case["sub"],
+                    os.environ["NATS"], "--no-context", "-s", f"127.0.0.1:{self.ports[0]}", "sub", *subjects,
                     stdin=DEVNULL, stdout=(self.folder / "sub.txt").open("w"), stderr=STDOUT)
                 await asyncio.sleep(1.5)
             proxy = await asyncio.start_server(self.proxy, "127.0.0.1", 0)
             url = f"nats://127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
             results = await asyncio.gather(*(self.publish(client, url) for client in self.case["client"].split("+")))
-            await asyncio.gather(*self.tasks, asyncio.sleep(0.3))
+            await asyncio.gather(*self.tasks)
+            await asyncio.sleep(0.3)
             proxy.close()
         finally:
             for process in filter(None, [watcher, *self.servers]):
                 if process.returncode is None:
                     process.kill()
                 await process.wait()
-        for log in [self.folder / "sub.txt"] if watcher else sorted(self.folder.glob("n?.log")):
+        for log in [self.folder / "sub.txt"] if "sub" in self.case else sorted(self.folder.glob("n?.log")):
             text = re.sub(re.escape(str(self.folder)).encode() + b"/?", b"", log.read_bytes())
-            suffix = log.name if watcher or len(self.ports) > 1 else "log"
+            suffix = log.name if "sub" in self.case or len(self.ports) > 1 else "log"
             (out / f"{name}.{suffix}.gz").write_bytes(gzip.compress(text, mtime=0))
         print(f"{name}: {'; '.join(results)}", flush=True)
 

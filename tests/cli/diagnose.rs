@@ -16,6 +16,8 @@ struct Case {
     name: String,
     files: Vec<String>,
     cause: Option<String>,
+    /// What the client made of the cause.
+    then: Option<String>,
     /// The capture fits another cause equally well.
     is_ambiguous: bool,
 }
@@ -35,6 +37,7 @@ fn cases(list: &str, folder: &str) -> Vec<Case> {
             name,
             files,
             cause,
+            then: case["then"].as_str().map(str::to_owned),
             is_ambiguous: case["ambiguous"] == true,
         }
     };
@@ -63,9 +66,14 @@ fn check(case: &Case) -> Result<(), String> {
             .ok_or(summary);
     };
     let named = if case.is_ambiguous { "unknown" } else { cause };
-    if finding["cause"] != named || finding["reproduced"] != true || done.code != Some(1) {
+    if finding["cause"] != named
+        || finding["consequence"] != json!(case.then)
+        || finding["reproduced"] != true
+        || done.code != Some(1)
+    {
         return Err(summary);
     }
+    let cause = case.then.as_ref().unwrap_or(cause);
     let replay = sandbox
         .run(&["sim", finding["file"].as_str().unwrap(), "--json"])
         .expect(0)
@@ -134,6 +142,56 @@ fn text_gives_cause_workaround_and_command() {
     ] {
         assert!(out.contains(part), "{part}\n{out}");
     }
+}
+
+/// The text of the report on a server that was broken on purpose.
+fn incident(name: &str) -> String {
+    let file = capture(&format!("incidents/{name}"));
+    Sandbox::new().run(&["diagnose", &file]).expect(1).out
+}
+
+#[test]
+fn full_stream_precedes_client_bug() {
+    let out = incident("max-messages");
+    assert!(
+        out.lines()
+            .nth(1)
+            .unwrap()
+            .contains("stream-full (certain)"),
+        "{out}"
+    );
+    let position = |part| out.find(part).expect(part);
+    assert!(position("maximum messages exceeded") < position("then  final-count-discarded"));
+    assert!(
+        !out.contains("store failed") && !out.contains("another client"),
+        "{out}"
+    );
+}
+
+#[test]
+fn denied_publish_blames_nothing_else() {
+    let out = incident("publish-denied");
+    assert!(
+        out.lines()
+            .nth(1)
+            .unwrap()
+            .contains("permission-denied (certain)"),
+        "{out}"
+    );
+    assert!(out.contains("Permissions Violation for Publish"), "{out}");
+    for wrong in ["no_ack", "known bug", "reproduced", "orders"] {
+        assert!(!out.contains(wrong), "{wrong}\n{out}");
+    }
+}
+
+#[test]
+fn frozen_server_is_a_pause() {
+    let out = incident("server-frozen");
+    assert!(
+        out.lines().nth(1).unwrap().contains("server-paused"),
+        "{out}"
+    );
+    assert!(!out.contains("(idle)"), "{out}");
 }
 
 #[test]

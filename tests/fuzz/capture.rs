@@ -80,7 +80,11 @@ fn read(bytes: &[u8]) {
         Capture::new("log", bytes).and_then(|capture| diagnose(vec![capture], Hints::default()));
     let Ok(diagnosis) = diagnosis else { return };
     let mut output = diagnosis.document().text(false) + &serde_json::json!(diagnosis).to_string();
-    for sketch in diagnosis.findings.iter().map(|finding| &finding.sketch) {
+    for sketch in diagnosis
+        .findings
+        .iter()
+        .filter_map(|finding| finding.sketch.as_ref())
+    {
         output.extend(
             sketch
                 .candidates()

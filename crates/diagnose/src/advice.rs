@@ -127,7 +127,7 @@ pub(crate) fn workaround(cause: &str) -> Option<&'static str> {
             "Treat a parse error from the publisher as \"no responders\", and retry in a new batch."
         }
         cause::START_ERROR_IGNORED | verdict::BATCH_REFUSED => {
-            "Check the stream's allow_batched setting, and the limits on open batches."
+            "Correct what the server's error names, and start a new batch."
         }
         cause::FLOW_ERROR_NEVER_SENT => "Do not use Nats-Expected-Last-Msg-Id in a fast batch.",
         cause::BATCH_ENDED_SILENTLY => {
@@ -148,7 +148,7 @@ pub(crate) fn workaround(cause: &str) -> Option<&'static str> {
         verdict::BATCH_UNKNOWN | cause::BATCH_FORGOTTEN => {
             "Resend from the last ack in a new batch, with Nats-Msg-Id. Only a replicated stream keeps batches across a restart."
         }
-        _ => return None,
+        _ => crate::incident::cause::describe(cause)?.remedy,
     })
 }
 

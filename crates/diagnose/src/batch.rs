@@ -224,6 +224,12 @@ impl Batch {
         })
     }
 
+    /// Whether the server has received a frame that calls for an ack or the PubAck, and has not sent it.
+    pub(crate) fn is_owed_reply(&self) -> bool {
+        self.pub_ack.is_none()
+            && (self.commit.is_some() || self.last_ack().is_none_or(|ack| self.sent() >= ack.due()))
+    }
+
     /// Whether the server or the client has finished with the batch.
     pub(crate) fn is_over(&self) -> bool {
         self.pub_ack.is_some() || self.departure.is_some() || self.failure().is_some()

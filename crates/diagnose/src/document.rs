@@ -1,11 +1,14 @@
 //! A diagnosis as a report.
 
 use tidegate_report::document::{Banner, Block, Document, Line, Table, Text, Tone};
-use tidegate_report::text::{count, error_code};
+use tidegate_report::text::count;
 use tidegate_report::{duration, shell_word};
 use tidegate_scenario::ProfileName;
 
-use crate::report::{BatchReport, Diagnosis, Explanation, Finding, UNKNOWN, Verdict, batches};
+use crate::report::{
+    BatchReport, Diagnosis, Explanation, Finding, Role, UNKNOWN, Verdict, batches,
+};
+use crate::timeline::error_code;
 use crate::verdict::Confidence;
 
 const MAX_ROWS: usize = 20;
@@ -35,20 +38,31 @@ impl Diagnosis {
                 .iter()
                 .map(|version| format!("nats-server {version}").into()),
         );
+        let leading = if self.verdict == Verdict::Inconclusive {
+            self.doubts.len()
+        } else {
+            0
+        };
+        let (reasons, notes) = self.notes.split_at(leading);
+        banner
+            .lines
+            .extend(reasons.iter().map(|reason| Line::new(reason.as_str())));
         document.push(banner);
         for finding in &self.findings {
             document.push(finding.banner());
-            document.push(Block::Diagram(finding.diagram.clone()));
-            document.push(finding.first.facts());
-            for (index, explanation) in finding.explanations.iter().enumerate() {
-                document.push(explanation.lines(finding, index));
+            if let Some(first) = &finding.first {
+                document.push(Block::Diagram(finding.diagram.clone()));
+                document.push(first.facts());
+            }
+            for explanation in &finding.explanations {
+                document.push(explanation.lines(finding));
             }
         }
         if total > self.findings.len() as u64 {
             document.push(self.table(total));
         }
         document.push(Vec::from_iter(
-            self.notes.iter().map(|note| Line::note(note.as_str())),
+            notes.iter().map(|note| Line::note(note.as_str())),
         ));
         document
     }
@@ -102,23 +116,42 @@ impl Finding {
             Confidence::Unknown => "cause unknown".to_owned(),
             confidence => format!("{} ({})", self.cause, confidence.word()),
         }));
-        banner.subject.push(Text::from(match self.occurrences {
-            1 => self.first.location.clone(),
-            number => format!("{}, the first at {}", batches(number), self.first.location),
-        }));
+        if let Some(first) = &self.first {
+            banner.subject.push(Text::from(match self.occurrences {
+                1 => first.location.clone(),
+                number => format!("{}, the first at {}", batches(number), first.location),
+            }));
+        }
         banner.lines.push(Line::new(self.evidence.as_str()));
+        banner.lines.extend(self.sources.iter().map(|source| {
+            let text = match source.words {
+                Some(words) => format!("{}: {words}", source.location),
+                None => source.location.clone(),
+            };
+            Line::labelled(Tone::Plain, "see", text)
+        }));
         banner
     }
 }
 
 impl Explanation {
-    fn lines(&self, finding: &Finding, index: usize) -> Vec<Line> {
-        let label = match (finding.cause, index) {
-            (UNKNOWN, _) => "candidate",
-            (_, 0) => "cause",
-            _ => "also possible",
+    fn lines(&self, finding: &Finding) -> Vec<Line> {
+        let label = match self.role {
+            Role::Consequence => "then",
+            Role::Cause | Role::Alternative if finding.cause == UNKNOWN => "candidate",
+            Role::Cause => "cause",
+            Role::Alternative => "also possible",
         };
-        let clients = match self.profiles == finding.first.profiles {
+        let confidence = if self.role == Role::Consequence {
+            format!(" ({})", self.confidence.word())
+        } else {
+            String::new()
+        };
+        let clients = match finding
+            .first
+            .as_ref()
+            .is_none_or(|first| self.profiles == first.profiles)
+        {
             true => String::new(),
             false => format!(" (with {})", names(&self.profiles)),
         };
@@ -126,9 +159,9 @@ impl Explanation {
         let mut lines = vec![Line::labelled(
             Tone::Notable,
             label,
-            format!("{}{clients}: {}", self.cause, self.meaning),
+            format!("{}{confidence}{clients}: {}", self.cause, self.meaning),
         )];
-        if index == 0 || finding.cause == UNKNOWN {
+        if self.role != Role::Alternative || finding.cause == UNKNOWN {
             for bug in &self.known_bugs {
                 let (label, whose) = match bug.other_client {
                     true => ("similar", "A bug of another client: "),
@@ -160,7 +193,9 @@ impl Explanation {
                 ),
             ));
         }
-        if self.reproductions.is_empty() {
+        let is_covered =
+            self.role == Role::Cause && finding.reproduced && finding.consequence.is_some();
+        if self.reproductions.is_empty() && self.can_be_reproduced() && !is_covered {
             lines.push(Line::muted("not reproduced"));
         }
         lines

@@ -6,8 +6,9 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `capture` | Lines to records that hold only numbers |
+//! | `capture` | Lines, as any collector exports them, to records without private data |
 //! | `tracker`, `batch` | Records to the history of each batch |
+//! | `incident` | What went wrong in connections, streams and servers, and which batch it hit |
 //! | `client`, `verdict` | A history to the clients and causes that fit it |
 //! | `ending`, `sketch` | A history to candidate scenarios, and whether a simulation matches it |
 //! | `report`, `advice`, `document` | The result, as data and as text |
@@ -18,6 +19,7 @@ mod capture;
 mod client;
 mod document;
 mod ending;
+mod incident;
 mod report;
 mod sketch;
 #[cfg(test)]
@@ -31,7 +33,7 @@ use tidegate_scenario::ProfileName;
 
 pub use capture::{Capture, CaptureError, Format};
 pub use ending::Replay;
-pub use report::{BatchReport, Diagnosis, Explanation, Finding, Reproduction};
+pub use report::{BatchReport, Diagnosis, Explanation, Finding, Reproduction, Role};
 pub use sketch::{Candidate, Sketch};
 pub use verdict::{Confidence, Kind};
 

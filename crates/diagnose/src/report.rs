@@ -11,8 +11,9 @@ use tidegate_scenario::ProfileName;
 use crate::advice::{self, KnownBug};
 use crate::batch::{Batch, Wait};
 use crate::capture::{Capture, Format, Notice, Vantage};
+use crate::incident::{self, Mark, Suspicion};
 use crate::sketch::{Sketch, rounded};
-use crate::verdict::{self, Circumstances, Confidence, Kind, State, Symptom};
+use crate::verdict::{self, Circumstances, Confidence, Judgement, Kind, State, Suspect, Symptom};
 
 /// The batches that are listed, of those with a finding and of the rest.
 const MAX_LISTED: usize = 1_000;
@@ -33,6 +34,9 @@ pub struct Diagnosis {
     pub batches: Vec<BatchReport>,
     /// One per cause and client, in the order of first occurrence.
     pub findings: Vec<Finding>,
+    /// Why the verdict is inconclusive. The notes repeat it.
+    #[serde(skip)]
+    pub(crate) doubts: Vec<String>,
     /// What the capture cannot show, and what to capture next.
     pub(crate) notes: Vec<String>,
 }
@@ -40,8 +44,9 @@ pub struct Diagnosis {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Verdict {
+    /// Every batch committed, or was still making progress when the capture ended.
     Healthy,
-    /// There is no finding, but the capture has no batch whose replies it shows.
+    /// There is no finding, but no batch either, or one whose fate the capture does not show.
     Inconclusive,
     Findings,
 }
@@ -51,15 +56,6 @@ pub(crate) struct CaptureReport {
     pub(crate) file: String,
     pub(crate) format: Option<Format>,
     pub(crate) lines: u64,
-}
-
-/// Where a batch first appears.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Origin {
-    /// The number of records before it.
-    pub(crate) order: u64,
-    pub(crate) capture: usize,
-    pub(crate) line: u64,
 }
 
 /// One batch of a capture.
@@ -112,13 +108,17 @@ pub(crate) struct LongWait {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Finding {
-    /// The first explanation's cause, or `unknown` if it fits no better than the others.
+    /// What went wrong first, or `unknown` if the first explanation fits no better than the others.
     pub cause: &'static str,
+    /// What the client or the protocol made of it.
+    pub(crate) consequence: Option<&'static str>,
+    /// The lines that report the cause, and what followed.
+    pub(crate) sources: Vec<Source>,
     /// The class of the first explanation.
     pub kind: Kind,
     /// How well the capture supports the cause.
     pub confidence: Confidence,
-    /// The scenario that reproduces the cause, or for an unknown cause any explanation.
+    /// The scenario that reproduces the consequence or the cause, or for an unknown cause any explanation.
     pub file: Option<String>,
     /// A replay of `file` gave that cause and the same last frames.
     pub reproduced: bool,
@@ -126,16 +126,39 @@ pub struct Finding {
     pub(crate) occurrences: u64,
     /// The locations of the first batches.
     pub(crate) batches: Vec<String>,
-    /// The causes that fit, the best first.
+    /// The cause, its consequence, and then the other causes that fit.
     pub explanations: Vec<Explanation>,
     pub(crate) diagram: Diagram,
     /// The scenarios that might reproduce its first batch.
     #[serde(skip)]
-    pub sketch: Sketch,
+    pub sketch: Option<Sketch>,
+    /// Missing if the server refused the client before any batch.
     #[serde(skip)]
-    pub(crate) first: BatchReport,
+    pub(crate) first: Option<BatchReport>,
     #[serde(skip)]
     pub(crate) is_client_named: bool,
+}
+
+/// A line of a capture that supports a finding.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Source {
+    /// `FILE:LINE`
+    pub(crate) location: String,
+    /// The fixed part of the server's words, unless the line only implies the cause.
+    pub(crate) words: Option<&'static str>,
+}
+
+/// The part that an explanation plays in a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Role {
+    /// What went wrong first.
+    Cause,
+    /// What the client or the protocol made of the cause.
+    Consequence,
+    /// Another cause that fits.
+    Alternative,
 }
 
 /// A cause that fits a finding.
@@ -144,6 +167,9 @@ pub struct Finding {
 pub struct Explanation {
     /// Its identifier.
     pub cause: &'static str,
+    /// Its part in the finding.
+    pub role: Role,
+    pub(crate) confidence: Confidence,
     /// Its class.
     pub kind: Kind,
     /// The cause in one sentence.
@@ -173,22 +199,56 @@ impl Reproduction {
     }
 }
 
+impl Explanation {
+    fn new(suspect: &Suspect, role: Role, confidence: Confidence) -> Self {
+        let mut known_bugs = advice::known_bugs(suspect.cause, &suspect.profiles);
+        known_bugs.retain(|bug| role != Role::Consequence || !bug.other_client);
+        Self {
+            cause: suspect.cause,
+            role,
+            confidence,
+            kind: Kind::of(suspect.cause),
+            meaning: verdict::meaning(suspect.cause),
+            profiles: suspect.profiles.clone(),
+            known_bugs,
+            workaround: advice::workaround(suspect.cause),
+            reproductions: Vec::new(),
+        }
+    }
+
+    /// Whether a sketch's scenarios can have this cause. For other incidents, a similar ending would prove nothing.
+    pub fn can_be_reproduced(&self) -> bool {
+        incident::cause::describe(self.cause).is_none()
+            || matches!(
+                self.cause,
+                incident::cause::STREAM_FULL | incident::cause::BATCHES_DISABLED
+            )
+    }
+}
+
 impl Finding {
     /// Updates the finding from its explanations, after a search. An inference that the model contradicts is weakened.
     pub fn conclude_search(&mut self) {
-        let considered = if self.cause == UNKNOWN {
-            self.explanations.len()
-        } else {
-            1
-        };
-        let mut files = self.explanations[..considered]
-            .iter()
-            .flat_map(|one| &one.reproductions);
+        let with_role = |role| self.explanations.iter().filter(move |one| one.role == role);
+        let alternatives = with_role(Role::Alternative).filter(|_| self.cause == UNKNOWN);
+        let considered = with_role(Role::Consequence)
+            .chain(with_role(Role::Cause))
+            .chain(alternatives);
+        let mut files = considered.flat_map(|one| &one.reproductions);
         self.file = files.next().map(|reproduction| reproduction.file.clone());
         self.reproduced = self.file.is_some();
-        if !self.reproduced && self.confidence == Confidence::Likely {
-            self.confidence = Confidence::Possible;
+        for explanation in &mut self.explanations {
+            // A scenario with the consequence has its cause too.
+            let is_confirmed = !explanation.reproductions.is_empty()
+                || (self.reproduced && explanation.role == Role::Cause);
+            if explanation.confidence == Confidence::Likely
+                && explanation.can_be_reproduced()
+                && !is_confirmed
+            {
+                explanation.confidence = Confidence::Possible;
+            }
         }
+        self.confidence = self.explanations[0].confidence;
     }
 }
 
@@ -202,6 +262,13 @@ pub(crate) struct Builder {
     findings: Vec<Finding>,
     /// Batches with each property that deserves a note.
     waiting: u64,
+    idle: u64,
+    progressing: u64,
+    abandoned: u64,
+    unreadable: u64,
+    /// The first incident near a batch whose fate is unknown, and an error to a client without a batch.
+    nearby: Option<String>,
+    stray_error: Option<String>,
     skipping: u64,
     second_hand: u64,
     above_hint: u64,
@@ -213,15 +280,34 @@ impl Builder {
         &mut self,
         batch: &Batch,
         known: &Circumstances<'_>,
-        origin: Origin,
+        origin: Mark,
         connection: Option<u64>,
         captures: &[Capture<'_>],
     ) {
-        let (state, symptom) = verdict::judge(batch, known);
+        let Judgement {
+            state,
+            symptom,
+            is_progressing,
+        } = verdict::judge(batch, known);
         *self.totals.entry(state).or_default() += 1;
-        let is_owed =
-            batch.commit.is_some() || batch.last_ack().is_none_or(|ack| batch.sent() >= ack.due());
-        self.waiting += u64::from(state == State::Open && (batch.silence.pings > 0 || is_owed));
+        if symptom.is_none() {
+            match state {
+                State::Open if is_progressing => self.progressing += 1,
+                State::Open if batch.silence.pings > 0 || batch.is_owed_reply() => {
+                    self.waiting += 1
+                }
+                State::Open => self.idle += 1,
+                State::Abandoned => self.abandoned += 1,
+                State::Unreadable => self.unreadable += 1,
+                State::Committed | State::Failed | State::Stalled => {}
+            }
+            if state != State::Committed && !is_progressing && self.nearby.is_none() {
+                let suspicions = known.suspicions.iter();
+                let first =
+                    suspicions.min_by_key(|one| (std::cmp::Reverse(one.confidence), one.mark));
+                self.nearby = first.map(|first| mention(first, captures));
+            }
+        }
         self.skipping += u64::from(
             symptom.is_none()
                 && known.vantage == Vantage::Client
@@ -238,7 +324,7 @@ impl Builder {
         self.contradicted = self.contradicted.or(known.fit.contradicted);
 
         let summary = || {
-            let location = format!("{}:{}", captures[origin.capture].name, origin.line);
+            let location = location(origin, captures);
             BatchReport::new(batch, known, state, location, origin.order, connection)
         };
         let Some(symptom) = symptom else {
@@ -265,12 +351,43 @@ impl Builder {
                         .then(|| summary.location.clone()),
                 );
             }
-            None => self
-                .findings
-                .push(Finding::new(batch, known, symptom, summary.clone())),
+            None => self.findings.push(Finding::new(
+                batch,
+                known,
+                symptom,
+                summary.clone(),
+                captures,
+            )),
         }
         self.notable
             .extend((self.notable.len() < MAX_LISTED).then_some(summary));
+    }
+
+    /// Reports the errors that ended connections. Without any batch, they may be why there is none.
+    pub(crate) fn add_connection_errors(&mut self, errors: &[Suspicion], captures: &[Capture<'_>]) {
+        if !self.totals.is_empty() {
+            let is_new = |error: &&Suspicion| {
+                !self
+                    .findings
+                    .iter()
+                    .any(|finding| finding.cause == error.statement.cause)
+            };
+            self.stray_error = errors
+                .iter()
+                .find(is_new)
+                .map(|error| mention(error, captures));
+            return;
+        }
+        for error in errors {
+            let same = self
+                .findings
+                .iter_mut()
+                .find(|finding| finding.cause == error.statement.cause);
+            match same {
+                Some(finding) => finding.sources.push(Source::new(error, captures)),
+                None => self.findings.push(Finding::without_batch(error, captures)),
+            }
+        }
     }
 
     pub(crate) fn finish(
@@ -279,19 +396,23 @@ impl Builder {
         server_version: Option<Box<str>>,
         has_replies: bool,
     ) -> Diagnosis {
-        let notes = self.notes(captures, has_replies);
+        let doubts = self.doubts(captures, has_replies);
+        let notes = [doubts.clone(), self.notes(captures)].concat();
+        let verdict = if !self.findings.is_empty() {
+            Verdict::Findings
+        } else if doubts.is_empty() {
+            Verdict::Healthy
+        } else {
+            Verdict::Inconclusive
+        };
         let mut batches = self.plain;
         batches.append(&mut self.notable);
         batches.sort_by_key(|batch| batch.order);
-        self.findings.sort_by_key(|finding| finding.first.order);
+        self.findings
+            .sort_by_key(|finding| finding.first.as_ref().map(|first| first.order));
         Diagnosis {
-            verdict: match self.totals.keys().any(|state| *state != State::Unreadable) {
-                _ if !self.findings.is_empty() => Verdict::Findings,
-                true if self.waiting == 0 || self.totals.contains_key(&State::Committed) => {
-                    Verdict::Healthy
-                }
-                _ => Verdict::Inconclusive,
-            },
+            verdict,
+            doubts,
             captures: Vec::from_iter(captures.iter().map(|capture| CaptureReport {
                 file: capture.name.clone(),
                 format: capture.format,
@@ -305,11 +426,9 @@ impl Builder {
         }
     }
 
-    fn notes(&self, captures: &[Capture<'_>], has_replies: bool) -> Vec<String> {
-        let is_subscriber = captures
-            .iter()
-            .any(|capture| capture.format == Some(Format::NatsSub));
-        let in_state = |state| self.totals.get(&state).copied().unwrap_or(0);
+    /// Why the captures cannot be called healthy, apart from the findings.
+    fn doubts(&self, captures: &[Capture<'_>], has_replies: bool) -> Vec<String> {
+        let is_subscriber = is_subscriber(captures);
         let unreadable = match (is_subscriber, has_replies) {
             (true, false) => "no replies in the capture. Subscribe to '_INBOX.>' as well.",
             (true, true) => {
@@ -320,14 +439,42 @@ impl Builder {
             }
         };
         let counted = [
-            (in_state(State::Unreadable), unreadable),
+            (self.unreadable, unreadable),
             (
                 self.waiting,
                 "waiting for a reply when the capture ends. If the client then failed, capture until it does.",
             ),
             (
-                in_state(State::Abandoned),
-                "left without a commit, and without a sign that the client was waiting. If it reported an error, add the other servers' logs.",
+                self.idle,
+                "open, with no sign of progress when the capture ends. The publisher may be idle, paused or cut off.",
+            ),
+            (
+                self.abandoned,
+                "the publisher disconnected without a commit. It may have exited, or been about to reconnect. If it reported an error, capture for longer, and add the other servers' logs.",
+            ),
+        ];
+        let mut doubts = count_batches(&counted);
+        doubts.extend(
+            self.nearby
+                .iter()
+                .map(|incident| format!("Near such a batch, {incident}.")),
+        );
+        if self.totals.is_empty() {
+            doubts.push(
+                "No reply subject ends in .$FI. Capture the server that the publisher connects to. A client that never \
+                 sends its first message leaves no trace; the Rust client does that with flow 1 and one outstanding ack."
+                    .to_owned(),
+            );
+        }
+        doubts
+    }
+
+    fn notes(&self, captures: &[Capture<'_>]) -> Vec<String> {
+        let is_subscriber = is_subscriber(captures);
+        let counted = [
+            (
+                self.progressing,
+                "still making progress when the capture ends. If you did not stop the capture, the server was killed or frozen then.",
             ),
             (
                 self.skipping,
@@ -346,17 +493,12 @@ impl Builder {
                 "judged before the end, because too many batches were open at once. Split the capture.",
             ),
         ];
-        let counted = counted.into_iter().filter(|(number, _)| *number > 0);
-        let mut notes: Vec<_> = counted
-            .map(|(number, text)| format!("{}: {text}", batches(number)))
-            .collect();
-        if self.totals.is_empty() {
-            notes.push(
-                "No reply subject ends in .$FI. Capture the server that the publisher connects to. A client that never \
-                 sends its first message leaves no trace; the Rust client does that with flow 1 and one outstanding ack."
-                    .to_owned(),
-            );
-        }
+        let mut notes = count_batches(&counted);
+        notes.extend(
+            self.stray_error
+                .iter()
+                .map(|error| format!("On a connection without a failed batch, {error}.")),
+        );
         if let Some(profile) = self.contradicted {
             notes.push(format!(
                 "A client that should be {} pings differently, so it may be another library or version.",
@@ -372,7 +514,7 @@ impl Builder {
                     "Set logtime: true."
                 };
                 notes.push(format!(
-                    "{name} has no timestamps, so a wait shows only if the client pings. {option}"
+                    "{name} has no timestamps with fractions of a second, so a wait shows only if the client pings. {option}"
                 ));
             }
             if capture.is_truncated() {
@@ -419,6 +561,45 @@ impl Builder {
             );
         }
         notes
+    }
+}
+
+fn is_subscriber(captures: &[Capture<'_>]) -> bool {
+    captures
+        .iter()
+        .any(|capture| capture.format == Some(Format::NatsSub))
+}
+
+/// A note for each property that some batches have.
+fn count_batches(counted: &[(u64, &str)]) -> Vec<String> {
+    let present = counted.iter().filter(|(number, _)| *number > 0);
+    present
+        .map(|(number, text)| format!("{}: {text}", batches(*number)))
+        .collect()
+}
+
+fn location(mark: Mark, captures: &[Capture<'_>]) -> String {
+    format!("{}:{}", captures[mark.capture].name, mark.line)
+}
+
+/// An incident as part of a sentence.
+fn mention(suspicion: &Suspicion, captures: &[Capture<'_>]) -> String {
+    let (statement, place) = (suspicion.statement, location(suspicion.mark, captures));
+    match statement.words {
+        Some(words) => format!("{place} says \"{words}\""),
+        None => format!(
+            "{place} suggests that {}",
+            verdict::meaning(statement.cause)
+        ),
+    }
+}
+
+impl Source {
+    fn new(suspicion: &Suspicion, captures: &[Capture<'_>]) -> Self {
+        Self {
+            location: location(suspicion.mark, captures),
+            words: suspicion.statement.words,
+        }
     }
 }
 
@@ -499,11 +680,27 @@ fn inferred_timeout(batch: &Batch, state: State) -> Option<Time> {
         .map(rounded)
 }
 
+fn is_pause(suspicion: &Suspicion, wait: &Wait) -> bool {
+    matches!(
+        suspicion.statement.cause,
+        incident::cause::SERVER_PAUSED | incident::cause::LINK_STALLED
+    ) && suspicion
+        .mark
+        .at
+        .is_some_and(|at| (wait.from..wait.until).contains(&at))
+}
+
 fn wait_cause(wait: &Wait, known: &Circumstances<'_>) -> &'static str {
     let notices = known.notices_in(Some(wait.from), Some(wait.until));
     let after_ping = wait.silence.last_ping.map(|at| wait.until.since(at));
     if wait.silence.reconnected {
         "reconnect"
+    } else if known
+        .suspicions
+        .iter()
+        .any(|suspicion| is_pause(suspicion, wait))
+    {
+        "backlog-or-idle"
     } else if wait.had_room && wait.silence.pings == 0 {
         "idle"
     } else if notices
@@ -519,16 +716,30 @@ fn wait_cause(wait: &Wait, known: &Circumstances<'_>) -> &'static str {
 }
 
 impl Finding {
-    fn new(batch: &Batch, known: &Circumstances<'_>, symptom: Symptom, first: BatchReport) -> Self {
-        let explanations = Vec::from_iter(symptom.suspects.iter().map(|suspect| Explanation {
-            cause: suspect.cause,
-            kind: Kind::of(suspect.cause),
-            meaning: verdict::meaning(suspect.cause),
-            profiles: suspect.profiles.clone(),
-            known_bugs: advice::known_bugs(suspect.cause, &suspect.profiles),
-            workaround: advice::workaround(suspect.cause),
-            reproductions: Vec::new(),
-        }));
+    fn new(
+        batch: &Batch,
+        known: &Circumstances<'_>,
+        symptom: Symptom,
+        first: BatchReport,
+        captures: &[Capture<'_>],
+    ) -> Self {
+        let mut explanations = vec![Explanation::new(
+            &symptom.suspects[0],
+            Role::Cause,
+            symptom.confidence,
+        )];
+        if let Some(then) = &symptom.consequence {
+            explanations.push(Explanation::new(
+                &then.suspect,
+                Role::Consequence,
+                then.confidence,
+            ));
+        }
+        let doubt = symptom.confidence.min(Confidence::Possible);
+        let others = symptom.suspects[1..].iter();
+        explanations
+            .extend(others.map(|suspect| Explanation::new(suspect, Role::Alternative, doubt)));
+        let can_be_reproduced = explanations.iter().any(Explanation::can_be_reproduced);
         let (cause, kind) = (first.cause.unwrap_or(UNKNOWN), explanations[0].kind);
         let mut notices = known.notices_in(batch.started_at, batch.last_at).to_vec();
         // A server has several routes to each peer.
@@ -536,6 +747,12 @@ impl Finding {
         let notices = Vec::from_iter(notices.iter().map(|&(at, notice)| (at, describe(notice))));
         Self {
             cause,
+            consequence: symptom.consequence.as_ref().map(|then| then.suspect.cause),
+            sources: symptom
+                .sources
+                .iter()
+                .map(|source| Source::new(source, captures))
+                .collect(),
             kind,
             confidence: symptom.confidence,
             file: None,
@@ -549,20 +766,57 @@ impl Finding {
                 &format!("{}: {cause}", kind.word()),
             ),
             explanations,
-            sketch: Sketch::new(
-                batch,
-                known,
-                &symptom,
-                first.ack_timeout_ns.map(Time::from_nanos),
-            ),
+            sketch: can_be_reproduced.then(|| {
+                Sketch::new(
+                    batch,
+                    known,
+                    &symptom,
+                    first.ack_timeout_ns.map(Time::from_nanos),
+                )
+            }),
             evidence: symptom.evidence,
-            first,
-            is_client_named: known.fit.is_named,
+            first: Some(first),
+            is_client_named: known.fit.is_named || !can_be_reproduced,
+        }
+    }
+
+    /// The error is certain, but the client may not be the publisher.
+    fn without_batch(error: &Suspicion, captures: &[Capture<'_>]) -> Self {
+        let suspect = Suspect {
+            cause: error.statement.cause,
+            profiles: Vec::new(),
+        };
+        let evidence = format!(
+            "{}: \"{}\". The capture has no batch, so this may have stopped the publisher before its first message.",
+            verdict::sentence(suspect.cause),
+            error.statement.words.unwrap_or_default()
+        );
+        Self {
+            cause: suspect.cause,
+            consequence: None,
+            sources: vec![Source::new(error, captures)],
+            kind: Kind::Failed,
+            confidence: Confidence::Possible,
+            file: None,
+            reproduced: false,
+            occurrences: 0,
+            batches: Vec::new(),
+            explanations: vec![Explanation::new(
+                &suspect,
+                Role::Cause,
+                Confidence::Possible,
+            )],
+            diagram: Diagram::new(&evidence),
+            evidence,
+            sketch: None,
+            first: None,
+            is_client_named: true,
         }
     }
 
     fn covers(&self, batch: &BatchReport, symptom: &Symptom) -> bool {
         (batch.cause, symptom.confidence) == (Some(self.cause), self.confidence)
+            && self.consequence == symptom.consequence.as_ref().map(|then| then.suspect.cause)
             && self.explanations[0].cause == symptom.suspects[0].cause
             && self.explanations[0].profiles == symptom.suspects[0].profiles
     }

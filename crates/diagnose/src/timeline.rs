@@ -7,11 +7,20 @@ use tidegate_core::machine::Time;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::nats::Operation;
 use tidegate_model::nats::ack::FlowAck;
-use tidegate_report::text::error_code;
+use tidegate_model::nats::error_code::ErrorCode;
 
 use crate::batch::Run;
 
 const ROWS: usize = 20;
+
+/// An error code with the server's description. That of a failed store varies, so a finding quotes it instead.
+pub(crate) fn error_code(code: u16) -> String {
+    if code == ErrorCode::StoreFailed.number() {
+        code.to_string()
+    } else {
+        tidegate_report::text::error_code(code)
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Row {

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use tidegate_core::machine::Time;
+use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::nats::Operation;
 
 use crate::Hints;
 use crate::batch::{Batch, Departure};
 use crate::capture::{BatchKey, Capture, Entry, Notice, Peer, Record, Subject, Vantage};
 use crate::client::{Client, Fit};
-use crate::report::{Builder, Diagnosis, Origin};
+use crate::incident::{Incidents, Mark, Vitals};
+use crate::report::{Builder, Diagnosis};
 use crate::verdict::Circumstances;
 
 /// The batches in memory. When there are more, a quarter is retired.
@@ -22,9 +24,9 @@ type Subscription = (u64, u64);
 
 struct Tracked {
     batch: Batch,
-    origin: Origin,
-    /// The capture with its latest frame.
-    capture: usize,
+    vitals: Vitals,
+    /// Where it first appears.
+    origin: Mark,
     /// The number of records before its latest one.
     touched: u64,
     /// The publisher's connection, or until that is known the one that received a reply.
@@ -39,6 +41,9 @@ pub(crate) struct Tracker {
     hints: Hints,
     batches: BTreeMap<BatchKey, Box<Tracked>>,
     subscriptions: BTreeMap<Subscription, BatchKey>,
+    /// The batch of each client connection's latest request, which a denial concerns.
+    latest: BTreeMap<u64, BatchKey>,
+    incidents: Incidents,
     notices: Vec<(Time, Notice)>,
     version: Option<Box<str>>,
     records: u64,
@@ -52,6 +57,8 @@ impl Tracker {
             hints,
             batches: BTreeMap::new(),
             subscriptions: BTreeMap::new(),
+            latest: BTreeMap::new(),
+            incidents: Incidents::default(),
             notices: Vec::new(),
             version: None,
             records: 0,
@@ -63,11 +70,19 @@ impl Tracker {
     pub(crate) fn see(&mut self, capture: usize, record: Record, captures: &[Capture<'_>]) {
         let Record { at, line, entry } = record;
         self.records += 1;
+        let mark = Mark {
+            at,
+            order: self.records,
+            capture,
+            line,
+        };
         match entry {
             Entry::Request {
                 peer,
                 client,
                 subject,
+                topic,
+                account,
                 bytes,
             } => {
                 let is_reused = |tracked: &Tracked| {
@@ -83,12 +98,27 @@ impl Tracker {
                 {
                     self.retire(subject.batch, captures);
                 }
-                if let Some(tracked) = self.find(peer, &subject, (capture, line), at) {
+                if self.latest.len() >= MAX_SUBSCRIPTIONS {
+                    self.latest.clear();
+                }
+                self.latest.insert(peer.key, subject.batch);
+                if let Some(tracked) =
+                    find(&mut self.batches, &self.incidents, peer, &subject, mark)
+                {
                     if !std::mem::replace(&mut tracked.has_request, true) {
                         tracked.peer = peer;
                     }
-                    tracked.move_to(peer, at);
+                    tracked.move_to(peer, mark);
                     tracked.client = client;
+                    tracked
+                        .vitals
+                        .address(mark, topic, account, &self.incidents);
+                    tracked.vitals.request(
+                        mark,
+                        subject.operation,
+                        subject.sequence.0,
+                        &tracked.batch,
+                    );
                     tracked
                         .batch
                         .request(at, subject.operation, subject.sequence.0, bytes);
@@ -99,10 +129,16 @@ impl Tracker {
                 subscription,
                 subject,
                 frame,
+                statement,
+                stream,
             } => {
+                if matches!(frame, Some(ControlFrame::Ack(_))) {
+                    self.incidents.recovered = self.incidents.recovered.max(mark);
+                }
                 self.has_replies = true;
                 let copy = (peer.key, subscription);
-                let Some(tracked) = self.find(peer, &subject, (capture, line), at) else {
+                let Some(tracked) = find(&mut self.batches, &self.incidents, peer, &subject, mark)
+                else {
                     return;
                 };
                 let is_new = tracked
@@ -113,6 +149,10 @@ impl Tracker {
                 }
                 if tracked.reader == Some(copy) || peer.vantage == Vantage::Route {
                     tracked.batch.reply(at, subject.operation, frame);
+                    tracked.vitals.name_stream(stream);
+                    if let Some(frame) = frame {
+                        tracked.vitals.reply(mark, frame, statement, &tracked.batch);
+                    }
                 }
                 if is_new && peer.vantage == Vantage::Client {
                     self.subscribe(copy, subject.batch);
@@ -129,8 +169,7 @@ impl Tracker {
                     .get_mut(&batch)
                     .filter(|tracked| tracked.peer.vantage == peer.vantage)
                 {
-                    tracked.capture = capture;
-                    tracked.move_to(peer, at);
+                    tracked.move_to(peer, mark);
                 }
             }
             Entry::Unsubscribed {
@@ -142,13 +181,16 @@ impl Tracker {
                 if let Some(tracked) = batch.and_then(|batch| self.batches.get_mut(&batch))
                     && tracked.peer == peer
                 {
+                    tracked.vitals.leave(mark, &tracked.batch);
                     tracked.batch.leave(Departure { at, is_explicit });
                 }
             }
-            Entry::InterestLost(batch) => {
-                if let Some(tracked) = self
-                    .batches
-                    .get_mut(&batch)
+            Entry::InterestLost { batch, report } => {
+                if let Some(report) = report {
+                    self.incidents.add(mark, report);
+                }
+                if let Some(tracked) = batch
+                    .and_then(|batch| self.batches.get_mut(&batch))
                     .filter(|tracked| tracked.peer.vantage == Vantage::Route)
                 {
                     tracked.batch.leave(Departure {
@@ -157,6 +199,41 @@ impl Tracker {
                     });
                 }
             }
+            Entry::Denied {
+                peer,
+                topic,
+                statement,
+            } => {
+                let batch = self.latest.get(&peer.key);
+                if let Some(tracked) = batch.and_then(|batch| self.batches.get_mut(batch))
+                    && tracked.batch.pub_ack.is_none()
+                {
+                    tracked.vitals.deny(mark, &topic, statement);
+                }
+            }
+            Entry::Report(report) => self.incidents.add(mark, report),
+            Entry::ApiRequest {
+                peer,
+                action,
+                stream,
+            } => self.incidents.request(mark, peer, action, stream),
+            Entry::ApiResponse {
+                peer,
+                account,
+                response,
+            } => self.incidents.response(peer, account, response),
+            Entry::StreamRestored(name) => self.incidents.streams.mention(name),
+            Entry::Silence {
+                since,
+                has_heartbeats,
+                is_timer,
+            } => {
+                self.incidents
+                    .silences
+                    .add(since, mark, has_heartbeats, is_timer);
+            }
+            Entry::WokeUp => self.incidents.silences.wake(capture),
+            Entry::Stage(stage) => self.incidents.stage(mark, stage),
             Entry::Notice(notice) => self.note(at, notice),
             Entry::Version(version) => self.version = Some(version),
         }
@@ -175,44 +252,9 @@ impl Tracker {
         for (_, key) in keys {
             self.retire(key, captures);
         }
+        self.report
+            .add_connection_errors(&self.incidents.connection_errors(), captures);
         self.report.finish(captures, self.version, self.has_replies)
-    }
-
-    /// The batch of a frame, unless a better vantage point shows it too.
-    fn find(
-        &mut self,
-        peer: Peer,
-        subject: &Subject,
-        (capture, line): (usize, u64),
-        at: Option<Time>,
-    ) -> Option<&mut Tracked> {
-        let order = self.records;
-        let new = || Tracked {
-            batch: Batch::new(subject.flow, subject.gap, at),
-            origin: Origin {
-                order,
-                capture,
-                line,
-            },
-            capture,
-            touched: order,
-            peer,
-            has_request: false,
-            client: Client::default(),
-            reader: None,
-        };
-        let tracked = self
-            .batches
-            .entry(subject.batch)
-            .or_insert_with(|| Box::new(new()));
-        if peer.vantage < tracked.peer.vantage {
-            return None;
-        }
-        if peer.vantage > tracked.peer.vantage {
-            **tracked = new();
-        }
-        (tracked.capture, tracked.touched) = (capture, order);
-        Some(tracked)
     }
 
     fn subscribe(&mut self, subscription: Subscription, batch: BatchKey) {
@@ -259,7 +301,11 @@ impl Tracker {
             fit: Fit::new(self.hints.profile, tracked.client, tracked.batch.habits),
             vantage: tracked.peer.vantage,
             notices: &self.notices,
-            capture_end: captures[tracked.capture].end,
+            vitals: &tracked.vitals,
+            suspicions: self
+                .incidents
+                .suspicions(key, &tracked.batch, &tracked.vitals, captures),
+            capture_end: captures.iter().filter_map(|capture| capture.end).max(),
             shows_replies: self.has_replies || tracked.peer.vantage == Vantage::Client,
             is_clustered: captures.iter().any(Capture::has_routes),
             has_several_logs: captures.len() > 1,
@@ -276,9 +322,43 @@ impl Tracker {
     }
 }
 
+/// The batch of a frame, unless a better vantage point shows it too.
+fn find<'a>(
+    batches: &'a mut BTreeMap<BatchKey, Box<Tracked>>,
+    incidents: &Incidents,
+    peer: Peer,
+    subject: &Subject,
+    mark: Mark,
+) -> Option<&'a mut Tracked> {
+    let new = || Tracked {
+        batch: Batch::new(subject.flow, subject.gap, mark.at),
+        vitals: Vitals::new(mark, incidents),
+        origin: mark,
+        touched: mark.order,
+        peer,
+        has_request: false,
+        client: Client::default(),
+        reader: None,
+    };
+    let tracked = batches
+        .entry(subject.batch)
+        .or_insert_with(|| Box::new(new()));
+    if peer.vantage < tracked.peer.vantage {
+        return None;
+    }
+    if peer.vantage > tracked.peer.vantage {
+        **tracked = new();
+    }
+    tracked.touched = mark.order;
+    Some(tracked)
+}
+
 impl Tracked {
     /// Notes that the publisher was heard on `peer`.
-    fn move_to(&mut self, peer: Peer, at: Option<Time>) {
+    fn move_to(&mut self, peer: Peer, mark: Mark) {
+        if peer.vantage == Vantage::Client {
+            self.vitals.connect(mark, peer.key);
+        }
         let has_moved = match peer.vantage {
             Vantage::Client => peer != self.peer,
             // A new leader has its own routes, so only a return of the client's traffic counts.
@@ -288,7 +368,7 @@ impl Tracked {
         };
         if has_moved {
             self.peer = peer;
-            self.batch.reconnect(at);
+            self.batch.reconnect(mark.at);
         }
     }
 }

@@ -1,46 +1,31 @@
-//! What terminals and log collectors add to a line: colours, JSON wrappers and timestamps.
+//! What terminals and log collectors add to a line: colours and timestamps.
 
 use std::borrow::Cow;
 
 use memchr::memchr;
-use serde::Deserialize;
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use time::format_description::well_known::Rfc3339;
 use time::{Date, Month, OffsetDateTime};
 
 /// Prefixes and colours occur only this near to the start of a line.
-pub(super) const PREFIX_BYTES: usize = 512;
+pub(super) const PREFIX_BYTES: usize = 4 << 10;
 const ESCAPE: u8 = 0x1b;
 
-/// Removes colours, and unwraps an entry of Docker's `json-file` log driver.
-pub(super) fn plain(line: &[u8]) -> Cow<'_, [u8]> {
-    #[derive(Deserialize)]
-    struct Entry {
-        log: String,
-        #[serde(default)]
-        time: String,
-    }
+/// What separates the fields of a collector's prefix.
+pub(super) const SEPARATORS: &[u8] = b" \t,;\"=";
 
-    if line.starts_with(b"{\"log\":")
-        && let Ok(Entry { log, time }) = serde_json::from_slice(line)
-    {
-        return without_colours(format!("{time} {}", log.trim_end()).as_bytes()).into();
+pub(super) fn without_colours(line: &[u8]) -> Cow<'_, [u8]> {
+    if memchr(ESCAPE, &line[..line.len().min(PREFIX_BYTES)]).is_none() {
+        return line.into();
     }
-    match memchr(ESCAPE, &line[..line.len().min(PREFIX_BYTES)]) {
-        Some(_) => without_colours(line).into(),
-        None => line.into(),
-    }
-}
-
-fn without_colours(line: &[u8]) -> Vec<u8> {
     let mut parts = line.split(|byte| *byte == ESCAPE);
     let mut text = parts.next().unwrap_or_default().to_vec();
     for part in parts {
         let end = part.iter().position(u8::is_ascii_alphabetic);
         text.extend_from_slice(&part[end.map_or(0, |end| end + 1)..]);
     }
-    text
+    text.into()
 }
 
 /// The time in the text before a log level. The server's own is preferred to a collector's.
@@ -49,13 +34,62 @@ pub(super) fn log_time(prefix: &[u8]) -> Option<Time> {
     let own = prefix.len().checked_sub(LENGTH);
     own.and_then(|start| server_time(&prefix[start..]))
         .or_else(|| {
-            prefix.split(u8::is_ascii_whitespace).find_map(|word| {
-                let time = OffsetDateTime::parse(str::from_utf8(word).ok()?, &Rfc3339).ok()?;
-                Some(Time::from_nanos(
-                    time.unix_timestamp_nanos().try_into().ok()?,
-                ))
-            })
+            let words = prefix.split(|byte| SEPARATORS.contains(byte));
+            let words: Vec<_> = words
+                .filter_map(|word| str::from_utf8(word).ok())
+                .filter(|word| !word.is_empty())
+                .collect();
+            let single = words.iter().find_map(|word| collector_time(word));
+            single
+                .or_else(|| {
+                    words
+                        .windows(2)
+                        .find_map(|pair| collector_time(&pair.join("T")))
+                })
+                .or_else(|| {
+                    words
+                        .windows(3)
+                        .find_map(|words| month_day_time(words[0], words[1], words[2]))
+                })
         })
+}
+
+/// Reads RFC 3339, with or without a zone, or the time since the epoch.
+///
+/// A time in whole seconds is ignored, because it would turn some waits of a millisecond into a second.
+pub(super) fn collector_time(text: &str) -> Option<Time> {
+    /// The digits of the seconds since the epoch, from 2001 to 2286.
+    const SECOND_DIGITS: usize = 10;
+    const NANOSECOND_DIGITS: usize = 19;
+    if !text.starts_with(['1', '2']) || text.len() <= SECOND_DIGITS {
+        return None;
+    }
+    if text
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || byte == b'.')
+    {
+        let is_epoch = match text.find('.') {
+            Some(point) => point == SECOND_DIGITS,
+            None => matches!(text.len(), 13 | 16 | NANOSECOND_DIGITS),
+        };
+        let nanos = format!(
+            "{:0<NANOSECOND_DIGITS$.NANOSECOND_DIGITS$}",
+            text.replacen('.', "", 1)
+        );
+        return nanos
+            .parse()
+            .ok()
+            .filter(|_| is_epoch)
+            .map(Time::from_nanos);
+    }
+    if !text.contains('.') {
+        return None;
+    }
+    let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
+    let time = parse(text).or_else(|| parse(&format!("{text}Z")))?;
+    Some(Time::from_nanos(
+        time.unix_timestamp_nanos().try_into().ok()?,
+    ))
 }
 
 fn server_time(text: &[u8]) -> Option<Time> {
@@ -72,20 +106,22 @@ fn server_time(text: &[u8]) -> Option<Time> {
 
 /// The time that `nats sub` prints with `--timestamp` or `--delta-time`.
 pub(super) fn subscriber_time(text: &str) -> Option<Time> {
+    match text.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+        [month, day, clock] => month_day_time(month, day, clock),
+        [delta] => Some(delta.replace('µ', "u").parse::<Span>().ok()?.0),
+        _ => None,
+    }
+}
+
+/// Reads `Jan 31 23:59:59.000000`, which `journalctl -o short-precise` prints too.
+fn month_day_time(month: &str, day: &str, clock: &str) -> Option<Time> {
     const MONTHS: [&str; 12] = [
         "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
     ];
     /// The year is not printed, so any leap year will do.
     const YEAR: u64 = 2000;
-    let mut words = text.split_ascii_whitespace();
-    let first = words.next()?;
-    match MONTHS.iter().position(|month| *month == first) {
-        Some(month) => {
-            let day = words.next()?.parse().ok()?;
-            date_time(YEAR, month as u64 + 1, day, words.next()?.as_bytes())
-        }
-        None => Some(first.replace('µ', "u").parse::<Span>().ok()?.0),
-    }
+    let month = MONTHS.iter().position(|name| *name == month)?;
+    date_time(YEAR, month as u64 + 1, day.parse().ok()?, clock.as_bytes())
 }
 
 /// `clock` has the form `23:59:59.000000`.

@@ -21,10 +21,65 @@ pub(super) struct Lines<'a> {
     pub(super) is_truncated: bool,
 }
 
+/// The first bytes of files that are not text, and how to convert them.
+const FOREIGN_FORMATS: [(&[u8], &str); 9] = [
+    (
+        b"\xff\xfe",
+        "it is UTF-16; convert it with `iconv -f UTF-16 -t UTF-8`",
+    ),
+    (
+        b"\xfe\xff",
+        "it is UTF-16; convert it with `iconv -f UTF-16 -t UTF-8`",
+    ),
+    (
+        b"\x28\xb5\x2f\xfd",
+        "it is compressed with zstd; unpack it with `zstd -d`",
+    ),
+    (
+        b"\xfd7zXZ",
+        "it is compressed with xz; unpack it with `xz -d`",
+    ),
+    (
+        b"BZh",
+        "it is compressed with bzip2; unpack it with `bzip2 -d`",
+    ),
+    (
+        b"PK\x03\x04",
+        "it is a zip archive or a spreadsheet; unpack it, or save it as CSV",
+    ),
+    (
+        b"LPKSHHRH",
+        "it is a systemd journal; export it with `journalctl --file FILE -o json`",
+    ),
+    (
+        b"\xd4\xc3\xb2\xa1",
+        "it is a packet capture; use the log of `nats-server -V`",
+    ),
+    (
+        b"\x0a\x0d\x0d\x0a",
+        "it is a packet capture; use the log of `nats-server -V`",
+    ),
+];
+
 impl<'a> Lines<'a> {
     pub(super) fn new(input: impl Read + 'a) -> io::Result<Self> {
         let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
-        let input: Box<dyn BufRead> = match input.fill_buf()? {
+        let start = input.fill_buf()?;
+        if let Some((_, advice)) = FOREIGN_FORMATS
+            .iter()
+            .find(|(magic, _)| start.starts_with(magic))
+        {
+            return Err(io::Error::new(ErrorKind::InvalidData, *advice));
+        }
+        let is_text = start.first() != Some(&GZIP_MAGIC) && memchr(0, start).is_none();
+        if is_text
+            && memchr(b'\n', start).is_none()
+            && memchr::memchr_iter(b'\r', start).count() > 1
+        {
+            let advice = "its lines end in carriage returns; convert them with `tr '\\r' '\\n'`";
+            return Err(io::Error::new(ErrorKind::InvalidData, advice));
+        }
+        let input: Box<dyn BufRead> = match start {
             [GZIP_MAGIC] | [GZIP_MAGIC, 0x8b, ..] => Box::new(BufReader::with_capacity(
                 BUFFER_BYTES,
                 MultiGzDecoder::new(input),

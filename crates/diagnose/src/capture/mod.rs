@@ -1,13 +1,18 @@
 //! Turns a capture into records of fast-ingest traffic.
 //!
-//! A record holds only numbers and hashes. No payload, header, subject, name or address gets past this module, so
-//! none can reach a report or a scenario.
+//! A record holds only numbers, hashes, fixed phrases of the server, and subjects that cannot be printed. No payload,
+//! header, subject, name or address can therefore reach a report or a scenario.
 
+mod api;
 mod decoration;
+mod export;
 mod frames;
 mod lines;
+mod notices;
 mod server_log;
+mod source;
 mod subscriber;
+mod wording;
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -17,14 +22,24 @@ use tidegate_core::machine::Time;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 
-use self::lines::{KEPT_BYTES, Lines};
-use self::server_log::ServerLog;
+pub(crate) use self::api::{Action, Name, Response, StreamConfig, Topic};
+use self::lines::KEPT_BYTES;
+use self::server_log::{Level, Line, ServerLog};
+use self::source::{MAX_REVERSED_BYTES, Source, SourceError, SourceLine};
 use self::subscriber::{Heading, Subscriber};
+pub(crate) use self::wording::Statement;
 use crate::client::Client;
+use crate::incident::Report;
 
 /// Input is refused if its first lines, or the lines in its first bytes, are all of an unknown format.
 const MAX_UNKNOWN_LINES: u64 = 100_000;
 const MAX_UNKNOWN_BYTES: usize = 16 << 20;
+/// Threads swap lines that are microseconds apart. A line that is this much older than its predecessor was moved.
+const MAX_SWAP: Time = Time::from_millis(10);
+/// Logs that were joined step back at each seam. A log is unsorted if one line in this many does.
+const UNSORTED_SHARE: u64 = 5;
+const JSON_DOCUMENT: &str =
+    "is one JSON document; write one entry per line, for example with `jq -c '.[]'`";
 
 /// A kind of capture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -106,6 +121,22 @@ pub(crate) enum Notice {
     SlowConsumer,
 }
 
+/// A step in the life of a server's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Starting,
+    JetStreamStarting,
+    Ready,
+    TraceToggled,
+}
+
+impl Stage {
+    /// Whether the log may have been silent before it, although no server was paused.
+    const fn follows_gap(self) -> bool {
+        matches!(self, Self::Starting | Self::TraceToggled)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Record {
     pub(crate) at: Option<Time>,
@@ -120,6 +151,8 @@ pub(crate) enum Entry {
         peer: Peer,
         client: Client,
         subject: Subject,
+        topic: Topic,
+        account: Option<Name>,
         bytes: Option<u64>,
     },
     /// The server sent a reply. `frame` is missing if the capture omits the payload.
@@ -128,6 +161,8 @@ pub(crate) enum Entry {
         subscription: u64,
         subject: Subject,
         frame: Option<ControlFrame>,
+        statement: Option<Statement>,
+        stream: Option<Name>,
     },
     Subscribed {
         peer: Peer,
@@ -140,10 +175,57 @@ pub(crate) enum Entry {
         /// The client sent UNSUB. Otherwise its connection may have closed.
         is_explicit: bool,
     },
-    /// Another server has lost its last subscriber to the batch's inbox.
-    InterestLost(BatchKey),
+    /// Another server has lost its last subscriber to a filter, which may be a batch's inbox or a stream's subject.
+    InterestLost {
+        batch: Option<BatchKey>,
+        report: Option<Report>,
+    },
+    /// The server denied the latest publish of a connection.
+    Denied {
+        peer: Peer,
+        topic: Topic,
+        statement: Statement,
+    },
+    Report(Report),
+    ApiRequest {
+        peer: Peer,
+        action: Action,
+        stream: Name,
+    },
+    ApiResponse {
+        peer: Peer,
+        account: Option<Name>,
+        response: Response,
+    },
+    StreamRestored(Name),
+    /// The log resumes after a silence. `is_timer` says that one of the server's timers ended it.
+    Silence {
+        since: Time,
+        has_heartbeats: bool,
+        is_timer: bool,
+    },
+    /// A timer or a second connection resumed together with the log.
+    WokeUp,
+    Stage(Stage),
     Notice(Notice),
     Version(Box<str>),
+}
+
+impl Entry {
+    /// Completes a reply with its payload.
+    fn read_reply(&mut self, body: &[u8]) {
+        if let Self::Reply {
+            frame,
+            statement,
+            stream,
+            ..
+        } = self
+        {
+            *frame = frames::reply(body);
+            *statement = frame.and_then(|frame| wording::in_reply(frame, body));
+            *stream = api::stream_in_reply(body);
+        }
+    }
 }
 
 /// One file of captured traffic, plain or compressed with gzip.
@@ -153,7 +235,17 @@ pub struct Capture<'a> {
     /// The latest timestamp so far.
     pub(crate) end: Option<Time>,
     pub(crate) has_trace: bool,
-    lines: Lines<'a>,
+    source: Source<'a>,
+    /// The server's lines have levels, so a line without one is another program's.
+    has_levels: bool,
+    has_json: bool,
+    /// The lines with a timestamp, the latest one's, and how many were older than their predecessor.
+    timed_lines: u64,
+    previous: Option<Time>,
+    backward_steps: u64,
+    has_frames: bool,
+    /// The first line with a frame that cannot be read, until one can.
+    garbled: Option<u64>,
     unknown_bytes: usize,
     records: VecDeque<Record>,
     server_log: ServerLog,
@@ -169,7 +261,14 @@ impl<'a> Capture<'a> {
     pub fn new(name: impl Into<String>, input: impl Read + 'a) -> Result<Self, CaptureError> {
         let name = name.into();
         Ok(Self {
-            lines: Lines::new(input).map_err(|error| unreadable(&name, &error))?,
+            source: Source::new(input).map_err(|error| unreadable(&name, &error))?,
+            has_levels: false,
+            has_json: false,
+            timed_lines: 0,
+            previous: None,
+            backward_steps: 0,
+            has_frames: false,
+            garbled: None,
             name,
             format: None,
             end: None,
@@ -184,19 +283,31 @@ impl<'a> Capture<'a> {
 
     pub(crate) fn next_record(&mut self) -> Result<Option<Record>, CaptureError> {
         while self.records.is_empty() && self.read_line()? {}
-        Ok(self.records.pop_front())
+        let record = self.records.pop_front();
+        self.has_frames |= matches!(
+            record,
+            Some(Record {
+                entry: Entry::Request { .. },
+                ..
+            })
+        );
+        Ok(record)
     }
 
     pub(crate) const fn line_count(&self) -> u64 {
-        self.lines.number
+        self.source.lines.number
     }
 
     pub(crate) const fn has_routes(&self) -> bool {
         self.server_log.has_routes
     }
 
+    pub(crate) const fn has_heartbeats(&self) -> bool {
+        self.server_log.has_heartbeats
+    }
+
     pub(crate) const fn is_truncated(&self) -> bool {
-        self.lines.is_truncated
+        self.source.lines.is_truncated
     }
 
     /// Returns whether there was another line.
@@ -204,61 +315,134 @@ impl<'a> Capture<'a> {
         if self.is_finished {
             return Ok(false);
         }
-        if !self
-            .lines
-            .advance()
-            .map_err(|error| unreadable(&self.name, &error))?
-        {
+        let Some(line) = self
+            .source
+            .next()
+            .map_err(|error| self.source_error(&error))?
+        else {
             self.is_finished = true;
             self.server_log.finish(&mut self.records);
             self.subscriber.finish(&mut self.records);
-            return match (self.format, self.lines.number) {
-                (Some(_), _) => Ok(false),
-                (None, 0) => Err(self.refusal(false, "is empty")),
-                (None, _) => Err(self.refusal(false, "has an unknown format")),
-            };
+            return self.check_whole().map(|()| false);
+        };
+        let SourceLine { text, number, .. } = &line;
+        if line.is_cut && line.is_json && self.format.is_none() {
+            return Err(self.error(None, JSON_DOCUMENT));
         }
-        let (text, number) = (decoration::plain(self.lines.current()), self.lines.number);
+        self.has_json |= line.is_json;
         let mut may_be_payload = self.format == Some(Format::NatsSub);
         if self.format != Some(Format::ServerLog)
-            && let Some(heading) = Heading::parse(&text)
+            && let Some(heading) = Heading::parse(text)
         {
             (self.format, self.end) = (Some(Format::NatsSub), self.end.max(heading.at));
             self.subscriber
-                .read_heading(&heading, number, &mut self.records);
+                .read_heading(&heading, *number, &mut self.records);
         } else if self.format == Some(Format::NatsSub) {
-            self.subscriber.read_body(&text, &mut self.records);
-        } else if let Some(line) = server_log::Line::parse(&text) {
-            (self.format, self.end) = (Some(Format::ServerLog), self.end.max(line.at));
-            self.has_trace |= line.is_trace;
-            may_be_payload = line.is_trace;
-            self.server_log.read(&line, number, &mut self.records);
-        } else if self.format.is_none() {
-            if memchr::memchr(0, &text).is_some() {
-                return Err(self.refusal(false, "is a binary file"));
+            self.subscriber.read_body(text, *number, &mut self.records);
+        } else {
+            may_be_payload = self.read_log_line(&line);
+        }
+        if self.format.is_none() {
+            if memchr::memchr(0, text).is_some() {
+                return Err(self.refusal(None, "is a binary file"));
             }
             self.unknown_bytes += text.len();
-            if number >= MAX_UNKNOWN_LINES || self.unknown_bytes >= MAX_UNKNOWN_BYTES {
-                return Err(self.refusal(false, "has an unknown format"));
+            if *number >= MAX_UNKNOWN_LINES || self.unknown_bytes >= MAX_UNKNOWN_BYTES {
+                return Err(self.unknown_format());
             }
         }
-        if self.lines.is_cut && !may_be_payload {
+        if line.is_cut && !may_be_payload {
             let problem = format!("the line is longer than {} MiB", KEPT_BYTES >> 20);
-            return Err(self.refusal(true, &problem));
+            return Err(self.refusal(Some(*number), &problem));
         }
         Ok(true)
     }
 
-    fn refusal(&self, names_line: bool, problem: &str) -> CaptureError {
+    /// Returns whether the line is a trace.
+    fn read_log_line(&mut self, source: &SourceLine) -> bool {
+        if !self.has_frames && self.garbled.is_none() && server_log::is_garbled_frame(&source.text)
+        {
+            self.garbled = Some(source.number);
+        }
+        let mut line = match Line::parse(&source.text) {
+            Some(line) => {
+                self.format = Some(Format::ServerLog);
+                self.has_levels |= line.level != Level::Missing;
+                line
+            }
+            None if self.has_levels => return false,
+            None => {
+                if notices::stage(&source.text) == Some(Stage::Ready) {
+                    self.format = Some(Format::ServerLog);
+                }
+                Line::bare(&source.text)
+            }
+        };
+        line.at = line.at.or(source.at);
+        if let Some(at) = line.at {
+            let previous = self.previous.replace(at).unwrap_or(at);
+            self.timed_lines += 1;
+            self.backward_steps += u64::from(previous.since(at) > MAX_SWAP);
+        }
+        self.end = self.end.max(line.at);
+        self.has_trace |= line.is_trace();
+        self.server_log
+            .read(&line, source.number, &mut self.records);
+        line.is_trace()
+    }
+
+    /// Refuses input that would otherwise pass for a capture without traffic, or give a wrong history.
+    fn check_whole(&self) -> Result<(), CaptureError> {
+        if self.line_count() == 0 {
+            return Err(self.refusal(None, "is empty"));
+        }
+        if self.format.is_none() {
+            return Err(self.unknown_format());
+        }
+        if self.garbled.is_some() && !self.has_frames && !self.is_truncated() {
+            let problem = "has a fast-ingest subject, but its quoting or columns cannot be read";
+            return Err(self.refusal(self.garbled, problem));
+        }
+        if self.backward_steps > 1 && self.backward_steps * UNSORTED_SHARE > self.timed_lines {
+            return Err(self.error(
+                None,
+                "is not in chronological order; sort its lines by their timestamps",
+            ));
+        }
+        Ok(())
+    }
+
+    fn unknown_format(&self) -> CaptureError {
+        if self.has_json {
+            self.refusal(
+                None,
+                "is JSON, but none of its strings is a line of nats-server",
+            )
+        } else {
+            self.refusal(None, "has an unknown format")
+        }
+    }
+
+    fn source_error(&self, error: &SourceError) -> CaptureError {
+        match error {
+            SourceError::Io(error) => unreadable(&self.name, error),
+            SourceError::JsonDocument => self.error(None, JSON_DOCUMENT),
+            SourceError::TooLargeToReverse => {
+                let limit = MAX_REVERSED_BYTES >> 20;
+                self.error(None, &format!("is in newest-first order and larger than {limit} MiB; reverse it with `tac`"))
+            }
+        }
+    }
+
+    fn refusal(&self, line: Option<u64>, problem: &str) -> CaptureError {
+        let expected = "expected the log of `nats-server -V` as text, syslog, JSON lines or CSV, or the output of `nats sub`";
+        self.error(line, &format!("{problem}; {expected}"))
+    }
+
+    fn error(&self, line: Option<u64>, problem: &str) -> CaptureError {
         CaptureError {
-            place: match names_line {
-                true => format!("{}:{}", self.name, self.lines.number),
-                false => self.name.clone(),
-            },
-            problem: format!(
-                "{problem}; expected the log of `nats-server -V` or the output of `nats sub`, \
-                 as text or gzip"
-            ),
+            place: line.map_or_else(|| self.name.clone(), |line| format!("{}:{line}", self.name)),
+            problem: problem.to_owned(),
         }
     }
 }

@@ -7,51 +7,111 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use memchr::memmem::find;
-use memchr::{memchr, memchr_iter};
+use memchr::{memchr, memchr_iter, memrchr};
 use tidegate_core::machine::Time;
-use tidegate_model::nats::version::Release;
+use tidegate_model::nats::reply::SUFFIX;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::decoration::{PREFIX_BYTES, log_time, number};
-use super::{Entry, Notice, Peer, Record, Vantage, frames};
+use super::decoration::{PREFIX_BYTES, SEPARATORS, log_time, number};
+use super::{
+    Entry, Name, Peer, Record, Stage, Statement, Topic, Vantage, api, frames, notices, wording,
+};
 use crate::client::Client;
+use crate::incident::{Report, Scope};
+use crate::verdict::{BATCH_REFUSED, NO_RESPONDERS};
 
-const LEVELS: [&[u8]; 6] = [
-    b"[TRC] ", b"[DBG] ", b"[INF] ", b"[WRN] ", b"[ERR] ", b"[FTL] ",
+const LEVELS: [(&[u8], Level); 6] = [
+    (b"[TRC] ", Level::Trace),
+    (b"[DBG] ", Level::Other),
+    (b"[INF] ", Level::Other),
+    (b"[WRN] ", Level::Warning),
+    (b"[ERR] ", Level::Error),
+    (b"[FTL] ", Level::Error),
 ];
-const NOTICES: [(&[u8], Notice); 5] = [
-    (
-        b"JetStream cluster new stream leader",
-        Notice::LeaderElected,
-    ),
-    (b"JetStream cluster stream '", Notice::QuorumLost),
-    (b"Starting nats-server", Notice::Started),
-    (b"Initiating Shutdown", Notice::Stopping),
-    (b"Entering lame duck mode", Notice::Stopping),
-];
+const DIRECTIONS: [&[u8]; 3] = [b"<<- ", b"->> ", b"<-> "];
+/// A log without a line for this long is silent.
+const SILENCE: Time = Time::from_secs(1);
+/// Timers that expired during a pause fire within this time of its end.
+const WAKE_UP: Time = Time::from_millis(20);
 /// No reply of a server is longer.
 const MAX_REPLY_BYTES: usize = 4 << 10;
 /// Bounds the memory for a log that omits payloads.
 const MAX_PENDING: usize = 1_024;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Level {
+    Trace,
+    Warning,
+    Error,
+    Other,
+    /// The server writes no level to syslog.
+    Missing,
+}
+
 /// A line of the log.
 pub(super) struct Line<'a> {
     pub(super) at: Option<Time>,
-    pub(super) is_trace: bool,
+    pub(super) level: Level,
     text: &'a [u8],
 }
 
 impl<'a> Line<'a> {
+    /// Recognises a line by its level or its connection.
     pub(super) fn parse(line: &'a [u8]) -> Option<Self> {
-        let is_level = |start: &usize| LEVELS.iter().any(|level| line[*start..].starts_with(level));
-        let start = memchr_iter(b'[', &line[..line.len().min(PREFIX_BYTES)]).find(is_level)?;
-        let (level, text) = line[start..].split_at(LEVELS[0].len());
+        let (prefix, rest) = line.split_at(start(line)?);
+        let labelled = LEVELS
+            .iter()
+            .find_map(|(label, level)| Some((*level, rest.strip_prefix(*label)?)));
+        let (level, text) = labelled.unwrap_or((Level::Missing, rest));
         Some(Self {
-            at: log_time(&line[..start]),
-            is_trace: level == LEVELS[0],
+            at: log_time(prefix),
+            level,
             text,
         })
     }
+
+    /// Any other line of a log without levels. Its prefix cannot be told from its text.
+    pub(super) fn bare(line: &'a [u8]) -> Self {
+        Self {
+            at: log_time(&line[..line.len().min(PREFIX_BYTES)]),
+            level: Level::Missing,
+            text: line,
+        }
+    }
+
+    pub(super) fn is_trace(&self) -> bool {
+        let has_direction = || {
+            DIRECTIONS
+                .iter()
+                .any(|arrow| find(self.text, arrow).is_some())
+        };
+        self.level == Level::Trace || (self.level == Level::Missing && has_direction())
+    }
+}
+
+/// Where the level starts, or without one the connection's address.
+pub(super) fn start(line: &[u8]) -> Option<usize> {
+    let head = &line[..line.len().min(PREFIX_BYTES)];
+    let is_level = |start: &usize| {
+        LEVELS
+            .iter()
+            .any(|(label, _)| line[*start..].starts_with(label))
+    };
+    let level = memchr_iter(b'[', head).find(is_level);
+    // A payload may contain a level, so whichever comes first counts.
+    let head = &head[..level.unwrap_or(head.len())];
+    let address = memchr_iter(b'-', head).find_map(|dash| {
+        let before = head[..dash].strip_suffix(b" ")?;
+        let kind = head[dash + 1..].strip_prefix(b" ")?;
+        if kind.starts_with(b"<<- ") || kind.starts_with(b"->> ") {
+            // The server's internal clients have a name in place of an address.
+            return Some(dash);
+        }
+        vantage(&kind[..memchr(b':', kind)?])?;
+        let separator = before.iter().rposition(|byte| SEPARATORS.contains(byte));
+        Some(separator.map_or(0, |separator| separator + 1))
+    });
+    address.or(level)
 }
 
 #[derive(Default)]
@@ -59,6 +119,11 @@ pub(super) struct ServerLog {
     /// Per connection, the reply whose payload is on a later line.
     pending: BTreeMap<u64, Record>,
     pub(super) has_routes: bool,
+    /// The log traces Raft, whose heartbeats leave no running server silent.
+    pub(super) has_heartbeats: bool,
+    latest: Option<Time>,
+    /// The end of the latest silence, and the first connection after it.
+    resumed: Option<(Time, Option<u64>)>,
 }
 
 impl ServerLog {
@@ -68,23 +133,48 @@ impl ServerLog {
             line: number,
             entry,
         };
-        let Some((peer, label, text)) = connection(line.text) else {
-            return out.extend(notice(line.text).map(record));
-        };
-        self.has_routes |= peer.vantage == Vantage::Route;
-        if !line.is_trace {
-            return out.extend(connection_notice(text).map(Entry::Notice).map(record));
+        let connection = connection(line.text);
+        if connection.is_none()
+            && !line.is_trace()
+            && notices::stage(line.text).is_some_and(Stage::follows_gap)
+        {
+            (self.latest, self.has_heartbeats) = (None, false);
         }
-        let Some((direction, operation)) = text.split_at_checked(4) else {
+        if let Some(entry) = line.at.and_then(|at| self.silence(at, connection.as_ref())) {
+            out.push_back(record(entry));
+        }
+        let Some(connection) = connection else {
+            if !line.is_trace() {
+                out.extend(
+                    notices::of_server(line.text, line.level)
+                        .into_iter()
+                        .map(record),
+                );
+            }
             return;
+        };
+        let Connection { peer, text, .. } = connection;
+        self.has_routes |= peer.vantage == Vantage::Route;
+        let traced = text
+            .split_at_checked(4)
+            .filter(|(arrow, _)| DIRECTIONS.contains(arrow));
+        let Some((direction, operation)) = traced else {
+            return out.extend(
+                notices::of_connection(peer, text, line.level)
+                    .into_iter()
+                    .map(record),
+            );
         };
         let is_inbound = direction == b"<<- ";
         if let Some(quoted) = operation.strip_prefix(b"MSG_PAYLOAD: [\"") {
-            if !is_inbound && let Some(mut reply) = self.pending.remove(&peer.key) {
-                if let Entry::Reply { frame, .. } = &mut reply.entry {
-                    *frame = frames::reply(&unquote(quoted));
-                }
+            if is_inbound {
+                return;
+            }
+            if let Some(mut reply) = self.pending.remove(&peer.key) {
+                reply.entry.read_reply(&unquote(quoted));
                 out.push_back(reply);
+            } else if peer.vantage == Vantage::Client {
+                out.extend(other_payload(&connection, quoted).map(record));
             }
             return;
         }
@@ -92,22 +182,32 @@ impl ServerLog {
         if !is_inbound {
             out.extend(self.pending.remove(&peer.key));
         }
-        let Some(words) = operation
-            .strip_prefix(b"[")
-            .and_then(|rest| rest.strip_suffix(b"]"))
-        else {
+        // Further columns of an export may follow the closing bracket.
+        let Some(operation) = operation.strip_prefix(b"[").and_then(bracketed) else {
             return;
         };
-        let words = words
+        if let Some(error) = operation.strip_prefix(b"-ERR ").filter(|_| !is_inbound) {
+            return out.extend(
+                notices::of_connection(peer, error, Level::Error)
+                    .into_iter()
+                    .map(record),
+            );
+        }
+        self.has_heartbeats |= operation.starts_with(b"RMSG $NRG.");
+        let words = operation
             .split(u8::is_ascii_whitespace)
             .filter(|word| !word.is_empty());
         if direction != b"->> " {
-            out.extend(inbound(peer, label, words).map(record));
-        } else if let Some(reply) = outbound(peer, words) {
-            if self.pending.len() >= MAX_PENDING {
-                self.finish(out);
+            return out.extend(inbound(&connection, words).map(record));
+        }
+        match outbound(peer, words) {
+            Some(reply @ Entry::Reply { .. }) => {
+                if self.pending.len() >= MAX_PENDING {
+                    self.finish(out);
+                }
+                self.pending.insert(peer.key, record(reply));
             }
-            self.pending.insert(peer.key, record(reply));
+            other => out.extend(other.map(record)),
         }
     }
 
@@ -115,31 +215,132 @@ impl ServerLog {
     pub(super) fn finish(&mut self, out: &mut VecDeque<Record>) {
         out.extend(std::mem::take(&mut self.pending).into_values());
     }
+
+    /// Reports the end of a silence, and then any sign that the whole server woke up with it.
+    fn silence(&mut self, at: Time, connection: Option<&Connection<'_>>) -> Option<Entry> {
+        let key = connection.map(|connection| connection.peer.key);
+        let previous = self.latest;
+        self.latest = previous.max(Some(at));
+        if let Some(since) = previous.filter(|previous| at.since(*previous) >= SILENCE) {
+            self.resumed = Some((at, key));
+            let is_timer = connection.is_some_and(Connection::is_timer);
+            return Some(Entry::Silence {
+                since,
+                has_heartbeats: self.has_heartbeats,
+                is_timer,
+            });
+        }
+        let (_, first) = self
+            .resumed
+            .filter(|(resumed, _)| at.since(*resumed) <= WAKE_UP)?;
+        let is_other = first.is_some() && key.is_some() && first != key;
+        (is_other || connection.is_some_and(Connection::is_timer)).then_some(Entry::WokeUp)
+    }
 }
 
-/// Splits `ADDRESS - cid:N - "LABEL" - "USER" - TEXT` into the connection, its label and the text.
-fn connection(text: &[u8]) -> Option<(Peer, &[u8], &[u8])> {
+/// The text up to the bracket that closes a traced operation. An inbox or a subject may contain brackets too.
+fn bracketed(text: &[u8]) -> Option<&[u8]> {
+    let is_end = |end: &usize| matches!(text.get(end + 1), Some(b',' | b';' | b'\t'));
+    let end = memchr_iter(b']', text)
+        .find(is_end)
+        .or_else(|| memrchr(b']', text))?;
+    Some(&text[..end])
+}
+
+/// A line about one connection.
+#[derive(Clone, Copy)]
+struct Connection<'a> {
+    peer: Peer,
+    /// `vVERSION:LANG:NAME`
+    label: &'a [u8],
+    account: Option<Name>,
+    text: &'a [u8],
+}
+
+impl Connection<'_> {
+    fn is_timer(&self) -> bool {
+        self.text.starts_with(b"->> [PING]") || self.text.starts_with(b"Client Ping Timer")
+    }
+}
+
+fn vantage(kind: &[u8]) -> Option<Vantage> {
+    match kind {
+        b"cid" | b"wid" => Some(Vantage::Client),
+        b"rid" | b"gid" | b"lid" | b"lid_ws" => Some(Vantage::Route),
+        _ => None,
+    }
+}
+
+/// A payload for a client that answers no known batch.
+fn other_payload(connection: &Connection<'_>, quoted: &[u8]) -> Option<Entry> {
+    if quoted.starts_with(br#"{\"type\":\"io.nats.jetstream.api.v1.stream_"#) {
+        return Some(Entry::ApiResponse {
+            peer: connection.peer,
+            account: connection.account,
+            response: api::response(&unquote(quoted))?,
+        });
+    }
+    // The reply subject that the server could not parse identifies no batch here either.
+    if !quoted.starts_with(br#"{\"error\":{\"code\":400,\"err_code\":10206"#) {
+        return None;
+    }
+    let body = unquote(quoted);
+    let statement = Statement {
+        cause: BATCH_REFUSED,
+        ..wording::in_reply(frames::reply(&body)?, &body)?
+    };
+    Some(Entry::Report(Report::decisive(
+        statement,
+        Scope::Connection(connection.peer.key),
+    )))
+}
+
+/// Whether a line has a fast-ingest subject, but not in a form that can be read.
+pub(super) fn is_garbled_frame(line: &[u8]) -> bool {
+    let is_frame = find(line, SUFFIX.as_bytes()).is_some() && find(line, b"PUB ").is_some();
+    if !is_frame {
+        return false;
+    }
+    let text = Line::parse(line).map(|line| line.text);
+    let is_internal = text.is_some_and(|text| text.starts_with(b"JETSTREAM"));
+    !is_internal
+        && text
+            .and_then(connection)
+            .is_none_or(|connection| !connection.text.starts_with(b"<<- "))
+}
+
+/// Splits `ADDRESS - cid:N - "LABEL" - "USER" - TEXT` into its parts.
+fn connection(text: &[u8]) -> Option<Connection<'_>> {
     let address = memchr(b' ', text)?;
     let rest = text[address..].strip_prefix(b" - ")?;
     let id = &rest[..memchr(b' ', rest)?];
     let (kind, digits) = id.split_at(memchr(b':', id)?);
-    let vantage = match kind {
-        b"cid" | b"wid" => Vantage::Client,
-        b"rid" | b"gid" | b"lid" | b"lid_ws" => Vantage::Route,
-        _ => return None,
-    };
+    let vantage = vantage(kind)?;
     let peer = Peer {
         key: xxh3_64(&text[..address + " - ".len() + id.len()]),
         id: number(&digits[1..])?,
         vantage,
     };
     let (mut rest, mut label) = (rest[id.len()..].strip_prefix(b" - ")?, None);
+    let mut account = None;
     while let Some(quoted) = rest.strip_prefix(b"\"") {
         let end = closing_quote(quoted)?;
-        label.get_or_insert(&quoted[..end]);
+        let part = &quoted[..end];
+        label.get_or_insert(part);
+        // A user has the form `ACCOUNT/KIND:NAME`, and a label has its first colon before any slash.
+        if let Some(slash) =
+            memchr(b'/', part).filter(|slash| memchr(b':', &part[..*slash]).is_none())
+        {
+            account = Some(Name::new(&part[..slash]));
+        }
         rest = quoted[end + 1..].strip_prefix(b" - ")?;
     }
-    Some((peer, label.unwrap_or_default(), rest))
+    Some(Connection {
+        peer,
+        label: label.unwrap_or_default(),
+        account,
+        text: rest,
+    })
 }
 
 fn closing_quote(text: &[u8]) -> Option<usize> {
@@ -167,21 +368,39 @@ fn unquote(quoted: &[u8]) -> Vec<u8> {
 }
 
 fn inbound<'a>(
-    peer: Peer,
-    label: &[u8],
+    connection: &Connection<'_>,
     mut words: impl DoubleEndedIterator<Item = &'a [u8]>,
 ) -> Option<Entry> {
+    let Connection {
+        peer,
+        label,
+        account,
+        ..
+    } = *connection;
     let verb = words.next()?;
     match verb {
         b"PUB" | b"HPUB" | b"RMSG" | b"LMSG" | b"HMSG" => {
             let bytes = number(words.next_back()?)?;
-            // The reply subject follows the subject, and on a route the account as well.
-            let skipped = 1 + usize::from(verb == b"RMSG");
-            let subject = words.skip(skipped).find_map(frames::subject)?;
+            // A route names the account first, unless it is dedicated to one.
+            let (first, second) = (words.next()?, words.next());
+            let has_account = peer.vantage == Vantage::Route
+                && second.is_some_and(|word| !word.ends_with(SUFFIX.as_bytes()));
+            let topic = second.filter(|_| has_account).unwrap_or(first);
+            if let Some((action, stream)) = api::request(first).or_else(|| api::request(topic)) {
+                return Some(Entry::ApiRequest {
+                    peer,
+                    action,
+                    stream,
+                });
+            }
+            let reply = second.filter(|_| verb != b"RMSG");
+            let subject = reply.into_iter().chain(words).find_map(frames::subject)?;
             Some(Entry::Request {
                 peer,
                 client: Client::from_label(label),
                 subject,
+                topic: Topic::new(topic),
+                account,
                 bytes: Some(bytes),
             })
         }
@@ -205,13 +424,28 @@ fn inbound<'a>(
             subscription: xxh3_64(words.next()?),
             is_explicit: false,
         }),
-        b"RS-" | b"LS-" => words.find_map(frames::inbox).map(Entry::InterestLost),
+        b"RS-" | b"LS-" => {
+            let filter = words.take(2).last()?;
+            Some(Entry::InterestLost {
+                batch: frames::inbox(filter),
+                // Inboxes and system subjects come and go all the time.
+                report: (!filter.starts_with(b"_") && !filter.starts_with(b"$")).then(|| {
+                    Report::suggestive(
+                        Statement::unquoted(NO_RESPONDERS),
+                        Scope::Subjects(Topic::new(filter)),
+                    )
+                }),
+            })
+        }
         _ => None,
     }
 }
 
 fn outbound<'a>(peer: Peer, mut words: impl Iterator<Item = &'a [u8]>) -> Option<Entry> {
     let (verb, first, second) = (words.next()?, words.next()?, words.next()?);
+    if let Some(advisory) = api::advisory(first) {
+        return Some(advisory);
+    }
     let subject = match verb {
         b"MSG" | b"HMSG" | b"RMSG" | b"LMSG" => frames::subject(first),
         _ => return None,
@@ -224,27 +458,7 @@ fn outbound<'a>(peer: Peer, mut words: impl Iterator<Item = &'a [u8]>) -> Option
         subscription: xxh3_64(second),
         subject,
         frame: None,
+        statement: None,
+        stream: None,
     })
-}
-
-fn notice(text: &[u8]) -> Option<Entry> {
-    if let Some(version) = text.trim_ascii_start().strip_prefix(b"Version:") {
-        let version = str::from_utf8(version.trim_ascii()).ok()?;
-        let numbers = version.split(['-', '+']).next()?;
-        let is_plain = numbers.len() < 16 && Release::parse(numbers).is_some();
-        return is_plain.then(|| Entry::Version(numbers.into()));
-    }
-    let (_, notice) = NOTICES.iter().find(|(start, _)| text.starts_with(start))?;
-    (*notice != Notice::QuorumLost || find(text, b"has NO quorum").is_some())
-        .then_some(Entry::Notice(*notice))
-}
-
-fn connection_notice(text: &[u8]) -> Option<Notice> {
-    if text.starts_with(b"Slow Consumer Detected") {
-        return Some(Notice::SlowConsumer);
-    }
-    // While a cluster forms, servers close duplicate routes and routes that have no remote yet.
-    let reason = text.strip_prefix(b"Router connection closed: ")?;
-    let is_loss = !reason.starts_with(b"Duplicate") && find(reason, b"Remote:").is_some();
-    is_loss.then_some(Notice::RouteClosed)
 }

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use tidegate_core::machine::Time;
 
 use super::decoration::{number, subscriber_time};
-use super::{Entry, Peer, Record, Vantage, frames};
+use super::{Entry, Peer, Record, Topic, Vantage, api, frames};
 use crate::client::Client;
 
 const PEER: Peer = Peer {
@@ -53,6 +53,8 @@ impl<'a> Heading<'a> {
 pub(super) struct Subscriber {
     /// The reply whose body follows.
     pending: Option<Record>,
+    /// The time of the latest heading.
+    at: Option<Time>,
 }
 
 impl Subscriber {
@@ -74,6 +76,8 @@ impl Subscriber {
                 subscription: 0,
                 subject,
                 frame: None,
+                statement: None,
+                stream: None,
             }));
         } else if let Some(subject) = heading
             .reply
@@ -83,21 +87,41 @@ impl Subscriber {
                 peer: PEER,
                 client: Client::default(),
                 subject,
+                topic: Topic::new(heading.subject.as_bytes()),
+                account: None,
                 bytes: None,
             }));
+        } else if let Some((action, stream)) = api::request(heading.subject.as_bytes()) {
+            out.push_back(record(Entry::ApiRequest {
+                peer: PEER,
+                action,
+                stream,
+            }));
+        } else {
+            out.extend(api::advisory(heading.subject.as_bytes()).map(record));
         }
+        self.at = heading.at;
     }
 
     /// Reads a header or a line of a payload.
-    pub(super) fn read_body(&mut self, line: &[u8], out: &mut VecDeque<Record>) {
-        if line.starts_with(b"{")
-            && let Some(Record {
-                entry: Entry::Reply { frame, .. },
-                ..
-            }) = &mut self.pending
-        {
-            *frame = frames::reply(line);
+    pub(super) fn read_body(&mut self, text: &[u8], line: u64, out: &mut VecDeque<Record>) {
+        if !text.starts_with(b"{") {
+            return;
+        }
+        if let Some(reply) = &mut self.pending {
+            reply.entry.read_reply(text);
             self.finish(out);
+        } else if let Some(response) = api::response(text) {
+            let entry = Entry::ApiResponse {
+                peer: PEER,
+                account: None,
+                response,
+            };
+            out.push_back(Record {
+                at: self.at,
+                line,
+                entry,
+            });
         }
     }
 

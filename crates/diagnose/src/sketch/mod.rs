@@ -113,6 +113,7 @@ impl Sketch {
         for profile in symptom
             .suspects
             .iter()
+            .chain(symptom.consequence.as_ref().map(|then| &then.suspect))
             .flat_map(|suspect| suspect.profiles.iter().take(MAX_PROFILES))
         {
             if !profiles.contains(profile) {

@@ -63,6 +63,7 @@ impl Trigger {
             symptom
                 .suspects
                 .iter()
+                .chain(symptom.consequence.as_ref().map(|then| &then.suspect))
                 .any(|suspect| causes.contains(&suspect.cause))
         };
         let (sent, acked) = (batch.sent(), batch.last_ack().map_or(0, |ack| ack.sequence));

@@ -8,15 +8,15 @@ use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_model::nats::{GapMode, Operation};
 use tidegate_observe::judge::cause;
 use tidegate_report::duration;
-use tidegate_report::text::error_code;
 
 use super::Confidence::{Certain, Likely, Possible, Unknown};
 use super::{
     BATCH_EXPIRED, BATCH_REFUSED, BATCH_UNKNOWN, Case, MESSAGE_REJECTED, MESSAGE_REPEATED,
     MESSAGES_LOST, NO_RESPONDERS, Symptom,
 };
-use crate::batch::Run;
+use crate::batch::{Run, Wait};
 use crate::capture::{Notice, Vantage};
+use crate::timeline::error_code;
 
 const UNKNOWN_BATCH: u16 = ErrorCode::BatchUnknown.number();
 const WRONG_LAST_ID: u16 = ErrorCode::WrongLastMessageId.number();
@@ -160,9 +160,7 @@ impl Case<'_> {
             .unwrap_or_else(|| first.saturating_sub(1));
         let mut evidence = format!("{what}, which ended the batch with {count} messages stored.");
         if silence.pings_after_leaving > 0 {
-            evidence +=
-                " The client unsubscribed and then went on pinging, so its call was still blocked.";
-            return Some(self.symptom(Certain, &[cause::BLOCKED_AFTER_END], evidence));
+            return Some(self.blocked_after_end(self.symptom(Certain, &[trigger], evidence)));
         }
         let is_ping_ahead =
             trigger == MESSAGES_LOST && first == sent + 1 && silence.ping_sequence == first;
@@ -228,7 +226,7 @@ impl Case<'_> {
     }
 
     /// The latest sequences that were missing on an unbroken client connection, which cannot lose frames.
-    fn skipped(&self) -> Option<Run> {
+    pub(super) fn skipped(&self) -> Option<Run> {
         let (run, has_reconnected) = self.batch.missing?;
         (!has_reconnected && self.known.vantage == Vantage::Client).then_some(run)
     }
@@ -261,18 +259,20 @@ impl Case<'_> {
 
     /// A batch that an error in place of the PubAck ended.
     pub(super) fn refused(&self, code: u16) -> Symptom {
+        let symptom = self.refusal(code);
+        if self.batch.silence.pings_after_leaving > 0 {
+            self.blocked_after_end(symptom)
+        } else {
+            symptom
+        }
+    }
+
+    fn refusal(&self, code: u16) -> Symptom {
         let batch = self.batch;
         let is_status = (100..1_000).contains(&code);
         let misreads = |knobs: &Knobs| {
             (is_status && knobs.on_status == OnStatus::ParseError).then_some(cause::STATUS_MISREAD)
         };
-        if batch.silence.pings_after_leaving > 0 {
-            let evidence = format!(
-                "The server ended the batch{}. The client unsubscribed and then went on pinging, so its call was still blocked.",
-                with(code)
-            );
-            return self.symptom(Certain, &[cause::BLOCKED_AFTER_END], evidence);
-        }
         if batch.acks.is_empty() && batch.has_start {
             let cause = if code == 503 {
                 NO_RESPONDERS
@@ -297,10 +297,12 @@ impl Case<'_> {
             }
             _ => {
                 let evidence = format!("The server rejected a message{}.", with(code));
-                self.with_client(
-                    self.symptom(Certain, &[MESSAGE_REJECTED], evidence),
-                    misreads,
-                )
+                let cause = if code == 503 {
+                    NO_RESPONDERS
+                } else {
+                    MESSAGE_REJECTED
+                };
+                self.with_client(self.symptom(Certain, &[cause], evidence), misreads)
             }
         }
     }
@@ -309,18 +311,30 @@ impl Case<'_> {
         let batch = self.batch;
         let has_restarted = self.final_notices().any(|notice| notice == Notice::Started);
         let acked = batch.last_ack().and_then(|ack| ack.at);
-        let idle = batch.waits.last().filter(|wait| {
-            let quiet_since = wait.silence.last_ping.unwrap_or(wait.from);
-            wait.until.since(quiet_since) >= IDLE_TIMEOUT && acked <= Some(wait.until)
-        });
-        if let Some(wait) = idle.filter(|_| !has_restarted) {
+        let idle = batch
+            .waits
+            .last()
+            .filter(|wait| acked <= Some(wait.until) && !has_restarted);
+        let quiet = |wait: &Wait| {
+            wait.until
+                .since(wait.silence.last_ping.unwrap_or(wait.from))
+        };
+        if let Some(wait) =
+            idle.filter(|wait| wait.silence.pings == 0 || quiet(wait) >= IDLE_TIMEOUT)
+        {
             let evidence = format!(
                 "Nothing arrived for {} after message {}. The server then answered{}.",
                 duration(wait.length().as_nanos()),
                 wait.after,
                 with(UNKNOWN_BATCH)
             );
-            return self.symptom(Likely, &[BATCH_EXPIRED], evidence);
+            // The server's timeout can be configured to be shorter.
+            let confidence = if quiet(wait) >= IDLE_TIMEOUT {
+                Likely
+            } else {
+                Possible
+            };
+            return self.symptom(confidence, &[BATCH_EXPIRED], evidence);
         }
         if batch.commit.is_some() && batch.silence.pings > 0 && !has_restarted {
             let evidence = format!(

@@ -4,6 +4,7 @@
 //! its calls returned, so a cause that depends on those is derived from the client's profile and is never certain.
 
 mod ended;
+mod lead;
 mod unfinished;
 
 use serde::Serialize;
@@ -16,9 +17,12 @@ use tidegate_report::duration;
 use tidegate_scenario::ProfileName;
 
 use crate::Hints;
-use crate::batch::{Ack, Batch};
+use crate::batch::{Ack, Batch, Wait};
 use crate::capture::{Notice, Vantage};
 use crate::client::Fit;
+use crate::incident::{self, Suspicion, Vitals};
+
+pub(crate) use self::lead::sentence;
 
 pub(crate) const MESSAGES_LOST: &str = "messages-lost";
 pub(crate) const MESSAGE_REPEATED: &str = "message-repeated";
@@ -38,10 +42,7 @@ const FAILURES: [(&str, &str); 7] = [
         MESSAGE_REPEATED,
         "a sequence arrived twice, which ended the batch",
     ),
-    (
-        MESSAGE_REJECTED,
-        "the stream rejected a message, which ended the batch",
-    ),
+    (MESSAGE_REJECTED, "the stream rejected a message"),
     (BATCH_REFUSED, "the server refused to open the batch"),
     (
         BATCH_EXPIRED,
@@ -72,7 +73,10 @@ pub(crate) const MAX_OUTSTANDING: u64 = 3;
 /// Without a hint, a client that leaves sooner is not taken to have timed out.
 const MIN_TIMEOUT: Time = Time::from_millis(450);
 /// The longest time from the loss of a leader to the notice of its successor.
-const ELECTION: Time = Time::from_secs(15);
+pub(crate) const ELECTION: Time = Time::from_secs(15);
+
+/// A batch that has been quiet for longer than this, and than twice its earlier waits, is not making progress.
+const PROGRESS: Time = Time::from_secs(1);
 
 /// The class of a cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -91,7 +95,9 @@ impl Kind {
     pub(crate) fn of(cause: &str) -> Self {
         if STALLS.contains(&cause) {
             Self::Stall
-        } else if FAILURES.iter().any(|(id, _)| *id == cause) {
+        } else if FAILURES.iter().any(|(id, _)| *id == cause)
+            || incident::cause::describe(cause).is_some()
+        {
             Self::Failed
         } else {
             Self::Violation
@@ -115,6 +121,7 @@ pub(crate) fn meaning(cause: &str) -> &'static str {
         .find(|(id, _)| *id == cause)
         .map(|(_, text)| *text);
     failure
+        .or_else(|| Some(incident::cause::describe(cause)?.meaning))
         .or_else(|| cause::explanation(cause))
         .unwrap_or_default()
 }
@@ -180,6 +187,9 @@ pub(crate) struct Circumstances<'a> {
     pub(crate) vantage: Vantage,
     /// Sorted by time.
     pub(crate) notices: &'a [(Time, Notice)],
+    pub(crate) vitals: &'a Vitals,
+    /// The incidents that may have hit the batch, apart from the errors in its replies.
+    pub(crate) suspicions: Vec<Suspicion>,
     pub(crate) capture_end: Option<Time>,
     /// A missing reply was not sent, rather than not captured.
     pub(crate) shows_replies: bool,
@@ -210,6 +220,13 @@ pub(crate) struct Suspect {
     pub(crate) profiles: Vec<ProfileName>,
 }
 
+/// What the client or the protocol made of a failure.
+#[derive(Clone, Debug)]
+pub(crate) struct Consequence {
+    pub(crate) suspect: Suspect,
+    pub(crate) confidence: Confidence,
+}
+
 /// The evidence that a batch went wrong.
 #[derive(Clone, Debug)]
 pub(crate) struct Symptom {
@@ -218,15 +235,49 @@ pub(crate) struct Symptom {
     pub(crate) confidence: Confidence,
     /// The best fit first.
     pub(crate) suspects: Vec<Suspect>,
+    pub(crate) consequence: Option<Consequence>,
+    /// The lines of the captures that report the cause, and what followed.
+    pub(crate) sources: Vec<Suspicion>,
     /// A server lost its leadership, a route or its process near the end of the batch.
     pub(crate) is_disturbed: bool,
 }
 
-pub(crate) fn judge(batch: &Batch, circumstances: &Circumstances<'_>) -> (State, Option<Symptom>) {
+/// How a batch stands, and what went wrong.
+pub(crate) struct Judgement {
+    pub(crate) state: State,
+    pub(crate) symptom: Option<Symptom>,
+    /// The batch is open, and was advancing when the capture ended.
+    pub(crate) is_progressing: bool,
+}
+
+pub(crate) fn judge(batch: &Batch, circumstances: &Circumstances<'_>) -> Judgement {
     let case = Case {
         batch,
         known: circumstances,
     };
+    let (state, symptom) = by_frames(&case);
+    let symptom = case.lead(state, symptom);
+    let is_explained = symptom
+        .as_ref()
+        .is_some_and(|symptom| symptom.suspects[0].cause != incident::cause::PUBLISHER_LEFT);
+    let state = match state {
+        State::Open | State::Abandoned | State::Unreadable
+            if is_explained && batch.pub_ack.is_none() =>
+        {
+            State::Failed
+        }
+        state => state,
+    };
+    Judgement {
+        state,
+        symptom,
+        is_progressing: state == State::Open && case.is_progressing(),
+    }
+}
+
+/// Judges a batch by its own frames alone.
+fn by_frames(case: &Case<'_>) -> (State, Option<Symptom>) {
+    let (batch, circumstances) = (case.batch, case.known);
     let is_fatal = batch.gap_mode == GapMode::Fail || batch.pub_ack.is_some();
     if batch.is_committed() {
         return (State::Committed, case.committed());
@@ -277,11 +328,48 @@ impl Case<'_> {
                     profiles: profiles.clone(),
                 })
                 .collect(),
+            consequence: None,
+            sources: Vec::new(),
             is_disturbed: self.is_disturbed(),
         }
     }
 
-    /// Adds the causes that depend on the client. If the client is known, its cause leads.
+    /// How long the captures go on after the batch's last frame.
+    fn quiet(&self) -> Option<Time> {
+        Some(self.known.capture_end?.since(self.batch.last_at?))
+    }
+
+    /// Whether messages and acks were still flowing when the captures ended.
+    fn is_progressing(&self) -> bool {
+        let batch = self.batch;
+        let (Some(end), Some(ack), Some(sent_at)) = (
+            self.known.capture_end,
+            batch.last_ack(),
+            batch.silence.since,
+        ) else {
+            return false;
+        };
+        let longest = batch
+            .waits
+            .iter()
+            .map(Wait::length)
+            .max()
+            .unwrap_or_default();
+        let is_recent = |at: Time| end.since(at) <= PROGRESS.max(longest + longest);
+        let is_rejecting = batch
+            .rejected
+            .is_some_and(|(run, _)| run.to >= batch.sent());
+        let is_suspect = self.known.suspicions.iter().any(|suspicion| {
+            suspicion.confidence >= Confidence::Likely || suspicion.evidence.is_some()
+        });
+        is_recent(sent_at)
+            && (!batch.is_owed_reply() || ack.at.is_some_and(is_recent))
+            && batch.silence.pings == 0
+            && !is_rejecting
+            && !is_suspect
+    }
+
+    /// Adds the causes that depend on the client. If the client is known, its cause is the consequence.
     fn with_client(
         &self,
         mut symptom: Symptom,
@@ -300,18 +388,15 @@ impl Case<'_> {
                 Some(suspect) if suspect.profiles.contains(&profile) => {}
                 Some(suspect) => suspect.profiles.push(profile),
                 None if fit.is_named => {
-                    // A failure is the trigger of the client's bug, not an alternative to it.
-                    symptom
-                        .suspects
-                        .retain(|suspect| Kind::of(suspect.cause) != Kind::Failed);
-                    symptom.suspects.insert(
-                        0,
-                        Suspect {
+                    symptom.consequence = Some(Consequence {
+                        suspect: Suspect {
                             cause,
                             profiles: vec![profile],
                         },
-                    );
-                    symptom.confidence = symptom.confidence.min(Confidence::Likely);
+                        confidence: symptom
+                            .confidence
+                            .clamp(Confidence::Possible, Confidence::Likely),
+                    });
                 }
                 None => symptom.suspects.push(Suspect {
                     cause,
@@ -319,6 +404,21 @@ impl Case<'_> {
                 }),
             }
         }
+        symptom
+    }
+
+    /// Notes that the client's call stayed blocked after the batch had ended, which its pings show.
+    fn blocked_after_end(&self, mut symptom: Symptom) -> Symptom {
+        symptom.evidence +=
+            " The client unsubscribed and then went on pinging, so its call was still blocked.";
+        symptom.suspects.truncate(1);
+        symptom.consequence = Some(Consequence {
+            suspect: Suspect {
+                cause: cause::BLOCKED_AFTER_END,
+                profiles: self.known.fit.profiles.clone(),
+            },
+            confidence: Confidence::Certain,
+        });
         symptom
     }
 

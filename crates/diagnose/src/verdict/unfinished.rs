@@ -54,11 +54,7 @@ impl Case<'_> {
     fn exit(&self) -> Exit {
         let (batch, silence) = (self.batch, self.batch.silence);
         let Some(departure) = batch.departure else {
-            let quiet = self
-                .known
-                .capture_end
-                .zip(batch.last_at)
-                .map(|(end, last)| end.since(last));
+            let quiet = self.quiet();
             let limit = self
                 .known
                 .hints
@@ -123,9 +119,13 @@ impl Case<'_> {
                     "{evidence} nats-server does not log status 503, which would explain that."
                 );
                 self.with_client(
-                    self.symptom(Likely, &[NO_RESPONDERS], evidence),
+                    self.symptom(Possible, &[NO_RESPONDERS], evidence),
                     misreads_status,
                 )
+            }
+            _ if self.known.vitals.no_ack() == Some(true) => {
+                let evidence = format!("{evidence} The stream's configuration turns off acks.");
+                self.symptom(Likely, &[cause::FIRST_ACK_NEVER_SENT], evidence)
             }
             Exit::Untimed => self.symptom(
                 Unknown,
@@ -147,7 +147,11 @@ impl Case<'_> {
                 ];
                 self.symptom(Unknown, &causes, evidence)
             }
-            _ => self.symptom(Likely, &[cause::FIRST_ACK_NEVER_SENT], evidence),
+            _ => self.symptom(
+                Unknown,
+                &[NO_RESPONDERS, cause::FIRST_ACK_NEVER_SENT],
+                evidence,
+            ),
         })
     }
 
@@ -237,12 +241,7 @@ impl Case<'_> {
              with status 503, which nats-server does not log.",
             batch.sent()
         );
-        let confidence = if self.known.fit.is_named {
-            Likely
-        } else {
-            Possible
-        };
-        let mut symptom = self.symptom(confidence, &[], evidence);
+        let mut symptom = self.symptom(Possible, &[], evidence);
         symptom.suspects.extend(self.suspect(NO_RESPONDERS, fails));
         Some(self.with_client(symptom, misreads_status))
     }
@@ -370,7 +369,9 @@ impl Case<'_> {
             Exit::Untimed if !self.known.fit.is_named => return None,
             Exit::Untimed => Possible,
             _ if self.known.vantage == Vantage::Subscriber => Possible,
-            _ => Likely,
+            // Only a broken connection loses a frame. On an intact one, the application may have been idle.
+            _ if silence.reconnected || self.known.hints.ack_timeout.is_some() => Likely,
+            _ => Possible,
         };
         if sent == 1 && batch.has_start {
             let evidence = format!(

@@ -1,5 +1,8 @@
 //! Real captures, as log collectors would pass them on, and cut or damaged at random.
 
+mod exports;
+mod incidents;
+
 use std::io::Read as _;
 use std::path::PathBuf;
 
@@ -203,7 +206,9 @@ fn excerpts_name_no_other_cause() {
             let is_confident =
                 finding["confidence"] == "certain" || finding["confidence"] == "likely";
             // The failure that triggered a client's bug is true as well.
-            let is_right = finding["cause"] == case["cause"] || finding["kind"] == "failed";
+            let is_right = finding["cause"] == case["cause"]
+                || finding["cause"] == case["then"]
+                || finding["kind"] == "failed";
             assert!(
                 !is_confident || is_right,
                 "{} from line {from}: {}",
@@ -248,7 +253,11 @@ fn damaged_captures_do_not_panic() {
             let capture = Capture::new("log", std::io::Cursor::new(lines.concat())).unwrap();
             let diagnosis = diagnose(vec![capture], Hints::default()).unwrap();
             assert!(!diagnosis.document().text(false).contains("orders"));
-            for sketch in diagnosis.findings.iter().map(|finding| &finding.sketch) {
+            for sketch in diagnosis
+                .findings
+                .iter()
+                .filter_map(|finding| finding.sketch.as_ref())
+            {
                 assert!(
                     sketch
                         .candidates()

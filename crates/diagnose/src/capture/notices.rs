@@ -1,0 +1,137 @@
+//! Reads the lines of a server's log that are not traffic: errors, warnings and notices.
+
+use memchr::memchr;
+use memchr::memmem::find;
+use tidegate_model::nats::version::Release;
+
+use super::api::after;
+use super::server_log::Level;
+use super::{Entry, Name, Notice, Peer, Stage, Statement, Topic, Vantage, frames, wording};
+use crate::incident::{Report, Scope, cause};
+
+/// A line about the server itself, or one of its streams.
+pub(super) fn of_server(text: &[u8], level: Level) -> Vec<Entry> {
+    if let Some(entry) = version(text).or_else(|| stage(text).map(Entry::Stage)) {
+        return match entry {
+            Entry::Stage(Stage::Starting) => vec![Entry::Notice(Notice::Started), entry],
+            _ => vec![entry],
+        };
+    }
+    // Consumers have leaders and quorums too, which do not concern a publisher.
+    if find(text, b"JetStream cluster consumer").is_some() {
+        return Vec::new();
+    }
+    let stream = stream_name(text);
+    if let (Some(name), Some(_)) = (stream, find(text, b"Starting restore for stream")) {
+        return vec![Entry::StreamRestored(name)];
+    }
+    let scope = stream.map_or(Scope::Server, Scope::Stream);
+    let Some(statement) = wording::outage(text) else {
+        let is_alarming = level == Level::Error || (level == Level::Warning && stream.is_some());
+        let unknown = is_alarming.then_some(Statement::unquoted(cause::SERVER_ERROR));
+        let statement = wording::warning(text).or(unknown);
+        let report = statement.map(|statement| Report::suggestive(statement, scope));
+        return report.map(Entry::Report).into_iter().collect();
+    };
+    let mut entries = vec![Entry::Report(Report::decisive(statement, scope))];
+    match statement.cause {
+        cause::SERVER_STOPPED => entries.push(Entry::Notice(Notice::Stopping)),
+        cause::LEADER_CHANGED => entries.push(Entry::Notice(Notice::LeaderElected)),
+        cause::QUORUM_LOST => entries.push(Entry::Notice(Notice::QuorumLost)),
+        _ => {}
+    }
+    entries
+}
+
+/// A line about a connection. The text of an `-ERR` counts as one of level `Error`.
+pub(super) fn of_connection(peer: Peer, text: &[u8], level: Level) -> Vec<Entry> {
+    let mut entries = Vec::new();
+    if text.starts_with(b"Slow Consumer Detected") {
+        entries.push(Entry::Notice(Notice::SlowConsumer));
+    }
+    if peer.vantage == Vantage::Client {
+        entries.extend(of_client(peer, text, level));
+    } else if let Some(statement) = route_loss(text) {
+        entries.push(Entry::Notice(Notice::RouteClosed));
+        entries.push(Entry::Report(Report::decisive(statement, Scope::Server)));
+    } else if let Some(statement) = wording::on_connection(text) {
+        // A leaf node or a route has permissions and limits too, but the line may concern other traffic.
+        entries.push(Entry::Report(Report::suggestive(statement, Scope::Server)));
+    }
+    entries
+}
+
+fn of_client(peer: Peer, text: &[u8], level: Level) -> Option<Entry> {
+    let connection = Scope::Connection(peer.key);
+    // The client chooses what follows a quote, so it must not pass for the server's words.
+    let mut parts = text.split(|byte| *byte == b'"');
+    let (words, quoted) = (parts.next()?, parts.next());
+    let Some(statement) = wording::on_connection(words) else {
+        let unknown = (level == Level::Error).then_some(Statement::unquoted(cause::SERVER_ERROR));
+        let statement = wording::warning(words).or(unknown)?;
+        return Some(Entry::Report(Report::suggestive(statement, connection)));
+    };
+    if statement.cause != cause::PERMISSION_DENIED {
+        return Some(Entry::Report(Report::decisive(statement, connection)));
+    }
+    // A denial leaves the connection open, so it concerns only the subject that it names.
+    let subject = quoted?;
+    let scope = if find(words, b"Subscription").is_some() {
+        Scope::Batch(frames::inbox(subject)?)
+    } else if find(words, b"Reply").is_some() {
+        Scope::Batch(frames::subject(subject)?.batch)
+    } else {
+        return Some(Entry::Denied {
+            peer,
+            topic: Topic::new(subject),
+            statement,
+        });
+    };
+    Some(Entry::Report(Report::decisive(statement, scope)))
+}
+
+fn route_loss(text: &[u8]) -> Option<Statement> {
+    const CLOSINGS: [&str; 3] = [
+        "Router connection closed",
+        "Leafnode connection closed",
+        "Gateway connection closed",
+    ];
+    let words = CLOSINGS
+        .iter()
+        .find(|words| text.starts_with(words.as_bytes()))?;
+    // While a cluster forms, servers close duplicate routes and routes that have no remote yet.
+    let is_loss = find(text, b": Duplicate").is_none() && find(text, b"Remote:").is_some();
+    is_loss.then_some(Statement::new(cause::ROUTE_LOST, words))
+}
+
+/// The stream in `'ACCOUNT > STREAM'` or `'ACCOUNT' > 'STREAM'`. With a third part, the line is about a consumer.
+fn stream_name(text: &[u8]) -> Option<Name> {
+    let rest = after(&text[memchr(b'\'', text)?..], b" > ")?;
+    let rest = rest.strip_prefix(b"'").unwrap_or(rest);
+    Some(Name::new(&rest[..memchr(b'\'', rest)?]))
+}
+
+pub(super) fn stage(text: &[u8]) -> Option<Stage> {
+    const STAGES: [(&[u8], Stage); 5] = [
+        (b"Starting nats-server", Stage::Starting),
+        (b"Starting JetStream", Stage::JetStreamStarting),
+        (b"Restarting JetStream", Stage::JetStreamStarting),
+        (b"Server is ready", Stage::Ready),
+        (b"Reloaded: trace =", Stage::TraceToggled),
+    ];
+    let (words, stage) = STAGES
+        .iter()
+        .find(|(words, _)| find(text, words).is_some())?;
+    // systemd logs "Starting nats-server.service" or "Starting nats-server - DESCRIPTION".
+    let is_systemd = *stage == Stage::Starting && matches!(after(text, words)?, [b'.' | b' ', ..]);
+    (!is_systemd).then_some(*stage)
+}
+
+fn version(text: &[u8]) -> Option<Entry> {
+    let version = str::from_utf8(after(text, b"Version:  ")?).ok()?;
+    let numbers = version
+        .split(|c: char| !c.is_ascii_digit() && c != '.')
+        .next()?;
+    let is_plain = numbers.len() < 16 && Release::parse(numbers).is_some();
+    is_plain.then(|| Entry::Version(numbers.into()))
+}
