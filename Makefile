@@ -13,6 +13,8 @@ LANE_SEEDS ?= 1000
 RANDOM_OPERATIONS ?= 1000000
 RANDOM_CLUSTER_OPERATIONS ?= 50000
 OUTAGE_SEEDS ?= 200
+COMBINATIONS ?= 2000
+LIVE_COMBINATIONS ?= 100
 FUZZ_MS ?= 60000
 # Older nats-server releases to compare with the model.
 RELEASES ?= 2.14.0 2.14.1 2.14.2 2.14.3 2.14.4 2.14.5 2.14.6 2.15.0 2.15.3
@@ -81,6 +83,8 @@ soak: release soak-timing soak-clients ## Run the randomised tests and fuzz targ
 	  TIDEGATE_TURMOIL_STEPS=1000000000 $(CARGO) test --locked --release --test sim --test wire
 	$(CARGO) test --locked --release --test sim hunt:: -- --ignored --nocapture
 	TIDEGATE_OUTAGE_SEEDS=$(OUTAGE_SEEDS) $(CARGO) test --locked --release --test cli random_faults_never_hang
+	TIDEGATE_COMBINATIONS=$(COMBINATIONS) TIDEGATE_LIVE_COMBINATIONS=$(LIVE_COMBINATIONS) \
+	  $(CARGO) test --locked --release --test cli combinations::
 	$(CARGO) test --locked --release --test cli released_api:: -- --ignored
 	TIDEGATE_RANDOM_OPERATIONS=$(RANDOM_OPERATIONS) TIDEGATE_RANDOM_CLUSTER_OPERATIONS=$(RANDOM_CLUSTER_OPERATIONS) \
 	  $(CARGO) test --locked --release --test live random::

@@ -112,7 +112,9 @@ fn add_window(document: &mut Value, client: ClientKind, random: &mut Generator) 
         group["in_flight"] = pick(random, &[1, 16, 256, 4_096]).into();
     }
     if client.commits() {
-        group["commit"] = pick(random, &["eob", "message"]).into();
+        let commit = pick(random, &["eob", "message"]);
+        let lacks_eob = client == ClientKind::JetstreamExtraAtomic;
+        group["commit"] = if lacks_eob { "message" } else { commit }.into();
     }
     if client.is_atomic() {
         group["messages"] = pick(random, &[1, 20, 1_000]).into();

@@ -38,14 +38,17 @@ const STUDIES: [Command; 5] = [
 ];
 
 impl Command {
+    /// The searches saturate the server, so a slow one keeps them short.
     const fn line(self) -> &'static str {
         match self {
             Self::Sim => "sim s.toml --out run",
             Self::Sweep => "sweep s.toml --vary stream.storage=file,memory --repeats 1 --jobs 1",
             Self::Hunt => "hunt s.toml --repaired --seeds 1..2 --jobs 1",
-            Self::Tune => "tune s.toml --jobs 1",
-            Self::Capacity => "capacity s.toml --jobs 1",
-            Self::Plan => "plan s.toml --quick --repeats 1 --jobs 1",
+            Self::Tune => "tune s.toml --duration 500ms --set server.message_cost=50us --jobs 1",
+            Self::Capacity => {
+                "capacity s.toml --duration 500ms --set server.message_cost=200us --jobs 1"
+            }
+            Self::Plan => "plan s.toml --duration 500ms --quick --repeats 1 --jobs 1",
         }
     }
 
@@ -177,18 +180,14 @@ fn check_seeds(variable: &str, default: u64, check: impl Fn(u64, &Case) -> Resul
 
 #[test]
 fn correct_clients_pass_every_command() {
-    check_seeds(
-        "TIDEGATE_COMBINATIONS",
-        2 * SEEDS_PER_STUDY,
-        |seed, case| {
-            case.simulate()?;
-            match STUDIES.get((seed % SEEDS_PER_STUDY) as usize) {
-                Some(study) => case.check(*study).map(drop),
-                None if (seed + 1) % SEEDS_PER_STUDY == 0 => case.check_saved_result(),
-                None => Ok(()),
-            }
-        },
-    );
+    check_seeds("TIDEGATE_COMBINATIONS", SEEDS_PER_STUDY, |seed, case| {
+        case.simulate()?;
+        match STUDIES.get((seed % SEEDS_PER_STUDY) as usize) {
+            Some(study) => case.check(*study).map(drop),
+            None if (seed + 1) % SEEDS_PER_STUDY == 0 => case.check_saved_result(),
+            None => Ok(()),
+        }
+    });
 }
 
 #[test]
