@@ -2,6 +2,7 @@ package tidegate
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"math"
@@ -12,7 +13,11 @@ import (
 	"time"
 )
 
-const never = time.Duration(math.MaxInt64)
+const (
+	never = time.Duration(math.MaxInt64)
+	// firstLocalPort is the first of the local ports that Linux assigns.
+	firstLocalPort = 32768
+)
 
 // dialer connects to the simulated server, whatever the address.
 type dialer struct {
@@ -23,7 +28,7 @@ func (d dialer) Dial(_, _ string) (net.Conn, error) {
 	active.mutex.Lock()
 	defer active.mutex.Unlock()
 	active.lastID++
-	c := &connection{id: active.lastID, deadline: never}
+	c := &connection{id: active.lastID, deadline: never, writeDeadline: never}
 	if d.timeout > 0 {
 		c.deadline = active.now() + d.timeout
 	}
@@ -46,6 +51,10 @@ type connection struct {
 	// deadline applies to reads, and is in the simulator's time.
 	deadline   time.Duration
 	hasExpired bool
+	// writeDeadline needs no timer, because writes never block.
+	writeDeadline time.Duration
+	isClosed      bool
+	isShutDown    bool
 	// err is why the connection ended.
 	err error
 }
@@ -60,9 +69,9 @@ func (c *connection) deliver(verb string, data []byte) {
 	case verb == "END":
 		c.err = io.EOF
 	case c.isOpen:
-		c.err = &net.OpError{Op: "read", Net: "tcp", Err: syscall.ECONNRESET}
+		c.err = c.failure("read", os.NewSyscallError("read", syscall.ECONNRESET))
 	default:
-		c.err = &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
+		c.err = c.failure("dial", os.NewSyscallError("connect", syscall.ECONNREFUSED))
 	}
 	active.changed.Broadcast()
 }
@@ -74,33 +83,42 @@ func (c *connection) expire(now time.Duration) {
 	}
 }
 
-// await blocks until ready returns true, the connection ends or its deadline expires.
+// failure wraps an error as the net package does.
+func (c *connection) failure(operation string, err error) error {
+	return &net.OpError{Op: operation, Net: "tcp", Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: err}
+}
+
+// await blocks until ready returns true, the connection ends or its deadline expires. As with a real socket, an
+// expired deadline also hides the data that has arrived.
 func (c *connection) await(operation string, ready func() bool) error {
-	for !ready() {
-		if c.err != nil {
+	for {
+		switch {
+		case c.isClosed:
+			return c.failure(operation, net.ErrClosed)
+		case c.hasExpired:
+			return c.failure(operation, os.ErrDeadlineExceeded)
+		case ready():
+			return nil
+		case c.err != nil:
 			return c.err
-		}
-		if c.hasExpired {
-			return &net.OpError{Op: operation, Net: "tcp", Err: os.ErrDeadlineExceeded}
 		}
 		active.changed.Wait()
 	}
-	return nil
 }
 
 func (c *connection) close() {
-	if index := slices.Index(active.connections, c); index >= 0 {
-		active.connections = slices.Delete(active.connections, index, index+1)
-		active.send(fmt.Sprintf("CLOSE %d\n", c.id))
-		c.unread.Reset()
-		c.err = net.ErrClosed
-		active.changed.Broadcast()
-	}
+	c.isClosed = true
+	active.connections = slices.DeleteFunc(active.connections, func(other *connection) bool { return other == c })
+	active.send(fmt.Sprintf("CLOSE %d\n", c.id))
+	active.changed.Broadcast()
 }
 
 func (c *connection) Read(buffer []byte) (int, error) {
 	active.mutex.Lock()
 	defer active.mutex.Unlock()
+	if len(buffer) == 0 && !c.isClosed {
+		return 0, nil
+	}
 	if err := c.await("read", func() bool { return c.unread.Len() > 0 }); err != nil {
 		return 0, err
 	}
@@ -110,35 +128,71 @@ func (c *connection) Read(buffer []byte) (int, error) {
 func (c *connection) Write(data []byte) (int, error) {
 	active.mutex.Lock()
 	defer active.mutex.Unlock()
-	if c.err != nil {
-		return 0, &net.OpError{Op: "write", Net: "tcp", Err: syscall.EPIPE}
+	switch {
+	case c.isClosed:
+		return 0, c.failure("write", net.ErrClosed)
+	case c.writeDeadline <= active.now():
+		return 0, c.failure("write", os.ErrDeadlineExceeded)
+	case c.isShutDown, c.err != nil && c.err != io.EOF:
+		return 0, c.failure("write", os.NewSyscallError("write", syscall.EPIPE))
+	case c.err == io.EOF:
+		// The first write after the server's close succeeds, and provokes a reset.
+		c.isShutDown = true
+		return len(data), nil
 	}
 	active.send(fmt.Sprintf("WRITE %d %d\n%s", c.id, len(data), data))
 	return len(data), nil
 }
 
+// CloseWrite ends the program's side of the connection, like that of [net.TCPConn].
+func (c *connection) CloseWrite() error {
+	return c.ifOpen("close", func() {
+		c.isShutDown = true
+		active.send(fmt.Sprintf("SHUTDOWN %d\n", c.id))
+	})
+}
+
 func (c *connection) Close() error {
-	active.mutex.Lock()
-	defer active.mutex.Unlock()
-	c.close()
-	return nil
+	return c.ifOpen("close", c.close)
 }
 
 func (c *connection) SetReadDeadline(at time.Time) error {
+	return c.ifOpen("set", func() {
+		c.deadline, c.hasExpired = deadlineAt(at), false
+		c.expire(active.now())
+	})
+}
+
+func (c *connection) SetWriteDeadline(at time.Time) error {
+	return c.ifOpen("set", func() { c.writeDeadline = deadlineAt(at) })
+}
+
+func (c *connection) SetDeadline(at time.Time) error {
+	return cmp.Or(c.SetReadDeadline(at), c.SetWriteDeadline(at))
+}
+
+func (c *connection) LocalAddr() net.Addr {
+	return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: firstLocalPort + c.id}
+}
+
+func (*connection) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1} }
+
+// ifOpen runs action with the mutex, unless the program has closed the connection.
+func (c *connection) ifOpen(operation string, action func()) error {
 	active.mutex.Lock()
 	defer active.mutex.Unlock()
-	c.deadline, c.hasExpired = never, false
-	if !at.IsZero() {
-		c.deadline = active.now() + time.Until(at)
-		c.expire(active.now())
+	if c.isClosed {
+		return c.failure(operation, net.ErrClosed)
 	}
+	action()
 	return nil
 }
 
-func (c *connection) SetDeadline(at time.Time) error { return c.SetReadDeadline(at) }
-
-func (*connection) SetWriteDeadline(time.Time) error { return nil }
-
-func (*connection) LocalAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
-
-func (*connection) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1} }
+// deadlineAt converts a deadline to the simulator's time.
+func deadlineAt(at time.Time) time.Duration {
+	now := active.now()
+	if at.IsZero() || time.Until(at) > never-now {
+		return never
+	}
+	return now + time.Until(at)
+}

@@ -10,6 +10,7 @@
 package tidegate
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"runtime"
@@ -71,20 +72,45 @@ const (
 	Commit Call = "commit"
 )
 
+// Kind says what an error tells the application. The text of an error is never judged.
+type Kind string
+
+// The kinds of errors.
+const (
+	// Timeout means that no reply came in time.
+	Timeout Kind = "timeout"
+	// NoResponders means that no stream listens on the subject.
+	NoResponders Kind = "no-responders"
+	// UnknownBatch means that the server does not know the batch.
+	UnknownBatch Kind = "unknown-batch"
+	// Rejected means that the server refused or ended the batch.
+	Rejected Kind = "rejected"
+	// InDoubt means that the batch may or may not have been committed.
+	InDoubt Kind = "in-doubt"
+	// Other is none of these, such as a parse error.
+	Other Kind = "other"
+)
+
 // Report tells the judges what a call returned. The count is the acknowledged sequence or final count that the
 // application was given. An empty batch ID means the latest batch.
 func Report(call Call, count uint64, err error, batchID string) {
+	ReportKind(call, count, err, batchID, "")
+}
+
+// ReportKind is like [Report], with the kind of the error. It is ignored if it is empty or err is nil.
+func ReportKind(call Call, count uint64, err error, batchID string, kind Kind) {
 	if active == nil {
 		return
 	}
-	text := ""
+	line, text := fmt.Sprintf("RETURN %s %s %d", call, cmp.Or(batchID, "-"), count), ""
 	if err != nil {
-		text = err.Error()
-	}
-	if batchID == "" {
-		batchID = "-"
+		// An empty body would mean success.
+		text = cmp.Or(err.Error(), "error")
+		if kind != "" {
+			line += " " + string(kind)
+		}
 	}
 	active.mutex.Lock()
 	defer active.mutex.Unlock()
-	active.send(fmt.Sprintf("RETURN %s %s %d %d\n%s", call, batchID, count, len(text), text))
+	active.send(fmt.Sprintf("%s %d\n%s", line, len(text), text))
 }

@@ -4,6 +4,7 @@
 // Timers and sockets are replaced by objects that do not keep the real event loop alive. The loop therefore drains, and
 // emits `beforeExit`, exactly when the program waits for the simulation.
 
+const { AsyncResource } = require("node:async_hooks");
 const fs = require("node:fs");
 const Module = require("node:module");
 const net = require("node:net");
@@ -17,6 +18,18 @@ const MAX_DELAY_MS = 2 ** 31 - 1;
 const SIMULATED_PORTS = [1, 4222];
 /** These start the program under test, and run in real time. */
 const LAUNCHERS = /(^|\/)(npm|npx|pnpm|yarn|corepack)(-cli)?(\.c?js)?$/;
+
+/** Fewer iterations of the event loop between two waits are ordinary work, which takes no time. */
+const FREE_ITERATIONS = 1000;
+/** Beyond those, this many iterations take 0.1 ms, about as in real time. */
+const ITERATIONS_PER_STEP = 100;
+/** This many readings of the clock within one turn take 0.1 ms. */
+const READINGS_PER_STEP = 10_000;
+const POLLING_STEP_NS = 100_000;
+/** A step is at least this share of the time spent polling, so that a long wait costs little wall time. */
+const POLLING_GROWTH = 1 / 1000;
+
+const { setImmediate: realImmediate } = timers;
 
 /** Nanoseconds since the start. */
 let now = 0;
@@ -92,45 +105,52 @@ function escaped(what) {
 
 // Timers and clocks
 
-/** @type {Map<number, Timer>} In the order in which they were scheduled. */
+/** @type {Map<number, Timeout>} In the order in which they were scheduled. */
 const scheduled = new Map();
 let lastTimer = 0;
 
-class Timer {
+/** Named like the real class, which programs may print. */
+class Timeout {
   #id = ++lastTimer;
   #isReferenced = true;
+  #isCleared = false;
   #callback;
   #delay;
   #repeats;
   due = 0;
 
   /**
-   * @param {() => void} callback
+   * @param {(this: Timeout) => void} callback
    * @param {unknown} delay In milliseconds.
    * @param {boolean} repeats
    */
   constructor(callback, delay, repeats) {
     const milliseconds = Number(delay);
-    this.#callback = callback;
+    this.#callback = AsyncResource.bind(() => callback.call(this));
     this.#delay = (milliseconds >= 1 && milliseconds <= MAX_DELAY_MS ? Math.trunc(milliseconds) : 1) * NS_PER_MS;
     this.#repeats = repeats;
     this.refresh();
   }
 
+  /** Runs the callback, unless an earlier one has cleared or refreshed this timer. */
   fire() {
+    if (!scheduled.has(this.#id) || this.due > now) return;
     if (this.#repeats) this.refresh();
-    else this.close();
+    else scheduled.delete(this.#id);
     this.#callback();
   }
 
   refresh() {
-    this.close();
+    if (this.#isCleared) return this;
     this.due = now + this.#delay;
+    scheduled.delete(this.#id);
     scheduled.set(this.#id, this);
+    reviveLoop();
     return this;
   }
 
   close() {
+    this.#isCleared = true;
     scheduled.delete(this.#id);
     return this;
   }
@@ -149,45 +169,123 @@ class Timer {
     return this.#isReferenced;
   }
 
+  /** Libraries read this to tell whether a timer is pending. */
+  get _destroyed() {
+    return !scheduled.has(this.#id);
+  }
+
   [Symbol.toPrimitive]() {
     return this.#id;
   }
+
+  [Symbol.dispose]() {
+    this.close();
+  }
+}
+
+/** @typedef {{ signal?: AbortSignal, ref?: boolean }} TimerOptions */
+
+/** @param {AbortSignal | undefined} signal */
+function abortError(signal) {
+  const error = new Error("The operation was aborted", { cause: signal?.reason });
+  return Object.assign(error, { name: "AbortError", code: "ABORT_ERR" });
 }
 
 /**
  * @param {number} [delay]
  * @param {unknown} [value]
- * @param {{ signal?: AbortSignal, ref?: boolean }} [options]
+ * @param {TimerOptions} [options]
  */
 function sleep(delay, value, { signal, ref = true } = {}) {
   return new Promise((resolve, reject) => {
     const abort = () => {
       timer.close();
-      const error = new Error("The operation was aborted", { cause: signal?.reason });
-      reject(Object.assign(error, { name: "AbortError", code: "ABORT_ERR" }));
+      reject(abortError(signal));
     };
     const finish = () => {
       signal?.removeEventListener("abort", abort);
       resolve(value);
     };
-    const timer = new Timer(finish, delay, false);
+    const timer = new Timeout(finish, delay, false);
     if (!ref) timer.unref();
     if (signal?.aborted) abort();
     else signal?.addEventListener("abort", abort, { once: true });
   });
 }
 
+/**
+ * Yields `value` at a fixed rate. Ticks accumulate while the consumer is busy.
+ * @param {number} [delay]
+ * @param {unknown} [value]
+ * @param {TimerOptions} [options]
+ */
+async function* ticks(delay, value, { signal, ref = true } = {}) {
+  let pending = 0;
+  let wake = () => {};
+  const tick = () => {
+    pending++;
+    wake();
+  };
+  const timer = new Timeout(tick, delay, true);
+  const abort = () => {
+    timer.close();
+    wake();
+  };
+  if (!ref) timer.unref();
+  signal?.addEventListener("abort", abort, { once: true });
+  try {
+    while (!signal?.aborted) {
+      if (pending === 0) {
+        await new Promise((resolve) => {
+          wake = () => resolve(undefined);
+        });
+      }
+      for (; pending > 0; pending--) yield value;
+    }
+    throw abortError(signal);
+  } finally {
+    timer.close();
+    signal?.removeEventListener("abort", abort);
+  }
+}
+
+/**
+ * Wraps a function that keeps the event loop running, so that time passes if the program polls with it.
+ * @template {object} T
+ * @param {T & CallableFunction} schedule
+ */
+function watchedForPolling(schedule) {
+  return new Proxy(schedule, {
+    apply(target, self, parts) {
+      watchIteration();
+      return Reflect.apply(target, self, parts);
+    },
+  });
+}
+
 function simulateTimers() {
-  /** @type {(repeats: boolean) => (callback: (...rest: unknown[]) => void, delay: unknown, ...rest: unknown[]) => Timer} */
+  const { setTimeout: realTimeout } = timers;
+  /** @type {(repeats: boolean) => (callback: (...rest: unknown[]) => void, delay: unknown, ...rest: unknown[]) => Timeout} */
   const set =
     (repeats) =>
-    (callback, delay, ...rest) =>
-      new Timer(() => callback(...rest), delay, repeats);
+    (callback, delay, ...rest) => {
+      // The real function throws its usual error.
+      if (typeof callback !== "function") realTimeout(callback);
+      /** @this {Timeout} */
+      function run() {
+        callback.apply(this, rest);
+      }
+      return new Timeout(run, delay, repeats);
+    };
   /** @param {unknown} timer */
-  const clear = (timer) => void scheduled.delete(Number(timer));
+  const clear = (timer) => {
+    if (timer instanceof Timeout) timer.close();
+    else if (typeof timer === "number" || typeof timer === "string") scheduled.get(Number(timer))?.close();
+  };
   const functions = {
     setTimeout: Object.assign(set(false), { [Symbol.for("nodejs.util.promisify.custom")]: sleep }),
     setInterval: set(true),
+    setImmediate: watchedForPolling(realImmediate),
     clearTimeout: clear,
     clearInterval: clear,
   };
@@ -197,37 +295,48 @@ function simulateTimers() {
   const promises = require("node:timers/promises");
   replace(promises, {
     setTimeout: sleep,
-    /** @param {Parameters<typeof sleep>} options */
-    async *setInterval(...options) {
-      for (;;) yield await sleep(...options);
-    },
+    setInterval: ticks,
+    setImmediate: watchedForPolling(promises.setImmediate),
   });
   replace(promises.scheduler, {
     wait: (/** @type {number} */ delay, /** @type {object} */ options) => sleep(delay, undefined, options),
+    yield: watchedForPolling(promises.scheduler.yield),
   });
   replace(AbortSignal, {
     timeout(/** @type {number} */ delay) {
       const controller = new AbortController();
-      const abort = () => controller.abort(new DOMException("The operation timed out", "TimeoutError"));
-      new Timer(abort, delay, false).unref();
+      const reason = new DOMException("The operation was aborted due to timeout", "TimeoutError");
+      new Timeout(() => controller.abort(reason), delay, false).unref();
       return controller.signal;
     },
   });
 }
 
 function simulateClocks() {
-  const wallClock = () => EPOCH_MS + Math.floor(now / NS_PER_MS);
+  const wallClock = () => EPOCH_MS + Math.floor(readClock() / NS_PER_MS);
   replace(Date, { now: wallClock });
   globalThis.Date = new Proxy(Date, {
     construct: (date, parts, target) => Reflect.construct(date, parts.length ? parts : [wallClock()], target),
     apply: () => new Date().toString(),
   });
-  replace(performance, { now: () => now / NS_PER_MS, timeOrigin: EPOCH_MS });
+  replace(performance, { now: () => readClock() / NS_PER_MS, timeOrigin: EPOCH_MS });
   const hrtime = ([seconds, nanoseconds] = [0, 0]) => {
-    const elapsed = now - seconds * 1e9 - nanoseconds;
+    const elapsed = readClock() - seconds * 1e9 - nanoseconds;
     return [Math.floor(elapsed / 1e9), elapsed % 1e9];
   };
-  replace(process, { hrtime: Object.assign(hrtime, { bigint: () => BigInt(now) }), uptime: () => now / 1e9 });
+  replace(process, {
+    hrtime: Object.assign(hrtime, { bigint: () => BigInt(readClock()) }),
+    uptime: () => readClock() / 1e9,
+  });
+  const { wait } = Atomics;
+  replace(Atomics, {
+    // No other thread can notify the program, so this is a blocking sleep.
+    wait(/** @type {Int32Array} */ array, /** @type {number} */ index, /** @type {number} */ value, delay = Infinity) {
+      const result = wait(array, index, value, 0);
+      if (result === "timed-out") blockUntil(now + Math.ceil(delay * NS_PER_MS));
+      return result;
+    },
+  });
 }
 
 // Randomness
@@ -276,14 +385,157 @@ function seedRandomness() {
 
 // Sockets
 
-/** @type {Map<number, net.Socket>} */
-const sockets = new Map();
+const LOOPBACK = "127.0.0.1";
+/** The first of the local ports that Linux assigns. */
+const FIRST_LOCAL_PORT = 32_768;
+
+/** @type {Map<number, Connection>} The connections that can still receive input. */
+const connections = new Map();
 /** @type {WeakSet<net.Socket>} */
 const unreferenced = new WeakSet();
-let lastSocket = 0;
+/** @type {WeakMap<net.Socket, Timeout>} The timers of `socket.setTimeout`. */
+const idleTimers = new WeakMap();
+let lastConnection = 0;
+
+/** @typedef {(error?: Error | null) => void} Done */
+
+/** The simulated connection of a socket, which takes the place of its handle. */
+class Connection {
+  #id = ++lastConnection;
+  #port;
+  #isOpen = false;
+  #bytesRead = 0;
+  #bytesSent = 0;
+  /** @type {Done | undefined} Resumes the write or end that waits for the connection. */
+  #waiting;
+  socket;
+  /** Delivers an input in the asynchronous context of the call that connected. */
+  deliver = AsyncResource.bind((/** @type {string} */ verb, /** @type {Buffer | undefined} */ data) =>
+    this.#deliver(verb, data),
+  );
+
+  /**
+   * @param {net.Socket} socket
+   * @param {number} port
+   */
+  constructor(socket, port) {
+    this.socket = socket;
+    this.#port = port;
+    replace(socket, {
+      connecting: true,
+      _read() {},
+      _write: this.#write.bind(this),
+      _writev: undefined,
+      _final: this.#shutDown.bind(this),
+      _destroy: this.#destroy.bind(this),
+      resetAndDestroy: () => socket.destroy(),
+      address: () => (this.#isOpen ? { address: LOOPBACK, family: "IPv4", port: FIRST_LOCAL_PORT + this.#id } : {}),
+      _getpeername: () => (this.#isOpen ? { address: LOOPBACK, family: "IPv4", port } : {}),
+      _getsockname: () => socket.address(),
+    });
+    const getters = {
+      pending: () => !this.#isOpen,
+      bytesRead: () => this.#bytesRead,
+      bytesWritten: () => this.#bytesSent + socket.writableLength,
+    };
+    for (const [name, get] of Object.entries(getters)) Object.defineProperty(socket, name, { get, configurable: true });
+    connections.set(this.#id, this);
+    channel.send(`DIAL ${this.#id}`);
+    idleTimers.get(socket)?.refresh();
+    reviveLoop();
+  }
+
+  /**
+   * @param {string | Buffer} chunk
+   * @param {BufferEncoding} encoding
+   * @param {Done} done
+   */
+  #write(chunk, encoding, done) {
+    this.#whenOpen(done, () => {
+      const bytes = typeof chunk === "string" ? Buffer.from(chunk, encoding) : chunk;
+      this.#bytesSent += bytes.length;
+      idleTimers.get(this.socket)?.refresh();
+      channel.send(`WRITE ${this.#id}`, bytes);
+    });
+  }
+
+  /** @param {Done} done */
+  #shutDown(done) {
+    this.#whenOpen(done, () => channel.send(`SHUTDOWN ${this.#id}`));
+  }
+
+  /**
+   * @param {Done} done
+   * @param {() => void} action
+   */
+  #whenOpen(done, action) {
+    /** @type {Done} */
+    const resume = (error) => {
+      this.#waiting = undefined;
+      if (!error) action();
+      done(error);
+    };
+    if (this.#isOpen) resume();
+    else this.#waiting = resume;
+  }
+
+  /**
+   * @param {Error | null} error
+   * @param {Done} done
+   */
+  #destroy(error, done) {
+    if (connections.delete(this.#id)) channel.send(`CLOSE ${this.#id}`);
+    this.#isOpen = false;
+    replace(this.socket, { connecting: false });
+    idleTimers.get(this.socket)?.close();
+    done(error);
+    realImmediate(() => {
+      const message = "Socket closed before the connection was established";
+      this.#waiting?.(Object.assign(new Error(message), { code: "ERR_SOCKET_CLOSED_BEFORE_CONNECTION" }));
+      this.socket.emit("close", Boolean(error));
+    });
+  }
+
+  /**
+   * @param {string} verb
+   * @param {Buffer | undefined} data
+   */
+  #deliver(verb, data) {
+    const { socket } = this;
+    idleTimers.get(socket)?.refresh();
+    if (verb === "DATA") {
+      this.#bytesRead += data?.length ?? 0;
+      socket.push(data);
+    } else if (verb === "OPEN") {
+      this.#isOpen = true;
+      replace(socket, { connecting: false });
+      this.#waiting?.();
+      socket.emit("connect");
+      socket.emit("ready");
+    } else if (verb === "END") {
+      connections.delete(this.#id);
+      socket.push(null);
+      // This emits `end` even if nothing reads the socket.
+      socket.read(0);
+    } else {
+      connections.delete(this.#id);
+      socket.destroy(this.#resetError());
+    }
+  }
+
+  #resetError() {
+    const { ECONNREFUSED, ECONNRESET } = require("node:os").constants.errno;
+    if (this.#isOpen) {
+      return Object.assign(new Error("read ECONNRESET"), { errno: -ECONNRESET, code: "ECONNRESET", syscall: "read" });
+    }
+    const error = new Error(`connect ECONNREFUSED ${LOOPBACK}:${this.#port}`);
+    const details = { errno: -ECONNREFUSED, code: "ECONNREFUSED", syscall: "connect" };
+    return Object.assign(error, details, { address: LOOPBACK, port: this.#port });
+  }
+}
 
 /**
- * Replaces `net.Socket.prototype.connect`, and gives the socket a simulated connection in place of a handle.
+ * Replaces `net.Socket.prototype.connect`.
  * @this {net.Socket}
  * @param {unknown[]} parts
  */
@@ -297,70 +549,51 @@ function connect(...parts) {
   }
   const callback = parts.flat().findLast((part) => typeof part === "function");
   if (callback) this.once("connect", () => callback.call(this));
-
-  const id = ++lastSocket;
-  const close = () => sockets.delete(id) && channel.send(`CLOSE ${id}`);
-  /** @type {(chunk: string | Buffer, encoding: BufferEncoding, done: () => void) => void} */
-  const write = (chunk, encoding, done) => {
-    if (this.connecting) return void this.once("connect", () => write(chunk, encoding, done));
-    channel.send(`WRITE ${id}`, typeof chunk === "string" ? Buffer.from(chunk, encoding) : chunk);
-    done();
-  };
-  replace(this, {
-    connecting: true,
-    _read() {},
-    _write: write,
-    _writev: undefined,
-    // A NATS server closes a half-closed connection.
-    _final: (/** @type {() => void} */ done) => {
-      close();
-      this.push(null);
-      done();
-    },
-    _destroy: (/** @type {Error | null} */ error, /** @type {(error: Error | null) => void} */ done) => {
-      close();
-      done(error);
-      process.nextTick(() => this.emit("close", error !== null));
-    },
-    ref: () => {
-      unreferenced.delete(this);
-      return this;
-    },
-    unref: () => {
-      unreferenced.add(this);
-      return this;
-    },
-    setTimeout: () => this,
-  });
-  sockets.set(id, this);
-  channel.send(`DIAL ${id}`);
+  // As in the real method, a closed socket can connect again.
+  if (this.destroyed) Reflect.apply(Reflect.get(this, "_undestroy"), this, []);
+  Reflect.deleteProperty(this, "write");
+  new Connection(this, Number(port));
   return this;
 }
 
-/**
- * @param {string} verb
- * @param {number} id
- * @param {Buffer} [data]
- */
-function deliver(verb, id, data) {
-  const socket = sockets.get(id);
-  if (!socket) return;
-  if (verb === "DATA") return void socket.push(data);
-  if (verb === "OPEN") {
-    replace(socket, { connecting: false });
-    socket.emit("connect");
-    return void socket.emit("ready");
-  }
-  sockets.delete(id);
-  if (verb === "END") return void socket.push(null);
-  const [syscall, code] = socket.connecting ? ["connect", "ECONNREFUSED"] : ["read", "ECONNRESET"];
-  socket.destroy(Object.assign(new Error(`${syscall} ${code}`), { code, syscall }));
+/** Replaces the methods that a program may call before it connects. */
+function simulateSockets() {
+  const { ref, unref } = net.Socket.prototype;
+  /** @param {net.Socket} socket */
+  const hasHandle = (socket) => Boolean(Reflect.get(socket, "_handle"));
+  replace(net.Socket.prototype, {
+    connect,
+    /** @this {net.Socket} */
+    ref() {
+      unreferenced.delete(this);
+      return hasHandle(this) ? ref.call(this) : this;
+    },
+    /** @this {net.Socket} */
+    unref() {
+      unreferenced.add(this);
+      return hasHandle(this) ? unref.call(this) : this;
+    },
+    /**
+     * @this {net.Socket}
+     * @param {number} delay
+     * @param {() => void} [callback]
+     */
+    setTimeout(delay, callback) {
+      if (this.destroyed) return this;
+      replace(this, { timeout: delay });
+      idleTimers.get(this)?.close();
+      if (delay > 0) idleTimers.set(this, new Timeout(() => this.emit("timeout"), delay, false).unref());
+      if (callback && delay > 0) this.once("timeout", callback);
+      else if (callback) this.removeListener("timeout", callback);
+      return this;
+    },
+  });
 }
 
 function simulateNetwork() {
-  replace(net.Socket.prototype, { connect });
+  simulateSockets();
   const dns = require("node:dns");
-  const loopback = { address: "127.0.0.1", family: 4 };
+  const loopback = { address: LOOPBACK, family: 4 };
   replace(dns, {
     /** @type {(name: string, options: { all?: boolean } | (() => void), callback?: () => void) => void} */
     lookup(_name, options, callback) {
@@ -402,13 +635,34 @@ function forbidEscapes() {
 
 // Results of calls
 
+/** @typedef {"timeout" | "no-responders" | "unknown-batch" | "rejected" | "in-doubt" | "other"} ErrorKind */
+
+/** The error code of JetStream for an unknown batch ID. */
+const BATCH_UNKNOWN = 10208;
+
 /**
  * Reports what a call of a fast publisher returned.
  * @param {"add" | "commit"} call
- * @param {{ count?: number, error?: unknown, batch?: string }} [result]
+ * @param {{ count?: number, error?: unknown, batch?: string, kind?: ErrorKind }} [result]
  */
-function report(call, { count, error, batch } = {}) {
-  channel.send(`RETURN ${call} ${batch ?? "-"} ${count ?? "-"}`, Buffer.from(error == null ? "" : String(error)));
+function report(call, { count, error, batch, kind } = {}) {
+  const line = `RETURN ${call} ${batch ?? "-"} ${count ?? "-"}${kind ? ` ${kind}` : ""}`;
+  // An empty body would mean success.
+  channel.send(line, Buffer.from(error == null ? "" : String(error) || "error"));
+}
+
+/**
+ * The kind of an error of `@nats-io/jetstream`, if its class shows one.
+ * @param {unknown} error
+ * @returns {ErrorKind | undefined}
+ */
+function kindOf(error) {
+  if (!(error instanceof Error)) return undefined;
+  if (error.name === "TimeoutError") return "timeout";
+  if (error instanceof SyntaxError) return "other";
+  if (Reflect.get(error, "code") === BATCH_UNKNOWN) return "unknown-batch";
+  if (error.name === "JetStreamApiError") return "rejected";
+  return error.name === "NoResponders" ? "no-responders" : kindOf(error.cause);
 }
 
 /**
@@ -436,7 +690,7 @@ function watch(batch) {
           return result;
         },
         (error) => {
-          report(call, { batch: batch.batch, count: finalCount, error });
+          report(call, { batch: batch.batch, count: finalCount, error, kind: kindOf(error) });
           throw error;
         },
       );
@@ -454,7 +708,7 @@ function watchKnownClients() {
     exports.startFastIngest = async function watchedStart(/** @type {unknown[]} */ ...parts) {
       /** @type {FastIngest} */
       const batch = await start(...parts).catch((/** @type {unknown} */ error) => {
-        report("add", { error });
+        report("add", { error, kind: kindOf(error) });
         throw error;
       });
       report("add", { batch: batch.batch });
@@ -468,34 +722,103 @@ function watchKnownClients() {
 
 // Turns
 
-/** Reads the frames that start a turn, and returns a function that delivers its input. */
+/** @type {(() => void)[]} The inputs that have arrived, but have not been delivered. */
+const inputs = [];
+/** The iterations of the event loop since the program last waited, and the time at which that wait ended. */
+let iterations = 0;
+let busySince = 0;
+let isIterationWatched = false;
+/** The readings of the clock in this turn. */
+let readings = 0;
+/** The program's `beforeExit` listeners have run. */
+let isExiting = false;
+
+/** Reads the frames that start a turn. */
 function receive() {
-  let input = () => {};
   for (;;) {
     const [verb = "", first, second] = channel.readLine().split(" ");
     if (verb === "RUN") {
       now = Number(first);
-      return input;
+      readings = 0;
+      return;
     }
     const data = verb === "DATA" ? channel.read(Number(second)) : undefined;
-    input = () => deliver(verb, Number(first), data);
+    inputs.push(() => connections.get(Number(first))?.deliver(verb, data));
   }
 }
 
-/** Schedules the next timer or input. Returns `false` if nothing keeps the program alive. */
-function advance() {
-  const pending = [...scheduled.values()];
-  const isAlive =
-    pending.some((timer) => timer.hasRef()) || [...sockets.values()].some((one) => !unreferenced.has(one));
-  if (!isAlive) return false;
-  const next = pending.length ? pending.reduce((best, timer) => (timer.due < best.due ? timer : best)) : undefined;
-  if (next && next.due <= now) {
-    setImmediate(() => next.fire());
-    return true;
-  }
-  channel.send(`IDLE ${next?.due ?? "never"}`);
+/**
+ * Ends the turn. The next starts with an input, or at `wake`.
+ * @param {number} wake
+ */
+function endTurn(wake) {
+  channel.send(`IDLE ${Number.isFinite(wake) ? wake : "never"}`);
   channel.flush();
-  setImmediate(receive());
+  receive();
+}
+
+/**
+ * Lets time pass without running timers or delivering inputs.
+ * @param {number} wake
+ */
+function blockUntil(wake) {
+  while (now < wake) endTurn(wake);
+}
+
+/** When a program that polls should next see the clock. */
+function nextPoll() {
+  return now + Math.max(POLLING_STEP_NS, Math.floor((now - busySince) * POLLING_GROWTH));
+}
+
+/** Returns the time, which passes if the program does nothing but read it. */
+function readClock() {
+  if (++readings >= READINGS_PER_STEP) blockUntil(nextPoll());
+  return now;
+}
+
+/** Schedules the timers that are due and then the inputs, after waiting until `limit` at most if there are none. */
+function runNext(limit = Infinity) {
+  const pending = [...scheduled.values()];
+  const wake = pending.reduce((earliest, timer) => Math.min(earliest, timer.due), limit);
+  if (inputs.length === 0 && wake > now) endTurn(wake);
+  const due = pending.filter((timer) => timer.due <= now).sort((first, second) => first.due - second.due);
+  for (const timer of due) realImmediate(() => timer.fire());
+  for (const input of inputs.splice(0)) realImmediate(input);
+}
+
+/** Counts this iteration of the event loop. A program that polls never lets the loop drain. */
+function watchIteration() {
+  if (isIterationWatched) return;
+  isIterationWatched = true;
+  realImmediate(() => {
+    isIterationWatched = false;
+    iterations++;
+    if (iterations >= FREE_ITERATIONS && iterations % ITERATIONS_PER_STEP === 0) runNext(nextPoll());
+  });
+}
+
+/** A timer or connection that a `beforeExit` listener creates must keep the program running. */
+function reviveLoop() {
+  // By the end of this tick, it is known whether the program has unreferenced it.
+  if (isExiting) process.nextTick(() => isAlive() && realImmediate(() => {}));
+}
+
+function isAlive() {
+  return (
+    [...scheduled.values()].some((timer) => timer.hasRef()) ||
+    [...connections.values()].some(({ socket }) => !unreferenced.has(socket))
+  );
+}
+
+/** Waits for the next timer or input, once the event loop has drained. Returns `false` at the end of the program. */
+function advance() {
+  isExiting = !isAlive();
+  if (isExiting) return false;
+  runNext();
+  iterations = 0;
+  busySince = now;
+  // The loop must drain again even if nothing is due yet.
+  realImmediate(() => {});
   return true;
 }
 

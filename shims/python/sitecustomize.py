@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import contextlib
 import errno
 import functools
 import importlib.machinery
@@ -32,6 +33,21 @@ SIMULATED_PORTS = (1, 4222)
 # These start the program under test, and run in real time.
 LAUNCHERS = ("hatch", "pdm", "pip", "pipenv", "pipx", "poetry")
 
+# Fewer iterations of the event loop between two waits are ordinary work, which takes no time.
+FREE_ITERATIONS = 1000
+# Beyond those, this many iterations take a millisecond, about as in real time.
+ITERATIONS_PER_STEP = 100
+# This many readings of the clock within one turn take a millisecond.
+READINGS_PER_STEP = 10_000
+POLLING_STEP_NS = 1_000_000
+# A step is at least this share of the time spent polling, so that a long wait costs little wall time.
+POLLING_GROWTH = 1 / 1000
+LOOPBACK = "127.0.0.1"
+# The first of the local ports that Linux assigns.
+FIRST_LOCAL_PORT = 32_768
+# asyncio's default for the high-water mark of a write buffer.
+WRITE_BUFFER_BYTES = 64 * 1024
+
 SUBPROCESS = "started a subprocess"
 THREAD = "started a thread"
 # The audit events that end the run.
@@ -51,6 +67,17 @@ ESCAPES = {
 }
 # The modules of the clients whose calls are reported without the program's help.
 KNOWN_CLIENTS = ("nats.jetstream_extra.fast_publish", "natsio.jetstream_batch.fastpublish")
+# The kinds of their errors, by class.
+ERROR_KINDS = {
+    "BatchAckTimeoutError": "timeout",
+    "FastPublishTimeoutError": "timeout",
+    "NoRespondersError": "no-responders",
+    "NoStreamResponseError": "no-responders",
+    "FastBatchUnknownIdError": "unknown-batch",
+    "FastPublishUnknownBatchIdError": "unknown-batch",
+    "FastPublishResponseError": "other",
+    "InvalidBatchAckError": "other",
+}
 
 
 class Simulator:
@@ -60,6 +87,11 @@ class Simulator:
         self.now = 0
         self.transports: dict[int, Transport] = {}
         self.last_id = 0
+        # The iterations of the event loop since the program last waited, and the time at which that wait ended.
+        self._iterations = 0
+        self._busy_since = 0
+        # The readings of the clock in this turn.
+        self._readings = 0
         self._inputs: deque[tuple[str, int, bytes]] = deque()
         self._input = os.fdopen(os.open(os.environ["TIDEGATE_INPUT"], os.O_RDONLY), "rb")
         self._output = os.fdopen(os.open(os.environ["TIDEGATE_OUTPUT"], os.O_WRONLY), "wb")
@@ -72,6 +104,7 @@ class Simulator:
 
     def end_turn(self, line: str) -> None:
         """Sends `line`, and waits for the next turn."""
+        self._readings = 0
         self.send(line)
         self.flush()
         while words := self._input.readline().decode().split():
@@ -84,8 +117,16 @@ class Simulator:
 
     def wait(self, seconds: float | None) -> None:
         """Delivers an input, or returns after `seconds` without one."""
-        if not self._inputs and (seconds is None or seconds > 0):
-            self.end_turn(f"IDLE {'never' if seconds is None else self.now + math.ceil(seconds * 1e9)}")
+        if seconds is None or seconds > 0:
+            if not self._inputs:
+                self.end_turn(f"IDLE {'never' if seconds is None else self.now + math.ceil(seconds * 1e9)}")
+            self._iterations, self._busy_since = 0, self.now
+        else:
+            # A program that polls with `sleep(0)` never lets the event loop wait.
+            self._iterations += 1
+            is_step = self._iterations >= FREE_ITERATIONS and self._iterations % ITERATIONS_PER_STEP == 0
+            if is_step and not self._inputs:
+                self.end_turn(f"IDLE {self._next_poll()}")
         if self._inputs:
             verb, number, data = self._inputs.popleft()
             if transport := self.transports.get(number):
@@ -93,9 +134,24 @@ class Simulator:
 
     def sleep(self, seconds: float) -> None:
         """Blocks the whole program, as `time.sleep` does. Inputs wait."""
-        wake = self.now + math.ceil(seconds * 1e9)
+        if seconds < 0:
+            raise ValueError("sleep length must be non-negative")
+        self._block_until(self.now + math.ceil(seconds * 1e9))
+        self._busy_since = self.now
+
+    def read_clock(self) -> int:
+        """Returns the time, which passes if the program does nothing but read it."""
+        self._readings += 1
+        if self._readings >= READINGS_PER_STEP:
+            self._block_until(self._next_poll())
+        return self.now
+
+    def _block_until(self, wake: int) -> None:
         while self.now < wake:
             self.end_turn(f"IDLE {wake}")
+
+    def _next_poll(self) -> int:
+        return self.now + max(POLLING_STEP_NS, int((self.now - self._busy_since) * POLLING_GROWTH))
 
     def escape(self, what: str) -> NoReturn:
         """Ends the run. An exception would let the program carry on."""
@@ -117,14 +173,16 @@ class Selector(selectors.SelectSelector):
 class Transport(asyncio.Transport):
     """A simulated TCP connection. Writes never block."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, peer: tuple[str, int]) -> None:
-        super().__init__({"peername": peer, "sockname": ("127.0.0.1", 0)})
+    def __init__(self, loop: asyncio.AbstractEventLoop, port: int) -> None:
         simulator.last_id += 1
+        super().__init__({"peername": (LOOPBACK, port), "sockname": (LOOPBACK, FIRST_LOCAL_PORT + simulator.last_id)})
         self.opened: asyncio.Future[None] = loop.create_future()
         self._id = simulator.last_id
         self._loop = loop
         self._protocol: Any = None
         self._is_paused = False
+        self._has_written_eof = False
+        self._write_limits = (WRITE_BUFFER_BYTES // 4, WRITE_BUFFER_BYTES)
         self._unread: deque[tuple[str, bytes]] = deque()
         simulator.transports[self._id] = self
         simulator.send(f"DIAL {self._id}")
@@ -138,9 +196,21 @@ class Transport(asyncio.Transport):
         elif verb == "OPEN":
             self.opened.set_result(None)
         else:
-            self.opened.set_exception(ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused"))
+            message = f"Connect call failed {self.get_extra_info('peername')}"
+            self.opened.set_exception(ConnectionRefusedError(errno.ECONNREFUSED, message))
 
     def _read(self) -> None:
+        try:
+            self._pass_to_protocol()
+        except Exception as error:
+            # As in the real transport, an exception in the protocol ends the connection.
+            if not isinstance(error, OSError):
+                message = "Fatal error: protocol.data_received() call failed."
+                context = {"message": message, "exception": error, "transport": self, "protocol": self._protocol}
+                self._loop.call_exception_handler(context)
+            self._end(error)
+
+    def _pass_to_protocol(self) -> None:
         while self._unread and not self._is_paused and not self.is_closing():
             verb, data = self._unread.popleft()
             if verb == "RESET":
@@ -165,8 +235,17 @@ class Transport(asyncio.Transport):
                 self._loop.call_soon(self._protocol.connection_lost, error)
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
+        if not isinstance(data, bytes | bytearray | memoryview):
+            raise TypeError(f"data argument must be a bytes-like object, not {type(data).__name__!r}")
+        if self._has_written_eof:
+            raise RuntimeError("Cannot call write() after write_eof()")
         if not self.is_closing():
             simulator.send(f"WRITE {self._id}", bytes(data))
+
+    def write_eof(self) -> None:
+        if not self.is_closing() and not self._has_written_eof:
+            self._has_written_eof = True
+            simulator.send(f"SHUTDOWN {self._id}")
 
     def close(self) -> None:
         self._end(None)
@@ -194,13 +273,22 @@ class Transport(asyncio.Transport):
         self._protocol = protocol
 
     def can_write_eof(self) -> bool:
-        return False
+        return True
 
     def get_write_buffer_size(self) -> int:
         return 0
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
-        pass
+        if high is None:
+            high = WRITE_BUFFER_BYTES if low is None else 4 * low
+        if low is None:
+            low = high // 4
+        if not high >= low >= 0:
+            raise ValueError(f"high ({high!r}) must be >= low ({low!r}) must be >= 0")
+        self._write_limits = (low, high)
+
+    def get_write_buffer_limits(self) -> tuple[int, int]:
+        return self._write_limits
 
 
 async def create_connection(
@@ -214,7 +302,7 @@ async def create_connection(
 ) -> tuple[Transport, asyncio.BaseProtocol]:
     if ssl or int(port or 0) not in SIMULATED_PORTS:
         simulator.escape(f"connected to {host}:{port}{' with TLS' if ssl else ''}; only NATS_URL is simulated")
-    transport = Transport(loop, (host, int(port)))
+    transport = Transport(loop, int(port))
     try:
         await transport.opened
     except BaseException:
@@ -239,7 +327,7 @@ def run_in_executor(
 
 
 def getaddrinfo(_host: object, port: int | str | None, *_arguments: object, **_options: object) -> list[object]:
-    return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", ("127.0.0.1", int(port or 0)))]
+    return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (LOOPBACK, int(port or 0)))]
 
 
 def replace(target: object, **attributes: object) -> None:
@@ -249,14 +337,21 @@ def replace(target: object, **attributes: object) -> None:
 
 def simulate_clocks() -> None:
     def seconds() -> float:
-        return simulator.now / 1e9
+        return simulator.read_clock() / 1e9
 
-    def nanoseconds() -> int:
-        return simulator.now
-
+    nanoseconds = simulator.read_clock
     replace(time, monotonic=seconds, perf_counter=seconds, monotonic_ns=nanoseconds, perf_counter_ns=nanoseconds)
-    replace(time, time=lambda: EPOCH_NS / 1e9 + seconds(), time_ns=lambda: EPOCH_NS + simulator.now)
+    replace(time, time=lambda: EPOCH_NS / 1e9 + seconds(), time_ns=lambda: EPOCH_NS + nanoseconds())
     replace(time, sleep=simulator.sleep)
+    real_clock_ns = time.clock_gettime_ns
+
+    def clock_ns(clock: int) -> int:
+        if clock == time.CLOCK_REALTIME:
+            return time.time_ns()
+        is_monotonic = clock in (time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC_RAW, time.CLOCK_BOOTTIME)
+        return nanoseconds() if is_monotonic else real_clock_ns(clock)
+
+    replace(time, clock_gettime_ns=clock_ns, clock_gettime=lambda clock: clock_ns(clock) / 1e9)
 
 
 def seed_randomness() -> None:
@@ -272,10 +367,13 @@ def seed_randomness() -> None:
     random.seed(source.getrandbits(64))
 
 
-def report(call: str, count: int | None = None, error: object = None, batch: str | None = None) -> None:
+def report(
+    call: str, count: int | None = None, error: object = None, batch: str | None = None, kind: str | None = None
+) -> None:
     """Reports what a call of a fast publisher returned."""
     text = "" if error is None else f"{type(error).__name__}: {error}"
-    simulator.send(f"RETURN {call} {batch or '-'} {'-' if count is None else count}", text.encode(errors="replace"))
+    line = f"RETURN {call} {batch or '-'} {'-' if count is None else count}"
+    simulator.send(f"{line} {kind}" if kind else line, text.encode(errors="replace"))
 
 
 def audit(event: str, arguments: tuple[Any, ...]) -> None:
@@ -303,7 +401,7 @@ def watched(method: Callable[..., Awaitable[object]], call: str) -> Callable[...
             # Other exceptions are the application's own.
             if type(error).__module__.startswith("nats"):
                 count = count_in(getattr(error, "publish_ack", None), getattr(batch, "ack", None), batch)
-                report(call, count, error, batch.batch_id)
+                report(call, count, error, batch.batch_id, ERROR_KINDS.get(type(error).__name__))
             raise
         if result is not None:
             report(call, count_in(result), None, batch.batch_id)
@@ -343,17 +441,30 @@ def run_shadowed_module() -> None:
         spec.loader.exec_module(importlib.util.module_from_spec(spec))
 
 
+def flush_before_exit() -> None:
+    """A real socket has sent what was written to it, however the program ends."""
+    real_exit = os._exit
+
+    def flush_and_exit(status: int) -> NoReturn:
+        with contextlib.suppress(OSError):
+            simulator.flush()
+        real_exit(status)
+
+    replace(os, _exit=flush_and_exit)
+    atexit.register(simulator.flush)
+
+
 def start() -> None:
     simulate_clocks()
     seed_randomness()
     replace(selectors, DefaultSelector=Selector)
-    replace(socket, getaddrinfo=getaddrinfo, gethostbyname=lambda _name: "127.0.0.1")
+    replace(socket, getaddrinfo=getaddrinfo, gethostbyname=lambda _name: LOOPBACK)
     replace(asyncio.BaseEventLoop, create_connection=create_connection, run_in_executor=run_in_executor)
     # Not every version of Python audits the start of a thread.
     replace(threading.Thread, start=lambda _thread: simulator.escape(THREAD))
     sys.meta_path.insert(0, ClientFinder())
     sys.addaudithook(audit)
-    atexit.register(simulator.flush)
+    flush_before_exit()
     simulator.end_turn(f"HELLO {VERSION}")
 
 

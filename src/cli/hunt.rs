@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
@@ -247,6 +248,7 @@ pub(super) fn hunt(arguments: &HuntArguments) -> Result<(), Failure> {
             synthetic: arguments.synthetic,
         },
         name,
+        &space.unmodelled,
         arguments,
     )
 }
@@ -276,15 +278,17 @@ impl ProtocolCommand for HuntArguments {
             settings: ProtocolSettings::of(&scenario.settings),
             fixed_keys: fixed_keys.take(),
         };
-        run(&space, &for_workers, scenario.file(), self)
+        run(&space, &for_workers, scenario.file(), &Arc::default(), self)
     }
 }
 
-/// Hunts in the space of any protocol. `file` names the default output folder.
+/// Hunts in the space of any protocol. `file` names the default output folder. The hunt ends with a usage error
+/// once `refusal` is set.
 pub(super) fn run<S: Space>(
     space: &S,
     for_workers: &SearchSpace,
     file: &str,
+    refusal: &Arc<OnceLock<String>>,
     arguments: &HuntArguments,
 ) -> Result<(), Failure> {
     arguments.ci.check(arguments.file.as_slice())?;
@@ -302,14 +306,29 @@ pub(super) fn run<S: Space>(
         limits = limits.budget(budget);
     }
     print_each_panic_once();
+    let stop_if_refused = {
+        let (refusal, stop) = (Arc::clone(refusal), Arc::clone(interrupt.flag()));
+        move || {
+            if refusal.get().is_some() {
+                stop.store(true, Ordering::Relaxed);
+            }
+        }
+    };
     let (tally, failure) = match arguments.pool.coordinator()? {
-        Some(workers) => with_progress(&limits, |limits| for_workers.distribute(&workers, limits))?,
+        Some(workers) => with_progress(&limits, stop_if_refused, |limits| {
+            for_workers.distribute(&workers, limits)
+        })?,
         None => (
-            with_progress(&limits, |limits| tidegate_hunt::search(space, limits)),
+            with_progress(&limits, stop_if_refused, |limits| {
+                tidegate_hunt::search(space, limits)
+            }),
             None,
         ),
     };
     let mut report = tidegate_hunt::conclude(space, &tally, &limits);
+    if let Some(why) = refusal.get() {
+        return Err(Failure::Usage(format!("{file}: {why}")));
+    }
     // If saving fails, the printed report contains the scenarios instead.
     let saved = save(&mut report, &folder.path, arguments.file.as_deref());
     print::out(&if arguments.json {
@@ -335,12 +354,17 @@ pub(super) fn run<S: Space>(
 }
 
 /// Searches with a progress line.
-fn with_progress<T>(limits: &Limits, search: impl FnOnce(&Limits) -> T) -> T {
+fn with_progress<T>(
+    limits: &Limits,
+    after_seed: impl Fn() + Send + Sync + 'static,
+    search: impl FnOnce(&Limits) -> T,
+) -> T {
     let bar = progress::bar(progress::can_draw());
     progress::set_template(&bar, "{elapsed:>4} {spinner} {human_pos} seeds{msg}");
     let (shown, causes) = (bar.clone(), Mutex::new(BTreeSet::new()));
     let limits = limits.clone().progress(move |problems| {
         shown.inc(1);
+        after_seed();
         for problem in problems {
             let mut causes = causes.lock().unwrap_or_else(PoisonError::into_inner);
             if causes.insert((problem.kind.clone(), problem.id.clone())) {

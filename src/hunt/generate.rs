@@ -18,6 +18,14 @@ const SECOND: u64 = 1_000_000;
 /// From this many fixed messages per run, most seeds use settings that are cheap to simulate.
 const LONG_RUN: u64 = 1_000;
 
+/// The seeds of [`fault_free`], which follow those of the known bugs.
+const SMALL_GRANT_SEED: u64 = 22;
+const LONG_BATCH_SEED: u64 = 23;
+/// A long batch lasts at least this long, in case the publisher has its own timeout. Clients default to 30 s at most.
+const LONG_BATCH: u64 = 35 * SECOND;
+/// ADR-50's maximum, with which a batch takes the fewest round trips.
+const MAX_OUTSTANDING_ACKS: u64 = 3;
+
 /// The part of a scenario that an edit applies to.
 #[derive(Clone, Copy)]
 enum Section {
@@ -113,20 +121,68 @@ pub(super) fn known_bug(fixed: &Value, seed: u64) -> Option<Vec<Edit>> {
     let index = usize::try_from(seed.checked_sub(1)?).ok()?;
     let bug = known_bugs(messages, flow).into_iter().nth(index)?;
     let base = json!({ "flow": flow, "messages": messages });
+    let mut edits = directed(0, fixed, &json!({ "publisher": base }));
+    edits.extend(directed(0, fixed, &bug));
+    Some(edits)
+}
+
+/// The edits for two healthy situations that random settings rarely reach: a granted flow far below the request, and
+/// a batch that outlasts the ack timeout although every ack is prompt.
+pub(super) fn fault_free(fixed: &Value, config: &Config, seed: u64) -> Option<Vec<Edit>> {
+    let mut groups = config.publishers.iter();
+    let index = groups.position(|group| group.client.is_fast_ingest())?;
+    let situation = match seed {
+        SMALL_GRANT_SEED => {
+            json!({ "publisher": { "flow": 100, "messages": 60 }, "server": { "flow_total": 1 } })
+        }
+        LONG_BATCH_SEED => long_batch(
+            microseconds(config.publishers[index].ack_timeout),
+            fixed["publishers"][index]["messages"].as_u64(),
+        ),
+        _ => return None,
+    };
+    Some(directed(index, fixed, &situation))
+}
+
+/// Stretches a batch with a flow of 1 on a slow link. Times are in microseconds.
+fn long_batch(ack_timeout: u64, fixed_messages: Option<u64>) -> Value {
+    // The least latency keeps the run short, and the greatest stays below a round trip of a second.
+    const LATENCIES: (u64, u64) = (100 * MILLISECOND, 400 * MILLISECOND);
+    // Bounds the run for an extremely short or long timeout.
+    const MAX_MESSAGES: u64 = 3_000;
+    let length = LONG_BATCH.max(ack_timeout.saturating_add(ack_timeout / 4));
+    // The product of the messages and the one-way latency that gives this length.
+    let needed = (length / 2).saturating_mul(MAX_OUTSTANDING_ACKS);
+    let latency = fixed_messages.map_or(0, |messages| needed / messages.max(1));
+    // A round trip takes at most a quarter of the timeout.
+    let latency = (latency.clamp(LATENCIES.0, LATENCIES.1)).min((ack_timeout / 8).max(1));
+    json!({
+        "publisher": { "messages": needed.div_ceil(latency).min(MAX_MESSAGES) },
+        "server": { "flow_total": 1 },
+        "network": { "latency": duration(latency) },
+    })
+}
+
+/// The edits that apply a situation to a group of publishers, except for the keys of `fixed`.
+fn directed(group: usize, fixed: &Value, situation: &Value) -> Vec<Edit> {
     let config = [
-        (Group(0), group, &base),
-        (Group(0), group, &bug["publisher"]),
-        (Table("stream"), &fixed["stream"], &bug["stream"]),
-        (Table("network"), &fixed["network"], &bug["network"]),
+        (
+            Group(group),
+            &fixed["publishers"][group],
+            &situation["publisher"],
+        ),
+        (Table("stream"), &fixed["stream"], &situation["stream"]),
+        (Table("server"), &fixed["server"], &situation["server"]),
+        (Table("network"), &fixed["network"], &situation["network"]),
     ];
     let config = config.into_iter().map(|(section, fixed, keys)| {
         let open = entries(keys).filter(|(key, _)| fixed[key].is_null());
         let open = open.map(|(key, value)| (key.to_owned(), value.clone()));
         Edit(section, Value::Object(open.collect()))
     });
-    let faults = items(&bug["faults"]).iter();
+    let faults = items(&situation["faults"]).iter();
     let edits = config.chain(faults.map(|fault| Edit(Faults, fault.clone())));
-    Some(edits.filter(|edit| edit.1 != json!({})).collect())
+    edits.filter(|edit| edit.1 != json!({})).collect()
 }
 
 /// The properties of a publisher group that faults are scaled to. Times are in microseconds.

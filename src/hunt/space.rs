@@ -1,10 +1,12 @@
 //! The variants of one NATS scenario, and what counts as a problem in them.
 
 use std::cell::OnceCell;
+use std::sync::{Arc, OnceLock};
 
 use serde_json::Value;
 use tidegate_hunt::{Problem, Reproduction, Size, Space, Trial};
 use tidegate_observe::judge::{Findings, Judge as _, Judges, PubAckAgreesWithTheStream, cause};
+use tidegate_sim::unmodelled::Unmodelled;
 use tidegate_sim::{Coverage, SimError, check, check_program};
 
 use super::document::{items, items_mut, remove};
@@ -32,6 +34,8 @@ pub(crate) struct NatsSpace {
     pub(super) scenario: Spec,
     pub(super) publisher: Option<Publisher>,
     pub(super) command: Option<ShellCommand>,
+    /// The error of the first run in which the command used a feature that the model lacks. It voids the hunt.
+    pub(crate) unmodelled: Arc<OnceLock<String>>,
     /// The command ignores `messages`, so shrinking must not change it.
     has_own_length: bool,
     /// The keys that the user set.
@@ -82,6 +86,7 @@ impl NatsSpace {
             scenario,
             publisher,
             command: None,
+            unmodelled: Arc::default(),
             has_own_length: false,
             fixed,
             resolved,
@@ -175,6 +180,10 @@ impl NatsSpace {
                 }
                 (problems, coverage)
             }
+            Err(error) if Unmodelled::is_reported_by(&error.message) => {
+                self.unmodelled.get_or_init(|| error.to_string());
+                (Vec::new(), Coverage::default())
+            }
             Err(error) => (
                 vec![Problem::from_message("error", &error.message)],
                 Coverage::default(),
@@ -217,6 +226,9 @@ impl Space for NatsSpace {
         if self.command.is_some() {
             edits.retain(|edit| edit.applies_to_programs() && !edit.needs_core_client());
             edits = generate::known_bug(&self.fixed, seed).unwrap_or(edits);
+        }
+        if self.command.is_some() || self.publisher.is_some() {
+            edits = generate::fault_free(&self.fixed, &self.resolved, seed).unwrap_or(edits);
         }
         let apply = |document: &Value, edits: &[generate::Edit]| {
             let mut document = document.clone();

@@ -17,7 +17,7 @@ pub use cancel::Cancel;
 pub use cluster::Cluster;
 pub use error::Error;
 pub use options::RunOptions;
-pub(crate) use program::{RedactedCommand, ShellCommand, environment};
+pub(crate) use program::{RedactedCommand, ShellCommand, environment, signal_of};
 
 use tidegate_report::{RunReport, RunResult};
 use tidegate_scenario::{RunsIn, Spec, replay_note};

@@ -16,6 +16,7 @@ mod run;
 pub mod serve;
 mod sink;
 pub mod substrate;
+pub mod unmodelled;
 mod wire;
 mod world;
 

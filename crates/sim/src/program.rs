@@ -54,6 +54,8 @@ pub enum Output {
     Dial(SocketId),
     /// Send bytes. Writes never block.
     Write(SocketId, Vec<u8>),
+    /// End the program's side of the connection once its bytes are sent, and keep reading.
+    Shutdown(SocketId),
     /// Close the connection once its bytes are sent.
     Close(SocketId),
     /// A call of the client has returned to the application.
@@ -69,8 +71,40 @@ pub struct CallResult {
     pub batch: Option<String>,
     /// The acknowledged sequence or final count that the application was given.
     pub count: Option<u64>,
-    /// The type and text of the error, if the call failed.
-    pub error: Option<String>,
+    /// Whether the call failed. The text of its error is never judged.
+    pub has_failed: bool,
+    /// What the error tells the application, if the program says so.
+    pub kind: Option<ErrorKind>,
+}
+
+/// What an application can learn from the error of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// No reply came in time.
+    Timeout,
+    /// No stream listens on the subject.
+    NoResponders,
+    /// The server does not know the batch.
+    UnknownBatch,
+    /// The server refused or ended the batch.
+    Rejected,
+    /// The batch may or may not have been committed.
+    InDoubt,
+    /// None of these, such as a parse error.
+    Other,
+}
+
+impl ErrorKind {
+    /// Each kind with its name in reports.
+    pub const NAMES: [(&str, Self); 6] = [
+        ("timeout", Self::Timeout),
+        ("no-responders", Self::NoResponders),
+        ("unknown-batch", Self::UnknownBatch),
+        ("rejected", Self::Rejected),
+        ("in-doubt", Self::InDoubt),
+        ("other", Self::Other),
+    ];
 }
 
 /// The result of [`Process::run`].

@@ -3,16 +3,19 @@ package orbit
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"reflect"
 	"strings"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 	"github.com/synadia-io/orbit.go/jetstreamext"
 
 	"tidegate"
 )
 
-// Watch returns a publisher that passes the result of each call to [tidegate.Report].
+// Watch returns a publisher that passes the result of each call to [tidegate.ReportKind].
 func Watch(publisher jetstreamext.FastPublisher) jetstreamext.FastPublisher {
 	return watched{FastPublisher: publisher, id: batchID(publisher)}
 }
@@ -28,6 +31,26 @@ func batchID(publisher jetstreamext.FastPublisher) string {
 		return ""
 	}
 	return inbox.String()[strings.LastIndex(inbox.String(), ".")+1:]
+}
+
+// kindOf returns the kind that an error's type shows, if any. The package's ack timeouts have no type of their own.
+func kindOf(err error) tidegate.Kind {
+	var refusal *jetstream.APIError
+	var syntax *json.SyntaxError
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		return tidegate.Timeout
+	case errors.Is(err, nats.ErrNoResponders):
+		return tidegate.NoResponders
+	case errors.As(err, &refusal) && refusal != nil:
+		if refusal.ErrorCode == jetstreamext.JSErrCodeFastBatchUnknownID {
+			return tidegate.UnknownBatch
+		}
+		return tidegate.Rejected
+	case errors.As(err, &syntax), errors.Is(err, jetstreamext.ErrInvalidBatchAck):
+		return tidegate.Other
+	}
+	return ""
 }
 
 type watched struct {
@@ -60,7 +83,7 @@ func (w watched) added(ack *jetstreamext.FastPubAck, err error) (*jetstreamext.F
 	if ack != nil {
 		count = ack.AckSequence
 	}
-	tidegate.Report(tidegate.Add, count, err, w.id)
+	tidegate.ReportKind(tidegate.Add, count, err, w.id, kindOf(err))
 	return ack, err
 }
 
@@ -69,6 +92,6 @@ func (w watched) committed(ack *jetstreamext.BatchAck, err error) (*jetstreamext
 	if ack != nil {
 		count = ack.BatchSize
 	}
-	tidegate.Report(tidegate.Commit, count, err, w.id)
+	tidegate.ReportKind(tidegate.Commit, count, err, w.id, kindOf(err))
 	return ack, err
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::command::ClientProcess;
-use super::verdict::{Evidence, Judged};
+use super::verdict::{CommandEnd, Evidence, Judged};
 use super::{POLL, ServeArguments, Session, host, print_json};
 use crate::cli::exit::Failure;
 use crate::cli::interrupt::Interrupt;
@@ -21,7 +21,7 @@ use tidegate_model::event::Outcome;
 use tidegate_report::document::Document;
 use tidegate_report::{FORMAT, shell_word};
 use tidegate_scenario::{Commit, Spec, Trigger, redact_override, replay_note};
-use tidegate_sim::serve::Clock as _;
+use tidegate_sim::serve::{Clock as _, ServerEndpoint};
 
 /// How long the server may take to read what an exited command left in its sockets.
 const LINGER: Duration = Duration::from_secs(1);
@@ -95,7 +95,7 @@ fn run(
     }
     let config = &scenario.config;
     let evidence = Rc::new(RefCell::new(Some(Evidence::new(config))));
-    let ((status, malformed), served) = host(
+    let (end, served) = host(
         arguments,
         &scenario,
         Rc::clone(&evidence),
@@ -116,11 +116,17 @@ fn run(
                 },
             )
             .await;
-            Ok((status, session.endpoint.borrow().malformed()))
+            let endpoint = session.endpoint.borrow();
+            require_modelled(&endpoint)?;
+            Ok(CommandEnd {
+                status,
+                malformed: endpoint.malformed(),
+                has_unrecovered_failure: endpoint.has_unrecovered_failure(),
+            })
         },
     )?;
     let evidence = evidence.take().expect("the evidence is taken once");
-    Ok(evidence.judge(config, arguments.expect, served, status, malformed))
+    Ok(evidence.judge(config, arguments.expect, served, end))
 }
 
 /// Runs the command. Returns its exit status, or why it was killed.
@@ -138,6 +144,7 @@ async fn supervise(
     loop {
         tokio::time::sleep(POLL).await;
         let (now, mut endpoint) = (session.clock.now(), session.endpoint.borrow_mut());
+        require_modelled(&endpoint)?;
         endpoint.detect_waits(now);
         if endpoint.tally().publishers == 0 {
             first_message = now;
@@ -162,6 +169,14 @@ async fn supervise(
             }
             None => continue,
         });
+    }
+}
+
+/// Fails if the command has used a feature that the model lacks, because the run then says nothing about it.
+fn require_modelled(endpoint: &ServerEndpoint) -> Result<(), Failure> {
+    match endpoint.unmodelled() {
+        Some(lacking) => Err(Failure::Usage(format!("--exec: {lacking}"))),
+        None => Ok(()),
     }
 }
 

@@ -6,6 +6,7 @@ use std::process::ExitStatus;
 use serde::Serialize;
 
 use super::Served;
+use crate::run::signal_of;
 use tidegate_core::diagram::Diagram;
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
@@ -30,6 +31,15 @@ const PUBLISHERS: u32 = 100_000;
 pub(super) struct Evidence {
     observers: Observers<'static>,
     history: VecDeque<(Time, Event)>,
+}
+
+/// How the command ended, and what its traffic showed that events cannot express.
+pub(super) struct CommandEnd {
+    /// Its exit status, or why it was killed.
+    pub(super) status: Result<ExitStatus, String>,
+    /// The number of messages with an invalid reply subject.
+    pub(super) malformed: u64,
+    pub(super) has_unrecovered_failure: bool,
 }
 
 /// The verdict on one run of the command.
@@ -66,15 +76,19 @@ impl Evidence {
         }
     }
 
-    /// Reaches the verdict. `status` is the command's exit status, or why it was killed.
+    /// Reaches the verdict.
     pub(super) fn judge(
         mut self,
         config: &Config,
         enforce: bool,
         served: Served,
-        status: Result<ExitStatus, String>,
-        malformed: u64,
+        end: CommandEnd,
     ) -> Judged {
+        let CommandEnd {
+            status,
+            malformed,
+            has_unrecovered_failure,
+        } = end;
         self.observers.settle();
         let seen = self
             .observers
@@ -95,8 +109,15 @@ impl Evidence {
         let mut judgement = report::judge(&expect.convert(), &totals, &violations, &stalls, None);
 
         let exit_code = status.as_ref().ok().and_then(ExitStatus::code);
+        // The exit status is the only evidence of what the client's calls returned, so a pass needs 0. In the
+        // simulator an unexplained one is a violation, so it agrees with an expected violation here too.
+        let is_excused = |status: ExitStatus| match expect.verdict {
+            Verdict::Pass => false,
+            Verdict::Violation => true,
+            _ => has_unrecovered_failure && signal_of(status).is_none(),
+        };
         let mut problems = Vec::from_iter(match status {
-            Ok(status) if status.success() || expect.verdict != Verdict::Pass => None,
+            Ok(status) if status.success() || is_excused(status) => None,
             Ok(status) => Some(format!("the command failed ({status})")),
             Err(reason) => Some(format!("the command was killed because {reason}")),
         });

@@ -13,6 +13,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use self::process::Child;
+pub(crate) use self::process::signal_of;
 pub(crate) use self::redact::RedactedCommand;
 use super::Cancel;
 use tidegate_core::seed::Seed;

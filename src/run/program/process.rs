@@ -125,12 +125,7 @@ impl Child {
                 Some(Frame::Time(_)) => {
                     return Err(broken("TIME is repeated, or outside the range of RUN"));
                 }
-                Some(Frame::Output(mut output)) => {
-                    if let Output::Returned(call) = &mut output
-                        && let Some(error) = &mut call.error
-                    {
-                        *error = self.redacted.scrub(error);
-                    }
+                Some(Frame::Output(output)) => {
                     bytes += size_of::<Output>();
                     if let Output::Write(_, data) = &output {
                         bytes += data.len();
@@ -294,7 +289,7 @@ impl Read for Pipes {
 }
 
 /// The signal that ended a command. A shell reports that of its child as 128 plus its number.
-fn signal_of(status: ExitStatus) -> Option<i32> {
+pub(crate) fn signal_of(status: ExitStatus) -> Option<i32> {
     let reported = status.code().filter(|code| (129..160).contains(code));
     status.signal().or_else(|| Some(reported? - 128))
 }

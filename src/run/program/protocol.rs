@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, Read as _};
 
 use tidegate_core::machine::Time;
-use tidegate_sim::program::{CallResult, Input, Output, State};
+use tidegate_sim::program::{CallResult, ErrorKind, Input, Output, State};
 
 pub(super) const VERSION: u64 = 1;
 const MAX_LINE_BYTES: u64 = 256;
@@ -67,13 +67,27 @@ pub(super) fn read(from: &mut impl BufRead) -> io::Result<Option<Frame>> {
         ["TIME", now] => Frame::Time(Time::from_nanos(number(now)?)),
         ["DIAL", id] => Frame::Output(Output::Dial(socket(id)?)),
         ["WRITE", id, length] => Frame::Output(Output::Write(socket(id)?, body(length)?)),
+        ["SHUTDOWN", id] => Frame::Output(Output::Shutdown(socket(id)?)),
         ["CLOSE", id] => Frame::Output(Output::Close(socket(id)?)),
-        ["RETURN", call @ ("add" | "commit"), batch, count, length] => {
+        [
+            "RETURN",
+            call @ ("add" | "commit"),
+            batch,
+            count,
+            ref kind @ ..,
+            length,
+        ] => {
+            let kind = match kind {
+                [] => None,
+                words => Some(error_kind(&words.join(" "))?),
+            };
+            let error = body(length)?;
             Frame::Output(Output::Returned(CallResult {
                 is_commit: call == "commit",
                 batch: (batch != "-").then(|| batch.to_owned()),
                 count: (count != "-").then(|| number(count)).transpose()?,
-                error: Some(text(body(length)?)).filter(|error| !error.is_empty()),
+                has_failed: kind.is_some() || !error.is_empty(),
+                kind,
             }))
         }
         ["ESCAPE", length] => Frame::Escape(text(body(length)?)),
@@ -82,6 +96,15 @@ pub(super) fn read(from: &mut impl BufRead) -> io::Result<Option<Frame>> {
         ["IDLE", wake] => Frame::Idle(State::IdleUntil(Time::from_nanos(number(wake)?))),
         _ => return Err(invalid("unknown frame")),
     }))
+}
+
+fn error_kind(name: &str) -> io::Result<ErrorKind> {
+    let found = ErrorKind::NAMES.iter().find(|(known, _)| *known == name);
+    found.map(|(_, kind)| *kind).ok_or_else(|| {
+        let names = ErrorKind::NAMES.map(|(name, _)| name).join(", ");
+        let message = format!("a reported call has the unknown kind {name:?}; use one of {names}");
+        io::Error::new(io::ErrorKind::InvalidData, message)
+    })
 }
 
 #[cfg(test)]
@@ -103,7 +126,8 @@ mod tests {
             is_commit: false,
             batch: None,
             count: Some(7),
-            error: Some("full".to_owned()),
+            has_failed: true,
+            kind: None,
         };
         let expected = [
             Frame::Time(Time::from_nanos(5)),
@@ -116,6 +140,21 @@ mod tests {
     }
 
     #[test]
+    fn kind_implies_failure() {
+        for (name, kind) in ErrorKind::NAMES {
+            let result = CallResult {
+                is_commit: true,
+                batch: Some("B".to_owned()),
+                count: None,
+                has_failed: true,
+                kind: Some(kind),
+            };
+            let read = frames(format!("RETURN commit B - {name} 0\n").as_bytes());
+            assert_eq!(read.unwrap(), [Frame::Output(Output::Returned(result))]);
+        }
+    }
+
+    #[test]
     fn rejects_invalid_frames() {
         for bytes in [
             "\n",
@@ -125,6 +164,8 @@ mod tests {
             "WRITE 1 5\nabc",
             "WRITE 1 99999999999\n",
             "RETURN ping - - 0\n",
+            "RETURN add - - late 0\n",
+            "RETURN add - - timeout other 0\n",
         ] {
             let error = frames(bytes.as_bytes()).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{bytes}");

@@ -2,6 +2,7 @@
 
 mod events;
 mod faults;
+mod requests;
 mod traffic;
 mod triggers;
 
@@ -64,6 +65,8 @@ pub struct ServerEndpoint {
     observer: Box<dyn Observer>,
     tally: Tally,
     traffic: traffic::Traffic,
+    /// Present while publishers are observed.
+    requests: Option<requests::Requests>,
     now: Time,
     ports: Ports,
     front_actions: Vec<FrontAction>,
@@ -105,6 +108,7 @@ impl ServerEndpoint {
             observer,
             tally: Tally::default(),
             traffic: traffic::Traffic::default(),
+            requests: None,
             now: Time::ZERO,
             ports: Ports::default(),
             front_actions: Vec::new(),
@@ -204,6 +208,7 @@ impl ServerEndpoint {
     /// Removes a client. Its messages are still delivered; replies to it are discarded.
     pub fn disconnect(&mut self, now: Time, id: ConnectionId) {
         self.pass(now);
+        self.forget_requests(id);
         self.front.disconnect(id);
         self.server.release(id);
         self.severed.remove(&id);
@@ -223,6 +228,7 @@ impl ServerEndpoint {
     /// Processes the bytes read into [`ServerEndpoint::buffer`].
     pub fn received(&mut self, now: Time, id: ConnectionId) {
         self.pass(now);
+        self.inspect_requests(id);
         let mut front_actions = std::mem::take(&mut self.front_actions);
         let mut more = true;
         while more {
@@ -241,6 +247,7 @@ impl ServerEndpoint {
             }
         }
         self.front_actions = front_actions;
+        self.mark_inspected(id);
         self.emit_slow_consumers();
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::ServerEndpoint;
+use super::requests::Requests;
 use tidegate_core::machine::Time;
 use tidegate_driver::client::ObservedBatch;
 use tidegate_model::batch::fast::publisher::ControlFrame;
@@ -21,6 +22,17 @@ pub(super) struct Traffic {
     enabled: bool,
     open: BTreeMap<BatchNumber, Batch>,
     malformed: u64,
+    has_unrecovered_failure: bool,
+}
+
+impl Traffic {
+    /// Records that a publisher continues with other messages, so it has survived the failures so far.
+    pub(super) fn leave_failures_behind(&mut self) {
+        self.has_unrecovered_failure = false;
+        for batch in self.open.values_mut() {
+            batch.is_left_behind = true;
+        }
+    }
 }
 
 struct Batch {
@@ -28,12 +40,15 @@ struct Batch {
     publisher: PublisherId,
     connection: ConnectionId,
     last_message: Time,
+    /// Other messages were published since the last frame of this batch.
+    is_left_behind: bool,
 }
 
 impl ServerEndpoint {
     /// Also emits client-side events. Call this before any client connects.
     pub fn observe_publishers(&mut self) {
         self.traffic.enabled = true;
+        self.requests = Some(Requests::default());
         let mut opened = 0;
         self.number_batches(Box::new(move |_, _| {
             opened += 1;
@@ -44,6 +59,11 @@ impl ServerEndpoint {
     /// The number of observed messages with an invalid fast-ingest reply subject.
     pub const fn malformed(&self) -> u64 {
         self.traffic.malformed
+    }
+
+    /// Whether an observed batch has failed, and nothing was published in its place.
+    pub const fn has_unrecovered_failure(&self) -> bool {
+        self.traffic.has_unrecovered_failure
     }
 
     /// Reports the publishers that have fallen silent as blocked. Call this periodically.
@@ -98,7 +118,12 @@ impl ServerEndpoint {
         if self.numbers.get(&handle).is_none_or(reuses_id) {
             self.numbers.remove(&handle);
             let (batch, publisher) = (self.number(handle), self.publisher(id));
-            let observed = ObservedBatch::new(batch, gap, OUTSTANDING_ACKS);
+            let mut observed = ObservedBatch::new(batch, gap, OUTSTANDING_ACKS);
+            // After a connection has ended, the client may have discarded the first message while it reconnected.
+            if self.tally.connections > self.front.connections() as u64 {
+                observed.reconnect();
+            }
+            self.traffic.leave_failures_behind();
             self.traffic.open.insert(
                 batch,
                 Batch {
@@ -106,6 +131,7 @@ impl ServerEndpoint {
                     publisher,
                     connection: id,
                     last_message: self.now,
+                    is_left_behind: false,
                 },
             );
             self.emit(&Event::BatchStarted {
@@ -123,6 +149,7 @@ impl ServerEndpoint {
         if std::mem::replace(&mut batch.connection, id) != id {
             batch.observed.reconnect();
         }
+        batch.is_left_behind = false;
         let mut events = batch.observed.lost_before(operation, sequence, self.now);
         if operation != Operation::Ping {
             batch.last_message = self.now;
@@ -144,6 +171,7 @@ impl ServerEndpoint {
             && let Some(batch) = self.traffic.open.get_mut(&number)
             && let Some(frame) = ControlFrame::of(reply)
         {
+            batch.is_left_behind = false;
             let seen = batch.observed.receive(frame);
             self.emit(&seen);
             if matches!(frame, ControlFrame::PubAck(_) | ControlFrame::Refused(_)) {
@@ -169,12 +197,15 @@ impl ServerEndpoint {
         let Some(Batch {
             observed,
             publisher,
+            is_left_behind,
             ..
         }) = self.traffic.open.remove(&batch)
         else {
             return;
         };
         let (outcome, code) = observed.failure().unwrap_or((outcome, 0));
+        let has_failed = observed.failure().is_some() || outcome == Outcome::TimedOut;
+        self.traffic.has_unrecovered_failure |= has_failed && !is_left_behind;
         let link = self.schedule.link(Some(publisher));
         if outcome == Outcome::TimedOut && self.is_at_rest() && !link.held && !link.cut {
             self.emit(&Event::AtRest { batch });

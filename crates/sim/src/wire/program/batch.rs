@@ -1,6 +1,6 @@
 //! One batch of a process: when it waits, and when and how it ends.
 
-use crate::program::{CallResult, SocketId};
+use crate::program::{CallResult, ErrorKind, SocketId};
 use crate::wire::publisher::Mark;
 use tidegate_core::machine::Time;
 use tidegate_driver::client::ObservedBatch;
@@ -67,6 +67,12 @@ pub(super) struct Batch {
     /// The code of the latest flow error, or 0 for a gap, unless an ack has arrived since.
     flow_failure: Option<u16>,
     final_count: Option<u64>,
+    /// When the latest reply other than a flow ack arrived.
+    alerted_at: Time,
+    /// What the first failed call told the application.
+    error_kind: Option<ErrorKind>,
+    /// The program published other messages after this batch had failed.
+    is_left_behind: bool,
     /// The number of adds that were reported as successful, and the highest count that a call returned.
     adds: u64,
     given: u64,
@@ -94,12 +100,20 @@ impl Batch {
             active: now,
             flow_failure: None,
             final_count: None,
+            alerted_at: Time::ZERO,
+            error_kind: None,
+            is_left_behind: false,
             adds: 0,
             given: 0,
             added_after_failure: false,
             added_after_end: false,
             ending: None,
         }
+    }
+
+    /// Records that the client may have discarded messages while it had no connection.
+    pub(super) const fn reconnect(&mut self) {
+        self.observed.reconnect();
     }
 
     /// The events for a frame from the program.
@@ -111,9 +125,10 @@ impl Batch {
         now: Time,
     ) -> Vec<Event> {
         if std::mem::replace(&mut self.socket, socket) != socket {
-            self.observed.reconnect();
+            self.reconnect();
         }
         self.resume();
+        self.is_left_behind &= !self.is_open();
         let (operation, sequence) = (reply.operation, reply.sequence);
         let mut events = self.observed.lost_before(operation, sequence, now);
         if operation != Operation::Ping {
@@ -129,7 +144,10 @@ impl Batch {
     }
 
     /// The event for a frame from the server.
-    pub(super) fn receive(&mut self, frame: ControlFrame) -> Event {
+    pub(super) fn receive(&mut self, frame: ControlFrame, now: Time) -> Event {
+        if !matches!(frame, ControlFrame::Ack(_)) {
+            self.alerted_at = now;
+        }
         match frame {
             ControlFrame::Ack(ack) => (self.flow, self.flow_failure) = (ack.messages.into(), None),
             ControlFrame::Gap(_) => self.flow_failure = Some(0),
@@ -200,6 +218,14 @@ impl Batch {
         self.end(evidence, moment, (outcome, code), acknowledged);
     }
 
+    /// Records that the program publishes something else. If the batch has failed, the program has survived that.
+    pub(super) fn continue_without(&mut self, moment: Moment) {
+        let has_waited = moment.mark.at.since(self.active.at) >= SHORTEST_TIMEOUT;
+        self.is_left_behind |= !self.is_open()
+            || self.observed.failure().is_some()
+            || (has_waited && self.is_waiting());
+    }
+
     /// Ends the batch because its program crashed, which says nothing about its waits.
     pub(super) fn crash(&mut self) {
         if let Some(ending) = &mut self.ending
@@ -239,16 +265,22 @@ impl Batch {
         self.given = self.given.max(result.count.unwrap_or(0));
         let given = BatchSequence(self.given);
         let is_reported = self.has_ended_by(Evidence::Report);
-        match (&result.error, &mut self.ending) {
+        match (result.has_failed, &mut self.ending) {
             // Calls after the first failure only say that the batch is closed, but may give its count.
-            (Some(_), Some(ending)) if is_reported => ending.acknowledged = given,
-            (Some(error), _) => self.end(Evidence::Report, moment, self.classify(error), given),
-            (None, _) if result.is_commit => {
+            (true, Some(ending)) if is_reported => ending.acknowledged = given,
+            (true, _) => {
+                // A concurrent batch fails only now, whatever the program has started meanwhile.
+                self.is_left_behind = false;
+                self.error_kind = result.kind;
+                let outcome = self.classify(result.kind, moment.mark.at);
+                self.end(Evidence::Report, moment, outcome, given);
+            }
+            (false, _) if result.is_commit => {
                 let count = result.count.or(self.final_count).unwrap_or(self.given);
                 let committed = (Outcome::Committed, 0);
                 self.end(Evidence::Report, moment, committed, BatchSequence(count));
             }
-            (None, ending) => {
+            (false, ending) => {
                 // The application continues after a failed add.
                 ending.take_if(|ending| is_reported && ending.outcome != Outcome::Committed);
                 self.adds += 1;
@@ -260,29 +292,40 @@ impl Batch {
         None
     }
 
-    /// The outcome that an error conveys to the application.
-    fn classify(&self, error: &str) -> (Outcome, u16) {
+    /// The outcome that an error conveys to the application. Without a kind, the traffic decides.
+    fn classify(&self, kind: Option<ErrorKind>, now: Time) -> (Outcome, u16) {
         const UNKNOWN: u16 = ErrorCode::BatchUnknown.number();
-        let passes_on =
-            |code: u16, words: &[&str]| error.contains(&code.to_string()) || mentions(error, words);
-        match (self.observed.failure(), self.flow_failure) {
-            _ if is_timeout(error) => (Outcome::TimedOut, 0),
-            (Some((Outcome::NoResponders, code)), _)
-                if !passes_on(code, &["responder", "no stream"]) =>
-            {
-                (Outcome::ClientError, code)
-            }
-            (Some((Outcome::Refused, UNKNOWN)), _)
-                if !passes_on(UNKNOWN, &["id unknown", "unknown batch"]) =>
-            {
-                (Outcome::ClientError, UNKNOWN)
-            }
-            (Some(failure), _) => failure,
-            (None, Some(code)) if self.gap == GapMode::Ok && self.final_count.is_none() => {
-                (Outcome::EndedByServer, code)
-            }
-            (None, _) => (Outcome::ClientError, 0),
+        let is_timeout = match kind {
+            Some(ErrorKind::Timeout) => true,
+            None | Some(ErrorKind::InDoubt | ErrorKind::Other) => self.has_timed_out(now),
+            Some(ErrorKind::NoResponders | ErrorKind::UnknownBatch | ErrorKind::Rejected) => false,
+        };
+        if is_timeout {
+            return (Outcome::TimedOut, 0);
         }
+        match (self.observed.failure(), kind) {
+            (Some((Outcome::NoResponders, code)), Some(ErrorKind::Other))
+            | (
+                Some((Outcome::Refused, code @ UNKNOWN)),
+                Some(ErrorKind::InDoubt | ErrorKind::Other),
+            ) => (Outcome::ClientError, code),
+            (Some(failure), _) => failure,
+            (None, _) => match self.flow_failure {
+                Some(code) if self.gap == GapMode::Ok && self.final_count.is_none() => {
+                    (Outcome::EndedByServer, code)
+                }
+                _ => (Outcome::ClientError, 0),
+            },
+        }
+    }
+
+    /// Whether a call that fails now was waiting, and no reply prompted its error.
+    fn has_timed_out(&self, now: Time) -> bool {
+        let silence = now.since(self.active.at.max(self.alerted_at));
+        // After a gap or flow error, a client waits for the PubAck with the final count.
+        let is_ending = matches!(self.observed.failure(), Some((Outcome::EndedByServer, _)));
+        silence >= SHORTEST_TIMEOUT
+            && (self.is_waiting() || (is_ending && self.final_count.is_none()))
     }
 
     /// The count in the PubAck, if one has arrived.
@@ -290,9 +333,12 @@ impl Batch {
         self.final_count
     }
 
-    /// Whether the batch ended in a way that makes a program exit with an error. If the only evidence is
-    /// that exit, a wait counts once it has lasted `ack_timeout`.
+    /// Whether the batch failed and the program did not recover, so that it may exit with an error. If the only
+    /// evidence is that exit, a wait counts once it has lasted `ack_timeout`.
     pub(super) fn explains_failure(&self, ack_timeout: Time) -> bool {
+        if self.is_left_behind {
+            return false;
+        }
         self.ending.is_some_and(|ending| match ending.outcome {
             Outcome::Committed | Outcome::Abandoned | Outcome::Interrupted => false,
             Outcome::TimedOut => {
@@ -328,6 +374,12 @@ impl Batch {
         match violation {
             cause::PUBLISHED_AFTER_GAP => self.added_after_failure,
             cause::ADD_SUCCEEDED_AFTER_END => self.added_after_end,
+            // Only the kind of an error shows what the application was told.
+            cause::STATUS_MISREAD => self.error_kind == Some(ErrorKind::Other),
+            cause::UNKNOWN_BATCH_AFTER_COMMIT => matches!(
+                self.error_kind,
+                Some(ErrorKind::UnknownBatch | ErrorKind::Rejected)
+            ),
             // This needs the client's number of outstanding acks.
             cause::STALE_ACK_APPLIED => false,
             _ => true,
@@ -355,18 +407,6 @@ impl Batch {
             .chain([(mark, ended)])
             .collect()
     }
-}
-
-/// Whether an error message describes a timeout.
-pub(super) fn is_timeout(error: &str) -> bool {
-    mentions(error, &["timeout", "timed out", "deadline"])
-}
-
-/// Whether `text` contains one of the phrases, whatever its case and word separators.
-fn mentions(text: &str, phrases: &[&str]) -> bool {
-    let letters = |text: &str| text.replace(|c: char| !c.is_alphanumeric(), "");
-    let text = letters(text).to_lowercase();
-    phrases.iter().any(|phrase| text.contains(&letters(phrase)))
 }
 
 /// Allows for a client that starts its timer before it flushes the message, and for acks that were still in flight.

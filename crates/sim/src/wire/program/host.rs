@@ -11,6 +11,7 @@ use super::sockets::{Arrival, Sockets};
 use super::traffic::Traffic;
 use crate::program::{Input, Output, Process, SocketId, State};
 use crate::substrate::Clock;
+use crate::unmodelled::FeatureCheck;
 use crate::wire::publisher::PublisherContext;
 use tidegate_core::machine::Time;
 use tidegate_model::nats::header::HeaderBlock;
@@ -30,6 +31,7 @@ pub(super) struct Host {
     process: Box<dyn Process>,
     traffic: Rc<RefCell<Traffic>>,
     sockets: Sockets,
+    features: FeatureCheck,
     headers: Vec<HeaderRule>,
     /// The number of clients that the run waits for, until this one has registered.
     clients: Option<usize>,
@@ -50,6 +52,7 @@ impl Host {
             process,
             traffic,
             sockets: Sockets::default(),
+            features: FeatureCheck::default(),
             headers: group.headers.clone(),
             clients: Some(clients),
             is_done: false,
@@ -148,8 +151,12 @@ impl Host {
             Output::Dial(socket) => self.sockets.dial(socket)?,
             Output::Write(socket, bytes) => {
                 for frame in self.sockets.decode(socket, &bytes)? {
-                    self.send(socket, frame);
+                    self.send(socket, frame)?;
                 }
+            }
+            Output::Shutdown(socket) => {
+                self.traffic.borrow_mut().closed(socket);
+                self.sockets.shut_down(socket);
             }
             Output::Close(socket) => {
                 self.traffic.borrow_mut().closed(socket);
@@ -160,13 +167,16 @@ impl Host {
         Ok(())
     }
 
-    fn send(&mut self, socket: SocketId, mut frame: ClientFrame) {
+    fn send(&mut self, socket: SocketId, mut frame: ClientFrame) -> Result<(), String> {
         if let ClientFrame::Publish(publish) = &mut frame {
             self.register();
+            let checked = self.features.check(self.clock.now(), publish);
+            checked.map_err(|lacking| lacking.to_string())?;
             add_headers(publish, &self.headers);
         }
         self.traffic.borrow_mut().sent(socket, &frame);
         self.sockets.send(socket, &frame);
+        Ok(())
     }
 
     /// Counts this client as connected. The first PONG completes a handshake, but a client need not wait for it.

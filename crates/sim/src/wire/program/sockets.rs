@@ -34,6 +34,8 @@ struct Socket {
     from_server: Decoder<ServerFrame>,
     from_client: Decoder<ClientFrame>,
     unsent: BytesMut,
+    /// The process has ended its side, and the server has yet to be sent that.
+    needs_shutdown: bool,
     is_closing: bool,
 }
 
@@ -54,6 +56,7 @@ impl Sockets {
             from_server: Decoder::new(limits),
             from_client: Decoder::new(limits),
             unsent: BytesMut::new(),
+            needs_shutdown: false,
             is_closing: false,
         };
         match self.0.insert(id, socket) {
@@ -83,6 +86,12 @@ impl Sockets {
     pub(super) fn send(&mut self, id: SocketId, frame: &ClientFrame) {
         if let Some(socket) = self.0.get_mut(&id) {
             frame.encode(&mut socket.unsent);
+        }
+    }
+
+    pub(super) fn shut_down(&mut self, id: SocketId) {
+        if let Some(socket) = self.0.get_mut(&id) {
+            socket.needs_shutdown = true;
         }
     }
 
@@ -138,6 +147,12 @@ impl Socket {
                 Poll::Ready(Err(_)) => self.unsent.clear(),
                 Poll::Pending => return false,
             }
+        }
+        if let Link::Open(stream) = &self.link
+            && self.needs_shutdown
+        {
+            // The next read reports an error.
+            self.needs_shutdown = stream.poll_shutdown(context).is_pending();
         }
         true
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::batch::{Batch, Evidence, Moment, is_timeout};
+use super::batch::{Batch, Evidence, Moment};
 use crate::program::{CallResult, SocketId, State};
 use crate::wire::publisher::{Mark, PublisherContext};
 use tidegate_core::machine::Time;
@@ -33,6 +33,10 @@ pub(super) struct Traffic {
     /// The connections on which the client has sent CONNECT.
     connected: BTreeSet<SocketId>,
     subscriptions: BTreeMap<(SocketId, Token), Token>,
+    /// A connection has ended, so the client may have discarded messages while it reconnected.
+    has_lost_connection: bool,
+    /// The subject of the latest batch's first frame.
+    batch_subject: Option<Token>,
     has_reported: bool,
     violations: Vec<Violation>,
 }
@@ -52,6 +56,8 @@ impl Traffic {
             active: BTreeSet::new(),
             connected: BTreeSet::new(),
             subscriptions: BTreeMap::new(),
+            has_lost_connection: false,
+            batch_subject: None,
             has_reported: false,
             violations: Vec::new(),
         }
@@ -96,12 +102,15 @@ impl Traffic {
     fn published(&mut self, socket: SocketId, publish: &Publish) {
         let inbox = publish.reply.as_ref().map_or("", Token::as_str);
         let Parsed::Fast(reply) = reply::parse(inbox) else {
-            return;
+            return self.published_without_batch(&publish.subject);
         };
         let known = self.by_id.get(reply.batch_id).copied();
         let index = known
             .filter(|&index| reply.operation != Operation::Start || self.batches[index].is_open())
-            .unwrap_or_else(|| self.open(socket, inbox, reply));
+            .unwrap_or_else(|| {
+                self.batch_subject = Some(publish.subject.clone());
+                self.open(socket, inbox, reply)
+            });
         let bytes = u32::try_from(publish.payload.len()).unwrap_or(u32::MAX);
         let events = self.batches[index].send(socket, reply, bytes, self.context.now());
         self.emit(events);
@@ -110,9 +119,24 @@ impl Traffic {
         }
     }
 
+    /// A program may recover from a failed batch by sending its messages to the stream in another way.
+    fn published_without_batch(&mut self, subject: &Token) {
+        let endpoint = self.context.shared.endpoint.borrow();
+        let is_same_stream = (self.batch_subject.as_ref())
+            .is_some_and(|first| endpoint.is_same_stream(first.as_str(), subject.as_str()));
+        drop(endpoint);
+        if is_same_stream {
+            let moment = self.moment();
+            self.for_active(|batch| batch.continue_without(moment));
+        }
+    }
+
     fn open(&mut self, socket: SocketId, inbox: &str, reply: FastReply<'_>) -> usize {
         let (moment, idle) = (self.moment(), self.uncommitted);
-        self.for_active(|batch| batch.leave(Evidence::Superseded, moment, idle));
+        self.for_active(|batch| {
+            batch.leave(Evidence::Superseded, moment, idle);
+            batch.continue_without(moment);
+        });
         let batches = &self.batches;
         self.active.retain(|&index| batches[index].is_open());
 
@@ -126,13 +150,16 @@ impl Traffic {
             outstanding_acks: outstanding_acks.into(),
             gap: reply.gap,
         }]);
-        let batch = Batch::new(
+        let mut batch = Batch::new(
             number,
             (inbox, reply),
             socket,
             outstanding_acks,
             moment.mark,
         );
+        if self.has_lost_connection {
+            batch.reconnect();
+        }
         self.batches.push(batch);
         self.by_id.insert(reply.batch_id.to_owned(), index);
         self.active.insert(index);
@@ -147,7 +174,7 @@ impl Traffic {
         let Some((index, frame)) = self.reply_in(message) else {
             return;
         };
-        let event = self.batches[index].receive(frame);
+        let event = self.batches[index].receive(frame, self.context.now());
         self.emit([event]);
         if matches!(frame, ControlFrame::PubAck(_) | ControlFrame::Refused(_)) {
             let moment = self.moment();
@@ -179,7 +206,7 @@ impl Traffic {
             self.emit([unblocked]);
             self.batches[index].set_active(self.context.shared.log.mark());
         }
-        if result.is_commit && result.error.is_none() {
+        if result.is_commit && !result.has_failed {
             let message = match (result.count, final_count) {
                 (Some(count), _) if Some(count) != final_count => {
                     format!("commit returned a count of {count}, which no PubAck reported")
@@ -219,6 +246,7 @@ impl Traffic {
     }
 
     fn leave_socket(&mut self, socket: SocketId, evidence: Evidence) {
+        self.has_lost_connection = true;
         self.subscriptions.retain(|(on, _), _| *on != socket);
         let (mut moment, idle) = (self.moment(), self.uncommitted);
         moment.is_at_rest &= evidence != Evidence::Disconnected;
@@ -229,14 +257,16 @@ impl Traffic {
         });
     }
 
-    /// Ends the open batches. An exit with an error is a crash, unless a failed batch explains it.
+    /// Ends the open batches. An exit with an error is a crash, unless the program did not recover from a failed
+    /// batch.
     pub(super) fn exited(&mut self, state: State) {
         let (moment, idle) = (self.moment(), self.uncommitted);
         self.for_active(|batch| batch.leave(Evidence::Exit, moment, idle));
         let is_explained = |why: &str| {
-            let timeout = match is_timeout(why) {
-                true => Time::ZERO,
-                false => self.ack_timeout,
+            let timeout = if mentions_timeout(why) {
+                Time::ZERO
+            } else {
+                self.ack_timeout
             };
             let mut batches = self.batches.iter();
             batches.any(|batch| batch.explains_failure(timeout))
@@ -333,4 +363,12 @@ impl Traffic {
             self.context.shared.log.push(self.context.now(), event);
         }
     }
+}
+
+/// Whether a program's last words describe a timeout, which may be shorter than the scenario's.
+fn mentions_timeout(text: &str) -> bool {
+    let letters = text.replace(|c: char| !c.is_alphanumeric(), "");
+    let letters = letters.to_lowercase();
+    let words = ["timeout", "timedout", "deadline"];
+    words.iter().any(|word| letters.contains(word))
 }
