@@ -9,10 +9,10 @@ use std::net::TcpListener;
 use serde_json::{Value, json};
 
 use crate::sandbox::{CommandOutput, Sandbox, project, signal, until, wait};
-use crate::served::{is_installed, report_skipped};
+use crate::served::is_installed;
 
 /// Tests must pass on a busy machine.
-const PATIENT: &str = "--exec-timeout=100s";
+pub(crate) const PATIENT: &str = "--exec-timeout=100s";
 const CALM: &str = "toml:[[publishers]]\nflow = 5\nmessages = 19";
 const LEADER_KILL: &str = "toml:stream.replicas = 3\nfaults = [{ action = 'kill', after = 'message', nth = 20, from = '0s', until = '3s' }]\n\
                            [[publishers]]\nflow = 5\nmessages = 60\ngap = 'ok'\nack_timeout = '30s'";
@@ -21,12 +21,16 @@ macro_rules! require {
     ($tool:expr) => {
         match $tool {
             Some(found) => found,
-            None => return report_skipped(module_path!(), concat!("no ", stringify!($tool))),
+            None => {
+                let why = concat!("no ", stringify!($tool));
+                return crate::served::report_skipped(module_path!(), why);
+            }
         }
     };
 }
+pub(crate) use require;
 
-fn installed(program: &str) -> Option<()> {
+pub(crate) fn installed(program: &str) -> Option<()> {
     is_installed(program, "--version").then_some(())
 }
 
@@ -43,7 +47,7 @@ fn result(command: &str, overrides: &[&str]) -> Value {
     done.document()
 }
 
-fn causes(result: &Value) -> Vec<&str> {
+pub(crate) fn causes(result: &Value) -> Vec<&str> {
     let lists = ["violations", "stalls"].map(|key| result[key].as_array().unwrap());
     let found = lists.into_iter().flatten();
     found.map(|one| one["cause"].as_str().unwrap()).collect()
@@ -107,6 +111,8 @@ fn go_client_runs() {
         &["publishers.0.commit=message", &drop_frame("message", 18)],
     );
     assert_eq!(causes(&short), ["success-with-missing-messages"]);
+    let in_doubt = result(command, &[&drop_frame("pub-ack", 1)]);
+    assert_eq!(causes(&in_doubt), ["unknown-batch-after-commit"]);
     // The ping timer fires while nats.go holds its mutex for a slow handshake.
     let faults = "faults=[{action='slow',from='0s',delay='300ms'},{action='cut',after='message',nth=3,from='0s',until='10ms'}]";
     let gap = "publishers.0.gap=ok";

@@ -19,6 +19,8 @@ mod diagnose;
 mod diagram;
 mod examples;
 mod exec;
+mod exec_parity;
+mod exec_verdicts;
 mod first_run;
 mod fixtures;
 mod hunt;
