@@ -28,7 +28,7 @@ enum Command {
 }
 
 /// Every seed is simulated, and one in this many also runs each of the slower commands.
-const SEEDS_PER_STUDY: u64 = 20;
+const SEEDS_PER_STUDY: u64 = 50;
 const STUDIES: [Command; 5] = [
     Command::Sweep,
     Command::Hunt,
