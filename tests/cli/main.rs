@@ -24,6 +24,7 @@ mod exec_verdicts;
 mod first_run;
 mod fixtures;
 mod hunt;
+mod identity;
 mod input;
 mod live;
 mod load;

@@ -14,6 +14,7 @@ use bytes::{Bytes, BytesMut};
 use rand::RngExt;
 use tokio::sync::Notify;
 
+use super::identities::{Arrival, Identities};
 use super::kinds::{
     Hosts, Messages, Numbering, REPLY_FRAME_BYTES, kind_of, reply_kind, stored_event,
 };
@@ -28,7 +29,9 @@ use tidegate_driver::modelled::{Modelled, draw};
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, DropCause, Event, Observer, PublisherId};
 use tidegate_model::server::front::{Front, FrontAction, Options};
-use tidegate_model::server::message::{BatchHandle, ConnectionId, Fact, Reply, ReplyTo};
+use tidegate_model::server::message::{
+    AtomicCommit, BatchHandle, ConnectionId, Control, Fact, Payload, Publish, Reply, ReplyTo,
+};
 use tidegate_model::server::{Action, Input, Server, Source};
 use tidegate_scenario::FrameKind;
 
@@ -58,7 +61,9 @@ pub struct ServerEndpoint {
     numbering: Numbering,
     numbers: BTreeMap<BatchHandle, BatchNumber>,
     hosts: Option<Hosts>,
-    messages: Messages,
+    identities: Identities,
+    /// Replaces `identities`, if the caller names messages.
+    messages: Option<Messages>,
     /// The publisher on each connection, if known: identified by address, or else numbered in order
     /// of first batch publish.
     publishers: BTreeMap<ConnectionId, PublisherId>,
@@ -103,7 +108,8 @@ impl ServerEndpoint {
             numbering: Box::new(|handle, _| BatchNumber(handle.0)),
             numbers: BTreeMap::new(),
             hosts: None,
-            messages: Box::new(|_| None),
+            identities: Identities::default(),
+            messages: None,
             publishers: BTreeMap::new(),
             observer,
             tally: Tally::default(),
@@ -129,7 +135,12 @@ impl ServerEndpoint {
 
     /// Also emits events for stored messages outside fast batches, if `messages` identifies them.
     pub fn name_messages(&mut self, messages: Messages) {
-        self.messages = messages;
+        self.messages = Some(messages);
+    }
+
+    /// The messages outside fast batches for which to emit events when they are stored.
+    pub(crate) const fn identities(&mut self) -> &mut Identities {
+        &mut self.identities
     }
 
     /// Whether a publisher has a message or reply in flight between its socket and the stream.
@@ -237,7 +248,8 @@ impl ServerEndpoint {
                 .received(self.now, &mut self.server, id, &mut front_actions);
             for action in front_actions.drain(..) {
                 match action {
-                    FrontAction::Publish(publish) => {
+                    FrontAction::Publish(mut publish) => {
+                        self.label(id, &mut publish);
                         self.observe_publish(id, &publish);
                         self.up(id, Input::Publish(id, publish));
                     }
@@ -466,7 +478,7 @@ impl ServerEndpoint {
                         let late = InFlight::Answer(to, call, Box::new(answer));
                         self.forward(late, to.connection, Direction::Down);
                     }
-                    Action::Fact(fact) => self.fact(&fact),
+                    Action::Fact(fact) => self.fact(fact),
                     Action::Raft { replica, event } => self.emit(&Event::Raft {
                         replica: replica.0,
                         event,
@@ -495,17 +507,44 @@ impl ServerEndpoint {
         }
     }
 
-    fn fact(&mut self, fact: &Fact) {
-        self.tally.note(fact);
-        let event = Event::of_fact(fact, |batch| self.number(batch));
+    fn fact(&mut self, mut fact: Fact) {
+        self.tally.note(&fact);
+        let event = Event::of_fact(&fact, |batch| self.number(batch));
         if let Some(Event::BatchForgotten { batch, idle: true }) = event {
             self.observe_expiry(batch);
         }
-        if let Some(event) = event.or_else(|| stored_event(fact, &mut self.messages)) {
+        if let Some(event) =
+            event.or_else(|| stored_event(&mut fact, |payload| self.identify(payload)))
+        {
             self.emit(&event);
         }
         self.front
-            .fact(self.now, &self.server, fact, &mut self.ports);
+            .fact(self.now, &self.server, &fact, &mut self.ports);
+    }
+
+    /// Labels a message outside a fast batch, so that it can be identified when it is stored.
+    #[inline]
+    fn label(&mut self, id: ConnectionId, publish: &mut Publish) {
+        let is_storable = match publish.control {
+            Control::Plain => true,
+            Control::Atomic { commit, .. } => commit != AtomicCommit::Eob,
+            Control::Fast { .. }
+            | Control::BadPattern
+            | Control::BadBatchId
+            | Control::BadAtomicId => false,
+        };
+        if is_storable {
+            let publisher = self.publishers.get(&id).copied();
+            publish.payload = self.identities.arrive(publisher, publish.payload);
+        }
+    }
+
+    fn identify(&mut self, payload: Payload) -> Option<Arrival> {
+        let Some(messages) = &mut self.messages else {
+            return self.identities.store(payload);
+        };
+        let message = messages(payload);
+        Some(Arrival { payload, message })
     }
 
     fn frame_action(&mut self, publisher: PublisherId, kind: FrameKind) -> FrameAction {

@@ -1,5 +1,6 @@
 //! Classifies frames for fault matching, and identifies batches, messages and publishers.
 
+use super::identities::Arrival;
 pub(crate) use tidegate_driver::fault::kind_of;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, Event, PublisherId};
@@ -43,8 +44,12 @@ pub(crate) fn reply_sequence(frame: ControlFrame) -> BatchSequence {
     }
 }
 
-/// The event for a stored message outside a fast batch, if `messages` identifies it.
-pub(super) fn stored_event(fact: &Fact, messages: &mut Messages) -> Option<Event> {
+/// The event for a stored message outside a fast batch, if `identify` knows its label. The fact gets its original payload
+/// back.
+pub(super) fn stored_event(
+    fact: &mut Fact,
+    identify: impl FnOnce(Payload) -> Option<Arrival>,
+) -> Option<Event> {
     let (Fact::Stored {
         payload,
         stream_sequence,
@@ -58,7 +63,9 @@ pub(super) fn stored_event(fact: &Fact, messages: &mut Messages) -> Option<Event
     else {
         return None;
     };
-    let (batch, sequence) = messages(*payload)?;
+    let arrival = identify(*payload)?;
+    *payload = arrival.payload;
+    let (batch, sequence) = arrival.message?;
     Some(Event::Stored {
         batch,
         bytes: payload.bytes,

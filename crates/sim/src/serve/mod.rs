@@ -8,6 +8,7 @@
 mod clock;
 mod driver;
 mod endpoint;
+pub(crate) mod identities;
 pub(crate) mod kinds;
 mod links;
 mod ports;

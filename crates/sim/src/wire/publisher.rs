@@ -4,7 +4,7 @@
 //! substrate and so outlive the observers.
 
 use std::cell::{Cell, RefCell, RefMut};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::rc::Rc;
 
@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use super::clock::RunClock;
 use super::quiescence::Quiescence;
 use crate::serve::ServerEndpoint;
+use crate::serve::identities::Identity;
 use crate::substrate::LinkSettings;
 use tidegate_core::machine::Time;
 use tidegate_driver::client::ClientContext;
@@ -22,6 +23,7 @@ use tidegate_driver::fault::Triggers;
 use tidegate_driver::load::{PayloadContent, Timed, World};
 use tidegate_model::event::{BatchNumber, Event, ExtendedEvent, Observer, Outcome, PublisherId};
 use tidegate_model::nats::{BatchSequence, Operation};
+use tidegate_model::server::message::Payload;
 
 /// Minimum interval between checks for pending server work.
 const MIN_POLL_INTERVAL: Time = Time::from_micros(1);
@@ -163,27 +165,11 @@ impl Batches {
     }
 }
 
-/// In-flight messages of clients without fast ingest, which only the payload digest identifies. On a
-/// collision, the earlier message is assumed to arrive first.
-#[derive(Default)]
-pub(super) struct InFlightDigests(BTreeSet<(u32, BatchNumber, BatchSequence)>);
-
-impl InFlightDigests {
-    /// Removes and returns the message with this digest.
-    pub(super) fn take(&mut self, digest: u32) -> Option<(BatchNumber, BatchSequence)> {
-        let from = (digest, BatchNumber(0), BatchSequence(0));
-        let first = *self.0.range(from..).next()?;
-        let (found, batch, sequence) = first;
-        (found == digest && self.0.remove(&first)).then_some((batch, sequence))
-    }
-}
-
 /// State shared by all hosts of a simulation.
 pub(super) struct Shared {
     pub(super) clock: Rc<RunClock>,
     pub(super) log: Log,
     pub(super) batches: Rc<RefCell<Batches>>,
-    pub(super) in_flight_digests: Rc<RefCell<InFlightDigests>>,
     pub(super) endpoint: Rc<RefCell<ServerEndpoint>>,
     /// The number of active publishers. `published` is notified as they finish.
     pub(super) publishing: Cell<usize>,
@@ -221,7 +207,7 @@ pub(super) struct PublisherContext {
     connection: RefCell<Option<Client>>,
     /// Whether its client has a second connection of its own.
     dials_itself: Cell<bool>,
-    tracks_digests: bool,
+    identifies_messages: bool,
 }
 
 impl PublisherContext {
@@ -231,13 +217,13 @@ impl PublisherContext {
             publisher,
             connection: RefCell::new(None),
             dials_itself: Cell::new(false),
-            tracks_digests: false,
+            identifies_messages: false,
         }
     }
 
-    /// Sets whether to match stored messages to this publisher by payload digest.
-    pub(super) const fn tracking_digests(mut self, notes: bool) -> Self {
-        self.tracks_digests = notes;
+    /// Sets whether to tell the endpoint about each message, which clients without fast ingest need.
+    pub(super) const fn identifying_messages(mut self, identifies: bool) -> Self {
+        self.identifies_messages = identifies;
         self
     }
 
@@ -345,10 +331,18 @@ impl World for PublisherContext {
     }
 
     fn made(&self, batch: BatchNumber, sequence: BatchSequence, payload: &[u8]) {
-        if self.tracks_digests {
-            let digest = PayloadContent::carried_digest(payload);
-            let mut digests = self.shared.in_flight_digests.borrow_mut();
-            digests.0.insert((digest, batch, sequence));
+        if self.identifies_messages {
+            let payload = Payload {
+                bytes: u32::try_from(payload.len()).unwrap_or(u32::MAX),
+                digest: PayloadContent::carried_digest(payload),
+            };
+            let identity = Identity {
+                payload,
+                batch,
+                sequence,
+            };
+            let mut endpoint = self.shared.endpoint.borrow_mut();
+            endpoint.identities().expect(self.publisher, identity);
         }
     }
 

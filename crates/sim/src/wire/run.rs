@@ -199,7 +199,7 @@ impl<'s, S: Substrate> World<'s, S> {
                 clients,
             };
             let context = PublisherContext::new(Rc::clone(&shared), publisher)
-                .tracking_digests(!group.client.is_fast_ingest());
+                .identifying_messages(!group.client.is_fast_ingest());
             let tap = taps
                 .as_mut()
                 .filter(|_| group.client.is_fast_ingest())

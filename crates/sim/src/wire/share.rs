@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use super::clock::RunClock;
-use super::publisher::{Batches, InFlightDigests, Log, Shared};
+use super::publisher::{Batches, Log, Shared};
 use super::{SERVER, publisher_on};
 use crate::serve::ServerEndpoint;
 use crate::substrate::{Clock, LinkSettings};
@@ -85,11 +85,9 @@ pub(super) fn share(
     let batches = Rc::new(RefCell::new(Batches::default()));
     let numbers = Rc::clone(&batches);
     endpoint.number_batches(Box::new(move |_, id| numbers.borrow_mut().number_of(id)));
-    let digests = Rc::new(RefCell::new(InFlightDigests::default()));
-    let named = Rc::clone(&digests);
-    endpoint.name_messages(Box::new(move |payload| {
-        named.borrow_mut().take(payload.digest)
-    }));
+    if config.format == 1 {
+        endpoint.identities().match_by_digest();
+    }
     let (connected, at) = (log.clone(), Rc::clone(&clock));
     endpoint.name_publishers(Box::new(move |ip| {
         // Only the run's own clients connect.
@@ -101,7 +99,6 @@ pub(super) fn share(
         clock,
         log,
         batches,
-        in_flight_digests: digests,
         endpoint: Rc::new(RefCell::new(endpoint)),
         publishing: Cell::new(publishers as usize),
         published: Default::default(),
