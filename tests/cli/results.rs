@@ -395,3 +395,38 @@ fn replay_keeps_piped_stream_config() {
     let second: Value = serde_json::from_slice(&second.stdout).unwrap();
     assert_eq!(first["config_hash"], second["config_hash"]);
 }
+
+/// A group that sends 1,000 msg/s from `start` to `stop` seconds.
+fn phase(start: u32, stop: u32) -> String {
+    format!(
+        "[[publishers]]\nname = 'from-{start}s'\narrival = 'constant'\nrate_per_second = 1000\n\
+         start = '{start}s'\nstop = '{stop}s'\n"
+    )
+}
+
+#[test]
+fn group_rate_covers_its_own_phase() {
+    for warm_up in ["", "--set warm_up=500ms", "--set warm_up=5s"] {
+        let result = Case::new(&(phase(0, 1) + &phase(9, 10))).result(warm_up, 0);
+        for group in &result.groups {
+            let rate = group.messages_per_second;
+            assert!((990.0..1_010.0).contains(&rate), "{warm_up}: {rate}");
+        }
+        assert_has(&table(&result), &["by publisher group", "from-9s"]);
+    }
+}
+
+#[test]
+fn equal_groups_need_no_table_of_rates() {
+    let result = Case::new(&(phase(0, 1) + &phase(0, 1).replace("from", "also"))).result("", 0);
+    assert!(!table(&result).contains("by publisher group"));
+}
+
+#[test]
+fn short_background_load_leaves_the_achieved_rate() {
+    let background = "[[publishers]]\nmessages = 5000\nstart = '1s'\n";
+    let result = Case::new(&(phase(0, 4) + background)).result("--set warm_up=0s", 0);
+    assert!(result.groups[1].messages_per_second > 10_000.0);
+    let achieved = result.achieved_per_second().unwrap();
+    assert!((990.0..1_010.0).contains(&achieved), "{achieved}");
+}

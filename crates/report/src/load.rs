@@ -69,11 +69,16 @@ impl RunResult {
             .filter(|(_, settings)| settings.iter().any(is_open))
     }
 
-    /// The throughput of closed-loop groups that run alongside open-loop ones.
+    /// The part of the throughput that comes from closed-loop groups running alongside open-loop ones. It is over the
+    /// whole window, unlike the groups' own rates.
     fn background_per_second(&self) -> f64 {
+        let seconds = self.window.seconds();
+        if seconds == 0.0 {
+            return 0.0;
+        }
         self.measured_groups()
             .filter(|(_, settings)| self.is_open_loop() && !settings.iter().any(is_open))
-            .map(|(group, _)| group.messages_per_second)
+            .map(|(group, _)| rounded(group.ack_latency_ns.count as f64 / seconds, 3))
             .sum()
     }
 

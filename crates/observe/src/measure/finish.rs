@@ -56,7 +56,7 @@ impl Recorder {
             .iter_mut()
             .map(|group| group.parts.from(part_index));
         let parts: Vec<GroupPart> = parts.collect();
-        let groups = group_summaries(&self.groups, &parts, &shares, per_second);
+        let groups = group_summaries(&self.groups, &parts, &shares, window);
         let (ack_latency_ns, response_time_ns) = match groups.as_slice() {
             [only] => (only.ack_latency_ns.clone(), only.response_time_ns.clone()),
             _ => (

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::parts::{LazyHistogram, Part, Parts};
 use super::series::SeriesRecorder;
-use super::summary::GroupSummary;
-use super::{Distribution, LatencyHistogram, jain};
+use super::summary::{GroupSummary, Window};
+use super::{Distribution, LatencyHistogram, jain, rounded};
 
 /// The maximum number of groups measured separately. Further groups share the last entry.
 const GROUPS: usize = 16;
@@ -30,7 +30,40 @@ pub(super) struct GroupRecord {
     pub(super) acknowledged: u64,
     pub(super) last_sent: u64,
     pub(super) last_intended: u64,
+    /// The start of its first batch, and the end of its latest.
+    pub(super) first_start: Option<u64>,
+    pub(super) last_end: u64,
     pub(super) parts: Parts<GroupPart>,
+}
+
+impl GroupRecord {
+    /// The acknowledged rate over the time in which the group published. `in_window` messages were sent in `window`.
+    fn messages_per_second(&self, in_window: u64, window: Window) -> f64 {
+        let Some(first_start) = self.first_start else {
+            return 0.0;
+        };
+        let shared = Window {
+            from_ns: window.from_ns.max(first_start),
+            until_ns: window.until_ns.min(self.last_end),
+            warm_up: None,
+        };
+        let whole = Window {
+            from_ns: first_start,
+            ..shared
+        };
+        // The window may have missed most of an early phase, which then counts with its warm-up.
+        let is_early = 2.0 * shared.seconds() < whole.seconds().min(window.seconds());
+        let (messages, seconds) = if is_early {
+            (self.acknowledged, whole.seconds())
+        } else {
+            (in_window, shared.seconds())
+        };
+        if seconds > 0.0 {
+            rounded(messages as f64 / seconds, 3)
+        } else {
+            0.0
+        }
+    }
 }
 
 /// A group's measurements for the messages sent in one part of the run.
@@ -183,23 +216,25 @@ pub(super) fn group_records(mut groups: Vec<Group>) -> Vec<GroupRecord> {
             acknowledged: 0,
             last_sent: 0,
             last_intended: 0,
+            first_start: None,
+            last_end: 0,
             parts: Parts::default(),
         }
     });
     records.collect()
 }
 
-/// `window` holds each group's measurements within the measurement window.
+/// `parts` holds each group's measurements within the measurement window.
 pub(super) fn group_summaries(
     groups: &[GroupRecord],
-    window: &[GroupPart],
+    parts: &[GroupPart],
     publishers: &[u64],
-    per_second: impl Fn(u64) -> f64,
+    window: Window,
 ) -> Vec<GroupSummary> {
     let mut first = 0;
     let last = groups.len() - 1;
     let mut summaries = Vec::with_capacity(groups.len());
-    for (index, (record, part)) in groups.iter().zip(window).enumerate() {
+    for (index, (record, part)) in groups.iter().zip(parts).enumerate() {
         // Publishers numbered beyond all groups count towards the last.
         let end = if index == last {
             publishers.len()
@@ -218,7 +253,7 @@ pub(super) fn group_summaries(
             publishers: u64::from(record.group.publishers).max(members.len() as u64),
             published: record.published,
             acknowledged: record.acknowledged,
-            messages_per_second: per_second(part.acknowledged),
+            messages_per_second: record.messages_per_second(part.acknowledged, window),
             socket_latency_ns: socket_latency(std::slice::from_ref(part), ack_latency_ns.count),
             ack_latency_ns,
             response_time_ns,

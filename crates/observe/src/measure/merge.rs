@@ -33,6 +33,8 @@ impl Recorder {
             ours.acknowledged += theirs.acknowledged;
             ours.last_sent = ours.last_sent.max(theirs.last_sent);
             ours.last_intended = ours.last_intended.max(theirs.last_intended);
+            ours.first_start = ours.first_start.into_iter().chain(theirs.first_start).min();
+            ours.last_end = ours.last_end.max(theirs.last_end);
             ours.parts.merge(theirs.parts);
         }
         for (ending, batches) in other.endings {

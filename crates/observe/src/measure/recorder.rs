@@ -184,6 +184,7 @@ impl Recorder {
             started: at,
             ..Batch::default()
         };
+        self.groups[batch.group].first_start.get_or_insert(at);
         self.batches.insert(number, batch);
         self.totals.batches.started += 1;
         self.open_batches += 1;
@@ -372,6 +373,8 @@ impl Recorder {
             if self.server_watched {
                 batch.unacknowledged = batch.in_flight.ranges();
             }
+            let group = &mut self.groups[batch.group];
+            group.last_end = group.last_end.max(now.as_nanos());
             let left = batch.in_flight.clear();
             self.totals.unacknowledged += left;
             measured::open(

@@ -285,7 +285,8 @@ pub struct GroupSummary {
     pub published: u64,
     /// Messages acknowledged in the whole run.
     pub acknowledged: u64,
-    /// Messages acknowledged per second in the window.
+    /// Messages acknowledged per second, over the part of the window from the group's first batch to its last. A group
+    /// that published mostly before the window is measured with its warm-up.
     pub messages_per_second: f64,
     /// Like the run's field of the same name, for this group.
     pub ack_latency_ns: Distribution,

@@ -23,6 +23,8 @@ const MAX_EVENTS: usize = 20;
 const MAX_LOST_RANGES: usize = 20;
 /// A run that is explained by a diagram gets charts only from this many messages.
 const MIN_CHARTED_MESSAGES: u64 = 100;
+/// Groups whose rates are all within this fraction of an equal share of the total need no table.
+const SIMILAR_RATES: f64 = 0.05;
 /// One `term: definition` per line.
 const GLOSSARY: &str = include_str!("../../assets/run-glossary.txt");
 
@@ -73,6 +75,7 @@ impl RunReport {
         }
         timeline(self, &mut document);
         document.push_section("Totals", Block::facts(rows::total_rows(self)));
+        document.push(group_rates(self));
         document.push_section("Latency", latencies(self));
         document.push_detail(group_latencies(self).folded());
         document.push(api_latencies(self));
@@ -209,6 +212,26 @@ fn latencies(result: &RunResult) -> Table {
         rows.push(latency_row(name, &group.end_to_end_latency_ns));
     }
     latency_table("", rows)
+}
+
+/// The rate of each group, unless the total implies it: the groups are alike, and publish at the same time.
+fn group_rates(result: &RunResult) -> Table {
+    let share = result.throughput.messages_per_second / result.groups.len() as f64;
+    let mut rates = result.groups.iter().map(|group| group.messages_per_second);
+    let differ = rates.any(|rate| (rate - share).abs() > SIMILAR_RATES * share);
+    let groups = result.groups.iter();
+    let rows = groups
+        .filter(|_| result.groups.len() > 1 && differ)
+        .map(|group| {
+            let rate = if group.acknowledged > 0 {
+                short(group.messages_per_second)
+            } else {
+                rows::UNKNOWN.to_owned()
+            };
+            vec![group.name.clone(), rate, count(group.acknowledged)]
+        });
+    let headings = ["", "msg/s while publishing", "acknowledged"];
+    Table::new("Throughput by publisher group", &headings, rows)
 }
 
 fn group_latencies(result: &RunResult) -> Table {
