@@ -244,12 +244,15 @@ impl<'a> LiveRun<'a, '_> {
         drop(running);
         let observers = observers.into_inner();
         let has_started = last_event.has_batch || shards.observations.is_some();
-        let (so_far, servers) = shards.interim.map(|it| (it.read_back, it.servers)).unzip();
-        let read_back = match &outcome {
+        let (so_far, warnings_so_far, servers) = match shards.interim {
+            Some(interim) => (interim.read_back, interim.warnings, interim.servers),
+            None => (None, Vec::new(), Vec::new()),
+        };
+        let (read_back, unverified) = match &outcome {
             Ok(outcome) if outcome.read_back.is_some() || !outcome.is_partial() => {
-                outcome.read_back.as_ref()
+                (outcome.read_back.as_ref(), &shards.warnings)
             }
-            _ => so_far.as_ref().and_then(Option::as_ref),
+            _ => (so_far.as_ref(), &warnings_so_far),
         };
         let finish = |end| {
             let mut observed = observers.finish_with(shards.observations, end);
@@ -277,7 +280,7 @@ impl<'a> LiveRun<'a, '_> {
                 let notes = std::iter::once(note).chain(streams.keep_reason().map(str::to_owned));
                 RunRecord {
                     partial: true,
-                    servers: servers.unwrap_or_default(),
+                    servers,
                     ..reporter.record(
                         finish(end),
                         notes.chain(streams.connector().server_errors()).collect(),
@@ -309,6 +312,7 @@ impl<'a> LiveRun<'a, '_> {
         let result = self
             .result
             .insert(RunReport::of(result, &self.scenario.config));
+        result.note_unverified(unverified);
         reporter.add_details(result, shards.floor, floor.as_ref(), read_back);
         if reporter.is_soak && result.partial {
             reporter.check_slo_so_far(result);
@@ -425,6 +429,7 @@ impl Reporter<'_> {
             ..self.record(observed, vec![note])
         };
         let mut result = RunReport::of(RunResult::new(record), &self.scenario.config);
+        result.note_unverified(&interim.warnings);
         if interim.has_lost_shards {
             let reason =
                 "a worker was lost; its publishers are missing from the totals and latencies";

@@ -7,6 +7,7 @@ mod outages;
 mod page;
 mod server;
 mod soak;
+mod verification;
 
 use std::fs::File;
 

@@ -24,9 +24,9 @@ use crate::streams::existing;
 use crate::streams::guard::check_non_destructive;
 use crate::streams::target::Target;
 use crate::streams::temporary::TemporaryConsumers;
-use crate::verification::follower::Follower;
+use crate::verification::follower::{Follower, Schedule};
 use crate::verification::history::History;
-use crate::verification::readback::Verifier;
+use crate::verification::verifier::Verifier;
 use crate::verification::verify::ReadBack;
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
@@ -367,27 +367,24 @@ async fn run_load(
     };
     // Local servers are removed with all their data.
     let is_guarded = options.own_servers.is_none();
-    let rules = sharding.is_soak.then(|| verifier.following_rules());
-    let is_verifying = options.read_back && unread.is_none();
-    let follower = rules
-        .as_ref()
-        .map(|rules| Follower::new(verifier, rules, is_verifying));
+    let schedule = if !sharding.is_soak {
+        Schedule::Afterwards
+    } else if options.read_back && unread.is_none() {
+        Schedule::Throughout
+    } else {
+        Schedule::Never
+    };
+    let shorts = verifier.untagged_publishers();
+    let rules = verifier.loss_rules(&shorts);
+    let follower = Follower::new(verifier, &shorts, &rules, schedule, world.clock());
     // Hands the follower the batches that it does not have yet.
     let hand_over = || {
-        if let Some(follower) = &follower {
-            let update = feed.as_ref().map(Feed::take).unwrap_or_default();
-            follower.add(update.batches, world.now());
-            let history = world.replace_history(History::default());
-            follower.add(history.into_batches(), world.now());
-        }
+        let update = feed.as_ref().map(Feed::take).unwrap_or_default();
+        follower.add(update.batches);
+        follower.add_rest(world.replace_history(History::default()));
     };
     let guard_quickly = async |probed| {
-        let guarding = async {
-            match &follower {
-                Some(follower) => follower.check_counts(probed).await,
-                None => verifier.check_ownership(&world, probed, false).await,
-            }
-        };
+        let guarding = follower.check_ownership(probed, None);
         if is_guarded {
             let _ = tokio::time::timeout(SHORT_CLEANUP, guarding).await;
         }
@@ -395,7 +392,7 @@ async fn run_load(
     let dispatcher = Dispatcher {
         world: &world,
         feed: feed.clone(),
-        follower: follower.as_ref(),
+        follower: sharding.is_soak.then_some(&follower),
         monitor: monitor.as_ref(),
         watcher: sharding.watcher.as_ref(),
     };
@@ -447,11 +444,7 @@ async fn run_load(
         .take()
         .unwrap_or_else(|| world.generator(published.spent));
     hand_over();
-    let has_lost_shards = shards.has_lost_shards;
-    let read_back = async || match &follower {
-        Some(follower) => follower.finish(probed, has_lost_shards).await,
-        None => verifier.read_back(&world, probed).await,
-    };
+    let emit = |event| world.tell(world.now_roughly(), event);
     if shards.has_lost_shards
         && config
             .publishers
@@ -478,7 +471,7 @@ async fn run_load(
         if options.read_back && unread.is_none() {
             tokio::select! {
                 biased;
-                result = read_back() => match result {
+                result = follower.finish(probed, &emit) => match result {
                     Ok(result) => found = Some(result),
                     // The measurements are still valid, and an interrupted run is already partial.
                     Err(error) if is_interrupted || matches!(error, LiveError::Permission(_)) => {
@@ -496,11 +489,7 @@ async fn run_load(
             }
         }
         if found.is_none() && is_guarded {
-            match &follower {
-                None => verifier.check_ownership(&world, probed, true).await,
-                Some(follower) if read_back().await.is_err() => follower.check_counts(probed).await,
-                Some(_) => {}
-            }
+            follower.check_ownership(probed, Some(options.say)).await;
         }
         Ok(())
     };
@@ -535,13 +524,15 @@ async fn run_load(
     );
     notes.extend(consumed.notes);
     notes.extend(unread);
+    let (read_back, warnings) = found.map(|it| (it.read_back, it.warnings)).unzip();
+    shards.warnings = warnings.unwrap_or_default();
     Ok(LiveOutcome {
         ended,
         failures: published.failures,
         published_until,
         generator: Some(stats),
         monitored: monitoring.series,
-        read_back: found,
+        read_back,
         consumers: consumed.groups,
         notes,
         ..interrupted_outcome(target, 0)

@@ -17,7 +17,7 @@ use tidegate_core::units::Bytes;
 use tidegate_driver::client::ClientContext as _;
 use tidegate_driver::watch::ShardObservations;
 use tidegate_observe::measure::{FloorRecorder, ServerSeries, ThroughputFloor};
-use tidegate_scenario::{Config, Discard, SOAK_FROM, Storage, StreamSettings};
+use tidegate_scenario::{Config, Discard, SOAK_FROM, Storage, StreamSettings, Warning};
 
 /// From about here, a bucket of the time series spans several seconds.
 const FLOOR_FROM: Time = Time::from_secs(200);
@@ -42,6 +42,8 @@ pub struct Interim {
     pub floor: Option<ThroughputFloor>,
     /// In a soak test, the verdicts on the batches that have been verified.
     pub read_back: Option<ReadBack>,
+    /// What could not be verified so far.
+    pub warnings: Vec<Warning>,
     /// The servers' monitoring data.
     pub servers: Vec<ServerSeries>,
     /// Some publishers have been lost, and are missing from `observations`.
@@ -119,6 +121,7 @@ pub(crate) struct Dispatcher<'a, 'f, 'w> {
     pub(crate) world: &'a LiveWorld<'w>,
     /// `None` if the publishers run on this thread.
     pub(crate) feed: Option<Feed>,
+    /// Present in a soak test.
     pub(crate) follower: Option<&'a Follower<'f>>,
     pub(crate) monitor: Option<&'a Monitor>,
     pub(crate) watcher: Option<&'a mpsc::UnboundedSender<Interim>>,
@@ -128,7 +131,7 @@ impl Dispatcher<'_, '_, '_> {
     pub(crate) async fn run(&self) -> Infallible {
         let following = async {
             match self.follower {
-                Some(follower) => follower.follow(self.world.clock()).await,
+                Some(follower) => follower.follow().await,
                 None => std::future::pending().await,
             }
         };
@@ -149,8 +152,8 @@ impl Dispatcher<'_, '_, '_> {
             let (now, update) = (self.world.now(), self.feed.as_ref().map(Feed::take));
             let update = update.unwrap_or_default();
             if let Some(follower) = self.follower {
-                follower.add(update.batches, now);
-                follower.add(self.world.take_ended_batches(), now);
+                follower.add(update.batches);
+                follower.add(self.world.take_ended_batches());
             }
             if let Some(snapshot) = update.snapshot {
                 self.report(snapshot.at, Some(snapshot));
@@ -176,11 +179,14 @@ impl Dispatcher<'_, '_, '_> {
 
     /// What the follower and the monitor know so far.
     pub(crate) fn interim(&self, at: Time) -> Interim {
+        let verification = self.follower.and_then(Follower::interim);
+        let (read_back, warnings) = verification.map(|it| (it.read_back, it.warnings)).unzip();
         Interim {
             at,
             observations: None,
             floor: None,
-            read_back: self.follower.and_then(Follower::interim),
+            read_back,
+            warnings: warnings.unwrap_or_default(),
             servers: self.monitor.map_or_else(Vec::new, Monitor::series),
             has_lost_shards: false,
         }

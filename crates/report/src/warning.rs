@@ -67,6 +67,16 @@ impl RunResult {
         }
     }
 
+    /// Adds what the read-back of a live run could not verify. Like a severe warning, `not-verified` fails a complete run.
+    pub fn note_unverified(&mut self, warnings: &[Warning]) {
+        for warning in warnings {
+            self.warn(&warning.code, &warning.message);
+        }
+        if !self.partial {
+            self.fail_on(|code| code == Warning::NOT_VERIFIED);
+        }
+    }
+
     /// Turns every warning that `expect.warnings` does not permit into an unmet expectation.
     pub fn fail_on_warnings(&mut self) {
         self.fail_on(|_| true);

@@ -49,6 +49,10 @@ impl Warning {
     pub const DISK_BEHIND: &str = "disk-behind";
     /// A simulated replica did not keep up with the quorum.
     pub const REPLICA_BEHIND: &str = "replica-behind";
+    /// A live run could not establish whether its messages were stored.
+    pub const NOT_VERIFIED: &str = "not-verified";
+    /// A soak test's stream removed messages at a limit before they were read.
+    pub const EXPIRED_UNREAD: &str = "expired-unread";
 
     pub(crate) const CODES: &[&str] = &[
         Self::LOAD_NOT_CARRIED,
@@ -68,6 +72,8 @@ impl Warning {
         Self::COMPRESSIBLE_PAYLOADS,
         Self::DISK_BEHIND,
         Self::REPLICA_BEHIND,
+        Self::NOT_VERIFIED,
+        Self::EXPIRED_UNREAD,
     ];
 
     /// Creates a warning.

@@ -278,14 +278,12 @@ fn failure(result: &RunResult) -> Option<(Status, String)> {
             .find(|warning| warning.code == code)?;
         Some((status, warning.message.clone()))
     };
-    let loss_expected = result
-        .config
-        .expect
-        .warnings
-        .iter()
-        .any(|code| code == Warning::ACKNOWLEDGED_LOSS);
-    warned(Warning::ACKNOWLEDGED_LOSS, Status::Failed)
-        .filter(|_| !loss_expected)
+    let failed_by = |code: &str| {
+        let mut permitted = result.config.expect.warnings.iter();
+        warned(code, Status::Failed).filter(|_| !permitted.any(|other| other == code))
+    };
+    failed_by(Warning::ACKNOWLEDGED_LOSS)
+        .or_else(|| failed_by(Warning::NOT_VERIFIED))
         .or_else(|| overload(result))
         .or_else(|| {
             warned(Warning::CONSUMERS_BEHIND, Status::Overloaded).filter(|_| result.is_open_loop())

@@ -133,6 +133,18 @@ impl Server {
         self.api(&format!("STREAM.INFO.{stream}"), &json!({}))["state"].take()
     }
 
+    /// Stores the last message on `subject` a second time.
+    pub(super) fn copy_last(&self, stream: &str, subject: &'static str) {
+        block_on(async {
+            let jetstream =
+                async_nats::jetstream::new(async_nats::connect(self.url()).await.unwrap());
+            let stream = jetstream.get_stream(stream).await.unwrap();
+            let last = stream.get_last_raw_message_by_subject(subject).await;
+            let ack = jetstream.publish(subject, last.unwrap().payload).await;
+            ack.unwrap().await.unwrap();
+        });
+    }
+
     pub(super) fn publish(&self, subject: &'static str) {
         block_on(async {
             let jetstream =

@@ -10,6 +10,7 @@ use crate::verification::history::BatchHistory;
 use tidegate_core::machine::Time;
 use tidegate_driver::watch::ShardObservations;
 use tidegate_observe::measure::{GeneratorStats, ThroughputFloor};
+use tidegate_scenario::Warning;
 
 /// Everything that some of a run's publishers measured. Results merge in any order and grouping, which
 /// affects only the numbering of batches.
@@ -31,6 +32,9 @@ pub struct ShardResult {
     /// that it cannot finish.
     #[serde(skip)]
     pub interim: Option<Interim>,
+    /// What the read-back could not verify. The run sets it.
+    #[serde(skip)]
+    pub warnings: Vec<Warning>,
     /// What the read-back verifies, by batch number.
     pub(crate) batches: Vec<BatchHistory>,
     /// The batches of some publishers are unknown.

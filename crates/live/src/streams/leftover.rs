@@ -5,8 +5,8 @@ use serde_json::json;
 use super::target::{OWNER_KEY, STUDY_KEY, Target, TargetStream, run_id};
 use super::temporary::TemporaryConsumers;
 use crate::error::LiveError;
-use crate::verification::readback::{Origin, UntaggedPublishers, Verifier, until_quiet};
 use crate::verification::reading::{Reading, Stored};
+use crate::verification::verifier::{Origin, UntaggedPublishers, Verifier, until_quiet};
 use tidegate_driver::load::PayloadContent;
 use tidegate_scenario::Spec;
 

@@ -1,233 +1,355 @@
-//! Verifies a soak test's streams while it runs, before their limits remove the messages.
+//! Reads a run's streams and passes their messages to the [`Ledger`].
 //!
-//! A batch is forgotten once it has been judged, so memory does not grow with the length of the run.
+//! A soak test follows its streams while it runs, before their limits remove the messages. Any other run makes only the
+//! last read. At most a few thousand messages are in memory.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::history::BatchHistory;
-use super::missing::{LossRules, Missing};
-use super::readback::{Origin, UntaggedPublishers, Verifier, until_quiet};
+use super::history::{BatchHistory, History};
+use super::ledger::Ledger;
+use super::missing::LossRules;
 use super::reading::{Reading, Stored};
-use super::verify::{Finding, ReadBack, Seen};
+use super::removal::is_expiry;
+use super::verifier::{Origin, UntaggedPublishers, Verifier, until_quiet};
+use super::verify::{Finding, Verification};
 use crate::error::LiveError;
 use crate::generator::clock::Clock;
 use crate::streams::inbox::Inbox;
 use crate::streams::target::TargetStream;
 use tidegate_core::machine::Time;
-use tidegate_model::event::BatchNumber;
+use tidegate_driver::load::PayloadContent;
+use tidegate_model::event::{BatchNumber, Event};
+use tidegate_model::nats::{BatchSequence, StreamSequence};
+use tidegate_scenario::Warning;
 
 const READ_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a batch with missing messages waits for them. A held link or a new leader may still deliver some.
-const GRACE: Time = Time::from_secs(60);
 /// How long the last read waits for a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
+/// Reading more messages than this one by one is slow enough to mention.
+const MANY_SINGLE_GETS: u64 = 10_000;
 const CALL: &str = "reading the stream";
+
+/// When a run reads its streams.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Schedule {
+    /// After the load. Batches are named by their number in the run.
+    Afterwards,
+    /// During the load as well. Batches are named by their index among those of their publisher.
+    Throughout,
+    /// Only to recognise other clients' messages, so a soak test need not keep its batches.
+    Never,
+}
 
 /// Follows the streams of one run.
 pub(crate) struct Follower<'a> {
     verifier: &'a Verifier<'a>,
     shorts: &'a UntaggedPublishers,
-    /// Without it, batches are only counted, to recognise other clients' messages.
-    is_reading: bool,
+    rules: &'a LossRules,
+    schedule: Schedule,
+    clock: Clock,
     state: RefCell<State<'a>>,
 }
 
 struct State<'a> {
-    /// Batches that have ended and await their verdict, each with the time at which it was added.
-    ended: Vec<(Time, BatchHistory)>,
-    /// The messages found of those and of open batches, by publisher and index.
-    seen: BTreeMap<(u32, u32), Seen>,
-    short: BTreeMap<u32, u64>,
-    /// When the latest successful read started.
-    read_from: Time,
-    read: u64,
-    probes: u64,
+    ledger: Ledger<'a>,
     positions: Vec<Position>,
-    missing: Missing<'a>,
-    result: ReadBack,
+    has_lost_shards: bool,
+    /// When the latest successful read started. No unread message is older.
+    read_from: Time,
+    /// The latest read found messages of this run.
+    has_found_own: bool,
+    failures: Failures,
 }
 
-/// How far one stream has been read.
+/// The reads that failed during the run.
+#[derive(Default)]
+struct Failures {
+    count: u64,
+    latest: Option<LiveError>,
+    /// No read has succeeded since the latest.
+    is_ongoing: bool,
+    /// The messages that expired before a read succeeded again.
+    expired: u64,
+}
+
+/// How far one stream has been read, and what the run has sent to it.
+#[derive(Default)]
 struct Position {
     sequence: u64,
-    /// The start of that message's payload. It changes if the stream loses its tail and reuses the sequence.
-    fingerprint: Option<[u8; 16]>,
-    /// The most messages that ended batches have sent to the stream.
+    /// The start of that message's payload, which identifies it. It changes if the stream loses its tail and reuses
+    /// the sequence.
+    identity: Option<[u8; 16]>,
+    /// The last sequence that the leader reported.
+    last_reported: u64,
+    /// The first sequence that was read and later held another message.
+    rewound_at: Option<u64>,
+    /// Skipped sequences whose cause has yet to be determined.
+    unexplained: u64,
+    /// The least and the most that ended batches have stored.
+    guaranteed: u64,
     most_sent: u64,
 }
 
 impl<'a> Follower<'a> {
     pub(crate) fn new(
         verifier: &'a Verifier<'a>,
-        (shorts, rules): &'a (UntaggedPublishers, LossRules),
-        is_reading: bool,
+        shorts: &'a UntaggedPublishers,
+        rules: &'a LossRules,
+        schedule: Schedule,
+        clock: Clock,
     ) -> Self {
-        let positions = verifier.target.streams().iter().map(|stream| Position {
+        let streams = verifier.target.streams();
+        let positions = streams.iter().map(|stream| Position {
             sequence: stream.last_sequence,
-            fingerprint: None,
-            most_sent: 0,
+            last_reported: stream.last_sequence,
+            ..Position::default()
         });
         let state = State {
-            ended: Vec::new(),
-            seen: BTreeMap::new(),
-            short: BTreeMap::new(),
-            read_from: Time::ZERO,
-            read: 0,
-            probes: 0,
+            ledger: Ledger::new(rules, streams.len()),
             positions: positions.collect(),
-            missing: Missing::new(rules),
-            result: ReadBack::default(),
+            has_lost_shards: false,
+            read_from: Time::ZERO,
+            has_found_own: false,
+            failures: Failures::default(),
         };
         Self {
             verifier,
             shorts,
-            is_reading,
+            rules,
+            schedule,
+            clock,
             state: RefCell::new(state),
         }
     }
 
     /// Takes over batches that have ended.
-    pub(crate) fn add(&self, batches: Vec<BatchHistory>, now: Time) {
-        let mut state = self.state.borrow_mut();
+    pub(crate) fn add(&self, batches: Vec<BatchHistory>) {
+        let (state, now) = (&mut *self.state.borrow_mut(), self.clock.now());
         for batch in batches {
             let stream = batch.publisher.0 as usize % state.positions.len();
+            state.positions[stream].guaranteed += batch.guaranteed(self.rules);
             state.positions[stream].most_sent += batch.most_sent();
-            state.ended.push((now, batch));
+            let number = match self.schedule {
+                Schedule::Afterwards => state.ledger.added() as u32,
+                Schedule::Throughout | Schedule::Never => batch.index,
+            };
+            state.ledger.add(batch, BatchNumber(number), now);
         }
-        if !self.is_reading {
-            state.judge(Time::NEVER);
+        if self.schedule == Schedule::Never {
+            state.ledger.forget_ended();
         }
     }
 
-    /// Keeps up with the streams. This is cancel safe.
-    pub(crate) async fn follow(&self, clock: Clock) -> Infallible {
-        if !self.is_reading {
+    /// Takes over the remaining batches, once the publishers have stopped.
+    pub(crate) fn add_rest(&self, history: History) {
+        self.state.borrow_mut().has_lost_shards |= history.has_lost_shards;
+        self.add(history.into_batches());
+    }
+
+    /// Keeps up with the streams, if that is the schedule. This is cancel safe.
+    pub(crate) async fn follow(&self) -> Infallible {
+        if self.schedule != Schedule::Throughout {
             return std::future::pending().await;
         }
         let mut inbox = None;
         loop {
             tokio::time::sleep(READ_INTERVAL).await;
-            let started = clock.now();
-            // Reads fail during faults. The next one continues from the same position.
-            if self.read_on(&mut inbox).await.is_ok() {
-                let mut state = self.state.borrow_mut();
-                state.read_from = started;
-                state.judge(started);
+            // A method that fails during one election must be available again afterwards.
+            let mut readings = self.readings();
+            let read = self.read_on(&mut readings, &mut inbox, &|_| {}).await;
+            let state = &mut *self.state.borrow_mut();
+            match read {
+                Ok(_) => state.ledger.settle(state.read_from, self.probed_so_far()),
+                // Reads fail during faults. The next one continues from the same position.
+                Err(error) => state.failures.add(error),
             }
         }
     }
 
-    /// The verdicts so far and the counts of the other batches, which may stay open for the whole run. `None` unless
-    /// the streams are being read.
-    pub(crate) fn interim(&self) -> Option<ReadBack> {
-        let state = self.state.borrow();
-        let mut result = self.is_reading.then(|| state.result.clone())?;
-        let overdue = state.ended.iter().filter(|(at, _)| *at < state.read_from);
-        let mut sent: BTreeMap<_, _> = overdue
-            .map(|(_, batch)| ((batch.publisher.0, batch.index), batch.published.0))
-            .collect();
-        let mut missing = state.missing.possibly_evicted();
-        for (key, seen) in &state.seen {
-            seen.count(&mut result);
-            missing += seen.missing(sent.remove(key), result.evicted > 0);
+    /// The verification so far, if the streams are being followed.
+    pub(crate) fn interim(&self) -> Option<Verification> {
+        if self.schedule != Schedule::Throughout {
+            return None;
         }
-        missing += sent.values().sum::<u64>();
-        // A message that expired unread is missing too.
-        result.lost += missing.saturating_sub(result.evicted);
-        result.stored += result.evicted;
-        result.loss_is_known = self.shorts.is_empty();
-        Some(result)
+        let state = &mut *self.state.borrow_mut();
+        let mut verification = state.ledger.interim(self.probed_so_far());
+        self.add_reading_problems(state, &mut verification);
+        Some(verification)
     }
 
     /// Reads the rest and judges every batch. `probed` is the number of messages that probes stored, if known.
+    /// After the load, it emits an event for each identified message.
+    ///
+    /// # Errors
+    /// Fails if a stream cannot be read.
     pub(crate) async fn finish(
         &self,
         probed: Option<u64>,
-        has_lost_shards: bool,
-    ) -> Result<ReadBack, LiveError> {
+        emit: &dyn Fn(Event),
+    ) -> Result<Verification, LiveError> {
         let (target, mut inbox) = (self.verifier.target, None);
         let waiting = Clock::start();
-        let is_stable = loop {
-            match until_quiet(async || self.read_on(&mut inbox).await).await {
+        let (is_stable, readings) = loop {
+            let mut readings = self.readings();
+            match until_quiet(async || self.read_on(&mut readings, &mut inbox, emit).await).await {
                 Err(error) if error == no_leader() && !waiting.is_past(ELECTION_TIMEOUT) => {
                     tokio::time::sleep(READ_INTERVAL).await;
                 }
-                read => break read?,
+                read => break (read?, readings),
             }
         };
-        let mut last_sequences = Vec::new();
-        for stream in target.streams() {
-            last_sequences.push(target.state_of(stream).await?["last_seq"].as_u64());
-        }
         let state = &mut *self.state.borrow_mut();
-        let streams = target.streams().iter().zip(&state.positions);
-        for ((stream, position), last) in streams.zip(last_sequences) {
-            if last.unwrap_or(0) < position.sequence {
-                state.result.find(rewound(stream, position.sequence));
+        for position in &mut state.positions {
+            if position.last_reported < position.sequence {
+                position.rewound_at.get_or_insert(position.sequence);
             }
         }
-        // Probes delete and purge only their own messages.
-        let removed = probed.map_or(0, |probed| probed.saturating_sub(state.probes));
-        state.result.evicted = self.skipped(state).saturating_sub(removed);
-        state.result.probes_are_known = probed.is_some();
-        state.judge(Time::NEVER);
-        let mut result = std::mem::take(&mut state.result);
-        let unexpected = state.seen.values().map(Seen::distinct).sum();
-        account_for_unexpected(unexpected, has_lost_shards, &mut result);
-        let fresh = Missing::new(state.missing.rules());
-        std::mem::replace(&mut state.missing, fresh).finish(&state.short, &mut result);
-        result.complete = is_stable && (target.created() || result.foreign == 0);
-        if result.foreign > 0 {
-            target.keep(!has_lost_shards || self.shorts.is_empty());
+        let empty = Ledger::new(self.rules, readings.len());
+        let ledger = std::mem::replace(&mut state.ledger, empty);
+        let mut verification = ledger.finish(probed, state.has_lost_shards);
+        self.add_reading_problems(state, &mut verification);
+        if !is_stable && state.has_found_own {
+            let message = "the run's messages were still being stored when the read-back ended";
+            verification.warn(Warning::NOT_VERIFIED, message.to_owned());
         }
-        Ok(result)
+        let found = &mut verification.read_back;
+        // Other clients may be writing to an existing stream.
+        found.complete = is_stable && (target.created() || found.foreign == 0);
+        if found.foreign > 0 {
+            // Short messages of a lost worker look like foreign ones.
+            target.keep(!state.has_lost_shards || self.rules.buckets.is_empty());
+        }
+        if verification.expired > 0 && !target.created() {
+            let note = "removed messages cannot be identified, so those of other clients could hide a loss";
+            found.notes.push(note.to_owned());
+        }
+        let mut readings = target.streams().iter().zip(&readings);
+        if let Some((stream, reading)) = readings.find(|(_, it)| it.single_gets > MANY_SINGLE_GETS)
+        {
+            let why = reading.failure.as_deref();
+            found.notes.push(format!(
+                "stream {} was read back one message at a time: {}",
+                stream.name,
+                why.unwrap_or("direct gets were not available")
+            ));
+        }
+        Ok(verification)
     }
 
-    /// Keeps the run's streams if they hold more messages than it sent, in place of [`Follower::finish`].
-    pub(crate) async fn check_counts(&self, probed: Option<u64>) {
+    /// Looks for other clients' messages in the streams that the run created, in place of [`Follower::finish`].
+    ///
+    /// The streams' sequences settle this if every message was acknowledged. Otherwise a foreign message may have taken
+    /// the place of a lost one, so the streams are read if there is a function to announce that.
+    pub(crate) async fn check_ownership(&self, probed: Option<u64>, announce: Option<fn(&str)>) {
         let target = self.verifier.target;
-        for (index, stream) in target.streams().iter().enumerate() {
-            let most_sent = self.state.borrow().positions[index].most_sent;
-            let most = most_sent.saturating_add(probed.unwrap_or(u64::MAX));
-            if stream.created
-                && let Ok(state) = target.state_of(stream).await
-                && state["messages"].as_u64() > Some(most)
-            {
+        let mut is_settled = true;
+        let streams = target.streams().iter().enumerate();
+        for (index, stream) in streams.filter(|(_, stream)| stream.created) {
+            let reported = match target.state_of(stream).await {
+                Ok(reported) => reported,
+                Err(_) if announce.is_some() => return target.keep(false),
+                // The run has already failed. Deletion fails too, and reports the remaining streams.
+                Err(_) => return,
+            };
+            let state = self.state.borrow();
+            let position = &state.positions[index];
+            // Probes use the first stream.
+            let probed = if index == 0 { probed } else { Some(0) };
+            let least = position.guaranteed + probed.unwrap_or(0);
+            let most = probed.map_or(u64::MAX, |probed| position.most_sent + probed);
+            if reported["messages"].as_u64() > Some(most) && !state.has_lost_shards {
+                return target.keep(true);
+            }
+            let last = reported["last_seq"].as_u64().unwrap_or(0);
+            let added = last.saturating_sub(stream.last_sequence);
+            is_settled &= added == least || reported["messages"] == 0;
+        }
+        if !is_settled && let Some(announce) = announce {
+            announce("checking the stream for other clients' messages before deleting it");
+            if self.finish(probed, &|_| {}).await.is_err() {
                 target.keep(false);
             }
         }
     }
 
-    /// Reads to the current end of every stream, and returns whether any had grown.
-    async fn read_on(&self, inbox: &mut Option<Inbox>) -> Result<bool, LiveError> {
-        let (target, mut has_grown) = (self.verifier.target, false);
-        for (index, stream) in target.streams().iter().enumerate() {
-            let state = self.leader_state(stream).await?;
-            let [first, last] =
-                ["first_seq", "last_seq"].map(|key| state[key].as_u64().unwrap_or(0));
-            let position = self.state.borrow().positions[index].sequence;
-            if last > position {
-                has_grown = true;
-                let mut take = |message: &Stored<'_>| self.take(index, message);
-                // A method that fails during one election must be available again afterwards.
-                Reading::new(target, stream, self.verifier.temporary)
-                    .preferring_direct_gets()
-                    .range((first.max(position).max(1), last), inbox, &mut take)
-                    .await?;
-                let position = &mut self.state.borrow_mut().positions[index];
-                if position.sequence < last {
-                    (position.sequence, position.fingerprint) = (last, None);
-                }
+    /// Probes report how many messages they stored only when they finish.
+    fn probed_so_far(&self) -> Option<u64> {
+        self.verifier.config.probes.is_empty().then_some(0)
+    }
+
+    fn readings(&self) -> Vec<Reading<'a>> {
+        let Verifier {
+            target, temporary, ..
+        } = *self.verifier;
+        let readings = target.streams().iter().map(|stream| {
+            let reading = Reading::new(target, stream, temporary);
+            if self.schedule == Schedule::Throughout {
+                reading.preferring_direct_gets()
+            } else {
+                reading
             }
+        });
+        readings.collect()
+    }
+
+    /// Reads to the current end of every stream, and returns whether any had grown.
+    async fn read_on(
+        &self,
+        readings: &mut [Reading<'a>],
+        inbox: &mut Option<Inbox>,
+        emit: &dyn Fn(Event),
+    ) -> Result<bool, LiveError> {
+        let (started, mut has_grown) = (self.clock.now(), false);
+        self.state.borrow_mut().has_found_own = false;
+        let streams = self.verifier.target.streams().iter().zip(readings);
+        for (index, (stream, reading)) in streams.enumerate() {
+            let reported = self.leader_state(stream).await?;
+            let [first, last] =
+                ["first_seq", "last_seq"].map(|key| reported[key].as_u64().unwrap_or(0));
+            let next = self.state.borrow_mut().positions[index].next_to_read(last);
+            if let Some(next) = next {
+                has_grown = true;
+                let mut take = |message: &Stored<'_>| {
+                    if let Some(event) = self.take(index, message) {
+                        emit(event);
+                    }
+                };
+                let range = (first.max(next), last);
+                reading.range(range, inbox, &mut take).await?;
+                self.state.borrow_mut().skip_to(index, last);
+            }
+            self.explain_skips(index, &reported).await?;
         }
         let state = &mut *self.state.borrow_mut();
-        state.result.evicted = self.skipped(state);
+        (state.read_from, state.failures.is_ongoing) = (started, false);
         Ok(has_grown)
+    }
+
+    /// Decides whether the sequences that a stream has skipped expired or were purged. `before` is its state before
+    /// the read.
+    async fn explain_skips(&self, index: usize, before: &Value) -> Result<(), LiveError> {
+        let Verifier { target, config, .. } = *self.verifier;
+        if self.state.borrow().positions[index].unexplained == 0 {
+            return Ok(());
+        }
+        let stream = &target.streams()[index];
+        let age = self.clock.now().since(self.state.borrow().read_from);
+        let max_payload = target.connection().max_payload as u64;
+        let explains = |reported: &Value| is_expiry(config, stream, reported, age, max_payload);
+        // The stream may have filled up during the read.
+        let has_expired = explains(before) || explains(&self.leader_state(stream).await?);
+        let state = &mut *self.state.borrow_mut();
+        let skipped = std::mem::take(&mut state.positions[index].unexplained);
+        if !has_expired {
+            state.ledger.mark_purged(skipped);
+        } else if state.failures.is_ongoing {
+            state.failures.expired += skipped;
+        }
+        Ok(())
     }
 
     /// A stream without a leader may be described by a replica that lags.
@@ -245,67 +367,115 @@ impl<'a> Follower<'a> {
         }
     }
 
-    fn take(&self, stream: usize, message: &Stored<'_>) {
+    /// Records a message, and returns its event if its batch has a number in the run.
+    #[inline]
+    fn take(&self, stream: usize, message: &Stored<'_>) -> Option<Event> {
         let state = &mut *self.state.borrow_mut();
         let position = &mut state.positions[stream];
-        let fingerprint = message.payload.first_chunk().copied();
+        let identity = message.payload.first_chunk().copied();
         if message.sequence <= position.sequence {
-            if position.fingerprint.is_some() && position.fingerprint != fingerprint {
-                position.fingerprint = fingerprint;
-                let stream = &self.verifier.target.streams()[stream];
-                state.result.find(rewound(stream, message.sequence));
+            if position.identity.is_some() && position.identity != identity {
+                position.rewound_at.get_or_insert(message.sequence);
             }
-            return;
+            return None;
         }
-        (position.sequence, position.fingerprint) = (message.sequence, fingerprint);
-        state.read += 1;
+        state.skip_to(stream, message.sequence - 1);
+        let position = &mut state.positions[stream];
+        (position.sequence, position.identity) = (message.sequence, identity);
         match self.verifier.origin(message, self.shorts) {
             Origin::Batch(identity) => {
-                let seen = state.seen.entry((identity.publisher, identity.batch));
-                seen.or_default().take(u64::from(identity.sequence));
+                state.has_found_own = true;
+                let batch = state.ledger.take(stream, identity)?;
+                return (self.schedule == Schedule::Afterwards).then(|| Event::Stored {
+                    batch,
+                    bytes: u32::try_from(message.payload.len()).unwrap_or(u32::MAX),
+                    digest: PayloadContent::carried_digest(message.payload),
+                    sequence: BatchSequence(u64::from(identity.sequence)),
+                    stream_sequence: StreamSequence(message.sequence),
+                });
             }
-            Origin::Short(bucket) => *state.short.entry(bucket).or_default() += 1,
-            Origin::Probe => state.probes += 1,
+            Origin::Short(bucket) => {
+                state.has_found_own = true;
+                state.ledger.take_short(bucket);
+            }
+            Origin::Probe => state.ledger.take_probe(),
             Origin::Foreign => {
-                state.result.foreign += 1;
+                state.ledger.take_foreign();
                 self.verifier.target.keep(true);
             }
         }
+        None
     }
 
-    /// The sequences that were gone when the reader reached them.
-    fn skipped(&self, state: &State<'_>) -> u64 {
-        let streams = self.verifier.target.streams().iter().zip(&state.positions);
-        let passed = streams.map(|(stream, position)| position.sequence - stream.last_sequence);
-        passed.sum::<u64>() - state.read
+    /// Reports streams that lost their tail, reads that failed, and messages that a soak test did not read in time.
+    fn add_reading_problems(&self, state: &State<'_>, verification: &mut Verification) {
+        for (stream, position) in self.verifier.target.streams().iter().zip(&state.positions) {
+            if let Some(sequence) = position.rewound_at {
+                verification.read_back.find(Finding::of_all(format!(
+                    "stream {} lost messages after they were read: sequence {sequence} is gone or holds another \
+                     message, so the batches that other findings name may not be those that lost them",
+                    stream.name
+                )));
+            }
+        }
+        state.failures.report(verification);
+        if self.schedule == Schedule::Throughout && verification.expired > 0 {
+            let message = format!(
+                "{} messages expired before they were read, so they were only counted; raise the stream's limits",
+                verification.expired
+            );
+            verification.warn(Warning::EXPIRED_UNREAD, message);
+        }
     }
 }
 
 impl State<'_> {
-    /// Judges the ended batches that are complete, and the others if their grace was over at `read_from`, when
-    /// the latest successful read started.
-    fn judge(&mut self, read_from: Time) {
-        let Self {
-            ended,
-            seen,
-            missing,
-            result,
-            ..
-        } = self;
-        ended.retain(|(since, batch)| {
-            if let Some(bucket) = missing.rules().buckets.get(&batch.publisher.0) {
-                missing.add_short_batch(*bucket, batch);
-                return false;
-            }
-            let key = (batch.publisher.0, batch.index);
-            let is_complete = seen.get(&key).map_or(0, Seen::distinct) >= batch.most_sent();
-            if !is_complete && read_from.since(*since) < GRACE {
-                return true;
-            }
-            let found = seen.remove(&key).unwrap_or_default();
-            found.judge(BatchNumber(batch.index), batch, missing, result);
-            false
-        });
+    /// Records that a stream holds no unread message up to `sequence`.
+    #[inline]
+    fn skip_to(&mut self, stream: usize, sequence: u64) {
+        let position = &mut self.positions[stream];
+        if sequence > position.sequence {
+            let skipped = sequence - position.sequence;
+            (position.sequence, position.identity) = (sequence, None);
+            position.unexplained += skipped;
+            self.ledger.skip(stream, skipped);
+        }
+    }
+}
+
+impl Position {
+    /// Records the stream's `last` sequence, and returns where to continue if it has grown. The latest message is read
+    /// again, to see that it is still the same.
+    fn next_to_read(&mut self, last: u64) -> Option<u64> {
+        self.last_reported = last;
+        (last > self.sequence).then(|| self.sequence + u64::from(self.identity.is_none()))
+    }
+}
+
+impl Failures {
+    fn add(&mut self, error: LiveError) {
+        self.count += 1;
+        self.latest = Some(error);
+        self.is_ongoing = true;
+    }
+
+    /// A failed read is harmless only if a later one found all that it missed.
+    fn report(&self, verification: &mut Verification) {
+        let Some(latest) = &self.latest else {
+            return;
+        };
+        let failed = format!("{} reads of the stream failed", self.count);
+        let expired = self.expired.min(verification.expired);
+        if self.is_ongoing {
+            let message = format!("{failed}, and none has succeeded since: {latest}");
+            verification.warn(Warning::NOT_VERIFIED, message);
+        } else if expired > 0 {
+            let message = format!("{failed}, and {expired} messages expired meanwhile: {latest}");
+            verification.warn(Warning::NOT_VERIFIED, message);
+        } else {
+            let note = format!("{failed}, and later ones made up for them: {latest}");
+            verification.read_back.notes.push(note);
+        }
     }
 }
 
@@ -313,34 +483,32 @@ fn no_leader() -> LiveError {
     LiveError::system(CALL, "it has no leader")
 }
 
-fn rewound(stream: &TargetStream, sequence: u64) -> Finding {
-    Finding::of_all(format!(
-        "stream {} lost messages after they were read: sequence {sequence} is gone or holds another message, \
-         so the batches that later findings name may not be those that lost them",
-        stream.name
-    ))
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verification::verify::ReadBack;
 
-/// Explains `messages` that belong to no batch that awaited a verdict.
-fn account_for_unexpected(messages: u64, has_lost_shards: bool, result: &mut ReadBack) {
-    if has_lost_shards {
-        return result.notes.push(format!(
-            "the read-back also found {messages} messages of the lost publishers, which cannot be verified; the \
-             batches that they had ended count as stored or lost"
-        ));
-    }
-    let late = messages.min(result.lost);
-    if late > 0 {
-        (result.lost, result.stored) = (result.lost - late, result.stored + late);
-        result.notes.push(format!(
-            "{late} messages were stored over a minute after their batch had ended, and remain in the lost ranges"
-        ));
-    }
-    let copies = messages - late;
-    if copies > 0 {
-        result.duplicates += copies;
-        result.find(Finding::of_all(format!(
-            "{copies} messages were stored again after their batch had been verified"
-        )));
+    #[test]
+    fn failed_reads_count_unless_made_up_for() {
+        for (is_ongoing, expired, is_verified) in
+            [(false, 0, true), (true, 0, false), (false, 3, false)]
+        {
+            let mut failures = Failures::default();
+            failures.add(no_leader());
+            failures.add(no_leader());
+            (failures.is_ongoing, failures.expired) = (is_ongoing, expired);
+            let mut verification = Verification {
+                read_back: ReadBack::default(),
+                expired,
+                warnings: Vec::new(),
+            };
+            failures.report(&mut verification);
+            assert_eq!(verification.warnings.is_empty(), is_verified);
+            let text = match verification.warnings.first() {
+                Some(warning) => &warning.message,
+                None => &verification.read_back.notes[0],
+            };
+            assert!(text.starts_with("2 reads of the stream failed"), "{text}");
+        }
     }
 }

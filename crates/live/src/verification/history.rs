@@ -248,6 +248,13 @@ impl History {
 }
 
 impl BatchHistory {
+    /// The number of ranges that it lists, which decides its memory.
+    pub(super) fn ranges(&self) -> usize {
+        let singly = self.acked_singly.as_ref();
+        let unacknowledged = singly.map_or(0, |acked| acked.missing(acked.highest()).count());
+        self.gaps.len() + self.refused.len() + self.unheard.len() + unacknowledged
+    }
+
     fn gap(&mut self, expected: BatchSequence, received: BatchSequence, is_of_leader: bool) {
         let reports = if is_of_leader { 1 } else { u64::MAX };
         self.reports = self.reports.saturating_add(reports);

@@ -1,7 +1,7 @@
 //! Checks missing messages against the acks and gap reports that publishers received.
 //!
 //! Messages are checked individually where possible. Only counts are compared if payloads are too short
-//! to identify, the client hides gap ranges, or the stream may have evicted messages. Losses that the
+//! to identify, the client hides gap ranges, or the stream skipped sequences where they belong. Losses that the
 //! protocol permits are reported separately from violations.
 
 use std::collections::BTreeMap;
@@ -12,22 +12,9 @@ use tidegate_model::event::{BatchNumber, PublisherId};
 use tidegate_model::nats::{BatchSequence, GapMode};
 use tidegate_observe::measure::{LossReport, LostRange, ReportedLosses, Sequences};
 
-/// Which stored messages a stream may evict.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(crate) enum Eviction {
-    /// Nothing.
-    #[default]
-    Nothing,
-    /// Its oldest messages, at a limit.
-    Oldest,
-    /// Any message, through a per-subject limit, a header, expiry or its retention policy.
-    Any,
-}
-
 /// The scenario settings that determine which messages may be missing.
 #[derive(Debug, Default)]
 pub(crate) struct LossRules {
-    pub(crate) drops: Eviction,
     pub(crate) groups: Vec<Group>,
     /// The subject bucket of each publisher whose payloads may be too short to identify.
     pub(crate) buckets: BTreeMap<u32, u32>,
@@ -70,17 +57,20 @@ enum Uncertainty {
 
 /// Message counts.
 #[derive(Clone, Copy, Default, Debug)]
-struct Count {
-    missing: u64,
+pub(super) struct Count {
+    pub(super) missing: u64,
     /// Missing messages covered by an ack.
     covered: u64,
     /// Covered messages whose absence has no valid explanation.
-    unexplained: u64,
+    pub(super) unexplained: u64,
 }
 
 /// Accumulates missing messages.
+#[derive(Clone)]
 pub(crate) struct Missing<'a> {
     loss_rules: &'a LossRules,
+    /// Whether a stream may have removed messages of this run before they were read.
+    pub(super) has_removals: bool,
     /// Messages covered by acks, excluding those reported missing or rejected.
     covered: u64,
     /// Covered messages that were never stored.
@@ -89,12 +79,12 @@ pub(crate) struct Missing<'a> {
     dropped: Count,
     uncertainties: BTreeMap<(usize, Uncertainty), u64>,
     buckets: BTreeMap<u32, Bucket>,
-    /// The latest batch that may have missed a gap report.
-    unheard: Option<BatchNumber>,
+    /// The publisher and number of the latest batch that may have missed a gap report.
+    unheard: Option<(u32, u32)>,
 }
 
 /// Publisher-side totals for messages that are counted by subject.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Bucket {
     /// The first two, which show whether there is only one.
     publishers: Vec<PublisherId>,
@@ -109,6 +99,7 @@ impl<'a> Missing<'a> {
     pub(crate) fn new(loss_rules: &'a LossRules) -> Self {
         Self {
             loss_rules,
+            has_removals: false,
             covered: 0,
             never_stored: 0,
             dropped: Count::default(),
@@ -122,32 +113,40 @@ impl<'a> Missing<'a> {
         self.loss_rules
     }
 
-    /// The missing messages so far that only a comparison of counts can tell from evicted ones.
-    pub(super) const fn possibly_evicted(&self) -> u64 {
-        self.dropped.missing
+    /// A copy for an interim result. Buckets can be compared only once all batches have ended.
+    pub(super) fn without_buckets(&self) -> Self {
+        let mut copy = self.clone();
+        copy.buckets.clear();
+        copy
     }
 
-    /// Whether the stream may have evicted messages from this run.
-    fn has_dropped(&self, result: &ReadBack) -> bool {
-        self.loss_rules.drops != Eviction::Nothing && result.evicted > 0
+    /// Counts missing messages of a batch whose acks are not compared yet.
+    pub(super) const fn count(&mut self, messages: u64, is_removable: bool, result: &mut ReadBack) {
+        if self.has_removals && is_removable {
+            self.dropped.missing += messages;
+        } else {
+            result.lost += messages;
+        }
     }
 
-    /// Checks a batch of identifiable messages against the sequences found.
+    /// Checks a batch of identifiable messages against the sequences found. `is_removable` says whether the stream
+    /// skipped sequences where the missing range that starts at a message belongs.
     pub(crate) fn check_batch(
         &mut self,
         batch: BatchNumber,
         record: &BatchHistory,
         found: &Sequences,
+        is_removable: impl Fn(u64) -> bool,
         result: &mut ReadBack,
     ) {
+        let mut has_removable = false;
         let reports = record.reports(self.loss_rules.repeated(record.publisher));
         let published = record.published.0;
         self.covered += covered(reports.pieces(1, published)).covered;
         for (first, last) in found.missing(published) {
             let pieces = reports.pieces(first, last);
-            // Oldest-first eviction cannot remove a message while an older one remains.
-            let is_younger = self.loss_rules.drops == Eviction::Oldest && last > found.lowest();
-            if self.has_dropped(result) && !is_younger {
+            if self.has_removals && is_removable(first) {
+                has_removable = true;
                 self.dropped.add(covered(pieces));
                 continue;
             }
@@ -162,7 +161,7 @@ impl<'a> Missing<'a> {
                 self.lost(range, record, result);
             }
         }
-        if record.vague {
+        if record.vague && !has_removable {
             self.check_hole_count(batch, record, found, result);
         }
     }
@@ -187,7 +186,7 @@ impl<'a> Missing<'a> {
             LossReport::Unclear => {
                 self.never_stored += messages;
                 let uncertainty = record.uncertainty(range.first);
-                let batch = BatchNumber(range.batch);
+                let batch = (range.publisher, range.batch);
                 if uncertainty == Uncertainty::ReportLost && self.unheard != Some(batch) {
                     self.unheard = Some(batch);
                     result.unheard_gaps += 1;
@@ -208,7 +207,7 @@ impl<'a> Missing<'a> {
         result: &mut ReadBack,
     ) {
         let has_duplicates = !self.loss_rules.repeated(record.publisher).is_empty();
-        if record.gap == GapMode::Fail || has_duplicates || self.has_dropped(result) {
+        if record.gap == GapMode::Fail || has_duplicates {
             return;
         }
         let acked = record.acknowledged.min(record.published);
@@ -258,8 +257,9 @@ impl<'a> Missing<'a> {
         }
     }
 
-    /// Completes the check. `short` counts the unidentifiable messages found in each bucket.
-    pub(crate) fn finish(mut self, short: &BTreeMap<u32, u64>, result: &mut ReadBack) {
+    /// Completes the check. `short` counts the unidentifiable messages found in each bucket. Returns the
+    /// missing messages that the streams may have removed.
+    pub(super) fn finish(mut self, short: &BTreeMap<u32, u64>, result: &mut ReadBack) -> Count {
         for (number, bucket) in std::mem::take(&mut self.buckets) {
             let found = short.get(&number).copied().unwrap_or(0);
             self.check_bucket(&bucket, found, result);
@@ -293,6 +293,7 @@ impl<'a> Missing<'a> {
         let acked_and_stored = self.covered.saturating_sub(self.never_stored);
         result.unacknowledged_stored = result.stored.saturating_sub(acked_and_stored);
         self.note_inconclusive(result);
+        self.dropped
     }
 
     /// Checks a bucket's count. A surplus is not a violation, since other clients may use the same
@@ -309,7 +310,7 @@ impl<'a> Missing<'a> {
         result.stored += found.min(bucket.published);
         // The surplus counts as foreign, and a stream that may hold foreign messages is kept.
         result.foreign += found.saturating_sub(bucket.published);
-        if self.has_dropped(result) {
+        if self.has_removals {
             self.dropped.add(count);
             return;
         }

@@ -2,7 +2,9 @@
 
 pub(crate) mod follower;
 pub(crate) mod history;
+pub(crate) mod ledger;
 pub(crate) mod missing;
-pub(crate) mod readback;
 pub(crate) mod reading;
+pub(crate) mod removal;
+pub(crate) mod verifier;
 pub(crate) mod verify;

@@ -4,14 +4,12 @@
 //! detected exactly. Shorter ones are counted by subject. Memory grows with the number of batches and
 //! holes, not messages.
 
-use std::collections::BTreeMap;
-
-use crate::verification::history::{BatchHistory, History};
-use crate::verification::missing::{LossRules, Missing};
-use tidegate_driver::load::Identity;
+use crate::verification::history::BatchHistory;
+use crate::verification::missing::Missing;
 use tidegate_model::event::{BatchNumber, Outcome, PublisherId};
 use tidegate_model::nats::BatchSequence;
 use tidegate_observe::measure::{InsertOutcome, LostRanges, Sequences};
+use tidegate_scenario::Warning;
 
 /// Maximum number of findings to keep. The rest are only counted.
 const MAX_FINDINGS: usize = 100;
@@ -98,15 +96,19 @@ impl ReadBack {
     }
 }
 
-/// Accumulates a stream's messages in order, then verifies them.
-#[derive(Debug, Default)]
-pub(crate) struct Reader {
-    batches: BTreeMap<BatchNumber, Seen>,
-    foreign: u64,
-    of_lost_shards: u64,
-    read: u64,
-    probes: u64,
-    short: BTreeMap<u32, u64>,
+/// A [`ReadBack`], and what it could not establish.
+#[derive(Debug)]
+pub(crate) struct Verification {
+    pub(crate) read_back: ReadBack,
+    /// Missing messages that are assumed to have expired, because as many sequences did.
+    pub(super) expired: u64,
+    pub(crate) warnings: Vec<Warning>,
+}
+
+impl Verification {
+    pub(super) fn warn(&mut self, code: &str, message: String) {
+        self.warnings.push(Warning::new(code, message));
+    }
 }
 
 /// The messages found for one batch.
@@ -118,120 +120,44 @@ pub(super) struct Seen {
     first_duplicate: u64,
     out_of_order: u64,
     first_out_of_order: u64,
-}
-
-impl Reader {
-    /// Records an identified message and returns its batch, if it belongs to this run.
-    pub(crate) fn identified(
-        &mut self,
-        identity: Identity,
-        history: &History,
-    ) -> Option<BatchNumber> {
-        self.read += 1;
-        let Some(batch) = history.find(identity.publisher, identity.batch) else {
-            self.foreign += u64::from(!history.has_lost_shards);
-            self.of_lost_shards += u64::from(history.has_lost_shards);
-            return None;
-        };
-        let seen = self.batches.entry(batch).or_default();
-        seen.take(u64::from(identity.sequence));
-        Some(batch)
-    }
-
-    /// Records a message that is too short to identify in its subject bucket.
-    pub(crate) fn short(&mut self, bucket: u32) {
-        self.read += 1;
-        *self.short.entry(bucket).or_default() += 1;
-    }
-
-    /// Records a probe message.
-    pub(crate) const fn of_probe(&mut self) {
-        self.read += 1;
-        self.probes += 1;
-    }
-
-    /// Records a message that is not from this run.
-    pub(crate) fn foreign(&mut self) {
-        self.read += 1;
-        self.foreign += 1;
-    }
-
-    /// Runs the checks. `between` is the number of sequences added since the run started, and `probed`
-    /// is the number of messages stored by probes, if known.
-    pub(crate) fn finish(
-        self,
-        history: &History,
-        loss_rules: &LossRules,
-        between: u64,
-        probed: Option<u64>,
-    ) -> ReadBack {
-        // Probes delete and purge only their own messages.
-        let removed = probed.map_or(0, |probed| probed.saturating_sub(self.probes));
-        let mut result = ReadBack {
-            foreign: self.foreign,
-            evicted: between.saturating_sub(self.read + removed),
-            probes_are_known: probed.is_some(),
-            complete: true,
-            ..ReadBack::default()
-        };
-        let mut missing = Missing::new(loss_rules);
-        let nothing = Seen::default();
-        for (number, record) in (0..).map(BatchNumber).zip(history.batches()) {
-            if let Some(bucket) = loss_rules.buckets.get(&record.publisher.0) {
-                missing.add_short_batch(*bucket, record);
-                continue;
-            }
-            let seen = self.batches.get(&number).unwrap_or(&nothing);
-            seen.judge(number, record, &mut missing, &mut result);
-        }
-        missing.finish(&self.short, &mut result);
-        if self.of_lost_shards > 0 {
-            result.notes.push(format!("the read-back also found {} messages of the lost publishers, which cannot be verified", self.of_lost_shards));
-        }
-        result
-    }
+    /// The stream of the highest message, and how many sequences it had skipped before that message.
+    highest_at: Option<(usize, u64)>,
+    /// The inclusive ranges of the holes across which the stream skipped sequences, in order. The messages of any other
+    /// hole were never stored, whatever the stream has removed elsewhere.
+    removable: Vec<Range>,
+    /// Whether that holds for the messages after the highest, once no more are expected.
+    is_tail_removable: Option<bool>,
 }
 
 impl Seen {
-    pub(super) const fn distinct(&self) -> u64 {
-        self.distinct
+    /// The number of stored messages, including copies.
+    pub(super) const fn messages(&self) -> u64 {
+        self.distinct + self.duplicates
     }
 
-    /// Adds the counts that need no history of the batch.
-    pub(super) const fn count(&self, result: &mut ReadBack) {
-        result.stored += self.distinct;
-        result.duplicates += self.duplicates;
-        result.out_of_order += self.out_of_order;
+    /// Whether every message that the publisher may have sent has been found.
+    pub(super) fn is_complete(&self, record: &BatchHistory) -> bool {
+        self.found.is_whole(record.most_sent())
     }
 
-    /// How many of the `sent` messages were not found or, if that number is unknown, of those before the highest found.
-    /// Unless the first ones `may_have_expired`, a late start is that of a batch that has been judged already.
-    pub(super) fn missing(&self, sent: Option<u64>, may_have_expired: bool) -> u64 {
-        let highest = self.found.highest();
-        let expected = match may_have_expired {
-            true => highest,
-            false => (highest + 1).saturating_sub(self.found.lowest()),
-        };
-        sent.unwrap_or(expected).saturating_sub(self.distinct)
+    /// The number of ranges that it lists, which decides its memory.
+    pub(super) fn ranges(&self) -> usize {
+        self.found.missing(self.found.highest()).count() + self.removable.len()
     }
 
-    /// Compares the messages with what the batch's publisher sent and heard.
-    pub(super) fn judge(
-        &self,
-        batch: BatchNumber,
-        record: &BatchHistory,
-        missing: &mut Missing<'_>,
-        result: &mut ReadBack,
-    ) {
-        self.count(result);
-        missing.check_batch(batch, record, &self.found, result);
-        let may_repeat = !missing.rules().repeated(record.publisher).is_empty();
-        self.compare(batch, record, may_repeat, result);
-    }
-
-    pub(super) fn take(&mut self, sequence: u64) {
+    /// Records a message of a stream that has `skipped` this many sequences so far.
+    #[inline]
+    pub(super) fn take(&mut self, sequence: u64, stream: usize, skipped: u64) {
+        let expected = self.found.highest() + 1;
         match self.found.take(sequence) {
-            InsertOutcome::First => self.distinct += 1,
+            InsertOutcome::First => {
+                let skipped_before = self.highest_at.map_or(0, |(_, skipped)| skipped);
+                if sequence > expected && skipped != skipped_before {
+                    self.removable.push((expected, sequence - 1));
+                }
+                self.highest_at = Some((stream, skipped));
+                self.distinct += 1;
+            }
             InsertOutcome::Late => {
                 if self.out_of_order == 0 {
                     self.first_out_of_order = sequence;
@@ -246,6 +172,65 @@ impl Seen {
                 self.duplicates += 1;
             }
         }
+    }
+
+    /// Stops later removals from excusing the batch's last messages. `skipped` counts the sequences of each stream.
+    pub(super) fn close(&mut self, skipped: &[u64]) {
+        self.is_tail_removable = Some(self.is_removable(self.found.highest() + 1, skipped));
+    }
+
+    /// Whether the stream skipped sequences where this missing message belongs.
+    fn is_removable(&self, sequence: u64, skipped: &[u64]) -> bool {
+        if sequence <= self.found.highest() {
+            let next = self.removable.partition_point(|(_, last)| *last < sequence);
+            let hole = self.removable.get(next);
+            return hole.is_some_and(|(first, _)| *first <= sequence);
+        }
+        self.is_tail_removable
+            .unwrap_or_else(|| match self.highest_at {
+                Some((stream, before)) => skipped[stream] != before,
+                None => skipped.iter().any(|sequences| *sequences > 0),
+            })
+    }
+
+    /// Adds the counts that need no history of the batch.
+    const fn count(&self, result: &mut ReadBack) {
+        result.stored += self.distinct;
+        result.duplicates += self.duplicates;
+        result.out_of_order += self.out_of_order;
+    }
+
+    /// Counts a batch that cannot be judged yet. Unless the number `sent` is known, only holes are missing.
+    pub(super) fn count_so_far(
+        &self,
+        sent: Option<u64>,
+        skipped: &[u64],
+        missing: &mut Missing<'_>,
+        result: &mut ReadBack,
+    ) {
+        self.count(result);
+        for (first, last) in self
+            .found
+            .missing(sent.unwrap_or_else(|| self.found.highest()))
+        {
+            missing.count(last - first + 1, self.is_removable(first, skipped), result);
+        }
+    }
+
+    /// Compares the messages with what the batch's publisher sent and heard.
+    pub(super) fn judge(
+        &self,
+        batch: BatchNumber,
+        record: &BatchHistory,
+        skipped: &[u64],
+        missing: &mut Missing<'_>,
+        result: &mut ReadBack,
+    ) {
+        self.count(result);
+        let is_removable = |sequence| self.is_removable(sequence, skipped);
+        missing.check_batch(batch, record, &self.found, is_removable, result);
+        let may_repeat = !missing.rules().repeated(record.publisher).is_empty();
+        self.compare(batch, record, may_repeat, result);
     }
 
     /// Finds messages that should not be in the stream. `may_repeat` means that message IDs may be
@@ -323,9 +308,12 @@ impl BatchHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verification::history::Losses;
-    use crate::verification::missing::{Eviction, Group};
+    use crate::verification::history::{History, Losses};
+    use crate::verification::ledger::Ledger;
+    use crate::verification::missing::{Group, LossRules};
+    use std::collections::BTreeMap;
     use tidegate_core::machine::Time;
+    use tidegate_driver::load::Identity;
     use tidegate_model::event::{Event, Observer, Outcome};
     use tidegate_model::nats::{GapMode, Operation, StreamSequence};
     use tidegate_observe::measure::{LossReport, LostRange};
@@ -361,28 +349,41 @@ mod tests {
     }
 
     fn read(history: &History, sequences: impl IntoIterator<Item = u32>) -> ReadBack {
-        read_from(history, sequences, &LossRules::default(), 0)
+        read_from(history, sequences, &LossRules::default())
     }
 
-    /// The same, for a stream that has evicted messages.
-    fn read_from(
+    /// Stands for a stream sequence whose message has been removed.
+    const GONE: u32 = 0;
+
+    fn ledger<'a>(
         history: &History,
         sequences: impl IntoIterator<Item = u32>,
-        loss_rules: &LossRules,
-        dropped: u64,
-    ) -> ReadBack {
-        let mut reader = Reader::default();
-        let mut count = 0;
+        loss_rules: &'a LossRules,
+    ) -> Ledger<'a> {
+        let mut ledger = Ledger::new(loss_rules, 1);
+        ledger.add(history.batches()[0].clone(), BatchNumber(0), Time::ZERO);
         for sequence in sequences {
-            count += 1;
             let identity = Identity {
                 publisher: 0,
                 batch: 0,
                 sequence,
             };
-            reader.identified(identity, history);
+            if sequence == GONE {
+                ledger.skip(0, 1);
+            } else {
+                ledger.take(0, identity);
+            }
         }
-        reader.finish(history, loss_rules, count + dropped, Some(0))
+        ledger
+    }
+
+    fn read_from(
+        history: &History,
+        sequences: impl IntoIterator<Item = u32>,
+        loss_rules: &LossRules,
+    ) -> ReadBack {
+        let ledger = ledger(history, sequences, loss_rules);
+        ledger.finish(Some(0), false).read_back
     }
 
     fn descriptions(result: &ReadBack) -> Vec<(u64, &str)> {
@@ -482,7 +483,7 @@ mod tests {
         };
         let result = |gaps: &[Event], stored: &[u32]| {
             let history = history(GapMode::Ok, 10, gaps);
-            read_from(&history, stored.iter().copied(), &loss_rules, 0)
+            read_from(&history, stored.iter().copied(), &loss_rules)
         };
         let one = result(&[unnamed], &[1, 2, 3, 4, 8, 9, 10]);
         assert_eq!((one.findings.len(), one.acknowledged_lost), (0, 0));
@@ -505,7 +506,7 @@ mod tests {
             ..LossRules::default()
         };
         let history = history(GapMode::Fail, 10, &[]);
-        let result = |stored: &[u32]| read_from(&history, stored.iter().copied(), &loss_rules, 0);
+        let result = |stored: &[u32]| read_from(&history, stored.iter().copied(), &loss_rules);
         let duplicates = result(&[1, 2, 3, 6, 7, 8, 9, 10]);
         assert_eq!(duplicates.findings, []);
         assert!(duplicates.notes[0].contains("dropped as duplicates"));
@@ -516,51 +517,42 @@ mod tests {
     #[test]
     fn evicting_stream_is_checked_by_count_and_order() {
         let history = history(GapMode::Fail, 10, &[]);
-        let found = |drops, stored: &[u32], dropped| {
-            let loss_rules = LossRules {
-                drops,
-                ..LossRules::default()
-            };
-            let result = read_from(&history, stored.iter().copied(), &loss_rules, dropped);
+        let found = |stream: &[u32]| {
+            let result = read(&history, stream.iter().copied());
             let findings: Vec<_> = descriptions(&result).iter().map(|(at, _)| *at).collect();
             (result.stored, result.acknowledged_lost, findings)
         };
-        let oldest = |stored, dropped| found(Eviction::Oldest, stored, dropped);
+        let oldest = |stored: &[u32], gone| found(&[&vec![GONE; gone], stored].concat());
         assert_eq!(oldest(&[5, 6, 7, 8, 9, 10], 4), (10, 0, vec![]));
         assert_eq!(oldest(&[5, 6, 7, 8, 9, 10], 3), (9, 1, vec![0]));
         // Newer than a message that is still stored.
         assert_eq!(oldest(&[5, 6, 8, 9], 4), (8, 2, vec![7, 10]));
         // Nothing was evicted.
         assert_eq!(oldest(&[5, 6, 7, 8, 9, 10], 0), (6, 4, vec![1]));
-        assert_eq!(found(Eviction::Any, &[1, 5, 8], 7), (10, 0, vec![]));
-        assert_eq!(found(Eviction::Any, &[1, 5, 8], 5), (8, 2, vec![0]));
+        let all = [1, GONE, GONE, GONE, 5, GONE, GONE, 8, GONE, GONE];
+        assert_eq!(found(&all), (10, 0, vec![]));
+        let too_few = [1, GONE, GONE, 5, GONE, GONE, 8, GONE];
+        assert_eq!(found(&too_few), (8, 2, vec![0]));
+        // Removals elsewhere in the stream do not excuse the hole between 5 and 8.
+        let elsewhere = [1, GONE, GONE, GONE, GONE, GONE, 5, 8, 9, 10];
+        assert_eq!(found(&elsewhere), (8, 2, vec![6]));
     }
 
     /// As after an interrupt, when the probes did not finish in time.
     #[test]
     fn unfinished_probes_make_loss_unknown() {
         let history = history(GapMode::Fail, 5, &[]);
-        let finish = |drops, probed| {
-            let loss_rules = LossRules {
-                drops,
-                ..LossRules::default()
-            };
-            let mut reader = Reader::default();
-            for sequence in 1..=8 {
-                let identity = Identity {
-                    publisher: 0,
-                    batch: 0,
-                    sequence,
-                };
-                reader.identified(identity, &history);
-            }
-            let result = reader.finish(&history, &loss_rules, 12, probed);
+        let finish = |purged, probed| {
+            let loss_rules = LossRules::default();
+            let mut ledger = ledger(&history, (1..=8).chain([GONE; 4]), &loss_rules);
+            ledger.mark_purged(purged);
+            let result = ledger.finish(probed, false).read_back;
             (result.evicted, result.lost, result.loss_is_known)
         };
-        assert_eq!(finish(Eviction::Nothing, Some(4)), (0, 2, true));
-        assert_eq!(finish(Eviction::Nothing, None), (4, 2, true));
-        assert_eq!(finish(Eviction::Any, Some(4)), (0, 2, true));
-        assert_eq!(finish(Eviction::Any, None), (4, 0, false));
+        assert_eq!(finish(4, Some(4)), (0, 2, true));
+        assert_eq!(finish(4, None), (4, 2, true));
+        assert_eq!(finish(0, Some(4)), (0, 2, true));
+        assert_eq!(finish(0, None), (4, 0, false));
     }
 
     /// Messages 1 to 7 and 9 each have a PubAck; that of 7 is reported after that of 9.
@@ -727,14 +719,15 @@ mod tests {
     #[test]
     fn unknown_messages_are_foreign() {
         let history = history(GapMode::Fail, 0, &[]);
-        let mut reader = Reader::default();
+        let loss_rules = LossRules::default();
+        let mut ledger = ledger(&history, [], &loss_rules);
         let foreign = Identity {
             publisher: 0,
             batch: 1,
             sequence: 1,
         };
-        assert_eq!(reader.identified(foreign, &history), None);
-        let result = reader.finish(&history, &LossRules::default(), 1, Some(0));
+        assert_eq!(ledger.take(0, foreign), None);
+        let result = ledger.finish(Some(0), false).read_back;
         assert_eq!((result.foreign, result.stored, result.lost), (1, 0, 10));
     }
 
@@ -747,9 +740,9 @@ mod tests {
                 buckets: BTreeMap::from([(0, 7)]),
                 ..LossRules::default()
             };
-            let mut reader = Reader::default();
-            (0..found).for_each(|_| reader.short(7));
-            reader.finish(&history, &loss_rules, found, Some(0))
+            let mut ledger = ledger(&history, [], &loss_rules);
+            (0..found).for_each(|_| ledger.take_short(7));
+            ledger.finish(Some(0), false).read_back
         };
         let counts = |result: &ReadBack| (result.stored, result.lost, result.foreign);
         let more = found(10, &[], 11);

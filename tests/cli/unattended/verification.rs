@@ -1,0 +1,114 @@
+//! The read-back matches messages by identity, during a run and after it, and names what it could not verify.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde_json::{Value, json};
+
+use super::server::Server;
+use crate::sandbox::{Sandbox, until};
+use crate::scale::words;
+
+/// A short batch without loss, and a long one whose third message the stream rejects.
+const LOSSY: &str = "expect.errors = [10071]\n[[publishers]]\nmessages = 5\n\
+    [[publishers]]\ngap = 'ok'\narrival = 'constant'\nrate_per_second = 10\nstop = '5m'\n\
+    headers = [{ from = 3, to = 3, name = 'Nats-Expected-Last-Sequence', value = '999999' }]";
+
+fn checkpoint(sandbox: &Sandbox) -> Value {
+    if sandbox.path("out/checkpoint.json").exists() {
+        sandbox.json("out/checkpoint.json")
+    } else {
+        Value::Null
+    }
+}
+
+fn warning(result: &Value, code: &str) -> String {
+    let mut warnings = result["warnings"].as_array().into_iter().flatten();
+    let found = warnings.find(|warning| warning["code"] == code);
+    found.map_or_else(String::new, |warning| warning["message"].to_string())
+}
+
+#[test]
+fn duplicate_is_not_hidden_by_loss() {
+    for soak in ["on", "off"] {
+        let (sandbox, server) = (Sandbox::with(&[("s.toml", LOSSY)]), Server::start(""));
+        let url = server.url();
+        let line = format!("live s.toml --soak {soak} --servers {url} --out out --json");
+        let run = sandbox.start_logged("log", &line);
+        until("the short batch to be verified and forgotten", || {
+            if soak == "on" {
+                checkpoint(&sandbox)["soak"]["verified"].as_u64() > Some(35)
+            } else {
+                server.state_of("TIDEGATE")["messages"].as_u64() > Some(15)
+            }
+        });
+        server.copy_last("TIDEGATE", "tidegate.0");
+        run.signal("INT");
+        let result = sandbox.finish_logged("log", run).document();
+        assert_eq!(result["verdict"], "violation", "--soak {soak}");
+        let totals = ["lost", "stored_again"].map(|key| &result["totals"][key]);
+        assert_eq!(totals, [1, 1], "--soak {soak}");
+        let violation = &result["violations"][0];
+        assert_eq!(violation["publisher"], 0);
+        let message = violation["message"].as_str().unwrap();
+        assert!(message.starts_with("message 5: stored twice"), "{message}");
+    }
+}
+
+#[test]
+fn purge_is_neither_loss_nor_success() {
+    for soak in ["on", "off"] {
+        let (sandbox, server) = (Sandbox::new(), Server::start(""));
+        let line = format!(
+            "live --rate 500 --duration 2s --set stream.max_bytes=64MiB --soak {soak} --servers {} --json",
+            server.url()
+        );
+        let has_ended = AtomicBool::new(false);
+        let done = std::thread::scope(|scope| {
+            scope.spawn(|| {
+                until("the run to end", || {
+                    server.api("STREAM.PURGE.TIDEGATE", &json!({}));
+                    has_ended.load(Ordering::Relaxed)
+                });
+            });
+            let done = sandbox.run(&words(&line));
+            has_ended.store(true, Ordering::Relaxed);
+            done
+        });
+        let result = done.expect(1).document();
+        assert_eq!(result["verdict"], "violation", "--soak {soak}");
+        let message = warning(&result, "not-verified");
+        assert!(message.contains("purged"), "{message}");
+        assert!(result["unmet"].to_string().contains("purged"));
+        let violations = result["violations"].as_array().unwrap();
+        assert_eq!(violations.len(), 1, "{violations:?}");
+        assert!(violations[0]["message"].to_string().contains("purged"));
+        assert_eq!(result["totals"]["lost"], Value::Null);
+    }
+}
+
+#[test]
+fn expiry_is_named() {
+    let line = "live --messages 500 --soak on --set stream.max_messages=10 --json";
+    let result = Sandbox::new().run(&words(line)).expect(0).document();
+    let unchecked = &result["soak"]["unchecked"];
+    let message = warning(&result, "expired-unread");
+    assert!(message.contains(&format!("{unchecked} messages expired")));
+    assert_eq!(warning(&result, "not-verified"), "");
+    let strict = format!("{line} --strict");
+    Sandbox::new().run(&words(&strict)).expect(1);
+}
+
+#[test]
+fn checkpoint_reports_failed_reads() {
+    let (sandbox, server) = (Sandbox::new(), Server::start(""));
+    let url = server.url();
+    let line = format!("live --rate 100 --duration 20m --servers {url} --out out --json");
+    let _run = sandbox.start_logged("log", &line);
+    until("a stored message", || {
+        server.state_of("TIDEGATE")["messages"].as_u64() > Some(0)
+    });
+    until("the failed reads in a checkpoint", || {
+        server.api("STREAM.DELETE.TIDEGATE", &json!({}));
+        warning(&checkpoint(&sandbox), "not-verified").contains("reads of the stream failed")
+    });
+}
