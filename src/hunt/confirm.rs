@@ -82,7 +82,7 @@ fn symptom(document: &Value) -> Option<Symptom> {
     }
     let config = &scenario.config;
     let mut clients = ClientView {
-        judges: judges(&config, false),
+        judges: judges(config, false),
         timed_out: false,
     };
     let control = RunControl {

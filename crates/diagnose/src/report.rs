@@ -294,7 +294,7 @@ impl Builder {
             match state {
                 State::Open if is_progressing => self.progressing += 1,
                 State::Open if batch.silence.pings > 0 || batch.is_owed_reply() => {
-                    self.waiting += 1
+                    self.waiting += 1;
                 }
                 State::Open => self.idle += 1,
                 State::Abandoned => self.abandoned += 1,

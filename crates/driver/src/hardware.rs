@@ -18,10 +18,10 @@ const MIN_CONNECTIONS: u64 = 256;
 /// The scenario's hardware, or `None` if it has unlimited cores and free sockets.
 pub(crate) fn model(config: &Config) -> Option<HardwareModel> {
     let Some(cluster) = config.cluster.as_ref() else {
-        return Some(hosts(config.cpu.as_ref()?, &config));
+        return Some(hosts(config.cpu.as_ref()?, config));
     };
     let cpu = config.cpu.clone().unwrap_or_default();
-    let mut model = hosts(&cpu, &config);
+    let mut model = hosts(&cpu, config);
     let costs = cpu.cluster_costs();
     model.shared = cluster.shared;
     model.servers = None;
@@ -38,7 +38,7 @@ pub(crate) fn model(config: &Config) -> Option<HardwareModel> {
         model.tls_socket = costs.tls_socket;
         model.tls_kibibyte = costs.tls_kibibyte;
     }
-    model.consumers = consumers::models(&config);
+    model.consumers = consumers::models(config);
     model.deliver = costs.deliver;
     model.consumer_ack = costs.consumer_ack;
     model.consumer_update = costs.consumer_update;

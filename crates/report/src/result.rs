@@ -461,6 +461,7 @@ impl RunResult {
 
 /// The settings that a result stores and hashes. For a simulated run they include the model's
 /// parameters.
+#[allow(clippy::needless_pass_by_value, reason = "the signature is released")]
 pub fn resolved(world: World, settings: Settings) -> Settings {
     stored_config(world, &settings.convert()).convert()
 }

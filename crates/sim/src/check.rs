@@ -29,7 +29,7 @@ pub fn check(
         history.observe(|control| super::simulate(config, seed, lane, publisher, control))?
     } else {
         let mut checks = Checks {
-            judges: judges(&config, true),
+            judges: judges(config, true),
             history: &mut history,
         };
         let mut world = World::new(config, seed, &mut checks)?;

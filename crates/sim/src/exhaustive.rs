@@ -187,7 +187,7 @@ struct State {
 
 impl State {
     fn new(settings: &Config, max_faults: u8) -> Result<Self, InvalidKey> {
-        let mut server = model::server(settings.into(), Seed(settings.seed), Lane::Event)
+        let mut server = model::server(settings, Seed(settings.seed), Lane::Event)
             .map_err(|error| InvalidKey::new(error.key, error.message))?
             .server;
         let groups = settings

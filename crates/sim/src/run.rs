@@ -107,7 +107,7 @@ fn run_event_lane(
     let observer = control
         .observer
         .map(|observer| observer as &mut dyn Observer);
-    let mut observers = Observers::of(&config, true, observer);
+    let mut observers = Observers::of(config, true, observer);
     let mut world = World::new(config, seed, &mut observers)?;
     let (mut partial, mut unfinished, mut settled) = (false, false, false);
     loop {

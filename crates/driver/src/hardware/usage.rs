@@ -30,9 +30,7 @@ impl HardwareUsage {
         let Some(load) = server.load() else {
             return Self::default();
         };
-        let seconds = super::window(&config)
-            .overlap(Time::ZERO, end)
-            .as_secs_f64();
+        let seconds = super::window(config).overlap(Time::ZERO, end).as_secs_f64();
         let share = |busy: Time| match seconds > 0.0 {
             true => busy.as_secs_f64() / seconds,
             false => 0.0,

@@ -56,7 +56,6 @@ pub struct MessagesOfRun {
 impl MessagesOfRun {
     /// Creates the shared settings for the run with ID `run`.
     pub fn new(config: &Config, run: u64) -> Self {
-        let config = config;
         let publishers = usize::try_from(config.publisher_count()).unwrap_or(usize::MAX);
         let publishers = publishers.max(1);
         let (min, max) = BUFFER_BYTES.into_inner();

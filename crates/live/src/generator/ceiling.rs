@@ -74,7 +74,7 @@ async fn measure(
 ) -> Result<Result<f64, u8>, LiveError> {
     let sink = Sink::start()?;
     let connector = Connector::new(&[sink.url()])?;
-    let fleet = Fleet::connect(config.into(), file, seed, seed.0, &connector).await?;
+    let fleet = Fleet::connect(config, file, seed, seed.0, &connector).await?;
     let mut watch = Observers::of(config, false, None);
     let observers: &mut [&mut dyn tidegate_model::event::Observer] = &mut [&mut watch];
     let world = LiveWorld::new(config, observers);

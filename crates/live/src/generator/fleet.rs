@@ -340,7 +340,7 @@ impl Fleet {
         run: u64,
         connector: &Connector,
     ) -> Result<Self, LiveError> {
-        reserve_descriptors(&config, Shard::ALL, 0, connector)?;
+        reserve_descriptors(config, Shard::ALL, 0, connector)?;
         Self::connect_shard(config, file, seed, run, connector, Shard::ALL).await
     }
 
@@ -358,7 +358,7 @@ impl Fleet {
         let groups = (0..).zip(&config.publishers);
         let group_of = groups.flat_map(|(index, group)| (0..group.count).map(move |_| index));
         let messages = MessagesOfRun::new(config, run);
-        let raw_connections = RawConnections::of(&config, total);
+        let raw_connections = RawConnections::of(config, total);
         let opened: Vec<_> = stream::iter(shard.connections(total))
             .map(|number| {
                 PublisherConnection::open(connector, number, raw_connections.inbox_id(number, run))
@@ -646,7 +646,7 @@ mod tests {
     ) -> Vec<u32> {
         let config = &scenario.config;
         let connector = Connector::new(&[url]).unwrap();
-        let fleet = Fleet::connect(config.into(), "", Seed(1), 1, &connector)
+        let fleet = Fleet::connect(config, "", Seed(1), 1, &connector)
             .await
             .unwrap();
         let mut interrupts = Interrupts::from_channel(tokio::sync::broadcast::channel(1).1);

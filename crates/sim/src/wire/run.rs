@@ -41,7 +41,7 @@ pub(crate) fn run(
     patch::require()?;
     let lane = Lane::Wire(substrate);
     isolated(seed, || {
-        let links = Links::all(link(&settings));
+        let links = Links::all(link(settings));
         match substrate {
             SubstrateName::Event => {
                 let substrate = EventSubstrate::new(links, seed.child("substrate", 0))?;
@@ -97,7 +97,7 @@ fn run_replaced(
     patch::require()?;
     isolated(seed, || {
         let substrate =
-            EventSubstrate::new(Links::all(link(&settings)), seed.child("substrate", 0))?;
+            EventSubstrate::new(Links::all(link(settings)), seed.child("substrate", 0))?;
         let lane = Lane::Wire(SubstrateName::Event);
         World::new(settings, seed, lane, substrate, replacement)?.run(control)
     })?
@@ -242,7 +242,7 @@ impl<'s, S: Substrate> World<'s, S> {
             let (ended, _) = self.drive(stop, progress, None)?;
             return self.judge_programs(ended, observer);
         }
-        let mut observers = Observers::of(&self.settings, true, observer);
+        let mut observers = Observers::of(self.settings, true, observer);
         if self.taps.is_some() {
             observers.check_clients(ClientChecks::Wire);
         }
@@ -319,7 +319,7 @@ impl<'s, S: Substrate> World<'s, S> {
             programs.require_batches()?;
         }
         programs.complete(&self.shared.log);
-        let settings = programs.judged_settings(&self.settings);
+        let settings = programs.judged_settings(self.settings);
         let mut observers = Observers::of(&settings, true, observer);
         observers.check_clients(programs.checks());
         let steps = self.shared.log.drain(&mut observers);
@@ -469,7 +469,7 @@ impl<'s, S: Substrate> World<'s, S> {
     ) -> Result<(), SimError> {
         let (shared, substrate) = (&self.shared, &mut self.substrate);
         let (now, host) = (shared.clock.now(), host_of(publisher));
-        let (base, state) = (link(&self.settings), self.schedule.link(Some(publisher)));
+        let (base, state) = (link(self.settings), self.schedule.link(Some(publisher)));
         let latency = base.latency + state.delay;
         let stopped = u32::from(state.cut || state.held);
         shared.stopped_links.borrow_mut().insert(publisher, stopped);
