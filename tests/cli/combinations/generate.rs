@@ -84,10 +84,17 @@ impl Combination {
         self.document.pointer(&pointer).is_some()
     }
 
-    /// Whether it meets the known deadlock of jetstream-extra, which checks its window before it publishes.
-    pub(super) fn has_known_deadlock(&self) -> bool {
+    /// The cause of the known bug that it may meet. jetstream-extra checks its window before it publishes, so with one
+    /// outstanding ack it never sends the message that the server would acknowledge.
+    pub(super) fn known_bug(&self) -> Option<&'static str> {
         let group = &self.document["publishers"][0];
-        self.client == ClientKind::JetstreamExtra && group["outstanding_acks"] == 1
+        if self.client != ClientKind::JetstreamExtra || group["outstanding_acks"] != 1 {
+            None
+        } else if group["flow"] == 1 {
+            Some("first-add-blocked")
+        } else {
+            Some("window-deadlock")
+        }
     }
 }
 

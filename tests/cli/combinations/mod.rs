@@ -13,8 +13,6 @@ use crate::common::env_or;
 use crate::sandbox::{CommandOutput, Sandbox};
 
 const FILE: &str = "s.toml";
-/// The cause of the one failure that a client in these combinations is known to have.
-const KNOWN_DEADLOCK: &str = "window-deadlock";
 
 /// A command that takes a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,7 +104,7 @@ impl Case {
             ),
             Command::Tune | Command::Plan => self.combination.client != ClientKind::JetstreamExtra,
             Command::Sim | Command::Sweep | Command::Capacity => {
-                !self.combination.has_known_deadlock()
+                self.combination.known_bug().is_none()
             }
         };
         if is_correct && has_finding(&document) {
@@ -118,8 +116,14 @@ impl Case {
     /// Simulates the scenario, reads the result back with `report` and `compare`, and returns it.
     fn simulate(&self) -> Result<Value, String> {
         let result = self.check(Command::Sim)?.unwrap();
-        let is_known =
-            self.combination.has_known_deadlock() && result["stalls"][0]["cause"] == KNOWN_DEADLOCK;
+        let findings = ["violations", "stalls"].map(|kind| result[kind].as_array().unwrap());
+        let causes: Vec<_> = findings
+            .into_iter()
+            .flatten()
+            .map(|finding| finding["cause"].as_str())
+            .collect();
+        let known_bug = self.combination.known_bug();
+        let is_known = !causes.is_empty() && causes.iter().all(|cause| *cause == known_bug);
         if result["verdict"] != "pass" && !is_known {
             return Err(format!("sim: {}", result["unmet"]));
         }
