@@ -168,3 +168,16 @@ fn a_released_table_refuses_keys_that_it_would_drop() {
     let error = serde_json::from_value::<Fault>(json!({ "action": "lame-duck" })).unwrap_err();
     assert!(error.to_string().contains("cannot hold action"), "{error}");
 }
+
+/// Until the config has a key without a released field, `stream.max_age` and `flow` take that route here.
+#[test]
+fn keys_without_a_field_reach_the_config() {
+    let stored =
+        json!({ "stream": { "max_age": "1h" }, "publishers": [{}, { "flow": 7, "spread": true }] });
+    let extensions: Extensions = serde_json::from_value(stored).unwrap();
+    let config = Config::from(Setup::new(&scenario().settings, &extensions));
+    assert_eq!(json!(config.stream.max_age), "1h");
+    let groups = config.publishers.iter();
+    let keys: Vec<_> = groups.map(|group| (group.flow, group.spread)).collect();
+    assert_eq!(keys, [(100, None), (7, Some(true))]);
+}
