@@ -55,7 +55,7 @@ fn duplicate_is_not_hidden_by_loss() {
 }
 
 #[test]
-fn purge_is_neither_loss_nor_success() {
+fn purge_fails_the_run_and_is_named() {
     for soak in ["on", "off"] {
         let (sandbox, server) = (Sandbox::new(), Server::start(""));
         let line = format!(
@@ -79,10 +79,9 @@ fn purge_is_neither_loss_nor_success() {
         let message = warning(&result, "not-verified");
         assert!(message.contains("purged"), "{message}");
         assert!(result["unmet"].to_string().contains("purged"));
-        let violations = result["violations"].as_array().unwrap();
-        assert_eq!(violations.len(), 1, "{violations:?}");
-        assert!(violations[0]["message"].to_string().contains("purged"));
-        assert_eq!(result["totals"]["lost"], Value::Null);
+        let totals = &result["totals"];
+        assert!(totals["lost"].as_u64() > Some(0), "{totals}");
+        assert_eq!(totals["lost"], totals["acknowledged_lost"]);
     }
 }
 

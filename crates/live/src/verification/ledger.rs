@@ -251,8 +251,8 @@ impl<'a> Ledger<'a> {
         let purged = probed.map_or(0, |_| self.purged.saturating_sub(by_probes));
         self.result.evicted = skipped.saturating_sub(by_probes);
         self.result.probes_are_known = probed.is_some();
-        let has_expired = skipped > self.purged && self.result.evicted > 0;
-        self.missing.has_removals = has_expired || purged > 0;
+        // Without expiry, every missing message is known by its identity, whoever removed it.
+        self.missing.has_removals = skipped > self.purged && self.result.evicted > 0;
         purged
     }
 
@@ -322,10 +322,10 @@ fn conclude(read_back: ReadBack, removable: Count, purged: u64, unmatched: u64) 
         read_back,
         warnings: Vec::new(),
     };
+    let purge = format!(
+        "{purged} messages were purged or deleted before they were read, or the server dropped them"
+    );
     if purged > 0 && removable.missing > 0 {
-        let purge = format!(
-            "{purged} messages were purged or deleted before they were read, or the server dropped them"
-        );
         // A server that drops acknowledged messages looks the same, so the ack's promise counts as broken.
         if removable.unexplained > expired {
             let what = format!("{purge}; acks cover some, and no limit of the stream explains it");
@@ -333,6 +333,11 @@ fn conclude(read_back: ReadBack, removable: Count, purged: u64, unmatched: u64) 
         }
         verification.read_back.loss_is_known = false;
         verification.warn(Warning::NOT_VERIFIED, purge);
+    } else if purged > 0 && verification.read_back.lost > 0 {
+        verification.warn(
+            Warning::NOT_VERIFIED,
+            format!("{purge}; they count as lost"),
+        );
     }
     if unmatched > 0 {
         verification.read_back.loss_is_known = false;

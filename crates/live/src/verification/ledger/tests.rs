@@ -132,7 +132,7 @@ fn later_expiry_does_not_excuse_loss() {
 }
 
 #[test]
-fn purge_is_neither_loss_nor_success() {
+fn purged_messages_are_lost_and_the_purge_is_named() {
     let rules = LossRules::default();
     let mut ledger = ledger(&rules, 1, 5);
     store(&mut ledger, 0, [1]);
@@ -141,9 +141,22 @@ fn purge_is_neither_loss_nor_success() {
     store(&mut ledger, 0, [5]);
     for verification in [ledger.interim(Some(0)), ledger.finish(Some(0), false)] {
         assert_eq!(codes(&verification), [Warning::NOT_VERIFIED]);
-        assert_eq!(verification.read_back.acknowledged_lost, 0);
-        assert!(!verification.read_back.loss_is_known);
+        assert_eq!(verification.read_back.lost, 3);
+        assert!(verification.read_back.loss_is_known);
     }
+}
+
+#[test]
+fn purge_beside_expiry_leaves_the_loss_unknown() {
+    let rules = LossRules::default();
+    let mut ledger = ledger(&rules, 1, 5);
+    store(&mut ledger, 0, [1]);
+    ledger.skip(0, 3);
+    ledger.mark_purged(2);
+    store(&mut ledger, 0, [5]);
+    let verification = ledger.finish(Some(0), false);
+    assert_eq!(codes(&verification), [Warning::NOT_VERIFIED]);
+    assert!(!verification.read_back.loss_is_known);
 }
 
 #[test]
