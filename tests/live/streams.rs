@@ -253,7 +253,7 @@ fn limits_of_the_model_bind_only_the_simulator() {
                    ack_timeout = '1s'\narrival = 'constant'\nrate_per_second = 100\nbatches = 0\nstop = '2s'\n\
                    [[faults]]\naction = 'rolling-restart'\nfrom = '500ms'\ndown_for = '200ms'";
     let unsynced = "[stream]\npersist_mode = 'async'\n[[publishers]]\n[[faults]]\naction = 'kill'\nfrom = '1s'";
-    for text in [large, restart, unsynced] {
+    for text in [large, unsynced] {
         assert_mentions(
             &Sandbox::with(&[("a.toml", text)])
                 .run(&["sim", "a.toml"])
@@ -264,10 +264,12 @@ fn limits_of_the_model_bind_only_the_simulator() {
     }
     assert_eq!(live(large, "").expect(0).document()["totals"]["stored"], 4);
     // Whether a publisher times out depends on the elections.
-    assert_mentions(
-        &live(restart, "--local 3").document()["notes"],
-        "read back: ",
-    );
+    let restarted = live(restart, "--local 3").document();
+    assert_mentions(&restarted["notes"], "read back: ");
+    let simulated = Sandbox::with(&[("a.toml", restart)]).run(&["sim", "a.toml", "--json"]);
+    for result in [restarted, simulated.document()] {
+        assert_eq!(result["totals"]["acknowledged_lost"], 0);
+    }
     let alone = "[stream]\nstorage = 'memory'\n[[publishers]]\nclient = 'jetstream-sync'\nack_timeout = '1s'\n\
                  [[faults]]\naction = 'kill'\nserver = 0\nfrom = '500ms'\nuntil = '600ms'";
     let totals = &live(alone, "--rate 100 --duration 2s").expect(1).document()["totals"];
