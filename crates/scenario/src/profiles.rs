@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Config, Gate, ProfileName, Publishers};
+use super::{ClientKind, Commit, Config, Gate, ProfileName, Publishers};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_model::batch::fast::knobs::Knobs;
@@ -79,6 +79,9 @@ impl Config {
 pub(super) fn apply_defaults(config: &mut Config, written: &Value) {
     for (index, group) in config.publishers.iter_mut().enumerate() {
         let omits = |key: &str| written["publishers"][index][key].is_null();
+        if group.client == ClientKind::JetstreamExtraAtomic && omits("commit") {
+            group.commit = Commit::Message;
+        }
         match group.profile {
             ProfileName::Javascript if omits("flow") => group.flow = 10,
             ProfileName::Java if omits("ack_timeout") => {

@@ -458,7 +458,7 @@ fn rejects_conflicting_keys() {
             "publishers[0].messages: 1001 is out of range for client = \"jetstream-extra-atomic\"; expected 1 to 1000, the client's atomic batch limit",
         ),
         (
-            "client = \"jetstream-extra-atomic\"\nmessages = 10\n[stream]\nallow_atomic = true",
+            "client = \"jetstream-extra-atomic\"\ncommit = \"eob\"\nmessages = 10\n[stream]\nallow_atomic = true",
             "publishers[0].commit: \"eob\" is not supported by client = \"jetstream-extra-atomic\"; use \"message\" or \"none\"",
         ),
         (

@@ -120,8 +120,10 @@ fn add_window(document: &mut Value, client: ClientKind, random: &mut Generator) 
     }
     if client.commits() {
         let commit = pick(random, &["eob", "message"]);
-        let lacks_eob = client == ClientKind::JetstreamExtraAtomic;
-        group["commit"] = if lacks_eob { "message" } else { commit }.into();
+        // This client has no end-of-batch marker, so it keeps its default.
+        if client != ClientKind::JetstreamExtraAtomic {
+            group["commit"] = commit.into();
+        }
     }
     if client.is_atomic() {
         group["messages"] = pick(random, &[1, 20, 1_000]).into();
