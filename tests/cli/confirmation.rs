@@ -175,3 +175,12 @@ fn library_removes_a_finished_journal() {
     assert!(report.max_rate_per_second().is_some());
     assert!(journals(&sandbox).is_empty());
 }
+
+#[test]
+fn tune_tries_the_flows_that_divide_a_burst() {
+    let command =
+        "tune --rate 100 --rtt 20ms --set burst=20 --set arrival=poisson --slo p99<250ms --json";
+    let tuning = run(&Sandbox::new(), command).expect(0).document();
+    let flow = tuning["recommended"]["flow"].as_u64().unwrap();
+    assert_eq!(20 % flow, 0, "{flow}");
+}

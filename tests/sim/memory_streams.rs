@@ -1,4 +1,4 @@
-//! A memory stream survives only in the replicas that keep running. Each outcome was measured on nats-server 2.15.1.
+//! A memory stream survives only in the replicas that keep running. The outcomes match those of nats-server 2.15.1.
 
 use tidegate::types::report::Warning;
 use tidegate::{Lane, RunResult, Scenario, Substrate};

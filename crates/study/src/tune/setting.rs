@@ -193,6 +193,20 @@ pub(super) fn coarse_flows(config: &Config, live: bool) -> Vec<u16> {
         budget.share.saturating_mul(2).min(highest),
         highest,
     ]);
+    flows.extend(burst_flows(config).filter(|flow| *flow <= highest));
+    flows.sort_unstable();
     flows.dedup();
     flows
+}
+
+/// Flows that divide a burst. They acknowledge its last message at once, whereas their neighbours wait for the next
+/// burst, so a bisection would not find them.
+fn burst_flows(config: &Config) -> impl Iterator<Item = u16> {
+    /// With three outstanding acks, a burst that takes more acks than this mostly waits for its window.
+    const MAX_ACKS_PER_BURST: u32 = 4;
+    let bursts = config.publishers.iter().map(|group| group.burst);
+    bursts.filter(|burst| *burst > 1).flat_map(|burst| {
+        let divisors = (1..=MAX_ACKS_PER_BURST).filter(move |acks| burst % acks == 0);
+        divisors.filter_map(move |acks| u16::try_from(burst / acks).ok())
+    })
 }
