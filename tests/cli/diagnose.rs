@@ -61,7 +61,16 @@ fn check(case: &Case) -> Result<(), String> {
         case.name, case.cause, finding["cause"], finding["confidence"], finding["reproduced"]
     );
     let Some(cause) = &case.cause else {
-        return (report["verdict"] == "healthy" && done.code == Some(0))
+        // Losses that gap mode ok tolerates are no finding, but they are not healthy either.
+        let has_losses = report["batches"].as_array().unwrap().iter().any(|batch| {
+            batch["gap"] == "ok" && (batch["gaps"] != 0 || batch["errors"] != json!({}))
+        });
+        let verdict = if has_losses {
+            "inconclusive"
+        } else {
+            "healthy"
+        };
+        return (report["verdict"] == verdict && done.code == Some(0))
             .then_some(())
             .ok_or(summary);
     };

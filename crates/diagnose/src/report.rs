@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use tidegate_core::diagram::Diagram;
 use tidegate_core::machine::Time;
+use tidegate_model::nats::reply::BATCH_ID_BYTES_MAX;
 use tidegate_report::text::count;
 use tidegate_scenario::ProfileName;
 
@@ -44,9 +45,9 @@ pub struct Diagnosis {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Verdict {
-    /// Every batch committed, or was still making progress when the capture ended.
+    /// Every batch committed, or was still making progress when the capture ended, and none lost a message.
     Healthy,
-    /// There is no finding, but no batch either, or one whose fate the capture does not show.
+    /// There is no finding, but no batch either, or one whose fate the capture does not show or that lost messages.
     Inconclusive,
     Findings,
 }
@@ -132,6 +133,9 @@ pub struct Finding {
     /// The scenarios that might reproduce its first batch.
     #[serde(skip)]
     pub sketch: Option<Sketch>,
+    /// The number of records before its first batch, or without one before its error.
+    #[serde(skip)]
+    order: u64,
     /// Missing if the server refused the client before any batch.
     #[serde(skip)]
     pub(crate) first: Option<BatchReport>,
@@ -256,6 +260,8 @@ impl Finding {
 pub(crate) struct Builder {
     /// Batches that were dropped from memory before they ended.
     pub(crate) retired_early: u64,
+    /// The first frame with an invalid reply subject.
+    pub(crate) malformed: Option<Mark>,
     totals: BTreeMap<State, u64>,
     plain: Vec<BatchReport>,
     notable: Vec<BatchReport>,
@@ -266,6 +272,9 @@ pub(crate) struct Builder {
     progressing: u64,
     abandoned: u64,
     unreadable: u64,
+    with_gaps: u64,
+    with_rejections: u64,
+    with_unexplained_rejections: u64,
     /// The first incident near a batch whose fate is unknown, and an error to a client without a batch.
     nearby: Option<String>,
     stray_error: Option<String>,
@@ -301,7 +310,9 @@ impl Builder {
                 State::Unreadable => self.unreadable += 1,
                 State::Committed | State::Failed | State::Stalled => {}
             }
-            if state != State::Committed && !is_progressing && self.nearby.is_none() {
+            if state == State::Committed || is_progressing {
+                self.count_losses(batch, known);
+            } else if self.nearby.is_none() {
                 let suspicions = known.suspicions.iter();
                 let first =
                     suspicions.min_by_key(|one| (std::cmp::Reverse(one.confidence), one.mark));
@@ -363,8 +374,34 @@ impl Builder {
             .extend((self.notable.len() < MAX_LISTED).then_some(summary));
     }
 
-    /// Reports the errors that ended connections. Without any batch, they may be why there is none.
+    /// Gap mode ok gets past lost and rejected messages, so a commit or progress does not show that all were stored.
+    fn count_losses(&mut self, batch: &Batch, known: &Circumstances<'_>) {
+        let count = batch.pub_ack.and_then(|ack| ack.count);
+        let is_short = count.is_some_and(|count| count < batch.sent());
+        self.with_gaps += u64::from(batch.gaps > 0 || is_short);
+        self.unreadable += u64::from(batch.unreadable_replies > 0);
+        let rejection = known.vitals.rejection.as_ref();
+        if rejection.is_some_and(|rejection| rejection.statement.words.is_none()) {
+            self.with_unexplained_rejections += 1;
+        } else if !batch.errors.is_empty() {
+            self.with_rejections += 1;
+        }
+    }
+
+    /// Reports the errors that belong to no batch.
+    ///
+    /// A refused frame is always a finding. An error that ended a connection is one only if it may be why there is no batch.
     pub(crate) fn add_connection_errors(&mut self, errors: &[Suspicion], captures: &[Capture<'_>]) {
+        let (refusals, errors): (Vec<_>, Vec<_>) = errors
+            .iter()
+            .partition(|error| error.statement.cause == verdict::BATCH_REFUSED);
+        for refusal in refusals {
+            let source = Source::new(refusal, captures);
+            let mut sources = self.findings.iter().flat_map(|finding| &finding.sources);
+            if !sources.any(|other| other.words == source.words) {
+                self.findings.push(Finding::malformed(refusal, captures));
+            }
+        }
         if !self.totals.is_empty() {
             let is_new = |error: &&Suspicion| {
                 !self
@@ -373,7 +410,7 @@ impl Builder {
                     .any(|finding| finding.cause == error.statement.cause)
             };
             self.stray_error = errors
-                .iter()
+                .into_iter()
                 .find(is_new)
                 .map(|error| mention(error, captures));
             return;
@@ -385,7 +422,9 @@ impl Builder {
                 .find(|finding| finding.cause == error.statement.cause);
             match same {
                 Some(finding) => finding.sources.push(Source::new(error, captures)),
-                None => self.findings.push(Finding::without_batch(error, captures)),
+                None => self
+                    .findings
+                    .push(Finding::connection_error(error, captures)),
             }
         }
     }
@@ -408,8 +447,7 @@ impl Builder {
         let mut batches = self.plain;
         batches.append(&mut self.notable);
         batches.sort_by_key(|batch| batch.order);
-        self.findings
-            .sort_by_key(|finding| finding.first.as_ref().map(|first| first.order));
+        self.findings.sort_by_key(|finding| finding.order);
         Diagnosis {
             verdict,
             doubts,
@@ -441,6 +479,18 @@ impl Builder {
         let counted = [
             (self.unreadable, unreadable),
             (
+                self.with_gaps,
+                "messages were lost, which gap mode ok tolerates. Check that the application resent them, or can do without them.",
+            ),
+            (
+                self.with_rejections,
+                "the server answered messages with an error, and the batch went on. Check that the application expects that; --json has the codes.",
+            ),
+            (
+                self.with_unexplained_rejections,
+                "the server rejected messages, and its reason is cut short or unknown. Read the error replies, with max_traced_msg_len at 200 or more.",
+            ),
+            (
                 self.waiting,
                 "waiting for a reply when the capture ends. If the client then failed, capture until it does.",
             ),
@@ -459,7 +509,13 @@ impl Builder {
                 .iter()
                 .map(|incident| format!("Near such a batch, {incident}.")),
         );
-        if self.totals.is_empty() {
+        if let Some(mark) = self.malformed {
+            doubts.push(format!(
+                "{} has an invalid fast-ingest reply subject. It must be INBOX.ID.FLOW.GAP.SEQUENCE.OPERATION.$FI, \
+                 with an ID of at most {BATCH_ID_BYTES_MAX} bytes.",
+                location(mark, captures)
+            ));
+        } else if self.totals.is_empty() {
             doubts.push(
                 "No reply subject ends in .$FI. Capture the server that the publisher connects to. A client that never \
                  sends its first message leaves no trace; the Rust client does that with flow 1 and one outstanding ack."
@@ -775,40 +831,57 @@ impl Finding {
                 )
             }),
             evidence: symptom.evidence,
+            order: first.order,
             first: Some(first),
             is_client_named: known.fit.is_named || !can_be_reproduced,
         }
     }
 
+    /// The server refused a frame whose reply subject identifies no batch.
+    fn malformed(error: &Suspicion, captures: &[Capture<'_>]) -> Self {
+        let quote = error.statement.words.map(|words| format!(": \"{words}\""));
+        let evidence = format!(
+            "The server refused a message with an invalid reply subject{}.",
+            quote.unwrap_or_default()
+        );
+        Self::without_batch(error, Confidence::Certain, evidence, captures)
+    }
+
     /// The error is certain, but the client may not be the publisher.
-    fn without_batch(error: &Suspicion, captures: &[Capture<'_>]) -> Self {
+    fn connection_error(error: &Suspicion, captures: &[Capture<'_>]) -> Self {
+        let evidence = format!(
+            "{}: \"{}\". The capture has no batch, so this may have stopped the publisher before its first message.",
+            verdict::sentence(error.statement.cause),
+            error.statement.words.unwrap_or_default()
+        );
+        Self::without_batch(error, Confidence::Possible, evidence, captures)
+    }
+
+    fn without_batch(
+        error: &Suspicion,
+        confidence: Confidence,
+        evidence: String,
+        captures: &[Capture<'_>],
+    ) -> Self {
         let suspect = Suspect {
             cause: error.statement.cause,
             profiles: Vec::new(),
         };
-        let evidence = format!(
-            "{}: \"{}\". The capture has no batch, so this may have stopped the publisher before its first message.",
-            verdict::sentence(suspect.cause),
-            error.statement.words.unwrap_or_default()
-        );
         Self {
             cause: suspect.cause,
             consequence: None,
             sources: vec![Source::new(error, captures)],
             kind: Kind::Failed,
-            confidence: Confidence::Possible,
+            confidence,
             file: None,
             reproduced: false,
             occurrences: 0,
             batches: Vec::new(),
-            explanations: vec![Explanation::new(
-                &suspect,
-                Role::Cause,
-                Confidence::Possible,
-            )],
+            explanations: vec![Explanation::new(&suspect, Role::Cause, confidence)],
             diagram: Diagram::new(&evidence),
             evidence,
             sketch: None,
+            order: error.mark.order,
             first: None,
             is_client_named: true,
         }

@@ -10,7 +10,7 @@ use crate::Hints;
 use crate::batch::{Batch, Departure};
 use crate::capture::{BatchKey, Capture, Entry, Notice, Peer, Record, Subject, Vantage};
 use crate::client::{Client, Fit};
-use crate::incident::{Incidents, Mark, Vitals};
+use crate::incident::{Incidents, Mark, Report, Scope, Vitals};
 use crate::report::{Builder, Diagnosis};
 use crate::verdict::Circumstances;
 
@@ -68,7 +68,26 @@ impl Tracker {
     }
 
     pub(crate) fn see(&mut self, capture: usize, record: Record, captures: &[Capture<'_>]) {
-        let Record { at, line, entry } = record;
+        let Record {
+            at,
+            line,
+            mut entry,
+        } = record;
+        if let Entry::Request {
+            subject: Subject { batch, .. },
+            ..
+        }
+        | Entry::Reply {
+            subject: Subject { batch, .. },
+            ..
+        }
+        | Entry::Subscribed { batch, .. }
+        | Entry::InterestLost {
+            batch: Some(batch), ..
+        } = &mut entry
+        {
+            *batch = self.resolve(*batch);
+        }
         self.records += 1;
         let mark = Mark {
             at,
@@ -82,7 +101,6 @@ impl Tracker {
                 client,
                 subject,
                 topic,
-                account,
                 bytes,
             } => {
                 let is_reused = |tracked: &Tracked| {
@@ -112,7 +130,7 @@ impl Tracker {
                     tracked.client = client;
                     tracked
                         .vitals
-                        .address(mark, topic, account, &self.incidents);
+                        .address(mark, topic, &subject, &self.incidents);
                     tracked.vitals.request(
                         mark,
                         subject.operation,
@@ -156,6 +174,13 @@ impl Tracker {
                 }
                 if is_new && peer.vantage == Vantage::Client {
                     self.subscribe(copy, subject.batch);
+                }
+            }
+            Entry::Malformed { batch, refusal } => {
+                self.report.malformed.get_or_insert(mark);
+                if let Some(statement) = refusal {
+                    self.incidents
+                        .add(mark, Report::decisive(statement, Scope::Batch(batch)));
                 }
             }
             Entry::Subscribed {
@@ -214,9 +239,10 @@ impl Tracker {
             Entry::Report(report) => self.incidents.add(mark, report),
             Entry::ApiRequest {
                 peer,
+                account,
                 action,
                 stream,
-            } => self.incidents.request(mark, peer, action, stream),
+            } => self.incidents.request(mark, peer, account, action, stream),
             Entry::ApiResponse {
                 peer,
                 account,
@@ -255,6 +281,21 @@ impl Tracker {
         self.report
             .add_connection_errors(&self.incidents.connection_errors(), captures);
         self.report.finish(captures, self.version, self.has_replies)
+    }
+
+    /// The key under which a batch is tracked. A frame on a route has no account, so it joins any batch with its inbox.
+    fn resolve(&mut self, key: BatchKey) -> BatchKey {
+        if key.account.is_none() {
+            let mut keys = self.batches.range(key..).map(|(other, _)| *other);
+            return keys
+                .next()
+                .filter(|other| other.matches(key))
+                .unwrap_or(key);
+        }
+        if let Some(tracked) = self.batches.remove(&key.in_account(None)) {
+            self.batches.insert(key, tracked);
+        }
+        key
     }
 
     fn subscribe(&mut self, subscription: Subscription, batch: BatchKey) {

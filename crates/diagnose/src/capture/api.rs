@@ -18,6 +18,11 @@ impl Name {
     pub(super) fn new(name: &[u8]) -> Self {
         Self(xxh3_64(name))
     }
+
+    /// Whether two accounts are known to differ. A capture does not always name them.
+    pub(crate) fn differ(one: Option<Self>, other: Option<Self>) -> bool {
+        one.is_some() && other.is_some() && one != other
+    }
 }
 
 /// A subject or a filter. It can be compared, but not printed.
@@ -118,7 +123,7 @@ pub(super) fn stream_in_reply(body: &[u8]) -> Option<Name> {
 }
 
 /// An advisory, which a capture shows only if someone subscribes to it.
-pub(super) fn advisory(subject: &[u8]) -> Option<Entry> {
+pub(super) fn advisory(subject: &[u8], account: Option<Name>) -> Option<Entry> {
     const PREFIX: &str = "$JS.EVENT.ADVISORY.STREAM.";
     const ADVISORIES: [(&str, &str); 3] = [
         ("$JS.EVENT.ADVISORY.STREAM.DELETED", cause::STREAM_DELETED),
@@ -133,7 +138,10 @@ pub(super) fn advisory(subject: &[u8]) -> Option<Entry> {
     }
     ADVISORIES.iter().find_map(|(words, cause)| {
         let name = subject.strip_prefix(words.as_bytes())?.strip_prefix(b".")?;
-        let scope = Scope::Stream(Name::new(name));
+        let scope = Scope::Stream {
+            account,
+            name: Name::new(name),
+        };
         Some(Entry::Report(Report::decisive(
             Statement::new(cause, words),
             scope,

@@ -47,7 +47,7 @@ pub(super) struct JsonDocument;
 #[derive(Default)]
 pub(super) struct Export {
     /// The input is the plain output of `nats sub`, in which a line of JSON is a payload.
-    is_plain_subscriber: bool,
+    pub(super) is_plain_subscriber: bool,
 }
 
 impl Export {

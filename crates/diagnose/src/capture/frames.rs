@@ -8,7 +8,7 @@ use tidegate_model::nats::{BatchSequence, StreamSequence};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::decoration::number;
-use super::{BatchKey, Subject};
+use super::{BatchKey, Entry, Name, Subject};
 
 /// No real batch gets this far, and below it the arithmetic on sequences cannot overflow.
 const MAX_SEQUENCE: BatchSequence = BatchSequence(1 << 48);
@@ -27,9 +27,7 @@ pub(super) fn subject(text: &[u8]) -> Option<Subject> {
         return None;
     };
     (fast.sequence <= MAX_SEQUENCE).then(|| Subject {
-        batch: BatchKey(xxh3_64(
-            &text[..fast.prefix.len() + 1 + fast.batch_id.len()],
-        )),
+        batch: key(&text[..fast.prefix.len() + 1 + fast.batch_id.len()]),
         flow: fast.flow,
         gap: fast.gap,
         sequence: fast.sequence,
@@ -39,9 +37,28 @@ pub(super) fn subject(text: &[u8]) -> Option<Subject> {
 
 /// The batch whose replies a subscription to `filter` would receive.
 pub(super) fn inbox(filter: &[u8]) -> Option<BatchKey> {
-    filter
-        .strip_suffix(b".>")
-        .map(|inbox| BatchKey(xxh3_64(inbox)))
+    filter.strip_suffix(b".>").map(key)
+}
+
+fn key(inbox: &[u8]) -> BatchKey {
+    BatchKey {
+        inbox: xxh3_64(inbox),
+        account: None,
+    }
+}
+
+/// The entry for a reply subject that [`subject`] rejects, if the server takes it for fast ingest.
+pub(super) fn malformed(text: &[u8], account: Option<Name>) -> Option<Entry> {
+    /// The flow, the gap mode, the sequence and the operation follow the batch ID.
+    const PARAMETERS: usize = 4;
+    let tokens = text.strip_suffix(reply::SUFFIX.as_bytes())?;
+    let inbox = tokens
+        .rsplitn(PARAMETERS + 1, |byte| *byte == b'.')
+        .last()?;
+    Some(Entry::Malformed {
+        batch: key(inbox).in_account(account),
+        refusal: None,
+    })
 }
 
 /// Parses a reply, which may start with a header block or be truncated.

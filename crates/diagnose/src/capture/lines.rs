@@ -131,7 +131,8 @@ impl<'a> Lines<'a> {
         Ok(!self.line.is_empty())
     }
 
+    /// The line without its line break. Spaces at its end matter if it is part of a longer one.
     pub(super) fn current(&self) -> &[u8] {
-        self.line.trim_ascii_end()
+        self.line.strip_suffix(b"\r").unwrap_or(&self.line)
     }
 }

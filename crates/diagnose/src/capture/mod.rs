@@ -4,11 +4,13 @@
 //! header, subject, name or address can therefore reach a report or a scenario.
 
 mod api;
+mod cri;
 mod decoration;
 mod export;
 mod frames;
 mod lines;
 mod notices;
+mod otlp;
 mod server_log;
 mod source;
 mod subscriber;
@@ -30,6 +32,7 @@ use self::subscriber::{Heading, Subscriber};
 pub(crate) use self::wording::Statement;
 use crate::client::Client;
 use crate::incident::Report;
+use crate::verdict::BATCH_REFUSED;
 
 /// Input is refused if its first lines, or the lines in its first bytes, are all of an unknown format.
 const MAX_UNKNOWN_LINES: u64 = 100_000;
@@ -78,9 +81,25 @@ pub struct CaptureError {
     pub(crate) problem: String,
 }
 
-/// A hash of a batch's inbox.
+/// Identifies a batch. Each account has its own subjects, so two may use the same inbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct BatchKey(u64);
+pub(crate) struct BatchKey {
+    /// A hash of the inbox and the batch ID.
+    inbox: u64,
+    /// Only the lines of a client connection name it.
+    pub(crate) account: Option<Name>,
+}
+
+impl BatchKey {
+    pub(crate) const fn in_account(self, account: Option<Name>) -> Self {
+        Self { account, ..self }
+    }
+
+    /// Whether both keys may identify the same batch.
+    pub(crate) fn matches(self, other: Self) -> bool {
+        self.inbox == other.inbox && !Name::differ(self.account, other.account)
+    }
+}
 
 /// The contents of a reply subject.
 #[derive(Clone, Copy, Debug)]
@@ -152,7 +171,6 @@ pub(crate) enum Entry {
         client: Client,
         subject: Subject,
         topic: Topic,
-        account: Option<Name>,
         bytes: Option<u64>,
     },
     /// The server sent a reply. `frame` is missing if the capture omits the payload.
@@ -163,6 +181,12 @@ pub(crate) enum Entry {
         frame: Option<ControlFrame>,
         statement: Option<Statement>,
         stream: Option<Name>,
+    },
+    /// A frame whose reply subject ends in `.$FI` but is invalid, or a reply to one.
+    Malformed {
+        batch: BatchKey,
+        /// The error in a reply.
+        refusal: Option<Statement>,
     },
     Subscribed {
         peer: Peer,
@@ -189,6 +213,7 @@ pub(crate) enum Entry {
     Report(Report),
     ApiRequest {
         peer: Peer,
+        account: Option<Name>,
         action: Action,
         stream: Name,
     },
@@ -224,6 +249,12 @@ impl Entry {
             *frame = frames::reply(body);
             *statement = frame.and_then(|frame| wording::in_reply(frame, body));
             *stream = api::stream_in_reply(body);
+        } else if let Self::Malformed { refusal, .. } = self {
+            let error = frames::reply(body).and_then(|frame| wording::in_reply(frame, body));
+            *refusal = error.map(|error| Statement {
+                cause: BATCH_REFUSED,
+                ..error
+            });
         }
     }
 }
@@ -427,6 +458,15 @@ impl<'a> Capture<'a> {
         match error {
             SourceError::Io(error) => unreadable(&self.name, error),
             SourceError::JsonDocument => self.error(None, JSON_DOCUMENT),
+            SourceError::UnreadableOtlp(line) => {
+                let limit = KEPT_BYTES >> 20;
+                let problem = format!("is an OTLP export whose line is incomplete or longer than {limit} MiB; extract the records with `jq -r '.resourceLogs[].scopeLogs[].logRecords[].body.stringValue'`");
+                self.error(Some(*line), &problem)
+            }
+            SourceError::ReversedPartialLines => self.error(
+                None,
+                "is a container runtime (CRI) log with partial lines in newest-first order; reverse it with `tac`",
+            ),
             SourceError::TooLargeToReverse => {
                 let limit = MAX_REVERSED_BYTES >> 20;
                 self.error(None, &format!("is in newest-first order and larger than {limit} MiB; reverse it with `tac`"))

@@ -25,7 +25,11 @@ pub(super) fn of_server(text: &[u8], level: Level) -> Vec<Entry> {
     if let (Some(name), Some(_)) = (stream, find(text, b"Starting restore for stream")) {
         return vec![Entry::StreamRestored(name)];
     }
-    let scope = stream.map_or(Scope::Server, Scope::Stream);
+    let scope = match (stream, account_name(text)) {
+        (Some(name), account) => Scope::Stream { account, name },
+        (None, Some(account)) => Scope::Account(account),
+        (None, None) => Scope::Server,
+    };
     let Some(statement) = wording::outage(text) else {
         let is_alarming = level == Level::Error || (level == Level::Warning && stream.is_some());
         let unknown = is_alarming.then_some(Statement::unquoted(cause::SERVER_ERROR));
@@ -44,13 +48,18 @@ pub(super) fn of_server(text: &[u8], level: Level) -> Vec<Entry> {
 }
 
 /// A line about a connection. The text of an `-ERR` counts as one of level `Error`.
-pub(super) fn of_connection(peer: Peer, text: &[u8], level: Level) -> Vec<Entry> {
+pub(super) fn of_connection(
+    peer: Peer,
+    account: Option<Name>,
+    text: &[u8],
+    level: Level,
+) -> Vec<Entry> {
     let mut entries = Vec::new();
     if text.starts_with(b"Slow Consumer Detected") {
         entries.push(Entry::Notice(Notice::SlowConsumer));
     }
     if peer.vantage == Vantage::Client {
-        entries.extend(of_client(peer, text, level));
+        entries.extend(of_client(peer, account, text, level));
     } else if let Some(statement) = route_loss(text) {
         entries.push(Entry::Notice(Notice::RouteClosed));
         entries.push(Entry::Report(Report::decisive(statement, Scope::Server)));
@@ -61,7 +70,7 @@ pub(super) fn of_connection(peer: Peer, text: &[u8], level: Level) -> Vec<Entry>
     entries
 }
 
-fn of_client(peer: Peer, text: &[u8], level: Level) -> Option<Entry> {
+fn of_client(peer: Peer, account: Option<Name>, text: &[u8], level: Level) -> Option<Entry> {
     let connection = Scope::Connection(peer.key);
     // The client chooses what follows a quote, so it must not pass for the server's words.
     let mut parts = text.split(|byte| *byte == b'"');
@@ -77,9 +86,9 @@ fn of_client(peer: Peer, text: &[u8], level: Level) -> Option<Entry> {
     // A denial leaves the connection open, so it concerns only the subject that it names.
     let subject = quoted?;
     let scope = if find(words, b"Subscription").is_some() {
-        Scope::Batch(frames::inbox(subject)?)
+        Scope::Batch(frames::inbox(subject)?.in_account(account))
     } else if find(words, b"Reply").is_some() {
-        Scope::Batch(frames::subject(subject)?.batch)
+        Scope::Batch(frames::subject(subject)?.batch.in_account(account))
     } else {
         return Some(Entry::Denied {
             peer,
@@ -109,6 +118,23 @@ fn stream_name(text: &[u8]) -> Option<Name> {
     let rest = after(&text[memchr(b'\'', text)?..], b" > ")?;
     let rest = rest.strip_prefix(b"'").unwrap_or(rest);
     Some(Name::new(&rest[..memchr(b'\'', rest)?]))
+}
+
+/// The account of the stream that a line names, or the account whose limits were exceeded.
+fn account_name(text: &[u8]) -> Option<Name> {
+    let is_quote = |byte: &u8| matches!(byte, b'\'' | b'"');
+    let name = if stream_name(text).is_some() {
+        let quoted = &text[memchr(b'\'', text)?..];
+        let account = &quoted[1..find(quoted, b" > ")?];
+        let account = account.strip_suffix(b"'").unwrap_or(account);
+        account.rsplit(is_quote).next()?
+    } else {
+        let quoted = after(text, b"limits exceeded for account: \"")
+            .or_else(|| after(text, b"account limits exceeded for '"))?;
+        quoted.split(is_quote).next()?
+    };
+    // In operator mode, a slash and the account's name tag may follow.
+    name.split(|byte| *byte == b'/').next().map(Name::new)
 }
 
 pub(super) fn stage(text: &[u8]) -> Option<Stage> {

@@ -13,12 +13,10 @@ use tidegate_model::nats::reply::SUFFIX;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::decoration::{PREFIX_BYTES, SEPARATORS, log_time, number};
-use super::{
-    Entry, Name, Peer, Record, Stage, Statement, Topic, Vantage, api, frames, notices, wording,
-};
+use super::{Entry, Name, Peer, Record, Stage, Statement, Topic, Vantage, api, frames, notices};
 use crate::client::Client;
 use crate::incident::{Report, Scope};
-use crate::verdict::{BATCH_REFUSED, NO_RESPONDERS};
+use crate::verdict::NO_RESPONDERS;
 
 const LEVELS: [(&[u8], Level); 6] = [
     (b"[TRC] ", Level::Trace),
@@ -160,7 +158,7 @@ impl ServerLog {
             .filter(|(arrow, _)| DIRECTIONS.contains(arrow));
         let Some((direction, operation)) = traced else {
             return out.extend(
-                notices::of_connection(peer, text, line.level)
+                notices::of_connection(peer, connection.account, text, line.level)
                     .into_iter()
                     .map(record),
             );
@@ -174,7 +172,7 @@ impl ServerLog {
                 reply.entry.read_reply(&unquote(quoted));
                 out.push_back(reply);
             } else if peer.vantage == Vantage::Client {
-                out.extend(other_payload(&connection, quoted).map(record));
+                out.extend(api_response(&connection, quoted).map(record));
             }
             return;
         }
@@ -188,7 +186,7 @@ impl ServerLog {
         };
         if let Some(error) = operation.strip_prefix(b"-ERR ").filter(|_| !is_inbound) {
             return out.extend(
-                notices::of_connection(peer, error, Level::Error)
+                notices::of_connection(peer, connection.account, error, Level::Error)
                     .into_iter()
                     .map(record),
             );
@@ -200,8 +198,8 @@ impl ServerLog {
         if direction != b"->> " {
             return out.extend(inbound(&connection, words).map(record));
         }
-        match outbound(peer, words) {
-            Some(reply @ Entry::Reply { .. }) => {
+        match outbound(&connection, words) {
+            Some(reply @ (Entry::Reply { .. } | Entry::Malformed { .. })) => {
                 if self.pending.len() >= MAX_PENDING {
                     self.finish(out);
                 }
@@ -271,28 +269,16 @@ fn vantage(kind: &[u8]) -> Option<Vantage> {
     }
 }
 
-/// A payload for a client that answers no known batch.
-fn other_payload(connection: &Connection<'_>, quoted: &[u8]) -> Option<Entry> {
-    if quoted.starts_with(br#"{\"type\":\"io.nats.jetstream.api.v1.stream_"#) {
-        return Some(Entry::ApiResponse {
-            peer: connection.peer,
-            account: connection.account,
-            response: api::response(&unquote(quoted))?,
-        });
-    }
-    // The reply subject that the server could not parse identifies no batch here either.
-    if !quoted.starts_with(br#"{\"error\":{\"code\":400,\"err_code\":10206"#) {
+/// A payload for a client, if it answers a request about a stream.
+fn api_response(connection: &Connection<'_>, quoted: &[u8]) -> Option<Entry> {
+    if !quoted.starts_with(br#"{\"type\":\"io.nats.jetstream.api.v1.stream_"#) {
         return None;
     }
-    let body = unquote(quoted);
-    let statement = Statement {
-        cause: BATCH_REFUSED,
-        ..wording::in_reply(frames::reply(&body)?, &body)?
-    };
-    Some(Entry::Report(Report::decisive(
-        statement,
-        Scope::Connection(connection.peer.key),
-    )))
+    Some(Entry::ApiResponse {
+        peer: connection.peer,
+        account: connection.account,
+        response: api::response(&unquote(quoted))?,
+    })
 }
 
 /// Whether a line has a fast-ingest subject, but not in a form that can be read.
@@ -338,7 +324,8 @@ fn connection(text: &[u8]) -> Option<Connection<'_>> {
     Some(Connection {
         peer,
         label: label.unwrap_or_default(),
-        account,
+        // A leaf node's account may have another name on each side.
+        account: account.filter(|_| vantage == Vantage::Client),
         text: rest,
     })
 }
@@ -369,7 +356,7 @@ fn unquote(quoted: &[u8]) -> Vec<u8> {
 
 fn inbound<'a>(
     connection: &Connection<'_>,
-    mut words: impl DoubleEndedIterator<Item = &'a [u8]>,
+    mut words: impl DoubleEndedIterator<Item = &'a [u8]> + Clone,
 ) -> Option<Entry> {
     let Connection {
         peer,
@@ -389,24 +376,28 @@ fn inbound<'a>(
             if let Some((action, stream)) = api::request(first).or_else(|| api::request(topic)) {
                 return Some(Entry::ApiRequest {
                     peer,
+                    account,
                     action,
                     stream,
                 });
             }
             let reply = second.filter(|_| verb != b"RMSG");
-            let subject = reply.into_iter().chain(words).find_map(frames::subject)?;
+            let mut replies = reply.into_iter().chain(words);
+            let Some(mut subject) = replies.clone().find_map(frames::subject) else {
+                return replies.find_map(|reply| frames::malformed(reply, account));
+            };
+            subject.batch.account = account;
             Some(Entry::Request {
                 peer,
                 client: Client::from_label(label),
                 subject,
                 topic: Topic::new(topic),
-                account,
                 bytes: Some(bytes),
             })
         }
         b"SUB" => Some(Entry::Subscribed {
             peer,
-            batch: frames::inbox(words.next()?)?,
+            batch: frames::inbox(words.next()?)?.in_account(account),
             subscription: xxh3_64(words.next_back()?),
         }),
         b"UNSUB" => {
@@ -425,14 +416,20 @@ fn inbound<'a>(
             is_explicit: false,
         }),
         b"RS-" | b"LS-" => {
-            let filter = words.take(2).last()?;
+            // A route names the account first, unless it is dedicated to one.
+            let (first, second) = (words.next()?, words.next());
+            let filter = second.unwrap_or(first);
+            let account = (verb == b"RS-" && second.is_some()).then(|| Name::new(first));
             Some(Entry::InterestLost {
                 batch: frames::inbox(filter),
                 // Inboxes and system subjects come and go all the time.
                 report: (!filter.starts_with(b"_") && !filter.starts_with(b"$")).then(|| {
                     Report::suggestive(
                         Statement::unquoted(NO_RESPONDERS),
-                        Scope::Subjects(Topic::new(filter)),
+                        Scope::Subjects {
+                            account,
+                            filter: Topic::new(filter),
+                        },
                     )
                 }),
             })
@@ -441,9 +438,13 @@ fn inbound<'a>(
     }
 }
 
-fn outbound<'a>(peer: Peer, mut words: impl Iterator<Item = &'a [u8]>) -> Option<Entry> {
+fn outbound<'a>(
+    connection: &Connection<'_>,
+    mut words: impl Iterator<Item = &'a [u8]>,
+) -> Option<Entry> {
+    let Connection { peer, account, .. } = *connection;
     let (verb, first, second) = (words.next()?, words.next()?, words.next()?);
-    if let Some(advisory) = api::advisory(first) {
+    if let Some(advisory) = api::advisory(first, account) {
         return Some(advisory);
     }
     let subject = match verb {
@@ -451,8 +452,12 @@ fn outbound<'a>(peer: Peer, mut words: impl Iterator<Item = &'a [u8]>) -> Option
         _ => return None,
     };
     // A route names the account first, unless it is dedicated to one.
-    let subject =
-        subject.or_else(|| (verb == b"RMSG").then(|| frames::subject(second)).flatten())?;
+    let subject = subject.or_else(|| (verb == b"RMSG").then(|| frames::subject(second)).flatten());
+    let Some(mut subject) = subject else {
+        let has_account = verb == b"RMSG" && !first.ends_with(SUFFIX.as_bytes());
+        return frames::malformed(if has_account { second } else { first }, account);
+    };
+    subject.batch.account = account;
     Some(Entry::Reply {
         peer,
         subscription: xxh3_64(second),

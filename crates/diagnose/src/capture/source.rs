@@ -6,10 +6,11 @@ use std::io::{self, Read};
 
 use tidegate_core::machine::Time;
 
+use super::cri::PartialLines;
 use super::export::{Export, JsonDocument, is_json};
-use super::frames;
 use super::lines::Lines;
 use super::server_log::Line;
+use super::{frames, otlp};
 
 /// The order is decided once this many more steps go one way than the other. Threads swap only a few lines.
 const DECISIVE_STEPS: i64 = 50;
@@ -21,6 +22,9 @@ pub(super) const MAX_REVERSED_BYTES: usize = 256 << 20;
 pub(super) enum SourceError {
     Io(io::Error),
     JsonDocument,
+    /// The number of the line.
+    UnreadableOtlp(u64),
+    ReversedPartialLines,
     TooLargeToReverse,
 }
 
@@ -45,6 +49,9 @@ impl SourceLine {
 pub(super) struct Source<'a> {
     pub(super) lines: Lines<'a>,
     export: Export,
+    /// The remaining records of an OTLP line.
+    records: VecDeque<SourceLine>,
+    partial_lines: PartialLines,
     /// The lines that were read to decide the order.
     ahead: Option<VecDeque<SourceLine>>,
 }
@@ -54,6 +61,8 @@ impl<'a> Source<'a> {
         Ok(Self {
             lines: Lines::new(input)?,
             export: Export::default(),
+            records: VecDeque::new(),
+            partial_lines: PartialLines::default(),
             ahead: None,
         })
     }
@@ -69,21 +78,52 @@ impl<'a> Source<'a> {
     }
 
     fn read(&mut self) -> Result<Option<SourceLine>, SourceError> {
-        if !self.lines.advance().map_err(SourceError::Io)? {
+        let Some(raw) = self.read_joined()? else {
             return Ok(None);
-        }
-        let raw = self.lines.current();
+        };
         let line = self
             .export
-            .unwrap(raw)
+            .unwrap(raw.text.trim_ascii_end())
             .map_err(|JsonDocument| SourceError::JsonDocument)?;
         Ok(Some(SourceLine {
             text: line.text.into_owned(),
-            number: self.lines.number,
-            at: line.at,
-            is_cut: self.lines.is_cut,
-            is_json: is_json(raw),
+            at: line.at.or(raw.at),
+            ..raw
         }))
+    }
+
+    /// The next entry, with all its parts.
+    fn read_joined(&mut self) -> Result<Option<SourceLine>, SourceError> {
+        while let Some(entry) = self.read_entry()? {
+            if self.export.is_plain_subscriber {
+                return Ok(Some(entry));
+            }
+            if let Some(line) = self.partial_lines.join(entry) {
+                return Ok(Some(line));
+            }
+        }
+        let unfinished = self.partial_lines.take_unfinished();
+        self.lines.is_truncated |= unfinished.is_some();
+        Ok(unfinished)
+    }
+
+    /// The next line of the file, or the next record of an OTLP line.
+    fn read_entry(&mut self) -> Result<Option<SourceLine>, SourceError> {
+        while self.records.is_empty() && self.lines.advance().map_err(SourceError::Io)? {
+            let (raw, number) = (self.lines.current(), self.lines.number);
+            if self.export.is_plain_subscriber || !otlp::is_request(raw) {
+                return Ok(Some(SourceLine {
+                    text: raw.to_vec(),
+                    number,
+                    at: None,
+                    is_cut: self.lines.is_cut,
+                    is_json: is_json(raw),
+                }));
+            }
+            let records = otlp::records(raw, number);
+            self.records = records.ok_or(SourceError::UnreadableOtlp(number))?.into();
+        }
+        Ok(self.records.pop_front())
     }
 
     fn read_ahead(&mut self) -> Result<VecDeque<SourceLine>, SourceError> {
@@ -110,6 +150,9 @@ impl<'a> Source<'a> {
                 return Err(SourceError::TooLargeToReverse);
             }
             lines.push_back(line);
+        }
+        if self.partial_lines.has_any {
+            return Err(SourceError::ReversedPartialLines);
         }
         lines.make_contiguous().reverse();
         Ok(lines)

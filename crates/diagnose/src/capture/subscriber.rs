@@ -88,17 +88,24 @@ impl Subscriber {
                 client: Client::default(),
                 subject,
                 topic: Topic::new(heading.subject.as_bytes()),
-                account: None,
                 bytes: None,
             }));
+        } else if let Some(reply) = frames::malformed(heading.subject.as_bytes(), None) {
+            self.pending = Some(record(reply));
+        } else if let Some(request) = heading
+            .reply
+            .and_then(|reply| frames::malformed(reply.as_bytes(), None))
+        {
+            out.push_back(record(request));
         } else if let Some((action, stream)) = api::request(heading.subject.as_bytes()) {
             out.push_back(record(Entry::ApiRequest {
                 peer: PEER,
+                account: None,
                 action,
                 stream,
             }));
         } else {
-            out.extend(api::advisory(heading.subject.as_bytes()).map(record));
+            out.extend(api::advisory(heading.subject.as_bytes(), None).map(record));
         }
         self.at = heading.at;
     }

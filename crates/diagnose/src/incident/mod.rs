@@ -46,9 +46,17 @@ impl Mark {
 pub(crate) enum Scope {
     Batch(BatchKey),
     Connection(u64),
-    Stream(Name),
+    /// Those of a stream. The account is missing if the capture does not name it.
+    Stream {
+        account: Option<Name>,
+        name: Name,
+    },
     /// Those whose subject matches the filter.
-    Subjects(Topic),
+    Subjects {
+        account: Option<Name>,
+        filter: Topic,
+    },
+    Account(Name),
     /// Those of a server, and in a cluster all.
     Server,
 }
@@ -184,9 +192,20 @@ impl Incidents {
         }
     }
 
-    pub(crate) fn request(&mut self, mark: Mark, peer: Peer, action: Action, stream: Name) {
+    pub(crate) fn request(
+        &mut self,
+        mark: Mark,
+        peer: Peer,
+        account: Option<Name>,
+        action: Action,
+        stream: Name,
+    ) {
         if let Some(statement) = effect(action) {
-            self.add(mark, Report::suggestive(statement, Scope::Stream(stream)));
+            let scope = Scope::Stream {
+                account,
+                name: stream,
+            };
+            self.add(mark, Report::suggestive(statement, scope));
         } else {
             self.streams.mention(stream);
         }
@@ -231,6 +250,18 @@ impl Incidents {
                 .retain(|incident| incident.mark != mark && !copies.contains(&incident.mark));
             self.streams.forget_if_unknown(stream, action);
             return;
+        }
+        // A route does not show whose request it carries.
+        for copy in copies {
+            if let Ok(index) = self
+                .list
+                .binary_search_by_key(&copy, |incident| incident.mark)
+            {
+                self.list[index].report.scope = Scope::Stream {
+                    account,
+                    name: stream,
+                };
+            }
         }
         if action == Action::Delete {
             self.streams.delete(account, stream, mark);

@@ -74,14 +74,15 @@ impl Streams {
         }
     }
 
-    /// Whether a stream is known not to capture `topic`.
-    pub(super) fn excludes(&self, name: Name, topic: &Topic) -> bool {
+    /// Whether an account's stream is known not to capture `topic`.
+    pub(super) fn excludes(&self, account: Option<Name>, name: Name, topic: &Topic) -> bool {
         self.streams.get(&name).is_some_and(|stream| {
-            !stream.configs.is_empty()
-                && !stream
-                    .configs
-                    .values()
-                    .any(|config| captures(config, topic))
+            let mut own = stream
+                .configs
+                .iter()
+                .filter(|(owner, _)| !Name::differ(account, **owner))
+                .peekable();
+            own.peek().is_some() && !own.any(|(_, config)| captures(config, topic))
         })
     }
 
@@ -89,8 +90,7 @@ impl Streams {
         let mut deleted = None;
         for stream in self.streams.values() {
             for (owner, config) in &stream.configs {
-                let is_foreign = account.is_some() && owner.is_some() && account != *owner;
-                if is_foreign || !captures(config, topic) {
+                if Name::differ(account, *owner) || !captures(config, topic) {
                     continue;
                 }
                 match stream.deleted.get(owner) {

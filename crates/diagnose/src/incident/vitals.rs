@@ -2,13 +2,13 @@
 
 use tidegate_core::machine::Time;
 use tidegate_model::batch::fast::publisher::ControlFrame;
-use tidegate_model::nats::Operation;
+use tidegate_model::nats::{GapMode, Operation};
 
 use super::pause::{Frame, Rhythm};
 use super::streams::Destination;
 use super::{Incidents, Mark, Suspicion, cause};
 use crate::batch::Batch;
-use crate::capture::{Name, Statement, Topic};
+use crate::capture::{Name, Statement, Subject, Topic};
 use crate::verdict::{BATCH_UNKNOWN, Confidence, MESSAGE_REJECTED};
 
 /// The connections of a batch that are remembered.
@@ -40,6 +40,8 @@ pub(crate) struct Vitals {
     pub(crate) rejection: Option<Suspicion>,
     /// The first answer that the batch is unknown, which is the result of an incident.
     pub(crate) forgotten: Option<Suspicion>,
+    /// The first unacknowledged message to a subject that the stream does not capture, until a gap confirms its loss.
+    stray: Option<(u64, Suspicion)>,
     /// The incidents that only this batch's frames show.
     pub(super) inferred: Vec<Suspicion>,
 }
@@ -64,6 +66,7 @@ impl Vitals {
             refusal: None,
             rejection: None,
             forgotten: None,
+            stray: None,
             inferred: Vec::new(),
         }
     }
@@ -84,9 +87,10 @@ impl Vitals {
         &mut self,
         mark: Mark,
         topic: Topic,
-        account: Option<Name>,
+        subject: &Subject,
         incidents: &Incidents,
     ) {
+        let account = subject.batch.account;
         if self.topic.as_ref() == Some(&topic) {
             return;
         }
@@ -97,15 +101,19 @@ impl Vitals {
             }
         } else if self
             .stream
-            .is_some_and(|name| incidents.streams.excludes(name, &topic))
+            .is_some_and(|name| incidents.streams.excludes(account, name, &topic))
         {
             let evidence = "A message of the batch went to a subject that the batch's stream does not capture.";
-            self.infer(Suspicion::inferred(
+            let suspicion = Suspicion::inferred(
                 mark,
                 cause::SUBJECT_NOT_CAPTURED,
                 Confidence::Likely,
                 evidence,
-            ));
+            );
+            if subject.gap == GapMode::Ok && self.stray.is_none() {
+                self.stray = Some((subject.sequence.0, suspicion.clone()));
+            }
+            self.infer(suspicion);
         }
         self.topic = Some(topic);
     }
@@ -150,6 +158,7 @@ impl Vitals {
         } else {
             self.rhythm.see(mark, Frame::FinalReply, || pace(batch));
         }
+        self.settle_stray(frame);
         if batch.failure().is_some() || batch.pub_ack.is_some() {
             self.failed.get_or_insert(mark);
         } else {
@@ -167,6 +176,20 @@ impl Vitals {
             .is_none_or(|earlier| Some(earlier.mark) < self.healthy)
         {
             self.rejection = Some(suspicion);
+        }
+    }
+
+    /// A subject mapping may have led a stray message to the stream after all, so only a gap shows that it was lost.
+    fn settle_stray(&mut self, frame: ControlFrame) {
+        if let ControlFrame::Ack(ack) = frame {
+            self.stray
+                .take_if(|(sequence, _)| *sequence <= ack.sequence.0);
+        } else if let ControlFrame::Gap(gap) = frame
+            && let Some((_, suspicion)) = self
+                .stray
+                .take_if(|(sequence, _)| (gap.expected.0..gap.received.0).contains(sequence))
+        {
+            self.refuse(suspicion);
         }
     }
 

@@ -5,7 +5,7 @@ use tidegate_core::machine::Time;
 use super::streams::Destination;
 use super::{DELETION, Incident, Incidents, Mark, Scope, Suspicion, Vitals, cause, pause};
 use crate::batch::Batch;
-use crate::capture::{BatchKey, Capture};
+use crate::capture::{BatchKey, Capture, Name};
 use crate::verdict::Confidence::{Certain, Likely, Possible};
 use crate::verdict::{Confidence, ELECTION};
 
@@ -119,19 +119,28 @@ impl Window<'_> {
     fn by_scope(&self, mark: Mark, scope: &Scope, cause: &str) -> Option<Confidence> {
         let vitals = self.vitals;
         match scope {
-            Scope::Batch(key) => (*key == self.key).then_some(Certain),
+            Scope::Stream { account, .. } | Scope::Subjects { account, .. }
+                if Name::differ(*account, self.key.account) =>
+            {
+                None
+            }
+            Scope::Account(account) if Name::differ(Some(*account), self.key.account) => None,
+            Scope::Account(_) => Some(Possible),
+            Scope::Batch(key) => key.matches(self.key).then_some(Certain),
             // A connection survives its limit of subscriptions, and so do the batches that have one.
             Scope::Connection(_) if cause == cause::CONNECTION_LIMIT && self.batch.replies > 0 => {
                 None
             }
             Scope::Connection(key) => vitals.connections.contains(key).then_some(Certain),
-            Scope::Stream(name) => match vitals.stream {
+            Scope::Stream { name, .. } => match vitals.stream {
                 None => Some(Possible),
                 Some(own) if own != *name => None,
                 Some(_) if cause == cause::STREAM_DELETED => Some(Certain),
                 Some(_) => Some(Likely),
             },
-            Scope::Subjects(filter) => filter.matches(vitals.topic.as_ref()?).then_some(Possible),
+            Scope::Subjects { filter, .. } => {
+                filter.matches(vitals.topic.as_ref()?).then_some(Possible)
+            }
             // In a cluster, the log does not say which servers hold the stream.
             Scope::Server if self.is_clustered => Some(Likely),
             Scope::Server
@@ -186,7 +195,11 @@ impl Window<'_> {
 
     fn has_lost_subject(&self) -> bool {
         let destination = self.vitals.stream.zip(self.vitals.topic.as_ref());
-        destination.is_some_and(|(name, topic)| self.incidents.streams.excludes(name, topic))
+        destination.is_some_and(|(name, topic)| {
+            self.incidents
+                .streams
+                .excludes(self.key.account, name, topic)
+        })
     }
 
     /// Explains a first message that no stream answered. nats-server does not log the status 503 that it sends then.

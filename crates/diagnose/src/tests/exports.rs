@@ -99,6 +99,54 @@ fn exports_change_nothing() {
     }
 }
 
+/// A container runtime's log, in which no part of a line is longer than `width`.
+fn cri(log: &str, width: usize) -> String {
+    let mut export = String::new();
+    for line in log.lines() {
+        let characters: Vec<_> = line.chars().collect();
+        let mut parts = characters.chunks(width).peekable();
+        while let Some(part) = parts.next() {
+            export.push_str(&split_time(line).0);
+            export.push_str(if parts.peek().is_some() {
+                " stderr P "
+            } else {
+                " stderr F "
+            });
+            export.extend(part);
+            export.push('\n');
+        }
+    }
+    export
+}
+
+/// OTLP JSON lines with `size` records each.
+fn otlp(log: &str, size: usize) -> String {
+    let records: Vec<_> = log
+        .lines()
+        .map(|line| json!({ "body": { "stringValue": line } }))
+        .collect();
+    let request = |records: &[Value]| {
+        json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": records }] }] }).to_string() + "\n"
+    };
+    records.chunks(size).map(request).collect()
+}
+
+#[test]
+fn split_and_grouped_lines_change_nothing() {
+    let mut random = Seed(7).generator("split and grouped", 0);
+    for name in LOGS {
+        let log = read(&format!("{name}.log.gz"));
+        let expected = essence(&report(&log));
+        for _ in 0..3 {
+            let size = random.random_range(1..200);
+            let parts = cri(&log, size);
+            for export in [&parts, &otlp(&log, size), &otlp(&parts, size)] {
+                assert_eq!(essence(&report(export)), expected, "{name}, size {size}");
+            }
+        }
+    }
+}
+
 #[test]
 fn reversed_log_keeps_line_numbers() {
     let log = read("incidents/publish-denied.log.gz");
@@ -137,12 +185,15 @@ fn unreadable_formats_are_named() {
     for index in 1..lines.len() {
         lines.swap(index, random.random_range(0..=index));
     }
+    let reversed_parts: String = cri(&log, 100).split_inclusive('\n').rev().collect();
     let escaped = log.replace('"', "&quot;");
     for (input, name) in [
         (document.into_bytes(), "one JSON document"),
         (b"{\"level\":\"info\"}\n".to_vec(), "is JSON"),
         (lines.concat().into_bytes(), "chronological order"),
         (log.replace('\n', "\r").into_bytes(), "carriage returns"),
+        (otlp(&log, 30).as_bytes()[..100].to_vec(), "OTLP"),
+        (reversed_parts.into_bytes(), "partial lines"),
         (escaped.into_bytes(), "quoting or columns"),
         (b"\xff\xfe[\x001\x00".to_vec(), "UTF-16"),
         (b"\x28\xb5\x2f\xfd\x00".to_vec(), "zstd"),

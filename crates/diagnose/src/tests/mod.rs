@@ -1,7 +1,9 @@
 //! Real captures, as log collectors would pass them on, and cut or damaged at random.
 
+mod accounts;
 mod exports;
 mod incidents;
+mod losses;
 
 use std::io::Read as _;
 use std::path::PathBuf;
