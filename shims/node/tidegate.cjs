@@ -339,6 +339,46 @@ function simulateClocks() {
   });
 }
 
+/** Gives marks, measures and events the simulated time, which Node.js would read from its internal clock. */
+function simulateTimestamps() {
+  const { mark, measure } = performance;
+  replace(performance, {
+    mark: (/** @type {string} */ name, /** @type {{ startTime?: number } | undefined} */ options) =>
+      mark.call(performance, name, { ...options, startTime: options?.startTime ?? performance.now() }),
+    /** @type {(name: string, from?: string | { start?: unknown, end?: unknown, duration?: number }, to?: string) => unknown} */
+    measure(name, from, to) {
+      const options = typeof from === "string" ? { start: from } : { ...from };
+      const hasEnd = (to ?? options.end) !== undefined || options.duration !== undefined;
+      const parts = hasEnd ? [name, from, to] : [name, { ...options, end: performance.now() }];
+      return Reflect.apply(measure, performance, parts);
+    },
+  });
+
+  /** @type {WeakMap<object, number>} An event that Node.js creates is stamped when it is first read. */
+  const stamps = new WeakMap();
+  /** @param {object} event */
+  const stamp = (event) => {
+    if (!stamps.has(event)) stamps.set(event, performance.now());
+    return stamps.get(event);
+  };
+  Object.defineProperty(Event.prototype, "timeStamp", {
+    get() {
+      return stamp(this);
+    },
+  });
+  for (const name of ["Event", "CustomEvent"]) {
+    const stamping = new Proxy(Reflect.get(globalThis, name), {
+      construct(type, parts, target) {
+        /** @type {object} */
+        const event = Reflect.construct(type, parts, target);
+        stamp(event);
+        return event;
+      },
+    });
+    replace(globalThis, { [name]: stamping });
+  }
+}
+
 // Randomness
 
 function seedRandomness() {
@@ -399,10 +439,65 @@ let lastConnection = 0;
 
 /** @typedef {(error?: Error | null) => void} Done */
 
+/**
+ * A field that Node.js keeps under a private symbol.
+ * @param {net.Socket} socket
+ * @param {string} name
+ * @returns {unknown}
+ */
+function privateField(socket, name) {
+  const key = Object.getOwnPropertySymbols(socket).find((symbol) => symbol.description === name);
+  return key && Reflect.get(socket, key);
+}
+
+/**
+ * Returns the function that passes data, or `null` at its end, to a socket's stream or to its `onread` callback.
+ * @param {net.Socket} socket
+ * @returns {(data: Buffer | null) => void}
+ */
+function receiverOf(socket) {
+  /** @param {Buffer | null} data */
+  const push = (data) => {
+    socket.push(data);
+    // This emits `end` even if nothing reads the socket.
+    if (data === null) socket.read(0);
+  };
+  const callback = privateField(socket, "kBufferCb");
+  if (typeof callback !== "function") return push;
+
+  const generate = privateField(socket, "kBufferGen");
+  /** @type {(Buffer | null)[]} */
+  const unread = [];
+  let isStopped = false;
+  const drain = () => {
+    while (unread.length > 0 && !isStopped && !socket.isPaused() && !socket.destroyed) {
+      const data = unread.shift();
+      if (!data) return push(null);
+      /** @type {Uint8Array} */
+      const buffer = typeof generate === "function" ? generate() : privateField(socket, "kBuffer");
+      const length = data.copy(buffer);
+      if (length < data.length) unread.unshift(data.subarray(length));
+      isStopped = callback.call(socket, length, buffer) === false;
+    }
+  };
+  replace(socket, {
+    resume() {
+      isStopped = false;
+      realImmediate(drain);
+      return net.Socket.prototype.resume.call(socket);
+    },
+  });
+  return (data) => {
+    unread.push(data);
+    drain();
+  };
+}
+
 /** The simulated connection of a socket, which takes the place of its handle. */
 class Connection {
   #id = ++lastConnection;
   #port;
+  #receive;
   #isOpen = false;
   #bytesRead = 0;
   #bytesSent = 0;
@@ -421,6 +516,7 @@ class Connection {
   constructor(socket, port) {
     this.socket = socket;
     this.#port = port;
+    this.#receive = receiverOf(socket);
     replace(socket, {
       connecting: true,
       _read() {},
@@ -505,7 +601,7 @@ class Connection {
     idleTimers.get(socket)?.refresh();
     if (verb === "DATA") {
       this.#bytesRead += data?.length ?? 0;
-      socket.push(data);
+      if (data) this.#receive(data);
     } else if (verb === "OPEN") {
       this.#isOpen = true;
       replace(socket, { connecting: false });
@@ -514,9 +610,7 @@ class Connection {
       socket.emit("ready");
     } else if (verb === "END") {
       connections.delete(this.#id);
-      socket.push(null);
-      // This emits `end` even if nothing reads the socket.
-      socket.read(0);
+      this.#receive(null);
     } else {
       connections.delete(this.#id);
       socket.destroy(this.#resetError());
@@ -631,6 +725,8 @@ function forbidEscapes() {
   forbid(require("node:worker_threads"), ["Worker"], "started a thread");
   forbid(net.Server.prototype, ["listen"], "listened on a real socket");
   forbid(require("node:dgram").Socket.prototype, ["bind", "connect", "send"], "used a UDP socket");
+  forbid(Atomics, ["waitAsync"], "used Atomics.waitAsync, which is not simulated");
+  forbid(performance, ["timerify"], "used performance.timerify, which is not simulated");
 }
 
 // Results of calls
@@ -826,6 +922,7 @@ function start() {
   channel = new Channel();
   simulateTimers();
   simulateClocks();
+  simulateTimestamps();
   seedRandomness();
   simulateNetwork();
   forbidEscapes();

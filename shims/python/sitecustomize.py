@@ -1,11 +1,13 @@
 """Runs an asyncio program in simulated time.
 
 tidegate loads this file through PYTHONPATH; docs/internals/lockstep.md specifies the protocol. The standard event loop
-stays in place. Its selector takes turns with the simulator, and its clock and connections are replaced.
+stays in place. Its selector takes turns with the simulator, and its clock and connections are replaced. The
+threads of executors run one at a time, each until it waits, so that their order is reproducible.
 """
 
 from __future__ import annotations
 
+import _thread
 import asyncio
 import atexit
 import contextlib
@@ -15,12 +17,16 @@ import importlib.machinery
 import importlib.util
 import math
 import os
+import queue
 import random
 import selectors
+import signal
 import socket
 import sys
 import threading
 import time
+import weakref
+from asyncio.trsock import TransportSocket
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from types import ModuleType
@@ -50,6 +56,8 @@ WRITE_BUFFER_BYTES = 64 * 1024
 
 SUBPROCESS = "started a subprocess"
 THREAD = "started a thread"
+# The modules whose threads are simulated.
+EXECUTOR_MODULES = ("asyncio.base_events", "concurrent.futures.thread")
 # The audit events that end the run.
 ESCAPES = {
     "_thread.start_joinable_thread": THREAD,
@@ -87,6 +95,9 @@ class Simulator:
         self.now = 0
         self.transports: dict[int, Transport] = {}
         self.last_id = 0
+        # The threads that have not finished, and the one that runs in place of the main thread.
+        self.workers: list[Worker] = []
+        self.running: Worker | None = None
         # The iterations of the event loop since the program last waited, and the time at which that wait ended.
         self._iterations = 0
         self._busy_since = 0
@@ -116,10 +127,10 @@ class Simulator:
         os._exit(1)
 
     def wait(self, seconds: float | None) -> None:
-        """Delivers an input, or returns after `seconds` without one."""
-        if seconds is None or seconds > 0:
+        """Delivers an input, or returns without one after `seconds` or when a worker has run."""
+        if not self._run_workers() and (seconds is None or seconds > 0):
             if not self._inputs:
-                self.end_turn(f"IDLE {'never' if seconds is None else self.now + math.ceil(seconds * 1e9)}")
+                self._idle(self._deadline(seconds))
             self._iterations, self._busy_since = 0, self.now
         else:
             # A program that polls with `sleep(0)` never lets the event loop wait.
@@ -133,22 +144,49 @@ class Simulator:
                 transport.deliver(verb, data)
 
     def sleep(self, seconds: float) -> None:
-        """Blocks the whole program, as `time.sleep` does. Inputs wait."""
+        """Blocks the calling thread, as `time.sleep` does."""
         if seconds < 0:
             raise ValueError("sleep length must be non-negative")
-        self._block_until(self.now + math.ceil(seconds * 1e9))
-        self._busy_since = self.now
+        if seconds == 0:
+            self.read_clock()
+        else:
+            self.block(lambda: False, seconds)
+            self._busy_since = self.now
 
     def read_clock(self) -> int:
         """Returns the time, which passes if the program does nothing but read it."""
         self._readings += 1
         if self._readings >= READINGS_PER_STEP:
-            self._block_until(self._next_poll())
+            self._readings = 0
+            self._block_until(lambda: False, self._next_poll())
         return self.now
 
-    def _block_until(self, wake: int) -> None:
-        while self.now < wake:
-            self.end_turn(f"IDLE {wake}")
+    def block(self, is_ready: Callable[[], bool], seconds: float | None) -> None:
+        """Blocks the calling thread until `is_ready`, for at most `seconds`. Inputs wait for the main thread."""
+        self._block_until(is_ready, self._deadline(seconds))
+
+    def _block_until(self, is_ready: Callable[[], bool], wake: float) -> None:
+        while self.now < wake and not is_ready():
+            if self.running:
+                self.running.suspend(is_ready, wake)
+            elif not self._run_workers():
+                self._idle(wake)
+
+    def _run_workers(self) -> bool:
+        """Runs each worker that can continue, and returns whether there was one."""
+        has_run = False
+        for worker in list(self.workers):
+            if worker.wake <= self.now or worker.is_ready():
+                worker.resume()
+                has_run = True
+        return has_run
+
+    def _idle(self, wake: float) -> None:
+        wake = min([wake, *(worker.wake for worker in self.workers)])
+        self.end_turn(f"IDLE {'never' if wake == math.inf else wake}")
+
+    def _deadline(self, seconds: float | None) -> float:
+        return math.inf if seconds is None else self.now + math.ceil(seconds * 1e9)
 
     def _next_poll(self) -> int:
         return self.now + max(POLLING_STEP_NS, int((self.now - self._busy_since) * POLLING_GROWTH))
@@ -160,14 +198,100 @@ class Simulator:
         os._exit(1)
 
 
+class Worker:
+    """A thread of an executor. It runs only while the main thread waits in `resume`."""
+
+    def __init__(self, thread: threading.Thread) -> None:
+        self.is_ready: Callable[[], bool] = lambda: True
+        self.wake = math.inf
+        self.thread = thread
+        self._resumed = _thread.allocate_lock()
+        self._suspended = _thread.allocate_lock()
+        self._resumed.acquire()
+        self._suspended.acquire()
+        simulator.workers.append(self)
+        _thread.start_new_thread(self._run, ())
+
+    def _run(self) -> None:
+        self._resumed.acquire()
+        try:
+            self.thread.run()
+        finally:
+            simulator.workers.remove(self)
+            self._suspended.release()
+
+    def resume(self) -> None:
+        simulator.running = self
+        self._resumed.release()
+        self._suspended.acquire()
+        simulator.running = None
+
+    def suspend(self, is_ready: Callable[[], bool], wake: float) -> None:
+        if _thread.get_ident() == threading.main_thread().ident:
+            simulator.escape("waited in a signal handler that interrupted an executor job")
+        self.is_ready, self.wake = is_ready, wake
+        self._suspended.release()
+        self._resumed.acquire()
+
+
+class Lock:
+    """A lock that waits in simulated time. Conditions, events, queues and futures are built on it."""
+
+    def __init__(self) -> None:
+        self._lock = _thread.allocate_lock()
+
+    def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
+        if blocking and self.locked():
+            simulator.block(lambda: not self.locked(), None if timeout < 0 else timeout)
+        return self._lock.acquire(False)
+
+    def release(self) -> None:
+        self._lock.release()
+
+    def locked(self) -> bool:
+        return self._lock.locked()
+
+    def __enter__(self) -> bool:
+        return self.acquire()
+
+    def __exit__(self, *_error: object) -> None:
+        self.release()
+
+    def _at_fork_reinit(self) -> None:
+        self._lock = _thread.allocate_lock()
+
+
 class Selector(selectors.SelectSelector):
-    """Waits for the simulator. The event loop registers only its own wake-up socket."""
+    """Waits for the simulator. The event loop registers only the socket through which signals and threads wake it."""
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         if len(self.get_map()) > 1:
             simulator.escape("waited for a real file descriptor")
-        simulator.wait(timeout)
-        return []
+        poll = functools.partial(super().select, 0)
+        if simulator.running:
+            simulator.block(lambda: bool(poll()), timeout)
+            return poll()
+        events = poll()
+        simulator.wait(0 if events else timeout)
+        return events
+
+
+class Socket:
+    """The socket of a transport. An unconnected socket checks and stores its options, which have no effect."""
+
+    family, type, proto = socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP
+
+    def __init__(self, local: tuple[str, int], peer: tuple[str, int]) -> None:
+        options = socket.socket(self.family, self.type, self.proto)
+        options.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        weakref.finalize(self, options.close)
+        self.getsockopt, self.setsockopt, self.fileno = options.getsockopt, options.setsockopt, options.fileno
+        self.getsockname, self.getpeername, self.gettimeout = lambda: local, lambda: peer, lambda: 0
+
+    def __getattr__(self, name: str) -> NoReturn:
+        if hasattr(TransportSocket, name):
+            unsupported(f"socket.{name}")
+        raise AttributeError(name)
 
 
 class Transport(asyncio.Transport):
@@ -175,7 +299,8 @@ class Transport(asyncio.Transport):
 
     def __init__(self, loop: asyncio.AbstractEventLoop, port: int) -> None:
         simulator.last_id += 1
-        super().__init__({"peername": (LOOPBACK, port), "sockname": (LOOPBACK, FIRST_LOCAL_PORT + simulator.last_id)})
+        local, peer = (LOOPBACK, FIRST_LOCAL_PORT + simulator.last_id), (LOOPBACK, port)
+        super().__init__({"peername": peer, "sockname": local, "socket": Socket(local, peer)})
         self.opened: asyncio.Future[None] = loop.create_future()
         self._id = simulator.last_id
         self._loop = loop
@@ -302,6 +427,8 @@ async def create_connection(
 ) -> tuple[Transport, asyncio.BaseProtocol]:
     if ssl or int(port or 0) not in SIMULATED_PORTS:
         simulator.escape(f"connected to {host}:{port}{' with TLS' if ssl else ''}; only NATS_URL is simulated")
+    if simulator.running:
+        simulator.escape("opened a connection in an executor job; only the main thread's are simulated")
     transport = Transport(loop, int(port))
     try:
         await transport.opened
@@ -314,16 +441,8 @@ async def create_connection(
     return transport, protocol
 
 
-def run_in_executor(
-    loop: asyncio.AbstractEventLoop, _executor: object, function: Callable[..., object], *arguments: object
-) -> asyncio.Future[object]:
-    """Calls `function` on this thread, so that reading a file or credentials is no escape."""
-    future = loop.create_future()
-    try:
-        future.set_result(function(*arguments))
-    except Exception as error:
-        future.set_exception(error)
-    return future
+def unsupported(name: str, *_arguments: object, **_options: object) -> NoReturn:
+    simulator.escape(f"used {name}, which is not simulated")
 
 
 def getaddrinfo(_host: object, port: int | str | None, *_arguments: object, **_options: object) -> list[object]:
@@ -354,6 +473,32 @@ def simulate_clocks() -> None:
     replace(time, clock_gettime_ns=clock_ns, clock_gettime=lambda clock: clock_ns(clock) / 1e9)
 
 
+def simulate_threads() -> None:
+    def start_thread(thread: threading.Thread) -> None:
+        if sys._getframe(1).f_globals.get("__name__") not in EXECUTOR_MODULES:
+            simulator.escape(THREAD)
+        Worker(thread)
+
+    def is_alive(thread: threading.Thread) -> bool:
+        return thread is threading.current_thread() or any(worker.thread is thread for worker in simulator.workers)
+
+    def join(thread: threading.Thread, timeout: float | None = None) -> None:
+        simulator.block(lambda: not is_alive(thread), timeout)
+
+    replace(threading.Thread, start=start_thread, is_alive=is_alive, join=join)
+    # Without their C versions, these classes use `Lock`.
+    replace(threading, Lock=Lock, _allocate_lock=Lock, _CRLock=None, _time=time.monotonic)
+    replace(queue, SimpleQueue=vars(queue)["_PySimpleQueue"], time=time.monotonic)
+
+
+def forbid_unsupported() -> None:
+    """These would use real time, or fail on a simulated connection, and the program would get the blame."""
+    for name in ("alarm", "setitimer"):
+        setattr(signal, name, functools.partial(unsupported, f"signal.{name}"))
+    for name in ("sendfile", "start_tls"):
+        setattr(asyncio.BaseEventLoop, name, staticmethod(functools.partial(unsupported, f"loop.{name}")))
+
+
 def seed_randomness() -> None:
     source = random.Random(int(os.environ["TIDEGATE_SEED"]))
     seed = random.Random.seed
@@ -377,6 +522,8 @@ def report(
 
 
 def audit(event: str, arguments: tuple[Any, ...]) -> None:
+    if event == "_thread.start_new_thread" and isinstance(getattr(arguments[0], "__self__", None), Worker):
+        return
     if event in ESCAPES:
         simulator.escape(ESCAPES[event])
     elif event == "tidegate.report":
@@ -459,9 +606,9 @@ def start() -> None:
     seed_randomness()
     replace(selectors, DefaultSelector=Selector)
     replace(socket, getaddrinfo=getaddrinfo, gethostbyname=lambda _name: LOOPBACK)
-    replace(asyncio.BaseEventLoop, create_connection=create_connection, run_in_executor=run_in_executor)
-    # Not every version of Python audits the start of a thread.
-    replace(threading.Thread, start=lambda _thread: simulator.escape(THREAD))
+    replace(asyncio.BaseEventLoop, create_connection=create_connection)
+    simulate_threads()
+    forbid_unsupported()
     sys.meta_path.insert(0, ClientFinder())
     sys.addaudithook(audit)
     flush_before_exit()

@@ -111,10 +111,15 @@ fn unmodelled_features_are_named() {
     let create = |setting: &str| format!(r#"'$JS.API.STREAM.CREATE.N' '{{"name":"N",{setting}}}'"#);
     let request = |subject: &str| format!("'{subject}' ''");
     let expiring = create(r#""max_age":1000000000"#);
+    let full = create(r#""max_age":1000000000,"max_msgs":1,"discard":"new""#);
     let info = request("$JS.API.STREAM.INFO.N");
     let everywhere = [
         (request("$JS.API.CONSUMER.CREATE.TIDEGATE.C"), "consumers"),
         (request("$JS.API.ACCOUNT.PURGE.A"), "ACCOUNT.PURGE"),
+        (
+            format!("{info} subscribe '$JS.EVENT.ADVISORY.>'"),
+            "advisories",
+        ),
     ];
     let others = [
         (request("$JS.API.CONSUMER.MSG.NEXT.TIDEGATE.C"), "consumers"),
@@ -126,6 +131,10 @@ fn unmodelled_features_are_named() {
         (create(r#""mirror":{"name":"TIDEGATE"}"#), "mirrors"),
         (create(r#""sources":[{"name":"TIDEGATE"}]"#), "sources"),
         (format!("{expiring} sleep 2000 send {info}"), "expiry"),
+        (format!("{full} sleep 2000 send N x"), "expiry"),
+        (create(r#""first_seq":100"#), "`first_seq`"),
+        (create(r#""future_setting":true"#), "`future_setting`"),
+        (create(r#""subjects":["$JS.EVENT.>"]"#), "advisories"),
     ];
     let check = |arguments: &[&str], (message, feature): &(String, &str)| {
         let command = importer(&format!("batch send {message}"));
@@ -143,10 +152,86 @@ fn unmodelled_features_are_named() {
         check(&["sim"], case);
     }
 
-    let unset = create(r#""max_age":1000000000,"sources":[],"republish":null"#);
+    let unset = create(
+        r#""max_age":1000000000,"sources":[],"republish":null,"first_seq":0,"description":"d""#,
+    );
     let list = request("$JS.API.CONSUMER.LIST.N");
-    let modelled = simulate("", &format!("batch send {unset} send {info} send {list}"));
+    let modelled = simulate(
+        "",
+        &format!(
+            "batch send {unset} send {info} send {list} subscribe '$JS.EVENT.ADVISORY.STREAM.BATCH_ABANDONED.*' sleep 2000 send N x"
+        ),
+    );
     assert_eq!(modelled["verdict"], "pass");
+}
+
+#[test]
+fn malformed_batch_fails_the_run() {
+    require!(installed("node"));
+    let long_id = format!("{}.5.fail.1.0", "C".repeat(70));
+    for (reply, code) in [("C.5.maybe.1.0", "10206"), (long_id.as_str(), "10207")] {
+        for steps in ["batch frame @", "frame @ batch", "frame @"] {
+            let result = simulate("", &steps.replace('@', reply));
+            assert_eq!(result["verdict"], "failed", "{steps}: {result}");
+            assert!(result["unmet"].to_string().contains(code), "{result}");
+        }
+    }
+}
+
+#[test]
+fn replay_keeps_an_overridden_variable() {
+    require!(installed("node"));
+    let command = format!("TIDEGATE_FLOW=7; {} $TIDEGATE_FLOW", importer("batch exit"));
+    let sandbox = Sandbox::with(&[("s.toml", CALM)]);
+    let out = sandbox
+        .run(&["sim", "s.toml", PATIENT, "--exec", &command])
+        .expect(1)
+        .out;
+    assert!(
+        out.contains(r#"TIDEGATE_FLOW="$TIDEGATE_SECRET_1""#),
+        "{out}"
+    );
+    assert!(out.contains("needs TIDEGATE_SECRET_1"), "{out}");
+}
+
+#[test]
+fn secrets_in_other_forms_are_hidden() {
+    require!(installed("node"));
+    let print = "const { P, UPSTREAM } = process.env; \
+                 console.log(`seen`, JSON.stringify(P), encodeURIComponent(P), UPSTREAM, fs.readFileSync(0, `utf8`))";
+    let command = format!(r"echo MARKER1 | P='MARKER\2 /' node -e '{print}'");
+    let sandbox = Sandbox::with(&[("s.toml", CALM)]);
+    for subcommand in ["sim", "serve"] {
+        let done = sandbox
+            .command(&[subcommand, "s.toml", "--exec", &command])
+            .env("UPSTREAM", "nats://a:MARKER3@one,nats://two?token=MARKER4")
+            .output()
+            .unwrap();
+        let text = String::from_utf8([done.stdout, done.stderr].concat()).unwrap();
+        assert!(
+            text.contains(r#"seen "$P" $P nats://"#) && !text.contains("MARKER"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn unimplemented_calls_are_not_violations() {
+    require!(installed("node"));
+    require!(installed("python3"));
+    for (command, name) in [
+        ("node -e 'Atomics.waitAsync()'", "Atomics.waitAsync"),
+        (
+            "python3 -c 'import signal; signal.alarm(1)'",
+            "signal.alarm",
+        ),
+    ] {
+        let err = run(&["sim"], "", command).expect(2).err;
+        assert!(
+            err.contains("left the simulation") && err.contains(name),
+            "{err}"
+        );
+    }
 }
 
 #[test]

@@ -8,6 +8,8 @@
 //   plain             publish one message outside a batch
 //   reconnect         replace the connection, which discards the next message
 //   send SUBJECT BODY send a request, and wait for a round trip
+//   subscribe SUBJECT subscribe, and wait for a round trip
+//   frame REPLY       send one frame with these tokens in its reply subject, and ignore the answer
 //   sleep MS          wait
 //   crash             start a batch, and throw
 //   exit STATUS       exit
@@ -107,6 +109,14 @@ const steps = {
   },
   send() {
     publish(words.shift(), "_INBOX.request", words.shift());
+    return roundTrip();
+  },
+  subscribe() {
+    socket.write(`SUB ${words.shift()} 2\r\n`);
+    return roundTrip();
+  },
+  frame() {
+    publish(env.TIDEGATE_SUBJECT, `_INBOX.${words.shift()}.$FI`);
     return roundTrip();
   },
   sleep: () => sleep(Number(words.shift())),

@@ -157,6 +157,29 @@ const checks = {
     await closed(socket.destroy());
     return [before, open, state()];
   },
+  async measure() {
+    const [mark, event] = [performance.mark("start"), new Event("start")];
+    const start = performance.now();
+    await sleep(50);
+    const waited = performance.now() - start;
+    performance.mark("end");
+    const measures = [["start"], ["start", "end"], [{ start: "start" }], []];
+    const durations = measures.map((parts) => performance.measure("wait", ...parts).duration);
+    durations.push(new Event("end").timeStamp - event.timeStamp);
+    return [mark.startTime <= start, durations.map((duration) => duration >= waited - 0.001)];
+  },
+  async onread() {
+    let text = "";
+    const callback = (length, buffer) => {
+      text += buffer.toString("latin1", 0, length);
+      if (text.endsWith("\n")) socket.end();
+      setImmediate(() => socket.resume());
+      return false;
+    };
+    const socket = connect({ port, host: "127.0.0.1", onread: { buffer: Buffer.alloc(16), callback } });
+    await closed(socket);
+    return [text.slice(0, 6), text.slice(-2)];
+  },
   async halfClose() {
     const socket = await greeted();
     const events = record(socket);

@@ -5,9 +5,13 @@ Each observation follows from the order of events, so a busy machine cannot chan
 
 import asyncio
 import os
+import signal
+import socket
 import sys
+import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 PORT = int(os.environ["NATS_URL"].rpartition(":")[2])
 
@@ -120,8 +124,45 @@ async def protocol_error() -> object:
     return await lost, handled, transport.is_closing()
 
 
+async def socket_options() -> object:
+    _, writer = await greeted()
+    raw = writer.get_extra_info("socket")
+    raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    result = raw.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE), raw.family, raw.getpeername()[1] == PORT
+    writer.close()
+    return result
+
+
+async def signals() -> object:
+    stop = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, stop.set)
+    os.kill(os.getpid(), signal.SIGUSR1)
+    return await asyncio.wait_for(stop.wait(), 60)
+
+
+async def jobs() -> object:
+    loop = asyncio.get_running_loop()
+    on_main = await asyncio.to_thread(lambda: asyncio.run_coroutine_threadsafe(asyncio.sleep(0.001, 1), loop).result())
+    on_own = await asyncio.to_thread(lambda: asyncio.run(asyncio.sleep(0.001, 2)))
+    with ThreadPoolExecutor(1) as pool:
+        threads = {await loop.run_in_executor(pool, threading.get_ident), pool.submit(threading.get_ident).result()}
+    return on_main, on_own, len(threads)
+
+
+async def job_deadline() -> object:
+    release = threading.Event()
+    try:
+        return await asyncio.wait_for(asyncio.to_thread(release.wait), 0.005)
+    except TimeoutError:
+        await asyncio.to_thread(time.sleep, 0.001)
+        return "timeout", await asyncio.to_thread(release.wait, 0.001)
+    finally:
+        release.set()
+
+
 async def main() -> None:
-    for check in (timers, polling, blocking, read_timeout, properties, half_close, server_close, protocol_error):
+    sockets = (read_timeout, properties, half_close, server_close, protocol_error, socket_options)
+    for check in (timers, polling, blocking, *sockets, signals, jobs, job_deadline):
         print("SEEN", check.__name__, await check(), file=sys.stderr)
     print("SEEN end true", file=sys.stderr)
 

@@ -1,5 +1,6 @@
 //! A shell command as a publisher: its environment, and the shims that put it in simulated time.
 
+mod escapes;
 mod process;
 mod protocol;
 mod redact;
@@ -20,7 +21,7 @@ use tidegate_core::seed::Seed;
 use tidegate_driver::load::publisher_settings;
 use tidegate_model::event::PublisherId;
 use tidegate_report::shell_word;
-use tidegate_scenario::{Commit, Config, Publishers};
+use tidegate_scenario::{Commit, Config, Publishers, SECRET_PREFIX};
 use tidegate_sim::program::{Process, Program};
 
 /// Shims send connections to this address to the simulator. Without a shim, nothing listens there.
@@ -132,6 +133,12 @@ impl Program for Launcher<'_> {
             child.map_err(|error| format!("cannot run sh: {error}"))?,
         ))
     }
+}
+
+/// Whether tidegate sets this variable for a command, so that a replay cannot inherit it.
+fn is_overwritten(name: &str) -> bool {
+    ["NATS_URL", "NODE_OPTIONS", "PYTHONHASHSEED", "PYTHONPATH"].contains(&name)
+        || (name.starts_with("TIDEGATE_") && !name.starts_with(SECRET_PREFIX))
 }
 
 /// The variables that describe a publisher to a command.

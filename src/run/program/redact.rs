@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 
-use super::words::{Word, words};
+use super::escapes::{Pattern, percent_decoded};
+use super::is_overwritten;
+use super::words::{Word, is_piped, words};
 use tidegate_report::shell_word;
 use tidegate_scenario::{
     SECRET_PREFIX, holds_secret, is_secret_name, is_secret_pair, redact_urls, user_info,
@@ -26,6 +28,8 @@ const ASSIGNING: [&str; 12] = [
 ];
 /// Programs whose `-c` takes a command.
 const SHELLS: [&str; 5] = ["sh", "bash", "dash", "ksh", "zsh"];
+/// Programs that write their arguments, which is how a secret gets to the standard input of another.
+const PRINTERS: [&str; 3] = ["echo", "printf", "yes"];
 /// A shorter secret is not searched for in a program's output, where it would match by accident.
 const MIN_SECRET_BYTES: usize = 4;
 /// The same limit for a value that may be harmless, such as that of `DEBUG=true`.
@@ -38,7 +42,14 @@ pub(crate) struct RedactedCommand {
     /// The variables that `line` refers to, with the values that they replace.
     variables: Vec<Variable>,
     /// What to hide in the program's output, longest first.
-    secrets: Vec<Variable>,
+    secrets: Vec<Secret>,
+}
+
+struct Secret {
+    /// The variable that holds it, as `$NAME`.
+    reference: String,
+    length: usize,
+    pattern: Pattern,
 }
 
 struct Variable {
@@ -56,12 +67,12 @@ impl RedactedCommand {
                 let is_path = value.starts_with('/');
                 if is_secret_name(name) && !is_path && value.len() >= MIN_SUSPECT_BYTES {
                     command.hide(name, value);
+                } else {
+                    command.hide_embedded(name, value);
                 }
             }
         }
-        command
-            .secrets
-            .sort_by_key(|secret| Reverse(secret.value.len()));
+        command.secrets.sort_by_key(|secret| Reverse(secret.length));
         command
     }
 
@@ -78,8 +89,8 @@ impl RedactedCommand {
     /// Text from the program, with the name of a variable in place of each secret.
     pub(crate) fn scrub(&self, text: &str) -> String {
         let mut text = text.to_owned();
-        for Variable { name, value } in &self.secrets {
-            text = text.replace(value, &format!("${name}"));
+        for secret in &self.secrets {
+            text = secret.pattern.replace(&text, &secret.reference);
         }
         text
     }
@@ -97,20 +108,25 @@ impl RedactedCommand {
     fn redact(&mut self, line: &str) -> String {
         let (mut redacted, mut copied) = (String::new(), 0);
         let (mut may_assign, mut is_shell, mut previous) = (true, false, String::new());
-        for word in words(line) {
+        let (words, mut feeds_pipe) = (words(line), false);
+        for (index, word) in words.iter().enumerate() {
             if word.starts_command {
+                feeds_pipe = false;
                 (may_assign, is_shell, previous) = (true, false, String::new());
             }
             let is_script = is_shell && previous.starts_with('-') && previous.ends_with('c');
             let assignment = assignment(&word.value);
             let replacement = match assignment {
-                _ if is_script => self.script(&word),
-                _ if is_secret_value(&previous, &word.value) => self.secret(&word.value, &word),
+                _ if is_script => self.script(word),
+                _ if word.operators == "<<<" || (feeds_pipe && is_printed_data(word)) => {
+                    self.secret(&word.value, word)
+                }
+                _ if is_secret_value(&previous, &word.value) => self.secret(&word.value, word),
                 // A name in capitals is a variable wherever it stands, as in `docker run -e NAME=VALUE`.
                 Some((name, value)) if may_assign || name == name.to_ascii_uppercase() => {
-                    self.assignment(name, value, &word)
+                    self.assignment(name, value, word)
                 }
-                _ => self.argument(&word),
+                _ => self.argument(word),
             };
             if let Some(replacement) = replacement {
                 redacted.push_str(&line[copied..word.span.start]);
@@ -121,7 +137,8 @@ impl RedactedCommand {
             let is_prefix = assignment.is_some() || word.value.starts_with('-');
             may_assign = (may_assign && is_prefix) || ASSIGNING.contains(&program);
             is_shell |= SHELLS.contains(&program);
-            previous = word.value;
+            feeds_pipe |= PRINTERS.contains(&program) && is_piped(&words[index + 1..]);
+            previous.clone_from(&word.value);
         }
         redacted + &line[copied..]
     }
@@ -143,7 +160,7 @@ impl RedactedCommand {
         }
         let mut variable = name.to_owned();
         let is_taken = |known: &Variable| known.name == name && known.value != value;
-        if self.variables.iter().any(is_taken) {
+        if is_overwritten(name) || self.variables.iter().any(is_taken) {
             variable = self.unnamed_variable(value);
         }
         if is_secret_name(name) || value.len() >= MIN_SUSPECT_BYTES {
@@ -230,17 +247,66 @@ impl RedactedCommand {
 
     /// Hides `value` in the program's output, which may also show only one of its lines, or only its password.
     fn hide(&mut self, name: &str, value: &str) {
-        let credentials = user_info(value).map_or(value, |range| &value[range]);
-        let password = credentials.split_once(':').map(|(_, password)| password);
-        for part in value.lines().chain([credentials]).chain(password) {
-            if part.len() >= MIN_SECRET_BYTES {
-                self.secrets.push(Variable {
-                    name: name.to_owned(),
-                    value: part.to_owned(),
-                });
+        // `printf` and `echo` expand `\n`.
+        let lines = value.lines().chain(value.split("\\n"));
+        for line in lines {
+            self.hide_text(name, line);
+        }
+        self.hide_credentials(name, user_info(value).map_or(value, |range| &value[range]));
+        self.hide_embedded(name, value);
+    }
+
+    /// Hides the credentials and secret parameters in `value`, which may be a list of URLs or a connection string.
+    fn hide_embedded(&mut self, name: &str, value: &str) {
+        // A password may contain a comma too.
+        for url in value.split([',', ' ', '\n']).chain([value]) {
+            let Some(range) = user_info(url) else {
+                continue;
+            };
+            let credentials = &url[range.clone()];
+            // A search path such as `/bin:/opt/node@20` is no address, and a short name alone is no token.
+            let is_address = range.start > 0 || !credentials.contains(['/', ' ']);
+            if is_address && (credentials.contains(':') || credentials.len() >= MIN_SUSPECT_BYTES) {
+                self.hide_credentials(name, credentials);
+            }
+        }
+        let parameters = value.split(['?', '&', ';', ' ']);
+        for (key, text) in parameters.filter_map(|parameter| parameter.split_once('=')) {
+            if is_variable(&key.replace('-', "_")) && is_secret_pair(key, text) {
+                self.hide_credentials(name, text);
             }
         }
     }
+
+    /// Hides a token, or `USER:PASSWORD` and its password, both as a URL has them and decoded.
+    fn hide_credentials(&mut self, name: &str, credentials: &str) {
+        let password = credentials.split_once(':').map(|(_, password)| password);
+        for part in std::iter::once(credentials).chain(password) {
+            self.hide_text(name, part);
+            self.hide_text(name, &percent_decoded(part));
+        }
+    }
+
+    fn hide_text(&mut self, name: &str, text: &str) {
+        if text.len() < MIN_SECRET_BYTES {
+            return;
+        }
+        let pattern = Pattern::new(text);
+        if self.secrets.iter().all(|known| known.pattern != pattern) {
+            self.secrets.push(Secret {
+                reference: format!("${name}"),
+                length: text.len(),
+                pattern,
+            });
+        }
+    }
+}
+
+/// Whether an argument of `echo` or `printf` is data, rather than an option, a bare format or a redirection.
+fn is_printed_data(word: &Word) -> bool {
+    let is_option = ["-n", "-e", "-E", "-ne", "-en", "--"].contains(&word.value.as_str());
+    let is_format = word.value.replace("%s", "").replace("\\n", "").is_empty();
+    !is_option && !is_format && word.operators.is_empty()
 }
 
 /// Whether `word` is the value of the option `previous`, and a secret.
@@ -305,6 +371,16 @@ mod tests {
             ("x --url=nats://t@$HOST", r#"x --url=nats://"$@1""@$HOST""#),
             ("x -H 'Authorization: Bearer t'", r#"x -H "$@1""#),
             ("ssh h 'x --token t'", r#"ssh h "$@1""#),
+            ("echo -n pw | x -v", r#"echo -n "$@1" | x -v"#),
+            (
+                "(printf '%s' a; echo b)|x",
+                r#"(printf '%s' "$@1"; echo "$@2")|x"#,
+            ),
+            ("x <<< pw", r#"x <<< "$@1""#),
+            (
+                "TIDEGATE_FLOW=7 NATS_URL=u x",
+                r#"TIDEGATE_FLOW="$@1" NATS_URL="$@2" x"#,
+            ),
             ("sh -ec 'A=1 x'", r#"sh -ec 'A="$A" x'"#),
         ] {
             let recorded = recorded.replace("$@", "$TIDEGATE_SECRET_");
@@ -318,6 +394,7 @@ mod tests {
         for line in [
             "node  publish.mjs 'a b' --keys 1000 --key-size=8 --seed 42 flow=5",
             "URL=$NATS_URL PATH=bin:$PATH x --token \"$T\" nats://me:${P}@host",
+            "echo start; x | tee log; echo a || echo b",
             "npx @scope/x --no-auth y --creds app.creds --auth --verbose",
         ] {
             assert_eq!(RedactedCommand::new(line).line(), line);

@@ -13,21 +13,28 @@ pub(super) struct Word {
     pub(super) expands: bool,
     /// Whether it is the first word, or follows an operator such as `&&`.
     pub(super) starts_command: bool,
+    /// The operators between the previous word and this one, without white space.
+    pub(super) operators: String,
 }
 
 /// The words of `line`. An unclosed quote or expansion extends to the end.
 pub(super) fn words(line: &str) -> Vec<Word> {
     let mut words = Vec::new();
     let (mut at, mut starts_command) = (0, true);
+    let mut operators = String::new();
     while let Some(c) = line[at..].chars().next() {
         if line[at..].starts_with("\\\n") {
             at += 2;
         } else if is_separator(c) {
             starts_command |= ";&|(\n".contains(c);
+            if !c.is_whitespace() {
+                operators.push(c);
+            }
             at += c.len_utf8();
         } else {
             let word = Word {
                 starts_command,
+                operators: std::mem::take(&mut operators),
                 ..read_word(line, at)
             };
             (at, starts_command) = (word.span.end, false);
@@ -35,6 +42,18 @@ pub(super) fn words(line: &str) -> Vec<Word> {
         }
     }
     words
+}
+
+/// Whether the output of a command goes into a pipe, alone or as part of a group. `rest` is all words after its name.
+pub(super) fn is_piped(rest: &[Word]) -> bool {
+    let follows_pipe = |word: &Word| word.operators.contains('|') && !word.operators.contains("||");
+    let ends_group = |pair: &[Word]| {
+        let is_closed = pair[1].operators.starts_with(')')
+            || ["}", "done", "fi"].contains(&pair[0].value.as_str());
+        is_closed && follows_pipe(&pair[1])
+    };
+    let next_command = rest.iter().find(|word| word.starts_command);
+    next_command.is_some_and(follows_pipe) || rest.windows(2).any(ends_group)
 }
 
 fn is_separator(c: char) -> bool {

@@ -6,7 +6,7 @@ use super::ServerEndpoint;
 use crate::unmodelled::{FeatureCheck, Unmodelled};
 use tidegate_model::nats::reply::{self, Parsed};
 use tidegate_model::nats::subject;
-use tidegate_model::nats::wire::{ClientFrame, Decoder, Limits, Publish, Token};
+use tidegate_model::nats::wire::{ClientFrame, Decoder, Limits, Token};
 use tidegate_model::server::message::ConnectionId;
 
 #[derive(Default)]
@@ -62,9 +62,7 @@ impl ServerEndpoint {
         let frames: Vec<ClientFrame> =
             std::iter::from_fn(|| connection.decoder.next_frame().ok().flatten()).collect();
         for frame in frames {
-            if let ClientFrame::Publish(publish) = frame {
-                self.inspect(publish);
-            }
+            self.inspect(frame);
         }
     }
 
@@ -83,13 +81,16 @@ impl ServerEndpoint {
         }
     }
 
-    fn inspect(&mut self, publish: Publish) {
+    fn inspect(&mut self, frame: ClientFrame) {
         let Some(requests) = &mut self.requests else {
             return;
         };
-        if let Err(lacking) = requests.features.check(self.now, &publish) {
+        if let Err(lacking) = requests.features.check(self.now, &frame) {
             requests.unmodelled.get_or_insert(lacking);
         }
+        let ClientFrame::Publish(publish) = frame else {
+            return;
+        };
         let inbox = publish.reply.as_ref().map_or("", Token::as_str);
         if matches!(reply::parse(inbox), Parsed::Fast(_)) {
             requests.batch_subject = Some(publish.subject);

@@ -84,7 +84,8 @@ pub(super) struct Batch {
 impl Batch {
     pub(super) fn new(
         number: BatchNumber,
-        (inbox, reply): (&str, FastReply<'_>),
+        inbox: &str,
+        gap: GapMode,
         socket: SocketId,
         outstanding_acks: u8,
         now: Mark,
@@ -94,8 +95,8 @@ impl Batch {
             inbox: inbox.to_owned(),
             socket,
             is_subscribed: true,
-            observed: ObservedBatch::new(number, reply.gap, outstanding_acks),
-            gap: reply.gap,
+            observed: ObservedBatch::new(number, gap, outstanding_acks),
+            gap,
             flow: 0,
             active: now,
             flow_failure: None,

@@ -11,9 +11,10 @@ use tidegate_driver::client::{ClientContext as _, read_control_frame};
 use tidegate_driver::load::World as _;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, Event, Outcome};
+use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_model::nats::reply::{self, FastReply, Parsed};
 use tidegate_model::nats::wire::{ClientFrame, Message, Publish, ServerFrame, Token};
-use tidegate_model::nats::{Operation, subject};
+use tidegate_model::nats::{GapMode, Operation, subject};
 use tidegate_observe::judge::{CALL_RESULTS, Findings, Violation, cause};
 use tidegate_scenario::{Commit, Publishers};
 
@@ -30,6 +31,8 @@ pub(super) struct Traffic {
     /// Indexes into `batches`: by ID, and of those that may still change.
     by_id: BTreeMap<String, usize>,
     active: BTreeSet<usize>,
+    /// The prefixes of the invalid reply subjects, each of which counts as one batch.
+    malformed: BTreeSet<String>,
     /// The connections on which the client has sent CONNECT.
     connected: BTreeSet<SocketId>,
     subscriptions: BTreeMap<(SocketId, Token), Token>,
@@ -54,6 +57,7 @@ impl Traffic {
             batches: Vec::new(),
             by_id: BTreeMap::new(),
             active: BTreeSet::new(),
+            malformed: BTreeSet::new(),
             connected: BTreeSet::new(),
             subscriptions: BTreeMap::new(),
             has_lost_connection: false,
@@ -101,8 +105,11 @@ impl Traffic {
 
     fn published(&mut self, socket: SocketId, publish: &Publish) {
         let inbox = publish.reply.as_ref().map_or("", Token::as_str);
-        let Parsed::Fast(reply) = reply::parse(inbox) else {
-            return self.published_without_batch(&publish.subject);
+        let reply = match reply::parse(inbox) {
+            Parsed::Fast(reply) => reply,
+            Parsed::NotFast => return self.published_without_batch(&publish.subject),
+            Parsed::BadPattern(_) => return self.malformed(socket, inbox, ErrorCode::BatchPattern),
+            Parsed::BadBatchId => return self.malformed(socket, inbox, ErrorCode::BatchId),
         };
         let known = self.by_id.get(reply.batch_id).copied();
         let index = known
@@ -117,6 +124,36 @@ impl Traffic {
         if reply.operation != Operation::Ping {
             self.batches[index].set_active(self.context.shared.log.mark());
         }
+    }
+
+    /// Records a frame with an invalid reply subject as a refused batch, whether or not the program reads the error.
+    fn malformed(&mut self, socket: SocketId, inbox: &str, error: ErrorCode) {
+        // The frames of one batch differ only in the sequence and operation, which precede `$FI`.
+        let prefix = inbox.rsplitn(4, '.').last().unwrap_or(inbox);
+        if !self.malformed.insert(prefix.to_owned()) {
+            return;
+        }
+        let (number, moment) = (self.context.open_batch(), self.moment());
+        self.emit([Event::BatchStarted {
+            publisher: self.context.publisher,
+            batch: number,
+            flow: reply::FLOW_DEFAULT,
+            outstanding_acks: self.outstanding_acks.into(),
+            gap: GapMode::Fail,
+        }]);
+        let mut batch = Batch::new(
+            number,
+            inbox,
+            GapMode::Fail,
+            socket,
+            self.outstanding_acks,
+            moment.mark,
+        );
+        let refusal = batch.receive(ControlFrame::Refused(error.number()), self.context.now());
+        self.emit([refusal]);
+        batch.leave(Evidence::Traffic, self.moment(), Outcome::Refused);
+        self.active.insert(self.batches.len());
+        self.batches.push(batch);
     }
 
     /// A program may recover from a failed batch by sending its messages to the stream in another way.
@@ -152,7 +189,8 @@ impl Traffic {
         }]);
         let mut batch = Batch::new(
             number,
-            (inbox, reply),
+            inbox,
+            reply.gap,
             socket,
             outstanding_acks,
             moment.mark,
