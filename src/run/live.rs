@@ -27,6 +27,8 @@ use tidegate_scenario::Spec;
 
 const SHARED_CORES: &str = "cluster.cores was not applied: this machine cannot give each node its own cores, so the \
     servers and publishers shared all of them";
+const BOUNDED_STUDY: &str = "storage is scarce, so the streams of short closed-loop runs keep at most a third of what is \
+    free; discarding older messages may lower their throughput";
 
 pub(super) fn run(
     scenario: &Spec,
@@ -103,7 +105,7 @@ struct LiveRun<'a, 'o> {
     ceilings: &'a mut Ceilings,
     sharding: Sharding,
     watcher: Option<Watcher>,
-    /// The size to which a soak test limited its streams.
+    /// The size to which a soak test or a study limited its streams.
     stream_limit: Option<Bytes>,
     interrupts: Interrupts,
     options: RunOptions<'o>,
@@ -119,8 +121,14 @@ impl<'a> LiveRun<'a, '_> {
                 stream.placement = None;
             }
         }
-        let bounding = Bounding::new(&self.scenario.config, self.local.is_none());
-        let bounding = self.sharding.is_soak.then_some(bounding);
+        let is_shared = self.local.is_none();
+        let bounding = if self.sharding.is_soak {
+            Some(Bounding::new(&self.scenario.config, is_shared))
+        } else if self.options.repeated && is_shared {
+            Some(Bounding::of_study(&self.scenario.config))
+        } else {
+            None
+        };
         let required = Some(self.scenario.required_stream_settings());
         let study = self.options.repeated.then_some(self.scenario);
         let prepared = Streams::prepare_for(
@@ -139,6 +147,8 @@ impl<'a> LiveRun<'a, '_> {
         self.stream_limit = streams.soak_limit();
         if self.sharding.is_soak {
             (self.options.log)(&format!("soak test: {}", describe_bounds(&streams)));
+        } else if self.stream_limit.is_some() && streams.created() {
+            (self.options.log)(BOUNDED_STUDY);
         }
         let measured = self.measure(&streams).await;
         let cancelled = self.options.cancel.is_cancelled();

@@ -28,6 +28,11 @@ const MIN_STREAM_BYTES: u64 = 32 << 20;
 /// On existing servers, the streams take at most one in this many bytes of the free storage. That leaves room for
 /// other applications to grow during a long run, and to reserve storage for new streams.
 const FREE_STORAGE_DIVISOR: u64 = 3;
+/// With this much free storage, a study's run of unknown size needs no limit. It is several times what the storage
+/// watch needs to stop the fastest load.
+const AMPLE_BYTES: u64 = 3 << 30;
+/// The closed-loop runs that a study derives are shorter than this. A longer one is the user's load, which is not changed.
+const DERIVED_RUN: Time = Time::from_secs(10);
 /// A smaller stream could not hold one message of the default `max_payload`.
 const SMALLEST_USEFUL_BYTES: u64 = 1 << 20;
 
@@ -61,17 +66,31 @@ pub fn floor_recorder(config: &Config) -> Option<FloorRecorder> {
         .then(FloorRecorder::default)
 }
 
-/// What decides the size of a soak test's streams.
+/// What decides the size of the streams of a soak test, or of a study's run.
 #[derive(Clone, Copy)]
 pub struct Bounding<'a> {
     config: &'a Config,
     is_shared: bool,
+    is_study: bool,
 }
 
 impl<'a> Bounding<'a> {
     /// `is_shared` says whether other applications may use the servers.
     pub const fn new(config: &'a Config, is_shared: bool) -> Self {
-        Self { config, is_shared }
+        Self {
+            config,
+            is_shared,
+            is_study: false,
+        }
+    }
+
+    /// For a study's run on shared servers. A study derives closed-loop runs that the user cannot make smaller.
+    pub const fn of_study(config: &'a Config) -> Self {
+        Self {
+            config,
+            is_shared: true,
+            is_study: true,
+        }
     }
 
     /// The `max_bytes` for each of `streams`, unless something else limits them.
@@ -80,13 +99,35 @@ impl<'a> Bounding<'a> {
         connection: &Connection,
         streams: &[StreamSettings],
     ) -> Option<Bytes> {
+        if self.is_study && largest_load(self.config).is_some() {
+            return None;
+        }
         let room = if self.is_shared {
             room_per_stream(connection, self.config, streams).await
         } else {
             None
         };
-        stream_limit(self.config, room)
+        if self.is_study {
+            study_limit(self.config, room?)
+        } else {
+            stream_limit(self.config, room)
+        }
     }
+}
+
+/// The `max_bytes` for each stream of a study's short run of unknown size, if the `room` for each is scarce.
+fn study_limit(config: &Config, room: u64) -> Option<Bytes> {
+    let stream = &config.stream;
+    let limit = room / FREE_STORAGE_DIVISOR;
+    let is_ample = room.saturating_mul(u64::from(stream.count)) >= AMPLE_BYTES;
+    let is_bounded = stream.max_bytes.is_some() || stream.max_messages.is_some();
+    if last_stop(config) > DERIVED_RUN {
+        return None;
+    }
+    if is_ample || is_bounded || stream.discard == Discard::New || limit < SMALLEST_USEFUL_BYTES {
+        return None;
+    }
+    Some(Bytes(limit))
 }
 
 /// The `max_bytes` for each stream, given the `room` that the free storage has for each.
@@ -212,6 +253,22 @@ mod tests {
             let config = Spec::parse("soak.toml", &text).unwrap().config;
             let limit = stream_limit(&config, None);
             assert_eq!(limit.map(|limit| limit.0 >> 20), mebibytes, "{text}");
+        }
+    }
+
+    #[test]
+    fn bounds_a_study_only_in_scarce_storage() {
+        for (stream, room, mebibytes) in [
+            ("", 210 << 20, Some(70)),
+            ("max_age = '1h'", 210 << 20, Some(70)),
+            ("", AMPLE_BYTES, None),
+            ("max_bytes = '1MiB'", 210 << 20, None),
+            ("discard = 'new'", 210 << 20, None),
+        ] {
+            let text = format!("[stream]\n{stream}\n[[publishers]]\nbatches = 0\nstop = '1s'");
+            let config = Spec::parse("tune.toml", &text).unwrap().config;
+            let limit = study_limit(&config, room);
+            assert_eq!(limit.map(|limit| limit.0 >> 20), mebibytes, "{stream}");
         }
     }
 }

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::pool::{Footprint, Kind};
+use super::volume::Volume;
 use crate::connection::preflight::largest_message;
 use crate::streams::guard::{fastest_rate, largest_load_of};
 use tidegate_core::units::Span;
@@ -30,7 +31,7 @@ const EXPIRY_DELAY_SECONDS: f64 = 1.0;
 pub(super) struct Demand {
     /// The growth that is certain if the servers keep up.
     pub(super) least_growth: f64,
-    /// The size that the stream cannot exceed, which is infinite if nothing bounds it.
+    /// An upper estimate of the size that the stream reaches, which is infinite if nothing bounds it.
     pub(super) ceiling: f64,
     pub(super) bytes_per_second: f64,
     /// What may still be stored after the publishers have stopped.
@@ -57,12 +58,14 @@ impl Demand {
         let mut largest_record = f64::from(PROBE_PAYLOAD_BYTES);
         let mut smallest_record = f64::INFINITY;
         let (mut least, mut paced, mut in_flight) = (0.0, 0.0, 0.0);
-        let mut unpaced = 0.0_f64;
+        let (mut unpaced, mut unexpired) = (0.0_f64, 0.0);
+        let mut volumes = Vec::new();
         let mut subjects = settings.probes.len() as f64;
         for (group, publishers) in publishers_of(settings, index) {
-            let largest = record(group) as f64;
+            let volume = Volume::of(group, record(group));
+            volumes.push(volume);
             let smallest = (group.payload.smallest().0 + overhead) as f64;
-            largest_record = largest_record.max(largest);
+            largest_record = largest_record.max(volume.largest);
             smallest_record = smallest_record.min(smallest);
             subjects += publishers * f64::from(group.subjects);
             let each = fewest_messages(group, max_age).unwrap_or(0.0);
@@ -72,22 +75,29 @@ impl Demand {
             };
             let messages = (publishers * each).min(in_time);
             least += messages.min(per_subject) * smallest;
-            in_flight += publishers * window(group) * largest;
+            in_flight += volume.most(publishers * window(group));
             match fastest_rate(group) {
-                Some(rate) => paced += publishers * rate * largest,
-                None => unpaced = unpaced.max(UNPACED_MESSAGES_PER_SECOND * largest),
+                Some(rate) => {
+                    paced += volume.most(publishers * rate);
+                    unexpired += volume.most(publishers * rate * (max_age + EXPIRY_DELAY_SECONDS));
+                }
+                None => unpaced = unpaced.max(UNPACED_MESSAGES_PER_SECOND * volume.mean),
             }
         }
         let copies = stream.replicas as f64 * f64::from(settings.stream.count);
         let in_flight = in_flight.min(INGEST_QUEUE_BYTES);
 
         let whole_load = largest_load_of(settings, record).map_or(f64::INFINITY, |(_, size)| size);
-        let mut most = whole_load.min(limit("max_msgs") * largest_record);
+        let size_of_any = |messages: f64| {
+            let of_groups = volumes.iter().map(|volume| volume.most(messages));
+            of_groups.fold(messages * f64::from(PROBE_PAYLOAD_BYTES), f64::max)
+        };
+        let mut most = whole_load.min(size_of_any(limit("max_msgs")));
         if per_subject.is_finite() {
-            most = most.min(per_subject * subjects * largest_record);
+            most = most.min(size_of_any(per_subject * subjects));
         }
         if max_age.is_finite() && unpaced == 0.0 {
-            most = most.min(paced * (max_age + EXPIRY_DELAY_SECONDS) + in_flight);
+            most = most.min(unexpired + in_flight);
         }
         // A full stream is checked against the account's limit before it discards a message for the new one.
         let ceiling = (stream.stored + most).min(limit("max_bytes") + largest_record);
@@ -205,5 +215,28 @@ mod tests {
         let demand = demand("batches = 0\nstop = '1s'", "");
         assert_eq!((demand.least_growth, demand.ceiling), (0.0, f64::INFINITY));
         assert_eq!(demand.bytes_per_second, UNPACED_BYTES_PER_SECOND);
+    }
+
+    #[test]
+    fn random_sizes_count_by_their_total() {
+        // Each load holds about 2.5 MB at a time.
+        for (load, stream) in [
+            ("messages = 2000\nbatches = 1", ""),
+            ("batches = 0\nstop = '9s'", "max_messages = 2000"),
+            (
+                "batches = 0\nstop = '9s'",
+                "max_messages_per_subject = 2000",
+            ),
+        ] {
+            let text = format!(
+                "[stream]\n{stream}\n[[publishers]]\npayload = {{ median = '1KiB', p99 = '4KiB' }}\n{load}"
+            );
+            let settings = Spec::parse("x.toml", &text).unwrap().config;
+            let config = settings.stream.server_config();
+            let stream = Footprint::from_info(&json!({ "config": config }));
+            let demand = Demand::of(&settings, 0, &stream, &config);
+            assert!((2.5e6..4e6).contains(&demand.ceiling), "{demand:?}");
+            assert!(demand.in_flight < 4e6, "{demand:?}");
+        }
     }
 }

@@ -4,6 +4,7 @@ mod demand;
 mod gauge;
 mod pool;
 mod source;
+mod volume;
 mod watch;
 
 use serde_json::json;
@@ -12,6 +13,7 @@ use crate::connection::connect::Connection;
 use pool::{Footprint, Pool};
 use source::Survey;
 use tidegate_scenario::{Config, StreamSettings};
+pub(crate) use volume::Volume;
 pub(crate) use watch::StorageWatch;
 
 /// The largest `max_bytes` that all of `streams`, which do not exist yet, could reserve and fill, if a limit is known.

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::error::LiveError;
+use crate::storage::Volume;
 use crate::streams::target::{Target, TargetStream};
 use tidegate_core::units::Span;
 use tidegate_driver::load::PROBE_PAYLOAD_BYTES;
@@ -160,10 +161,6 @@ pub(crate) fn largest_load_of(
 ) -> Option<(f64, f64)> {
     let seconds = |span: Span| span.0.as_nanos() as f64 / 1e9;
     let (mut messages, mut bytes, mut end) = (0.0, 0.0, 0.0_f64);
-    let mut add = |count: f64, size: u64| {
-        messages += count;
-        bytes += count * size as f64;
-    };
     for group in &settings.publishers {
         let stop = group.stop.map_or_else(
             || seconds(settings.time_limit),
@@ -173,16 +170,17 @@ pub(crate) fn largest_load_of(
         if !group.outside_stream {
             let each = most_messages(group, stop - seconds(group.start))?;
             let publishers = group.count.div_ceil(settings.stream.count);
-            add(each * f64::from(publishers), stored_size(group));
+            let count = each * f64::from(publishers);
+            messages += count;
+            bytes += Volume::of(group, stored_size(group)).most(count);
         }
     }
     let probes = settings.probes.iter();
     for probe in probes.filter(|probe| probe.operation.publishes()) {
         let stop = probe.stop.map_or(end, seconds);
-        add(
-            (stop / seconds(probe.every)).ceil(),
-            u64::from(PROBE_PAYLOAD_BYTES) + OVERHEAD_BYTES,
-        );
+        let count = (stop / seconds(probe.every)).ceil();
+        messages += count;
+        bytes += count * (u64::from(PROBE_PAYLOAD_BYTES) + OVERHEAD_BYTES) as f64;
     }
     Some((messages, bytes))
 }

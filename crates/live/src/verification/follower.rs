@@ -13,7 +13,7 @@ use super::history::{BatchHistory, History};
 use super::ledger::Ledger;
 use super::missing::LossRules;
 use super::reading::{Reading, Stored};
-use super::removal::is_expiry;
+use super::removal::expiry;
 use super::verifier::{Origin, UntaggedPublishers, Verifier, until_quiet};
 use super::verify::{Finding, Verification};
 use crate::error::LiveError;
@@ -87,8 +87,8 @@ struct Position {
     last_reported: u64,
     /// The first sequence that was read and later held another message.
     rewound_at: Option<u64>,
-    /// Skipped sequences whose cause has yet to be determined.
-    unexplained: u64,
+    /// The inclusive ranges of skipped sequences whose cause has yet to be determined.
+    unexplained: Vec<(u64, u64)>,
     /// The least and the most that ended batches have stored.
     guaranteed: u64,
     most_sent: u64,
@@ -333,21 +333,23 @@ impl<'a> Follower<'a> {
     /// the read.
     async fn explain_skips(&self, index: usize, before: &Value) -> Result<(), LiveError> {
         let Verifier { target, config, .. } = *self.verifier;
-        if self.state.borrow().positions[index].unexplained == 0 {
+        if self.state.borrow().positions[index].unexplained.is_empty() {
             return Ok(());
         }
         let stream = &target.streams()[index];
         let age = self.clock.now().since(self.state.borrow().read_from);
         let max_payload = target.connection().max_payload as u64;
-        let explains = |reported: &Value| is_expiry(config, stream, reported, age, max_payload);
+        let expiry_in = |reported: &Value| expiry(config, stream, reported, age, max_payload);
         // The stream may have filled up during the read.
-        let has_expired = explains(before) || explains(&self.leader_state(stream).await?);
+        let after = self.leader_state(stream).await?;
+        let expiry = expiry_in(before).max(expiry_in(&after));
         let state = &mut *self.state.borrow_mut();
-        let skipped = std::mem::take(&mut state.positions[index].unexplained);
-        if !has_expired {
-            state.ledger.mark_purged(skipped);
-        } else if state.failures.is_ongoing {
-            state.failures.expired += skipped;
+        let ranges = std::mem::take(&mut state.positions[index].unexplained);
+        let purged = expiry.purged(&ranges, &after);
+        state.ledger.mark_purged(purged);
+        if state.failures.is_ongoing {
+            let skipped: u64 = ranges.iter().map(|(first, last)| last - first + 1).sum();
+            state.failures.expired += skipped - purged;
         }
         Ok(())
     }
@@ -436,8 +438,8 @@ impl State<'_> {
         let position = &mut self.positions[stream];
         if sequence > position.sequence {
             let skipped = sequence - position.sequence;
+            position.unexplained.push((position.sequence + 1, sequence));
             (position.sequence, position.identity) = (sequence, None);
-            position.unexplained += skipped;
             self.ledger.skip(stream, skipped);
         }
     }

@@ -40,6 +40,8 @@ pub(super) struct Ledger<'a> {
     /// The number of batches that have been added.
     added: u64,
     judged: BTreeMap<u32, Judged>,
+    /// By publisher, the highest index of a batch with a message in its stream.
+    latest: BTreeMap<u32, u32>,
     /// When the latest successful read started.
     read_from: Time,
     /// By stream, the sequences that were gone when the reader reached them.
@@ -87,6 +89,7 @@ impl<'a> Ledger<'a> {
             overdue_bytes: 0,
             added: 0,
             judged: BTreeMap::new(),
+            latest: BTreeMap::new(),
             read_from: Time::ZERO,
             skipped: vec![0; streams],
             purged: 0,
@@ -120,7 +123,8 @@ impl<'a> Ledger<'a> {
         });
     }
 
-    /// Records the next message of a stream, and returns the number of its batch if that has been added.
+    /// Records the next message of a stream, and returns the number of its batch if that has been added and the
+    /// stream is its publisher's.
     #[inline]
     pub(super) fn take(&mut self, stream: usize, identity: Identity) -> Option<BatchNumber> {
         let key = (identity.publisher, identity.batch);
@@ -134,6 +138,16 @@ impl<'a> Ledger<'a> {
             }
         };
         let sequence = u64::from(identity.sequence);
+        // Publishers are assigned to streams round-robin, and order exists only within a stream.
+        if stream != identity.publisher as usize % self.skipped.len() {
+            batch.seen.take_stray(sequence);
+            return None;
+        }
+        let latest = self.latest.entry(identity.publisher).or_default();
+        *latest = identity.batch.max(*latest);
+        if identity.batch < *latest {
+            batch.seen.note_overtaken(sequence);
+        }
         batch.seen.take(sequence, stream, self.skipped[stream]);
         batch.ended.as_ref().map(|ended| ended.number)
     }

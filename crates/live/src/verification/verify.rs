@@ -33,7 +33,7 @@ pub struct ReadBack {
     pub loss_is_known: bool,
     /// Extra copies of stored messages.
     pub duplicates: u64,
-    /// Messages stored after a later message of the same batch.
+    /// Messages stored after a later message of the same publisher.
     pub out_of_order: u64,
     /// Messages that are not from this run or have a modified payload.
     pub foreign: u64,
@@ -120,6 +120,11 @@ pub(super) struct Seen {
     first_duplicate: u64,
     out_of_order: u64,
     first_out_of_order: u64,
+    /// The inclusive ranges that were stored in order within the batch, but after a message of a later batch.
+    overtaken: Vec<Range>,
+    /// The messages found in other streams than their publisher's, and their number including copies.
+    strays: Sequences,
+    stray_copies: u64,
     /// The stream of the highest message, and how many sequences it had skipped before that message.
     highest_at: Option<(usize, u64)>,
     /// The inclusive ranges of the holes across which the stream skipped sequences, in order. The messages of any other
@@ -132,7 +137,7 @@ pub(super) struct Seen {
 impl Seen {
     /// The number of stored messages, including copies.
     pub(super) const fn messages(&self) -> u64 {
-        self.distinct + self.duplicates
+        self.distinct + self.duplicates + self.stray_copies
     }
 
     /// Whether every message that the publisher may have sent has been found.
@@ -142,7 +147,27 @@ impl Seen {
 
     /// The number of ranges that it lists, which decides its memory.
     pub(super) fn ranges(&self) -> usize {
-        self.found.missing(self.found.highest()).count() + self.removable.len()
+        self.found.missing(self.found.highest()).count()
+            + self.removable.len()
+            + self.overtaken.len()
+            + self.strays.missing(self.strays.highest()).count()
+    }
+
+    /// Records a message of another stream than its publisher's. It does not make up for a missing one.
+    pub(super) fn take_stray(&mut self, sequence: u64) {
+        self.strays.take(sequence);
+        self.stray_copies += 1;
+    }
+
+    /// Records that the message about to be taken follows one of a later batch.
+    pub(super) fn note_overtaken(&mut self, sequence: u64) {
+        // Any other message is a duplicate, or out of order within its batch already.
+        if sequence > self.found.highest() {
+            match self.overtaken.last_mut() {
+                Some((_, last)) if *last + 1 == sequence => *last = sequence,
+                _ => self.overtaken.push((sequence, sequence)),
+            }
+        }
     }
 
     /// Records a message of a stream that has `skipped` this many sequences so far.
@@ -194,7 +219,12 @@ impl Seen {
     }
 
     /// Adds the counts that need no history of the batch.
-    const fn count(&self, result: &mut ReadBack) {
+    fn count(&self, result: &mut ReadBack) {
+        let missing = self.found.missing(self.strays.highest());
+        let only_elsewhere: u64 = missing
+            .map(|(first, last)| self.strays.count(first, last))
+            .sum();
+        result.duplicates += self.stray_copies.saturating_sub(only_elsewhere);
         result.stored += self.distinct;
         result.duplicates += self.duplicates;
         result.out_of_order += self.out_of_order;
@@ -246,6 +276,14 @@ impl Seen {
         let reported_missing = self.found.first_within(of_leaders);
         let reported_by_stale = self.found.first_within(of_deposed);
         result.false_gaps += u64::from(reported_by_stale.is_some());
+        let overtaken = self
+            .overtaken
+            .iter()
+            .flat_map(|(first, last)| *first..=*last);
+        let mut overtaken = overtaken.filter(|sequence| record.precedes_next_batch(*sequence));
+        let first_overtaken = overtaken.next();
+        let overtaken = u64::from(first_overtaken.is_some()) + overtaken.count() as u64;
+        result.out_of_order += overtaken;
         let mut find = |sequence: u64, what: String| {
             result.find(Finding {
                 publisher: Some(record.publisher),
@@ -284,6 +322,21 @@ impl Seen {
             let (count, first) = (self.out_of_order, self.first_out_of_order);
             find(first, format!("stored out of order (first of {count})"));
         }
+        if let Some(first) = first_overtaken {
+            find(
+                first,
+                format!(
+                    "stored out of order, after a message of a later batch (first of {overtaken})"
+                ),
+            );
+        }
+        if self.stray_copies > 0 {
+            let (count, first) = (self.stray_copies, self.strays.lowest());
+            find(
+                first,
+                format!("stored in another stream than it was published to (first of {count})"),
+            );
+        }
     }
 }
 
@@ -293,6 +346,15 @@ impl BatchHistory {
     /// An upper bound on the messages sent. A failed commit may or may not have been sent.
     pub(crate) fn most_sent(&self) -> u64 {
         self.published.0 + u64::from(self.outcome != Some(Outcome::Committed))
+    }
+
+    /// Whether a message must be stored before those of the publisher's next batch. One that the publisher gave up on
+    /// may still be in flight, for example on a connection that it has replaced.
+    fn precedes_next_batch(&self, sequence: u64) -> bool {
+        match &self.acked_singly {
+            Some(acked) => acked.count(sequence, sequence) > 0,
+            None => self.outcome == Some(Outcome::Committed) || sequence <= self.acknowledged.0,
+        }
     }
 
     /// The half-open ranges reported missing by a current leader, and those reported by a possibly stale

@@ -215,3 +215,73 @@ fn following_agrees_with_reading_once() {
         assert_eq!(once, following, "seed {seed}");
     }
 }
+
+#[test]
+fn order_spans_batches() {
+    for is_following in [false, true] {
+        let rules = LossRules::default();
+        let mut ledger = ledger(&rules, 2, 5);
+        store(&mut ledger, 0, 1..=4);
+        store(&mut ledger, 1, 1..=5);
+        if is_following {
+            ledger.settle(LATER, Some(0));
+        }
+        store(&mut ledger, 0, [5]);
+        let found = ledger.finish(Some(0), false).read_back;
+        assert_eq!((found.stored, found.out_of_order), (10, 1));
+        let [finding] = found.findings.try_into().unwrap();
+        assert_eq!(finding.batch, Some(BatchNumber(0)));
+        assert_eq!(finding.sequence, Some(BatchSequence(5)));
+    }
+}
+
+#[test]
+fn only_unacknowledged_messages_of_a_failed_batch_may_be_overtaken() {
+    for (acknowledged, out_of_order) in [(3, 0), (4, 1)] {
+        let rules = LossRules::default();
+        let mut ledger = Ledger::new(&rules, 1);
+        for mut batch in batches(2, acknowledged) {
+            batch.outcome = Some(Outcome::TimedOut);
+            let number = BatchNumber(batch.index);
+            ledger.add(batch, number, Time::ZERO);
+        }
+        store(&mut ledger, 0, 1..=3);
+        store(&mut ledger, 1, 1..=5);
+        store(&mut ledger, 0, 4..=5);
+        let found = ledger.finish(Some(0), false).read_back;
+        assert_eq!(found.out_of_order, out_of_order);
+        assert_eq!(found.findings.len() as u64, out_of_order);
+    }
+}
+
+#[test]
+fn message_in_another_stream_is_neither_reordered_nor_stored() {
+    let stray = Identity {
+        publisher: 0,
+        batch: 1,
+        sequence: 5,
+    };
+    // It is a copy, or it was misrouted. Either stream may be read first.
+    for (last, duplicates, lost) in [(5, 1, 0), (4, 0, 1)] {
+        for is_read_first in [true, false] {
+            let rules = LossRules::default();
+            let mut ledger = Ledger::new(&rules, 2);
+            for batch in batches(2, 5) {
+                let number = BatchNumber(batch.index);
+                ledger.add(batch, number, Time::ZERO);
+            }
+            if is_read_first {
+                ledger.take(1, stray);
+            }
+            store(&mut ledger, 0, 1..=5);
+            store(&mut ledger, 1, 1..=last);
+            if !is_read_first {
+                ledger.take(1, stray);
+            }
+            let found = ledger.finish(Some(0), false).read_back;
+            let counts = (found.duplicates, found.lost, found.out_of_order);
+            assert_eq!(counts, (duplicates, lost, 0));
+            assert_eq!(found.findings.len() as u64, 1 + lost);
+        }
+    }
+}
