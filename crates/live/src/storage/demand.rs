@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::pool::{Footprint, Kind};
 use super::volume::Volume;
 use crate::connection::preflight::largest_message;
-use crate::streams::guard::{fastest_rate, largest_load_of};
+use crate::streams::guard::{fastest_rate, largest_load_of, random_excess};
 use tidegate_core::units::Span;
 use tidegate_driver::load::PROBE_PAYLOAD_BYTES;
 use tidegate_scenario::{Arrival, ClientKind, Config, Publishers};
@@ -23,8 +23,8 @@ const SLOW_BYTES_PER_SECOND: f64 = 10e6;
 const INGEST_QUEUE_BYTES: f64 = (128_u64 << 20) as f64;
 /// The default of `in_flight`.
 const ASYNC_WINDOW: u16 = 256;
-/// Messages expire on a timer, so they outlive `max_age` a little.
-const EXPIRY_DELAY_SECONDS: f64 = 1.0;
+/// The longest time that the watch needs to stop the publishers. The bursts within it cannot be prevented.
+const BURST_SECONDS: f64 = 0.75;
 
 /// What a run does to one stream, in bytes per replica.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +34,7 @@ pub(super) struct Demand {
     /// An upper estimate of the size that the stream reaches, which is infinite if nothing bounds it.
     pub(super) ceiling: f64,
     pub(super) bytes_per_second: f64,
-    /// What may still be stored after the publishers have stopped.
+    /// What may be stored besides that rate: bursts, and messages in flight when the publishers stop.
     pub(super) in_flight: f64,
 }
 
@@ -58,7 +58,7 @@ impl Demand {
         let mut largest_record = f64::from(PROBE_PAYLOAD_BYTES);
         let mut smallest_record = f64::INFINITY;
         let (mut least, mut paced, mut in_flight) = (0.0, 0.0, 0.0);
-        let (mut unpaced, mut unexpired) = (0.0_f64, 0.0);
+        let (mut unpaced, mut bursts) = (0.0_f64, 0.0);
         let mut volumes = Vec::new();
         let mut subjects = settings.probes.len() as f64;
         for (group, publishers) in publishers_of(settings, index) {
@@ -79,13 +79,13 @@ impl Demand {
             match fastest_rate(group) {
                 Some(rate) => {
                     paced += volume.most(publishers * rate);
-                    unexpired += volume.most(publishers * rate * (max_age + EXPIRY_DELAY_SECONDS));
+                    bursts += volume.most(burst_messages(group, publishers, rate));
                 }
                 None => unpaced = unpaced.max(UNPACED_MESSAGES_PER_SECOND * volume.mean),
             }
         }
         let copies = stream.replicas as f64 * f64::from(settings.stream.count);
-        let in_flight = in_flight.min(INGEST_QUEUE_BYTES);
+        let in_flight = in_flight.min(INGEST_QUEUE_BYTES) + bursts;
 
         let whole_load = largest_load_of(settings, record).map_or(f64::INFINITY, |(_, size)| size);
         let size_of_any = |messages: f64| {
@@ -96,9 +96,7 @@ impl Demand {
         if per_subject.is_finite() {
             most = most.min(size_of_any(per_subject * subjects));
         }
-        if max_age.is_finite() && unpaced == 0.0 {
-            most = most.min(unexpired + in_flight);
-        }
+        // `max_age` is no bound, because publishers send their backlog at once after a pause.
         // A full stream is checked against the account's limit before it discards a message for the new one.
         let ceiling = (stream.stored + most).min(limit("max_bytes") + largest_record);
 
@@ -139,6 +137,17 @@ fn longest_subject(settings: &Config, group: &Publishers) -> u64 {
     let last_publisher = settings.publisher_count().saturating_sub(1) as u32;
     let template = group.subject_template(last_publisher, settings.stream.count);
     template.name(group.subjects.saturating_sub(1)).len() as u64
+}
+
+/// The messages that `publishers` may send in bursts, on top of their mean `rate`, before they can be stopped.
+fn burst_messages(group: &Publishers, publishers: f64, rate: f64) -> f64 {
+    if group.burst <= 1 {
+        return 0.0;
+    }
+    let messages = publishers * f64::from(group.burst)
+        + random_excess(group, publishers * rate * BURST_SECONDS);
+    let burst_rate = group.burst_rate_per_second.unwrap_or(f64::INFINITY);
+    messages.min(publishers * burst_rate * BURST_SECONDS)
 }
 
 /// The most messages that one publisher has sent but the stream has not stored.
@@ -201,7 +210,7 @@ mod tests {
             ("max_bytes = '1MB'", 1e6, 1.002e6),
             ("max_messages = 10", 9_900.0, 10_000.0),
             ("max_messages_per_subject = 10", 9_900.0, 20_000.0),
-            ("max_age = '10s'\nduplicate_window = '1s'", 9.9e6, 12e6),
+            ("max_age = '10s'\nduplicate_window = '1s'", 9.9e6, 100.1e6),
             ("retention = 'interest'", 0.0, 100.1e6),
         ] {
             let demand = demand(paced, stream);
@@ -238,5 +247,15 @@ mod tests {
             assert!((2.5e6..4e6).contains(&demand.ceiling), "{demand:?}");
             assert!(demand.in_flight < 4e6, "{demand:?}");
         }
+    }
+
+    #[test]
+    fn max_age_bounds_neither_bursts_nor_backlogs() {
+        let paced = "batches = 0\nstop = '100s'\narrival = 'constant'\nrate_per_second = 500";
+        let aging = "max_age = '1s'\nduplicate_window = '1s'";
+        let even = demand(paced, aging);
+        assert_eq!(even.ceiling, demand(paced, "").ceiling);
+        let bursty = demand(&format!("{paced}\nburst = 2500"), aging);
+        assert_eq!(bursty.in_flight - even.in_flight, 5e6);
     }
 }

@@ -168,9 +168,8 @@ pub(crate) fn largest_load_of(
         );
         end = end.max(stop);
         if !group.outside_stream {
-            let each = most_messages(group, stop - seconds(group.start))?;
-            let publishers = group.count.div_ceil(settings.stream.count);
-            let count = each * f64::from(publishers);
+            let publishers = f64::from(group.count.div_ceil(settings.stream.count));
+            let count = most_messages(group, publishers, stop - seconds(group.start))?;
             messages += count;
             bytes += Volume::of(group, stored_size(group)).most(count);
         }
@@ -185,11 +184,27 @@ pub(crate) fn largest_load_of(
     Some((messages, bytes))
 }
 
-/// The most messages that one publisher of `group` sends in `seconds`, if a count or a rate limits them.
-fn most_messages(group: &Publishers, seconds: f64) -> Option<f64> {
-    let counted = (group.batches > 0).then(|| f64::from(group.messages) * f64::from(group.batches));
-    let paced = fastest_rate(group).map(|rate| (rate * seconds).ceil() + f64::from(group.burst));
+/// The most messages that `publishers` of `group` send in `seconds`, if a count or a rate limits them.
+fn most_messages(group: &Publishers, publishers: f64, seconds: f64) -> Option<f64> {
+    let counted = (group.batches > 0)
+        .then(|| publishers * f64::from(group.messages) * f64::from(group.batches));
+    let paced = fastest_rate(group).map(|rate| {
+        let each = (rate * seconds).ceil() + f64::from(group.burst);
+        publishers * each + random_excess(group, publishers * rate * seconds)
+    });
     counted.into_iter().chain(paced).reduce(f64::min)
+}
+
+/// An upper estimate of the messages by which random arrivals exceed the `expected` number.
+pub(crate) fn random_excess(group: &Publishers, expected: f64) -> f64 {
+    // A Poisson count exceeds its mean by this much in less than one run in a million, whatever the mean.
+    const DEVIATIONS: f64 = 5.0;
+    const EXTRA_BURSTS: f64 = 4.0;
+    if group.arrival != Arrival::Poisson {
+        return 0.0;
+    }
+    let burst = f64::from(group.burst);
+    burst * (DEVIATIONS * (expected / burst).max(0.0).sqrt() + EXTRA_BURSTS)
 }
 
 /// The highest rate of one publisher of `group` in messages per second, if a rate limits it.
@@ -247,6 +262,11 @@ mod tests {
             "{timed}arrival = 'constant'\nrate_per_second = 50"
         ));
         assert!(paced.is_some_and(|paced| (100.0..=101.0).contains(&paced)));
+        // Ten bursts are expected, and more than 30 are all but impossible.
+        let bursts = messages(&format!(
+            "{timed}arrival = 'poisson'\nrate_per_second = 50\nburst = 10"
+        ));
+        assert!(bursts.is_some_and(|bursts| (300.0..=320.0).contains(&bursts)));
         let probed = "messages = 1\n[[probes]]\noperation = 'publish'\nstop = '1s'";
         assert_eq!(messages(probed), Some(11.0));
     }
