@@ -22,7 +22,7 @@ pub(crate) use reproduce::{SERVER_ONLY, file_name};
 pub(crate) use space::NatsSpace;
 use tidegate_scenario::Spec;
 
-/// Options of a [`hunt`]. By default it injects realistic faults on every core for 60 seconds.
+/// Options of a [`hunt`](crate::hunt()). By default it injects realistic faults on every core for 60 seconds.
 #[derive(Clone, Default)]
 #[must_use]
 #[non_exhaustive]

@@ -240,7 +240,7 @@ impl Plan {
         self.commit
     }
 
-    /// The core client's behaviour, if the scenario [reports calls](tidegate_scenario::Settings::reports_calls).
+    /// The core client's behaviour, if the scenario [reports calls](tidegate_scenario::Config::reports_calls).
     pub const fn knobs(&self) -> Option<Knobs> {
         self.knobs
     }
