@@ -43,7 +43,7 @@ fn simulate(more: &str, words: &str) -> Value {
     done.document()
 }
 
-/// The causes that a hunt meets. It is told to report another one, which spares it the shrinking.
+/// The causes that a hunt meets. It filters for another cause, so that it shrinks none of them.
 fn hunted_causes(seeds: &str, words: &str) -> Vec<Value> {
     let command = importer(words);
     let options = ["--repaired", "--json", "--cause=no-leader", PATIENT, seeds];

@@ -140,7 +140,7 @@ mod tests {
     };
 
     struct Load {
-        /// The rate that the gauge is told, and the real one.
+        /// The rate that the gauge expects, and the real one.
         expected_rate: f64,
         rate: f64,
         ceiling: f64,

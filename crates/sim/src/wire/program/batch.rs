@@ -375,7 +375,7 @@ impl Batch {
         match violation {
             cause::PUBLISHED_AFTER_GAP => self.added_after_failure,
             cause::ADD_SUCCEEDED_AFTER_END => self.added_after_end,
-            // Only the kind of an error shows what the application was told.
+            // Only the kind of an error shows what the client reported to the application.
             cause::STATUS_MISREAD => self.error_kind == Some(ErrorKind::Other),
             cause::UNKNOWN_BATCH_AFTER_COMMIT => matches!(
                 self.error_kind,
