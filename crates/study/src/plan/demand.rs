@@ -1,4 +1,4 @@
-//! What a load needs in bytes: its records, the data that it retains, the server's memory, and traffic between zones.
+//! What a load needs in bytes: its records, the data that it retains, and traffic between zones.
 //!
 //! `docs/internals/methods.md` gives the sources of the constants.
 
@@ -7,8 +7,8 @@ use std::ops::Add;
 use tidegate_core::machine::Time;
 use tidegate_scenario::{Publishers, Storage, StreamSettings};
 
-use super::placement;
 use super::problem::Problem;
+use super::{memory, placement};
 use crate::workload;
 
 /// A file store's record has a length, a sequence, a timestamp, the subject's length and a checksum.
@@ -31,17 +31,6 @@ const RAFT_LOG: f64 = 16.0 * MIB;
 /// The reply subject of a fast-ingest message, with the framing of a Raft entry or of a routed message.
 const IN_TRANSIT: f64 = 90.0;
 
-// Resident memory of nats-server 2.15.1, including the garbage collector's reserve.
-const SERVER_MEMORY: f64 = 48.0 * MIB;
-const REPLICA_MEMORY: f64 = 32.0 * MIB;
-const CONNECTION_MEMORY: f64 = 100_000.0;
-const SUBJECT_MEMORY: f64 = 250.0;
-const MESSAGE_ID_MEMORY: f64 = 250.0;
-const STORED_MESSAGE_MEMORY: f64 = 250.0;
-const STORED_BYTE_MEMORY: f64 = 1.3;
-/// Assumed: it shows only with terabytes of data.
-const BLOCK_MEMORY: f64 = 2_000.0;
-
 /// The load and the data of one stream, or the sum over several.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
@@ -51,11 +40,11 @@ pub(super) struct Load {
     pub(super) body_rate: f64,
     /// Stored bytes per second.
     pub(super) record_rate: f64,
-    id_rate: f64,
-    subjects: f64,
-    /// The bytes and the memory of one replica, once the stream is at its limit.
+    /// Messages per second that have a `Nats-Msg-Id`.
+    pub(super) id_rate: f64,
+    pub(super) subjects: f64,
+    /// The bytes of one replica, once the stream is at its limit.
     pub(super) retained: f64,
-    memory: f64,
 }
 
 impl Add for Load {
@@ -70,7 +59,6 @@ impl Add for Load {
             id_rate: self.id_rate + other.id_rate,
             subjects: self.subjects + other.subjects,
             retained: self.retained + other.retained,
-            memory: self.memory + other.memory,
         }
     }
 }
@@ -91,6 +79,7 @@ pub(super) struct Demand {
     pub(super) fullest_node: Load,
     /// On the fullest node. `None` if nothing limits the streams.
     pub(super) disk_bytes: Option<f64>,
+    /// The peak resident memory of the server on the fullest node.
     pub(super) memory_bytes: f64,
     /// At the average rate, between servers.
     pub(super) zone_bytes_per_second: f64,
@@ -156,7 +145,7 @@ impl Streams {
                     is_limited(&problem.stream).then_some(fullest_node.retained + files)
                 }
             },
-            memory_bytes: SERVER_MEMORY + connections * CONNECTION_MEMORY + fullest_node.memory,
+            memory_bytes: memory::peak_bytes(problem, &self.0[..held as usize], connections),
             zone_bytes_per_second: problem.duty * copies * total.transit_rate(),
         }
     }
@@ -184,15 +173,6 @@ fn retain(problem: &Problem, load: &mut Load) {
     ];
     let messages = limits.into_iter().flatten().reduce(f64::min);
     load.retained = messages.unwrap_or(0.0) * record;
-    let subjects = messages.map_or(load.subjects, |messages| messages.min(load.subjects));
-    let ids = load.id_rate * stream.duplicate_window.0.as_secs_f64();
-    let store = match stream.storage {
-        Storage::File => load.retained / BLOCK * BLOCK_MEMORY,
-        Storage::Memory => {
-            messages.unwrap_or(0.0) * STORED_MESSAGE_MEMORY + load.retained * STORED_BYTE_MEMORY
-        }
-    };
-    load.memory = REPLICA_MEMORY + subjects * SUBJECT_MEMORY + ids * MESSAGE_ID_MEMORY + store;
 }
 
 /// The load of an average publisher of a group whose first publisher has the number `first`.

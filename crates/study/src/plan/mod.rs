@@ -10,6 +10,7 @@ mod checks;
 mod demand;
 mod files;
 mod lessons;
+mod memory;
 mod outlook;
 mod placement;
 mod problem;

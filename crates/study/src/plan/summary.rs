@@ -70,6 +70,8 @@ pub(super) struct Data {
     pub(super) growth_bytes_per_second: f64,
     /// On the fullest node.
     pub(super) server_memory_bytes: u64,
+    /// The value for `GOMEMLIMIT` on each node.
+    pub(super) go_memory_limit_bytes: u64,
     pub(super) zone_bytes_per_second: f64,
 }
 
@@ -181,6 +183,7 @@ impl Design {
                 retained_bytes: is_limited(&problem.stream).then_some(demand.total.retained as u64),
                 growth_bytes_per_second: problem.duty * demand.fullest_node.record_rate,
                 server_memory_bytes: demand.memory_bytes as u64,
+                go_memory_limit_bytes: super::memory::go_limit_bytes(node.memory.0),
                 zone_bytes_per_second: demand.zone_bytes_per_second,
             },
             utilisation: measured.chain(computed).collect(),
