@@ -107,7 +107,7 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
     }
     let mut report = RunReport::of(result, config);
     report.set_throughput_floor(floor.map(|floor| floor.until(outcome.end)));
-    add_usage(&mut report, &scenario.config, usage);
+    add_usage(&mut report, scenario, usage);
     Ok(report)
 }
 

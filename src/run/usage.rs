@@ -3,7 +3,8 @@
 use tidegate_driver::hardware::HardwareUsage;
 use tidegate_observe::measure::NodeUsage;
 use tidegate_report::RunReport;
-use tidegate_scenario::{ClusterSettings, Config, Warning};
+use tidegate_report::text::short;
+use tidegate_scenario::{ClusterSettings, Config, Spec, Warning};
 
 /// A disk is behind above this utilisation. Less may come from the edges of the measurement window.
 const DISK_BEHIND: f64 = 1.05;
@@ -14,8 +15,18 @@ const REPLICA_BEHIND: f64 = 0.05;
 /// How long a healthy replica may lag, in addition to its round trips.
 const HEALTHY_LAG_SECONDS: f64 = 0.05;
 
-pub(super) fn add_usage(report: &mut RunReport, config: &Config, usage: HardwareUsage) {
+pub(super) fn add_usage(report: &mut RunReport, scenario: &Spec, usage: HardwareUsage) {
+    let config = &scenario.config;
     report.check_publisher_thread(usage.publisher_thread);
+    if scenario.is_beyond_evidence(usage.server_rate) {
+        let message = format!(
+            "a simulated server stored {} msg/s, but measurements support only {} per server, however many cores it \
+             has; add nodes, or run `tidegate calibrate` on such hardware",
+            short(usage.server_rate),
+            short(scenario.evidence_limit())
+        );
+        report.warn(Warning::BEYOND_EVIDENCE, message);
+    }
     if let Some(cluster) = config.cluster.as_ref() {
         report.details.hardware = Some(config.hardware());
         if let Some(message) = disk_behind(cluster, &usage.nodes) {
@@ -33,6 +44,7 @@ pub(super) fn add_usage(report: &mut RunReport, config: &Config, usage: Hardware
     }
     report.details.nodes = usage.nodes;
     report.details.process_cpu.0 = usage.processes;
+    report.details.loops.0 = usage.loops;
 }
 
 fn disk_behind(cluster: &ClusterSettings, nodes: &[NodeUsage]) -> Option<String> {

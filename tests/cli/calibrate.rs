@@ -269,3 +269,22 @@ fn the_reference_has_the_accuracy_that_the_readme_states() {
         assert!(readme.contains(&claim), "the README lacks {claim}");
     }
 }
+
+#[test]
+fn capacity_warns_until_a_calibration_lifts_the_limit() {
+    let (_, measured) = SLOW.split_once("[measured]").unwrap();
+    let large =
+        format!("format = 2\n[cpu]\ncores = 16\n[measured]{measured}max_server_rate = 5000000\n");
+    let sandbox = Sandbox::with(&[("large.toml", &large)]);
+    let load =
+        "--nodes 1 --cores 16 --streams 10 --publishers 10 --size 64 --duration 50ms --calibration";
+    let warns = |command: &str, calibration: &str| {
+        let done = run(&sandbox, &format!("{command} {load} {calibration}"));
+        done.expect(0)
+            .out
+            .contains("measurements support only 500k")
+    };
+    assert!(warns("capacity", "reference"));
+    assert!(warns("sim", "reference"));
+    assert!(!warns("sim", "large.toml"));
+}

@@ -111,7 +111,14 @@ fn shipped_scenarios_keep_their_trace_hashes() {
 #[test]
 fn the_released_cluster_scenario_repeats_its_stored_run() {
     let released = json(&fixture("../c8044f4/sim.json"));
-    let new = json(&tidegate(&["sim", "../c8044f4/cluster.toml", "--json"]));
+    // The latency of the preset has since been corrected.
+    let new = json(&tidegate(&[
+        "sim",
+        "../c8044f4/cluster.toml",
+        "--disk",
+        "gp3,1ms",
+        "--json",
+    ]));
     for key in [
         "config",
         "extensions",

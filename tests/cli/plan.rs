@@ -44,9 +44,9 @@ fn assert_mentions(text: &Value, expected: &str) {
 
 #[test]
 fn plan_holds_on_fresh_seeds() {
-    // Each replica writes 2 x 64 MB/s, which is more than a gp3 volume takes.
+    // Each replica writes 128 MB/s, which is more than a gp3 volume takes.
     let planned = planned(
-        "--rate 2k --publishers 6 --size 32kB --replicas 3 --zones 3 --duration 500ms --slo p99<50ms --repeats 3 --quick",
+        "--rate 2k --publishers 6 --size 64kB --replicas 3 --zones 3 --duration 500ms --slo p99<50ms --repeats 3 --quick",
     );
     assert_eq!(planned.result["recommended"]["disk"], "ssd");
     assert_eq!(planned.figure("nodes"), 3.0);

@@ -14,6 +14,8 @@ use tidegate_scenario::{ClientKind, ClusterSettings, Config, CpuSettings, DiskSe
 
 /// `serve` cannot know how many clients will connect, so a cluster has sockets for at least this many.
 const MIN_CONNECTIONS: u64 = 256;
+/// Linux writes a dirty page back after this time (the default `vm.dirty_expire_centisecs`).
+const DIRTY_EXPIRY: Time = Time::from_secs(30);
 
 /// The scenario's hardware, or `None` if it has unlimited cores and free sockets.
 pub(crate) fn model(config: &Config) -> Option<HardwareModel> {
@@ -53,6 +55,7 @@ pub(crate) fn model(config: &Config) -> Option<HardwareModel> {
         &mut model.write_kibibyte,
         &mut model.stage,
         &mut model.stage_file,
+        &mut model.contention,
         &mut model.sync,
         &mut model.tls_socket,
         &mut model.tls_kibibyte,
@@ -122,6 +125,7 @@ fn hosts(cpu: &CpuSettings, config: &Config) -> HardwareModel {
     model.write_kibibyte = cpu.write_kibibyte_cost.0;
     model.stage = cpu.stage_cost.0;
     model.stage_file = cpu.stage_file_cost.0;
+    model.contention = cpu.contention_cost.unwrap_or_default().0;
     model.window = window(config);
     model
 }
@@ -129,6 +133,12 @@ fn hosts(cpu: &CpuSettings, config: &Config) -> HardwareModel {
 fn topology(config: &Config, cluster: &ClusterSettings) -> Topology {
     let starts = config.publishers.iter().map(|group| group.start.0);
     let load_start = starts.min().unwrap_or(Time::ZERO);
+    // Format 1 keeps its traces, in which the whole Raft log reaches the disk.
+    let flush_interval = if config.format < 2 {
+        Time::ZERO
+    } else {
+        DIRTY_EXPIRY.min(config.disk.clone().unwrap_or_default().sync_interval.0)
+    };
     let node = |node: Node| {
         let mut model = NodeModel::default();
         model.cores = node.cores as u16;
@@ -141,6 +151,7 @@ fn topology(config: &Config, cluster: &ClusterSettings) -> Topology {
         model.disk.cache_bytes = node.page_cache_bytes;
         model.disk.starts_full = cluster.page_cache_full == Some(true);
         model.disk.load_start = load_start;
+        model.disk.flush_interval = flush_interval;
         model
     };
     let mut topology = Topology::default();

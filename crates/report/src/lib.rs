@@ -47,7 +47,7 @@ pub use result::{
     replay_command, resolved, shell_word, stored_config,
 };
 pub use run_document::{SetTable, describe_workload, page, set_table, table};
-pub use run_report::{ProcessCpu, RunDetails, RunReport};
+pub use run_report::{LoopShares, ProcessCpu, RunDetails, RunReport};
 pub use set::{RunSet, SetSummary, SetWarning, SetWriter};
 pub use slo::{SloCheck, slo_value};
 pub use soak::{Drift, DriftMetric, Soak};

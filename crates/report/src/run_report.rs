@@ -52,6 +52,10 @@ pub struct RunDetails {
     /// The CPU time of each process. It is not stored.
     #[serde(skip)]
     pub process_cpu: ProcessCpu,
+    /// The utilisation of a simulation's serial loops. It is not stored.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub loops: LoopShares,
 }
 
 /// The CPU time of each server, and last of all clients, during a whole run. Empty if it is unknown.
@@ -61,6 +65,18 @@ pub struct RunDetails {
 pub struct ProcessCpu(pub Vec<tidegate_core::machine::Time>);
 
 impl PartialEq for ProcessCpu {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+/// The utilisation of the busiest ingest, Raft log and apply loop, which `calibrate` compares with CPU profiles.
+///
+/// Result files omit it, so it does not count when reports are compared.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LoopShares(pub [f64; 3]);
+
+impl PartialEq for LoopShares {
     fn eq(&self, _: &Self) -> bool {
         true
     }

@@ -72,6 +72,10 @@ pub struct Measured {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub local_servers: Option<u8>,
+    /// The most messages per second that one server stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1_000_000_000))]
+    pub max_server_rate: Option<u32>,
 }
 
 /// A loaded calibration.

@@ -72,7 +72,33 @@ impl Spec {
         });
         let is_flat_model = servers.is_none() && self.config.cluster.is_none();
         let misleading = is_flat_model.then(|| self.simplifications()).flatten();
-        beyond_the_adr.into_iter().chain(misleading).collect()
+        let assumed = self.assumed_disk_latency().filter(|_| servers.is_none());
+        beyond_the_adr
+            .into_iter()
+            .chain(misleading)
+            .chain(assumed)
+            .collect()
+    }
+
+    /// Says that a disk's latency is assumed, if it is and the load waits for syncs.
+    pub fn assumed_disk_latency(&self) -> Option<String> {
+        let config = &self.config;
+        let syncs_always = config
+            .disk
+            .as_ref()
+            .is_some_and(|disk| disk.sync == crate::SyncPolicy::Always);
+        let stages_in_files = config.stream.replicas == 1
+            && config
+                .publishers
+                .iter()
+                .any(|group| group.client.is_atomic());
+        if config.stream.storage == Storage::Memory || !(syncs_always || stages_in_files) {
+            return None;
+        }
+        config
+            .cluster
+            .as_ref()?
+            .assumed_latency(&self.draft.written["cluster"])
     }
 
     fn keys_without_effect(&self) -> Vec<String> {

@@ -5,6 +5,7 @@ mod disk;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::check::{Checked, refuse};
 use super::path::KeyPath;
@@ -161,6 +162,25 @@ impl ClusterSettings {
         (0..self.node_count()).map(node).collect()
     }
 
+    /// Restores the presets of scenario format 1. `written` is the `[cluster]` table.
+    pub(super) fn keep_format_1(&mut self, written: &Value) {
+        self.disk.keep_format_1(disk_text(written));
+        for (index, node) in self.node.iter_mut().enumerate() {
+            if let Some(disk) = &mut node.disk {
+                disk.keep_format_1(disk_text(&written["node"][index]));
+            }
+        }
+    }
+
+    /// Says that the latency of a disk is assumed, if one is. `written` is the `[cluster]` table.
+    pub(super) fn assumed_latency(&self, written: &Value) -> Option<String> {
+        let mut nodes = self.node.iter().enumerate();
+        self.disk.assumption(disk_text(written)).or_else(|| {
+            nodes
+                .find_map(|(index, node)| node.disk?.assumption(disk_text(&written["node"][index])))
+        })
+    }
+
     pub(super) fn apply_defaults(&mut self, replicas: u8) {
         let listed = self.node.iter().map(|node| node.index + 1);
         let fewest = listed.fold(replicas.max(self.zones), u8::max);
@@ -205,6 +225,10 @@ impl ClusterSettings {
             None => Ok(()),
         }
     }
+}
+
+fn disk_text(table: &Value) -> &str {
+    table["disk"].as_str().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -66,6 +66,11 @@ pub struct CpuSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0.01, max = 10))]
     pub client_ratio: Option<f64>,
+    /// Time per stored message in a section that all streams of a server share. Its inverse limits the server's rate on
+    /// any number of cores. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
+    pub contention_cost: Option<Span>,
     /// Time per sync, without the wait for the disk. Needs `[cluster]`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
@@ -154,6 +159,7 @@ impl Default for CpuSettings {
             pause: Span::default(),
             variation: 0.0,
             client_ratio: None,
+            contention_cost: None,
             sync_cost: None,
             stage_store_cost: None,
             tls_socket_cost: None,

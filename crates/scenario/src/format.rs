@@ -22,6 +22,9 @@ const DRAIN: Time = Time::from_secs(300);
 /// Applies the defaults of `settings.format` to the keys that `written` omits.
 pub(super) fn upgrade(config: &mut Config, written: &Value) {
     if config.format < 2 {
+        if let Some(cluster) = &mut config.cluster {
+            cluster.keep_format_1(&written["cluster"]);
+        }
         return;
     }
     let groups = written["publishers"].as_array().into_iter().flatten();

@@ -17,6 +17,7 @@ mod defect;
 mod draft;
 mod environment;
 mod error;
+mod evidence;
 pub mod facade;
 mod fault_checks;
 mod faults;

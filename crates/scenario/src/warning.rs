@@ -37,6 +37,8 @@ impl Warning {
     pub const WINDOW_EXCEEDS_QUEUE: &str = "window-exceeds-queue";
     /// A simulation is outside the range that its calibration file measured.
     pub const EXTRAPOLATED: &str = "extrapolated";
+    /// A simulated server stored more messages per second than a real one has been measured to.
+    pub const BEYOND_EVIDENCE: &str = "beyond-evidence";
     /// A simulated publisher thread was CPU-bound.
     pub const PUBLISHER_SATURATED: &str = "publisher-saturated";
     /// The run ignored a setting, or could not model it.
@@ -66,6 +68,7 @@ impl Warning {
         Self::GENERATOR_LOST,
         Self::WINDOW_EXCEEDS_QUEUE,
         Self::EXTRAPOLATED,
+        Self::BEYOND_EVIDENCE,
         Self::PUBLISHER_SATURATED,
         Self::SETTING_IGNORED,
         Self::SYNCHRONIZED_PUBLISHERS,

@@ -129,7 +129,13 @@ fn no_resource_exceeds_its_limit() {
             let needed = [
                 messages * MESSAGE_SECONDS,
                 bytes * (case.replicas - 1).max(1) as f64,
-                bytes * if is_replicated { 2.0 } else { 1.0 },
+                // Only a synced Raft log is certain to reach the disk.
+                bytes
+                    * if is_replicated && case.syncs {
+                        2.0
+                    } else {
+                        1.0
+                    },
                 messages * f64::from(case.syncs && !is_replicated),
             ];
             for (needed, limit) in needed.into_iter().zip(limits) {
@@ -218,7 +224,7 @@ fn throughput_reaches_the_only_limit() {
                 1e-3
             }
             Resource::Interface => payload * (replicas - 1).max(1) as f64,
-            Resource::Throughput => payload * replicas.min(2) as f64,
+            Resource::Throughput => payload,
             Resource::Iops => 1.0,
         };
         let share = rate(&report(&scenario, seed)) * per_message / hardware[index] as f64;

@@ -3,6 +3,7 @@
 mod faults;
 mod limits;
 mod published;
+mod resources;
 mod sizing;
 
 use tidegate::{RunOptions, Scenario, Target};

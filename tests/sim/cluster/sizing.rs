@@ -33,8 +33,8 @@ fn more_nodes_carry_more() {
         );
         rate(&run_short(&top, "count = 48; payload = 600; flow = 5"))
     });
-    // The 36 replicas get a twelfth, a third and all of a disk each.
-    assert_within(twelve / three, 3.4..=4.4);
+    // The 36 replicas get a twelfth, a third and all of a disk each. Slower streams also write more of their logs.
+    assert_within(twelve / three, 3.9..=4.9);
     assert_within(sixty_four / twelve, 2.4..=3.3);
 }
 
@@ -111,7 +111,7 @@ fn slow_follower_warns() {
         // The slow node follows at some seeds and leads at others.
         (0..4).any(|seed| report(&scenario, seed).has_warning(Warning::REPLICA_BEHIND))
     };
-    assert!(warns("3MB/s") && !warns("10MB/s"));
+    assert!(warns("1500kB/s") && !warns("5MB/s"));
 }
 
 #[test]

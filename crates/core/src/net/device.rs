@@ -2,8 +2,9 @@
 //!
 //! Throughput and operations are independent limits, each a FIFO backlog. An unsynced write returns at once unless the
 //! page cache is full. A synced write overtakes the cache's write-back and waits for the device's latency, which
-//! overlaps between writers.
+//! overlaps between writers. What is deleted before its write-back never reaches the device.
 
+use super::meter::Meter;
 use crate::machine::Time;
 use crate::window::Window;
 
@@ -28,6 +29,8 @@ pub struct DeviceModel {
     pub starts_full: bool,
     /// When the load starts. A cache that starts full fills only then, since it would drain while the device is idle.
     pub load_start: Time,
+    /// The longest that a page stays in the cache. With zero, every byte reaches the device.
+    pub flush_interval: Time,
 }
 
 /// A time for each of the two limits.
@@ -60,6 +63,8 @@ pub struct Device {
     synced: DeviceTime,
     window: Window,
     accepted: DeviceTime,
+    /// The unsynced bytes that reach the device.
+    written_back: Meter,
 }
 
 impl Device {
@@ -75,12 +80,25 @@ impl Device {
             synced: idle,
             window,
             accepted: idle,
+            written_back: Meter::default(),
         }
     }
 
     /// Writes to the page cache, and returns when the writer may continue.
     pub fn write(&mut self, now: Time, bytes: u64) -> Time {
+        self.written_back.add(now, bytes);
         self.accept(now, self.model.write_back(bytes), DeviceTime::default())
+    }
+
+    /// Appends to a log that is deleted once per `lifetime`, and returns when the writer may continue.
+    ///
+    /// The device is charged at once for the share that a write-back is expected to find, so that a short run shows the
+    /// steady state. A full cache throttles the writer all the same.
+    pub fn write_log(&mut self, now: Time, bytes: u64, lifetime: Time) -> Time {
+        // Linux also starts to write back when half of the allowed bytes are dirty (`vm.dirty_background_ratio`).
+        let filled = self.written_back.time_for(now, self.model.cache_bytes / 2);
+        let interval = self.model.flush_interval.min(filled.unwrap_or(Time::NEVER));
+        self.write(now, flushed_bytes(bytes, lifetime, interval))
     }
 
     /// Syncs `bytes` in `syncs` consecutive writes, which the writer can start at `ready`.
@@ -144,6 +162,21 @@ impl DeviceModel {
     }
 }
 
+/// The part of `bytes` that flushes at every `interval` find in a log that is deleted once per `lifetime`.
+///
+/// A flush finds half of a short-lived log on average. A long-lived one loses only what follows its last flush.
+fn flushed_bytes(bytes: u64, lifetime: Time, interval: Time) -> u64 {
+    let half_of_ratio = |short: Time, long: Time| {
+        let scaled = u128::from(bytes) * u128::from(short.as_nanos());
+        (scaled / (2 * u128::from(long.as_nanos().max(1)))) as u64
+    };
+    if lifetime < interval {
+        half_of_ratio(lifetime, interval)
+    } else {
+        bytes - half_of_ratio(interval, lifetime)
+    }
+}
+
 fn duration(amount: u64, per_second: u64) -> Time {
     let per_second = per_second.max(1);
     match amount.checked_mul(1_000_000_000) {
@@ -167,6 +200,7 @@ mod tests {
             cache_bytes: 50 * MB,
             starts_full,
             load_start: Time::ZERO,
+            flush_interval: MS(30_000),
         };
         Device::new(model, Window::new(Time::ZERO, Time::NEVER))
     }
@@ -194,6 +228,32 @@ mod tests {
         let mut device = Device::new(model, Window::new(Time::ZERO, Time::NEVER));
         assert_eq!(device.write(MS(10), MB), MS(10));
         assert_eq!(device.write(MS(9_000), 10 * MB), MS(9_100));
+    }
+
+    #[test]
+    fn only_a_lasting_log_reaches_the_device() {
+        let busy = |lifetime| {
+            let mut device = device(false);
+            device.write_log(Time::ZERO, 10 * MB, MS(lifetime));
+            device.accepted().transfer
+        };
+        assert_eq!([600, 30_000, 150_000].map(busy), [1, 50, 90].map(MS));
+    }
+
+    #[test]
+    fn other_writes_push_a_log_out() {
+        let mut device = device(false);
+        // At this rate, write-back starts after a quarter of a second.
+        device.write(Time::ZERO, 10 * MB);
+        device.write_log(MS(100), 10 * MB, MS(1_250));
+        assert_eq!(device.accepted().transfer, MS(100 + 90));
+    }
+
+    #[test]
+    fn full_cache_throttles_a_log() {
+        let mut device = device(true);
+        device.write(Time::ZERO, 10 * MB);
+        assert_eq!(device.write_log(Time::ZERO, MB, Time::ZERO), MS(100));
     }
 
     #[test]

@@ -6,4 +6,5 @@ pub mod fault;
 pub mod interface;
 pub mod limit;
 pub mod link;
+pub mod meter;
 pub mod pace;

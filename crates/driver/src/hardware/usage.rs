@@ -22,6 +22,10 @@ pub struct HardwareUsage {
     pub delivered: u64,
     /// Messages that they had yet to deliver when the publishers were done.
     pub undelivered: u64,
+    /// The most messages per second that one server stored during the window, as a leader or a follower.
+    pub server_rate: f64,
+    /// The utilisation of the busiest ingest, Raft log and apply loop during the window.
+    pub loops: [f64; 3],
 }
 
 impl HardwareUsage {
@@ -55,6 +59,12 @@ impl HardwareUsage {
             processes: load.processes,
             delivered: load.delivered,
             undelivered: load.undelivered,
+            server_rate: if seconds > 0.0 {
+                load.most_stored as f64 / seconds
+            } else {
+                0.0
+            },
+            loops: [load.loops.ingest, load.loops.log, load.loops.apply].map(share),
         }
     }
 }

@@ -19,6 +19,7 @@ use tidegate_core::cpu::{Cpu, CpuModel, Thread};
 use tidegate_core::machine::Time;
 use tidegate_core::net::device::Device;
 use tidegate_core::net::interface::Interface;
+use tidegate_core::net::meter::Meter;
 use tidegate_core::seed::Seed;
 use tidegate_core::window::Window;
 
@@ -28,6 +29,12 @@ const STAGING_SYNCS: u64 = 5;
 /// The longest that a goroutine keeps its processor while it waits for a sync. `docs/internals/accuracy.md` has
 /// the measurement.
 const MAX_SYNC_HOLD: Time = Time::from_micros(200);
+/// A stream's Raft log is compacted at this size, or else every two to three minutes (`monitorStream` in nats-server's
+/// `server/jetstream_cluster.go`).
+const COMPACTION_BYTES: u64 = 8 << 20;
+const COMPACTION_INTERVAL: Time = Time::from_secs(150);
+/// A busy consumer's log is compacted this often (`minSnapDelta` in `monitorConsumer`).
+const CONSUMER_COMPACTION_INTERVAL: Time = Time::from_secs(10);
 
 /// The hosts of a deployment, and the CPU costs that [`ServerModel`] lacks.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -65,6 +72,8 @@ pub struct HardwareModel {
     pub stage: Time,
     /// Per atomic batch that is staged in a file. Without a topology, it includes the waits for the disk.
     pub stage_file: Time,
+    /// Per stored message, in a section that only one stream of a server can be in. It adds no CPU time.
+    pub contention: Time,
     /// The socket costs of a client in thousandths of a server's, if they differ.
     pub client_permille: Option<u16>,
     /// When the [`Load`] is measured.
@@ -145,6 +154,10 @@ pub(super) struct Hardware {
     client_threads: u32,
     /// The CPU time of each server, then of the clients.
     processes: Vec<Time>,
+    /// The messages that each server stored during the window.
+    stored: Vec<u64>,
+    /// When each server's streams have all left their common section.
+    uncontended: Vec<Time>,
     /// By client: the server of its unreplicated stream. A replica group routes its own messages.
     targets: Vec<Option<u8>>,
 }
@@ -208,6 +221,8 @@ impl Hardware {
             threads: vec![Thread::default(); threads],
             client_threads,
             processes: vec![Time::ZERO; servers + 1],
+            stored: vec![0; servers],
+            uncontended: vec![Time::ZERO; servers],
             targets: Vec::new(),
             model,
         }
@@ -229,6 +244,7 @@ impl Hardware {
         let mut load = Load {
             nodes: (0..self.inbound.len()).map(node).collect(),
             processes: self.processes.clone(),
+            most_stored: self.stored.iter().copied().max().unwrap_or(0),
             ..Load::default()
         };
         self.add_socket_load(&mut load, servers);
@@ -255,15 +271,17 @@ impl Hardware {
         model: &ServerModel,
     ) -> Time {
         let mut cost = times(model.message_cost, messages) + times(self.model.stage, work.staged);
+        let mut admitted = now;
         if destination != Destination::Raft {
             cost += store_cost(work.writes, work.write_bytes, model);
+            admitted = self.store(now, server, work.writes);
         }
         if destination == Destination::File {
             cost += self.file_cost(work.writes, work.write_bytes)
                 + times(self.model.stage_file, work.atomic_batches);
         }
         let worker = (server, thread);
-        match destination {
+        let end = match destination {
             Destination::File if self.has_devices() => {
                 // A commit syncs the whole batch once.
                 let commits = work.writes - work.atomic_writes + work.atomic_batches;
@@ -283,7 +301,8 @@ impl Hardware {
             Destination::Memory | Destination::Buffer | Destination::Raft => {
                 self.run(now, worker, cost, Time::ZERO)
             }
-        }
+        };
+        end.max(admitted)
     }
 
     /// Charges a stream loop for the replies that it sent.
@@ -297,6 +316,7 @@ impl Hardware {
         now: Time,
         worker: (usize, &mut Thread),
         (write, disk): (Write, Time),
+        log: &mut Meter,
         to_file: bool,
         model: &ServerModel,
     ) -> Time {
@@ -309,6 +329,14 @@ impl Hardware {
         }
         if to_file && self.has_devices() {
             let syncs = self.synced(write.records);
+            if syncs == 0 && write.records > 0 {
+                let filled = log.time_for(now, COMPACTION_BYTES).unwrap_or(Time::ZERO);
+                log.add(now, write.record_bytes);
+                let host = self.host(worker.0);
+                let ready = self.write(now, worker, cost, (0, write.file_bytes));
+                let lifetime = filled.min(COMPACTION_INTERVAL);
+                return ready.max(self.devices[host].write_log(now, write.record_bytes, lifetime));
+            }
             let size = (syncs, write.record_bytes + write.file_bytes);
             return self.write(now, worker, cost + times(self.model.sync, syncs), size);
         }
@@ -325,7 +353,8 @@ impl Hardware {
         model: &ServerModel,
     ) -> Time {
         let cost = store_cost(messages, bytes, model);
-        match to_file {
+        let admitted = self.store(now, worker.0, messages);
+        let end = match to_file {
             true if self.has_devices() => {
                 self.write(now, worker, cost + self.file_cost(1, bytes), (0, bytes))
             }
@@ -336,7 +365,8 @@ impl Hardware {
                 model.disk.files_span(0, bytes),
             ),
             false => self.run(now, worker, cost, Time::ZERO),
-        }
+        };
+        end.max(admitted)
     }
 
     /// When a consumer has read these messages from the store and queued them for its client.
@@ -376,9 +406,26 @@ impl Hardware {
         if !to_file {
             return self.run(now, worker, cost, Time::ZERO);
         }
-        let syncs = self.synced(1);
-        let cost = cost + self.file_cost(1, bytes) + times(self.model.sync, syncs);
-        self.write(now, worker, cost, (syncs, bytes))
+        let cost = cost + self.file_cost(1, bytes);
+        if self.syncs {
+            return self.write(now, worker, cost + self.model.sync, (1, bytes));
+        }
+        let host = self.host(worker.0);
+        let ready = self.compute(now, worker, cost);
+        ready.max(self.devices[host].write_log(now, bytes, CONSUMER_COMPACTION_INTERVAL))
+    }
+
+    /// Counts messages that a server stores, and returns when they have passed the section that its streams share.
+    fn store(&mut self, now: Time, server: usize, messages: u64) -> Time {
+        if self.model.window.contains(now) {
+            self.stored[server] += messages;
+        }
+        if self.model.contention == Time::ZERO || messages == 0 {
+            return now;
+        }
+        let free = &mut self.uncontended[server];
+        *free = now.max(*free) + times(self.model.contention, messages);
+        *free
     }
 
     const fn has_devices(&self) -> bool {

@@ -19,6 +19,22 @@ pub struct Load {
     pub delivered: u64,
     /// Messages that they have yet to deliver.
     pub undelivered: u64,
+    /// The most messages that one server stored, as a leader or a follower.
+    pub most_stored: u64,
+    /// The busiest serial loop of each kind.
+    pub loops: LoopTimes,
+}
+
+/// The busy time of a stream's serial loops.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct LoopTimes {
+    /// Checks messages, and stores or proposes them.
+    pub ingest: Time,
+    /// Appends to the Raft log.
+    pub log: Time,
+    /// Stores committed entries.
+    pub apply: Time,
 }
 
 /// The busy time of one node's resources.
@@ -66,6 +82,14 @@ impl Server {
     /// The load on the hardware so far, or `None` without hardware.
     pub fn load(&self) -> Option<Load> {
         let mut load = self.hardware.as_ref()?.load(&self.servers);
+        for hosted in self.hosted_streams.iter().flatten() {
+            match hosted {
+                HostedStream::Standalone(host) => {
+                    load.loops.ingest = load.loops.ingest.max(host.busy());
+                }
+                HostedStream::Group(group) => group.raise_loops(&mut load.loops),
+            }
+        }
         if load.nodes.is_empty() {
             return Some(load);
         }

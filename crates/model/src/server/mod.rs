@@ -51,7 +51,7 @@ use group_sink::{GroupSink, RaftEvents};
 use hardware::Hardware;
 pub use hardware::HardwareModel;
 use hosted::{HostedStream, NextEvent};
-pub use load::{Lag, Load, NodeLoad};
+pub use load::{Lag, Load, LoopTimes, NodeLoad};
 use mesh::{Mesh, Transit};
 use message::{ConnectionId, Fact, Loss, Publish, Reply, ReplyTo, StreamNumber, SubjectId};
 use model::DefectFlags;

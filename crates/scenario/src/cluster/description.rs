@@ -78,7 +78,7 @@ mod tests {
         for (top, expected) in [
             (
                 "cluster = { nodes = 5, zones = 3, disk = 'gp3', tls = true }",
-                "5 nodes in 3 zones 1ms apart, each 8 cores, 10Gbit/s, disk 125MiB/s,3000iops,1ms, TLS",
+                "5 nodes in 3 zones 1ms apart, each 8 cores, 10Gbit/s, disk 125MiB/s,3000iops,3ms, TLS",
             ),
             (
                 "cluster = { nodes = 3, node = [{ index = 1, cores = 1 }] }",

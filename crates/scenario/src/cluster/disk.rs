@@ -34,11 +34,19 @@ const PRESETS: [(&str, DiskSpec); 4] = [
     ("nvme", DiskSpec::new(2_700_000_000, 130_000, 30)),
     // Samsung PM893, 1.92 TB.
     ("ssd", DiskSpec::new(520_000_000, 30_000, 100)),
-    // The baseline of an Amazon EBS gp3 volume.
-    ("gp3", DiskSpec::new(125 << 20, 3_000, 1_000)),
+    // The baseline of an Amazon EBS gp3 volume. One published server made a synced write every 2.9 ms on it.
+    ("gp3", DiskSpec::new(125 << 20, 3_000, 3_000)),
     // Seagate Exos X18.
     ("hdd", DiskSpec::new(270_000_000, 550, 4_160)),
 ];
+
+/// The presets whose latency is in no data sheet, and what it rests on.
+const ASSUMED_LATENCIES: [(&str, &str); 2] = [
+    ("ssd", "its data sheet gives none"),
+    ("gp3", "it rests on one published run"),
+];
+/// The latency of `gp3` in scenario format 1.
+const FORMAT_1_GP3_LATENCY: Time = Time::from_millis(1);
 
 impl DiskSpec {
     const fn new(bytes_per_second: u64, iops: u64, latency_us: u64) -> Self {
@@ -54,6 +62,42 @@ impl DiskSpec {
         let found = PRESETS.iter().find(|(_, disk)| *disk == self);
         found.map(|(name, _)| *name)
     }
+
+    /// Restores the latency that `written` had in scenario format 1.
+    pub(crate) fn keep_format_1(&mut self, written: &str) {
+        if latency_preset(written) == Some("gp3") {
+            self.latency = FORMAT_1_GP3_LATENCY;
+        }
+    }
+
+    /// Says that the latency is assumed, if it is. `written` is the text that the figures come from.
+    pub(crate) fn assumption(self, written: &str) -> Option<String> {
+        let preset = self.preset().or_else(|| latency_preset(written))?;
+        let known = ASSUMED_LATENCIES.iter().find(|(name, _)| *name == preset);
+        let why = match known {
+            Some((_, why)) => format!("{preset} is a preset, and {why}"),
+            None if self.preset().is_none() && keyword(terms(written).first()?) != preset => {
+                format!("it was not given, and is that of {preset}")
+            }
+            None => return None,
+        };
+        Some(format!(
+            "the disk's latency of {} is assumed: {why}; measure a synced write with fio, and add its time to \
+             cluster.disk",
+            Span(self.latency)
+        ))
+    }
+}
+
+/// The preset that supplies the latency of a disk written as `text`. `None` if the text gives one.
+fn latency_preset(text: &str) -> Option<&'static str> {
+    let terms = terms(text);
+    if terms.iter().any(|term| term.parse::<Span>().is_ok()) {
+        return None;
+    }
+    let first = keyword(terms.first()?);
+    let named = PRESETS.iter().find(|(name, _)| *name == first);
+    Some(named.unwrap_or(&PRESETS[0]).0)
 }
 
 impl Default for DiskSpec {
@@ -201,13 +245,30 @@ mod tests {
             "125MB/s,3000iops,1ms",
             "1 ms, 3,000 IOPS, 125 MB/s",
             "3k iops + 125MBps + 1000us",
-            "GP3 125mb/s",
+            "GP3 125mb/s 1ms",
         ] {
             assert_eq!(
                 text.parse(),
                 Ok(DiskSpec::new(125_000_000, 3_000, 1_000)),
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn says_which_latencies_are_assumed() {
+        for (text, is_assumed) in [
+            ("gp3", true),
+            ("gp3,250MB/s,6000iops", true),
+            ("125MiB/s,3000iops,3ms", true),
+            ("ssd", true),
+            ("250MB/s", true),
+            ("gp3,2ms", false),
+            ("nvme", false),
+            ("hdd,200MB/s", false),
+        ] {
+            let disk: DiskSpec = text.parse().unwrap();
+            assert_eq!(disk.assumption(text).is_some(), is_assumed, "{text}");
         }
     }
 

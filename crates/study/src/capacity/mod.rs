@@ -55,6 +55,9 @@ pub struct Capacity {
     curve_workload: String,
     #[serde(skip)]
     window_advice: Option<String>,
+    /// The most messages per second and server that measurements support.
+    #[serde(skip)]
+    evidence_limit: f64,
 }
 
 #[derive(Default, Serialize)]
@@ -191,6 +194,7 @@ pub fn run(evaluator: &mut Evaluator<'_>, vary: Option<&Vary>) -> Result<Capacit
         slo: evaluator.slo.clone(),
         vary: vary.cloned(),
         curve_workload,
+        evidence_limit: base.evidence_limit(),
         window_advice: crate::tune::window_advice(&base.config),
     })
 }

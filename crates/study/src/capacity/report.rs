@@ -201,6 +201,18 @@ impl Capacity {
         if range.need_met == Some(false) {
             warn(Some(NEED_NOT_MET), None);
         }
+        if range
+            .warnings
+            .iter()
+            .any(|code| code == tidegate_report::Warning::BEYOND_EVIDENCE)
+        {
+            let detail = format!(
+                "Do not rely on this maximum: measurements support only {} per server, however many cores it has. Add \
+                 nodes, or run `tidegate calibrate` on such hardware.",
+                rate(self.evidence_limit)
+            );
+            warn(None, Some(detail));
+        }
         for (code, runs) in &self.server_errors {
             let error = sample::name_errors([*code]).unwrap_or_default();
             let detail = format!(

@@ -2,7 +2,7 @@
 
 use tidegate_core::units::Span;
 use tidegate_report::text::{byte_rate, byte_size, three_digits};
-use tidegate_scenario::Storage;
+use tidegate_scenario::{Storage, SyncPolicy};
 
 use super::checks::{Cause, Shortfall};
 use super::demand::Load;
@@ -25,8 +25,12 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
         f64::from(candidate.nodes),
     );
     let followers = f64::from(problem.replicas() - 1);
+    // Unless it is synced, a busy Raft log is deleted before it reaches the disk.
+    let disk = problem.scenario.config.disk.as_ref();
+    let syncs_log = followers > 0.0 && disk.is_some_and(|disk| disk.sync == SyncPolicy::Always);
     let written = match problem.stream.storage {
-        Storage::File => held.record_rate + followers.min(1.0) * held.transit_rate(),
+        Storage::File if syncs_log => held.record_rate + held.transit_rate(),
+        Storage::File => held.record_rate,
         Storage::Memory => 0.0,
     };
     let sent = followers * (total.body_rate / nodes).max(demand.busiest_stream.body_rate);

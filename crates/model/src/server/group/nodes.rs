@@ -73,4 +73,13 @@ impl Group {
             visit(node, "apply", member.applier.busy());
         }
     }
+
+    /// Raises each of `loops` to the busy time of that loop on any replica.
+    pub(in crate::server) fn raise_loops(&self, loops: &mut crate::server::LoopTimes) {
+        for member in self.members.all() {
+            loops.ingest = loops.ingest.max(member.host.busy());
+            loops.log = loops.log.max(member.appender.busy());
+            loops.apply = loops.apply.max(member.applier.busy());
+        }
+    }
 }

@@ -18,6 +18,7 @@ pub(super) use crate::stream::proposal::Proposal;
 use crate::stream::{Stream, StreamContext};
 use tidegate_core::cpu::Thread;
 use tidegate_core::machine::{Machine as _, Sink, Time};
+use tidegate_core::net::meter::Meter;
 
 impl Entry for Proposal {
     fn bytes(&self) -> u64 {
@@ -46,6 +47,8 @@ pub(super) struct Member {
     /// The goroutines that write the log and apply it.
     pub(super) appender: Thread,
     pub(super) applier: Thread,
+    /// How fast its log grows. Only a cluster's disks need it.
+    pub(super) log_growth: Meter,
     /// The next background sync.
     pub(super) sync_due: Time,
     /// Committed, and waiting to be applied.
@@ -82,6 +85,7 @@ impl Member {
             write_end: Time::NEVER,
             appender: Thread::default(),
             applier: Thread::default(),
+            log_growth: Meter::default(),
             sync_due: Time::NEVER,
             committed: VecDeque::new(),
             apply_end: Time::NEVER,
@@ -309,6 +313,7 @@ impl Group {
                     now,
                     (member.host.node.into(), &mut member.appender),
                     (write, disk),
+                    &mut member.log_growth,
                     to_file,
                     model,
                 ),
