@@ -30,6 +30,7 @@ mod live;
 mod load;
 mod output;
 mod plan;
+mod plan_memory;
 mod profiles;
 mod protocol;
 mod raw;

@@ -1,36 +1,55 @@
 //! The memory of a server: its peak resident size, and the limit for Go's garbage collector.
 //!
-//! `docs/internals/methods.md` gives the sources of the constants.
+//! The constants are live data of nats-server 2.15.1, which Go's heap multiplies. `docs/internals/methods.md` gives the
+//! measurements, and `benches/resources.rs` checks the formula on other loads.
 
-use tidegate_scenario::Storage;
+use tidegate_scenario::{Retention, Storage};
 
+use super::Survive;
 use super::demand::Load;
 use super::problem::Problem;
 
 const MIB: f64 = (1 << 20) as f64;
-const BLOCK: f64 = 8.0 * MIB;
+/// The resident size of an idle server.
+const SERVER: f64 = 22.0 * MIB;
+/// Go collects garbage when its heap has twice the size of the live data (`GOGC=100`).
+const HEAP_GROWTH: f64 = 2.0;
+/// The peak depends on when collections happen. It differed by up to this factor between runs of one load.
+const MARGIN: f64 = 1.15;
 /// The share of a node's memory at which Go collects garbage early. The rest is for what Go does not count: the
 /// program's code, socket buffers and the page cache.
 const GO_LIMIT_SHARE: f64 = 0.8;
 
-// Resident memory of nats-server 2.15.1, including the garbage collector's reserve.
-const SERVER_MEMORY: f64 = 48.0 * MIB;
-const REPLICA_MEMORY: f64 = 32.0 * MIB;
-const CONNECTION_MEMORY: f64 = 100_000.0;
-const SUBJECT_MEMORY: f64 = 250.0;
-const MESSAGE_ID_MEMORY: f64 = 250.0;
-const STORED_MESSAGE_MEMORY: f64 = 250.0;
-const STORED_BYTE_MEMORY: f64 = 1.3;
+/// A file store's block. The one that is being written stays in memory.
+const BLOCK: f64 = 8.0 * MIB;
+/// That block, its index, and the buffers that wait for reuse.
+const FILE_STORE: f64 = 10.5 * MIB;
+/// A stream at its limit also reads its oldest block, to remove messages, and briefly holds the next one too.
+const OLDEST_BLOCK: f64 = 12.0 * MIB;
+/// A Raft log has blocks of 4 MiB, and is compacted at 8 MiB.
+const RAFT_LOG: f64 = 6.0 * MIB;
+/// Seconds for which a block stays in memory after a consumer has read from it (`defaultCacheBufferExpiration` in
+/// `server/filestore.go`).
+const CACHE_SECONDS: f64 = 10.0;
+/// Seconds of the load that wait in socket buffers and queues.
+const QUEUED_SECONDS: f64 = 0.05;
+const CONNECTION: f64 = 48_000.0;
+const SUBJECT: f64 = 190.0;
+const MESSAGE_ID: f64 = 240.0;
+/// In a memory stream, besides the message's bytes.
+const STORED_MESSAGE: f64 = 170.0;
+/// Go rounds an allocation up to a size class, by up to an eighth.
+const SIZE_CLASSES: f64 = 1.1;
 /// Assumed: it shows only with terabytes of data.
-const BLOCK_MEMORY: f64 = 2_000.0;
+const BLOCK_ON_DISK: f64 = 1_000.0;
+/// A node is sized for this many standard deviations above its mean number of consumer leaders.
+const LEADER_DEVIATIONS: f64 = 2.0;
 
 /// The peak resident memory of a server that holds a replica of each of `streams`, and serves `publishers`.
 pub(super) fn peak_bytes(problem: &Problem, streams: &[Load], publishers: f64) -> f64 {
-    let replicas: f64 = streams
-        .iter()
-        .map(|load| replica_bytes(problem, load))
-        .sum();
-    SERVER_MEMORY + publishers * CONNECTION_MEMORY + replicas
+    let replicas: f64 = streams.iter().map(|load| replica(problem, load)).sum();
+    let live = publishers * CONNECTION + replicas + consumers(problem, streams);
+    MARGIN * (SERVER + HEAP_GROWTH * live)
 }
 
 /// The value of `GOMEMLIMIT` on a node with `node_bytes` of memory, in whole MiB.
@@ -40,7 +59,8 @@ pub(super) fn go_limit_bytes(node_bytes: u64) -> u64 {
     ((node_bytes as f64 * GO_LIMIT_SHARE / MIB).floor() * MIB) as u64
 }
 
-fn replica_bytes(problem: &Problem, load: &Load) -> f64 {
+/// The live data of one replica, once its stream is at its limit.
+fn replica(problem: &Problem, load: &Load) -> f64 {
     let stream = &problem.stream;
     let messages = load.retained * load.rate / load.record_rate.max(f64::MIN_POSITIVE);
     let subjects = if messages > 0.0 {
@@ -49,9 +69,57 @@ fn replica_bytes(problem: &Problem, load: &Load) -> f64 {
         load.subjects
     };
     let ids = load.id_rate * stream.duplicate_window.0.as_secs_f64();
-    let store = match stream.storage {
-        Storage::File => load.retained / BLOCK * BLOCK_MEMORY,
-        Storage::Memory => messages * STORED_MESSAGE_MEMORY + load.retained * STORED_BYTE_MEMORY,
+    let mut store = match stream.storage {
+        Storage::File => FILE_STORE + load.retained / BLOCK * BLOCK_ON_DISK,
+        Storage::Memory => messages * STORED_MESSAGE + load.retained * SIZE_CLASSES,
     };
-    REPLICA_MEMORY + subjects * SUBJECT_MEMORY + ids * MESSAGE_ID_MEMORY + store
+    if reads_oldest_block(problem, load) {
+        store += OLDEST_BLOCK;
+    }
+    if problem.replicas() > 1 {
+        store += RAFT_LOG;
+    }
+    store + subjects * SUBJECT + ids * MESSAGE_ID + load.body_rate * QUEUED_SECONDS
+}
+
+/// A limit of less than a block is met within the block that is being written.
+fn reads_oldest_block(problem: &Problem, load: &Load) -> bool {
+    problem.stream.storage == Storage::File && load.retained > BLOCK / 2.0
+}
+
+/// The live data that consumers add: their connections, and the blocks that they keep in the cache.
+fn consumers(problem: &Problem, streams: &[Load]) -> f64 {
+    let (stream, count) = (&problem.stream, streams.len() as u32);
+    let groups = problem.scenario.config.consumers.iter();
+    let clients: u32 = groups.map(|group| group.clients(count)).sum();
+    let connections = f64::from(clients) * CONNECTION;
+    // A work queue removes what was consumed, and with it the block.
+    let keeps_blocks =
+        stream.storage == Storage::File && stream.retention != Some(Retention::WorkQueue);
+    if clients == 0 || !keeps_blocks {
+        return connections;
+    }
+    // The consumers of a stream share its cache, so their number does not matter.
+    let cache = |load: &Load| {
+        let recent = load.record_rate * CACHE_SECONDS;
+        if load.retained > 0.0 {
+            recent.min(load.retained)
+        } else {
+            recent
+        }
+    };
+    let read = read_streams(problem, count, clients.div_ceil(count.max(1)));
+    let largest = streams.iter().take(read.ceil() as usize);
+    connections + largest.map(cache).sum::<f64>()
+}
+
+/// How many of a node's `streams` its consumers read, if each stream has `consumers`.
+///
+/// A consumer reads only on its own leader, which is a random one of the stream's running replicas.
+fn read_streams(problem: &Problem, streams: u32, consumers: u32) -> f64 {
+    let failed = u8::from(problem.survive != Survive::None);
+    let running = f64::from(problem.replicas().saturating_sub(failed).max(1));
+    let chance = 1.0 - (1.0 - 1.0 / running).powf(consumers.into());
+    let mean = f64::from(streams) * chance;
+    mean + LEADER_DEVIATIONS * (mean * (1.0 - chance)).sqrt()
 }

@@ -1,0 +1,60 @@
+//! The memory that `plan` states, against peak resident sizes of nats-server 2.15.1. `benches/resources.rs` measures more.
+
+use crate::sandbox::Sandbox;
+
+const FIXED: &str = "--nodes 1 --cores 8 --streams 1 --duration 300ms --quick --repeats 1 --json";
+
+/// Asserts that the plan covers a measured peak, and is at most 1.6 times as high.
+#[track_caller]
+fn assert_covers(load: &str, peak_mib: f64) {
+    let words = format!("plan {load} {FIXED}");
+    let words: Vec<&str> = words.split(' ').collect();
+    let plan = Sandbox::with(&[]).run(&words).expect(0).document();
+    let bytes = &plan["recommended"]["data"]["server_memory_bytes"];
+    let ratio = bytes.as_f64().unwrap() / (peak_mib * f64::from(1 << 20));
+    assert!((1.0..=1.6).contains(&ratio), "{load}: {ratio}");
+}
+
+#[test]
+fn consumers_keep_blocks_in_memory() {
+    let load = "--rate 400 --size 60KiB --flow 16";
+    assert_covers(load, 44.0);
+    assert_covers(&format!("{load} --consumers 1 --max-age 1h"), 565.0);
+    assert_covers(
+        &format!("{load} --consumers 1 --set stream.max_bytes=100MiB"),
+        286.0,
+    );
+}
+
+#[test]
+fn full_memory_stream_doubles_the_heap() {
+    let load = "--rate 4k --publishers 4 --set stream.storage=memory";
+    assert_covers(
+        &format!("{load} --size 16KiB --set stream.max_bytes=470MiB"),
+        1_015.0,
+    );
+    assert_covers(
+        &format!("{load} --size 1KiB --set stream.max_bytes=400MiB"),
+        1_092.0,
+    );
+}
+
+#[test]
+fn full_memory_stream_rules_out_a_small_node() {
+    let words = format!(
+        "plan --rate 4k --size 16KiB --set stream.storage=memory --set stream.max_bytes=470MiB \
+         --set cluster.memory=1GiB {FIXED}"
+    );
+    let words: Vec<&str> = words.split(' ').collect();
+    let plan = Sandbox::with(&[]).run(&words).expect(1).document();
+    assert!(plan["rejected"].to_string().contains("memory"), "{plan}");
+}
+
+#[test]
+fn message_ids_fill_the_duplicate_window() {
+    let ids = "--set message_ids=true --set stream.duplicate_window=20s";
+    assert_covers(
+        &format!("--rate 15k --publishers 4 --size 100 {ids}"),
+        179.0,
+    );
+}
