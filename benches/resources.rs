@@ -45,7 +45,7 @@ const SHAPES: [Shape; 8] = [
     shape(
         "consumed",
         1,
-        "--streams 1 --publishers 2 --rate 600 --size 24KiB --consumers 2",
+        "--streams 1 --publishers 3 --rate 1800 --size 10KiB --consumers 3",
     ),
     shape(
         "consumed-r3",
@@ -55,7 +55,7 @@ const SHAPES: [Shape; 8] = [
     shape(
         "consumed-streams",
         1,
-        "--streams 6 --publishers 6 --rate 300 --size 40KiB --consumers 6",
+        "--streams 3 --publishers 6 --rate 200 --size 48KiB --consumers 3",
     ),
     shape(
         "streams-r3",
@@ -202,11 +202,11 @@ fn start(shape: &Shape, folder: &Path, command: &str) -> Child {
 
 fn finish(child: Child) -> Value {
     let output = child.wait_with_output().expect("tidegate ends");
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    if !output.status.success() {
+        let result: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        panic!("{}\n{stderr}", result["unmet"]);
+    }
     serde_json::from_slice(&output.stdout).expect("a JSON result")
 }
 

@@ -95,14 +95,7 @@ impl AccessArguments {
                 }
             }));
         }
-        let mut connector = parse_servers(&resolved.urls)?.with_access(resolved.access);
-        if let Some(token) = resolved.token {
-            connector = connector.with_token(token);
-        }
-        if let Some(prefix) = resolved.inbox_prefix {
-            connector = connector.with_inbox_prefix(prefix);
-        }
-        Ok(Some(connector))
+        resolved.into_connector().map(Some)
     }
 
     /// Merges the options, `--context`, the variables and `NATS_CONTEXT`, in that order of precedence.
@@ -178,6 +171,41 @@ impl AccessArguments {
             .filter_map(|(word, value)| Some((word, value?)));
         let first = self.tlsfirst.then(|| ("tlsfirst", String::new()));
         present.chain(first).collect()
+    }
+}
+
+/// A connector for the servers and the user of a context. `NATS_PASSWORD` and `NATS_TOKEN` belong to the user of the
+/// load, so they do not apply.
+///
+/// # Errors
+/// The context is unreadable, or has no URL.
+pub(super) fn system_connector(name: &str) -> Result<Connector, Failure> {
+    let environment = Environment::of_process();
+    let context = layer::from_context(name, &environment)?;
+    let listed = context.get("url").map_or("", |url| url.text.as_str());
+    let urls = listed
+        .split(',')
+        .map(str::trim)
+        .filter(|url| !url.is_empty());
+    let resolved = merge(urls.map(str::to_owned).collect(), &[&context])?;
+    if resolved.urls.is_empty() {
+        return Err(Failure::Usage(
+            "--system-context: the context has no URL; add one".to_owned(),
+        ));
+    }
+    resolved.into_connector()
+}
+
+impl Resolved {
+    fn into_connector(self) -> Result<Connector, Failure> {
+        let mut connector = parse_servers(&self.urls)?.with_access(self.access);
+        if let Some(token) = self.token {
+            connector = connector.with_token(token);
+        }
+        if let Some(prefix) = self.inbox_prefix {
+            connector = connector.with_inbox_prefix(prefix);
+        }
+        Ok(connector)
     }
 }
 

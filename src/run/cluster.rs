@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::{Error, RunOptions};
 use tidegate_live::shard::{Sharding, Workers};
 use tidegate_live::{
-    Access, Ceilings, Connector, Deployment, LiveError, LocalServers, Options, SearchPaths,
-    find_server,
+    Access, Ceilings, Connector, Deployment, LiveError, LocalServers, Options, Profiler,
+    SearchPaths, find_server,
 };
 use tidegate_report::RunReport;
 use tidegate_report::shell_word;
@@ -127,6 +127,14 @@ impl Cluster {
                 ..
             } => Ok(servers.stop()?),
             Servers::Local { running: None, .. } | Servers::Existing(_) => Ok(()),
+        }
+    }
+
+    /// The profiling ports of local servers that are running with `prof_port`.
+    pub(crate) fn local_profiler(&self) -> Option<Profiler> {
+        match &self.servers {
+            Servers::Local { running, .. } => Profiler::local(running.as_ref()?),
+            Servers::Existing(_) => None,
         }
     }
 

@@ -1,6 +1,7 @@
 //! Calibration: measures real servers, then fits or checks the simulator's costs.
 
 use serde_json::Value;
+use tidegate_live::{Connector, Profiler};
 use tidegate_scenario::{LiveServers, RunsIn};
 use tidegate_study::Evaluator;
 use tidegate_study::calibrate::{self, Comparison, Hosts, Measurements, Options};
@@ -48,6 +49,7 @@ pub struct CalibrateOptions<'a> {
     pub(crate) threads: Option<u16>,
     pub(crate) max_publishers: Option<u32>,
     pub(crate) overrides: Vec<String>,
+    pub(crate) system: Option<Profiler>,
 }
 
 impl CalibrateOptions<'_> {
@@ -87,6 +89,12 @@ impl CalibrateOptions<'_> {
     /// Limits the publishers of each run, for accounts with a connection limit.
     pub fn max_publishers(mut self, publishers: u32) -> Self {
         self.max_publishers = Some(publishers.max(1));
+        self
+    }
+
+    /// Takes CPU profiles of existing servers through this connector, which must log in to their system account.
+    pub fn system_account(mut self, connector: Connector) -> Self {
+        self.system = Some(Profiler::System(Box::new(connector)));
         self
     }
 
@@ -166,16 +174,16 @@ fn measure(
     options: &CalibrateOptions<'_>,
 ) -> Result<Measurements, Error> {
     let common = &options.common;
-    let scenario = Spec::load_text(
-        "calibrate",
-        calibrate::BASE,
-        RunsIn::Live,
-        &options.overrides,
-    )?;
     let local = match cluster.kind() {
         LiveServers::Own(count) => count.into(),
         LiveServers::Given => 0,
     };
+    let mut overrides = options.overrides.clone();
+    if local > 0 {
+        // The server chooses a free port, on the address of its clients.
+        overrides.push("server.extra.prof_port=-1".to_owned());
+    }
+    let scenario = Spec::load_text("calibrate", calibrate::BASE, RunsIn::Live, &overrides)?;
     let calibrated = simulated
         .config
         .cpu
@@ -190,7 +198,12 @@ fn measure(
     design.hosts.client_threads = Some(threads);
     design.unseen = options.check.is_some();
     design.quick = options.rescales;
-    design.hosts.servers = (local > 0).then_some(local as u8);
+    let listed = cluster.option().split(',').count().min(64);
+    design.hosts.servers = match (local, listed) {
+        (0, ..=3) => None,
+        (0, listed) => Some(listed as u8),
+        (local, _) => Some(local as u8),
+    };
     // Only local servers on Linux can be confined.
     let halved = design.hosts.cores.map(|cores| cores / 2);
     design.fewer_cores =
@@ -198,7 +211,9 @@ fn measure(
     design.max_publishers = options.max_publishers;
 
     let mut cluster = cluster.threads(threads.into());
-    let mut runner = StudyRunner::new(Target::Live(&mut cluster), common).without_read_back();
+    let mut runner = StudyRunner::new(Target::Live(&mut cluster), common)
+        .without_read_back()
+        .profiled_by(options.system.as_ref());
     let measured = Evaluator::new(&scenario, &mut runner, common.repeats, String::new())
         .and_then(|mut evaluator| calibrate::measure(&mut evaluator, &design));
     drop(runner);

@@ -1,5 +1,8 @@
 //! Executes the runs of a study: in parallel in the simulator, one at a time on real servers.
 
+use std::time::{Duration, Instant};
+
+use tidegate_live::Profiler;
 use tidegate_report::text::{byte_size, duration, short};
 use tidegate_scenario::{LiveServers, Slo};
 use tidegate_study::{Forecast, Runner, Sample, StudyError, Trial};
@@ -17,6 +20,8 @@ pub(super) struct StudyRunner<'a> {
     cluster: Option<&'a mut Cluster>,
     options: &'a Common<'a>,
     verify: bool,
+    /// For existing servers. Local ones have their own.
+    profiler: Option<&'a Profiler>,
     forecast_runs: usize,
     requested_runs: usize,
 }
@@ -30,9 +35,15 @@ impl<'a> StudyRunner<'a> {
             },
             options,
             verify: true,
+            profiler: None,
             forecast_runs: 0,
             requested_runs: 0,
         }
+    }
+
+    pub(super) const fn profiled_by(mut self, profiler: Option<&'a Profiler>) -> Self {
+        self.profiler = profiler;
+        self
     }
 
     pub(super) fn without_read_back(mut self) -> Self {
@@ -86,6 +97,46 @@ impl Runner for StudyRunner<'_> {
         }
         self.forecast_runs = forecast.runs;
         self.options.report(Step::Begun(forecast.runs));
+    }
+
+    fn profile(&mut self, trial: &Trial, seconds: u64) -> Result<Option<[f64; 3]>, StudyError> {
+        let Some(cluster) = self.cluster.as_deref_mut() else {
+            return Ok(None);
+        };
+        let local = cluster.local_profiler();
+        let Some(profiler) = self.profiler.or(local.as_ref()) else {
+            return Ok(None);
+        };
+        let cancel = &self.options.cancel;
+        let options = RunOptions::default()
+            .seed(trial.seed)
+            .verify(false)
+            .repeated()
+            .measure_ceiling(false)
+            .cancel(cancel)
+            .log(self.options.log);
+        #[expect(clippy::disallowed_methods, reason = "the profile covers wall time")]
+        let started = Instant::now();
+        let (report, elapsed, profile) = std::thread::scope(|scope| {
+            let profile = scope.spawn(|| profiler.loop_ns(seconds));
+            let report = crate::run::run_report(&trial.scenario, Target::Live(cluster), options);
+            (report, started.elapsed(), profile.join())
+        });
+        if cancel.is_cancelled() {
+            return Err(StudyError::Cancelled);
+        }
+        let report = report.map_err(|error| StudyError::Environment(error.to_string()))?;
+        let nanos = profile
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            .map_err(StudyError::Environment)?;
+        // The time is divided by all messages of the run, so the profile must cover it.
+        if elapsed > Duration::from_secs(seconds) || report.totals.published == 0 {
+            let why = "the run did not finish within its profile";
+            return Err(StudyError::Environment(why.to_owned()));
+        }
+        Ok(Some(nanos.map(|nanos| {
+            (nanos as f64 / report.totals.published as f64).round()
+        })))
     }
 
     fn run(

@@ -288,3 +288,64 @@ fn capacity_warns_until_a_calibration_lifts_the_limit() {
     assert!(warns("sim", "reference"));
     assert!(!warns("sim", "large.toml"));
 }
+
+/// Fits a server with 16 cores on which one stream makes 2,000 msg/s, and 2, 8 and 32 streams make these rates.
+fn fit_scaling(rates: [f64; 3]) -> Sandbox {
+    let step = |(streams, rate): (u32, f64)| {
+        json!({
+            "replicas": 1, "publishers": streams, "payload": "1KiB", "flow": 2, "outstanding_acks": 2,
+            "variant": { "streams": streams },
+            "runs": [{ "throughput_per_second": rate, "p50_ns": 2e6, "p99_ns": 4e6 }],
+        })
+    };
+    let steps: Vec<Value> = [2, 8, 32].into_iter().zip(rates).map(step).collect();
+    let hosts =
+        json!({ "description": "large", "shared": false, "cores": 16, "client_threads": 16 });
+    let stored = with(
+        &with(&report(false, &[2_000.0]), "hosts", hosts),
+        "scaling",
+        json!(steps),
+    );
+    let sandbox = Sandbox::with(&[("fit.json", &stored)]);
+    run(&sandbox, "calibrate --reuse fit.json --out c.toml --json").expect(0);
+    sandbox
+}
+
+#[test]
+fn a_fit_levels_off_where_the_server_did() {
+    let sandbox = fit_scaling([4_000.0, 5_000.0, 4_900.0]);
+    let load = "--nodes 1 --cores 64 --streams 40 --publishers 40 --flow 2 --duration 2s";
+    let result = run(&sandbox, &format!("sim {load} --calibration c.toml --json"))
+        .expect(0)
+        .document();
+    let rate = result["throughput"]["messages_per_second"]
+        .as_f64()
+        .unwrap();
+    assert!((4_700.0..5_200.0).contains(&rate), "{rate}");
+}
+
+#[test]
+fn a_fit_records_the_rate_of_a_server_that_scales() {
+    let sandbox = fit_scaling([4_000.0, 16_000.0, 900_000.0]);
+    let file = std::fs::read_to_string(sandbox.path("c.toml")).unwrap();
+    assert!(
+        file.contains("max_server_rate = 900000\n") && !file.contains("contention"),
+        "{file}"
+    );
+}
+
+#[test]
+fn a_profile_sets_the_cost_of_the_loop() {
+    for profiled in [8_000.0, 20_000.0] {
+        let mut stored: Value = serde_json::from_str(&report(false, &[2_000.0])).unwrap();
+        stored["measurements"]["observations"][0]["profiles"] = json!([[profiled, 0, 0]]);
+        let sandbox = Sandbox::with(&[("fit.json", &stored.to_string())]);
+        let fit = run(&sandbox, "calibrate --reuse fit.json --out c.toml --json")
+            .expect(0)
+            .document();
+        let simulated = fit["points"][0]["simulated"]["loop_ns"][0]
+            .as_f64()
+            .unwrap();
+        assert!((0.8..1.25).contains(&(simulated / profiled)), "{simulated}");
+    }
+}

@@ -24,6 +24,7 @@ pub use generator::ceiling::Ceilings;
 pub use generator::clock::Clock;
 pub use generator::fleet::{Ended, PublisherFailure};
 pub use interrupt::{Interrupts, hangup_counts};
+pub use monitoring::profile::Profiler;
 pub use monitoring::responses::{MonitorResponses, NoAnswers, lags_of};
 pub use run::{LiveOutcome, RunOptions, block_on, check_target, run, run_sharded};
 pub use servers::affinity::Pinned;

@@ -78,6 +78,15 @@ pub trait Runner {
     /// Called once, after all input is validated and before the first run.
     fn begin(&mut self, forecast: Forecast);
 
+    /// Executes `trial` while the servers record a CPU profile of `seconds`. Returns the CPU nanoseconds per message of
+    /// the busiest ingest, Raft log and apply loop, or `None` if the target offers no profile.
+    ///
+    /// # Errors
+    /// The run or the profile failed.
+    fn profile(&mut self, _trial: &Trial, _seconds: u64) -> Result<Option<[f64; 3]>, StudyError> {
+        Ok(None)
+    }
+
     /// Executes trials `0..count`, possibly in parallel, and passes their samples to `take` in order.
     ///
     /// # Errors

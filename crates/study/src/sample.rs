@@ -104,6 +104,9 @@ pub struct Sample {
     pub(crate) generator_cpu_ns: Option<f64>,
     #[serde(skip)]
     pub(crate) server_cpu_ns: Vec<f64>,
+    /// Of a simulation: the utilisation of the busiest ingest, Raft log and apply loop.
+    #[serde(skip)]
+    pub(crate) loops: [f64; 3],
     /// Of real servers.
     #[serde(skip)]
     pub(crate) server_version: Option<String>,
@@ -149,6 +152,7 @@ impl Sample {
             generator_cpu_ns: cpu_ns.pop(),
             servers_cpu_ns: Some(cpu_ns.iter().sum()).filter(|sum| *sum > 0.0),
             server_cpu_ns: cpu_ns,
+            loops: report.details.loops.0,
             fairness: result.fairness,
             api_p99_ns: result.measure(SloMetric::ApiLatency(0.99)),
             ack_p99_ns: p99(&result.ack_latency_ns),

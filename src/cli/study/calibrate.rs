@@ -4,11 +4,13 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
+use tidegate_live::Profiler;
 use tidegate_report::{AtomicFile, shell_word, write_atomically};
 use tidegate_scenario::redact_override;
 
 use super::output::Output;
 use super::progress::RunsBar;
+use crate::cli::access::system_connector;
 use crate::cli::ci::CiArguments;
 use crate::cli::interrupt::Interrupt;
 use crate::cli::target::TargetArguments;
@@ -66,6 +68,9 @@ pub(in crate::cli) struct CalibrateArguments {
     /// Override a scenario key in every live run, such as stream.name=PROBE; repeatable
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
+    /// NATS CLI context of a system account user, to take CPU profiles of existing servers
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["local", "reuse", "rescale"])]
+    system_context: Option<String>,
     /// Take the live measurements from an earlier calibrate.json or check.json instead of loading servers
     #[arg(long, value_name = "FILE", conflicts_with_all = ["local", "servers", "context", "repeats", "set", "max_publishers"])]
     reuse: Option<PathBuf>,
@@ -83,6 +88,11 @@ pub(in crate::cli) struct CalibrateArguments {
 
 pub(in crate::cli) fn calibrate(arguments: &CalibrateArguments) -> Result<(), Failure> {
     let source = arguments.source()?;
+    let system = arguments
+        .system_context
+        .as_deref()
+        .map(system_connector)
+        .transpose()?;
     let is_check = arguments.check.is_some();
     let file = arguments
         .out
@@ -136,6 +146,7 @@ pub(in crate::cli) fn calibrate(arguments: &CalibrateArguments) -> Result<(), Fa
         threads: arguments.threads,
         max_publishers: arguments.max_publishers,
         overrides: arguments.set.clone(),
+        system: system.map(|connector| Profiler::System(Box::new(connector))),
     };
     let report = crate::calibrate(source, options).map_err(|error| interrupt.failure(error))?;
     let saved = report
@@ -189,6 +200,7 @@ impl CalibrateArguments {
             ("check", self.check.clone()),
             ("rescale", self.rescale.clone()),
             ("prior", self.prior.clone()),
+            ("system-context", self.system_context.clone()),
             (
                 "reuse",
                 self.reuse.as_ref().map(|path| path.display().to_string()),

@@ -368,7 +368,7 @@ async fn answers(
 }
 
 /// Fetches a raw HTTP response, including its headers.
-async fn get(endpoint: &Endpoint<'_>, path: &str) -> io::Result<Vec<u8>> {
+pub(super) async fn get(endpoint: &Endpoint<'_>, path: &str) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(&endpoint.addresses[..]).await?;
     let (authority, base) = (endpoint.authority, endpoint.base);
     // With HTTP/1.0, closing the connection ends the body.

@@ -78,6 +78,26 @@ pub(super) const ON_FEWER_CORES: &[Row] = &[
     (3, 3, 4_096, 100, 2, Plain),
 ];
 
+/// How throughput grows with streams. A single server runs them with one replica.
+pub(super) const SCALING: &[Row] = &[
+    (3, 6, 128, 100, 2, Streams(2)),
+    (3, 24, 128, 100, 2, Streams(8)),
+    (3, 64, 128, 100, 2, Streams(32)),
+];
+
+/// The settings of the fit and of the check that are also profiled. Each has one stream.
+pub(super) const PROFILED: &[Row] = &[
+    (1, 12, 256, 100, 2, Plain),
+    (3, 12, 256, 100, 2, Plain),
+    (1, 3, 4_096, 100, 2, Plain),
+    (3, 3, 4_096, 100, 2, Plain),
+    (3, 90, 1_024, 100, 2, Plain),
+    (1, 32, 2_048, 100, 1, Plain),
+    (1, 200, 128, 100, 3, Plain),
+    (3, 16, 1_024, 100, 2, Plain),
+    (3, 48, 64, 100, 3, Plain),
+];
+
 /// Processor-bound settings, from which a calibration is rescaled.
 pub(super) const QUICK: &[Row] = &[
     (1, 12, 256, 100, 2, Plain),
@@ -153,6 +173,16 @@ impl Case {
         } else {
             1
         }
+    }
+
+    pub(super) fn is_profiled(self) -> bool {
+        PROFILED.iter().any(|row| Self::new(*row) == self)
+    }
+
+    pub(super) fn is_scaling(self) -> bool {
+        SCALING
+            .iter()
+            .any(|row| Self::new(*row).variant == self.variant)
     }
 
     pub(super) const fn is_closed_loop(self) -> bool {
@@ -250,5 +280,16 @@ impl fmt::Display for Case {
 #[cfg(test)]
 #[test]
 fn check_settings_are_unseen() {
+    assert!(
+        FITTED
+            .iter()
+            .chain(UNSEEN)
+            .all(|row| !Case::new(*row).is_scaling())
+    );
+    assert!(
+        PROFILED
+            .iter()
+            .all(|row| FITTED.contains(row) || UNSEEN.contains(row))
+    );
     assert!(UNSEEN.iter().all(|row| !FITTED.contains(row)));
 }

@@ -14,15 +14,16 @@ use tidegate_scenario::{Spec, Uncertainty};
 
 use super::design::Case;
 use super::measure::{
-    FOLLOWER_CPU, Figures, GENERATOR_CPU, LEADER_CPU, Measurements, Metric, Observation, P50, P99,
-    THROUGHPUT, median,
+    APPLY_LOOP, FOLLOWER_CPU, Figures, GENERATOR_CPU, INGEST_LOOP, LEADER_CPU, LOG_LOOP,
+    Measurements, Metric, Observation, P50, P99, THROUGHPUT, median,
 };
 use super::parameters::{Entry, Parameter, deployment, inherited};
 use crate::{Evaluator, Forecast, StudyError, Trial};
 
 /// The weight of each metric in a case. Latency scatters more than throughput, and in a closed loop p50 mostly repeats
-/// it. CPU time says little about costs while cores are idle, because runtimes then spin.
-fn weights(case: &Case, servers: u8) -> [(Metric, f64); 6] {
+/// it. CPU time says little about costs while cores are idle, because runtimes then spin. A profile
+/// measures single costs where the other metrics give only sums, and few cases have one, so it weighs most.
+fn weights(case: &Case, servers: u8) -> [(Metric, f64); 9] {
     let cpu = if case.is_closed_loop() { 0.7 } else { 0.0 };
     let all_replicate = servers > 1 && case.replicas == servers;
     [
@@ -32,6 +33,9 @@ fn weights(case: &Case, servers: u8) -> [(Metric, f64); 6] {
         (GENERATOR_CPU, cpu),
         (LEADER_CPU, cpu),
         (FOLLOWER_CPU, if all_replicate { cpu } else { 0.0 }),
+        (INGEST_LOOP, 2.0),
+        (LOG_LOOP, 2.0),
+        (APPLY_LOOP, 2.0),
     ]
 }
 

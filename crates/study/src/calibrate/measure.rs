@@ -12,7 +12,7 @@ use super::design::{self, Case, Variant};
 use super::faults::FaultRuns;
 use super::{Hosts, Options};
 use crate::sample::Status;
-use crate::{Evaluator, Forecast, Sample, StudyError};
+use crate::{Evaluator, Forecast, Sample, StudyError, Trial};
 
 const DEFAULT_ROUNDS: usize = 6;
 const QUICK_ROUNDS: usize = 2;
@@ -24,6 +24,13 @@ const MIN_WARM_UP: Time = Time::from_millis(200);
 /// The granted flow doubles once per ack, so it takes this many round trips to settle.
 const WARM_UP_ROUND_TRIPS: f64 = 8.0;
 const LENGTH_IN_WARM_UPS: u64 = 4;
+/// A profile has 100 samples per second and busy loop. It outlasts the load, to cover the setup of the run too.
+const PROFILED_LOAD: Time = Time::from_secs(2);
+const PROFILE_SECONDS: u64 = 3;
+/// Profiles take long, so only these rounds have them.
+const PROFILED_ROUNDS: [usize; 2] = [0, 2];
+/// From this payload on, a setting fills the page cache much faster than those before it.
+const PRIMED_PAYLOAD: u64 = 4 << 10;
 
 /// The metrics that are compared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -38,6 +45,13 @@ pub(super) struct Figures {
     pub(super) leader_cpu_ns: f64,
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(super) follower_cpu_ns: f64,
+    /// CPU time per message of the busiest ingest, Raft log and apply loop. Zero if unknown.
+    #[serde(default, skip_serializing_if = "are_zero")]
+    pub(super) loop_ns: [f64; 3],
+}
+
+fn are_zero(values: &[f64; 3]) -> bool {
+    values.iter().all(is_zero)
 }
 
 fn is_zero(value: &f64) -> bool {
@@ -52,6 +66,11 @@ pub(super) const P99: Metric = |figures| figures.p99_ns;
 pub(super) const GENERATOR_CPU: Metric = |figures| figures.generator_cpu_ns;
 pub(super) const LEADER_CPU: Metric = |figures| figures.leader_cpu_ns;
 pub(super) const FOLLOWER_CPU: Metric = |figures| figures.follower_cpu_ns;
+pub(super) const INGEST_LOOP: Metric = |figures| figures.loop_ns[0];
+pub(super) const LOG_LOOP: Metric = |figures| figures.loop_ns[1];
+pub(super) const APPLY_LOOP: Metric = |figures| figures.loop_ns[2];
+/// The loop that limits a stream on any number of cores.
+pub(super) const BUSIEST_LOOP: Metric = |figures| figures.loop_ns.into_iter().fold(0.0, f64::max);
 
 impl Figures {
     /// A run that measured nothing counts as very slow, so that ratios stay finite.
@@ -64,6 +83,9 @@ impl Figures {
             generator_cpu_ns: sample.generator_cpu_ns.unwrap_or(0.0).round(),
             leader_cpu_ns: servers().reduce(f64::max).unwrap_or(0.0).round(),
             follower_cpu_ns: servers().reduce(f64::min).unwrap_or(0.0).round(),
+            loop_ns: sample
+                .loops
+                .map(|share| (share * 1e9 / sample.throughput_per_second.max(1.0)).round()),
         }
     }
 
@@ -76,6 +98,7 @@ impl Figures {
             generator_cpu_ns: of(GENERATOR_CPU),
             leader_cpu_ns: of(LEADER_CPU),
             follower_cpu_ns: of(FOLLOWER_CPU),
+            loop_ns: [INGEST_LOOP, LOG_LOOP, APPLY_LOOP].map(of),
         }
     }
 }
@@ -86,18 +109,30 @@ pub(super) struct Observation {
     #[serde(flatten)]
     pub(super) case: Case,
     pub(super) runs: Vec<Figures>,
+    /// The `loop_ns` of further runs, from the servers' CPU profiles.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    profiles: Vec<[f64; 3]>,
 }
 
 impl Observation {
     pub(super) fn median(&self) -> Figures {
-        Figures::median(&self.runs)
+        self.with_profiles(Figures::median(&self.runs))
+    }
+
+    fn with_profiles(&self, figures: Figures) -> Figures {
+        if self.profiles.is_empty() {
+            return figures;
+        }
+        let loop_ns =
+            [0, 1, 2].map(|kind| median(self.profiles.iter().map(|profile| profile[kind])));
+        Figures { loop_ns, ..figures }
     }
 
     /// The median of as many runs, sampled with replacement.
     pub(super) fn resampled(&self, seed: Seed) -> Figures {
         let count = self.runs.len() as u64;
         let runs = (0..count).map(|run| self.runs[(seed.child("run", run).0 % count) as usize]);
-        Figures::median(&runs.collect::<Vec<_>>())
+        self.with_profiles(Figures::median(&runs.collect::<Vec<_>>()))
     }
 
     /// The median relative difference between two repeats, scaled to the error of one.
@@ -122,6 +157,9 @@ pub struct Measurements {
     pub(super) fastest_replicated_ack: Option<Span>,
     pub(super) warm_up: Span,
     pub(super) observations: Vec<Observation>,
+    /// Settings with more and more streams. Only the contention between streams is fitted to them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) scaling: Vec<Observation>,
     /// The throughput of the control setting, in the order of its runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     control: Vec<f64>,
@@ -157,6 +195,8 @@ impl Measurements {
         };
         let is_plausible = (1..=100).contains(&measurements.observations.len())
             && measurements.observations.iter().all(is_complete)
+            && measurements.scaling.len() <= design::SCALING.len()
+            && measurements.scaling.iter().all(is_complete)
             && measurements.control.iter().all(|rate| *rate > 0.0)
             && measurements
                 .hosts
@@ -217,6 +257,9 @@ pub(super) fn measure(
     let rounds = evaluator.repeats.unwrap_or(rounds);
     let is_single = matches!(evaluator.runner.servers(), Some(LiveServers::Own(1 | 2)));
     let mut cases: Vec<Case> = design.iter().copied().map(Case::new).collect();
+    if !options.unseen && !options.quick {
+        cases.extend(design::SCALING.iter().copied().map(Case::new));
+    }
     // These come last, because local servers restart when their cores change.
     if let Some(cores) = options
         .fewer_cores
@@ -229,7 +272,9 @@ pub(super) fn measure(
     }
     // Without a cluster, a fit needs fewer cases, but a check should keep its size.
     let without_replicas = |cases: &mut Vec<Case>| {
-        cases.retain_mut(|case| std::mem::replace(&mut case.replicas, 1) == 1 || options.unseen);
+        cases.retain_mut(|case| {
+            std::mem::replace(&mut case.replicas, 1) == 1 || options.unseen || case.is_scaling()
+        });
         cases.dedup();
     };
     if is_single {
@@ -309,8 +354,10 @@ pub(super) fn measure(
             .map(|&case| Observation {
                 case,
                 runs: Vec::new(),
+                profiles: Vec::new(),
             })
             .collect(),
+        scaling: Vec::new(),
         control: Vec::new(),
         faults: Vec::new(),
     };
@@ -330,12 +377,16 @@ pub(super) fn measure(
                 let sample = evaluator.run_one(&control, round)?;
                 measurements.control.push(THROUGHPUT(&Figures::of(&sample)));
             }
+            prime(evaluator, cases[index], &measurements)?;
             // An account may forbid some cases, such as memory storage or many streams.
             let why = match evaluator.run_one(scenario, round) {
                 Ok(sample) if sample.status < Status::Failed => {
                     measurements.observations[index]
                         .runs
                         .push(Figures::of(&sample));
+                    if !options.quick && PROFILED_ROUNDS.contains(&round) {
+                        profile(evaluator, &mut measurements.observations[index], round)?;
+                    }
                     continue;
                 }
                 Ok(sample) => sample.problem.unwrap_or_default(),
@@ -366,7 +417,68 @@ pub(super) fn measure(
         );
     }
     measurements.observations.retain(|one| !one.runs.is_empty());
+    let all = std::mem::take(&mut measurements.observations).into_iter();
+    (measurements.scaling, measurements.observations) = all.partition(|one| one.case.is_scaling());
+    let is_profiled = measurements
+        .observations
+        .iter()
+        .any(|one| !one.profiles.is_empty());
+    if !is_profiled && !options.quick && evaluator.runner.servers() == Some(LiveServers::Given) {
+        let note = "Without CPU profiles, the costs of serial loops are uncertain; --system-context provides them.";
+        evaluator.header.notes.push(note.to_owned());
+    }
     Ok(measurements)
+}
+
+/// Runs a setting with large messages without measuring it, so that the next run reuses its pages of the page cache.
+///
+/// A virtual machine may return free memory to its host within seconds, and the first write to such a page then costs
+/// several times as much. A server in steady state recycles its pages, so the fit must not count that as a cost per KiB.
+fn prime(
+    evaluator: &mut Evaluator<'_>,
+    case: Case,
+    measurements: &Measurements,
+) -> Result<(), StudyError> {
+    if !evaluator.is_live() || case.payload.0 < PRIMED_PAYLOAD || case.variant == Variant::Memory {
+        return Ok(());
+    }
+    // It is the slower run, so it needs longer to touch as many pages.
+    let length = measurements.length() + measurements.length();
+    let scenario = case.scenario(evaluator.scenario, measurements.warm_up.0, length)?;
+    match evaluator.run_one(&scenario, 0) {
+        Err(StudyError::Cancelled) => Err(StudyError::Cancelled),
+        // The measured run reports any failure.
+        _ => Ok(()),
+    }
+}
+
+/// Adds a CPU profile to a profiled setting, if the target offers one. A failure is only a note.
+fn profile(
+    evaluator: &mut Evaluator<'_>,
+    observation: &mut Observation,
+    round: usize,
+) -> Result<(), StudyError> {
+    if !observation.case.is_profiled() {
+        return Ok(());
+    }
+    let scenario =
+        observation
+            .case
+            .scenario(evaluator.scenario, MIN_WARM_UP, PROFILED_LOAD - MIN_WARM_UP)?;
+    match evaluator
+        .runner
+        .profile(&Trial::new(scenario, round), PROFILE_SECONDS)
+    {
+        Ok(loop_ns) => observation.profiles.extend(loop_ns),
+        Err(StudyError::Cancelled) => return Err(StudyError::Cancelled),
+        Err(error) => {
+            let note = format!("A CPU profile is left out: {error}.");
+            if !evaluator.header.notes.contains(&note) {
+                evaluator.header.notes.push(note);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Zero for no values.

@@ -7,6 +7,7 @@ mod fit;
 mod measure;
 mod parameters;
 mod report;
+mod scaling;
 
 use serde::{Deserialize, Serialize};
 use tidegate_report::text::percent;
@@ -16,7 +17,7 @@ use self::accuracy::{Accuracy, Point};
 use self::faults::FaultPoint;
 use self::fit::Fitted;
 pub use self::measure::Measurements;
-use self::measure::{Figures, THROUGHPUT};
+use self::measure::{Figures, Observation, THROUGHPUT};
 pub(crate) use self::parameters::one_way_latency;
 use crate::header::Header;
 use crate::{Evaluator, Forecast, StudyError, Trial};
@@ -77,6 +78,9 @@ pub struct Comparison {
     problem: Option<String>,
     accuracy: Accuracy,
     points: Vec<Point>,
+    /// The settings with more and more streams, after a fit.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    scaling: Vec<Point>,
     /// Loss and gaps, if a check measured faults.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     faults: Vec<FaultPoint>,
@@ -127,11 +131,34 @@ pub fn fit(
     evaluator: &mut Evaluator<'_>,
     measurements: Measurements,
 ) -> Result<Comparison, StudyError> {
-    let fitted = match noise(&measurements) {
-        None => fit::fit(evaluator, &measurements)?,
-        Some(_) => Fitted::default(),
-    };
+    let mut fitted = Fitted::default();
+    if noise(&measurements).is_none() {
+        fitted = fit::fit(evaluator, &measurements)?;
+        fit_contention(evaluator, &measurements, &mut fitted)?;
+    }
     conclude(evaluator, measurements, &fitted, None)
+}
+
+/// Replaces any contention of the starting calibration by the one that the scaling settings show.
+fn fit_contention(
+    evaluator: &mut Evaluator<'_>,
+    measurements: &Measurements,
+    fitted: &mut Fitted,
+) -> Result<(), StudyError> {
+    if measurements.scaling.is_empty() {
+        return Ok(());
+    }
+    fitted
+        .entries
+        .retain(|entry| entry.key != parameters::CONTENTION);
+    let mut base = fit::calibrated(evaluator.scenario, &fitted.entries)?;
+    base.apply_set(&[format!("{}=0s", parameters::CONTENTION)])?;
+    let points = simulate(evaluator, &base, measurements, &measurements.scaling)?;
+    let cores = base.config.cpu.as_ref().map_or(1, |cpu| cpu.cores);
+    if let Some(rate) = scaling::plateau(measurements, &points, cores) {
+        fitted.entries.push(parameters::contention(rate));
+    }
+    Ok(())
 }
 
 /// Scales the costs of the evaluator's calibration by one factor, to the speed that `measurements` show.
@@ -159,7 +186,7 @@ fn conclude(
     let calibrated = fit::calibrated(evaluator.scenario, &fitted.entries)?;
     let mut comparison = compare(evaluator, &calibrated, measurements, false)?;
     comparison.fitted = comparison.problem.is_none().then(|| {
-        let measured = parameters::measured(&comparison.measurements, kept);
+        let measured = parameters::measured(&comparison.measurements, kept, fitted.speed);
         let accuracy = comparison.accuracy.to_string();
         parameters::file(&fitted.entries, &fitted.uncertainty, &measured, &accuracy)
     });
@@ -225,13 +252,13 @@ fn noise(measurements: &Measurements) -> Option<String> {
     })
 }
 
-fn compare(
+/// Simulates the settings of `observations` with the costs of `base`.
+fn simulate(
     evaluator: &mut Evaluator<'_>,
     base: &Spec,
-    measurements: Measurements,
-    is_check: bool,
-) -> Result<Comparison, StudyError> {
-    let observations = &measurements.observations;
+    measurements: &Measurements,
+    observations: &[Observation],
+) -> Result<Vec<Point>, StudyError> {
     let scenarios = observations.iter().map(|one| {
         one.case
             .scenario(base, measurements.warm_up.0, measurements.length())
@@ -248,9 +275,20 @@ fn compare(
         simulated.push(Figures::of(&sample));
     })?;
     let pairs = observations.iter().zip(simulated.chunks(SIMULATED_REPEATS));
-    let points: Vec<Point> = pairs
+    Ok(pairs
         .map(|(one, runs)| Point::new(one, Figures::median(runs)))
-        .collect();
+        .collect())
+}
+
+fn compare(
+    evaluator: &mut Evaluator<'_>,
+    base: &Spec,
+    measurements: Measurements,
+    is_check: bool,
+) -> Result<Comparison, StudyError> {
+    let observations = &measurements.observations;
+    let points = simulate(evaluator, base, &measurements, observations)?;
+    let scaling = simulate(evaluator, base, &measurements, &measurements.scaling)?;
     let accuracy = Accuracy::of(&points, &measurements);
     let faults = faults::compare(evaluator, base, &measurements.faults)?;
     let misfit = (accuracy.throughput.median_error > MAX_ERROR).then(|| {
@@ -268,7 +306,11 @@ fn compare(
         "nats-server {}; {}",
         measurements.server_version, measurements.hosts.description
     );
-    header.runs = observations.iter().map(|one| one.runs.len()).sum();
+    header.runs = observations
+        .iter()
+        .chain(&measurements.scaling)
+        .map(|one| one.runs.len())
+        .sum();
     header.calibration.take_if(|_| !is_check);
     Ok(Comparison {
         header,
@@ -276,6 +318,7 @@ fn compare(
         problem: noise(&measurements).or(misfit),
         accuracy,
         points,
+        scaling,
         faults,
         drift: measurements.drift(),
         speed: None,

@@ -40,6 +40,7 @@ const fn parameter(
 }
 
 const CLIENT_RATIO: &str = "cpu.client_ratio";
+pub(super) const CONTENTION: &str = "cpu.contention_cost";
 
 const PARAMETERS: [Parameter; 21] = [
     parameter("cpu.wake_cost", "waking a thread on an idle core", ALL),
@@ -220,6 +221,15 @@ pub(super) fn inherited(prior: &Spec, entries: &[Entry], slowdown: f64) -> Vec<E
         .collect()
 }
 
+/// The key that limits a server to `rate` messages per second.
+pub(super) fn contention(rate: f64) -> Entry {
+    Entry::new(
+        CONTENTION,
+        span(1e9 / rate),
+        "per message, shared by a server's streams",
+    )
+}
+
 /// The keys that are observed rather than fitted.
 pub(super) fn deployment(measurements: &Measurements, cores: u16) -> Vec<Entry> {
     let entry = Entry::new;
@@ -268,8 +278,18 @@ pub(super) fn deployment(measurements: &Measurements, cores: u16) -> Vec<Entry> 
 }
 
 /// What the measurements cover. A rescaled calibration keeps the range of the one that it started from.
-pub(super) fn measured(measurements: &Measurements, kept: Option<&Calibration>) -> Measured {
-    let cases = || measurements.observations.iter().map(|one| one.case);
+pub(super) fn measured(
+    measurements: &Measurements,
+    kept: Option<&Calibration>,
+    speed: f64,
+) -> Measured {
+    let cases = || {
+        measurements
+            .observations
+            .iter()
+            .chain(&measurements.scaling)
+            .map(|one| one.case)
+    };
     let printable = |text: &str, limit| {
         text.chars()
             .filter(|c| !c.is_control())
@@ -286,6 +306,10 @@ pub(super) fn measured(measurements: &Measurements, kept: Option<&Calibration>) 
     measured.max_streams = cases().map(Case::streams).max().unwrap_or(1);
     measured.max_payload = cases().map(|case| case.payload).max().unwrap_or(Bytes(1));
     let mut measured = kept.map_or(measured, |kept| kept.measured.clone());
+    // A rate that was measured earlier falls with the machine's speed, but only a measurement raises it.
+    let earlier = measured.max_server_rate.map_or(0.0, f64::from) * speed.min(1.0);
+    let rate = super::scaling::highest_server_rate(measurements).max(earlier);
+    measured.max_server_rate = Some(rate.clamp(1.0, 1e9) as u32);
     measured.server_version = printable(&measurements.server_version, 100);
     measured.hardware = printable(&measurements.hosts.description, 300);
     measured.local_servers = measurements.hosts.shared.then(|| measurements.servers());

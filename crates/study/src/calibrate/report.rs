@@ -7,11 +7,13 @@ use tidegate_report::chart::{Chart, Plot, Scale, Unit};
 use tidegate_report::text::{percent, short};
 
 use super::Comparison;
-use super::accuracy::{DISTINCT, Errors};
+use super::accuracy::{DISTINCT, Errors, Point};
 use super::faults::{self, Count, GAPS, LOST};
-use super::measure::{Metric, P50, P99, THROUGHPUT};
+use super::measure::{BUSIEST_LOOP, Metric, P50, P99, THROUGHPUT};
 use crate::document::{Table, nanoseconds};
 use crate::{Document, Study};
+
+const SETTING: &str = "publishers x size, flow/acks";
 
 impl Study for Comparison {
     fn document(&self) -> Document {
@@ -66,6 +68,8 @@ impl Study for Comparison {
             Table::new("Error of the simulator", &headings, rows.into_iter()),
             self.settings(),
         ];
+        document.tables.extend(self.loop_table());
+        document.tables.extend(self.scaling_table());
         document.tables.extend(self.fault_table());
         document.tiles = self
             .metrics()
@@ -126,6 +130,33 @@ impl Comparison {
         ]
     }
 
+    /// The CPU time per message of each profiled setting's busiest serial loop.
+    fn loop_table(&self) -> Option<Table> {
+        let profiled = || {
+            self.points
+                .iter()
+                .filter(|point| BUSIEST_LOOP(&point.live) > 0.0)
+        };
+        profiled().next()?;
+        let rows = profiled().map(|point| row(point, BUSIEST_LOOP, nanoseconds));
+        let headings = [SETTING, "CPU profile", "simulated", "error"];
+        Some(Table::new(
+            "Busiest serial loop, per message",
+            &headings,
+            rows,
+        ))
+    }
+
+    fn scaling_table(&self) -> Option<Table> {
+        self.scaling.first()?;
+        let rows = self
+            .scaling
+            .iter()
+            .map(|point| row(point, THROUGHPUT, short));
+        let headings = [SETTING, "live msg/s", "simulated", "error"];
+        Some(Table::new("Scaling with streams", &headings, rows))
+    }
+
     fn settings(&self) -> Table {
         let rows = self
             .points
@@ -150,7 +181,7 @@ impl Comparison {
                     .collect()
             });
         let headings = [
-            "publishers x size, flow/acks",
+            SETTING,
             "live msg/s",
             "simulated",
             "error",
@@ -256,4 +287,13 @@ fn extent(values: impl Iterator<Item = f64>) -> (f64, f64) {
     values.fold((f64::INFINITY, 0.0), |(low, high), value| {
         (low.min(value), high.max(value))
     })
+}
+
+fn row(point: &Point, metric: Metric, unit: fn(f64) -> String) -> Vec<String> {
+    vec![
+        point.setting.clone(),
+        unit(metric(&point.live)),
+        unit(metric(&point.simulated)),
+        signed(point.error(metric)),
+    ]
 }

@@ -28,9 +28,9 @@ const FILE_STORE: f64 = 10.5 * MIB;
 const OLDEST_BLOCK: f64 = 12.0 * MIB;
 /// A Raft log has blocks of 4 MiB, and is compacted at 8 MiB.
 const RAFT_LOG: f64 = 6.0 * MIB;
-/// Seconds for which a block stays in memory after a consumer has read from it (`defaultCacheBufferExpiration` in
-/// `server/filestore.go`).
-const CACHE_SECONDS: f64 = 10.0;
+/// Seconds of a stream that its consumers keep in memory. A block expires 10 s after the last read
+/// (`defaultCacheBufferExpiration` in `server/filestore.go`), and its buffer then waits in a pool.
+const CACHE_SECONDS: f64 = 12.0;
 /// Seconds of the load that wait in socket buffers and queues.
 const QUEUED_SECONDS: f64 = 0.05;
 const CONNECTION: f64 = 48_000.0;
