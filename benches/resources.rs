@@ -45,27 +45,27 @@ const SHAPES: [Shape; 8] = [
     shape(
         "consumed",
         1,
-        "--streams 1 --publishers 3 --rate 1800 --size 10KiB --consumers 3",
+        "--streams 1 --publishers 2 --rate 350 --size 36KiB --consumers 2",
     ),
     shape(
         "consumed-r3",
         3,
-        "--streams 1 --publishers 3 --rate 2000 --size 3KiB --consumers 1",
+        "--streams 1 --publishers 2 --rate 700 --size 6KiB --consumers 1",
     ),
     shape(
         "consumed-streams",
         1,
-        "--streams 3 --publishers 6 --rate 200 --size 48KiB --consumers 3",
+        "--streams 5 --publishers 10 --rate 500 --size 20KiB --consumers 5",
     ),
     shape(
         "streams-r3",
         3,
-        "--streams 5 --publishers 5 --rate 300 --size 12KiB",
+        "--streams 6 --publishers 6 --rate 240 --size 14KiB",
     ),
     shape(
         "publishers-r3",
         3,
-        "--streams 2 --publishers 600 --rate 1200 --size 2KiB",
+        "--streams 3 --publishers 450 --rate 900 --size 3KiB",
     ),
     shape(
         "message-ids",
@@ -75,13 +75,13 @@ const SHAPES: [Shape; 8] = [
     shape(
         "memory",
         1,
-        "--streams 2 --publishers 2 --rate 3000 --size 3000 --set stream.storage=memory --set stream.max_bytes=80MiB",
+        "--streams 3 --publishers 3 --rate 1500 --size 7000 --set stream.storage=memory --set stream.max_bytes=70MiB",
     ),
     shape(
         "memory-r3",
         3,
-        "--streams 1 --publishers 2 --rate 300 --size 20KiB --consumers 1 --set stream.storage=memory \
-         --set stream.max_bytes=120MiB",
+        "--streams 1 --publishers 2 --rate 200 --size 40KiB --consumers 1 --set stream.storage=memory \
+         --set stream.max_bytes=160MiB",
     ),
 ];
 

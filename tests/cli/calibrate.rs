@@ -313,7 +313,7 @@ fn fit_scaling(rates: [f64; 3]) -> Sandbox {
 
 #[test]
 fn a_fit_levels_off_where_the_server_did() {
-    let sandbox = fit_scaling([4_000.0, 5_000.0, 4_900.0]);
+    let sandbox = fit_scaling([4_000.0, 16_000.0, 15_500.0]);
     let load = "--nodes 1 --cores 64 --streams 40 --publishers 40 --flow 2 --duration 2s";
     let result = run(&sandbox, &format!("sim {load} --calibration c.toml --json"))
         .expect(0)
@@ -321,7 +321,7 @@ fn a_fit_levels_off_where_the_server_did() {
     let rate = result["throughput"]["messages_per_second"]
         .as_f64()
         .unwrap();
-    assert!((4_700.0..5_200.0).contains(&rate), "{rate}");
+    assert!((15_000.0..16_500.0).contains(&rate), "{rate}");
 }
 
 #[test]
@@ -336,7 +336,7 @@ fn a_fit_records_the_rate_of_a_server_that_scales() {
 
 #[test]
 fn a_profile_sets_the_cost_of_the_loop() {
-    for profiled in [8_000.0, 20_000.0] {
+    for profiled in [12_000.0, 50_000.0] {
         let mut stored: Value = serde_json::from_str(&report(false, &[2_000.0])).unwrap();
         stored["measurements"]["observations"][0]["profiles"] = json!([[profiled, 0, 0]]);
         let sandbox = Sandbox::with(&[("fit.json", &stored.to_string())]);

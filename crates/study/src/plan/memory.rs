@@ -14,8 +14,9 @@ const MIB: f64 = (1 << 20) as f64;
 const SERVER: f64 = 22.0 * MIB;
 /// Go collects garbage when its heap has twice the size of the live data (`GOGC=100`).
 const HEAP_GROWTH: f64 = 2.0;
-/// The peak depends on when collections happen. It differed by up to this factor between runs of one load.
-const MARGIN: f64 = 1.15;
+/// The peak depends on when collections happen, and on how long a busy machine or a sync delays them. Measured peaks
+/// were up to 1.25 times the doubled live data.
+const MARGIN: f64 = 1.35;
 /// The share of a node's memory at which Go collects garbage early. The rest is for what Go does not count: the
 /// program's code, socket buffers and the page cache.
 const GO_LIMIT_SHARE: f64 = 0.8;
