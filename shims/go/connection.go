@@ -8,6 +8,7 @@ import (
 	"math"
 	"net"
 	"os"
+	"runtime"
 	"slices"
 	"syscall"
 	"time"
@@ -25,10 +26,12 @@ type dialer struct {
 }
 
 func (d dialer) Dial(_, _ string) (net.Conn, error) {
-	active.mutex.Lock()
+	active.lock()
 	defer active.mutex.Unlock()
 	active.lastID++
 	c := &connection{id: active.lastID, deadline: never, writeDeadline: never}
+	// Nobody can wait for a mutex that a program's only goroutine holds, so the clock can keep up with the server's.
+	c.pausesClock = c.id > 1 || runtime.NumGoroutine() > active.goroutines
 	if d.timeout > 0 {
 		c.deadline = active.now() + d.timeout
 	}
@@ -44,10 +47,11 @@ func (d dialer) Dial(_, _ string) (net.Conn, error) {
 
 // connection is a simulated TCP connection. Writes never block. The simulator's mutex guards its fields.
 type connection struct {
-	id             int
-	isOpen         bool
-	hasShakenHands bool
-	unread         bytes.Buffer
+	id     int
+	isOpen bool
+	// pausesClock holds until the handshake is over.
+	pausesClock bool
+	unread      bytes.Buffer
 	// deadline applies to reads, and is in the simulator's time.
 	deadline   time.Duration
 	hasExpired bool
@@ -65,7 +69,7 @@ func (c *connection) deliver(verb string, data []byte) {
 		c.isOpen = true
 	case verb == "DATA":
 		c.unread.Write(data)
-		c.hasShakenHands = c.hasShakenHands || string(data) == "PONG\r\n"
+		c.pausesClock = c.pausesClock && string(data) != "PONG\r\n"
 	case verb == "END":
 		c.err = io.EOF
 	case c.isOpen:
@@ -114,7 +118,7 @@ func (c *connection) close() {
 }
 
 func (c *connection) Read(buffer []byte) (int, error) {
-	active.mutex.Lock()
+	active.lock()
 	defer active.mutex.Unlock()
 	if len(buffer) == 0 && !c.isClosed {
 		return 0, nil
@@ -126,7 +130,7 @@ func (c *connection) Read(buffer []byte) (int, error) {
 }
 
 func (c *connection) Write(data []byte) (int, error) {
-	active.mutex.Lock()
+	active.lock()
 	defer active.mutex.Unlock()
 	switch {
 	case c.isClosed:
@@ -179,7 +183,7 @@ func (*connection) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127,
 
 // ifOpen runs action with the mutex, unless the program has closed the connection.
 func (c *connection) ifOpen(operation string, action func()) error {
-	active.mutex.Lock()
+	active.lock()
 	defer active.mutex.Unlock()
 	if c.isClosed {
 		return c.failure(operation, net.ErrClosed)

@@ -10,6 +10,7 @@ import (
 	"runtime/metrics"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing/synctest"
 	"time"
 )
@@ -27,6 +28,11 @@ type simulator struct {
 	start  time.Time
 	// outputs wakes takeTurns when the program has sent something.
 	outputs chan struct{}
+	// goroutines is their number when the program starts.
+	goroutines int
+	// These tell watchForDeadlock what the bubble is doing.
+	turns                 atomic.Uint64
+	isReceiving, hasEnded atomic.Bool
 
 	mutex       sync.Mutex
 	changed     *sync.Cond
@@ -84,6 +90,9 @@ func (s *simulator) takeTurns() {
 }
 
 func (s *simulator) receive() (next turn) {
+	s.turns.Add(1)
+	s.isReceiving.Store(true)
+	defer s.isReceiving.Store(false)
 	for {
 		line, err := s.input.ReadString('\n')
 		check(err)
@@ -166,10 +175,20 @@ func (s *simulator) settle() {
 	}
 }
 
-// exit announces the time at which the program ends.
-func (s *simulator) exit() {
+// end announces the time at which the program ends, and keeps the mutex so that nothing more is sent. The turn lasts
+// until the process exits.
+func (s *simulator) end() {
 	s.mutex.Lock()
 	s.send("")
+	s.hasEnded.Store(true)
+}
+
+// lock takes the mutex for a goroutine of the program.
+func (s *simulator) lock() {
+	if !isInBubble() {
+		s.refuse("used a connection outside tidegate.Run; move that code, and any goroutine that it starts, into Run")
+	}
+	s.mutex.Lock()
 }
 
 // The methods below need the mutex.
@@ -179,7 +198,7 @@ func (s *simulator) now() time.Duration {
 }
 
 func (s *simulator) inHandshake() bool {
-	return slices.ContainsFunc(s.connections, func(c *connection) bool { return !c.hasShakenHands })
+	return slices.ContainsFunc(s.connections, func(c *connection) bool { return c.pausesClock })
 }
 
 // send writes a frame at once, because os.Exit would lose a buffer.

@@ -14,9 +14,9 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/nats-io/nats.go"
 )
@@ -24,29 +24,56 @@ import (
 // active is nil outside a simulation.
 var active *simulator
 
-// Run calls main. In a simulation, main runs in a [synctest] bubble, and the process exits when it returns.
+// epoch is the date at which a simulation starts, for the server and for every shim.
+var epoch = time.Unix(1_800_000_000, 0)
+
+func isSimulated() bool {
+	return os.Getenv("TIDEGATE_INPUT") != ""
+}
+
+// Run calls main. In a simulation, main runs in a [synctest] bubble, whose goroutines and clock stop when it returns.
 func Run(main func()) {
-	if os.Getenv("TIDEGATE_INPUT") == "" {
+	if !isSimulated() || (active != nil && isInBubble()) {
 		main()
 		return
 	}
+	if active != nil {
+		active.refuse("called tidegate.Run twice; put both calls into one")
+	}
 	runtime.GOMAXPROCS(1)
+	timer := earlyTimer()
+	startSignalHandling()
+	// These are from outside the bubble, so waiting for them stops its clock.
+	joined, returned, forever := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	go func() {
+		<-joined
+		active.watchForDeadlock()
+	}()
 	// Only a test can start a bubble, and the testing package would parse the program's arguments.
 	arguments := os.Args
 	os.Args = arguments[:1]
 	simulate := func(*testing.T) {
 		os.Args = arguments
+		time.Sleep(time.Until(epoch))
 		active = join()
+		close(joined)
+		if timer != "" {
+			active.refuse("created a timer or deadline before tidegate.Run, at " + timer + ", so it would run in real time; " +
+				"create it inside Run")
+		}
 		confine()
 		go func() {
+			active.goroutines = runtime.NumGoroutine()
 			main()
-			active.exit()
-			syscall.Exit(0)
+			active.end()
+			close(returned)
+			<-forever
 		}()
 		active.takeTurns()
 	}
 	test := testing.InternalTest{Name: "simulation", F: func(t *testing.T) { synctest.Test(t, simulate) }}
-	testing.Main(func(_, _ string) (bool, error) { return true, nil }, []testing.InternalTest{test}, nil, nil)
+	go testing.Main(func(_, _ string) (bool, error) { return true, nil }, []testing.InternalTest{test}, nil, nil)
+	<-returned
 }
 
 // Option makes a connection use the simulated network. Pass it to nats.Connect after all other options.
@@ -110,7 +137,7 @@ func ReportKind(call Call, count uint64, err error, batchID string, kind Kind) {
 			line += " " + string(kind)
 		}
 	}
-	active.mutex.Lock()
+	active.lock()
 	defer active.mutex.Unlock()
 	active.send(fmt.Sprintf("%s %d\n%s", line, len(text), text))
 }
