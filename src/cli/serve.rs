@@ -32,10 +32,7 @@ use tidegate_core::units::Span;
 use tidegate_driver::fault::Faults;
 use tidegate_driver::modelled::{self, Modelled};
 use tidegate_model::event::{Event, ExtendedEvent, Observer};
-use tidegate_model::server::api::{ApiFailure, ApiRequest};
 use tidegate_model::server::front::Options;
-use tidegate_model::server::{Action, Server};
-use tidegate_model::stream::config::StreamConfig;
 use tidegate_report::FORMAT;
 use tidegate_scenario::{Config, RunsIn, Spec, StreamSettings};
 use tidegate_sim::serve::{Clock as _, RealClock, ServerEndpoint, Tally, serve as serve_clients};
@@ -219,22 +216,9 @@ fn model(scenario: &Spec, arguments: &ServeArguments) -> Result<Modelled, Failur
     let settings = scale_deadline(&scenario.config, arguments.speed);
     let mut modelled = modelled::seeded_server(&settings, seed)
         .map_err(|error| Failure::Usage(format!("{}: {error}", scenario.file)))?;
-    allow_direct_gets(&mut modelled.server)
-        .map_err(|error| Failure::Usage(format!("{}: {}", scenario.file, error.description)))?;
+    modelled::allow_direct_gets(&mut modelled.server)
+        .map_err(|error| Failure::Usage(format!("{}: {error}", scenario.file)))?;
     Ok(modelled)
-}
-
-/// Enables direct gets, as on most real streams. The model has no consumers to read a stream with.
-fn allow_direct_gets(server: &mut Server) -> Result<(), ApiFailure> {
-    let streams = server.streams().map(|stream| StreamConfig {
-        allow_direct: true,
-        ..stream.config().clone()
-    });
-    for config in streams.collect::<Vec<_>>() {
-        let mut facts: Vec<Action> = Vec::new();
-        server.call(Time::ZERO, &ApiRequest::Update(config), &mut facts)?;
-    }
-    Ok(())
 }
 
 /// A server that is listening.

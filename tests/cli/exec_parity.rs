@@ -11,17 +11,17 @@ use crate::served::{is_installed, run};
 /// Only a program that hangs takes this long.
 const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Builds the Go program, or returns `None` without Go.
-fn go_parity() -> Option<String> {
+/// Builds a Go program of the shim's module, or returns `None` without Go.
+fn go_program(name: &str) -> Option<String> {
     is_installed("go", "version").then_some(())?;
-    let binary = format!("{}/go-parity", env!("CARGO_TARGET_TMPDIR"));
+    let binary = format!("{}/go-{name}", env!("CARGO_TARGET_TMPDIR"));
     let mut build = Command::new("go");
     build.args([
         "build",
         "-buildvcs=false",
         "-o",
         &binary,
-        "./internal/parity",
+        &format!("./internal/{name}"),
     ]);
     let built = build.current_dir(project("shims/go")).output().unwrap();
     assert!(built.status.success(), "{built:?}");
@@ -61,5 +61,38 @@ fn python_shim_matches_real_time() {
 
 #[test]
 fn go_shim_matches_real_time() {
-    assert_parity(&require!(go_parity()));
+    assert_parity(&require!(go_program("parity")));
+}
+
+#[test]
+fn go_verdict_is_right_or_refused() {
+    let program = require!(go_program("verdicts"));
+    for (case, code, text) in [
+        ("clock", 0, ""),
+        ("direct-get", 0, ""),
+        ("signal", 0, ""),
+        ("deadline-over-before-run", 0, ""),
+        ("check-after-run-passes", 0, ""),
+        ("check-after-run-fails", 1, "DATA LOSS"),
+        (
+            "deadline-before-run",
+            2,
+            "timer or deadline before tidegate.Run",
+        ),
+        ("connection-after-run", 2, "outside tidegate.Run"),
+        ("channel-after-run", 2, "outside tidegate.Run"),
+        ("second-run", 2, "tidegate.Run twice"),
+        ("mutex", 2, "waits for a mutex"),
+    ] {
+        let command = format!("{program} {case}");
+        let done = Sandbox::new().run(&["sim", "--messages=10", PATIENT, "--exec", &command]);
+        let done = done.expect(code);
+        let output = done.out + &done.err;
+        assert!(output.contains(text), "{case}: {output}");
+        assert_eq!(
+            output.contains("--go-overlay"),
+            code == 2,
+            "{case}: {output}"
+        );
+    }
 }

@@ -99,6 +99,27 @@ pub fn seeded_server(settings: &Config, seed: Seed) -> Result<Modelled, NotModel
     Ok(Modelled { server, beginning })
 }
 
+/// Enables direct gets for clients other than tidegate's, as on the streams of a live run. The model has no consumers to
+/// read a stream with.
+///
+/// # Errors
+/// Fails if the model rejects the change.
+pub fn allow_direct_gets(server: &mut Server) -> Result<(), NotModelled> {
+    let streams = server.streams().map(|stream| config::StreamConfig {
+        allow_direct: true,
+        ..stream.config().clone()
+    });
+    for config in streams.collect::<Vec<_>>() {
+        let mut facts: Vec<Action> = Vec::new();
+        let updated = server.call(Time::ZERO, &ApiRequest::Update(config), &mut facts);
+        updated.map_err(|error| NotModelled {
+            key: "stream".to_owned(),
+            message: format!("the server rejected direct gets: {}", error.description),
+        })?;
+    }
+    Ok(())
+}
+
 /// The Raft settings of the scenario's stream, or `None` for a single replica.
 pub fn raft(settings: &Config) -> Option<raft::Settings> {
     let members = settings.stream.replicas;

@@ -182,6 +182,13 @@ impl Child {
             (None, 126 | 127) if !self.has_greeted => Err(format!(
                 "the command was not found or is not executable{quote}"
             )),
+            // Go's runtime ends a program that shares a channel, timer or WaitGroup with the shim's bubble.
+            (None, _) if quote.contains("fatal error:") && quote.contains("synctest") => {
+                Err(escaped(&format!(
+                    "used something both inside and outside tidegate.Run{quote}; move all of main into Run, or \
+                     remove Run and pass --go-overlay"
+                )))
+            }
             (None, code) => Ok(State::Failed(format!("exited with status {code}{quote}"))),
         }
     }

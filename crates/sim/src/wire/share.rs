@@ -65,8 +65,11 @@ pub(super) fn share(
         digest: PayloadContent::carried_digest,
         ..Options::default()
     };
+    let mut modelled = model::server(config, seed, lane)?;
     if has_programs {
         // An application may read its messages back.
+        tidegate_driver::modelled::allow_direct_gets(&mut modelled.server)
+            .map_err(|refused| SimError::new(&refused.key, &refused.message))?;
         options.contents_bytes_max = Options::default().contents_bytes_max;
         options.blank_contents = false;
         let mut groups = config.publishers.iter();
@@ -75,13 +78,7 @@ pub(super) fn share(
             options.digest = |_| 0;
         }
     }
-    let mut endpoint = ServerEndpoint::new(
-        model::server(config, seed, lane)?,
-        options,
-        faults,
-        seed,
-        Box::new(log.clone()),
-    );
+    let mut endpoint = ServerEndpoint::new(modelled, options, faults, seed, Box::new(log.clone()));
     let batches = Rc::new(RefCell::new(Batches::default()));
     let numbers = Rc::clone(&batches);
     endpoint.number_batches(Box::new(move |_, id| numbers.borrow_mut().number_of(id)));
