@@ -239,3 +239,47 @@ fn live_replay_needs_its_variables() {
     let replayed = wait(replay.unwrap()).expect(0).document();
     assert_eq!(replayed["config_hash"], result["config_hash"]);
 }
+
+#[test]
+fn headers_and_stream_settings_are_recorded_as_references() {
+    let sandbox = sandbox();
+    let run = |line: &str| wait(shell(&sandbox, line).spawn().unwrap());
+    let header = |value: &str| {
+        format!(
+            "--messages 10 --set 'headers=[{{from=1,to=2,name=\"Authorization\",value=\"{value}\"}}]'"
+        )
+    };
+    let (secret, reference) = (
+        header("MARKER-1"),
+        header("env://TIDEGATE_SECRET_HEADER_AUTHORIZATION/8"),
+    );
+    let metadata = "--set stream.extra.metadata.api_token=MARKER-2";
+    for line in [
+        format!("tidegate sim {secret} {REPORTS}"),
+        format!("tidegate live --local 1 {secret} {metadata} {REPORTS}"),
+        format!(
+            "export TIDEGATE_SECRET_HEADER_AUTHORIZATION=MARKER-3; tidegate live --local 1 {reference} {REPORTS}"
+        ),
+    ] {
+        let done = run(&format!("{line} --json")).expect(0);
+        assert!(
+            done.out
+                .contains("env://TIDEGATE_SECRET_HEADER_AUTHORIZATION/8")
+        );
+        assert!(!format!("{}{}", done.out, done.err).contains(MARKER));
+        assert!(search(&sandbox.path("out")) > 0);
+    }
+    let hash = |header: &str| {
+        run(&format!("tidegate sim {header} --json"))
+            .expect(0)
+            .document()["trace_hash"]
+            .clone()
+    };
+    assert_eq!(hash(&secret), hash(&reference));
+    let refused = run(&format!("tidegate live --local 1 {reference}")).expect(2);
+    assert!(
+        refused
+            .err
+            .contains("export TIDEGATE_SECRET_HEADER_AUTHORIZATION")
+    );
+}

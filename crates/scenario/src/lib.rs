@@ -67,7 +67,8 @@ pub use defect::{BugOf, Defect};
 pub use error::InputError;
 pub use redact::{
     SECRET_PREFIX, holds_secret, is_secret_name, is_secret_pair, redact_override, redact_scenario,
-    redact_setting, redact_urls, referenced_variables, replay_note, user_info,
+    redact_setting, redact_stream_config, redact_urls, referenced_variables, replay_note,
+    resolve_stream_config, user_info,
 };
 
 pub use config::{Auto, Config, Expect, ExpectedVerdict, SOAK_FROM, WarmUp};

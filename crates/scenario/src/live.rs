@@ -54,6 +54,8 @@ impl Config {
         if let Some(options) = self.server_options() {
             document["server"]["extra"] = options.clone().into();
         }
+        let headers = self.publishers.iter().map(|group| &group.headers);
+        super::redact::messages::restore(&mut document, &self.stream.extra, headers);
         document
     }
 

@@ -146,6 +146,7 @@ pub struct Publishers {
     pub message_ids: bool,
     /// Extra headers on some messages.
     #[schemars(length(min = 0, max = 1000))]
+    #[serde(serialize_with = "crate::redact::messages::serialize_headers")]
     pub headers: Vec<HeaderRule>,
     /// Whether the publishers of a group with `constant` arrivals take turns, evenly spread over the interval between
     /// two arrivals. Otherwise they all send at the same instant. `--rate` sets it, except in format 1.
@@ -403,6 +404,30 @@ impl SubjectTemplate {
         self.parts.join(index.to_string().as_str())
     }
 
+    /// Whether `subject` is one of [`Self::names`].
+    #[inline]
+    pub fn includes(&self, subject: &[u8]) -> bool {
+        let Some((first, others)) = self.parts.split_first() else {
+            return false;
+        };
+        let Some(rest) = subject.strip_prefix(first.as_bytes()) else {
+            return false;
+        };
+        if others.is_empty() {
+            return rest.is_empty();
+        }
+        let fixed: usize = others.iter().map(String::len).sum();
+        let digits = &rest[..rest.len().saturating_sub(fixed) / others.len()];
+        let index = str::from_utf8(digits).ok().and_then(|it| it.parse().ok());
+        let is_canonical = digits == b"0" || matches!(digits.first(), Some(b'1'..=b'9'));
+        let end = others.iter().try_fold(rest, |rest, part| {
+            rest.strip_prefix(digits)?.strip_prefix(part.as_bytes())
+        });
+        is_canonical
+            && index.is_some_and(|index: u32| index < self.count)
+            && end.is_some_and(<[u8]>::is_empty)
+    }
+
     /// All subjects, in index order.
     pub fn names(&self) -> impl Iterator<Item = String> + '_ {
         (0..self.count).map(move |index| self.name(index))
@@ -471,6 +496,32 @@ impl Publishers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn template_includes_only_its_names() {
+        for subject in ["a", "a.{subject}", "a{subject}.7{subject}.{publisher}"] {
+            let group = Publishers {
+                subject: subject.to_owned(),
+                subjects: 12,
+                ..Publishers::default()
+            };
+            let template = group.subject_template(3, 1);
+            for name in template.names() {
+                assert!(template.includes(name.as_bytes()), "{name}");
+            }
+            for other in [
+                template.name(12).as_str(),
+                "a",
+                "a.",
+                "a.01",
+                "a.+1",
+                "a1.72.3",
+                "",
+            ] {
+                assert!(!template.includes(other.as_bytes()), "{other}");
+            }
+        }
+    }
 
     #[test]
     fn load_changes_until_last_publisher_settles() {

@@ -2,6 +2,7 @@
 //!
 //! A secret setting becomes a reference to an environment variable, so that the output still runs once that is set.
 
+pub(super) mod messages;
 mod recognize;
 
 use std::collections::BTreeSet;
@@ -9,6 +10,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use self::messages::{redact_stream_config, resolve_stream_config};
 pub use self::recognize::{holds_secret, is_secret_name, is_secret_pair, user_info};
 
 /// The prefix of the variables that stand for secrets which had no name of their own.
@@ -25,7 +27,7 @@ pub fn redact_urls(text: &str) -> String {
     words.map(redact_word).collect()
 }
 
-/// Replaces the secrets in a `key=value` override of `server.extra`. Other overrides are returned as they are.
+/// Replaces the secrets in a `key=value` override of `server.extra`, `stream.extra` or headers.
 pub fn redact_override(change: &str) -> String {
     match change.split_once('=') {
         Some((key, text)) => format!("{key}={}", redact_setting(key, text, "")),
@@ -38,14 +40,16 @@ pub fn redact_setting(key: &str, text: &str, suffix: &str) -> String {
     let parts = key.split(['.', '[', ']']).map(str::trim);
     let path: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
     let is_for_server = path.iter().any(|part| SERVER_KEYS.contains(part));
-    if !is_for_server || path.starts_with(&["stream"]) {
-        return text.to_owned();
-    }
+    let is_for_server = is_for_server && !path.contains(&"stream");
     let value = super::set::value_of(text).unwrap_or_else(|_| text.into());
     let mut redacted = value.clone();
     let is_secret = path.last().is_some_and(|name| is_secret_option(name));
     let mut path = path.into_iter().map(str::to_owned).collect();
-    replace_secrets(&mut redacted, &mut path, is_secret, suffix);
+    if is_for_server {
+        replace_secrets(&mut redacted, &mut path, is_secret, suffix);
+    } else {
+        messages::redact_part(&mut redacted, &mut path, suffix);
+    }
     if redacted == value {
         return text.to_owned();
     }
@@ -85,10 +89,13 @@ pub fn replay_note(text: &str) -> Option<String> {
         let is_variable = name.starts_with(|c: char| !c.is_ascii_digit());
         (is_variable && rest[name.len()..].starts_with('"')).then_some(name)
     });
-    let of_command: BTreeSet<&str> = quoted.filter(|name| !is_provided(name)).collect();
+    let (mut of_command, of_servers): (BTreeSet<&str>, BTreeSet<&str>) = referenced_variables(text)
+        .into_iter()
+        .partition(|name| messages::is_sent(name));
+    of_command.extend(quoted.filter(|name| !is_provided(name)));
     let needs = [
         ("a replay", of_command),
-        ("a replay on local servers", referenced_variables(text)),
+        ("a replay on local servers", of_servers),
     ];
     let mut clauses = Vec::new();
     for (replay, names) in needs {
@@ -108,6 +115,7 @@ pub(super) fn redact_document(document: &mut Value) {
             redact_options(extra);
         }
     }
+    messages::redact_part(document, &mut Vec::new(), "");
 }
 
 /// Replaces the secrets among nats-server options. Every serialised setting passes through here.
@@ -118,7 +126,10 @@ pub(super) fn redact_options(options: &mut Value) {
 /// `is_secret` says whether the name of the option at `path`, or of one above it, marks a secret.
 fn replace_secrets(value: &mut Value, path: &mut Vec<String>, is_secret: bool, suffix: &str) {
     let mut descend = |step: String, value: &mut Value| {
-        let is_secret = is_secret || is_secret_option(&step);
+        // A stream's configuration has no blocks with such names as `authorization`.
+        let is_secret = is_secret
+            || is_secret_option(&step)
+            || (messages::is_in_stream_extra(path) && is_secret_name(&step));
         path.push(step);
         replace_secrets(value, path, is_secret, suffix);
         path.pop();
@@ -351,6 +362,54 @@ mod tests {
             ]);
             assert!(!written.to_string().contains("s3"), "{written}");
         }
+    }
+
+    #[test]
+    fn hides_secret_headers_and_stream_settings() {
+        for change in [
+            "headers=[{ from = 1, to = 2, name = 'Authorization', value = 's3' }]",
+            "publishers=[{ headers = [{ name = 'Cookie', value = 's3' }] }]",
+            "publishers.0.headers.0={ name = 'X-Other', value = 'Bearer s3' }",
+            "publishers.0.headers.0.value=s3s3s3s3",
+            "headers=[{ name = 'X-Api-Key', value = 's3'",
+            "headers={ Authorization = 's3' }",
+            "stream.extra.metadata.authorization=s3",
+            "only.live.stream={ extra.metadata.api_token = 's3' }",
+        ] {
+            let shown = redact_override(change);
+            assert!(!shown.contains("s3"), "{shown}");
+            assert_eq!(redact_override(&shown), shown);
+        }
+        for change in [
+            "headers=[{ name = 'Idempotency-Key', value = 'a' }]",
+            "headers=[{ name = 'Nats-Msg-Id', value = 'key=a' }]",
+            "headers.0.value=1000000000",
+            "stream.extra.metadata.owner=me",
+        ] {
+            assert_eq!(redact_override(change), change);
+        }
+    }
+
+    #[test]
+    fn recorded_header_keeps_its_length() {
+        let text = "stream.extra.metadata.token = 's3'\n[[publishers]]\n\
+                    headers = [{ from = 1, to = 1, name = 'X-Token', value = 's3s3' }]";
+        let mut scenario = crate::facade::Scenario::parse("x", text).unwrap();
+        scenario.apply_set(&["seed=2"]).unwrap();
+        let copy = crate::facade::Scenario::from_setup("y", scenario.setup()).unwrap();
+        let spec = crate::Spec::from(&copy);
+        assert_eq!(spec.config.publishers[0].headers[0].value, "s3s3");
+        assert_eq!(spec.config.stream.extra["metadata"]["token"], "s3");
+        let job = spec.portable().unwrap();
+        let written = serde_json::json!([job, spec.document().unwrap(), spec.config]).to_string();
+        assert!(!written.contains("s3"), "{written}");
+        let replayed = crate::Spec::from_portable(job, crate::RunsIn::Live).unwrap();
+        assert_eq!(
+            replayed.config.publishers[0].headers[0].sent_value(),
+            "****"
+        );
+        let error = replayed.config.check_header_variables().unwrap_err();
+        assert!(error.ends_with("export TIDEGATE_SECRET_HEADER_X_TOKEN"));
     }
 
     #[test]

@@ -69,7 +69,7 @@ impl Publishers {
     fn largest_lines(&self) -> usize {
         let mut steps = Vec::with_capacity(2 * self.headers.len());
         for rule in &self.headers {
-            let bytes = Headers::line_bytes(&rule.name, rule.value.len());
+            let bytes = Headers::line_bytes(&rule.name, rule.sent_value().len());
             steps.push((u64::from(rule.from), true, bytes));
             steps.push((u64::from(rule.to) + 1, false, bytes));
         }

@@ -73,7 +73,10 @@ pub struct StreamSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub placement: Option<Placement>,
     /// Other settings of the JetStream API, passed to the server as written. Live only.
-    #[serde(skip_serializing_if = "Map::is_empty")]
+    #[serde(
+        skip_serializing_if = "Map::is_empty",
+        serialize_with = "crate::redact::messages::serialize_stream_extra"
+    )]
     pub extra: Map<String, Value>,
     /// Settings of the original stream that this one lacks, such as `"sources"`. The result warns that they were not
     /// measured. `--stream-config` sets this key.

@@ -395,7 +395,7 @@ impl Load {
             operation.stores() && (rule.from..=rule.to).contains(&(sequence.0 as u32))
         });
         let lines: Vec<_> = rules
-            .map(|rule| (rule.name.clone(), rule.value.clone()))
+            .map(|rule| (rule.name.clone(), rule.sent_value().into_owned()))
             .collect();
         Publish {
             subject: self.subject,

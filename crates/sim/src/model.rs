@@ -30,7 +30,7 @@ pub(super) fn group(group: &Publishers, settings: &Config) -> Group {
         settings: settings.into(),
         publish_cost: group.publish_cost.0,
         message_ids: group.message_ids,
-        headers: group.headers.clone(),
+        headers: group.sent_headers(),
     }
 }
 

@@ -110,7 +110,7 @@ fn parse_headers(rules: &[HeaderRule]) -> Result<Arc<[HeaderLine]>, String> {
                 .parse()
                 .map_err(|_| format!("`{}` is not a valid header name", rule.name))?,
             value: rule
-                .value
+                .sent_value()
                 .parse()
                 .map_err(|_| format!("header `{}` has an invalid value", rule.name))?,
         })

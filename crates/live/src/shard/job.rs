@@ -39,6 +39,7 @@ impl LoadJob {
         meter: &Meter,
     ) -> Result<Shards, LiveError> {
         let scenario = Spec::from_portable(self.scenario, RunsIn::Live).map_err(refused)?;
+        scenario.config.check_header_variables().map_err(refused)?;
         let connector = target.renewed();
         check_streams(&scenario.config, &self.stream_created, &connector).await?;
         let threads = threads

@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::error::{LiveError, clean};
 use crate::streams::target::{Target, TargetStream};
 use tidegate_model::nats::subject;
-use tidegate_scenario::{Spec, StreamImport, StreamSettings};
+use tidegate_scenario::{Spec, StreamImport, StreamSettings, redact_stream_config};
 
 /// Compares the `required` settings, or all that are `wanted`, with those `found`.
 pub(crate) fn compare(
@@ -49,7 +49,7 @@ pub(crate) fn compare(
 }
 
 fn show(config: &Value, setting: &str) -> String {
-    match &config[setting] {
+    match &redact_stream_config(config)[setting] {
         Value::Null => "unset".to_owned(),
         value => clean(&StreamImport::toml_value(setting, value)),
     }

@@ -323,6 +323,8 @@ impl Target {
         let connection = &self.connection;
         let name = settings.name.as_str();
         let mut config = settings.server_config();
+        tidegate_scenario::resolve_stream_config(&mut config)
+            .map_err(|why| LiveError::system(CREATING, why))?;
         let info = format!("STREAM.INFO.{name}");
         let (created, answer) = match connection
             .call("reading the stream", &info, &json!({}))

@@ -60,6 +60,8 @@ impl<'a> Setup<'a> {
         if let Some(server) = &self.extensions.server {
             document["server"]["extra"] = server.extra.clone().into();
         }
+        let headers = self.settings.publishers.iter().map(|group| &group.headers);
+        crate::redact::messages::restore(&mut document, &self.settings.stream.extra, headers);
         document
     }
 

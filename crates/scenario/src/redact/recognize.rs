@@ -81,7 +81,7 @@ pub fn is_secret_pair(name: &str, value: &str) -> bool {
     is_secret_name(name) && !value.is_empty() && !is_random_seed && !is_file
 }
 
-/// Whether `text` contains an nkey's seed, a JWT, a private key, or a secret as `name=value` or `name: value`.
+/// Whether `text` contains an nkey's seed, a JWT, a private key, a bearer token, or a secret as `name=value` or `name: value`.
 pub fn holds_secret(text: &str) -> bool {
     let is_name = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
     let is_padding = |c: char| c.is_whitespace() || "\"'\\".contains(c);
@@ -100,6 +100,7 @@ pub fn holds_secret(text: &str) -> bool {
     });
     let mut tokens = text.split(|c: char| !is_name(c) && c != '.');
     has_pair
+        || text.starts_with("Bearer ")
         || text.contains("PRIVATE KEY-----")
         || tokens.any(|token| is_seed(token) || is_jwt(token))
 }

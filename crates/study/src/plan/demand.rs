@@ -191,7 +191,7 @@ fn publisher_load(stream: &StreamSettings, group: &Publishers, first: u32, strea
     let mut lines = 0.0;
     for rule in &group.headers {
         let own = (f64::from(rule.to.min(group.messages)) - f64::from(rule.from) + 1.0) / batch;
-        lines += own * ((rule.name.len() + rule.value.len()) as f64 + HEADER_LINE);
+        lines += own * ((rule.name.len() + rule.sent_value().len()) as f64 + HEADER_LINE);
         share += own;
     }
     if group.message_ids {

@@ -4,7 +4,9 @@ use std::path::Path;
 
 use serde_json::{Map, Value, json};
 use tidegate_report::shell_word;
-use tidegate_scenario::{RunsIn, SETTINGS_OF_REAL_SERVERS, Spec, StreamSettings, replay_note};
+use tidegate_scenario::{
+    RunsIn, SETTINGS_OF_REAL_SERVERS, Spec, StreamSettings, redact_stream_config, replay_note,
+};
 
 use super::problem::Problem;
 use super::search::Passed;
@@ -51,7 +53,8 @@ pub(super) fn all(problem: &Problem, best: &Passed) -> Result<Vec<(String, Strin
             1 => "plan-stream.json".to_owned(),
             _ => format!("plan-stream-{index}.json"),
         };
-        files.push((name, format!("{:#}\n", stream.server_config())));
+        let config = redact_stream_config(&stream.server_config());
+        files.push((name, format!("{config:#}\n")));
     }
     Ok(files)
 }

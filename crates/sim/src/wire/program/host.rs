@@ -53,7 +53,7 @@ impl Host {
             traffic,
             sockets: Sockets::default(),
             features: FeatureCheck::default(),
-            headers: group.headers.clone(),
+            headers: group.sent_headers(),
             clients: Some(clients),
             is_done: false,
         }
