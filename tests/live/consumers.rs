@@ -93,7 +93,7 @@ fn consumers_never_take_an_applications_work() {
         ],
         [200, 200]
     );
-    assert_mentions(&result["notes"], "only the counts were compared");
+    assert!(!result["notes"].to_string().contains("only the counts"));
     let state = &application.info()["state"];
     assert_eq!(
         [
@@ -106,6 +106,54 @@ fn consumers_never_take_an_applications_work() {
     assert_mentions(
         &application.live(EVENTS, own).expect(2).err,
         "already has a consumer",
+    );
+}
+
+#[test]
+fn consumed_messages_are_matched_by_identity() {
+    for (retention, soak) in [
+        ("workqueue", "off"),
+        ("interest", "off"),
+        ("workqueue", "on"),
+    ] {
+        let application =
+            Application::with_stream(json!({ "retention": retention, "allow_batched": true }));
+        let result =
+            application.during_run(EVENTS, &format!("--consumers 1 --soak {soak}"), || {
+                application.repeat_next("events.in", "events.in");
+                let sequence = || application.info()["state"]["last_seq"].as_u64().unwrap();
+                let later = sequence() + 1;
+                until("the copy to be consumed", || {
+                    application.info()["state"]["first_seq"].as_u64() > Some(later)
+                });
+            });
+        assert_eq!(result["verdict"], "violation", "{retention}, {soak}");
+        assert_eq!(result["totals"]["stored_again"], 1, "{retention}, {soak}");
+    }
+}
+
+#[test]
+fn unconsumed_removals_are_not_verified() {
+    let text = format!("{EVENTS}subjects = 2\n[[consumers]]\nfilter = 'events.in.0'");
+    let result = live(&text, "--set stream.retention=interest")
+        .expect(1)
+        .document();
+    assert_mentions(
+        &result["unmet"],
+        "100 messages left the stream without being identified",
+    );
+    assert!(result["totals"]["lost"].is_null());
+}
+
+#[test]
+fn wrong_subject_is_a_violation() {
+    let application = Application::with_stream(json!({ "allow_batched": true }));
+    let result = application.during_run(EVENTS, "--soak off", || {
+        application.repeat_next("events.in", "events.other");
+    });
+    assert_mentions(
+        &result["violations"],
+        "1 messages were stored under another subject",
     );
 }
 

@@ -68,6 +68,18 @@ impl Application {
         });
     }
 
+    /// Publishes the payload of the next message on `from` again, to the subject `to`.
+    pub(crate) fn repeat_next(&self, from: &'static str, to: &'static str) {
+        block_on(async {
+            let connector = Connector::new(self.0.urls()).unwrap();
+            let connection = connector.connect().await.unwrap();
+            let mut messages = connection.client.subscribe(from).await.unwrap();
+            let message = futures_util::StreamExt::next(&mut messages).await.unwrap();
+            let ack = connection.jetstream.publish(to, message.payload).await;
+            ack.unwrap().await.unwrap();
+        });
+    }
+
     pub(crate) fn add_consumer(&self) {
         let config = json!({ "stream_name": "EVENTS", "config": { "durable_name": "app", "ack_policy": "explicit" } });
         self.call("CONSUMER.CREATE.EVENTS.app", &config).unwrap();

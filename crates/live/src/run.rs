@@ -1,6 +1,7 @@
 //! One live run, from a prepared target to stream verification.
 
 use std::cell::Cell;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
@@ -24,6 +25,7 @@ use crate::streams::existing;
 use crate::streams::guard::check_non_destructive;
 use crate::streams::target::Target;
 use crate::streams::temporary::TemporaryConsumers;
+use crate::verification::consumed::ConsumedLog;
 use crate::verification::follower::{Follower, Schedule};
 use crate::verification::history::History;
 use crate::verification::verifier::Verifier;
@@ -289,6 +291,9 @@ async fn run_load(
 ) -> Result<LiveOutcome, LiveError> {
     let config = &scenario.config;
     let target = verifier.target;
+    let consumed_log = ConsumedLog::new(verifier)
+        .filter(|_| options.read_back)
+        .map(Arc::new);
     let preparing = async {
         let unreadable = match options.read_back && options.own_servers.is_none() {
             true => verifier
@@ -304,6 +309,7 @@ async fn run_load(
                 target,
                 verifier.temporary,
                 verifier.content.clone(),
+                consumed_log.clone(),
             )
             .await,
         )
@@ -376,7 +382,14 @@ async fn run_load(
     };
     let shorts = verifier.untagged_publishers();
     let rules = verifier.loss_rules(&shorts);
-    let follower = Follower::new(verifier, &shorts, &rules, schedule, world.clock());
+    let follower = Follower::new(
+        verifier,
+        &shorts,
+        &rules,
+        schedule,
+        world.clock(),
+        consumed_log,
+    );
     // Hands the follower the batches that it does not have yet.
     let hand_over = || {
         let update = feed.as_ref().map(Feed::take).unwrap_or_default();
@@ -408,6 +421,7 @@ async fn run_load(
             return Err(error);
         }
         never = dispatcher.run() => match never {},
+        never = follower.relieve_consumed_log() => match never {},
     };
     let finished_at = world.now();
     let (cpu_after, interim) = (server_cpu(), interim());
@@ -431,7 +445,9 @@ async fn run_load(
         // The servers still respond, so the streams can be checked for other clients' messages.
         if is_storage_low.get() {
             hand_over();
+            let stopped = storage.confirm_stop(lost).await;
             guard_quickly(probed).await;
+            return Err(stopped);
         }
         return Err(lost);
     }
@@ -654,6 +670,13 @@ fn interrupted_outcome(target: &Target, signal: u8) -> LiveOutcome {
 /// Fails if messages are too large for the server, or if the run could remove existing messages without
 /// `allow_destructive`.
 pub fn check_target(scenario: &Spec, target: &Target) -> Result<(), LiveError> {
+    scenario
+        .config
+        .check_header_variables()
+        .map_err(|message| LiveError::Scenario {
+            file: scenario.file.clone(),
+            message,
+        })?;
     check_payloads(scenario, target)?;
     existing::check_subjects(scenario, target)?;
     check_non_destructive(scenario, target)

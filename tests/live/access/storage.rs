@@ -182,6 +182,26 @@ fn respects_a_standalone_servers_limit() {
 }
 
 #[test]
+fn counts_sourcing_and_mirroring_streams() {
+    // 18.8 MiB, which fit only once.
+    let load = "--messages 300 --size 64KiB";
+    for mut copy in [
+        json!({ "sources": [{ "name": "TIDEGATE" }] }),
+        json!({ "mirror": { "name": "TIDEGATE" } }),
+    ] {
+        let shared = Shared::account("max_file: 32MiB", "file");
+        shared.run("live", load, 0, "");
+        copy["name"] = "COPY".into();
+        shared.call("STREAM.CREATE.COPY", &copy);
+        shared.run("live", load, 2, "source from or mirror its own (COPY)");
+        // The target's own limit does not bound the copy.
+        let bounded = format!("{load} --set stream.max_bytes=1MiB");
+        shared.run("live", &bounded, 2, "(COPY)");
+        shared.run("live", "--messages 50 --size 64KiB", 0, "");
+    }
+}
+
+#[test]
 fn monitoring_reveals_other_accounts() {
     let shared = Shared::small_server();
     block_on(async {

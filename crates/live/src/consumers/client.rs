@@ -9,6 +9,7 @@ use super::Context;
 use super::setup::Consumer;
 use crate::error::clean;
 use crate::streams::inbox::{Delivery, Inbox, Metadata, Route};
+use crate::verification::reading::Stored;
 use tidegate_core::machine::Time;
 use tidegate_driver::load::IDENTIFIED_BYTES;
 use tidegate_observe::measure::ConsumerRecorder;
@@ -136,6 +137,14 @@ impl Client<'_> {
         consumer
             .stream_sequence
             .update(|highest| highest.max(metadata.stream_sequence));
+        if let Some(log) = &self.context.log {
+            let stored = Stored {
+                sequence: metadata.stream_sequence,
+                subject: message.subject,
+                payload: message.payload,
+            };
+            log.record(consumer.stream, &stored);
+        }
         let is_first = metadata.deliveries == 1;
         let is_ours = match message.payload.len() < IDENTIFIED_BYTES as usize {
             true => self

@@ -2,13 +2,14 @@
 //!
 //! `setup` creates them on the server. Their clients (`client`) and the backlog sampler (`backlog`) run on
 //! a dedicated thread, so that publisher CPU time is not measured as delivery latency. Payloads carry their
-//! intended send time on the run's clock, so nothing is kept per message.
+//! intended send time on the run's clock, so latency needs nothing to be kept per message.
 
 mod backlog;
 mod client;
 mod setup;
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
 
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -21,6 +22,7 @@ use crate::generator::clock::{Clock, Meter};
 use crate::streams::inbox::{Inbox, Route};
 use crate::streams::target::Target;
 use crate::streams::temporary::{CONCURRENT_CALLS, TemporaryConsumers};
+use crate::verification::consumed::ConsumedLog;
 use setup::Consumer;
 use tidegate_core::machine::Time;
 use tidegate_driver::load::PayloadContent;
@@ -60,6 +62,7 @@ impl ConsumerLoad {
         target: &Target,
         temporary: &TemporaryConsumers<'_>,
         content: PayloadContent,
+        log: Option<Arc<ConsumedLog>>,
     ) -> Result<Self, LiveError> {
         const STARTING: &str = "cannot start the consumer thread";
         let (commands, received) = mpsc::unbounded_channel();
@@ -68,18 +71,17 @@ impl ConsumerLoad {
         if !consumers.is_empty() {
             let (config, connector) = (scenario.config.clone(), target.connector().clone());
             let (ready, is_ready) = oneshot::channel();
-            let work =
-                move || {
-                    let runtime = tokio::runtime::Builder::new_current_thread()
-                        .enable_all()
-                        .build()
-                        .ok()?;
-                    report
-                        .send(runtime.block_on(run(
-                            config, connector, content, consumers, ready, received,
-                        ))?)
-                        .ok()
-                };
+            let work = move || {
+                let runtime = tokio::runtime::Builder::new_current_thread()
+                    .enable_all()
+                    .build()
+                    .ok()?;
+                report
+                    .send(runtime.block_on(run(
+                        config, connector, content, log, consumers, ready, received,
+                    ))?)
+                    .ok()
+            };
             std::thread::Builder::new()
                 .name("consumers".to_owned())
                 .spawn(work)
@@ -127,6 +129,8 @@ struct Context {
     connector: Connector,
     control: Connection,
     content: PayloadContent,
+    /// Where deliveries are recorded if acks remove them from the stream.
+    log: Option<Arc<ConsumedLog>>,
     clock: Clock,
     alarms: Alarms,
     /// When the publishers finished, once they have.
@@ -138,6 +142,7 @@ async fn run(
     config: Config,
     connector: Connector,
     content: PayloadContent,
+    log: Option<Arc<ConsumedLog>>,
     consumers: Vec<Consumer>,
     ready: oneshot::Sender<Result<(), LiveError>>,
     mut commands: mpsc::UnboundedReceiver<Command>,
@@ -172,6 +177,7 @@ async fn run(
         connector,
         control,
         content,
+        log,
         clock,
         alarms: Alarms::default(),
         load_end: Cell::new(None),

@@ -23,6 +23,8 @@ pub(super) struct Consumer {
     /// `STREAM.NAME`.
     pub(super) id: String,
     pub(super) group: usize,
+    /// The index of its stream among those of the run.
+    pub(super) stream: usize,
     pub(super) clients: usize,
     /// The body of its pull requests.
     pub(super) pull: String,
@@ -61,11 +63,8 @@ pub(super) async fn create(
             *planned.entry(key).or_insert(0) += 1;
         }
     }
-    let create = async |index: usize,
-                        stream: &TargetStream,
-                        filter: Option<String>,
-                        clients: usize| {
-        let group = &settings.consumers[index];
+    let create = async |index: usize, number: usize, filter: Option<String>, clients: usize| {
+        let (group, stream) = (&settings.consumers[index], &streams[number]);
         let refuse = |why: &str| LiveError::Scenario {
             file: scenario.file.clone(),
             message: format!("consumers[{index}] on stream {}: {why}", stream.name),
@@ -102,6 +101,7 @@ pub(super) async fn create(
         Ok(Consumer {
             id,
             group: index,
+            stream: number,
             clients,
             pull: json!({ "batch": group.batch, "expires": PULL_EXPIRY.as_nanos() }).to_string(),
             is_work_queue: stream.is_work_queue(),
@@ -111,9 +111,8 @@ pub(super) async fn create(
             skipped: Cell::new(0),
         })
     };
-    let creating = stream::iter(planned).map(|((index, number, filter, _), clients)| {
-        create(index, &streams[number], filter, clients)
-    });
+    let creating = stream::iter(planned)
+        .map(|((index, number, filter, _), clients)| create(index, number, filter, clients));
     creating.buffered(CONCURRENT_CALLS).try_collect().await
 }
 

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::copies::Route;
 use super::pool::{Footprint, Kind};
 use super::volume::Volume;
 use crate::connection::preflight::largest_message;
@@ -26,6 +27,9 @@ const ASYNC_WINDOW: u16 = 256;
 /// The longest time that the watch needs to stop the publishers. The bursts within it cannot be prevented.
 const BURST_SECONDS: f64 = 0.75;
 
+/// The header that a stream adds to a message that it sources, without the names of the stream and the subject in it.
+const SOURCE_HEADER_BYTES: u64 = 64;
+
 /// What a run does to one stream, in bytes per replica.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Demand {
@@ -41,6 +45,52 @@ pub(super) struct Demand {
 impl Demand {
     /// The demand on the stream with this `index` and server `config`.
     pub(super) fn of(settings: &Config, index: usize, stream: &Footprint, config: &Value) -> Self {
+        Self::estimate(settings, index, stream, config, |_| 0)
+    }
+
+    /// The demand on a stream that copies from those of the run by these `routes`. Its own limits apply, not theirs.
+    pub(super) fn of_copy(
+        settings: &Config,
+        routes: &[Route],
+        stream: &Footprint,
+        config: &Value,
+    ) -> Self {
+        let header = |group: &Publishers| {
+            if config["mirror"].is_null() {
+                SOURCE_HEADER_BYTES
+                    + settings.stream.name.len() as u64
+                    + longest_subject(settings, group)
+            } else {
+                0
+            }
+        };
+        let mut total = Self {
+            least_growth: 0.0,
+            ceiling: stream.stored,
+            bytes_per_second: 0.0,
+            in_flight: 0.0,
+        };
+        for route in routes {
+            let part = Self::estimate(settings, route.origin, stream, config, header);
+            // The routes share the stream's limits, so only the largest is certain.
+            if !route.is_filtered {
+                total.least_growth = total.least_growth.max(part.least_growth);
+            }
+            total.ceiling += (part.ceiling - stream.stored).max(0.0);
+            total.bytes_per_second += part.bytes_per_second;
+            total.in_flight += part.in_flight;
+        }
+        total
+    }
+
+    /// `added` is what the stream adds to each message of a group.
+    fn estimate(
+        settings: &Config,
+        index: usize,
+        stream: &Footprint,
+        config: &Value,
+        added: impl Fn(&Publishers) -> u64,
+    ) -> Self {
         let limit = |name: &str| {
             let limit = config[name].as_f64().filter(|limit| *limit > 0.0);
             limit.unwrap_or(f64::INFINITY)
@@ -52,7 +102,7 @@ impl Demand {
             Kind::File => FILE_OVERHEAD,
         };
         let record = |group: &Publishers| {
-            largest_message(group) + longest_subject(settings, group) + overhead
+            largest_message(group) + longest_subject(settings, group) + overhead + added(group)
         };
 
         let mut largest_record = f64::from(PROBE_PAYLOAD_BYTES);

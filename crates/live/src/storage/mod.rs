@@ -1,5 +1,6 @@
 //! Keeps a run on existing servers from exhausting the storage that it shares with other applications.
 
+mod copies;
 mod demand;
 mod gauge;
 mod pool;

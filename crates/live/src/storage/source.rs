@@ -158,22 +158,28 @@ impl Source<'_> {
             others: &[],
         };
         let reserved = account.reserved(Kind::Memory) + account.reserved(Kind::File);
-        let mut streams = Vec::new();
+        let mut streams: Vec<Footprint> = Vec::new();
         if reserved > own.iter().map(|stream| stream.reserved).sum() {
-            loop {
-                let body = json!({ "offset": streams.len() });
-                let Ok(page) = request(connection, "STREAM.LIST", &body).await else {
-                    return;
-                };
-                let listed = page["streams"].as_array().map_or(&[][..], Vec::as_slice);
-                streams.extend(listed.iter().map(Footprint::from_info));
-                if listed.is_empty() || page["total"].as_u64() <= Some(streams.len() as u64) {
-                    break;
-                }
-            }
+            let Ok(listed) = stream_infos(connection).await else {
+                return;
+            };
+            streams.extend(listed.iter().map(Footprint::from_info));
         }
         streams.retain(|stream| own.iter().all(|own| own.name != stream.name));
         others.replace(streams);
+    }
+}
+
+/// The stream info of every stream of the account.
+pub(super) async fn stream_infos(connection: &Connection) -> Result<Vec<Value>, LiveError> {
+    let mut infos = Vec::new();
+    loop {
+        let page = request(connection, "STREAM.LIST", &json!({ "offset": infos.len() })).await?;
+        let listed = page["streams"].as_array().map_or(&[][..], Vec::as_slice);
+        infos.extend_from_slice(listed);
+        if listed.is_empty() || page["total"].as_u64() <= Some(infos.len() as u64) {
+            return Ok(infos);
+        }
     }
 }
 

@@ -9,15 +9,16 @@ use futures_util::{StreamExt as _, stream};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use super::copies::{self, Route};
 use super::demand::Demand;
 use super::gauge::{Delays, Gauge, Share};
 use super::pool::{Footprint, Pool, Scope};
-use super::source::{Source, Survey, request};
+use super::source::{Source, Survey, request, stream_infos};
 use super::{monitors, size};
-use crate::error::LiveError;
+use crate::error::{LiveError, clean};
 use crate::streams::target::Target;
 use crate::streams::temporary::CONCURRENT_CALLS;
-use tidegate_scenario::Spec;
+use tidegate_scenario::{Config, Spec};
 
 /// The part of the storage that is free at the start and that a run leaves to others. It is larger if the test
 /// messages stay afterwards.
@@ -41,19 +42,32 @@ const USAGE_TICK_SECONDS: f64 = 1.5;
 /// A longer time without a reading is reported.
 const NOTABLE_GAP_SECONDS: f64 = 5.0;
 
+/// How long the reading after a stop may take. It delays the deletion of the run's streams.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
+
+const STOPPED_IN_TIME: &str = "stopped before storage ran out";
+const STOPPED_LATE: &str =
+    "stopped, but storage may have run out and failed other applications' publishes";
 const REMEDY: &str =
     "publish less or more slowly, or bound the stream with a smaller stream.max_bytes";
 
 /// Guards the storage of one run. Without sources, it never stops the run.
 pub(crate) struct StorageWatch<'a> {
     target: &'a Target,
+    /// The run's streams, followed by the `copies`.
     streams: RefCell<Vec<Footprint>>,
+    /// What each held before the load.
+    initial: Vec<f64>,
+    /// For each stream that sources from or mirrors the run's, the ways in which messages reach it.
+    copies: Vec<Vec<Route>>,
     demands: Vec<Demand>,
     sources: Vec<Watched<'a>>,
     notes: Vec<String>,
     has_load_ended: Cell<bool>,
     started: Cell<Instant>,
     longest_gap: Cell<f64>,
+    /// Why the run was stopped, if the reading that caused it still left room for a publish.
+    timely_stop: Cell<Option<String>>,
 }
 
 struct Watched<'a> {
@@ -68,12 +82,15 @@ impl<'a> StorageWatch<'a> {
         Self {
             target,
             streams: RefCell::default(),
+            initial: Vec::new(),
+            copies: Vec::new(),
             demands: Vec::new(),
             sources: Vec::new(),
             notes: Vec::new(),
             has_load_ended: Cell::new(false),
             started: Cell::new(Instant::now()),
             longest_gap: Cell::new(0.0),
+            timely_stop: Cell::new(None),
         }
     }
 
@@ -130,7 +147,7 @@ impl<'a> StorageWatch<'a> {
         notes
     }
 
-    /// Completes when the publishers have to stop.
+    /// Completes when the publishers have to stop. Pass the error to [`Self::confirm_stop`] once they have.
     pub(crate) async fn during_load(&self) -> LiveError {
         self.started.set(Instant::now());
         self.until_low().await
@@ -147,7 +164,88 @@ impl<'a> StorageWatch<'a> {
                 gauge.share.remaining = 0.0;
             }
         }
-        self.until_low().await
+        let stop = self.until_low().await;
+        self.confirm_stop(stop).await
+    }
+
+    /// Says that `stop` came in time, if every limit still has room now that the publishers have stopped.
+    pub(crate) async fn confirm_stop(&self, stop: LiveError) -> LiveError {
+        let Some(reason) = self.timely_stop.take() else {
+            return stop;
+        };
+        let has_room = async |watched: &Watched<'_>| {
+            let response = watched.source.read().await;
+            response.is_ok_and(|response| {
+                let pools = watched.source.pools(&response, &self.streams.borrow());
+                let gauges = self.updated(&watched.gauges.borrow(), pools, self.now());
+                gauges.iter().all(|gauge| self.has_room(gauge))
+            })
+        };
+        let readings = futures_util::future::join_all(self.sources.iter().map(has_room));
+        match tokio::time::timeout(CONFIRMATION_TIMEOUT, readings).await {
+            Ok(rooms) if !rooms.contains(&false) => LiveError::system(STOPPED_IN_TIME, reason),
+            _ => stop,
+        }
+    }
+
+    /// Whether a limit admits other applications' publishes. A full one still shows the bytes that the last did not fit in.
+    fn has_room(&self, gauge: &Gauge) -> bool {
+        let publish = (self.target.connection().max_payload as f64).min(gauge.reserve / 2.0);
+        gauge.pool.limit - gauge.pool.used > publish
+    }
+
+    /// Adds the streams that store the load again.
+    async fn add_copies(&mut self, config: &Config) {
+        // Without the list, they show only in the usage.
+        let listed = stream_infos(self.target.connection())
+            .await
+            .unwrap_or_default();
+        let own: Vec<&str> = self
+            .target
+            .streams()
+            .iter()
+            .map(|it| it.name.as_str())
+            .collect();
+        for copy in copies::find(&own, &listed) {
+            let footprint = Footprint::from_info(copy.info);
+            // What a stream with `max_bytes` can still store is not counted as free anyway.
+            if footprint.reserved == 0.0 {
+                let demand =
+                    Demand::of_copy(config, &copy.routes, &footprint, &copy.info["config"]);
+                self.demands.push(demand);
+                self.streams.get_mut().push(footprint);
+                self.copies.push(copy.routes);
+            }
+        }
+        self.initial = self.streams.get_mut().iter().map(|it| it.stored).collect();
+    }
+
+    /// A clause that names the copies, if there are any.
+    fn counting_copies(&self) -> String {
+        let streams = self.streams.borrow();
+        let copies = streams.iter().skip(self.target.streams().len());
+        let names: Vec<String> = copies.map(|stream| clean(&stream.name)).collect();
+        if names.is_empty() {
+            return String::new();
+        }
+        format!(
+            ", counting the streams that source from or mirror its own ({})",
+            names.join(", ")
+        )
+    }
+
+    /// What the copies in `pool` have yet to fetch. They may do so at once, and even after the publishers have stopped.
+    fn backlog_of_copies(&self, pool: &Pool) -> f64 {
+        let streams = self.streams.borrow();
+        let growth = |index: usize| (streams[index].stored - self.initial[index]).max(0.0);
+        let backlog = |(index, routes): (usize, &Vec<Route>)| {
+            let offered: f64 = routes.iter().map(|route| growth(route.origin)).sum();
+            pool.copies(&streams[index]) * (offered - growth(index)).max(0.0)
+        };
+        (self.target.streams().len()..)
+            .zip(&self.copies)
+            .map(backlog)
+            .sum()
     }
 
     async fn survey(scenario: &'a Spec, target: &'a Target, has_workers: bool) -> Self {
@@ -160,6 +258,7 @@ impl<'a> StorageWatch<'a> {
             watch.demands.push(demand);
             watch.streams.get_mut().push(footprint);
         }
+        watch.add_copies(config).await;
         let own = watch.streams.borrow().clone();
         let survey = Survey::take(target.connection(), monitors(config), &own).await;
         let pools = survey.pools(&own);
@@ -178,7 +277,7 @@ impl<'a> StorageWatch<'a> {
             delays.reaction += USAGE_UPDATE_SECONDS;
             delays.usage_lag = USAGE_TICK_SECONDS;
         }
-        let reserve = if watch.leaves_messages() {
+        let reserve = if watch.leaves_messages() || !watch.copies.is_empty() {
             LASTING_RESERVE
         } else {
             RESERVE
@@ -213,7 +312,8 @@ impl<'a> StorageWatch<'a> {
                 return None;
             };
             Some(format!(
-                "{need}, but {pool} has room for {}, of which {} is left to other applications",
+                "{need}{}, but {pool} has room for {}, of which {} is left to other applications",
+                self.counting_copies(),
                 size(free),
                 size(gauge.reserve)
             ))
@@ -228,7 +328,12 @@ impl<'a> StorageWatch<'a> {
             .map(|watched| self.follow(watched))
             .collect();
         match watching.next().await {
-            Some(reason) => LiveError::system("stopped before storage ran out", reason),
+            Some(reason) => {
+                if self.gauges().iter().all(|gauge| self.has_room(gauge)) {
+                    self.timely_stop.set(Some(reason.clone()));
+                }
+                LiveError::system(STOPPED_LATE, reason)
+            }
             None => std::future::pending().await,
         }
     }
@@ -268,14 +373,16 @@ impl<'a> StorageWatch<'a> {
                     let pools = watched.source.pools(&response, &self.streams.borrow());
                     self.updated(&watched.gauges.borrow(), pools, at)
                 };
-                // Old sizes of single streams only overstate the margin, so they suffice far from a limit.
-                if is_near(&updated()) {
+                // Old sizes of single streams only overstate the margin, so they suffice far from a limit. But
+                // they would hide the backlog of a copy.
+                let is_near_limit = is_near(&updated());
+                if is_near_limit || !self.copies.is_empty() {
                     self.read_own_streams().await;
-                    if at - watched.listed_at.get() > LIST_INTERVAL_SECONDS {
-                        watched.listed_at.set(at);
-                        let own = self.streams.borrow().clone();
-                        watched.source.list_streams(&response, &own).await;
-                    }
+                }
+                if is_near_limit && at - watched.listed_at.get() > LIST_INTERVAL_SECONDS {
+                    watched.listed_at.set(at);
+                    let own = self.streams.borrow().clone();
+                    watched.source.list_streams(&response, &own).await;
                 }
                 let gauges = updated();
                 watched.gauges.replace(gauges);
@@ -302,7 +409,7 @@ impl<'a> StorageWatch<'a> {
 
     async fn read_own_streams(&self) {
         let read = async |index: usize| {
-            let subject = format!("STREAM.INFO.{}", self.target.streams()[index].name);
+            let subject = format!("STREAM.INFO.{}", self.streams.borrow()[index].name);
             if let Ok(info) = request(self.target.connection(), &subject, &json!({})).await {
                 self.streams.borrow_mut()[index] = Footprint::from_info(&info);
             }
@@ -324,7 +431,8 @@ impl<'a> StorageWatch<'a> {
                 remaining
             },
             bytes_per_second: self.total(pool, |_, demand| demand.bytes_per_second),
-            in_flight: self.total(pool, |_, demand| demand.in_flight),
+            in_flight: self.total(pool, |_, demand| demand.in_flight)
+                + self.backlog_of_copies(pool),
         }
     }
 

@@ -5,15 +5,18 @@
 
 use std::cell::RefCell;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::consumed::ConsumedLog;
 use super::history::{BatchHistory, History};
 use super::ledger::Ledger;
 use super::missing::LossRules;
 use super::reading::{Reading, Stored};
 use super::removal::expiry;
+use super::subjects::{SubjectTally, Subjects};
 use super::verifier::{Origin, UntaggedPublishers, Verifier, until_quiet};
 use super::verify::{Finding, Verification};
 use crate::error::LiveError;
@@ -21,16 +24,19 @@ use crate::generator::clock::Clock;
 use crate::streams::inbox::Inbox;
 use crate::streams::target::TargetStream;
 use tidegate_core::machine::Time;
-use tidegate_driver::load::PayloadContent;
+use tidegate_driver::load::{Identity, PayloadContent};
 use tidegate_model::event::{BatchNumber, Event};
 use tidegate_model::nats::{BatchSequence, StreamSequence};
-use tidegate_scenario::Warning;
+use tidegate_scenario::{AckPolicy, Warning};
 
 const READ_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the last read waits for a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Reading more messages than this one by one is slow enough to mention.
 const MANY_SINGLE_GETS: u64 = 10_000;
+/// A large log of consumed messages is matched in steps of about a millisecond, at up to 2 million messages a second.
+const RELIEF_INTERVAL: Duration = Duration::from_millis(10);
+const RELIEF_MESSAGES: usize = 20_000;
 const CALL: &str = "reading the stream";
 
 /// When a run reads its streams.
@@ -51,6 +57,8 @@ pub(crate) struct Follower<'a> {
     rules: &'a LossRules,
     schedule: Schedule,
     clock: Clock,
+    subjects: Subjects,
+    consumed: Option<Arc<ConsumedLog>>,
     state: RefCell<State<'a>>,
 }
 
@@ -63,6 +71,7 @@ struct State<'a> {
     /// The latest read found messages of this run.
     has_found_own: bool,
     failures: Failures,
+    subjects: SubjectTally,
 }
 
 /// The reads that failed during the run.
@@ -101,6 +110,7 @@ impl<'a> Follower<'a> {
         rules: &'a LossRules,
         schedule: Schedule,
         clock: Clock,
+        consumed: Option<Arc<ConsumedLog>>,
     ) -> Self {
         let streams = verifier.target.streams();
         let positions = streams.iter().map(|stream| Position {
@@ -115,6 +125,7 @@ impl<'a> Follower<'a> {
             read_from: Time::ZERO,
             has_found_own: false,
             failures: Failures::default(),
+            subjects: SubjectTally::default(),
         };
         Self {
             verifier,
@@ -122,6 +133,8 @@ impl<'a> Follower<'a> {
             rules,
             schedule,
             clock,
+            subjects: verifier.subjects(),
+            consumed,
             state: RefCell::new(state),
         }
     }
@@ -166,6 +179,21 @@ impl<'a> Follower<'a> {
                 Ok(_) => state.ledger.settle(state.read_from, self.probed_so_far()),
                 // Reads fail during faults. The next one continues from the same position.
                 Err(error) => state.failures.add(error),
+            }
+        }
+    }
+
+    /// Keeps the log of consumed messages from filling up in a run that reads only afterwards. This is cancel safe.
+    pub(crate) async fn relieve_consumed_log(&self) -> Infallible {
+        let (Some(log), Schedule::Afterwards) = (&self.consumed, self.schedule) else {
+            return std::future::pending().await;
+        };
+        loop {
+            tokio::time::sleep(RELIEF_INTERVAL).await;
+            for stream in 0..self.verifier.target.streams().len() {
+                if let Some(last) = log.surplus(stream, RELIEF_MESSAGES) {
+                    self.advance(&mut self.state.borrow_mut(), stream, last);
+                }
             }
         }
     }
@@ -320,7 +348,7 @@ impl<'a> Follower<'a> {
                 };
                 let range = (first.max(next), last);
                 reading.range(range, inbox, &mut take).await?;
-                self.state.borrow_mut().skip_to(index, last);
+                self.advance(&mut self.state.borrow_mut(), index, last);
             }
             self.explain_skips(index, &reported).await?;
         }
@@ -381,32 +409,91 @@ impl<'a> Follower<'a> {
             }
             return None;
         }
-        state.skip_to(stream, message.sequence - 1);
+        self.advance(state, stream, message.sequence - 1);
         let position = &mut state.positions[stream];
         (position.sequence, position.identity) = (message.sequence, identity);
-        match self.verifier.origin(message, self.shorts) {
+        let origin = self.verifier.origin(message, self.shorts);
+        let origin = origin.check_subject(&self.subjects, message.subject);
+        let (batch, identity) = self.record(state, stream, origin)?;
+        (self.schedule == Schedule::Afterwards).then(|| Event::Stored {
+            batch,
+            bytes: u32::try_from(message.payload.len()).unwrap_or(u32::MAX),
+            digest: PayloadContent::carried_digest(message.payload),
+            sequence: BatchSequence(u64::from(identity.sequence)),
+            stream_sequence: StreamSequence(message.sequence),
+        })
+    }
+
+    /// Records the message at a stream's position, and returns its batch if that has a number in the run.
+    #[inline]
+    fn record(
+        &self,
+        state: &mut State<'_>,
+        stream: usize,
+        origin: Origin,
+    ) -> Option<(BatchNumber, Identity)> {
+        let identity = match origin {
             Origin::Batch(identity) => {
-                state.has_found_own = true;
-                let batch = state.ledger.take(stream, identity)?;
-                return (self.schedule == Schedule::Afterwards).then(|| Event::Stored {
-                    batch,
-                    bytes: u32::try_from(message.payload.len()).unwrap_or(u32::MAX),
-                    digest: PayloadContent::carried_digest(message.payload),
-                    sequence: BatchSequence(u64::from(identity.sequence)),
-                    stream_sequence: StreamSequence(message.sequence),
-                });
+                state.subjects.add_right();
+                identity
+            }
+            Origin::WrongSubject(identity) => {
+                let name = &self.verifier.target.streams()[stream].name;
+                let sequence = state.positions[stream].sequence;
+                state.subjects.add_wrong(identity, name, sequence);
+                identity
             }
             Origin::Short(bucket) => {
                 state.has_found_own = true;
                 state.ledger.take_short(bucket);
+                return None;
             }
-            Origin::Probe => state.ledger.take_probe(),
+            Origin::Probe => {
+                state.ledger.take_probe();
+                return None;
+            }
             Origin::Foreign => {
                 state.ledger.take_foreign();
                 self.verifier.target.keep(true);
+                return None;
+            }
+        };
+        state.has_found_own = true;
+        Some((state.ledger.take(stream, identity)?, identity))
+    }
+
+    /// Records that a stream holds no unread message up to `last`. The run's consumers may have removed some.
+    #[inline]
+    fn advance(&self, state: &mut State<'_>, stream: usize, last: u64) {
+        if let Some(log) = &self.consumed {
+            for (sequence, origin) in log.take_through(stream, last) {
+                // Otherwise it was read from the stream before its ack.
+                if sequence > state.positions[stream].sequence {
+                    state.skip_to(stream, sequence - 1);
+                    let position = &mut state.positions[stream];
+                    (position.sequence, position.identity) = (sequence, None);
+                    self.record(state, stream, origin);
+                }
             }
         }
-        None
+        state.skip_to(stream, last);
+    }
+
+    /// Reports messages that neither the run's consumers nor a read saw. A loss and a duplicate among them would cancel.
+    fn add_unconsumed(&self, verification: &mut Verification) {
+        // Without acks, a soak test's reader can find a message gone that is still on its way to a consumer.
+        let mut groups = self.verifier.config.consumers.iter();
+        let may_overtake = self.schedule == Schedule::Throughout
+            && groups.any(|group| group.ack_policy == AckPolicy::None);
+        if self.consumed.is_some() && verification.expired > 0 && !may_overtake {
+            verification.read_back.loss_is_known = false;
+            let message = format!(
+                "{} messages left the stream without being identified by the run's consumers; let them receive \
+                 every subject, or raise the stream's limits",
+                verification.expired
+            );
+            verification.warn(Warning::NOT_VERIFIED, message);
+        }
     }
 
     /// Reports streams that lost their tail, reads that failed, and messages that a soak test did not read in time.
@@ -421,6 +508,8 @@ impl<'a> Follower<'a> {
             }
         }
         state.failures.report(verification);
+        state.subjects.report(verification);
+        self.add_unconsumed(verification);
         if self.schedule == Schedule::Throughout && verification.expired > 0 {
             let message = format!(
                 "{} messages expired before they were read, so they were only counted; raise the stream's limits",

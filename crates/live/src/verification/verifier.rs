@@ -9,6 +9,7 @@ use crate::streams::target::Target;
 use crate::streams::temporary::TemporaryConsumers;
 use crate::verification::missing::{Group, LossRules};
 use crate::verification::reading::{Reading, Stored};
+use crate::verification::subjects::Subjects;
 use tidegate_driver::load::{IDENTIFIED_BYTES, Identity, PayloadContent, prepared_subjects};
 use tidegate_model::nats::header::MESSAGE_ID;
 use tidegate_scenario::{Config, Publishers};
@@ -27,12 +28,27 @@ pub(crate) struct Verifier<'a> {
 }
 
 /// Who published a stored message.
+#[derive(Clone, Copy)]
 pub(crate) enum Origin {
     Batch(Identity),
+    /// A message of a batch, under a subject that its publisher does not use.
+    WrongSubject(Identity),
     /// A publisher of this subject bucket, whose payloads may be too short to identify.
     Short(u32),
     Probe,
     Foreign,
+}
+
+impl Origin {
+    #[inline]
+    pub(super) fn check_subject(self, subjects: &Subjects, subject: &[u8]) -> Self {
+        match self {
+            Self::Batch(identity) if subjects.is_wrong(identity, subject) => {
+                Self::WrongSubject(identity)
+            }
+            other => other,
+        }
+    }
 }
 
 impl Verifier<'_> {
@@ -58,24 +74,26 @@ impl Verifier<'_> {
     }
 
     pub(crate) fn untagged_publishers(&self) -> UntaggedPublishers {
-        let (config, mut streams) = (self.config, self.target.streams().iter());
-        let is_transformed = streams.any(|stream| stream.config["subject_transform"].is_object());
-        UntaggedPublishers::new(&config.publishers, config.stream.count, is_transformed)
+        let config = self.config;
+        UntaggedPublishers::new(
+            &config.publishers,
+            config.stream.count,
+            self.is_transformed(),
+        )
+    }
+
+    pub(super) fn subjects(&self) -> Subjects {
+        Subjects::new(self.config, self.is_transformed())
+    }
+
+    fn is_transformed(&self) -> bool {
+        let mut streams = self.target.streams().iter();
+        streams.any(|stream| stream.config["subject_transform"].is_object())
     }
 
     #[inline]
     pub(crate) fn origin(&self, message: &Stored<'_>, shorts: &UntaggedPublishers) -> Origin {
-        let Some(identity) = self.content.read(message.payload) else {
-            let subject = String::from_utf8_lossy(message.subject);
-            let is_short = message.payload.len() < IDENTIFIED_BYTES as usize;
-            return match shorts.subjects.get(&*shorts.key(&subject)) {
-                _ if self.config.is_of_probe(&subject) => Origin::Probe,
-                Some(bucket) if is_short => Origin::Short(*bucket),
-                _ => Origin::Foreign,
-            };
-        };
-        let bucket = shorts.publishers.get(&identity.publisher);
-        bucket.map_or(Origin::Batch(identity), |bucket| Origin::Short(*bucket))
+        shorts.origin(self.config, &self.content, message)
     }
 
     /// Explains why the user may not read the streams back, if so. Call this before the load.
@@ -156,6 +174,27 @@ impl UntaggedPublishers {
             }
         }
         shorts
+    }
+
+    /// Who published `message`, in the run with this `config` and `content`.
+    #[inline]
+    pub(super) fn origin(
+        &self,
+        config: &Config,
+        content: &PayloadContent,
+        message: &Stored<'_>,
+    ) -> Origin {
+        let Some(identity) = content.read(message.payload) else {
+            let subject = String::from_utf8_lossy(message.subject);
+            let is_short = message.payload.len() < IDENTIFIED_BYTES as usize;
+            return match self.subjects.get(&*self.key(&subject)) {
+                _ if config.is_of_probe(&subject) => Origin::Probe,
+                Some(bucket) if is_short => Origin::Short(*bucket),
+                _ => Origin::Foreign,
+            };
+        };
+        let bucket = self.publishers.get(&identity.publisher);
+        bucket.map_or(Origin::Batch(identity), |bucket| Origin::Short(*bucket))
     }
 
     /// The subject without the digits of its varying tokens. A publisher's unlisted subjects have
