@@ -267,7 +267,7 @@ fn headers_and_stream_settings_are_recorded_as_references() {
                 .contains("env://TIDEGATE_SECRET_HEADER_AUTHORIZATION/8")
         );
         assert!(!format!("{}{}", done.out, done.err).contains(MARKER));
-        assert!(search(&sandbox.path("out")) > 0);
+        assert!(search(&sandbox.path("out"), &line) > 0);
     }
     let hash = |header: &str| {
         run(&format!("tidegate sim {header} --json"))
