@@ -158,6 +158,9 @@ fn topology(config: &Config, cluster: &ClusterSettings) -> Topology {
     topology.nodes = cluster.nodes().into_iter().map(node).collect();
     topology.latency = one_way(cluster.rtt);
     topology.zone_latency = one_way(cluster.zone_rtt);
+    if cluster.pinned {
+        topology.pinned = cluster.pinned_nodes(config.stream.count, config.stream.replicas);
+    }
     topology
 }
 

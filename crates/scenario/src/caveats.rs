@@ -72,11 +72,13 @@ impl Spec {
         });
         let is_flat_model = servers.is_none() && self.config.cluster.is_none();
         let misleading = is_flat_model.then(|| self.simplifications()).flatten();
+        let placement = self.assumed_spread().filter(|_| servers.is_none());
         let assumed = self.assumed_disk_latency().filter(|_| servers.is_none());
         beyond_the_adr
             .into_iter()
             .chain(misleading)
             .chain(assumed)
+            .chain(placement)
             .collect()
     }
 
@@ -99,6 +101,17 @@ impl Spec {
             .cluster
             .as_ref()?
             .assumed_latency(&self.draft.written["cluster"])
+    }
+
+    /// nats-server balances replicated streams by their number, but others by free storage.
+    fn assumed_spread(&self) -> Option<String> {
+        let (cluster, stream) = (self.config.cluster.as_ref()?, &self.config.stream);
+        let has_choice = stream.replicas == 1 && stream.count > 1 && cluster.node_count() > 1;
+        (has_choice && !cluster.pinned).then(|| {
+            "the streams are spread over the nodes, which needs placement tags or exactly equal free storage; \
+             otherwise nats-server puts every R1 stream on the node with the most free storage"
+                .to_owned()
+        })
     }
 
     fn keys_without_effect(&self) -> Vec<String> {

@@ -64,6 +64,10 @@ pub struct ClusterSettings {
     /// Whether all nodes and publishers share the cores and the disk of node 0, as with `--local`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
+    /// Whether placement tags pin each stream to the emptiest nodes of different zones, as in the files that `plan`
+    /// writes. Otherwise the servers choose.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub pinned: bool,
     /// Nodes that differ from the rest.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 0, max = 64))]
@@ -86,6 +90,7 @@ impl Default for ClusterSettings {
             tls: false,
             page_cache_full: None,
             shared: false,
+            pinned: false,
             node: Vec::new(),
         }
     }
@@ -181,6 +186,28 @@ impl ClusterSettings {
         })
     }
 
+    /// The nodes of each stream with `pinned`, in ascending order. A replica goes to a zone that has the fewest replicas
+    /// of its stream, and there to the node with the fewest streams.
+    pub fn pinned_nodes(&self, streams: u32, replicas: u8) -> Vec<Vec<u8>> {
+        let zones: Vec<u32> = self.nodes().iter().map(|node| node.zone).collect();
+        let mut held = vec![0_u32; zones.len()];
+        let mut placement = Vec::new();
+        for _ in 0..streams {
+            let mut chosen: Vec<usize> = Vec::new();
+            for _ in 0..replicas {
+                let in_zone = |zone| chosen.iter().filter(|node| zones[**node] == zone).count();
+                let free = (0..zones.len()).filter(|node| !chosen.contains(node));
+                if let Some(node) = free.min_by_key(|node| (in_zone(zones[*node]), held[*node])) {
+                    held[node] += 1;
+                    chosen.push(node);
+                }
+            }
+            chosen.sort_unstable();
+            placement.push(chosen.into_iter().map(|node| node as u8).collect());
+        }
+        placement
+    }
+
     pub(super) fn apply_defaults(&mut self, replicas: u8) {
         let listed = self.node.iter().map(|node| node.index + 1);
         let fewest = listed.fold(replicas.max(self.zones), u8::max);
@@ -253,6 +280,19 @@ mod tests {
                 .len(),
             3
         );
+    }
+
+    #[test]
+    fn pinned_streams_cover_zones_evenly() {
+        let pinned = |keys: &str, streams, replicas| {
+            let cluster = parse(keys).unwrap().config.cluster.unwrap();
+            cluster.pinned_nodes(streams, replicas)
+        };
+        assert_eq!(pinned("nodes = 3", 4, 1), [[0], [1], [2], [0]]);
+        assert_eq!(pinned("nodes = 4", 2, 3), [[0, 1, 2], [0, 1, 3]]);
+        // Node 2 is alone in its zone.
+        let zoned = pinned("nodes = 5\nzones = 3", 3, 3);
+        assert_eq!(zoned, [[0, 1, 2], [2, 3, 4], [0, 1, 2]]);
     }
 
     #[test]

@@ -130,6 +130,12 @@ impl StreamSettings {
             },
             count: 1,
             subjects: self.subjects_of(number),
+            placement: self.placement.clone().map(|mut placement| {
+                for tag in &mut placement.tags {
+                    *tag = tag.replace(STREAM, &number.to_string());
+                }
+                placement
+            }),
             ..self.clone()
         }
     }
@@ -327,7 +333,7 @@ pub struct Placement {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub cluster: Option<String>,
-    /// Tags that each server must have.
+    /// Tags that each server must have; `{stream}` expands to the stream index.
     #[schemars(length(min = 0, max = 100), inner(length(min = 1, max = 255)))]
     pub tags: Vec<String>,
 }

@@ -180,7 +180,12 @@ impl Server {
                 candidate.replicated += u32::from(matches!(hosted, HostedStream::Group(_)));
             }
         }
-        candidates.retain(|candidate| self.is_up(candidate.node));
+        match topology.pinned.get(index as usize) {
+            Some(pinned) if pinned.len() == replicas => {
+                candidates.retain(|candidate| pinned.contains(&candidate.node));
+            }
+            _ => candidates.retain(|candidate| self.is_up(candidate.node)),
+        }
         let seed = seed.child("placement", self.created.into());
         topology.place(candidates, replicas, seed)
     }

@@ -17,6 +17,8 @@ pub struct Topology {
     pub latency: Time,
     /// One-way latency between zones.
     pub zone_latency: Time,
+    /// The nodes of each stream in ascending order, if placement tags leave the server no choice.
+    pub pinned: Vec<Vec<u8>>,
 }
 
 /// The hardware of one server.
