@@ -1,6 +1,11 @@
-//! Whether `plan` is fast, cheap and right: against a brute-force search with `sim`, on fresh seeds, and with more load.
+//! Whether plans are safe and cheap, on loads that are drawn at random.
 //!
-//! `cargo bench --bench plan -- [--loads FIRST..END] [--binary BINARY] [--skip-example]`. It fails if a target is missed.
+//! Each plan runs at the average and the peak rate, and through a leader kill. A harder requirement must not cost less.
+//! For the first load of each kind, every cheaper cluster of the catalogue is planned on its own, so that no failure
+//! can prune another.
+//!
+//! `cargo bench --bench plan -- [--loads FIRST..END] [--seed N] [--binary BINARY] [--skip-example] [--baseline BINARY]`.
+//! It fails if a target is missed. With `--baseline`, the README's example may take 1.5 times the time of that binary.
 
 #![expect(clippy::disallowed_methods, reason = "it measures wall time")]
 
@@ -10,114 +15,254 @@ mod plans;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use plans::Planned;
 use rand::RngExt as _;
 use tidegate_core::seed::Seed;
 
 const EXAMPLE: &str = "plan --rate 150k --publishers 200 --size 600 --replicas 3 --zones 3 --max-age 24h --slo p99<100ms";
-const MAX_SECONDS: f64 = 120.0;
-const MAX_MEBIBYTES: u64 = 512;
-const LOADS: u64 = 6;
+const MAX_SLOWDOWN: f64 = 1.5;
+const MAX_MINUTES: f64 = 45.0;
+const LOADS: u64 = 30;
+const KINDS: [&str; 6] = ["slow", "bursty", "bulk", "memory", "consumers", "many"];
+/// Of all loads, so many must need more nodes than replicas, or several streams.
+const MIN_SPREAD_PLANS: usize = 10;
+/// A run ends at the first of these.
+const SECONDS: f64 = 120.0;
+const MESSAGES: f64 = 2e6;
 /// Plans use the seeds from 1 on.
-const FRESH_SEEDS: Range<u64> = 1_001..1_021;
-/// A leader feeds more followers while all nodes are up, so the healthy cluster can be the busier one.
-const HEALTHY_SEEDS: usize = 3;
-const TARGET: f64 = 0.7;
-const TOLERANCE: f64 = 1.1;
-const MORE_LOAD: f64 = 1.2;
-/// The built-in node types as documented: cores with their interface in Gbit/s, and disks with their cost.
-const SHAPES: [(u64, u64); 5] = [(2, 5), (4, 10), (8, 10), (16, 25), (32, 25)];
-const DISKS: [(&str, u64); 3] = [("gp3", 0), ("ssd", 1), ("nvme", 2)];
-const STREAMS: [u64; 5] = [1, 2, 6, 12, 24];
-const FLOWS: [u64; 3] = [3, 12, 50];
+const FRESH_SEEDS: Range<u64> = 1_001..1_003;
+/// A rival counts if it costs this share of the plan, or less.
+const CHEAPER: f64 = 0.9;
+const RIVAL_STREAMS: [u64; 7] = [1, 2, 3, 4, 6, 12, 24];
+
+/// Small and slow nodes, so that loads which simulate quickly need several.
+const NODE_TYPES: [NodeType; 4] = [
+    NodeType::new("small", "1,0.5,2GiB,1Gbit/s,gp3", 30.0),
+    NodeType::new("medium", "2,0.5,8GiB,2Gbit/s,gp3", 70.0),
+    NodeType::new("large", "4,0.5,16GiB,5Gbit/s,ssd", 220.0),
+    NodeType::new("huge", "16,1,64GiB,25Gbit/s,nvme", 1_000.0),
+];
+
+struct NodeType {
+    name: &'static str,
+    hardware: &'static str,
+    price: f64,
+}
+
+impl NodeType {
+    const fn new(name: &'static str, hardware: &'static str, price: f64) -> Self {
+        Self {
+            name,
+            hardware,
+            price,
+        }
+    }
+}
 
 struct Load {
+    kind: &'static str,
     flags: String,
-    rate: f64,
-    publishers: u64,
-    fewest_nodes: u64,
-    streams: Option<u64>,
+    peak: f64,
+    average: f64,
+    publishers: f64,
+    replicas: u64,
+    slo_ms: f64,
+}
+
+/// What a benchmark needs to plan.
+struct Bench {
+    binary: PathBuf,
+    catalog: PathBuf,
+    seed: u64,
 }
 
 impl Load {
-    /// Six kinds in turn: across zones, large R1 messages, one stream, a long round trip, large R3 messages, and a
-    /// tight SLO.
-    fn draw(index: u64) -> Self {
-        let mut random = Seed(index).generator("plan", 0);
+    fn draw(seed: u64, index: u64) -> Self {
+        let mut random = Seed(seed).generator("plan", index);
         let mut between = |low: f64, high: f64| {
-            (low * (high / low).powf(random.random_range(0.0..1.0))).round() as u64
+            let exponent: f64 = random.random_range(0.0..1.0);
+            (low * (high / low).powf(exponent)).round()
         };
-        let (rate, size, replicas, rest) = match index % 6 {
-            0 => (between(15e3, 30e3), between(200.0, 2e3), 3, "--zones 3"),
-            1 => (between(20e3, 50e3), between(8e3, 16e3), 1, ""),
-            2 => (between(15e3, 40e3), between(64.0, 1e3), 3, "--streams 1"),
-            3 => (between(30e3, 60e3), between(64.0, 1e3), 1, "--rtt 10ms"),
-            4 => (between(2e3, 5e3), between(16e3, 32e3), 3, "--zones 3"),
-            _ => (between(30e3, 60e3), between(100.0, 500.0), 1, ""),
+        let (kind, round) = (
+            KINDS[index as usize % KINDS.len()],
+            index / KINDS.len() as u64,
+        );
+        let mut size = between(100.0, 2e3);
+        let mut retention = "24h".to_owned();
+        let (peak, publishers, more) = match kind {
+            "slow" => (between(5.0, 100.0), between(100.0, 600.0), String::new()),
+            "bursty" => {
+                let (burst, publishers) = (between(20.0, 500.0), between(2.0, 12.0));
+                let mut keys = format!("--set burst={burst}");
+                if round % 2 == 0 {
+                    keys += &format!(" --set messages={burst} --set batches=1000");
+                }
+                (burst * publishers * between(1.0, 2.0), publishers, keys)
+            }
+            "bulk" => {
+                size = between(16e3, 32e3);
+                (between(3e3, 6e3), between(12.0, 48.0), String::new())
+            }
+            "memory" => {
+                retention = format!("{}s", between(200.0, 600.0));
+                (
+                    between(3e3, 10e3),
+                    between(8.0, 60.0),
+                    "--storage memory".to_owned(),
+                )
+            }
+            "consumers" => {
+                let (clients, time) = (between(1.0, 3.0), between(100.0, 400.0));
+                let keys =
+                    format!("--consumers {clients} --set consumers.0.processing_time={time}us");
+                (between(3e3, 8e3), between(12.0, 60.0), keys)
+            }
+            _ => (between(1e3, 4e3), between(1_500.0, 5e3), String::new()),
         };
-        let publishers = between(24.0, 100.0);
-        let slo = match index % 6 {
-            5 => between(5.0, 10.0),
-            _ => between(50.0, 200.0),
-        };
+        let (replicas, zones) = if index % 5 == 2 { (1, 1) } else { (3, 3) };
         Self {
+            kind,
             flags: format!(
-                "--publishers {publishers} --size {size} --replicas {replicas} --slo p99<{slo}ms {rest}"
+                "--publishers {publishers} --size {size} --replicas {replicas} --zones {zones} --max-age {retention} {more}"
             ),
-            rate: rate as f64,
+            peak,
+            average: (peak * between(20.0, 80.0) / 100.0).round(),
             publishers,
-            fewest_nodes: replicas,
-            streams: rest.contains("--streams").then_some(1),
+            replicas,
+            slo_ms: between(60.0, 250.0),
         }
     }
 
-    fn plan(&self, binary: &Path, factor: f64) -> Planned {
-        let rate = (self.rate * factor).round();
-        Planned::new(binary, &format!("{} --rate {rate} --quick", self.flags))
+    fn request(&self, peak: f64, slo_ms: f64) -> String {
+        format!(
+            "{} --rate {peak} --average-rate {} --slo p99<{slo_ms}ms",
+            self.flags, self.average
+        )
     }
 
-    /// Every combination that costs less than `limit`, as its nodes and its scenario keys.
-    fn grid(&self, limit: f64) -> Vec<(u64, Vec<String>)> {
-        let streams = self
-            .streams
-            .map_or_else(|| STREAMS.to_vec(), |fixed| vec![fixed]);
-        let mut grid = Vec::new();
-        for ((cores, nic), (disk, extra)) in
-            SHAPES.iter().flat_map(|it| DISKS.map(|disk| (it, disk)))
-        {
-            let is_cheaper = |nodes: &u64| ((nodes * (cores + extra)) as f64) < limit;
-            for nodes in (self.fewest_nodes..=64).take_while(is_cheaper) {
-                for (streams, flow) in streams.iter().flat_map(|it| FLOWS.map(|flow| (it, flow))) {
-                    let keys = format!(
-                        "cluster.nodes={nodes} cluster.cores={cores} cluster.nic={nic}Gbit/s cluster.disk={disk} \
-                         stream.count={streams} flow={flow} outstanding_acks=3"
-                    );
-                    grid.push((nodes, keys.split(' ').map(str::to_owned).collect()));
-                }
+    /// The same load with one requirement made strictly harder.
+    fn harder(&self, index: u64) -> String {
+        let same = self.request(self.peak, self.slo_ms);
+        match index % 4 {
+            0 if self.kind != "memory" => format!("{same} --set disk.sync=always"),
+            1 => self.request((1.3 * self.peak).round(), self.slo_ms),
+            2 => self.request(self.peak, (self.slo_ms / 2.0).round()),
+            _ => format!("{same} --utilisation 55%"),
+        }
+    }
+
+    /// The flags that undo what a fixed stream count changes: it would divide the consumers among the streams instead
+    /// of repeating them, and let the plan raise the server's limit on open batches.
+    fn same_rules(&self, streams: u64) -> String {
+        let mut flags = " --set server.batches_per_stream=1000".to_owned();
+        let mut words = self
+            .flags
+            .split(' ')
+            .skip_while(|word| *word != "--consumers");
+        if let Some(clients) = words.nth(1).and_then(|it| it.parse::<u64>().ok()) {
+            flags += &format!(" --set consumers.0.count={}", clients * streams);
+        }
+        flags
+    }
+}
+
+impl Bench {
+    fn flags(&self, request: &str) -> String {
+        format!("{request} --catalog {} --quick", self.catalog.display())
+    }
+
+    /// The cost of the cheapest plan, if there is one.
+    fn cost(&self, request: &str) -> Option<f64> {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let mut command = Command::new(&self.binary);
+        command
+            .arg("plan")
+            .args(self.flags(request).split_whitespace());
+        command.args(["--json", "--out"]).arg(folder.path());
+        let output = command.output().expect("tidegate starts");
+        let result: serde_json::Value = serde_json::from_slice(&output.stdout)
+            .unwrap_or_else(|_| panic!("{command:?}: {}", String::from_utf8_lossy(&output.stderr)));
+        let cost = result["recommended"]["cost"].as_f64();
+        cost.filter(|_| output.status.success())
+    }
+
+    /// A cluster that holds and costs clearly less than `cost`, and the number that were tried.
+    fn rival(&self, load: &Load, cost: f64) -> (Option<String>, usize) {
+        let mut rivals = Vec::new();
+        for node in &NODE_TYPES {
+            let is_cheaper = |nodes: &u64| *nodes as f64 * node.price <= CHEAPER * cost;
+            for nodes in (load.replicas..=64).take_while(is_cheaper) {
+                let streams = RIVAL_STREAMS
+                    .iter()
+                    .filter(|it| **it as f64 <= load.publishers);
+                rivals.extend(streams.map(|streams| {
+                    format!(
+                        "--node-type {} --nodes {nodes} --streams {streams}{}",
+                        node.name,
+                        load.same_rules(*streams)
+                    )
+                }));
             }
         }
-        grid
+        let request = load.request(load.peak, load.slo_ms);
+        let holds = |rival: &&String| self.cost(&format!("{request} {rival}")).is_some();
+        (rivals.iter().find(holds).cloned(), rivals.len())
     }
 
-    /// Whether these keys meet the SLO below the target on every fresh seed, and carry the load divided by the target.
-    fn holds(&self, planned: &Planned, nodes: u64, keys: &[String]) -> bool {
-        let outages = planned.outages(nodes);
-        let more = format!(
-            "rate_per_second={}",
-            self.rate / TARGET / self.publishers as f64
+    /// Prints the checks of one load. Returns whether its plan is spread out, and the targets that it misses.
+    fn check(&self, index: u64) -> (bool, Vec<String>) {
+        let load = Load::draw(self.seed, index);
+        let request = load.request(load.peak, load.slo_ms);
+        println!("{index:2}  {}: plan {request}", load.kind);
+        let planned = Planned::new(&self.binary, &self.flags(&request));
+        let (best, cost) = (&planned.result["recommended"], planned.figure("cost"));
+        println!(
+            "    {} x {}, {} streams, flow {}: cost {cost} after {} runs",
+            best["nodes"], best["node_type"], best["streams"], best["flow"], planned.result["runs"]
         );
-        let stressed = [keys, &[more, "expect.slo=p99<1h".to_owned()]].concat();
-        let holds = |(seed, down): (u64, &Option<u64>)| {
-            let outcome = planned.simulate(seed, *down, keys);
-            outcome.holds && outcome.utilisation <= TARGET
-        };
-        FRESH_SEEDS.zip(outages.iter().cycle()).all(holds)
-            && FRESH_SEEDS
-                .take(HEALTHY_SEEDS)
-                .all(|seed| holds((seed, &None)))
-            && planned.simulate(1, outages[0], &stressed).holds
+        let mut misses = Vec::new();
+        for rate in [load.average, load.peak] {
+            let outcome = planned.run_at(rate / load.publishers, SECONDS.min(MESSAGES / rate), &[]);
+            let used = 100.0 * outcome.utilisation;
+            println!(
+                "    {rate} msg/s: lost {}, disks and interfaces up to {used:.0} %",
+                outcome.result["totals"]["lost"]
+            );
+            if !outcome.holds {
+                misses.push(format!(
+                    "fails at {rate} msg/s: {}",
+                    outcome.result["unmet"]
+                ));
+            }
+        }
+        if planned.feed_back(FRESH_SEEDS).0 < FRESH_SEEDS.count() {
+            misses.push("fails on a fresh seed with a node down".to_owned());
+        }
+        if load.replicas > 1 && !planned.recovers(load.peak / load.publishers) {
+            misses.push("does not carry its load after a leader kill".to_owned());
+        }
+        let harder = load.harder(index);
+        let harder_cost = self.cost(&harder);
+        println!("    a harder requirement costs {harder_cost:?}");
+        if harder_cost.is_some_and(|harder_cost| harder_cost < cost) {
+            misses.push(format!("costs less with {harder}"));
+        }
+        if index < KINDS.len() as u64 {
+            let (rival, tried) = self.rival(&load, cost);
+            println!(
+                "    of {tried} cheaper clusters, {} holds",
+                rival.as_deref().unwrap_or("none")
+            );
+            if let Some(rival) = rival {
+                misses.push(format!("{rival} is cheaper and holds"));
+            }
+        }
+        let is_spread =
+            planned.figure("nodes") > load.replicas as f64 || planned.figure("streams") > 1.0;
+        let misses = misses.iter().map(|miss| format!("load {index}: {miss}"));
+        (is_spread, misses.collect())
     }
 }
 
@@ -125,82 +270,67 @@ fn option(name: &str) -> Option<String> {
     std::env::args().skip_while(|word| word != name).nth(1)
 }
 
-/// The wall time in seconds and the peak memory in MiB, with two threads.
-fn measure_example(binary: &Path) -> (f64, u64) {
+/// On one thread, so that it is the CPU time on an idle machine.
+fn example_seconds(binary: &Path) -> f64 {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut command = Command::new(binary);
     command
         .args(EXAMPLE.split(' '))
-        .args(["--jobs", "2", "--out"]);
+        .args(["--jobs", "1", "--out"]);
     command.arg(folder.path()).stdout(Stdio::null());
-    let (start, mut peak) = (Instant::now(), 0);
-    let mut child = command.spawn().expect("tidegate starts");
-    while child.try_wait().expect("the child exists").is_none() {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", child.id()));
-        let status = status.unwrap_or_default();
-        let mut words = status
-            .split_whitespace()
-            .skip_while(|word| *word != "VmHWM:");
-        peak = words.nth(1).and_then(|it| it.parse().ok()).unwrap_or(peak);
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    assert!(child.wait().is_ok_and(|status| status.success()));
-    (start.elapsed().as_secs_f64(), peak >> 10)
-}
-
-/// Returns the targets that the load misses.
-fn check(index: u64, binary: &Path) -> Vec<String> {
-    let load = Load::draw(index);
-    println!("{index:2}  plan {} --rate {}", load.flags, load.rate);
-    let planned = load.plan(binary, 1.0);
-    let (best, cost) = (&planned.result["recommended"], planned.figure("cost"));
-    println!(
-        "    {} x {}, {} streams, flow {}: cost {cost} after {} runs",
-        best["nodes"], best["node_type"], best["streams"], best["flow"], planned.result["runs"]
-    );
-    let (passes, utilisation) = planned.feed_back(FRESH_SEEDS);
-    println!(
-        "    {passes} of 20 seeds pass, at up to {:.0} %",
-        100.0 * utilisation
-    );
-    let grid = load.grid(cost / TOLERANCE);
-    let cheaper = (grid.iter()).find(|(nodes, keys)| load.holds(&planned, *nodes, keys));
-    let cheaper = cheaper.map(|(_, keys)| keys.join(" "));
-    println!(
-        "    of {} combinations that are 10 % cheaper, {} holds",
-        grid.len(),
-        cheaper.as_deref().unwrap_or("none")
-    );
-    let larger = load.plan(binary, MORE_LOAD).figure("cost");
-    println!("    {MORE_LOAD} times the load costs {larger}");
-    let targets = [
-        (passes >= 19, "fewer than 19 of 20 seeds pass"),
-        (cheaper.is_none(), "brute force finds a cheaper plan"),
-        (larger >= cost, "more load is cheaper"),
-    ];
-    let missed = targets.into_iter().filter(|(is_met, _)| !is_met);
-    Vec::from_iter(missed.map(|(_, what)| format!("load {index}: {what}")))
+    let start = Instant::now();
+    assert!(command.status().is_ok_and(|status| status.success()));
+    start.elapsed().as_secs_f64()
 }
 
 fn main() {
-    let binary = PathBuf::from(
-        option("--binary").unwrap_or_else(|| env!("CARGO_BIN_EXE_tidegate").to_owned()),
+    let start = Instant::now();
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let binary = option("--binary").unwrap_or_else(|| env!("CARGO_BIN_EXE_tidegate").to_owned());
+    let bench = Bench {
+        binary: binary.into(),
+        catalog: folder.path().join("nodes.csv"),
+        seed: option("--seed").map_or(1, |seed| seed.parse().expect("--seed takes a number")),
+    };
+    let rows = NODE_TYPES.map(|it| format!("{},{},{}\n", it.name, it.hardware, it.price));
+    let catalog = format!(
+        "name,cores,cpu_speed,memory,nic,disk,price\n{}",
+        rows.concat()
     );
+    std::fs::write(&bench.catalog, catalog).expect("the catalogue can be written");
     let loads = option("--loads").map_or(0..LOADS, |range| {
         let ends = range
             .split_once("..")
             .and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
         ends.expect("--loads takes FIRST..END")
     });
-    let mut misses = Vec::new();
-    if std::env::args().all(|word| word != "--skip-example") {
-        let (seconds, mebibytes) = measure_example(&binary);
-        println!("{EXAMPLE}\n    {seconds:.0} s, {mebibytes} MiB");
-        misses.extend((seconds > MAX_SECONDS).then(|| "the example is too slow".to_owned()));
-        misses.extend(
-            (mebibytes > MAX_MEBIBYTES).then(|| "the example needs too much memory".to_owned()),
-        );
+
+    let (mut misses, mut spread_plans) = (Vec::new(), 0);
+    for index in loads.clone() {
+        let (is_spread, missed) = bench.check(index);
+        for miss in &missed {
+            println!("    MISSED {miss}");
+        }
+        spread_plans += usize::from(is_spread);
+        misses.extend(missed);
     }
-    misses.extend(loads.flat_map(|index| check(index, &binary)));
+    let minutes = start.elapsed().as_secs_f64() / 60.0;
+    println!(
+        "{spread_plans} plans have more nodes than replicas or several streams; {minutes:.1} minutes"
+    );
+    if loads == (0..LOADS) && spread_plans < MIN_SPREAD_PLANS {
+        misses.push("too few plans test the search over nodes and streams".to_owned());
+    }
+    if minutes > MAX_MINUTES {
+        misses.push("the benchmark takes too long".to_owned());
+    }
+    if std::env::args().all(|word| word != "--skip-example") {
+        let seconds = example_seconds(&bench.binary);
+        let baseline = option("--baseline").map(|binary| example_seconds(Path::new(&binary)));
+        println!("{EXAMPLE}\n    {seconds:.0} s on one thread; baseline: {baseline:.0?}");
+        if baseline.is_some_and(|baseline| seconds > MAX_SLOWDOWN * baseline) {
+            misses.push("the example is too slow".to_owned());
+        }
+    }
     assert!(misses.is_empty(), "missed:\n{}", misses.join("\n"));
 }

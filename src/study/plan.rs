@@ -19,7 +19,7 @@ pub(crate) fn plan(scenario: &Spec, options: PlanOptions<'_>) -> Result<StudyRep
 
 /// Options of [`plan`](crate::plan). The defaults are those of the command line.
 ///
-/// `repeats` is the number of random placements on which a plan must hold.
+/// `repeats` is the number of random placements of leaders and clients on which a plan must hold.
 #[derive(Clone, Default)]
 #[must_use]
 pub struct PlanOptions<'a> {
@@ -68,13 +68,14 @@ impl PlanOptions<'_> {
         self
     }
 
-    /// Sets the highest utilisation of any resource, from 0.05 to 1, instead of 0.7.
+    /// Sets the highest share of the cluster's capacity that the peak may use, from 0.05 to 1, instead of 0.7. It also
+    /// bounds the disks, the interfaces, the memory and the servers' limits.
     pub fn utilisation(mut self, target: f64) -> Self {
         self.request.utilisation = Some(target);
         self
     }
 
-    /// Sizes storage and traffic for this many messages per second, instead of the peak.
+    /// Sizes storage and traffic for this many messages per second, instead of the peak. The SLO must hold at both.
     pub fn average_rate(mut self, per_second: f64) -> Self {
         self.request.average_rate = Some(per_second);
         self

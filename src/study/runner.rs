@@ -139,6 +139,10 @@ impl Runner for StudyRunner<'_> {
         })))
     }
 
+    fn revise(&mut self, remaining_runs: usize) {
+        self.forecast_runs = self.requested_runs + remaining_runs;
+    }
+
     fn run(
         &mut self,
         count: usize,

@@ -1,7 +1,8 @@
-//! `plan`, on loads that simulate quickly. `benches/plan.rs` checks larger ones against a brute-force search.
+//! `plan`, on loads that simulate quickly. `benches/plan.rs` checks larger ones.
 
 #[path = "../common/plans.rs"]
 mod plans;
+mod safety;
 
 use std::path::Path;
 use std::sync::LazyLock;
@@ -185,11 +186,15 @@ fn replay_is_planned_at_its_peak() {
     let flags = "load.toml --max-age 1000s --duration 1s --repeats 1 --quick --json";
     let found = run(&sandbox, flags).expect(0).document();
     assert_eq!(found["rate_per_second"], 400.0);
-    let retained = found["recommended"]["data"]["retained_bytes"].as_f64();
-    assert!(
-        (retained.unwrap() / (175e3 * 240.0) - 1.0).abs() < 0.01,
-        "{retained:?}"
-    );
+    // The average is 175 msg/s of 240 B, but a peak may outlast so short a retention.
+    let data = &found["recommended"]["data"];
+    for (key, expected) in [
+        ("growth_bytes_per_second", 175.0 * 240.0),
+        ("retained_bytes", 400e3 * 240.0),
+    ] {
+        let error = data[key].as_f64().unwrap() / expected - 1.0;
+        assert!(error.abs() < 0.01, "{data}");
+    }
     let file = found["recommended"]["file"].as_str().unwrap();
     sandbox.run(&["sim", file]).expect(0);
 }

@@ -103,7 +103,8 @@ fn nats_cli_creates_planned_streams() {
         url: server.urls().join(","),
     };
     let sandbox = crate::sandbox::Sandbox::new();
-    let plan = "plan --rate 100 --publishers 2 --streams 2 --max-age 7d --repeats 1 --quick --json";
+    // The server reserves the streams' max_bytes, so they must fit this machine's disk.
+    let plan = "plan --rate 4 --size 100 --publishers 2 --streams 2 --max-age 7d --repeats 1 --quick --json";
     let plan = sandbox.run(&Vec::from_iter(plan.split(' '))).expect(0);
     for file in plan.document()["stream_configs"].as_array().unwrap() {
         let file = sandbox.path(file.as_str().unwrap());

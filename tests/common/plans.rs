@@ -6,13 +6,11 @@ use std::process::Command;
 
 use serde_json::Value;
 
-const RESOURCES: [&str; 5] = [
-    "cpu",
-    "network_in",
-    "network_out",
-    "disk_throughput",
-    "disk_iops",
-];
+/// The resources whose busy time `--utilisation` bounds.
+const RESOURCES: [&str; 4] = ["network_in", "network_out", "disk_throughput", "disk_iops"];
+
+/// Plans use the seeds from 1 on.
+const FRESH_SEED: u64 = 1_001;
 
 /// The result of `tidegate plan`, and its folder.
 pub(crate) struct Planned {
@@ -23,10 +21,11 @@ pub(crate) struct Planned {
 
 /// What one simulation showed.
 pub(crate) struct Outcome {
-    /// Whether the load was carried and the SLO met.
+    /// Whether the load was carried without loss, and the SLO met.
     pub(crate) holds: bool,
-    /// Of the busiest CPU, interface or disk.
+    /// Of the busiest interface or disk.
     pub(crate) utilisation: f64,
+    pub(crate) result: Value,
 }
 
 fn json(command: &mut Command) -> (bool, Value) {
@@ -79,9 +78,31 @@ impl Planned {
             RESOURCES.map(|name| Some(node[name]["used"].as_f64()? / node[name]["limit"].as_f64()?))
         });
         Outcome {
-            holds,
+            holds: holds && result["totals"]["lost"] == 0,
             utilisation: shares.flatten().fold(0.0, f64::max),
+            result,
         }
+    }
+
+    /// Runs the plan's file for `seconds`, with each publisher at `rate`.
+    pub(crate) fn run_at(&self, rate: f64, seconds: f64, more: &[&str]) -> Outcome {
+        let mut changes = vec![
+            format!("rate_per_second={rate}"),
+            format!("stop={seconds:.3}s"),
+            format!("time_limit={:.3}s", seconds + 300.0),
+        ];
+        changes.extend(more.iter().map(|change| (*change).to_owned()));
+        self.simulate(FRESH_SEED, None, &changes)
+    }
+
+    /// Whether the publishers have caught up with their load a minute after the first stream's leader is killed.
+    pub(crate) fn recovers(&self, rate: f64) -> bool {
+        let kill = ["faults=[{action='kill',from='5s'}]", "warm_up=0s"];
+        let result = self.run_at(rate, 65.0, &kill).result;
+        let total = |name: &str| result["totals"][name].as_f64().unwrap_or(0.0);
+        let is_behind = result["warnings"].to_string().contains("load-not-carried");
+        // Slow publishers never wait, so they lose what they send during the election.
+        !is_behind && total("stored") > 0.7 * total("offered") && total("stalls") == 0.0
     }
 
     /// The number of seeds that hold with each node down in turn, and the highest utilisation.

@@ -87,6 +87,9 @@ pub trait Runner {
         Ok(None)
     }
 
+    /// Corrects the forecast: about this many runs are still to come.
+    fn revise(&mut self, _remaining_runs: usize) {}
+
     /// Executes trials `0..count`, possibly in parallel, and passes their samples to `take` in order.
     ///
     /// # Errors

@@ -79,6 +79,9 @@ pub struct Sample {
     /// How often a stream got a new leader.
     #[serde(default)]
     pub(crate) leader_changes: usize,
+    /// When that last happened, since the start of the run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_election_ns: Option<f64>,
     /// The cause of a violation, or of a stall that no outage explains.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cause: Option<String>,
@@ -142,7 +145,8 @@ impl Sample {
         let totals = &result.totals;
         let violation = result.violations.first().map(|violation| &violation.cause);
         let stall = result.stalls.first().filter(|stall| !stall.outage);
-        let leaders = result.leader_changes.iter();
+        let changes = result.leader_changes.iter();
+        let elections = changes.filter(|change| change.leader.is_some() && change.at_ns > 0);
         let processes = report.details.process_cpu.0.iter();
         let mut cpu_ns: Vec<f64> = processes
             .map(|time| time.as_nanos() as f64 / totals.published.max(1) as f64)
@@ -159,9 +163,8 @@ impl Sample {
             response_p99_ns: p99(open_loop.unwrap_or(&result.response_time_ns)),
             acks_per_message: (totals.published > 0)
                 .then(|| totals.flow_acks as f64 / totals.published as f64),
-            leader_changes: leaders
-                .filter(|change| change.leader.is_some() && change.at_ns > 0)
-                .count(),
+            leader_changes: elections.clone().count(),
+            last_election_ns: elections.map(|change| change.at_ns as f64).next_back(),
             cause: violation
                 .or_else(|| stall.map(|stall| &stall.cause))
                 .cloned(),

@@ -387,6 +387,19 @@ pub(crate) fn total_rate(config: &Config) -> Option<f64> {
     (peak > 0.0 && groups().all(|group| group_rate(group).is_some())).then_some(peak)
 }
 
+/// The mean of the total rate over the times at which a scheduled load publishes, if it has an end.
+pub(crate) fn mean_scheduled_rate(config: &Config) -> Option<f64> {
+    const SAMPLES: u64 = 1_000;
+    let step = length(config)?.as_nanos() / SAMPLES;
+    let total = |sample: u64| -> f64 {
+        let at = Time::from_nanos(sample * step + step / 2);
+        let groups = config.publishers.iter();
+        groups.map(|group| rate_at(group, at)).sum()
+    };
+    let rates: Vec<f64> = (0..SAMPLES).map(total).filter(|it| *it > 0.0).collect();
+    (!rates.is_empty()).then(|| rates.iter().sum::<f64>() / rates.len() as f64)
+}
+
 /// The scenario with its open-loop groups `factor` times as fast.
 pub(crate) fn scaled(scenario: &Spec, factor: f64) -> Spec {
     let mut scaled = scenario.clone();

@@ -116,7 +116,12 @@ impl<'a> Output<'a> {
         {
             Some(("", "json" | "csv" | "parquet" | "html")) => true,
             Some((chart, "svg" | "png")) => chart.starts_with('-'),
-            Some(("-scenario" | "-degraded", "toml")) => self.command == plan::COMMAND,
+            Some(("-scenario" | "-degraded" | "-closest" | "-publishers", "toml")) => {
+                self.command == plan::COMMAND
+            }
+            Some((server, "conf" | "env")) => {
+                self.command == plan::COMMAND && server.starts_with("-server")
+            }
             Some((stream, "json")) => {
                 self.command == plan::COMMAND && stream.starts_with("-stream")
             }

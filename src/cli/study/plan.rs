@@ -23,13 +23,13 @@ Examples:
   tidegate plan orders.toml --nodes 3 --cores 8 --disk gp3 --disk-size 2TB
 
 Searches the node type, the number of nodes and streams, the flow and the outstanding acks; any of
-them that you give stays fixed. The plan meets the SLO with any one node down, once every stream has
-a leader again, and the failover is reported separately. --rate means Poisson arrivals here, unless
-you add --set arrival=constant.
+them that you give stays fixed. The plan loses nothing and meets the SLO from the average rate to the
+peak, also with any one node down once every stream has a leader again. Its publishers must resume
+after that failover. --rate means Poisson arrivals here, unless you add --set arrival=constant.
 
 A catalogue is CSV or TOML with name, cores and price, and optionally memory, nic, disk, disk_size
-and storage_price. The results folder gets a scenario for `sim` and `live`, and configurations for
-`nats stream add`. Exits with 1, and shows the closest plan, if none holds.";
+and storage_price. The results folder gets the configuration of the servers, streams and publishers,
+and a scenario for `sim` and `live`. Exits with 1, and saves the closest scenario, if no plan holds.";
 
 #[derive(Args, Debug)]
 #[command(after_help = HELP, mut_args = adapt)]
@@ -37,13 +37,13 @@ pub(in crate::cli) struct PlanArguments {
     /// How long messages are kept, such as 24h or 7d; this sizes the disks
     #[arg(long, value_name = "TIME", help_heading = "Plan")]
     max_age: Option<String>,
-    /// Messages per second on average, for storage and traffic [default: --rate]
+    /// Messages per second on average, for the SLO, storage and traffic [default: --rate]
     #[arg(long, value_name = "N", help_heading = "Plan")]
     average_rate: Option<String>,
     /// The failure to survive: node, zone or none [default: node; none below 3 replicas]
     #[arg(long, value_name = "FAILURE", help_heading = "Plan")]
     survive: Option<String>,
-    /// Highest utilisation of any resource [default: 70%]
+    /// Highest share of the cluster's capacity, and of its disks, interfaces, memory and limits [default: 70%]
     #[arg(
         long,
         alias = "utilization",
@@ -90,8 +90,10 @@ fn adapt(argument: Arg) -> Arg {
         "disk" => "Disk of each node: nvme, ssd, gp3, hdd, or its figures [default: searched]",
         "replicas" => "Stream replicas: 1 to 5 [default: 1]",
         "duration" => "Length of each simulated run [default: about 24k messages]",
-        "consumers" => "Number of pull consumers [default: none]",
-        "repeats" => "Random placements on which a plan must hold [default: 12 to 24]",
+        "consumers" => "Number of pull consumers, which each read every message [default: none]",
+        "repeats" => {
+            "Random placements of leaders and clients on which a plan must hold [default: 12 to 24]"
+        }
         "out" => "Folder for the plan's files and report [default: results/NAME-plan-sim]",
         "messages" | "threads" => return argument.hide(true),
         _ => {

@@ -4,13 +4,14 @@ use tidegate_core::units::Span;
 use tidegate_report::text::{byte_rate, byte_size, three_digits};
 use tidegate_scenario::{Storage, SyncPolicy};
 
-use super::checks::{Cause, Shortfall};
-use super::demand::Load;
+use super::checks::Shortfall;
+use super::demand::{Load, Streams};
+use super::format::share;
 use super::problem::Problem;
-use super::report::{decimal_size, share};
 use super::space::Candidate;
 use super::window::Window;
-use crate::document::nanoseconds;
+use super::{settings, storage};
+use crate::document::{nanoseconds, rate};
 
 const KIB: f64 = 1_024.0;
 
@@ -36,12 +37,9 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
     let sent = followers * (total.body_rate / nodes).max(demand.busiest_stream.body_rate);
     let network = sent.max(held.body_rate);
     let cores = cpu_seconds(problem, total) / nodes / node.cpu_speed;
-    let stored = demand.disk_bytes.unwrap_or(0.0);
-    let disk_size = node.disk_size.map_or(f64::INFINITY, |size| size as f64);
 
     let memory_size = |bytes: f64| byte_size(bytes as u64);
-    let limits: [(_, _, _, Unit); 5] = [
-        ("disk space", stored, disk_size, decimal_size),
+    let limits: [(_, _, _, Unit); 4] = [
         (
             "memory",
             demand.memory_bytes,
@@ -64,43 +62,41 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
     ];
     let fullest = limits.into_iter();
     let (name, needed, limit, unit) = fullest.max_by(|a, b| (a.1 / a.2).total_cmp(&(b.1 / b.2)))?;
-    let of_node = exceeding(needed / limit / problem.target, || {
+    let of_node = Shortfall::exceeding(needed / limit / problem.target, || {
         let (needed, limit, target) = (unit(needed), unit(limit), share(problem.target));
         format!("{name}: a node needs at least {needed}, above {target} of {limit}")
     });
-    let of_stream = of_stream(problem, demand.busiest_stream, node.cpu_speed);
-    of_node
+    let shortfalls = [
+        of_node,
+        beyond_evidence(problem, demand.most_rate),
+        of_stream(problem, &candidate.loads, node.cpu_speed),
+        storage::check(problem, candidate),
+        settings::check_idle_timeout(problem),
+        settings::check_server_batches(problem, candidate.streams, demand.most_streams),
+    ];
+    shortfalls
         .into_iter()
-        .chain(of_stream)
+        .flatten()
         .max_by(Shortfall::cmp_excess)
 }
 
 /// The limits that only more streams can lift.
-pub(super) fn of_stream(problem: &Problem, stream: Load, cpu_speed: f64) -> Option<Shortfall> {
-    let config = &problem.scenario.config;
-    let server = config.server.clone().unwrap_or_default();
-    let mut groups = config.publishers.iter();
-    let batches = match groups.all(|group| group.client.is_fast_ingest()) {
-        true => stream.publishers,
-        false => 0.0,
-    };
-    let allowed = server.batches_per_stream;
+pub(super) fn of_stream(problem: &Problem, streams: &Streams, cpu_speed: f64) -> Option<Shortfall> {
+    let server = problem.scenario.config.server.clone().unwrap_or_default();
+    let stream = streams.busiest();
     let ingest = stream.rate * server.message_cost.0.as_secs_f64() / cpu_speed;
     let window = Window::widest(problem, stream.publishers).tightest(problem, stream.publishers);
     let (needed, size) = window.unwrap_or((0.0, 1.0));
     let shortfalls = [
-        exceeding(batches / f64::from(allowed), || {
-            format!(
-                "open batches: a stream has {batches} publishers, and the server allows {allowed}"
-            )
-        }),
-        exceeding(ingest / problem.target, || {
+        beyond_evidence(problem, stream.rate),
+        settings::check_stream_batches(problem, streams.each().len() as u32),
+        Shortfall::exceeding(ingest / problem.target, || {
             let cores = three_digits(ingest);
             format!(
                 "serial loop: a stream's ingest needs at least {cores} cores and can use only one"
             )
         }),
-        exceeding(needed / size, || {
+        Shortfall::exceeding(needed / size, || {
             format!(
                 "window: a publisher needs {:.0} messages in flight for a round trip of {}, and may have {size}",
                 needed.ceil(),
@@ -114,11 +110,16 @@ pub(super) fn of_stream(problem: &Problem, stream: Load, cpu_speed: f64) -> Opti
         .max_by(Shortfall::cmp_excess)
 }
 
-fn exceeding(excess: f64, reason: impl FnOnce() -> String) -> Option<Shortfall> {
-    (excess > 1.0).then(|| Shortfall {
-        cause: Cause::Arithmetic,
-        excess,
-        reason: reason(),
+/// Fails if the headroom would need a server to store more than any has been shown to. More cores do not change that.
+fn beyond_evidence(problem: &Problem, server_rate: f64) -> Option<Shortfall> {
+    let limit = problem.scenario.evidence_limit();
+    Shortfall::exceeding(server_rate / limit / problem.target, || {
+        format!(
+            "evidence: a server stores {}, above {} of the {} that measurements support on any number of cores",
+            rate(server_rate),
+            share(problem.target),
+            rate(limit)
+        )
     })
 }
 

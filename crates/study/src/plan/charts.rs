@@ -4,7 +4,7 @@ use tidegate_report::chart::{Chart, Plot, Scale, Unit};
 use tidegate_report::text::short;
 use tidegate_scenario::SloMetric;
 
-use super::report::share;
+use super::format::share;
 use super::{Design, Plan};
 
 const OFFERED: &str = "offered rate (msg/s)";
@@ -32,7 +32,7 @@ impl Plan {
         series.extend(self.failure().map(|label| (label, degraded)));
         plot.grouped_bars(&series);
         let target = self.target_utilisation;
-        plot.threshold(&format!("target {}", share(target)), target);
+        plot.threshold(&format!("target {}, except for CPU", share(target)), target);
         plot.chart()
     }
 

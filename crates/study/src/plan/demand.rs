@@ -30,6 +30,8 @@ const BLOCK: f64 = 8.0 * MIB;
 const RAFT_LOG: f64 = 16.0 * MIB;
 /// The reply subject of a fast-ingest message, with the framing of a Raft entry or of a routed message.
 const IN_TRANSIT: f64 = 90.0;
+/// Storage covers a peak of this length on top of the average rate. The report says how long one may last.
+const PEAK_SECONDS: f64 = 3_600.0;
 
 /// The load and the data of one stream, or the sum over several.
 #[derive(Clone, Copy, Debug, Default)]
@@ -77,6 +79,10 @@ pub(super) struct Demand {
     pub(super) busiest_stream: Load,
     /// The streams of the fullest node.
     pub(super) fullest_node: Load,
+    /// The most streams that any node holds.
+    pub(super) most_streams: u32,
+    /// The most messages per second that any node stores.
+    pub(super) most_rate: f64,
     /// On the fullest node. `None` if nothing limits the streams.
     pub(super) disk_bytes: Option<f64>,
     /// The peak resident memory of the server on the fullest node.
@@ -85,7 +91,7 @@ pub(super) struct Demand {
     pub(super) zone_bytes_per_second: f64,
 }
 
-/// The load of each stream, the largest first.
+/// The load of each stream.
 pub(super) struct Streams(Vec<Load>);
 
 impl Streams {
@@ -112,8 +118,11 @@ impl Streams {
         for stream in &mut streams {
             retain(problem, stream);
         }
-        streams.sort_by(|a, b| b.record_rate.total_cmp(&a.record_rate));
         Self(streams)
+    }
+
+    pub(super) fn each(&self) -> &[Load] {
+        &self.0
     }
 
     pub(super) fn busiest(&self) -> Load {
@@ -121,16 +130,26 @@ impl Streams {
         Load {
             publishers: most(|load| load.publishers),
             rate: most(|load| load.rate),
-            ..self.0[0]
+            ..largest(self.0.iter().copied())
         }
     }
 
     pub(super) fn on(&self, problem: &Problem, nodes: u8) -> Demand {
         let (replicas, zones) = (problem.replicas(), problem.zones);
-        let held = placement::most_streams(self.0.len() as u32, replicas, nodes, zones);
+        let mut held = vec![Vec::new(); usize::from(nodes)];
+        let placement = placement::nodes_of_streams(problem, nodes, self.0.len() as u32);
+        for (load, nodes) in self.0.iter().zip(placement) {
+            for node in nodes {
+                held[usize::from(node)].push(*load);
+            }
+        }
         let sum = |loads: &[Load]| loads.iter().copied().fold(Load::default(), Load::add);
-        let (total, fullest_node) = (sum(&self.0), sum(&self.0[..held as usize]));
-        let files = f64::from(held) * (BLOCK + if replicas > 1 { RAFT_LOG } else { 0.0 });
+        let most = |of_node: &dyn Fn(&[Load]) -> f64| {
+            held.iter().map(|loads| of_node(loads)).fold(0.0, f64::max)
+        };
+        let total = sum(&self.0);
+        let on_disk =
+            |loads: &[Load]| sum(loads).retained + loads.len() as f64 * file_overhead(problem);
         let connections = total.publishers / f64::from(problem.survivors(nodes));
         // A client's server is in another zone than the leader as often as chance has it.
         let forwarded = 1.0 - 1.0 / f64::from(zones);
@@ -138,20 +157,47 @@ impl Streams {
         Demand {
             total,
             busiest_stream: self.busiest(),
-            fullest_node,
+            fullest_node: largest(held.iter().map(|loads| sum(loads))),
+            most_rate: most(&|loads| sum(loads).rate),
+            most_streams: most(&|loads| loads.len() as f64) as u32,
             disk_bytes: match problem.stream.storage {
                 Storage::Memory => Some(0.0),
-                Storage::File => {
-                    is_limited(&problem.stream).then_some(fullest_node.retained + files)
-                }
+                Storage::File => is_limited(&problem.stream).then(|| most(&on_disk)),
             },
-            memory_bytes: memory::peak_bytes(problem, &self.0[..held as usize], connections),
+            memory_bytes: most(&|loads| memory::peak_bytes(problem, loads, connections)),
             zone_bytes_per_second: problem.duty * copies * total.transit_rate(),
         }
     }
 }
 
-fn max_age(stream: &StreamSettings) -> Option<f64> {
+fn largest(loads: impl Iterator<Item = Load>) -> Load {
+    let largest = loads.max_by(|a, b| a.record_rate.total_cmp(&b.record_rate));
+    largest.unwrap_or_default()
+}
+
+/// What a replica needs on disk besides its messages.
+pub(super) const fn file_overhead(problem: &Problem) -> f64 {
+    BLOCK
+        + if problem.replicas() > 1 {
+            RAFT_LOG
+        } else {
+            0.0
+        }
+}
+
+/// What `max_age` retains, in seconds of the peak rate.
+pub(super) fn retained_seconds(problem: &Problem) -> Option<f64> {
+    let age = max_age(&problem.stream)?;
+    // The plan sets `max_bytes` to what it has sized. Under the user's own, nothing stops a longer peak from filling
+    // the memory.
+    if problem.stream.storage == Storage::Memory && problem.stream.max_bytes.is_some() {
+        return Some(age);
+    }
+    let peak = age.min(PEAK_SECONDS);
+    Some(peak + problem.duty * (age - peak))
+}
+
+pub(super) fn max_age(stream: &StreamSettings) -> Option<f64> {
     let age = stream.max_age.filter(|age| age.0 > Time::ZERO)?;
     Some(age.0.as_secs_f64())
 }
@@ -166,7 +212,7 @@ fn retain(problem: &Problem, load: &mut Load) {
     let stream = &problem.stream;
     let record = load.record_rate / load.rate.max(f64::MIN_POSITIVE);
     let limits = [
-        max_age(stream).map(|age| age * problem.duty * load.rate),
+        retained_seconds(problem).map(|seconds| seconds * load.rate),
         (stream.max_bytes).map(|bytes| bytes.0 as f64 / record.max(1.0)),
         stream.max_messages.map(|count| count as f64),
         (stream.max_messages_per_subject).map(|count| count as f64 * load.subjects),

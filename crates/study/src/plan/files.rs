@@ -1,19 +1,25 @@
-//! A plan as files: scenarios for `sim` and `live`, and stream configurations for the NATS CLI.
+//! A plan as files: scenarios for `sim` and `live`, and those of its deployment.
 
 use std::path::Path;
 
 use serde_json::{Map, Value, json};
+use tidegate_core::units::Bytes;
 use tidegate_report::shell_word;
-use tidegate_scenario::{
-    RunsIn, SETTINGS_OF_REAL_SERVERS, Spec, StreamSettings, redact_stream_config, replay_note,
-};
+use tidegate_scenario::{SETTINGS_OF_REAL_SERVERS, Spec, Storage, replay_note};
 
+use super::checks::{Check, Kind};
+use super::deployment::Deployment;
+use super::placement;
 use super::problem::Problem;
-use super::search::Passed;
+use super::search::Rejected;
+use super::space::Candidate;
+use super::storage::Budget;
+use super::verify::Passed;
 use crate::StudyError;
 
 pub(super) const SCENARIO: &str = "plan-scenario.toml";
 pub(super) const DEGRADED: &str = "plan-degraded.toml";
+pub(super) const CLOSEST: &str = "plan-closest.toml";
 const SIMULATED_TABLES: [&str; 6] = ["cluster", "cpu", "disk", "network", "raft", "server"];
 /// Both targets need these to validate a fault on a node or a zone.
 const LAYOUT: [&str; 2] = ["cluster.nodes", "cluster.zones"];
@@ -34,29 +40,45 @@ pub(super) fn all(problem: &Problem, best: &Passed) -> Result<Vec<(String, Strin
     let comment = "# Written by `tidegate plan`, for `tidegate sim` and `tidegate live`.\n";
     let mut files = vec![(
         SCENARIO.to_owned(),
-        comment.to_owned() + &scenario(problem, &best.scenario)?,
+        comment.to_owned() + &scenario(problem, &best.candidate, &best.scenario)?,
     )];
     if let Some(check) = best.hardest(true) {
-        let mut degraded = check.degrade(problem.survive, best.scenario.clone());
-        degraded.config.seed = degraded.config.seed.wrapping_add(check.repeat as u64);
-        let text = DEGRADED_COMMENT.to_owned() + &scenario(problem, &degraded)?;
+        let degraded = of_check(problem, &best.scenario, check);
+        let text = DEGRADED_COMMENT.to_owned() + &scenario(problem, &best.candidate, &degraded)?;
         files.push((DEGRADED.to_owned(), text));
     }
-    let simulated = &best.scenario.config.stream;
-    let streams = StreamSettings {
-        count: simulated.count,
-        subjects: simulated.subjects.clone(),
-        ..problem.stream.clone()
-    };
-    for (index, stream) in streams.each().enumerate() {
-        let name = match streams.count {
-            1 => "plan-stream.json".to_owned(),
-            _ => format!("plan-stream-{index}.json"),
-        };
-        let config = redact_stream_config(&stream.server_config());
-        files.push((name, format!("{config:#}\n")));
-    }
+    files.extend(Deployment::of(problem, best).files());
     Ok(files)
+}
+
+/// The name and contents of the scenario in which the closest candidate fails.
+pub(super) fn closest(
+    problem: &Problem,
+    closest: &Rejected,
+) -> Result<(String, String), StudyError> {
+    let candidate = &closest.candidate;
+    let at_peak = || {
+        (
+            candidate.first_window(problem),
+            Check::healthy(Kind::Load, 0),
+        )
+    };
+    let (window, check) = closest.run.clone().unwrap_or_else(at_peak);
+    let failing = of_check(problem, &candidate.scenario(problem, &window)?, check);
+    let comment = format!(
+        "# Written by `tidegate plan`, which found no plan. This candidate came closest, and fails:\n# {}.\n",
+        closest.shortfall.reason.replace(char::is_control, " ")
+    );
+    Ok((
+        CLOSEST.to_owned(),
+        comment + &scenario(problem, candidate, &failing)?,
+    ))
+}
+
+fn of_check(problem: &Problem, scenario: &Spec, check: Check) -> Spec {
+    let mut trial = check.trial(problem, scenario);
+    trial.scenario.config.seed = trial.seed;
+    trial.scenario
 }
 
 /// Long enough for the page cache's write-back and for Raft snapshots.
@@ -68,7 +90,11 @@ pub(super) fn confirm_command(file: &str) -> String {
 }
 
 /// The keys that only one target applies go into its `[only.*]` table, so that neither warns about them.
-fn scenario(problem: &Problem, scenario: &Spec) -> Result<String, StudyError> {
+fn scenario(
+    problem: &Problem,
+    candidate: &Candidate,
+    scenario: &Spec,
+) -> Result<String, StudyError> {
     let mut document = scenario.document()?;
     document["about"] = "Written by tidegate plan".into();
     if let Some(calibration) = calibration_path(&problem.original) {
@@ -103,12 +129,10 @@ fn scenario(problem: &Problem, scenario: &Spec) -> Result<String, StudyError> {
             take(&mut document[table], |key| !is_real(key)),
         );
     }
-    let live = problem.original.for_world(RunsIn::Live);
-    let mut live = live.as_ref().unwrap_or(&problem.original).document()?;
     take(&mut document["stream"], |key| {
         LIVE_STREAM_KEYS.contains(&key) && key != "duplicate_window"
     });
-    let stream = take(&mut live["stream"], |key| LIVE_STREAM_KEYS.contains(&key));
+    let stream = live_stream(problem, candidate)?;
     // Monitoring URLs may hold credentials.
     take(&mut document["live"], |key| key == "monitor");
     document["only"] = json!({ "sim": simulated, "live": { "stream": stream } });
@@ -119,6 +143,31 @@ fn scenario(problem: &Problem, scenario: &Spec) -> Result<String, StudyError> {
         Some(note) => format!("# Note: {note}.\n{text}"),
         None => text,
     })
+}
+
+/// The keys of the stream that apply only to real servers. They make a run there use the planned nodes and memory.
+fn live_stream(problem: &Problem, candidate: &Candidate) -> Result<Value, StudyError> {
+    let mut document = problem.live.document()?;
+    let mut stream = take(&mut document["stream"], |key| {
+        LIVE_STREAM_KEYS.contains(&key)
+    });
+    if placement::needs_tags(problem, candidate.nodes) {
+        let suffix = if candidate.streams > 1 {
+            "_{stream}"
+        } else {
+            ""
+        };
+        let tag = placement::stream_tag(&problem.stream.name) + suffix;
+        stream["placement"] = json!(placement::with_tag(&problem.stream, tag));
+    }
+    if problem.stream.storage == Storage::Memory {
+        let largest = Budget::of(problem, candidate)
+            .stream_bytes
+            .into_iter()
+            .max();
+        stream["max_bytes"] = json!(largest.map(Bytes));
+    }
+    Ok(stream)
 }
 
 /// The absolute path of the user's calibration, since the plan is saved in another folder.

@@ -1,24 +1,32 @@
 //! Finds the cheapest cluster that sustains a load and meets an SLO, also with a node or a zone down.
 //!
-//! Candidates are taken in order of cost. Arithmetic (`bounds`) or an earlier failure (`lessons`) rules most of them
-//! out, and the rest are simulated (`checks`) until one holds.
+//! Candidates are taken in order of cost. Arithmetic (`bounds`) or an earlier failure (`pruning`) rules most of them
+//! out, and the rest are simulated (`checks`, `verify`) until one holds. `deployment` writes its files.
 
 mod bounds;
 mod catalog;
 mod charts;
 mod checks;
+mod consumers;
 mod demand;
+mod deployment;
+mod failover;
 mod files;
-mod lessons;
+mod format;
 mod memory;
 mod outlook;
 mod placement;
 mod problem;
+mod pruning;
 mod replay;
 mod report;
 mod search;
+mod settings;
 mod space;
+mod steps;
+mod storage;
 mod summary;
+mod verify;
 mod window;
 
 use std::path::PathBuf;
@@ -29,16 +37,21 @@ use tidegate_scenario::Slo;
 
 pub use self::catalog::Catalog;
 use self::catalog::Period;
+use self::failover::Failover;
 use self::outlook::Outlook;
 use self::problem::Problem;
-use self::search::{Depth, Search};
+use self::search::Search;
+use self::steps::Step;
 pub use self::summary::Design;
 use self::summary::Rejection;
+use self::verify::{Depth, Verifier};
 use crate::header::Header;
 use crate::{Evaluator, Forecast, StudyError, workload};
 
-/// A first estimate, for the progress bar.
-const EXPECTED_RUNS: [usize; 2] = [80, 220];
+/// For the progress bar: the runs that check a plan, those of its outlook, and those that `--quick` skips.
+const CHECK_RUNS: usize = 70;
+const OUTLOOK_RUNS: usize = 20;
+const FURTHER_RUNS: usize = 120;
 const ALTERNATIVES: usize = 2;
 
 /// The failure that a plan must survive.
@@ -91,6 +104,7 @@ pub struct Plan {
     #[serde(flatten)]
     header: Header,
     rate_per_second: f64,
+    average_rate_per_second: f64,
     survive: Survive,
     target_utilisation: f64,
     /// Null for the built-in node types, whose costs are relative.
@@ -106,6 +120,12 @@ pub struct Plan {
     /// The command that confirms the plan on real servers.
     confirm: Option<String>,
     stream_configs: Vec<String>,
+    server_configs: Vec<String>,
+    /// What the operator has to do, in order.
+    steps: Vec<Step>,
+    /// The rates, the retention and the consumers that were assumed.
+    #[serde(skip)]
+    assumed_load: String,
     #[serde(skip)]
     files: Vec<(String, String)>,
     #[serde(skip)]
@@ -130,7 +150,8 @@ impl Plan {
         &self.alternatives
     }
 
-    /// The names and contents of the recommended plan's scenario files and stream configurations.
+    /// The names and contents of the recommended plan's scenarios, and of its configuration of the servers,
+    /// streams and publishers. Without a plan, the scenario in which the closest candidate fails.
     pub fn files(&self) -> &[(String, String)] {
         &self.files
     }
@@ -144,8 +165,10 @@ impl Plan {
 pub fn run(evaluator: &mut Evaluator<'_>, request: &Request) -> Result<Plan, StudyError> {
     let (problem, remarks) = Problem::new(evaluator, request)?;
     evaluator.header.workload = workload::describe(evaluator.header.world, [&problem.scenario]);
+    let further_runs = if request.quick { 0 } else { FURTHER_RUNS };
+    let final_runs = CHECK_RUNS + OUTLOOK_RUNS + further_runs;
     evaluator.begin(Forecast {
-        runs: EXPECTED_RUNS[usize::from(!request.quick)],
+        runs: final_runs,
         ..Forecast::default()
     });
 
@@ -153,18 +176,22 @@ pub fn run(evaluator: &mut Evaluator<'_>, request: &Request) -> Result<Plan, Stu
     let mut outlook = Outlook::default();
     let mut measure = || {
         search.find_provisional(evaluator)?;
+        evaluator.runner.revise(search.expected_runs() + final_runs);
         let Some(mut best) = search.next(evaluator, Depth::Full)? else {
             search.provisional = None;
             return Ok(());
         };
         search.accepted.push(best.clone());
-        if let Some(narrower) = search.with_fewer_acks(evaluator, &best)? {
+        evaluator.runner.revise(final_runs - CHECK_RUNS / 2);
+        if let Some(narrower) = Verifier::with_fewer_acks(evaluator, &problem, &best)? {
             best = narrower;
             search.accepted[0] = best.clone();
         }
-        outlook.measure_failover(evaluator, &best)?;
+        evaluator.runner.revise(OUTLOOK_RUNS + further_runs);
+        outlook.failover = Failover::measure(evaluator, &best.scenario)?;
+        outlook.measure_min_rate(evaluator, &problem, &best)?;
         outlook.measure_uncertainty(evaluator, &problem, &best)?;
-        if request.quick {
+        if request.quick || outlook.gives_up() {
             return Ok(());
         }
         outlook.measure_latency(evaluator, &problem, &best)?;
@@ -180,10 +207,14 @@ pub fn run(evaluator: &mut Evaluator<'_>, request: &Request) -> Result<Plan, Stu
 
     let folder = request.folder.clone().unwrap_or_default();
     let best = search.accepted.first().or(search.provisional.as_ref());
-    let files = best.map(|best| files::all(&problem, best)).transpose()?;
-    let files = files.unwrap_or_default();
+    let closest = search.closest().filter(|_| best.is_none());
+    let files = match (best, closest) {
+        (Some(best), _) => files::all(&problem, best)?,
+        (None, Some(closest)) => vec![files::closest(&problem, closest)?],
+        (None, None) => Vec::new(),
+    };
     let path = |name: &str| folder.join(name).to_string_lossy().into_owned();
-    let is_confirmed = !search.accepted.is_empty();
+    let is_confirmed = !search.accepted.is_empty() && !outlook.gives_up();
     let recommended = best.map(|best| Design {
         file: Some(path(files::SCENARIO)),
         ..Design::of(&problem, best, is_confirmed)
@@ -193,21 +224,38 @@ pub fn run(evaluator: &mut Evaluator<'_>, request: &Request) -> Result<Plan, Stu
         evaluator.header.hardware = Some(best.scenario.config.hardware());
     }
     let alternatives = search.accepted.iter().skip(1);
-    let configs = files.iter().filter(|(name, _)| name.ends_with(".json"));
+    let paths = |extension: &str| -> Vec<String> {
+        let names = files.iter().map(|(name, _)| name);
+        names
+            .filter(|it| it.ends_with(extension))
+            .map(|it| path(it))
+            .collect()
+    };
+    let steps = best.zip(recommended.as_ref());
+    let steps = steps.map(|(best, design)| steps::all(&problem, best, design, &folder));
     Ok(Plan {
         header: evaluator.finish(outcome)?,
         rate_per_second: problem.rate,
+        average_rate_per_second: problem.duty * problem.rate,
         survive: problem.survive,
         target_utilisation: problem.target,
         catalog: problem.offer.file.clone(),
         cost_period: problem.offer.period,
-        alternatives: Vec::from_iter(alternatives.map(|it| Design::of(&problem, it, true))),
+        alternatives: alternatives
+            .map(|it| Design::of(&problem, it, true))
+            .collect(),
         rejected: search.rejections(recommended.as_ref().map(|best| best.cost)),
-        closest: best.map_or_else(|| search.closest(), |_| None),
+        closest: closest.map(|it| Rejection {
+            file: Some(path(files::CLOSEST)),
+            ..Rejection::of(&problem, it)
+        }),
         outlook,
         confirm: best.map(|_| files::confirm_command(&path(files::SCENARIO))),
-        stream_configs: configs.map(|(name, _)| path(name)).collect(),
-        remarks: [remarks, Vec::from_iter(search.remark())].concat(),
+        stream_configs: paths(".json"),
+        server_configs: paths(".conf"),
+        steps: steps.unwrap_or_default(),
+        assumed_load: steps::assumed_load(&problem),
+        remarks: remarks.into_iter().chain(search.remark()).collect(),
         recommended,
         files,
         folder,

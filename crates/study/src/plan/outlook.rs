@@ -1,22 +1,34 @@
-//! What else to expect of the chosen plan: a failover, the calibration's uncertainty, other rates, and growth.
+//! What else to expect of the chosen plan: its minimum rate, a failover, the calibration's uncertainty, other rates, and growth.
 
 use serde::Serialize;
-use tidegate_core::machine::Time;
 
 use super::checks::{self, Check, Kind};
+use super::failover::Failover;
 use super::problem::Problem;
-use super::search::{Depth, Passed, Search};
+use super::pruning::PruningRule;
+use super::search::Search;
+use super::settings;
+use super::verify::{Depth, Passed};
+use crate::confirmation::{Confirmation, FRESH_SEEDS};
 use crate::limit::{self, LimitSearch};
-use crate::outage::Outage;
 use crate::sample::Status;
 use crate::{Evaluator, Sample, StudyError, Trial, workload};
 
-const FAILOVERS: usize = 4;
+/// The search for the minimum rate aims at this share of the SLO, and ends once a run is within `NEAR_SLO` of it.
+const AIMED_SLO: f64 = 0.9;
+const NEAR_SLO: f64 = 0.75;
+/// Each of its probes lowers the rate by at most this factor.
+const MAX_DESCENT: f64 = 0.1;
+const MAX_PROBES: usize = 4;
+/// The factor by which a minimum rate rises if it does not hold.
+const BACK_OFF: f64 = 1.25;
 const LOAD_FACTORS: [f64; 7] = [0.5, 0.75, 1.0, 1.25, 1.5, 2.0, 3.0];
 const GROWTH: [f64; 2] = [1.5, 2.0];
 
 #[derive(Default, Serialize)]
 pub(super) struct Outlook {
+    /// The lowest rate at which the plan holds. It is 0 if no message waits for another.
+    pub(super) min_rate_per_second: Option<f64>,
     /// Null without a quorum to fail over to.
     pub(super) failover: Option<Failover>,
     /// Null if the calibration states no uncertainty.
@@ -25,18 +37,6 @@ pub(super) struct Outlook {
     /// The highest tried rate that holds, on the hardest placements and on fresh ones.
     pub(super) headroom_rate_per_second: Option<f64>,
     pub(super) growth: Vec<GrowthPoint>,
-}
-
-/// The lowest and the highest figures of several runs in which a leader's node is killed.
-#[derive(Serialize)]
-pub(super) struct Failover {
-    pub(super) runs: usize,
-    /// The longest wait of a publisher.
-    pub(super) pause_ns: [f64; 2],
-    /// Published but not stored, and so to be published again.
-    pub(super) lost_messages: [f64; 2],
-    /// Whether a publisher timed out.
-    pub(super) gives_up: bool,
 }
 
 /// The hardest check, with each set of costs that fits the calibration's measurements.
@@ -65,56 +65,107 @@ pub(super) struct GrowthPoint {
     pub(super) cost: f64,
 }
 
-fn extent(samples: &[Sample], figure: impl Fn(&Sample) -> Option<f64>) -> [f64; 2] {
-    let values = Vec::from_iter(samples.iter().filter_map(figure));
+pub(super) fn extent(samples: &[Sample], figure: impl Fn(&Sample) -> Option<f64>) -> [f64; 2] {
+    let values: Vec<f64> = samples.iter().filter_map(figure).collect();
     [f64::min, f64::max].map(|pick| values.iter().copied().reduce(pick).unwrap_or(0.0))
 }
 
-/// The highest of the load `factors` that holds on fresh placements. The plan's own checks have confirmed a factor of 1.
+/// The highest of the load `factors` that holds on fresh placements. The plan's own checks have confirmed the peak
+/// divided by the target.
 fn confirm_headroom(
     evaluator: &mut Evaluator<'_>,
     problem: &Problem,
     best: &Passed,
     factors: &[f64],
 ) -> Result<f64, StudyError> {
-    let repeats = best.runs.iter().map(|(check, _)| check.repeat + 1);
-    let first_repeat = repeats.max().unwrap_or(0);
+    let (first_repeat, checked) = (best.next_repeat(), problem.target.recip());
     let variant = |run: limit::Check| {
         let check = Check::in_turn(problem, best.candidate.nodes, Kind::Load, run.repeat);
         check.degrade(problem.survive, workload::scaled(&best.scenario, run.value))
     };
-    for &factor in factors.iter().rev() {
+    for &factor in factors.iter().rev().filter(|factor| **factor > checked) {
         let search = LimitSearch::at(factor, &best.scenario, first_repeat);
         if search.run(evaluator, &variant, &mut Vec::new())?.is_some() {
             return Ok(factor);
         }
     }
-    Ok(1.0)
+    Ok(checked)
+}
+
+/// The lowest share of the peak that meets the SLO. The wait for a flow to fill is inversely proportional to the rate,
+/// so each run says where to try next.
+fn lowest_share(
+    evaluator: &mut Evaluator<'_>,
+    problem: &Problem,
+    best: &Passed,
+) -> Result<f64, StudyError> {
+    let slo = problem.slo_below_peak();
+    let mut next_repeat = best.next_repeat();
+    let mut run = |share: f64, seeds: usize| {
+        let scenario = checks::slowed(&best.scenario, share);
+        let repeats = next_repeat..next_repeat + seeds;
+        next_repeat += seeds;
+        let trials: Vec<Trial> = repeats.map(|it| Trial::new(scenario.clone(), it)).collect();
+        let mut samples = Vec::new();
+        let outcome = evaluator.run_against(&slo, &trials, |_, sample| samples.push(sample));
+        outcome.map(|()| samples)
+    };
+    let lowest = if problem.quiet < 1.0 {
+        Kind::Quiet
+    } else {
+        Kind::Load
+    };
+    let healthy = best
+        .runs_of(lowest)
+        .filter(|(check, _)| check.down.is_none());
+    let mut ratio = healthy.map(|(_, it)| it.slo_ratio).fold(0.0, f64::max);
+    let mut share = problem.quiet;
+    for _ in 0..MAX_PROBES {
+        if ratio > NEAR_SLO {
+            break;
+        }
+        let lower = share * (ratio / AIMED_SLO).max(MAX_DESCENT);
+        let probe = run(lower, 1)?;
+        let Some(passed) = probe.first().filter(|it| it.status == Status::Ok) else {
+            share = (lower * BACK_OFF).min(share);
+            break;
+        };
+        (share, ratio) = (lower, passed.slo_ratio);
+    }
+    while share < problem.quiet {
+        let samples = run(share, FRESH_SEEDS)?;
+        let is_lossless = samples.iter().all(|it| it.lost.unwrap_or(0) == 0);
+        if is_lossless && Confirmation::of_simulations(&samples) == Confirmation::Held {
+            return Ok(share);
+        }
+        let worst = samples.iter().map(|it| it.slo_ratio).fold(0.0, f64::max);
+        share *= (worst / AIMED_SLO).clamp(BACK_OFF, MAX_DESCENT.recip());
+    }
+    Ok(problem.quiet)
 }
 
 impl Outlook {
-    /// The load ends once the windows have filled. The publishers then only wait, which costs nothing to simulate.
-    pub(super) fn measure_failover(
+    /// Whether publishers fail to resume after a leader loss, which fails the plan.
+    pub(super) fn gives_up(&self) -> bool {
+        self.failover.as_ref().is_some_and(|it| it.gives_up)
+    }
+
+    pub(super) fn measure_min_rate(
         &mut self,
         evaluator: &mut Evaluator<'_>,
+        problem: &Problem,
         best: &Passed,
     ) -> Result<(), StudyError> {
-        if Outage::Leader.check(evaluator, &best.scenario).is_err() {
-            return Ok(());
-        }
-        let length = workload::length(&best.scenario.config).unwrap_or(Time::ZERO);
-        let kill = Time::from_nanos(length.as_nanos() / 3);
-        let scenario = Outage::Leader.at(kill, best.scenario.clone());
-        let trials: Vec<Trial> = (0..FAILOVERS)
-            .map(|repeat| Trial::new(scenario.clone(), repeat))
-            .collect();
-        let samples = evaluator.run_all(&trials)?;
-        self.failover = Some(Failover {
-            runs: FAILOVERS,
-            pause_ns: extent(&samples, |it| Some(it.longest_wait_ns)),
-            lost_messages: extent(&samples, |it| Some(it.lost? as f64)),
-            gives_up: samples.iter().any(|it| it.status >= Status::Failed),
-        });
+        let waits_for_flow = best.window.fill_time(problem, 1.0) > 0.0;
+        let share = if settings::has_unpinged_batches(problem) {
+            // The server's idle timeout is sized for this rate.
+            problem.quiet
+        } else if waits_for_flow && problem.latency_limit().is_some() {
+            lowest_share(evaluator, problem, best)?
+        } else {
+            0.0
+        };
+        self.min_rate_per_second = Some(share * problem.rate);
         Ok(())
     }
 
@@ -156,7 +207,8 @@ impl Outlook {
             .filter_map(|it| best.hardest(it))
             .collect();
         let mut passed = Vec::new();
-        for factor in LOAD_FACTORS {
+        let supported = problem.scenario.evidence_limit() / best.candidate.demand.most_rate;
+        for factor in LOAD_FACTORS.into_iter().take_while(|it| *it <= supported) {
             let scenario = workload::scaled(&best.scenario, factor);
             let trials: Vec<Trial> = hardest
                 .iter()
@@ -195,15 +247,14 @@ impl Outlook {
         let Some(mut last) = search.accepted.first().map(|it| it.candidate.clone()) else {
             return Ok(());
         };
-        let mut lessons = search.lessons.clone();
-        // More load fills flows sooner, so it may meet an SLO that less load misses.
-        lessons.retain(|lesson| matches!(lesson.shortfall.cause, checks::Cause::Busy(_)));
+        let mut rules = search.rules.clone();
         for factor in [1.0].into_iter().chain(GROWTH) {
             let grown = problem.scaled(factor);
             if factor > 1.0 {
                 let cores = last.hardware(problem).cores;
                 let mut search = Search::new(&grown)?;
-                search.lessons = lessons;
+                rules.retain(PruningRule::holds_for_more_load);
+                search.rules = rules;
                 search.restrict(|it| {
                     it.cost.total() >= last.cost.total()
                         && it.hardware(problem).cores >= cores
@@ -212,7 +263,7 @@ impl Outlook {
                 let Some(passed) = search.next(evaluator, Depth::Estimate)? else {
                     break;
                 };
-                (last, lessons) = (passed.candidate, search.lessons);
+                (last, rules) = (passed.candidate, search.rules);
             }
             self.growth.push(GrowthPoint {
                 rate_per_second: grown.rate,

@@ -1,24 +1,42 @@
-//! How many streams the fullest node holds, with the placement that nats-server makes.
+//! Which nodes hold each stream, and the tags that make nats-server agree.
+//!
+//! Left alone, the server sorts nodes by their free storage, and picks a random one in each zone. So a plan pins every
+//! stream to exactly as many nodes as it has replicas. A node must carry all the tags of a stream (`selectPeerGroup` in
+//! `server/jetstream_cluster.go`), so the nodes of a replicated stream share a tag that is named after it.
 
-use statrs::distribution::{Binomial, DiscreteCDF as _};
+use tidegate_scenario::{Placement, StreamSettings};
 
-/// The share of deployments in which a node may hold more.
-const RISK: f64 = 0.05;
+use super::problem::Problem;
 
-/// Without zones, streams go to the emptiest nodes. With zones, they go to a random node of each zone.
-pub(super) fn most_streams(streams: u32, replicas: u8, nodes: u8, zones: u8) -> u32 {
-    let balanced = (streams * u32::from(replicas)).div_ceil(nodes.into());
-    if zones == 1 || nodes == zones {
-        return balanced;
-    }
-    // A node of the smallest zone is the most likely choice.
-    let per_zone = f64::from(replicas) / f64::from(zones);
-    let chance = (per_zone / f64::from(nodes / zones)).min(1.0);
-    let Ok(held) = Binomial::new(chance, streams.into()) else {
-        return streams;
-    };
-    let is_enough = |count: &u32| f64::from(nodes) * held.sf((*count).into()) <= RISK;
-    (balanced..streams).find(is_enough).unwrap_or(streams)
+/// The prefix of the tag that names a server's zone.
+pub(super) const ZONE_TAG: &str = "az:";
+
+/// The nodes of each stream. The simulator places them in the same way.
+pub(super) fn nodes_of_streams(problem: &Problem, nodes: u8, streams: u32) -> Vec<Vec<u8>> {
+    let mut cluster = problem.scenario.config.cluster.clone().unwrap_or_default();
+    cluster.nodes = Some(nodes);
+    cluster.pinned_nodes(streams, problem.replicas())
+}
+
+/// Whether the server has a choice, which tags must take away.
+pub(super) const fn needs_tags(problem: &Problem, nodes: u8) -> bool {
+    nodes > problem.replicas()
+}
+
+pub(super) fn node_tag(node: u8) -> String {
+    format!("node:{node}")
+}
+
+/// The tag of the nodes that hold the stream with this name. The server ignores its case.
+pub(super) fn stream_tag(name: &str) -> String {
+    format!("stream:{}", name.to_lowercase())
+}
+
+/// The user's own placement of `stream`, with one more tag.
+pub(super) fn with_tag(stream: &StreamSettings, tag: String) -> Placement {
+    let mut placement = stream.placement.clone().unwrap_or_default();
+    placement.tags.push(tag);
+    placement
 }
 
 /// The mean number of a stream's followers that are in another zone than its leader.
@@ -32,16 +50,6 @@ pub(super) fn remote_followers(replicas: u8, zones: u8) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn zones_unbalance_streams() {
-        assert_eq!(most_streams(12, 3, 6, 1), 6);
-        assert_eq!(most_streams(12, 3, 3, 3), 12);
-        // The node that is alone in its zone holds everything.
-        assert_eq!(most_streams(12, 3, 5, 3), 12);
-        // P(more than 9 of 12) is 1.9 % per node, and P(more than 10) is 0.3 %.
-        assert_eq!(most_streams(12, 3, 6, 3), 10);
-    }
 
     #[test]
     fn counts_remote_followers() {

@@ -1,16 +1,16 @@
 //! The question that a plan answers: the load, what is fixed, and what must hold.
 
 use tidegate_core::machine::Time;
-use tidegate_core::units::Span;
+use tidegate_core::units::Bytes;
 use tidegate_scenario::{
-    ClientKind, ClusterSettings, RunsIn, Slo, SloMetric, Spec, StreamSettings, WarmUp,
+    ClientKind, ClusterSettings, Retention, RunsIn, Slo, SloMetric, Spec, Storage, StreamSettings,
+    WarmUp,
 };
 
-use super::catalog::Offer;
-use super::{Request, Survive, replay};
+use super::catalog::{NodeType, Offer};
+use super::{Request, Survive, consumers, demand, pruning, replay, settings, space};
 use crate::document::rate;
 use crate::outage::{MIN_REPLICAS, Outage};
-use crate::tune::setting::{ACK_TIMEOUTS, PING_INTERVALS};
 use crate::{Evaluator, StudyError, workload};
 
 const DEFAULT_TARGET: f64 = 0.7;
@@ -19,6 +19,14 @@ const MESSAGES: f64 = 24_000.0;
 const MESSAGES_PER_PUBLISHER: f64 = 20.0;
 /// After the warm-up, this covers one cycle of the modelled CPU's speeds and pauses.
 const MIN_LENGTH: Time = Time::from_millis(280);
+/// A very slow load runs for as long as it takes to send this many messages and these rounds of arrivals, up to an hour.
+const MIN_MESSAGES: f64 = 1_000.0;
+const MIN_ROUNDS: f64 = 4.0;
+const MAX_SECONDS: f64 = 3_600.0;
+/// The most streams that a scenario can have.
+const MAX_STREAMS: u32 = 1_000;
+/// A memory stream without a limit would grow until its server is killed, so it gets this one.
+const DEFAULT_MEMORY_STREAM: Bytes = Bytes(256 << 20);
 
 #[derive(Clone)]
 pub(super) struct Problem {
@@ -28,14 +36,20 @@ pub(super) struct Problem {
     pub(super) stream: StreamSettings,
     /// The scenario as the user wrote it.
     pub(super) original: Spec,
+    /// The same for real servers.
+    pub(super) live: Spec,
     pub(super) slo: Slo,
     pub(super) rate: f64,
     /// The average rate as a share of `rate`.
     pub(super) duty: f64,
+    /// The lowest rate at which the SLO must hold, as a share of `rate`: the average, or that of a schedule.
+    pub(super) quiet: f64,
     pub(super) target: f64,
     pub(super) survive: Survive,
     pub(super) zones: u8,
     pub(super) offer: Offer,
+    /// More hardware than any candidate has.
+    pub(super) oversized: NodeType,
     pub(super) nodes: Option<u8>,
     pub(super) streams: Option<u32>,
     pub(super) has_disk_size: bool,
@@ -75,9 +89,16 @@ impl Problem {
                 rate(request.average_rate.unwrap_or(peak - surplus))
             ));
         }
-        let live = original.for_world(RunsIn::Live);
-        let stream = live.as_ref().unwrap_or(original).config.stream.clone();
-        prepare(&mut scenario)?;
+        let live = original.for_world(RunsIn::Live)?;
+        let mut stream = live.config.stream.clone();
+        if stream.storage == Storage::Memory && !demand::is_limited(&stream) {
+            stream.max_bytes = Some(DEFAULT_MEMORY_STREAM);
+            remarks.push(format!(
+                "Nothing limits the memory streams, so the plan gives each {DEFAULT_MEMORY_STREAM}; \
+                 size them with --max-age or --set max_bytes=SIZE."
+            ));
+        }
+        prepare(&mut scenario, &stream)?;
 
         let cluster = scenario
             .config
@@ -103,28 +124,43 @@ impl Problem {
             ));
         }
         let mut streams = (original.is_explicit("stream.count")).then_some(config.stream.count);
-        if streams.is_none() && scenario.clone().apply_set(&["stream.count=2"]).is_err() {
+        if streams.is_none()
+            && let Some(why) = why_not_split(&scenario)
+        {
             streams = Some(1);
-            remarks.push(
-                "The subjects have no {stream} token, so only one stream is considered.".to_owned(),
-            );
+            remarks.push(format!("Only one stream is considered, because {why}."));
         }
-        let problem = Self {
+        let average = request.average_rate.unwrap_or(peak - surplus);
+        let has_schedule = flat.config.publishers.iter().any(|it| !it.rates.is_empty());
+        let scheduled = workload::mean_scheduled_rate(&flat.config).filter(|_| has_schedule);
+        let offer = Offer::new(request, original)?;
+        let nodes = original
+            .is_explicit("cluster.nodes")
+            .then_some(cluster.node_count());
+        let growth = nodes.map_or(space::MAX_NODES, |_| 1);
+        let Some(oversized) = pruning::oversized(&offer.types, growth) else {
+            return usage("there is no node type to choose from; add a row to the catalogue");
+        };
+        let mut problem = Self {
             stream,
             original: original.clone(),
+            live,
             slo: evaluator.slo.clone(),
             rate: peak,
-            duty: request.average_rate.unwrap_or(peak - surplus) / peak,
+            duty: average / peak,
+            quiet: scheduled.map_or(average, |mean| mean.min(average)) / peak,
             target: request.utilisation.unwrap_or(DEFAULT_TARGET),
             survive,
             zones: cluster.zones,
-            offer: Offer::new(request, original)?,
-            nodes: (original.is_explicit("cluster.nodes")).then_some(cluster.node_count()),
+            offer,
+            oversized,
+            nodes,
             streams,
             has_disk_size: request.disk_size.is_some(),
             placements: evaluator.repeats,
             scenario,
         };
+        settings::apply(&mut problem)?;
         Ok((problem, remarks))
     }
 
@@ -145,6 +181,20 @@ impl Problem {
         self.scenario.config.publisher_count() as u32
     }
 
+    /// A publisher uses one stream, so there are no more streams than publishers.
+    pub(super) fn most_streams(&self) -> u32 {
+        let for_consumers = consumers::most_streams(&self.scenario.config);
+        let most = self.publishers().min(for_consumers).min(MAX_STREAMS);
+        self.streams.unwrap_or(most)
+    }
+
+    /// The objectives that still apply when less than the peak is offered.
+    pub(super) fn slo_below_peak(&self) -> Slo {
+        let mut slo = self.slo.clone();
+        slo.objectives.retain(|it| !it.metric.is_rate());
+        slo
+    }
+
     /// The nodes that are left after the worst failure.
     pub(super) fn survivors(&self, nodes: u8) -> u8 {
         nodes
@@ -161,7 +211,13 @@ impl Problem {
             .filter(|_| workload::has_given_length(&self.original));
         let messages = MESSAGES.max(MESSAGES_PER_PUBLISHER * f64::from(self.publishers()));
         let enough = workload::seconds(messages / self.rate);
-        let length = given.unwrap_or_else(|| enough.clamp(MIN_LENGTH, workload::MAX_SIM_LENGTH));
+        let groups = self.scenario.config.publishers.iter();
+        let fastest = groups
+            .filter_map(|it| it.rate_per_second)
+            .fold(0.0, f64::max);
+        let slow = (MIN_MESSAGES / self.rate).max(MIN_ROUNDS / fastest);
+        let longest = workload::seconds(slow.min(MAX_SECONDS)).max(workload::MAX_SIM_LENGTH);
+        let length = given.unwrap_or_else(|| enough.clamp(MIN_LENGTH, longest));
         let mut scenario = self.scenario.clone();
         scenario.config.warm_up = WarmUp::default();
         workload::lasting(&scenario, length)
@@ -183,6 +239,16 @@ impl Problem {
         let objectives = self.slo.objectives.iter();
         let latencies = objectives.filter(|it| matches!(it.metric, SloMetric::Latency(_)));
         latencies.map(|it| it.limit / 1e9).reduce(f64::min)
+    }
+
+    /// The longest that a flow can take to fill without missing a latency objective, in seconds. Its messages arrive
+    /// throughout that time, so the quantile q of them waits for about q of it.
+    pub(super) fn longest_flow_wait(&self) -> f64 {
+        let waits = self.slo.objectives.iter().filter_map(|it| match it.metric {
+            SloMetric::Latency(quantile) => Some(it.limit / 1e9 / quantile),
+            _ => None,
+        });
+        waits.fold(f64::INFINITY, f64::min)
     }
 }
 
@@ -229,24 +295,37 @@ fn check(evaluator: &Evaluator<'_>, request: &Request) -> Result<(), StudyError>
     }
 }
 
-/// Adds the cluster and timers that outlast an election, and removes what the simulator ignores.
-fn prepare(scenario: &mut Spec) -> Result<(), StudyError> {
+/// Adds the cluster, and removes what the simulator ignores. `live` is the stream on real servers.
+fn prepare(scenario: &mut Spec, live: &StreamSettings) -> Result<(), StudyError> {
     let stream = &mut scenario.config.stream;
     (stream.max_age, stream.retention, stream.compression) = (None, None, None);
     stream.placement = None;
     stream.extra.clear();
-    let mut changes = vec!["cluster.page_cache_full=true".to_owned()];
-    let is_replicated = scenario.config.stream.replicas >= MIN_REPLICAS;
-    for (index, group) in scenario.config.publishers.iter().enumerate() {
-        let is_set = |key: &str| scenario.is_explicit(&format!("publishers.{index}.{key}"));
-        if is_replicated && !is_set("ack_timeout") && !is_set("ping_interval") {
-            let (timeout, ping) = (Span(ACK_TIMEOUTS[2]), Span(PING_INTERVALS[1]));
-            changes.push(format!("publishers.{index}.ack_timeout={timeout}"));
-            let ping = format!("publishers.{index}.ping_interval={ping}");
-            changes.extend((group.client == ClientKind::Core).then_some(ping));
+    let mut changes = vec![
+        "cluster.page_cache_full=true".to_owned(),
+        "cluster.pinned=true".to_owned(),
+    ];
+    // Clients share the consumer of a work queue by default.
+    let is_queue = live.retention == Some(Retention::WorkQueue);
+    for (index, group) in scenario.config.consumers.iter().enumerate() {
+        if is_queue && group.shared.is_none() && group.count.is_some() {
+            changes.push(format!("consumers.{index}.shared=true"));
         }
     }
     Ok(scenario.apply_set(&changes)?)
+}
+
+fn why_not_split(scenario: &Spec) -> Option<String> {
+    if let Some(filter) = consumers::fixed_filter(&scenario.config) {
+        return Some(format!(
+            "the consumers' filter \"{filter}\" would select other messages with several"
+        ));
+    }
+    let error = scenario.clone().apply_set(&["stream.count=2"]).err()?;
+    Some(format!(
+        "the scenario is invalid with two ({})",
+        error.message
+    ))
 }
 
 fn survive(wanted: Option<Survive>, replicas: u8, zones: u8) -> Result<Survive, StudyError> {

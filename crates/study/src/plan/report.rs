@@ -5,13 +5,15 @@ use std::io::{self, Write};
 
 use tidegate_report::text::{byte_rate, byte_size, count, three_digits};
 use tidegate_report::{Column, shell_word};
-use tidegate_scenario::{Arrival, Compression, Retention, Spec, Storage, SyncPolicy};
+use tidegate_scenario::{Arrival, Compression, Retention, Spec, Storage};
 
 use super::catalog::Period;
+use super::format::{between, decimal_size, period, price, share};
 use super::problem::Problem;
-use super::search::Passed;
 use super::summary::Rejection;
-use super::{Design, Plan, Request, Survive, checks, counted, files};
+use super::verify::Passed;
+use super::{Design, Plan, Request, Survive, checks, counted, failover, files};
+use crate::capacity::nodes::Part;
 use crate::confirmation::LONG_RUN;
 use crate::document::{Table, nanoseconds, or_dash, rate};
 use crate::{Document, Study, workload};
@@ -23,6 +25,7 @@ const SECONDS_PER_DAY: f64 = 86_400.0;
 impl Study for Plan {
     fn document(&self) -> Document {
         let mut document = Document::new(&self.header, "Plan");
+        document.details.push(self.assumed_load.clone());
         match (&self.recommended, &self.closest) {
             (Some(best), _) => self.present(best, &mut document),
             (None, Some(closest)) if !self.header.partial => self.refuse(closest, &mut document),
@@ -89,6 +92,7 @@ impl Plan {
 
     fn present(&self, best: &Design, document: &mut Document) {
         let label = match (self.header.partial, best.confirmed) {
+            _ if self.outlook.gives_up() => "Not deployable (failover.gives_up)",
             (false, _) => "Plan",
             (true, true) => "PARTIAL: plan",
             (true, false) => "PARTIAL: best plan so far, not fully checked",
@@ -103,14 +107,27 @@ impl Plan {
         document.answer = format!("{label}: {}", parts.join(", "));
         document.success = best.confirmed;
         document.warnings.clone_from(&best.warnings);
+        let finding = self
+            .outlook
+            .failover
+            .iter()
+            .find_map(|it| it.finding.as_ref());
+        if finding.is_some() {
+            document.warnings.push(failover::FINDING.to_owned());
+        }
         let lines = [
             Some(self.cost(best)),
             self.bottleneck(best),
             self.latency(best),
-            self.headroom(),
-            Some(self.storage(best)),
+            self.min_rate(),
+            best.confirmed.then(|| self.headroom()),
+            Some(Self::storage(best)),
+            Self::retention(best),
             Some(self.memory_and_traffic(best)),
             self.failover(),
+            finding.map(|it| {
+                format!("Warning: during a leader loss, {it}; `tidegate hunt` finds the cause.")
+            }),
             best.confirmed.then(|| self.uncertainty()).flatten(),
         ];
         document.details.extend(lines.into_iter().flatten());
@@ -129,14 +146,17 @@ impl Plan {
         document.tiles =
             Vec::from_iter(tiles.filter_map(|(name, it)| Some((it?, name.to_owned()))));
         document.charts = self.charts(best);
-        document.tables.push(self.next_steps());
+        if !self.outlook.gives_up() {
+            document.tables.push(self.deployment_steps());
+        }
+        document.tables.push(self.simulations());
     }
 
     fn refuse(&self, closest: &Rejection, document: &mut Document) {
         let failure = self.failure().map(|failure| format!(" with {failure}"));
         let slo = (self.header.slo.as_ref()).map(|slo| format!(" and meets {slo}"));
         document.answer = format!(
-            "No plan sustains {}{}{} below {} utilisation",
+            "No plan sustains {}{}{} within {} of its capacity",
             rate(self.rate_per_second),
             slo.unwrap_or_default(),
             failure.unwrap_or_default(),
@@ -152,6 +172,12 @@ impl Plan {
             ),
             format!("Limited by: {}.", closest.reason),
         ]);
+        if let Some(file) = &closest.file {
+            let command = format!("tidegate sim {}", shell_word(file));
+            document
+                .details
+                .push(format!("To run the closest: {command}"));
+        }
     }
 
     fn amount(&self, cost: f64) -> String {
@@ -198,12 +224,16 @@ impl Plan {
         let condition = degraded
             .and_then(|_| self.failure())
             .map(|failure| format!(" with {failure}"));
+        let meaning = if busiest.resource == Part::Cpu.name() {
+            "servers batch more as load rises, so see the headroom".to_owned()
+        } else {
+            format!("the target is {}", share(self.target_utilisation))
+        };
         Some(format!(
-            "Bottleneck: {}, up to {} used{}; the target is {}.",
+            "Busiest resource: {}, up to {} used{}; {meaning}.",
             busiest.resource,
             share(busiest.highest()),
-            condition.unwrap_or_default(),
-            share(self.target_utilisation)
+            condition.unwrap_or_default()
         ))
     }
 
@@ -211,32 +241,68 @@ impl Plan {
         let degraded = (best.degraded_p99_ns.zip(self.failure()))
             .map(|(p99, failure)| format!("{} with {failure}", nanoseconds(p99)));
         let healthy = (best.p99_ns).map(|p99| format!("{} with all nodes up", nanoseconds(p99)));
-        let figures = Vec::from_iter(degraded.into_iter().chain(healthy)).join(", and ");
+        let average = best.average_rate_p99_ns;
+        let average = average.map(|p99| format!("{} at the average rate", nanoseconds(p99)));
+        let figures: Vec<String> = [degraded, healthy, average].into_iter().flatten().collect();
+        let figures = figures.join(", ");
         let slo = (self.header.slo.as_ref()).map(|slo| format!("; the SLO is {slo}"));
         let slo = slo.unwrap_or_default();
         (!figures.is_empty()).then(|| format!("Latency: p99 up to {figures}{slo}."))
     }
 
-    fn headroom(&self) -> Option<String> {
-        let held = self.outlook.headroom_rate_per_second?;
+    fn min_rate(&self) -> Option<String> {
+        let lowest = self.outlook.min_rate_per_second?;
+        Some(if lowest > 0.0 {
+            format!(
+                "Minimum rate: {}. Below it, messages may wait too long for the rest of their flow or batch, or their batch may expire.",
+                rate(lowest)
+            )
+        } else {
+            "Minimum rate: none; the plan holds at any lower rate.".to_owned()
+        })
+    }
+
+    fn headroom(&self) -> String {
+        let checked = self.rate_per_second / self.target_utilisation;
+        let held = self.outlook.headroom_rate_per_second.unwrap_or(checked);
         let mut tried = self.outlook.latency.iter().map(|it| it.rate_per_second);
         let end = match tried.find(|rate| *rate > held) {
             Some(next) => format!("but not at {}", rate(next)),
             None => "the highest rate tried".to_owned(),
         };
-        Some(format!(
-            "Headroom: the {} at {} ({} times the load), {end}.",
-            if self.header.slo.is_some() {
-                "SLO holds"
-            } else {
-                "publishers keep up"
-            },
+        let subject = match self.header.slo {
+            Some(_) => "SLO holds",
+            None => "publishers keep up",
+        };
+        let failure = self.failure().map(|failure| format!(" with {failure}"));
+        format!(
+            "Headroom: the {subject} at {} ({} times the peak){}, {end}.",
             rate(held),
-            three_digits(held / self.rate_per_second)
-        ))
+            three_digits(held / self.rate_per_second),
+            failure.unwrap_or_default()
+        )
     }
 
-    fn storage(&self, best: &Design) -> String {
+    /// What the streams' limits mean for the age of their messages.
+    fn retention(best: &Design) -> Option<String> {
+        let data = &best.data;
+        let holds = period(data.fill_seconds?);
+        Some(match data.longest_peak_seconds {
+            Some(seconds) if seconds > 0.0 => format!(
+                "Retention: a peak may last {} within max_age; a longer one reaches max_bytes.",
+                period(seconds)
+            ),
+            Some(_) => format!(
+                "Retention: the streams' limits hold only {holds} at the average rate, which is less than max_age."
+            ),
+            None if data.expires => {
+                "Retention: max_age is covered however long the peak lasts.".to_owned()
+            }
+            None => format!("Retention: the streams' limits hold {holds} at the average rate."),
+        })
+    }
+
+    fn storage(best: &Design) -> String {
         let data = &best.data;
         let record = format!("{:.0} B per message", data.record_bytes);
         match (data.retained_bytes, best.disk_bytes_per_node) {
@@ -249,6 +315,9 @@ impl Plan {
                 "Storage: {} of data per replica in memory, at {record}.",
                 decimal_size(retained as f64)
             ),
+            (None, _) if data.max_store_bytes.is_some() => {
+                format!("Storage: max_bytes lets the streams fill the disks, at {record}.")
+            }
             (None, _) => format!(
                 "Storage: not sized, since nothing limits the streams; add --max-age. A node gains up to {} per day at {record}.",
                 decimal_size(data.growth_bytes_per_second * SECONDS_PER_DAY)
@@ -274,13 +343,17 @@ impl Plan {
 
     fn failover(&self) -> Option<String> {
         let failover = self.outlook.failover.as_ref()?;
-        let timeouts = match failover.gives_up {
-            true => " Some publishers fail; raise ack_timeout.",
-            false => "",
+        if let Some(problem) = &failover.problem {
+            return Some(format!("Leader loss: {problem}."));
+        }
+        let timeouts = if failover.times_out {
+            " Some reach their ack timeout first, and must start again."
+        } else {
+            ""
         };
         Some(format!(
-            "Leader loss: in {} runs, its publishers paused for {}, and had to send {} unacknowledged messages \
-             again.{timeouts}",
+            "Leader loss: in {} runs, its publishers paused for {}, had to send {} unacknowledged messages again, and \
+             resumed.{timeouts}",
             failover.runs,
             between(failover.pause_ns, nanoseconds),
             between(failover.lost_messages, |lost| count(lost as u64))
@@ -292,15 +365,10 @@ impl Plan {
             let advice = "Calibration range: unknown; `tidegate calibrate` measures your machines with their uncertainty.";
             return (!self.header.partial).then(|| advice.to_owned());
         };
-        let verdict = match (
-            range.meets_slo,
-            range.utilisation[1] <= self.target_utilisation,
-        ) {
-            (true, true) => "the plan holds throughout",
-            (true, false) => "the slowest costs exceed the target, but the load is served",
-            (false, _) => {
-                "the plan fails with the slowest costs, so confirm it or take a larger one"
-            }
+        let verdict = if range.meets_slo {
+            "the peak is served throughout"
+        } else {
+            "the plan fails with the slowest costs, so confirm it or take a larger one"
         };
         Some(format!(
             "Calibration range: utilisation {}, p99 {}; {verdict}.",
@@ -309,31 +377,26 @@ impl Plan {
         ))
     }
 
-    fn next_steps(&self) -> Table {
-        let path = |name: &str| shell_word(&self.folder.join(name).to_string_lossy());
-        let create = match &self.stream_configs[..] {
-            [only] => format!("nats stream add --config {}", shell_word(only)),
-            _ => format!(
-                "for file in {}*.json; do nats stream add --config \"$file\"; done",
-                path("plan-stream-")
-            ),
-        };
-        let degraded = self.files.iter().any(|(name, _)| name == files::DEGRADED);
-        let steps = [
-            (
-                "simulate",
-                Some(format!("tidegate sim {}", path(files::SCENARIO))),
-            ),
-            (
-                "with the failure",
-                degraded.then(|| format!("tidegate sim {}", path(files::DEGRADED))),
-            ),
-            ("confirm", self.confirm.clone()),
-            ("create the streams", Some(create)),
+    fn deployment_steps(&self) -> Table {
+        let rows = self.steps.iter().enumerate();
+        let rows =
+            rows.map(|(index, it)| vec![format!("{}. {}", index + 1, it.step), it.action.clone()]);
+        Table::new("Steps to deploy", &["step", "action"], rows)
+    }
+
+    fn simulations(&self) -> Table {
+        let scenarios = [
+            ("healthy", files::SCENARIO),
+            ("with the failure", files::DEGRADED),
         ];
-        let rows = steps.into_iter();
-        let rows = rows.filter_map(|(step, command)| Some(vec![step.to_owned(), command?]));
-        Table::new("Next steps", &["step", "command"], rows)
+        let rows = scenarios
+            .into_iter()
+            .filter(|(_, file)| self.files.iter().any(|(name, _)| name == file))
+            .map(|(cluster, file)| {
+                let path = shell_word(&self.folder.join(file).to_string_lossy());
+                vec![cluster.to_owned(), format!("tidegate sim {path}")]
+            });
+        Table::new("To simulate the plan", &["cluster", "command"], rows)
     }
 
     fn tabulate(&self, document: &mut Document) {
@@ -428,27 +491,12 @@ pub(super) fn notes(
             Survive::None => "",
         };
         notes.push(format!(
-            "A plan must hold on {}{turns} and in a run {LONG_RUN} times as long. It must also carry {}, which keeps \
-             serial loops and windows at the target; their busy time may be higher, since they batch more under load.",
-            counted(checks::placements(problem, candidate.nodes) as u32, "random placement"),
-            rate(problem.rate / problem.target)
+            "A plan must hold at {} on {} of leaders and clients{turns} and in a run {LONG_RUN} times as long. It must also \
+             hold at the peak and at the average rate, and lose nothing.",
+            rate(problem.rate / problem.target),
+            counted(checks::placements(problem, candidate.nodes) as u32, "random placement")
         ));
         notes.extend(workload::describe_length(&scenario.config));
-        let group = &scenario.config.publishers[0];
-        if group.ack_timeout != original.config.publishers[0].ack_timeout {
-            let timeout = group.ack_timeout;
-            notes.push(format!(
-                "Publishers need an ack timeout of {timeout} to outlast an election."
-            ));
-        }
-        notes.extend(group.ping_interval.map(|interval| {
-            format!("The pause after a leader loss assumes that waiting publishers ping every {interval}.")
-        }));
-        if (scenario.config.disk.iter()).any(|disk| disk.sync == SyncPolicy::Always) {
-            notes.push(
-                "The servers need `sync_interval: always` in their `jetstream` block.".to_owned(),
-            );
-        }
         let calibration = scenario.calibration();
         let outside = calibration.and_then(|it| scenario.config.extrapolation(it));
         let warnings = scenario.warnings(None).into_iter();
@@ -456,16 +504,8 @@ pub(super) fn notes(
         let others = others.chain(warnings.map(|warning| format!("warning {warning}")));
         notes.extend(others.map(|it| format!("{}{}.", it[..1].to_uppercase(), &it[1..])));
     }
-    let (stream, replicas) = (&problem.stream, problem.replicas());
+    let stream = &problem.stream;
     let assumptions = [
-        (
-            problem.zones > 1 && replicas > 1 && replicas <= problem.zones,
-            "One replica per zone needs a tag such as az:a in each server's server_tags, and unique_tag: \"az:\".",
-        ),
-        (
-            problem.zones > 1 && replicas > problem.zones,
-            "With more replicas than zones, unique_tag cannot spread them; place each stream with tags.",
-        ),
         (
             problem.zones > 1,
             "Traffic between zones covers replication and forwarding, before compression, and not clients or consumers.",
@@ -500,30 +540,4 @@ fn window(design: &Design) -> Option<String> {
     let (flows, acks) = (list(|it| it.0.to_string()), list(|it| it.1.to_string()));
     let plural = if acks == "1" { "" } else { "s" };
     (!flows.is_empty()).then(|| format!("flow {flows}, {acks} outstanding ack{plural}"))
-}
-
-fn between([low, high]: [f64; 2], unit: impl Fn(f64) -> String) -> String {
-    match (unit(low), unit(high)) {
-        (low, high) if low == high => low,
-        (low, high) => format!("{low} to {high}"),
-    }
-}
-
-pub(super) fn share(fraction: f64) -> String {
-    format!("{:.0} %", 100.0 * fraction)
-}
-
-pub(super) fn price(cost: f64) -> String {
-    match cost >= 1_000.0 {
-        true => count(cost.round() as u64),
-        false => three_digits(cost),
-    }
-}
-
-/// Disks are sold in decimal units.
-pub(super) fn decimal_size(bytes: f64) -> String {
-    match bytes >= 999.5e12 {
-        true => format!("{} PB", three_digits(bytes / 1e15)),
-        false => byte_rate(bytes).replace("/s", ""),
-    }
 }

@@ -2,82 +2,54 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidegate_scenario::Spec;
-
-use super::checks::{self, Cause, Check, Kind, Shortfall};
-use super::lessons::Lesson;
+use super::checks::{self, Cause, Check, Shortfall};
+use super::format::price;
 use super::problem::Problem;
+use super::pruning::PruningRule;
 use super::space::{self, Candidate};
 use super::summary::Rejection;
+use super::verify::{Depth, Passed, Verifier};
 use super::window::Window;
 use super::{bounds, counted};
-use crate::confirmation::Confirmation;
 use crate::document::nanoseconds;
-use crate::{Evaluator, Sample, StudyError, Trial};
+use crate::{Evaluator, StudyError};
 
 /// The runs after which the search for the best plan, and then for each further one, gives up.
-const MAX_RUNS: usize = 800;
-const MAX_FURTHER_RUNS: usize = 60;
+const MAX_RUNS: usize = 2_000;
+const MAX_FURTHER_RUNS: usize = 40;
 /// An alternative costs at most this many times as much as the best plan.
 const MAX_ALTERNATIVE_COST: f64 = 4.0;
-/// The successive factors of the flow after a missed SLO, and after an overload.
-const LOWER_FLOWS: [f64; 3] = [0.5, 0.4, 0.0];
-const HIGHER_FLOWS: [f64; 2] = [2.0, 4.0];
-/// Fewer outstanding acks are preferred unless they raise the latency by more than this factor.
-const TOLERANCE: f64 = 1.05;
+/// Each attempt at a provisional plan costs at least this many times as much as the last, so that few are needed.
+const PROVISIONAL_STEP: f64 = 1.5;
+/// Misses within this factor of each other, or of the limit, differ only by chance.
+const NOISE: f64 = 1.05;
 const MAX_REJECTIONS: usize = 500;
 
-/// How many stages of the checks a candidate must pass.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Depth {
-    Provisional,
-    Estimate,
-    Full,
-}
-
-/// A candidate that passed, with its window and its runs.
-#[derive(Clone)]
-pub(super) struct Passed {
+/// A candidate that failed.
+pub(super) struct Rejected {
     pub(super) candidate: Candidate,
-    pub(super) window: Window,
-    pub(super) scenario: Spec,
-    pub(super) runs: Vec<(Check, Sample)>,
+    pub(super) shortfall: Shortfall,
+    /// The window and the check that failed, if it was simulated.
+    pub(super) run: Option<(Window, Check)>,
 }
-
-/// A shortfall, and the run that showed it.
-type Failure = (Shortfall, Sample);
 
 pub(super) struct Search<'a> {
     problem: &'a Problem,
     candidates: Vec<Candidate>,
     /// The candidates before this one are decided.
     position: usize,
-    pub(super) lessons: Vec<Lesson>,
+    pub(super) rules: Vec<PruningRule>,
+    /// The stream counts that have been tried on oversized nodes.
+    tried_oversized: BTreeSet<u32>,
+    /// The check that failed last, for each count of nodes and streams.
+    suspects: BTreeMap<(u8, u32), Check>,
     /// For each node type and count, the stream count that came closest.
-    rejected: BTreeMap<(usize, u8), (Candidate, Shortfall)>,
+    rejected: BTreeMap<(usize, u8), Rejected>,
     /// In order of cost.
     pub(super) accepted: Vec<Passed>,
     /// A plan that passed the first checks, in case the search is interrupted.
     pub(super) provisional: Option<Passed>,
     has_given_up: bool,
-}
-
-impl Passed {
-    /// The runs at the stated load.
-    pub(super) fn at_load(&self) -> impl Iterator<Item = &(Check, Sample)> + Clone {
-        (self.runs.iter()).filter(|(check, _)| check.kind != Kind::Stress)
-    }
-
-    /// The check in which a resource was busiest, among those with a failure or those without.
-    pub(super) fn hardest(&self, is_degraded: bool) -> Option<Check> {
-        let busy = |sample: &Sample| checks::busiest(sample).map_or(0.0, |it| it.utilisation);
-        let runs = (self.at_load()).filter(|(check, _)| check.down.is_some() == is_degraded);
-        let (check, _) = runs.max_by(|a, b| busy(&a.1).total_cmp(&busy(&b.1)))?;
-        Some(Check {
-            kind: Kind::Load,
-            ..*check
-        })
-    }
 }
 
 impl<'a> Search<'a> {
@@ -86,7 +58,9 @@ impl<'a> Search<'a> {
             problem,
             candidates: space::candidates(problem)?,
             position: 0,
-            lessons: Vec::new(),
+            rules: Vec::new(),
+            tried_oversized: BTreeSet::new(),
+            suspects: BTreeMap::new(),
             rejected: BTreeMap::new(),
             accepted: Vec::new(),
             provisional: None,
@@ -106,18 +80,19 @@ impl<'a> Search<'a> {
         let (mut seen, mut floor) = (BTreeSet::new(), 0.0);
         for index in 0..self.candidates.len() {
             let candidate = self.candidates[index].clone();
-            let is_typical = candidate.tier == 2 || self.problem.publishers() <= candidate.streams;
-            if !(is_typical || self.problem.streams.is_some())
+            let has_enough_streams =
+                candidate.streams >= self.problem.most_streams().min(candidate.nodes.into());
+            if !has_enough_streams
                 || seen.contains(&candidate.node_type)
                 || bounds::check(self.problem, &candidate).is_some()
             {
                 continue;
             }
             seen.insert(candidate.node_type);
-            if candidate.cost.total() < floor || self.lesson_against(&candidate).is_some() {
+            if candidate.cost.total() < floor || self.pruned(&candidate).is_some() {
                 continue;
             }
-            floor = 1.5 * candidate.cost.total();
+            floor = PROVISIONAL_STEP * candidate.cost.total();
             self.provisional = self.settle(evaluator, &candidate, Depth::Provisional)?;
             if self.provisional.is_some() {
                 let name = &candidate.hardware(self.problem).name;
@@ -131,6 +106,17 @@ impl<'a> Search<'a> {
             }
         }
         Ok(())
+    }
+
+    /// The runs that it may take to reach the provisional plan: one for each cheaper candidate that is still open.
+    pub(super) fn expected_runs(&self) -> usize {
+        let Some(provisional) = &self.provisional else {
+            return 0;
+        };
+        let rest = self.candidates[self.position..].iter();
+        rest.take_while(|it| it.cost.total() < provisional.candidate.cost.total())
+            .filter(|it| self.excluded(it).is_none())
+            .count()
     }
 
     /// The next candidate that passes, apart from those that only add to an accepted one.
@@ -158,16 +144,14 @@ impl<'a> Search<'a> {
             if self.extends_accepted(&options[0]) {
                 continue;
             }
-            let mut open = Vec::new();
             for candidate in options {
-                match self.excluded(&candidate) {
-                    Some(shortfall) => self.reject(&candidate, shortfall),
-                    None => open.push(candidate),
-                }
-            }
-            self.screen(evaluator, &open)?;
-            for candidate in open {
-                if let Some(passed) = self.settle(evaluator, &candidate, depth)? {
+                if let Some(shortfall) = self.excluded(&candidate) {
+                    self.reject(Rejected {
+                        candidate,
+                        shortfall,
+                        run: None,
+                    });
+                } else if let Some(passed) = self.settle(evaluator, &candidate, depth)? {
                     self.rejected.remove(&layout(&candidate));
                     return Ok(Some(passed));
                 }
@@ -176,40 +160,10 @@ impl<'a> Search<'a> {
         Ok(None)
     }
 
-    /// The same plan with a smaller window, which loses fewer messages with a leader, if it is as good otherwise.
-    pub(super) fn with_fewer_acks(
-        &self,
-        evaluator: &mut Evaluator<'_>,
-        best: &Passed,
-    ) -> Result<Option<Passed>, StudyError> {
-        let Some(window) = best.window.with_fewer_acks() else {
-            return Ok(None);
-        };
-        let p99 = |(_, sample): &(Check, Sample)| sample.p99_ns.unwrap_or(0.0);
-        let mut narrower = None;
-        for depth in [Depth::Provisional, Depth::Full] {
-            narrower = self
-                .verify(evaluator, &best.candidate, &window, depth)?
-                .ok();
-            narrower.take_if(|narrower| {
-                let own: f64 = narrower.runs.iter().map(p99).sum();
-                own > TOLERANCE
-                    * best.runs[..narrower.runs.len()]
-                        .iter()
-                        .map(p99)
-                        .sum::<f64>()
-            });
-            if narrower.is_none() {
-                break;
-            }
-        }
-        Ok(narrower)
-    }
-
     /// Whether a run has confirmed that the network alone is slower than the SLO.
     fn is_hopeless(&self) -> bool {
         let limit = self.problem.latency_limit();
-        !self.lessons.is_empty() && limit.is_some_and(|limit| limit <= self.problem.round_trip())
+        !self.suspects.is_empty() && limit.is_some_and(|limit| limit <= self.problem.round_trip())
     }
 
     fn extends_accepted(&self, candidate: &Candidate) -> bool {
@@ -221,178 +175,112 @@ impl<'a> Search<'a> {
         })
     }
 
-    fn lesson_against(&self, candidate: &Candidate) -> Option<&Lesson> {
-        let mut lessons = self.lessons.iter().rev();
-        lessons.find(|lesson| lesson.rules_out(self.problem, candidate))
+    fn pruned(&self, candidate: &Candidate) -> Option<Shortfall> {
+        let mut rules = self.rules.iter().rev();
+        rules.find_map(|rule| rule.against(self.problem, candidate))
     }
 
     fn excluded(&self, candidate: &Candidate) -> Option<Shortfall> {
-        bounds::check(self.problem, candidate).or_else(|| {
-            let Lesson {
-                failed, shortfall, ..
-            } = self.lesson_against(candidate)?;
-            if (failed.node_type, failed.nodes) == (candidate.node_type, candidate.nodes) {
-                return Some(shortfall.clone());
-            }
-            Some(Shortfall {
-                cause: Cause::Inferred,
-                excess: shortfall.excess,
-                reason: format!(
-                    "too close to {} × {}, where {}",
-                    failed.nodes,
-                    failed.hardware(self.problem).name,
-                    shortfall.reason
-                ),
-            })
-        })
+        bounds::check(self.problem, candidate).or_else(|| self.pruned(candidate))
     }
 
-    fn reject(&mut self, candidate: &Candidate, shortfall: Shortfall) {
-        let rank = |it: &Shortfall| (!it.is_simulated(), it.cause == Cause::Arithmetic, it.excess);
-        let key = (candidate.node_type, candidate.nodes);
-        if (self.rejected.get(&key)).is_none_or(|(_, known)| rank(&shortfall) < rank(known)) {
-            self.rejected.insert(key, (candidate.clone(), shortfall));
+    fn reject(&mut self, rejected: Rejected) {
+        let key = (rejected.candidate.node_type, rejected.candidate.nodes);
+        let known = self.rejected.get(&key);
+        if known.is_none_or(|known| rejected.distance() < known.distance()) {
+            self.rejected.insert(key, rejected);
         }
     }
 
-    /// Makes the first run of several candidates at once, so that it is in the cache when their turn comes.
-    fn screen(
-        &self,
-        evaluator: &mut Evaluator<'_>,
-        candidates: &[Candidate],
-    ) -> Result<(), StudyError> {
-        let mut trials = Vec::new();
-        for candidate in candidates {
-            let window = Window::first(self.problem, candidate.demand.busiest_stream.publishers);
-            let check = checks::stages(self.problem, candidate.nodes)[0][0];
-            let scenario = candidate.scenario(self.problem, &window)?;
-            trials.push(check.trial(self.problem, &scenario));
-        }
-        evaluator.run_all(&trials).map(drop)
-    }
-
-    /// Adjusts the window until the candidate passes, or records why it fails.
+    /// Returns the candidate with a window that passes, or records why there is none.
     fn settle(
         &mut self,
         evaluator: &mut Evaluator<'_>,
         candidate: &Candidate,
         depth: Depth,
     ) -> Result<Option<Passed>, StudyError> {
-        let mut window = Window::first(self.problem, candidate.demand.busiest_stream.publishers);
-        let mut closest = match self.verify(evaluator, candidate, &window, depth)? {
+        let layout = (candidate.nodes, candidate.streams);
+        let verifier = Verifier {
+            problem: self.problem,
+            candidate,
+            depth,
+            suspect: self.suspects.get(&layout).copied(),
+        };
+        let failure = match verifier.search_window(evaluator)? {
             Ok(passed) => return Ok(Some(passed)),
-            Err(failure) => failure,
+            Err(failure) => *failure,
         };
-        let cause = closest.0.cause;
-        let factors: &[f64] = match cause {
-            Cause::Slow => &LOWER_FLOWS,
-            Cause::Overloaded => &HIGHER_FLOWS,
-            Cause::Busy(_) | Cause::Arithmetic | Cause::Inferred => &[],
-        };
-        for factor in factors {
-            let Some(next) = window.scaled(*factor) else {
-                break;
-            };
-            window = next;
-            match self.verify(evaluator, candidate, &window, depth)? {
-                Ok(passed) => return Ok(Some(passed)),
-                Err(failure) if failure.0.cause != cause => break,
-                Err(failure) if failure.0.excess < closest.0.excess => closest = failure,
-                Err(_) => {}
-            }
+        self.suspects.insert(layout, failure.check);
+        match PruningRule::of_resource(candidate, &failure.shortfall, &failure.sample) {
+            Some(rule) => self.rules.push(rule),
+            None => self.try_oversized(evaluator, candidate, failure.check)?,
         }
-        let (shortfall, sample) = closest;
-        self.reject(candidate, shortfall.clone());
-        let lesson = Lesson::new(self.problem, candidate, shortfall, &sample);
-        self.lessons.push(lesson);
+        self.reject(Rejected {
+            candidate: candidate.clone(),
+            shortfall: failure.shortfall,
+            run: Some((failure.window, failure.check)),
+        });
         Ok(None)
     }
 
-    fn verify(
-        &self,
+    /// No resource explains why `failed` fails the check `suspect`, so this finds out whether any hardware would help.
+    fn try_oversized(
+        &mut self,
         evaluator: &mut Evaluator<'_>,
-        candidate: &Candidate,
-        window: &Window,
-        depth: Depth,
-    ) -> Result<Result<Passed, Failure>, StudyError> {
-        let problem = self.problem;
-        let mut passed = Passed {
-            candidate: candidate.clone(),
-            window: window.clone(),
-            scenario: candidate.scenario(problem, window)?,
-            runs: Vec::new(),
+        failed: &Candidate,
+        suspect: Check,
+    ) -> Result<(), StudyError> {
+        if !self.tried_oversized.insert(failed.streams) {
+            return Ok(());
+        }
+        let candidate = Candidate {
+            is_oversized: true,
+            ..failed.clone()
         };
-        let count = match depth {
-            Depth::Provisional => 2,
-            Depth::Estimate => 3,
-            Depth::Full => usize::MAX,
+        let verifier = Verifier {
+            problem: self.problem,
+            candidate: &candidate,
+            depth: Depth::Provisional,
+            suspect: Some(suspect),
         };
-        for stage in checks::stages(problem, candidate.nodes)
-            .into_iter()
-            .take(count)
-        {
-            let trials: Vec<Trial> = stage
-                .iter()
-                .map(|check| check.trial(problem, &passed.scenario))
-                .collect();
-            let samples = evaluator.run_all(&trials)?;
-            let runs: Vec<(Check, Sample)> = stage.into_iter().zip(samples).collect();
-            let failures = runs
-                .iter()
-                .filter_map(|(check, sample)| Some((check.judge(problem, sample)?, sample)));
-            if let Some((shortfall, sample)) = failures.max_by(|a, b| a.0.cmp_excess(&b.0)) {
-                return Ok(Err((shortfall, sample.clone())));
+        if let Err(failure) = verifier.search_window(evaluator)? {
+            let is_clear =
+                failure.shortfall.cause != Cause::Slow || failure.shortfall.excess > NOISE;
+            let is_idle = checks::busiest(&failure.sample)
+                .is_none_or(|it| it.utilisation < self.problem.target);
+            if is_clear && is_idle {
+                self.rules
+                    .push(PruningRule::of_streams(failed, &failure.shortfall));
             }
-            passed.runs.extend(runs);
         }
-        if depth != Depth::Full {
-            return Ok(Ok(passed));
-        }
-        let is_degraded = passed.runs[0].0.down.is_some();
-        let alike: Vec<Sample> = passed
-            .at_load()
-            .filter(|(check, _)| check.down.is_some() == is_degraded)
-            .map(|(_, sample)| sample.clone())
-            .collect();
-        let (excess, reason) = match Confirmation::of_simulations(&alike) {
-            Confirmation::Held => return Ok(Ok(passed)),
-            // The next window or candidate is a cheaper remedy than many more seeds.
-            Confirmation::Marginal { unlucky_ratio } => (
-                unlucky_ratio,
-                "the SLO is met by less than the seeds scatter",
-            ),
-            Confirmation::Failed => (1.0, "a run fails"),
-        };
-        let shortfall = Shortfall {
-            cause: Cause::Slow,
-            excess,
-            reason: reason.to_owned(),
-        };
-        Ok(Err((shortfall, passed.runs[0].1.clone())))
+        Ok(())
     }
 
     /// The failed candidates that cost less than `limit`, the most expensive first.
     pub(super) fn rejections(&self, limit: Option<f64>) -> Vec<Rejection> {
+        let cost = |it: &Rejected| it.candidate.cost.total();
         let rejected = self.rejected.values();
-        let mut cheaper = Vec::from_iter(
-            rejected.filter(|(it, _)| limit.is_none_or(|limit| it.cost.total() < limit)),
-        );
-        cheaper.sort_by(|a, b| b.0.cost.total().total_cmp(&a.0.cost.total()));
+        let mut cheaper: Vec<&Rejected> = rejected
+            .filter(|it| limit.is_none_or(|limit| cost(it) < limit))
+            .collect();
+        cheaper.sort_by(|a, b| cost(b).total_cmp(&cost(a)));
         let shown = cheaper.into_iter().take(MAX_REJECTIONS);
-        let rejection = |(it, why): &(Candidate, Shortfall)| Rejection::of(self.problem, it, why);
-        shown.map(rejection).collect()
+        shown.map(|it| Rejection::of(self.problem, it)).collect()
     }
 
-    /// The cheapest of the candidates that miss by about the least. Simulated ones have passed the arithmetic.
-    pub(super) fn closest(&self) -> Option<Rejection> {
-        let has_simulated = self.rejected.values().any(|(_, it)| it.is_simulated());
+    /// The cheapest of the candidates that miss by about the least.
+    pub(super) fn closest(&self) -> Option<&Rejected> {
+        let distances = self.rejected.values().map(Rejected::distance);
+        let (rank, least) = distances.reduce(|a, b| if b < a { b } else { a })?;
         let rejected = self.rejected.values();
-        let rejected = rejected.filter(|(_, it)| it.is_simulated() == has_simulated);
-        let least = rejected.clone().map(|(_, it)| it.excess).reduce(f64::min)?;
-        let near = rejected.filter(|(_, it)| it.excess <= TOLERANCE * least);
-        let (candidate, shortfall) =
-            near.min_by(|a, b| a.0.cost.total().total_cmp(&b.0.cost.total()))?;
-        Some(Rejection::of(self.problem, candidate, shortfall))
+        rejected
+            .filter(|it| it.distance() <= (rank, NOISE * least))
+            .min_by(|a, b| {
+                a.candidate
+                    .cost
+                    .total()
+                    .total_cmp(&b.candidate.cost.total())
+            })
     }
 
     /// Why the search ended before its last candidate.
@@ -403,11 +291,25 @@ impl<'a> Search<'a> {
                 "The round trips to the leader and its quorum take {round_trip}, so no hardware meets the SLO."
             ));
         }
-        let next = (self.candidates.get(self.position)).filter(|_| self.has_given_up)?;
+        let next = self.candidates.get(self.position);
+        let next = next.filter(|_| self.has_given_up)?;
         Some(format!(
             "The search gave up after {} and did not try costs from {}; fix --nodes or --cores to try larger plans.",
             counted(MAX_RUNS as u32, "run"),
-            super::report::price(next.cost.total())
+            price(next.cost.total())
         ))
+    }
+}
+
+impl Rejected {
+    /// Orders candidates by how far they got: the further, the lower. Simulated ones have passed the arithmetic.
+    const fn distance(&self) -> (u8, f64) {
+        let rank = match self.shortfall.cause {
+            Cause::Slow | Cause::Busy(_) => 0,
+            Cause::Overloaded | Cause::Lossy => 1,
+            Cause::Inferred => 2,
+            Cause::Arithmetic => 3,
+        };
+        (rank, self.shortfall.excess)
     }
 }

@@ -1,36 +1,37 @@
 //! The candidates: every node type, node count and stream count that is considered, with its cost.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::rc::Rc;
 
 use serde_json::Value;
 use tidegate_scenario::Spec;
 
-use super::bounds;
 use super::catalog::{HOURS_PER_MONTH, NodeType};
 use super::demand::{Demand, Streams};
 use super::problem::Problem;
+use super::storage::{GB, disk_to_provision};
 use super::window::Window;
+use super::{bounds, consumers};
 use crate::StudyError;
 
-const MAX_NODES: u8 = 64;
+pub(super) const MAX_NODES: u8 = 64;
 /// Up to here every node count is tried, and beyond it steps of about 10 %.
 const DENSE_NODES: u8 = 16;
-const MAX_STREAMS: u32 = 1_000;
 /// Few streams batch best, and many spread most evenly. The first tier has the fewest that could work.
 const STREAMS_PER_NODE: [u32; 4] = [0, 1, 3, 8];
-const GB: f64 = 1e9;
 
 /// A number of identical nodes, and of streams.
 #[derive(Clone)]
 pub(super) struct Candidate {
     /// An index into the offer.
     pub(super) node_type: usize,
+    /// Whether it runs on the problem's oversized nodes instead, as an experiment.
+    pub(super) is_oversized: bool,
     pub(super) nodes: u8,
     pub(super) streams: u32,
     /// The index of its stream count among those for its node count.
     pub(super) tier: usize,
+    pub(super) loads: Rc<Streams>,
     pub(super) demand: Rc<Demand>,
     pub(super) cost: Cost,
 }
@@ -52,7 +53,23 @@ impl Cost {
 
 impl Candidate {
     pub(super) fn hardware<'a>(&self, problem: &'a Problem) -> &'a NodeType {
-        &problem.offer.types[self.node_type]
+        if self.is_oversized {
+            &problem.oversized
+        } else {
+            &problem.offer.types[self.node_type]
+        }
+    }
+
+    /// The size of the disk, if it comes with the node or is given, rather than sized for the data.
+    pub(super) fn own_disk_size(&self, problem: &Problem) -> Option<u64> {
+        let node = self.hardware(problem);
+        let is_included = problem.offer.file.is_some() && node.storage_price.is_none();
+        node.disk_size
+            .filter(|_| is_included || problem.has_disk_size)
+    }
+
+    pub(super) fn first_window(&self, problem: &Problem) -> Window {
+        Window::first(problem, self.demand.busiest_stream.publishers)
     }
 
     /// The disk that keeps the fullest node at the target utilisation, in whole GB.
@@ -72,17 +89,15 @@ impl Candidate {
             format!("cluster.disk={}", text(&node.disk)),
             format!("stream.count={}", self.streams),
         ];
-        let speed = format!("cluster.cpu_speed={:?}", node.cpu_speed);
-        changes.extend((node.cpu_speed != 1.0).then_some(speed));
+        if node.cpu_speed != 1.0 {
+            changes.push(format!("cluster.cpu_speed={:?}", node.cpu_speed));
+        }
+        changes.extend(consumers::overrides(problem, self.streams));
         changes.extend(window.overrides());
         let mut scenario = problem.timed();
         scenario.apply_set(&changes)?;
         Ok(scenario)
     }
-}
-
-fn disk_to_provision(problem: &Problem, demand: &Demand) -> Option<f64> {
-    Some((demand.disk_bytes? / problem.target / GB).ceil() * GB)
 }
 
 /// All candidates, the cheapest first. Among equals, fewer nodes and then fewer streams come first.
@@ -97,10 +112,13 @@ pub(super) fn candidates(problem: &Problem) -> Result<Vec<Candidate>, StudyError
         let mut counts = stream_counts(problem, nodes, fewest);
         counts.dedup_by_key(|(_, streams)| *streams);
         for (tier, streams) in counts {
-            let demand = Rc::new(loads.of(streams).on(problem, nodes));
+            let loads = loads.of(streams);
+            let demand = Rc::new(loads.on(problem, nodes));
             let types = problem.offer.types.iter().enumerate();
             candidates.extend(types.map(|(node_type, node)| Candidate {
                 node_type,
+                is_oversized: false,
+                loads: Rc::clone(&loads),
                 nodes,
                 streams,
                 tier,
@@ -128,9 +146,9 @@ fn node_counts(problem: &Problem) -> Vec<u8> {
     (fewest..=MAX_NODES).filter(is_tried).collect()
 }
 
-/// The stream count of each tier. A publisher uses one stream, so there are no more streams than publishers.
+/// The stream count of each tier.
 fn stream_counts(problem: &Problem, nodes: u8, fewest: u32) -> Vec<(usize, u32)> {
-    let most = (problem.streams).unwrap_or_else(|| problem.publishers().min(MAX_STREAMS));
+    let most = problem.most_streams();
     let count = |(tier, per_node): (usize, u32)| match per_node * u32::from(nodes) {
         0 => (tier, fewest),
         count => {
@@ -161,7 +179,7 @@ struct Loads<'a> {
     problem: &'a Problem,
     /// The load with several streams, which changes the default subjects.
     split: Spec,
-    known: BTreeMap<u32, Streams>,
+    known: BTreeMap<u32, Rc<Streams>>,
 }
 
 impl<'a> Loads<'a> {
@@ -177,19 +195,19 @@ impl<'a> Loads<'a> {
         })
     }
 
-    fn of(&mut self, count: u32) -> &Streams {
+    fn of(&mut self, count: u32) -> Rc<Streams> {
         let scenario = match count {
             1 => &self.problem.scenario,
             _ => &self.split,
         };
-        match self.known.entry(count) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(slot) => slot.insert(Streams::new(
+        let compute = || {
+            Rc::new(Streams::new(
                 self.problem,
                 &scenario.config.publishers,
                 count,
-            )),
-        }
+            ))
+        };
+        Rc::clone(self.known.entry(count).or_insert_with(compute))
     }
 
     /// The fewest streams that arithmetic does not rule out, or else the most that are possible.
@@ -197,10 +215,9 @@ impl<'a> Loads<'a> {
         let problem = self.problem;
         let speeds = problem.offer.types.iter().map(|node| node.cpu_speed);
         let speed = speeds.fold(0.0, f64::max);
-        let counts = Vec::from_iter(1..=problem.publishers().min(MAX_STREAMS));
-        let failing = counts.partition_point(|count| {
-            bounds::of_stream(problem, self.of(*count).busiest(), speed).is_some()
-        });
+        let counts: Vec<u32> = (1..=problem.most_streams()).collect();
+        let failing = counts
+            .partition_point(|count| bounds::of_stream(problem, &self.of(*count), speed).is_some());
         counts[failing.min(counts.len() - 1)]
     }
 }

@@ -4,11 +4,13 @@ use serde::Serialize;
 use tidegate_scenario::Storage;
 
 use super::catalog::disk_name;
-use super::checks::{Cause, Shortfall};
-use super::demand::is_limited;
+use super::checks::{Cause, Kind};
+use super::demand::{is_limited, max_age};
 use super::problem::Problem;
-use super::search::Passed;
-use super::space::{Candidate, Cost};
+use super::search::Rejected;
+use super::space::Cost;
+use super::storage::Budget;
+use super::verify::Passed;
 use crate::Sample;
 use crate::capacity::nodes::{Limit, Part};
 use crate::sample::distinct;
@@ -35,7 +37,8 @@ pub struct Design {
     pub cost: f64,
     /// The scenario file. Only the recommended plan has one.
     pub file: Option<String>,
-    /// False if the search was interrupted before this plan had passed every check.
+    /// False if the search was interrupted before this plan had passed every check, or if its publishers do not resume
+    /// after a leader loss.
     pub confirmed: bool,
     pub(super) memory_bytes: u64,
     pub(super) nic_bits_per_second: u64,
@@ -46,6 +49,10 @@ pub struct Design {
     pub(super) utilisation: Vec<Utilisation>,
     pub(super) p99_ns: Option<f64>,
     pub(super) degraded_p99_ns: Option<f64>,
+    /// At the average rate, if that is below the peak.
+    pub(super) average_rate_p99_ns: Option<f64>,
+    /// The nodes of each stream.
+    pub(super) placement: Vec<Vec<u8>>,
     #[serde(skip)]
     pub(super) hardware: String,
     /// The flow and the outstanding acks of each fast-ingest group.
@@ -66,6 +73,15 @@ pub(super) struct Data {
     pub(super) record_bytes: f64,
     /// One replica of all streams. Null if nothing limits them.
     pub(super) retained_bytes: Option<u64>,
+    /// `max_file_store` or `max_memory_store`. Null if neither the streams nor the disk have a known size.
+    pub(super) max_store_bytes: Option<u64>,
+    /// How long the tightest stream takes to reach its limit at the average rate, if nothing expired.
+    pub(super) fill_seconds: Option<f64>,
+    /// Whether the streams have a `max_age`.
+    #[serde(skip)]
+    pub(super) expires: bool,
+    /// How long a peak may last before messages are discarded ahead of `max_age`. Null if it may last forever.
+    pub(super) longest_peak_seconds: Option<f64>,
     /// On the fullest node, at the average rate and until a limit is reached.
     pub(super) growth_bytes_per_second: f64,
     /// On the fullest node.
@@ -100,12 +116,16 @@ pub(super) struct Rejection {
     pub(super) reason: String,
     /// False if arithmetic or another plan's failure ruled it out.
     pub(super) simulated: bool,
+    /// The scenario that shows the failure. Only the closest candidate has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) file: Option<String>,
     #[serde(skip)]
     pub(super) inferred: bool,
 }
 
 impl Rejection {
-    pub(super) fn of(problem: &Problem, candidate: &Candidate, shortfall: &Shortfall) -> Self {
+    pub(super) fn of(problem: &Problem, rejected: &Rejected) -> Self {
+        let (candidate, shortfall) = (&rejected.candidate, &rejected.shortfall);
         let node = candidate.hardware(problem);
         Self {
             node_type: node.name.clone(),
@@ -115,6 +135,7 @@ impl Rejection {
             cost: candidate.cost.total(),
             reason: shortfall.reason.clone(),
             simulated: shortfall.is_simulated(),
+            file: None,
             inferred: shortfall.cause == Cause::Inferred,
         }
     }
@@ -125,7 +146,8 @@ impl Design {
         let candidate = &passed.candidate;
         let (node, demand) = (candidate.hardware(problem), &candidate.demand);
         let highest = |is_degraded: bool, figure: &dyn Fn(&Sample) -> Option<f64>| {
-            let runs = (passed.at_load()).filter(|(check, _)| check.down.is_some() == is_degraded);
+            let runs = passed.runs_of(Kind::Load);
+            let runs = runs.filter(|(check, _)| check.down.is_some() == is_degraded);
             runs.filter_map(|(_, sample)| figure(sample))
                 .reduce(f64::max)
         };
@@ -146,8 +168,7 @@ impl Design {
         });
         let has_own_disk = problem.offer.file.is_some() && node.storage_price.is_none();
         // A volume is sized for the data, so its utilisation says nothing.
-        let disk_size = (node.disk_size).filter(|_| has_own_disk || problem.has_disk_size);
-        let space = demand.disk_bytes.zip(disk_size);
+        let space = demand.disk_bytes.zip(candidate.own_disk_size(problem));
         let computed = [
             ("memory", Some(demand.memory_bytes / node.memory.0 as f64)),
             ("disk space", space.map(|(used, size)| used / size as f64)),
@@ -161,7 +182,10 @@ impl Design {
             })
         });
         let windows = Vec::from_iter(passed.window.0.iter().map(|it| (it.flow, it.acks)));
-        let healthy = passed.at_load().filter(|(check, _)| check.down.is_none());
+        let at_peak = passed.runs_of(Kind::Load);
+        let healthy = at_peak.filter(|(check, _)| check.down.is_none());
+        let at_average = passed.runs_of(Kind::Quiet);
+        let budget = Budget::of(problem, candidate);
         Self {
             node_type: node.name.clone(),
             nodes: candidate.nodes,
@@ -181,6 +205,10 @@ impl Design {
                 storage,
                 record_bytes: demand.total.record_rate / demand.total.rate,
                 retained_bytes: is_limited(&problem.stream).then_some(demand.total.retained as u64),
+                expires: max_age(&problem.stream).is_some(),
+                max_store_bytes: budget.server_bytes,
+                fill_seconds: budget.seconds_to_fill.map(|it| it / problem.duty),
+                longest_peak_seconds: budget.longest_peak_seconds(problem),
                 growth_bytes_per_second: problem.duty * demand.fullest_node.record_rate,
                 server_memory_bytes: demand.memory_bytes as u64,
                 go_memory_limit_bytes: super::memory::go_limit_bytes(node.memory.0),
@@ -189,6 +217,12 @@ impl Design {
             utilisation: measured.chain(computed).collect(),
             p99_ns: highest(false, &|sample| sample.p99_ns),
             degraded_p99_ns: highest(true, &|sample| sample.p99_ns),
+            average_rate_p99_ns: at_average.filter_map(|(_, it)| it.p99_ns).reduce(f64::max),
+            placement: super::placement::nodes_of_streams(
+                problem,
+                candidate.nodes,
+                candidate.streams,
+            ),
             hardware: node.describe(),
             windows,
             has_own_disk: has_own_disk && node.disk_size.is_some(),

@@ -1,19 +1,32 @@
 //! Chooses the flow and the outstanding acks of each publisher group.
 //!
 //! A high flow saves acks and so CPU time, but a message waits until its flow is complete. The search starts with the
-//! highest flow whose wait fits the SLO, and moves from there only if a run shows the need.
+//! highest flow whose wait fits the SLO at the average rate, and bisects from there if a run shows the need. Latency is
+//! not monotonic in the flow for bursts, so, as in `tune`, the flows that divide a burst are tried as well.
+
+use std::ops::RangeInclusive;
 
 use tidegate_core::machine::Time;
 use tidegate_scenario::{Arrival, Publishers};
 
 use super::problem::Problem;
+use super::settings::ends_with_burst;
 use crate::tune::setting::MAX_OUTSTANDING_ACKS;
-use crate::workload;
+use crate::{bisect, workload};
 
 /// The share of the SLO, after the round trip, that a message may spend waiting for its flow to fill.
 const WAIT_SHARE: f64 = 0.6;
 /// A run must hold this many flows.
 const FLOWS_PER_RUN: f64 = 8.0;
+/// The factor by which the search moves until it has failed in both directions, and the one at which it then ends.
+const STEP: f64 = 2.5;
+const RESOLUTION: f64 = 1.3;
+/// The factor between the flows of the grid for bursts, which is that of `tune`'s.
+const GRID_STEP: f64 = 1.5;
+/// These factors lead from any flow to any other.
+const FACTORS: RangeInclusive<f64> = 1e-5..=1e5;
+/// From this flow on, acks take too little of a server's time for a higher one to relieve it.
+const EFFICIENT_FLOW: u16 = 16;
 
 /// The settings of the groups that use fast ingest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,24 +37,120 @@ pub(super) struct GroupWindow {
     group: usize,
     pub(super) flow: u16,
     pub(super) acks: u8,
-    /// The lowest flow that could carry the load, and the highest that the server grants.
+    /// The lowest flow that could carry the load, and the highest that the server grants and the SLO could allow.
     lowest: u16,
     highest: u16,
+    /// The messages per burst, if flows should divide it, and otherwise 1.
+    burst: u32,
     has_fixed_acks: bool,
+}
+
+/// What a failed run says about the flow.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Advice {
+    Raise,
+    Lower,
+}
+
+/// Proposes the windows to try on one cluster, each once.
+pub(super) struct FlowSearch {
+    first: Window,
+    tried: Vec<Window>,
+    /// The factor on the first flows that was proposed last, and those that are known to be too low and too high.
+    factor: f64,
+    too_low: Option<f64>,
+    too_high: Option<f64>,
+}
+
+impl FlowSearch {
+    pub(super) fn new(first: &Window) -> Self {
+        Self {
+            first: first.clone(),
+            tried: vec![first.clone()],
+            factor: 1.0,
+            too_low: None,
+            too_high: None,
+        }
+    }
+
+    /// The window to try after the last one has failed.
+    pub(super) fn next(&mut self, advice: Advice) -> Option<Window> {
+        match advice {
+            Advice::Raise => self.too_low = Some(self.factor),
+            Advice::Lower => self.too_high = Some(self.factor),
+        }
+        loop {
+            let factor = match (self.too_low, self.too_high) {
+                (Some(low), Some(high)) => bisect::midpoint(low, high, RESOLUTION),
+                (Some(low), None) => Some(low * STEP),
+                (None, high) => high.map(|high| high / STEP),
+            };
+            let Some(factor) = factor.filter(|it| FACTORS.contains(it)) else {
+                break;
+            };
+            let window = self.first.scaled(factor);
+            self.factor = factor;
+            if !self.tried.contains(&window) {
+                self.tried.push(window.clone());
+                return Some(window);
+            }
+            // Rounding gave a window that has failed, so the search moves on in the same direction.
+            match advice {
+                Advice::Raise => self.too_low = Some(factor),
+                Advice::Lower => self.too_high = Some(factor),
+            }
+        }
+        self.next_of_grid()
+    }
+
+    /// A run does not show which way is better for bursts, so their search ends with a grid of all flows, down to 1.
+    fn next_of_grid(&mut self) -> Option<Window> {
+        let bursts = self.first.0.iter().filter(|one| one.burst > 1);
+        let highest = bursts.map(|one| f64::from(one.highest) / f64::from(one.flow));
+        let highest = highest.reduce(f64::max)?;
+        let factors = std::iter::successors(Some(highest), |factor| Some(factor / GRID_STEP));
+        let window = factors
+            .take_while(|factor| *factor > *FACTORS.start())
+            .map(|factor| self.first.scaled(factor))
+            .find(|window| !self.tried.contains(window))?;
+        self.tried.push(window.clone());
+        Some(window)
+    }
+}
+
+impl GroupWindow {
+    /// Takes the allowed flow that is nearest to `flow`, or one of at least half that if it divides a burst.
+    fn set_flow(&mut self, flow: f64) {
+        let flow = (flow as u16).clamp(self.lowest, self.highest);
+        let divides = |flow: &u16| self.burst > 1 && self.burst.is_multiple_of(u32::from(*flow));
+        let near = self.lowest.max(flow.div_ceil(2))..=flow;
+        self.flow = near.rev().find(divides).unwrap_or(flow);
+    }
 }
 
 impl Window {
     /// The first choice for streams that have up to `publishers` publishers each.
     pub(super) fn first(problem: &Problem, publishers: f64) -> Self {
         let length = workload::length(&problem.timed().config).map_or(0.0, Time::as_secs_f64);
-        let wait =
-            (problem.latency_limit()).map(|limit| WAIT_SHARE * (limit - problem.round_trip()));
         let mut window = Self::widest(problem, publishers);
         for one in &mut window.0 {
             let group = &problem.scenario.config.publishers[one.group];
-            let in_run = group.rate_per_second.unwrap_or(0.0) * length / FLOWS_PER_RUN;
-            let flow = wait.map_or(in_run, |wait| filled_within(group, wait).min(in_run));
-            one.flow = (flow as u16).clamp(one.lowest, one.highest);
+            let rate = group.rate_per_second.unwrap_or(0.0);
+            let mut flow = rate * length / FLOWS_PER_RUN;
+            if let Some(limit) = problem.latency_limit() {
+                let wait = WAIT_SHARE * (limit - problem.round_trip());
+                flow = flow.min(filled_within(group, problem.quiet * rate, wait));
+                let useful = problem.quiet * rate * problem.longest_flow_wait();
+                let useful = (useful + f64::from(group.burst)).ceil() as u16;
+                if !ends_with_burst(group) {
+                    one.highest = useful.clamp(one.lowest, one.highest);
+                }
+            }
+            // A flow that spans several bursts waits for them anyway.
+            if flow <= f64::from(group.burst) && !ends_with_burst(group) {
+                one.burst = group.burst;
+            }
+            one.set_flow(flow);
         }
         window
     }
@@ -49,21 +158,25 @@ impl Window {
     /// The largest window that the server and the fixed settings allow.
     pub(super) fn widest(problem: &Problem, publishers: f64) -> Self {
         let config = &problem.scenario.config;
-        let share = granted_flow(problem, publishers);
         let groups = config.publishers.iter().enumerate();
         let groups = groups.filter(|(_, group)| group.client.is_fast_ingest());
         let window = |(index, group): (usize, &Publishers)| {
-            let is_fixed =
-                |key: &str| (problem.original).is_explicit(&format!("publishers.{index}.{key}"));
-            let has_fixed_acks = is_fixed("outstanding_acks");
-            let acks = match has_fixed_acks {
-                true => group.outstanding_acks,
-                false => MAX_OUTSTANDING_ACKS,
+            let is_fixed = |key: &str| {
+                let path = format!("publishers.{index}.{key}");
+                problem.original.is_explicit(&path)
             };
+            let has_fixed_acks = is_fixed("outstanding_acks");
+            let acks = if has_fixed_acks {
+                group.outstanding_acks
+            } else {
+                MAX_OUTSTANDING_ACKS
+            };
+            let granted = granted_flow(problem, group, publishers);
             let needed = (in_flight(problem, group) / f64::from(acks)).ceil() as u16;
-            let (lowest, highest) = match is_fixed("flow") {
-                true => (group.flow, group.flow),
-                false => (needed.clamp(1, share), share),
+            let (lowest, highest) = if is_fixed("flow") {
+                (group.flow, group.flow)
+            } else {
+                (needed.clamp(1, granted), granted)
             };
             GroupWindow {
                 group: index,
@@ -71,37 +184,58 @@ impl Window {
                 acks,
                 lowest,
                 highest,
+                burst: 1,
                 has_fixed_acks,
             }
         };
         Self(groups.map(window).collect())
     }
 
-    /// The flows multiplied by `factor`, unless none of them can change.
-    pub(super) fn scaled(&self, factor: f64) -> Option<Self> {
-        self.changed(|one| {
-            one.flow = ((f64::from(one.flow) * factor) as u16).clamp(one.lowest, one.highest);
-        })
+    fn scaled(&self, factor: f64) -> Self {
+        let mut scaled = self.clone();
+        for one in &mut scaled.0 {
+            one.set_flow(f64::from(one.flow) * factor);
+        }
+        scaled
     }
 
     /// One outstanding ack less than the most that ADR-50 allows, where the choice is open.
     pub(super) fn with_fewer_acks(&self) -> Option<Self> {
-        self.changed(|one| one.acks -= u8::from(!one.has_fixed_acks))
+        let mut narrower = self.clone();
+        for one in &mut narrower.0 {
+            one.acks -= u8::from(!one.has_fixed_acks);
+        }
+        (narrower != *self).then_some(narrower)
     }
 
-    fn changed(&self, change: impl FnMut(&mut GroupWindow)) -> Option<Self> {
-        let mut changed = self.clone();
-        changed.0.iter_mut().for_each(change);
-        (changed != *self).then_some(changed)
+    /// Whether a higher flow could save a saturated server a noticeable part of its work.
+    pub(super) fn has_costly_acks(&self) -> bool {
+        self.0.iter().any(|one| one.flow < EFFICIENT_FLOW)
+    }
+
+    /// The mean time that the slowest group takes to fill a flow at `load_factor` times the peak, in seconds.
+    pub(super) fn fill_time(&self, problem: &Problem, load_factor: f64) -> f64 {
+        let times = self.0.iter().map(|one| {
+            let group = &problem.scenario.config.publishers[one.group];
+            if one.flow == 1 || ends_with_burst(group) {
+                return 0.0;
+            }
+            // The rest of a burst waits for the next one.
+            let messages = u32::from(one.flow).max(group.burst);
+            f64::from(messages) / (load_factor * group.rate_per_second.unwrap_or(1.0))
+        });
+        times.fold(0.0, f64::max)
     }
 
     /// The group whose window is the smallest for its rate: the messages that it needs in flight, and those it may have.
     pub(super) fn tightest(&self, problem: &Problem, publishers: f64) -> Option<(f64, f64)> {
-        let share = granted_flow(problem, publishers);
         let sizes = self.0.iter().map(|one| {
             let group = &problem.scenario.config.publishers[one.group];
-            let size = f64::from(one.flow.min(share)) * f64::from(one.acks);
-            (in_flight(problem, group), size)
+            let flow = one.flow.min(granted_flow(problem, group, publishers));
+            (
+                in_flight(problem, group),
+                f64::from(flow) * f64::from(one.acks),
+            )
         });
         sizes.max_by(|a, b| (a.0 / a.1).total_cmp(&(b.0 / b.1)))
     }
@@ -116,9 +250,13 @@ impl Window {
     }
 }
 
-/// The server divides a fixed flow among the open batches of a stream.
-fn granted_flow(problem: &Problem, publishers: f64) -> u16 {
+/// The server divides a fixed flow among the open batches of a stream. A batch that ends with its burst may be the only
+/// one.
+fn granted_flow(problem: &Problem, group: &Publishers, publishers: f64) -> u16 {
     let server = problem.scenario.config.server.clone().unwrap_or_default();
+    if ends_with_burst(group) {
+        return server.flow_total;
+    }
     ((f64::from(server.flow_total) / publishers) as u16).max(1)
 }
 
@@ -127,13 +265,66 @@ fn in_flight(problem: &Problem, group: &Publishers) -> f64 {
     group.rate_per_second.unwrap_or(0.0) * problem.round_trip() / problem.target
 }
 
-/// The highest flow that a publisher nearly always fills within `wait` seconds.
-fn filled_within(group: &Publishers, wait: f64) -> f64 {
-    let arrivals = group.rate_per_second.unwrap_or(0.0) * wait / f64::from(group.burst);
+/// The highest flow that a publisher with this `rate` nearly always fills within `wait` seconds.
+fn filled_within(group: &Publishers, rate: f64, wait: f64) -> f64 {
+    let burst = f64::from(group.burst);
+    let arrivals = rate * wait / burst;
     let further = match group.arrival {
         // n arrivals rarely take longer than n + 2 sqrt(n) + 1 mean intervals.
         Arrival::Poisson => (arrivals.max(1.0).sqrt() - 1.0).powi(2),
         _ => arrivals.max(0.0),
     };
-    1.0 + further.floor() * f64::from(group.burst)
+    burst.max(1.0 + further.floor() * burst)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The flows that the search tries after `first`, if only those in `passing` pass.
+    fn tried(first: u16, burst: u32, passing: RangeInclusive<u16>) -> Vec<u16> {
+        let mut search = FlowSearch::new(&Window(vec![GroupWindow {
+            group: 0,
+            flow: first,
+            acks: 3,
+            lowest: 1,
+            highest: 500,
+            burst,
+            has_fixed_acks: false,
+        }]));
+        let mut flows = vec![first];
+        loop {
+            let flow = flows[flows.len() - 1];
+            let advice = if flow < *passing.start() {
+                Advice::Raise
+            } else if flow > *passing.end() {
+                Advice::Lower
+            } else {
+                return flows;
+            };
+            match search.next(advice) {
+                Some(window) => flows.push(window.0[0].flow),
+                None => return flows,
+            }
+        }
+    }
+
+    #[test]
+    fn finds_a_narrow_range_of_flows() {
+        for first in [1, 10, 500] {
+            for passing in [1..=1, 3..=4, 30..=40, 400..=500] {
+                let flows = tried(first, 1, passing.clone());
+                assert!(passing.contains(&flows[flows.len() - 1]), "{flows:?}");
+                assert!(flows.len() <= 10, "{flows:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn flows_divide_bursts() {
+        let flows = tried(90, 90, 0..=0);
+        let mut within_a_burst = flows.iter().filter(|flow| **flow <= 90);
+        assert!(within_a_burst.all(|flow| 90 % flow == 0), "{flows:?}");
+        assert!(flows.contains(&1) && flows.contains(&45), "{flows:?}");
+    }
 }

@@ -1,0 +1,138 @@
+//! Sizes the disks, and divides them into the limits of the server and of its streams.
+//!
+//! nats-server reserves each stream's `max_bytes`, and refuses a stream or a message beyond its own limit, which is 75 %
+//! of the free disk unless `max_file_store` is set. So a plan sets both limits.
+
+use tidegate_scenario::{Discard, Retention, Storage};
+
+use super::checks::Shortfall;
+use super::demand::{self, Demand, Load};
+use super::format::{decimal_size, period};
+use super::problem::Problem;
+use super::space::Candidate;
+
+pub(super) const GB: f64 = 1e9;
+/// The share of a disk that the server may fill. ext4 reserves 5 %, and the rest is for metadata and consumers' state.
+const USABLE: f64 = 0.9;
+/// A limit is this much above the data that it must hold, because rates and sizes fluctuate.
+const SLACK: f64 = 1.05;
+/// A stream has room for several of the largest messages, however little it receives.
+const MIN_STREAM_BYTES: f64 = (8 << 20) as f64;
+
+/// The limits of a deployment, and what they mean for its retention.
+pub(super) struct Budget {
+    /// `max_file_store` or `max_memory_store`. `None` if neither the streams nor the disk have a known size.
+    pub(super) server_bytes: Option<u64>,
+    /// The `max_bytes` of each stream, or nothing without `server_bytes`.
+    pub(super) stream_bytes: Vec<u64>,
+    /// How long the tightest stream takes to fill at the peak rate.
+    pub(super) seconds_to_fill: Option<f64>,
+}
+
+/// The smallest disk for the fullest node, in bytes. `None` if nothing limits the streams.
+fn needed(problem: &Problem, demand: &Demand) -> Option<f64> {
+    let for_data = demand.disk_bytes? / problem.target.min(USABLE / SLACK);
+    let reserved = match (problem.stream.storage, problem.stream.max_bytes) {
+        (Storage::File, Some(bytes)) => bytes.0 as f64 + demand::file_overhead(problem),
+        _ => 0.0,
+    };
+    Some(for_data.max(f64::from(demand.most_streams) * reserved / USABLE))
+}
+
+/// The same in whole GB.
+pub(super) fn disk_to_provision(problem: &Problem, demand: &Demand) -> Option<f64> {
+    Some((needed(problem, demand)? / GB).ceil() * GB)
+}
+
+/// Fails if the node's disk is too small for the server's rules, or if a full stream would reject messages.
+pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfall> {
+    let size = candidate.hardware(problem).disk_size;
+    let too_small = needed(problem, &candidate.demand).zip(size);
+    let too_small = too_small.and_then(|(needed, size)| {
+        Shortfall::exceeding(needed / size as f64, || {
+            format!(
+                "disk space: a node needs {} for its data and for the max_bytes that the server reserves, and has {}",
+                decimal_size(needed),
+                decimal_size(size as f64)
+            )
+        })
+    });
+    too_small.or_else(|| check_discard(problem, candidate.demand.busiest_stream))
+}
+
+fn check_discard(problem: &Problem, busiest: Load) -> Option<Shortfall> {
+    let stream = &problem.stream;
+    let keeps_all = stream.retention.unwrap_or_default() == Retention::Limits;
+    if stream.discard != Discard::New || !keeps_all {
+        return None;
+    }
+    let full = seconds_to_fill(problem, busiest, stream.max_bytes.map(|it| it.0))?;
+    // Without an age, a stream fills at any rate.
+    let needed = demand::retained_seconds(problem).unwrap_or(2.0 * full);
+    Shortfall::exceeding(needed / full, || {
+        format!(
+            "stream limit: with discard = \"new\", a stream is full after {} at the peak, and then rejects messages; \
+             set a shorter --max-age, or raise its limits",
+            period(full)
+        )
+    })
+}
+
+fn seconds_to_fill(problem: &Problem, load: Load, max_bytes: Option<u64>) -> Option<f64> {
+    let by_bytes = max_bytes.map(|bytes| bytes as f64 / load.record_rate);
+    let by_count = problem.stream.max_messages.map(|it| it as f64 / load.rate);
+    by_bytes.into_iter().chain(by_count).reduce(f64::min)
+}
+
+impl Budget {
+    pub(super) fn of(problem: &Problem, candidate: &Candidate) -> Self {
+        let loads = candidate.loads.each();
+        let disk = candidate.own_disk_size(problem).map(|size| size as f64);
+        let disk = disk.or_else(|| disk_to_provision(problem, &candidate.demand));
+        let limits = loads
+            .iter()
+            .filter_map(|load| stream_limit(problem, &candidate.demand, *load, disk));
+        let stream_bytes: Vec<u64> = limits.collect();
+        let server_bytes = match problem.stream.storage {
+            Storage::File => disk.map(|disk| USABLE * disk),
+            Storage::Memory => {
+                let largest = stream_bytes.iter().copied().max().unwrap_or(0) as f64;
+                Some(SLACK * largest * f64::from(candidate.demand.most_streams))
+            }
+        };
+        let times = loads.iter().zip(&stream_bytes);
+        let times = times.filter_map(|(load, bytes)| seconds_to_fill(problem, *load, Some(*bytes)));
+        Self {
+            server_bytes: server_bytes.map(|bytes| bytes.ceil() as u64),
+            seconds_to_fill: times.reduce(f64::min),
+            stream_bytes,
+        }
+    }
+
+    /// How long the load may stay at its peak before a stream discards messages that are younger than `max_age`. It is
+    /// `None` without such a limit, and 0 if even the average rate fills a stream.
+    pub(super) fn longest_peak_seconds(&self, problem: &Problem) -> Option<f64> {
+        let (age, full) = (demand::max_age(&problem.stream)?, self.seconds_to_fill?);
+        let spare = (full - problem.duty * age).max(0.0);
+        (full < age).then(|| spare / (1.0 - problem.duty).max(f64::EPSILON))
+    }
+}
+
+/// The user's own `max_bytes`, or else the stream's share of the room that there is.
+fn stream_limit(problem: &Problem, demand: &Demand, load: Load, disk: Option<f64>) -> Option<u64> {
+    if let Some(bytes) = problem.stream.max_bytes {
+        return Some(bytes.0);
+    }
+    let overhead = demand::file_overhead(problem);
+    let bytes = match (problem.stream.storage, demand.disk_bytes) {
+        (Storage::Memory, _) => SLACK * load.retained,
+        (Storage::File, Some(fullest)) => {
+            (load.retained + overhead) * USABLE * disk? / fullest - overhead
+        }
+        (Storage::File, None) => {
+            let room = USABLE * disk? - f64::from(demand.most_streams) * overhead;
+            room * load.record_rate / demand.fullest_node.record_rate
+        }
+    };
+    Some(bytes.max(MIN_STREAM_BYTES) as u64)
+}
