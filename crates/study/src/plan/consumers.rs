@@ -20,6 +20,14 @@ pub(super) fn clients(problem: &Problem, group: &Consumers, streams: u32) -> u32
     }
 }
 
+/// The most clients that one of the streams has.
+pub(super) fn per_stream(problem: &Problem, streams: u32) -> u32 {
+    let groups = problem.scenario.config.consumers.iter();
+    groups
+        .map(|group| clients(problem, group, streams).div_ceil(streams))
+        .sum()
+}
+
 /// The overrides that give a scenario those clients.
 pub(super) fn overrides(problem: &Problem, streams: u32) -> Vec<String> {
     let groups = problem.scenario.config.consumers.iter().enumerate();

@@ -8,7 +8,7 @@ use tidegate_core::machine::Time;
 use tidegate_scenario::{Publishers, Storage, StreamSettings};
 
 use super::problem::Problem;
-use super::{memory, placement};
+use super::{consumers, memory, placement};
 use crate::workload;
 
 /// A file store's record has a length, a sequence, a timestamp, the subject's length and a checksum.
@@ -143,6 +143,10 @@ impl Streams {
                 held[usize::from(node)].push(*load);
             }
         }
+        for loads in &mut held {
+            loads.sort_by(|a, b| b.record_rate.total_cmp(&a.record_rate));
+        }
+        let readers = consumers::per_stream(problem, self.0.len() as u32);
         let sum = |loads: &[Load]| loads.iter().copied().fold(Load::default(), Load::add);
         let most = |of_node: &dyn Fn(&[Load]) -> f64| {
             held.iter().map(|loads| of_node(loads)).fold(0.0, f64::max)
@@ -164,7 +168,7 @@ impl Streams {
                 Storage::Memory => Some(0.0),
                 Storage::File => is_limited(&problem.stream).then(|| most(&on_disk)),
             },
-            memory_bytes: most(&|loads| memory::peak_bytes(problem, loads, connections)),
+            memory_bytes: most(&|loads| memory::peak_bytes(problem, loads, connections, readers)),
             zone_bytes_per_second: problem.duty * copies * total.transit_rate(),
         }
     }

@@ -46,10 +46,16 @@ const BLOCK_ON_DISK: f64 = 1_000.0;
 /// A node is sized for this many standard deviations above its mean number of consumer leaders.
 const LEADER_DEVIATIONS: f64 = 2.0;
 
-/// The peak resident memory of a server that holds a replica of each of `streams`, and serves `publishers`.
-pub(super) fn peak_bytes(problem: &Problem, streams: &[Load], publishers: f64) -> f64 {
+/// The peak resident memory of a server that holds a replica of each of `streams`, the largest first, and serves
+/// `publishers`. Each stream has `readers` consumer clients.
+pub(super) fn peak_bytes(
+    problem: &Problem,
+    streams: &[Load],
+    publishers: f64,
+    readers: u32,
+) -> f64 {
     let replicas: f64 = streams.iter().map(|load| replica(problem, load)).sum();
-    let live = publishers * CONNECTION + replicas + consumers(problem, streams);
+    let live = publishers * CONNECTION + replicas + consumers(problem, streams, readers);
     MARGIN * (SERVER + HEAP_GROWTH * live)
 }
 
@@ -89,10 +95,9 @@ fn reads_oldest_block(problem: &Problem, load: &Load) -> bool {
 }
 
 /// The live data that consumers add: their connections, and the blocks that they keep in the cache.
-fn consumers(problem: &Problem, streams: &[Load]) -> f64 {
+fn consumers(problem: &Problem, streams: &[Load], readers: u32) -> f64 {
     let (stream, count) = (&problem.stream, streams.len() as u32);
-    let groups = problem.scenario.config.consumers.iter();
-    let clients: u32 = groups.map(|group| group.clients(count)).sum();
+    let clients = readers * count;
     let connections = f64::from(clients) * CONNECTION;
     // A work queue removes what was consumed, and with it the block.
     let keeps_blocks =
@@ -109,7 +114,7 @@ fn consumers(problem: &Problem, streams: &[Load]) -> f64 {
             recent
         }
     };
-    let read = read_streams(problem, count, clients.div_ceil(count.max(1)));
+    let read = read_streams(problem, count, readers);
     let largest = streams.iter().take(read.ceil() as usize);
     connections + largest.map(cache).sum::<f64>()
 }
