@@ -110,7 +110,7 @@ fn retention_selects_the_disk() {
 
 #[test]
 fn duplicate_window_needs_memory() {
-    let ids = "--set message_ids=true --set duplicate_window=12h --nodes 1 --catalog nodes.csv";
+    let ids = "--set message_ids=true --set duplicate_window=6h --nodes 1 --catalog nodes.csv";
     let found = plan(&format!("{SMALL} {ids}"), 0);
     assert_eq!(found["recommended"]["node_type"], "large");
     assert_mentions(&found["rejected"][0]["reason"], "memory");
