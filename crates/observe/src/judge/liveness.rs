@@ -45,6 +45,7 @@ enum Wait {
 #[derive(Clone, Debug, Hash)]
 pub struct EveryPublisherEnds {
     ack_timeout: Time,
+    outstanding_acks: u16,
     gap: GapMode,
     wait: Option<(Wait, Time)>,
     /// Nothing of this batch is in flight, in either direction or inside the server.
@@ -172,6 +173,7 @@ impl Judge for EveryPublisherEnds {
         let zero = BatchSequence(0);
         Self {
             ack_timeout: start.manner.ack_timeout,
+            outstanding_acks: start.outstanding_acks,
             gap: start.gap,
             wait: None,
             is_quiescent: false,
@@ -363,6 +365,11 @@ impl EveryPublisherEnds {
             );
             check.violation((Self::NAME, Self::CLAUSE), cause::NO_DEADLINE, message);
         }
+        let wait = if wait == Wait::PubAck && self.is_commit_blocked(check) {
+            Wait::Gate
+        } else {
+            wait
+        };
         if let Some(release) = self.release(wait, check.server_told()) {
             let (cause, outage) = self.diagnose(wait, since, check);
             check.diagnosed_stall(waited, release, cause, outage);

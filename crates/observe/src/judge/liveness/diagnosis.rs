@@ -65,6 +65,23 @@ impl Evidence {
 }
 
 impl EveryPublisherEnds {
+    /// Whether a commit that was reported as sent is still waiting for room in the window. jetstream-extra hides the
+    /// granted flow, so its commits are reported when the call starts.
+    pub(super) fn is_commit_blocked(&self, check: &CheckContext<'_>) -> bool {
+        let window = u64::from(self.ack_flow) * u64::from(self.outstanding_acks);
+        let is_full = self.ack_sent.0 + window <= self.published.0 + 1;
+        check.has_server_events && is_full && !self.end_received && self.is_undisturbed(check)
+    }
+
+    /// Whether the batch has met no fault, leader change or lost frame.
+    fn is_undisturbed(&self, check: &CheckContext<'_>) -> bool {
+        let started_at = self.evidence.started_at;
+        !self.evidence.frame_lost
+            && check
+                .environment
+                .is_stable_since(check.publisher, started_at)
+    }
+
     /// The cause of a stall that began at `since`, and whether it was an outage.
     pub(super) fn diagnose(
         &self,
@@ -72,10 +89,9 @@ impl EveryPublisherEnds {
         since: Time,
         check: &CheckContext<'_>,
     ) -> (&'static str, bool) {
-        let (evidence, environment) = (&self.evidence, check.environment);
+        let environment = check.environment;
         let cause = self.cause(wait, since, check);
-        let undisturbed = !evidence.frame_lost
-            && environment.is_stable_since(check.publisher, evidence.started_at);
+        let undisturbed = self.is_undisturbed(check);
         let is_bug = match cause {
             cause::WINDOW_DEADLOCK | cause::BLOCKED_AFTER_END | cause::START_ERROR_IGNORED => true,
             // Whatever its interval, a client that pings does so in the second half of its timeout.
