@@ -7,7 +7,7 @@ mod exit;
 mod schedule;
 mod trigger;
 
-pub use exit::ExitStep;
+pub use exit::{ExitStep, KILL_RESET_DELAY};
 pub use schedule::{ClusterView, Effect, FaultSchedule, Transition};
 pub use trigger::{Triggers, kind_of};
 

@@ -28,7 +28,7 @@ pub use monitoring::profile::Profiler;
 pub use monitoring::responses::{MonitorResponses, NoAnswers, lags_of};
 pub use run::{LiveOutcome, RunOptions, block_on, check_target, run, run_sharded};
 pub use servers::affinity::Pinned;
-pub use servers::configuration::configuration;
+pub use servers::configuration::{configuration, configuration_with, quoted_secrets};
 pub use servers::deployment::Deployment;
 pub use servers::fetch::{
     DEFAULT_VERSION, Download, SearchPaths, Server, Source, fetch_server, find_server,

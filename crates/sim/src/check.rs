@@ -2,6 +2,7 @@
 
 use std::sync::atomic::AtomicBool;
 
+use super::backend::Launcher;
 use super::exemptions::Exemptions;
 use super::program::Program;
 use super::{Coverage, Progress, RunControl, SimError, Simulated, World};
@@ -54,6 +55,21 @@ pub fn check_program(
     let (seed, mut history) = (Seed(config.seed), History::new(config));
     let findings =
         history.observe(|control| super::simulate_program(config, seed, program, control))?;
+    Ok(history.review(findings))
+}
+
+/// Like [`check`], on the servers of `launcher`.
+///
+/// # Errors
+/// See [`simulate_on`](super::simulate_on).
+pub fn check_on(
+    config: &Config,
+    launcher: &dyn Launcher,
+    program: Option<&dyn Program>,
+) -> Result<(Findings, Coverage), SimError> {
+    let (seed, mut history) = (Seed(config.seed), History::new(config));
+    let findings =
+        history.observe(|control| super::simulate_on(config, seed, launcher, program, control))?;
     Ok(history.review(findings))
 }
 

@@ -20,11 +20,11 @@ pub mod unmodelled;
 mod wire;
 mod world;
 
-pub use check::{check, check_program};
+pub use check::{check, check_on, check_program};
 pub use coverage::Coverage;
-pub use run::{RunControl, SimOutcome, Simulated, run, simulate, simulate_program};
+pub use run::{RunControl, SimOutcome, Simulated, run, simulate, simulate_on, simulate_program};
 pub use tidegate_core::queue;
-pub use wire::run_publisher;
+pub use wire::{backend, run_publisher};
 pub use world::{Progress, World};
 
 /// A scenario that the simulator cannot run.

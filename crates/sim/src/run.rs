@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::backend::Launcher;
 use super::program::Program;
 use super::{Progress, SimError, World, leak, wire};
 use tidegate_core::machine::Time;
@@ -97,6 +98,21 @@ pub fn simulate_program(
     control: RunControl<'_>,
 ) -> Result<Simulated, SimError> {
     wire::run_program(config, seed, program, control)
+}
+
+/// Runs a scenario in the wire lane on the servers of `launcher`, with processes of `program` if there is one. The
+/// observer receives the events when the run has ended.
+///
+/// # Errors
+/// Fails if the servers or the program cannot be simulated.
+pub fn simulate_on(
+    config: &Config,
+    seed: Seed,
+    launcher: &dyn Launcher,
+    program: Option<&dyn Program>,
+    control: RunControl<'_>,
+) -> Result<Simulated, SimError> {
+    wire::run_on(config, seed, launcher, program, control)
 }
 
 fn run_event_lane(

@@ -10,7 +10,7 @@ use tidegate_scenario::LameDuck;
 
 /// From SIGKILL until the sockets close: the kernel first stops the threads and frees the memory.
 /// `docs/internals/leader-changes.md` has the measurement, as for the next constant.
-const KILL_RESET_DELAY: Time = Time::from_millis(12);
+pub const KILL_RESET_DELAY: Time = Time::from_millis(12);
 /// From a server's last read until its clients see the end of a graceful shutdown.
 const SHUTDOWN_RESET_DELAY: Time = Time::from_millis(1);
 /// A reset comes this much later, so that every transport loses a message that is sent at the same time.

@@ -12,6 +12,13 @@ pub fn configuration(config: &Config) -> String {
     render(&options(config))
 }
 
+/// Like [`configuration`], with the `own` options of one server, which take precedence.
+pub fn configuration_with(config: &Config, own: &Value) -> String {
+    let mut options = options(config);
+    merge(&mut options, own);
+    render(&options)
+}
+
 /// The server options that a scenario asks for. Its own keys take precedence over `server.extra`.
 pub(super) fn options(config: &Config) -> Value {
     let server = config.server.clone().unwrap_or_default();
@@ -40,7 +47,7 @@ pub(super) fn options(config: &Config) -> Value {
 
 /// The variables that stand for redacted settings, quoted. The server parses a variable as configuration, so it would
 /// otherwise read `1234` as a number and end `a;b` at the semicolon.
-pub(super) fn quoted_secrets() -> impl Iterator<Item = (String, String)> {
+pub fn quoted_secrets() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os().filter_map(|(name, value)| {
         let name = name.into_string().ok()?;
         let quoted = json!(value.to_str()?).to_string();

@@ -20,6 +20,7 @@ use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
 use super::clock::Clock;
+use super::connections::Connections;
 use super::endpoint::ServerEndpoint;
 use tidegate_core::machine::Time;
 use tidegate_core::net::pace::Pace;
@@ -52,16 +53,33 @@ struct Shared {
     stop: Notify,
 }
 
-/// The endpoint, or a wrapper around it, shared with the caller.
-struct Endpoint(Rc<RefCell<dyn std::borrow::BorrowMut<ServerEndpoint>>>);
+/// The server, shared with the caller.
+enum Endpoint {
+    Direct(Rc<RefCell<dyn Connections>>),
+    Wrapped(Rc<RefCell<dyn std::borrow::BorrowMut<ServerEndpoint>>>),
+}
 
 impl Endpoint {
-    fn borrow(&self) -> Ref<'_, ServerEndpoint> {
-        Ref::map(self.0.borrow(), std::borrow::Borrow::borrow)
+    fn borrow(&self) -> Ref<'_, dyn Connections> {
+        match self {
+            Self::Direct(server) => server.borrow(),
+            Self::Wrapped(wrapper) => {
+                let endpoint: Ref<'_, ServerEndpoint> =
+                    Ref::map(wrapper.borrow(), std::borrow::Borrow::borrow);
+                endpoint
+            }
+        }
     }
 
-    fn borrow_mut(&self) -> RefMut<'_, ServerEndpoint> {
-        RefMut::map(self.0.borrow_mut(), std::borrow::BorrowMut::borrow_mut)
+    fn borrow_mut(&self) -> RefMut<'_, dyn Connections> {
+        match self {
+            Self::Direct(server) => server.borrow_mut(),
+            Self::Wrapped(wrapper) => {
+                let endpoint: RefMut<'_, ServerEndpoint> =
+                    RefMut::map(wrapper.borrow_mut(), std::borrow::BorrowMut::borrow_mut);
+                endpoint
+            }
+        }
     }
 }
 
@@ -87,7 +105,30 @@ pub async fn serve_wrapped(
     clock: Rc<dyn Clock>,
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {
-    let endpoint = Endpoint(endpoint);
+    run(listener, Endpoint::Wrapped(endpoint), clock, stop).await
+}
+
+/// [`serve`] for any server, until the task is dropped.
+pub(crate) async fn serve_connections(
+    listener: TcpListener,
+    server: Rc<RefCell<dyn Connections>>,
+    clock: Rc<dyn Clock>,
+) -> io::Result<()> {
+    run(
+        listener,
+        Endpoint::Direct(server),
+        clock,
+        std::future::pending(),
+    )
+    .await
+}
+
+async fn run(
+    listener: TcpListener,
+    endpoint: Endpoint,
+    clock: Rc<dyn Clock>,
+    stop: impl Future<Output = ()>,
+) -> io::Result<()> {
     listener.local_addr()?;
     let earlier = endpoint.borrow().rescheduled();
     let shared = Rc::new(Shared {
@@ -119,7 +160,7 @@ async fn accept(listener: &TcpListener, shared: &Rc<Shared>) {
             Ok((stream, address)) => {
                 let id = ConnectionId(next);
                 next = next.wrapping_add(1);
-                if shared.endpoint.borrow().front().connections() >= CONNECTIONS_MAX {
+                if shared.endpoint.borrow().connection_count() >= CONNECTIONS_MAX {
                     shared.endpoint.borrow_mut().turn_away();
                     continue;
                 }

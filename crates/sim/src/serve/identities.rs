@@ -21,7 +21,7 @@ pub(crate) struct Identity {
 
 /// The messages that have been made and not stored.
 #[derive(Default)]
-pub(crate) struct Identities {
+pub struct Identities {
     outboxes: BTreeMap<PublisherId, Outbox>,
     /// The messages in the server, by label.
     inside: BTreeMap<Payload, Arrival>,
@@ -80,6 +80,16 @@ impl Identities {
         let message = identity.map(|identity| (identity.batch, identity.sequence));
         self.inside.insert(label, Arrival { payload, message });
         label
+    }
+
+    /// Identifies a message that has arrived, for a server that needs no label.
+    pub fn take(
+        &mut self,
+        publisher: PublisherId,
+        payload: Payload,
+    ) -> Option<(BatchNumber, BatchSequence)> {
+        let identity = self.outboxes.get_mut(&publisher)?.take(payload)?;
+        Some((identity.batch, identity.sequence))
     }
 
     /// Identifies the stored message with this label.

@@ -23,7 +23,7 @@ pub type Messages = Box<dyn FnMut(Payload) -> Option<(BatchNumber, BatchSequence
 pub type Hosts = Box<dyn FnMut(&str) -> PublisherId>;
 
 /// The kind of a reply. Faults cannot select a bare status.
-pub(crate) const fn reply_kind(frame: ControlFrame) -> Option<FrameKind> {
+pub const fn reply_kind(frame: ControlFrame) -> Option<FrameKind> {
     match frame {
         ControlFrame::Ack(_) => Some(FrameKind::FlowAck),
         ControlFrame::Gap(_) => Some(FrameKind::Gap),
@@ -34,7 +34,7 @@ pub(crate) const fn reply_kind(frame: ControlFrame) -> Option<FrameKind> {
 }
 
 /// The batch sequence that a reply refers to.
-pub(crate) fn reply_sequence(frame: ControlFrame) -> BatchSequence {
+pub fn reply_sequence(frame: ControlFrame) -> BatchSequence {
     match frame {
         ControlFrame::Ack(ack) => ack.sequence,
         ControlFrame::Gap(gap) => gap.received,

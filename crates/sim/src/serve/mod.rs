@@ -6,6 +6,7 @@
 //! randomness.
 
 mod clock;
+mod connections;
 mod driver;
 mod endpoint;
 pub(crate) mod identities;
@@ -15,7 +16,9 @@ mod ports;
 mod tally;
 
 pub use clock::{Clock, RealClock};
+pub use connections::Connections;
+pub(crate) use driver::serve_connections;
 pub use driver::{serve, serve_wrapped};
 pub use endpoint::ServerEndpoint;
-pub use kinds::{Hosts, Messages, Numbering};
+pub use kinds::{Hosts, Messages, Numbering, reply_kind, reply_sequence};
 pub use tally::{Frames, Tally};

@@ -11,7 +11,7 @@ use super::clock::ServerClock;
 use super::custom::Tap;
 use super::publisher::{PublisherContext, Shared};
 use super::{PORT, SERVER};
-use crate::serve::serve;
+use crate::serve::serve_connections;
 use tidegate_core::machine::Time;
 use tidegate_driver::client::{CustomClient, connection_of_a_publisher};
 use tidegate_driver::load::{ClientCode, MessageMaker, Plan, Prober, Runner, Transport};
@@ -31,7 +31,7 @@ pub(super) async fn server(shared: Rc<Shared>) {
     let clock = Rc::new(ServerClock(Rc::clone(&shared.clock)));
     if let Ok(listener) = TcpListener::bind((SERVER, PORT)).await {
         // Cancelled when the simulation ends.
-        let _ = serve(listener, endpoint, clock, std::future::pending()).await;
+        let _ = serve_connections(listener, endpoint, clock).await;
     }
 }
 

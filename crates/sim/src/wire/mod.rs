@@ -5,8 +5,10 @@
 //! `share` builds the shared state, `quiescence` tracks data in flight, `hosts` contains the host
 //! tasks, and `run` drives the simulation and applies link faults. `tap` decodes socket traffic,
 //! for `custom` (a user's own publisher) and `hidden` (jetstream-extra).
-//! `program` runs publishers in other processes, and `patch` checks that clients are linked to the simulated network.
+//! `backend` puts the model or real servers behind the address, `program` runs publishers in other processes, and
+//! `patch` checks that clients are linked to the simulated network.
 
+pub mod backend;
 mod clock;
 mod custom;
 mod hidden;
@@ -20,7 +22,7 @@ mod share;
 mod tap;
 
 pub use run::run_publisher;
-pub(super) use run::{run, run_custom, run_program};
+pub(super) use run::{run, run_custom, run_on, run_program};
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -29,6 +31,8 @@ use tidegate_model::event::PublisherId;
 /// The server's address and port.
 const SERVER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
 const PORT: u16 = 4_222;
+/// The key of errors from servers other than the model.
+const REAL_SERVER: &str = "--real-server";
 
 /// The host of a publisher.
 const fn host_of(publisher: PublisherId) -> IpAddr {

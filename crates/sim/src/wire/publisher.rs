@@ -12,9 +12,9 @@ use async_nats::Client;
 use async_nats::connection::State;
 use tokio::sync::Notify;
 
+use super::backend::Backend;
 use super::clock::RunClock;
 use super::quiescence::Quiescence;
-use crate::serve::ServerEndpoint;
 use crate::serve::identities::Identity;
 use crate::substrate::LinkSettings;
 use tidegate_core::machine::Time;
@@ -33,9 +33,10 @@ const MIN_POLL_INTERVAL: Time = Time::from_micros(1);
 pub(super) struct Log(Rc<Events>);
 
 /// A place in a log that has not been drained since.
-#[derive(Clone, Copy)]
-pub(super) struct Mark {
-    pub(super) at: Time,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Mark {
+    /// The time of an event in this place.
+    pub at: Time,
     position: usize,
 }
 
@@ -101,6 +102,13 @@ impl Log {
             at: self.0.clock.now(),
             position: self.0.unseen.borrow().len(),
         }
+    }
+
+    /// The place before all events from `at` on.
+    pub(super) fn mark_before(&self, at: Time) -> Mark {
+        let events = self.0.unseen.borrow();
+        let position = events.partition_point(|(earlier, _)| *earlier < at);
+        Mark { at, position }
     }
 
     /// Inserts events at earlier places. Only the observers see them.
@@ -170,7 +178,9 @@ pub(super) struct Shared {
     pub(super) clock: Rc<RunClock>,
     pub(super) log: Log,
     pub(super) batches: Rc<RefCell<Batches>>,
-    pub(super) endpoint: Rc<RefCell<ServerEndpoint>>,
+    pub(super) endpoint: Rc<RefCell<dyn Backend>>,
+    /// Whether the servers are the model, which lacks some features of JetStream.
+    pub(super) is_modelled: bool,
     /// The number of active publishers. `published` is notified as they finish.
     pub(super) publishing: Cell<usize>,
     pub(super) published: Notify,

@@ -3,13 +3,14 @@
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::backend::Launcher;
 use super::custom::Taps;
 use super::hidden::HiddenValues;
 use super::hosts;
 use super::program::Programs;
-use super::publisher::{PublisherContext, Shared};
+use super::publisher::{Mark, PublisherContext, Shared};
 use super::share::{link, share};
-use super::{SERVER, host_of, patch};
+use super::{REAL_SERVER, SERVER, host_of, patch};
 use crate::program::Program;
 use crate::run::{RunControl, SimOutcome, Simulated};
 use crate::substrate::{EventSubstrate, Links, Progress, Substrate, TurmoilSubstrate, isolated};
@@ -20,10 +21,9 @@ use tidegate_core::net::limit::Limit;
 use tidegate_core::seed::Seed;
 use tidegate_driver::client::Publisher;
 use tidegate_driver::fault::{ClusterView, Effect, FaultSchedule, Faults, Transition};
-use tidegate_driver::hardware::HardwareUsage;
 use tidegate_driver::load::{ClientCode, MessageMaker, MessagesOfRun, Plan};
 use tidegate_driver::watch::Observers;
-use tidegate_model::event::{Observer, PublisherId};
+use tidegate_model::event::{Event, Observer, PublisherId};
 use tidegate_observe::judge::ClientChecks;
 use tidegate_scenario::{Config, Lane, Substrate as SubstrateName};
 
@@ -45,11 +45,11 @@ pub(crate) fn run(
         match substrate {
             SubstrateName::Event => {
                 let substrate = EventSubstrate::new(links, seed.child("substrate", 0))?;
-                World::new(settings, seed, lane, substrate, Replacement::None)?.run(control)
+                World::new(settings, seed, lane, substrate, Replacement::None, None)?.run(control)
             }
             SubstrateName::Turmoil => {
                 let substrate = TurmoilSubstrate::new(links, seed.child("substrate", 0))?;
-                World::new(settings, seed, lane, substrate, Replacement::None)?.run(control)
+                World::new(settings, seed, lane, substrate, Replacement::None, None)?.run(control)
             }
         }
     })?
@@ -75,7 +75,13 @@ pub(crate) fn run_custom(
     publisher: &Publisher,
     control: RunControl<'_>,
 ) -> Result<Simulated, SimError> {
-    run_replaced(settings, seed, Replacement::Publisher(publisher), control)
+    run_replaced(
+        settings,
+        seed,
+        Replacement::Publisher(publisher),
+        None,
+        control,
+    )
 }
 
 /// Runs a scenario with a process of `program` in place of each fast publisher.
@@ -85,13 +91,26 @@ pub(crate) fn run_program(
     program: &dyn Program,
     control: RunControl<'_>,
 ) -> Result<Simulated, SimError> {
-    run_replaced(settings, seed, Replacement::Program(program), control)
+    run_replaced(settings, seed, Replacement::Program(program), None, control)
+}
+
+/// Runs a scenario on the servers of `launcher`, with processes of `program` if there is one.
+pub(crate) fn run_on(
+    settings: &Config,
+    seed: Seed,
+    launcher: &dyn Launcher,
+    program: Option<&dyn Program>,
+    control: RunControl<'_>,
+) -> Result<Simulated, SimError> {
+    let replacement = program.map_or(Replacement::None, Replacement::Program);
+    run_replaced(settings, seed, replacement, Some(launcher), control)
 }
 
 fn run_replaced(
     settings: &Config,
     seed: Seed,
     replacement: Replacement<'_>,
+    launcher: Option<&dyn Launcher>,
     control: RunControl<'_>,
 ) -> Result<Simulated, SimError> {
     patch::require()?;
@@ -99,7 +118,7 @@ fn run_replaced(
         let substrate =
             EventSubstrate::new(Links::all(link(settings)), seed.child("substrate", 0))?;
         let lane = Lane::Wire(SubstrateName::Event);
-        World::new(settings, seed, lane, substrate, replacement)?.run(control)
+        World::new(settings, seed, lane, substrate, replacement, launcher)?.run(control)
     })?
 }
 
@@ -149,6 +168,7 @@ impl<'s, S: Substrate> World<'s, S> {
         lane: Lane,
         mut substrate: S,
         replacement: Replacement<'s>,
+        launcher: Option<&dyn Launcher>,
     ) -> Result<Self, SimError> {
         let (mut taps, mut programs) = match replacement {
             Replacement::None => (None, None),
@@ -162,8 +182,8 @@ impl<'s, S: Substrate> World<'s, S> {
             seed,
             lane,
             clock,
-            publishers,
             programs.is_some(),
+            launcher,
         )?);
         substrate.host(SERVER, Box::pin(hosts::server(Rc::clone(&shared))));
         let defects = model::PublisherDefects::of(settings);
@@ -247,11 +267,18 @@ impl<'s, S: Substrate> World<'s, S> {
             observers.check_clients(ClientChecks::Wire);
         }
         let mut observers = HiddenValues::new(self.settings, &self.shared.batches, observers);
-        let (ended, mut steps) = self.drive(stop, progress, Some(&mut observers))?;
+        // Some events of real servers are known only after the read-back.
+        let watching: Option<&mut dyn Observer> = if self.shared.is_modelled {
+            Some(&mut observers)
+        } else {
+            None
+        };
+        let (ended, mut steps) = self.drive(stop, progress, watching)?;
         if let Some(misuse) = self.taps.as_ref().and_then(Taps::misuse) {
             return Err(SimError::new("publisher", misuse));
         }
         self.finish(ended);
+        self.complete_log(ended, Vec::new())?;
         steps += self.shared.log.drain(&mut observers);
         let mut simulated = self.conclude(ended, observers.observers, steps);
         let clients = self.taps.iter().flat_map(|taps| taps.clients.values());
@@ -274,6 +301,7 @@ impl<'s, S: Substrate> World<'s, S> {
             let step = self.substrate.step(self.step_limit());
             drain();
             self.programs.as_ref().map_or(Ok(()), Programs::check)?;
+            self.check_servers()?;
             if self.is_done() && !matches!(step, Progress::Panicked(_)) {
                 break Ended::Done;
             }
@@ -318,7 +346,7 @@ impl<'s, S: Substrate> World<'s, S> {
         if ended != Ended::Stopped {
             programs.require_batches()?;
         }
-        programs.complete(&self.shared.log);
+        self.complete_log(ended, programs.endings())?;
         let settings = programs.judged_settings(self.settings);
         let mut observers = Observers::of(&settings, true, observer);
         observers.check_clients(programs.checks());
@@ -326,6 +354,25 @@ impl<'s, S: Substrate> World<'s, S> {
         let mut simulated = self.conclude(ended, observers, steps);
         programs.review(&mut simulated.outcome.seen.findings);
         Ok(simulated)
+    }
+
+    fn check_servers(&self) -> Result<(), SimError> {
+        match self.shared.endpoint.borrow().failure() {
+            Some(why) => Err(SimError::new(REAL_SERVER, why)),
+            None => Ok(()),
+        }
+    }
+
+    /// Inserts the events that are known only in hindsight: those of the clients, and those of real servers.
+    fn complete_log(&self, ended: Ended, mut late: Vec<(Mark, Event)>) -> Result<(), SimError> {
+        if !self.shared.is_modelled {
+            let now = self.shared.clock.now();
+            let mut servers = self.shared.endpoint.borrow_mut();
+            late.splice(..0, servers.conclude(now, ended == Ended::Done));
+            late.sort_by_key(|(mark, _)| *mark);
+        }
+        self.shared.log.insert(late);
+        self.check_servers()
     }
 
     fn conclude(&self, ended: Ended, mut observers: Observers<'_>, steps: u64) -> Simulated {
@@ -336,9 +383,12 @@ impl<'s, S: Substrate> World<'s, S> {
             Ended::Done => self.shared.log.last_at(),
             Ended::TimeLimit | Ended::Stopped | Ended::Panicked => self.shared.clock.now(),
         };
-        let usage = HardwareUsage::of(self.settings, self.shared.endpoint.borrow().server(), end);
+        let servers = self.shared.endpoint.borrow();
+        let usage = servers.usage(self.settings, end);
+        let mut seen = observers.finish(end);
+        servers.review(&mut seen.findings);
         let outcome = SimOutcome {
-            seen: observers.finish(end),
+            seen,
             end,
             partial: ended == Ended::Stopped,
             unfinished: ended == Ended::TimeLimit && self.shared.unfinished.get() > 0,
@@ -367,7 +417,7 @@ impl<'s, S: Substrate> World<'s, S> {
     fn is_done(&self) -> bool {
         let endpoint = self.shared.endpoint.borrow();
         self.shared.done.get() == self.clients
-            && endpoint.front().connections() == 0
+            && endpoint.connection_count() == 0
             && endpoint.is_at_rest()
     }
 

@@ -3,9 +3,10 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use super::backend::{LaneHandle, Launcher};
 use super::clock::RunClock;
-use super::publisher::{Batches, Log, Shared};
-use super::{SERVER, publisher_on};
+use super::publisher::{Log, Shared};
+use super::{REAL_SERVER, SERVER};
 use crate::serve::ServerEndpoint;
 use crate::substrate::{Clock, LinkSettings};
 use crate::{SimError, model};
@@ -13,7 +14,6 @@ use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_driver::fault::Faults;
 use tidegate_driver::load::PayloadContent;
-use tidegate_model::event::PublisherId;
 use tidegate_model::server::front::Options;
 use tidegate_scenario::{Config, Lane, Substrate as SubstrateName};
 
@@ -34,30 +34,64 @@ pub(super) fn link(config: &Config) -> LinkSettings {
     }
 }
 
-/// Creates the server endpoint and the state that all hosts share.
+/// Creates the servers and the state that all hosts share. Without a `launcher`, the servers are the model.
 pub(super) fn share(
     config: &Config,
     seed: Seed,
     lane: Lane,
     clock: Rc<dyn Clock>,
-    publishers: u32,
     has_programs: bool,
+    launcher: Option<&dyn Launcher>,
 ) -> Result<Shared, SimError> {
+    let publishers: u32 = config.publishers.iter().map(|group| group.count).sum();
     let slack = match lane {
         Lane::Wire(SubstrateName::Turmoil) => TICK,
         Lane::Event | Lane::Wire(SubstrateName::Event) => Time::ZERO,
     };
-    // The substrate applies link faults. The endpoint applies frame and server faults, which must
+    // The substrate applies link faults. The servers apply frame and server faults, which must
     // wait until all clients have connected and the run clock has started.
     let mut faults = Faults::modelled(config, publishers, seed).without_links(FIRST_INSTANT);
     let mut link = link(config);
     link.latency += slack;
     let clock = Rc::new(RunClock::new(clock, slack));
-    let log = Log::new(publishers, link, faults.take_triggers(), Rc::clone(&clock));
+    let handle = LaneHandle {
+        log: Log::new(publishers, link, faults.take_triggers(), Rc::clone(&clock)),
+        batches: Rc::default(),
+        clock,
+        has_programs,
+    };
+    let endpoint = match launcher {
+        Some(launcher) => launcher
+            .launch(config, seed, faults, handle.clone())
+            .map_err(|why| SimError::new(REAL_SERVER, &why))?,
+        None => Rc::new(RefCell::new(modelled(config, seed, lane, faults, &handle)?)),
+    };
+    Ok(Shared {
+        clock: handle.clock,
+        log: handle.log,
+        batches: handle.batches,
+        endpoint,
+        is_modelled: launcher.is_none(),
+        publishing: Cell::new(publishers as usize),
+        published: Default::default(),
+        connected: Cell::new(0),
+        done: Cell::new(0),
+        unfinished: Cell::new(0),
+        stopped_links: RefCell::default(),
+    })
+}
+
+fn modelled(
+    config: &Config,
+    seed: Seed,
+    lane: Lane,
+    faults: Faults,
+    handle: &LaneHandle,
+) -> Result<ServerEndpoint, SimError> {
     let mut options = Options {
         host: SERVER.to_string(),
         port: super::PORT,
-        socket_bytes: link.window_bytes,
+        socket_bytes: link(config).window_bytes,
         // Payloads that are read back are never inspected.
         contents_bytes_max: 0,
         blank_contents: true,
@@ -66,7 +100,7 @@ pub(super) fn share(
         ..Options::default()
     };
     let mut modelled = model::server(config, seed, lane)?;
-    if has_programs {
+    if handle.has_programs {
         // An application may read its messages back.
         tidegate_driver::modelled::allow_direct_gets(&mut modelled.server)
             .map_err(|refused| SimError::new(&refused.key, &refused.message))?;
@@ -78,30 +112,18 @@ pub(super) fn share(
             options.digest = |_| 0;
         }
     }
-    let mut endpoint = ServerEndpoint::new(modelled, options, faults, seed, Box::new(log.clone()));
-    let batches = Rc::new(RefCell::new(Batches::default()));
-    let numbers = Rc::clone(&batches);
-    endpoint.number_batches(Box::new(move |_, id| numbers.borrow_mut().number_of(id)));
+    let mut endpoint = ServerEndpoint::new(
+        modelled,
+        options,
+        faults,
+        seed,
+        Box::new(handle.log.clone()),
+    );
+    let (numbers, hosts) = (handle.clone(), handle.clone());
+    endpoint.number_batches(Box::new(move |_, id| numbers.batch_number(id)));
     if config.format == 1 {
         endpoint.identities().match_by_digest();
     }
-    let (connected, at) = (log.clone(), Rc::clone(&clock));
-    endpoint.name_publishers(Box::new(move |ip| {
-        // Only the run's own clients connect.
-        let publisher = publisher_on(ip).unwrap_or(PublisherId(u32::MAX));
-        connected.quiescence().connected(at.now(), publisher);
-        publisher
-    }));
-    Ok(Shared {
-        clock,
-        log,
-        batches,
-        endpoint: Rc::new(RefCell::new(endpoint)),
-        publishing: Cell::new(publishers as usize),
-        published: Default::default(),
-        connected: Cell::new(0),
-        done: Cell::new(0),
-        unfinished: Cell::new(0),
-        stopped_links: RefCell::default(),
-    })
+    endpoint.name_publishers(Box::new(move |ip| hosts.accepted(ip)));
+    Ok(endpoint)
 }

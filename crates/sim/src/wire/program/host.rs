@@ -168,8 +168,10 @@ impl Host {
     }
 
     fn send(&mut self, socket: SocketId, mut frame: ClientFrame) -> Result<(), String> {
-        let checked = self.features.check(self.clock.now(), &frame);
-        checked.map_err(|lacking| lacking.to_string())?;
+        if self.context.shared.is_modelled {
+            let checked = self.features.check(self.clock.now(), &frame);
+            checked.map_err(|lacking| lacking.to_string())?;
+        }
         if let ClientFrame::Publish(publish) = &mut frame {
             self.register();
             add_headers(publish, &self.headers);

@@ -16,13 +16,14 @@ use std::rc::Rc;
 
 use self::host::Host;
 use self::traffic::Traffic;
-use super::publisher::{Log, PublisherContext};
+use super::publisher::{Mark, PublisherContext};
 use crate::SimError;
 use crate::program::Program;
 use crate::substrate::LocalFuture;
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_core::units::Span;
+use tidegate_model::event::Event;
 use tidegate_observe::judge::{ClientChecks, Findings};
 use tidegate_scenario::{Config, Publishers};
 
@@ -100,10 +101,10 @@ impl<'a> Programs<'a> {
         }
     }
 
-    /// Adds the ends of all batches to the log.
-    pub(super) fn complete(&self, log: &Log) {
+    /// The ends of all batches, with their places in the log.
+    pub(super) fn endings(&self) -> Vec<(Mark, Event)> {
         let events = self.traffic.iter().flat_map(|one| one.borrow().endings());
-        log.insert(events.collect());
+        events.collect()
     }
 
     /// The settings for the judges. A program may ignore `ack_timeout`, so a shorter one that it showed takes its place.
