@@ -192,6 +192,9 @@ impl Explanation {
                     shell_word(&reproduction.file)
                 ),
             ));
+            if let Some(confirmation) = &reproduction.confirmation {
+                lines.push(line("real server", confirmation.clone()));
+            }
         }
         let is_covered =
             self.role == Role::Cause && finding.reproduced && finding.consequence.is_some();

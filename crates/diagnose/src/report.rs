@@ -194,12 +194,23 @@ pub struct Reproduction {
     pub file: String,
     /// Its fault or condition, or `none`.
     pub trigger: String,
+    /// Whether a real server does the same. Absent unless that was tried.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub confirmed: Option<tidegate_hunt::Confirmed>,
+    /// What the real server did, in words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub confirmation: Option<String>,
 }
 
 impl Reproduction {
     /// Describes a saved scenario.
     pub const fn new(file: String, trigger: String) -> Self {
-        Self { file, trigger }
+        Self {
+            file,
+            trigger,
+            confirmed: None,
+            confirmation: None,
+        }
     }
 }
 

@@ -21,10 +21,10 @@ mod tests;
 pub use chunked::ChunkedSearch;
 pub use huntable::{Huntable, Writer};
 pub use limits::Limits;
-pub use report::{Coverage, FilteredCause, Finding, Report};
+pub use report::{Confirmed, Coverage, FilteredCause, Finding, Report};
 pub use search::search;
 pub use shrink::{conclude, smaller};
-pub use space::{Problem, Reproduction, Size, Space, Trial};
+pub use space::{Problem, Reproduction, SHRINK_TIME, Size, Space, Trial};
 pub use tally::Tally;
 
 /// Searches `space` and shrinks the findings.

@@ -61,11 +61,39 @@ pub struct Finding {
     /// The command of the program under test, which a replay needs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
+    /// Whether that command needs `--go-overlay`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub go_overlay: bool,
+    /// The version or folder of the real server that it was found in, which a replay needs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub real_server: Option<String>,
+    /// Whether a real server does the same. Absent unless that was tried.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confirmed: Option<Confirmed>,
+    /// The path of the scenario with which the real server did the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confirmed_file: Option<String>,
+    /// The log of each real server during a replay.
+    #[serde(skip)]
+    pub logs: Vec<String>,
     /// The text of the scenario file. It is empty if the replay failed, and a note says why.
     pub scenario: String,
     /// An HTML report of the replay.
     #[serde(skip)]
     pub page: Option<String>,
+}
+
+/// Whether a real server does what the model did.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Confirmed {
+    /// A run on the real server had the same cause.
+    Confirmed,
+    /// None of the runs that were tried had it, which does not rule it out.
+    NotConfirmed,
+    /// The scenario needs something that only the model has.
+    NotApplicable,
 }
 
 /// A cause of failure that was counted but not shrunk.

@@ -1,15 +1,12 @@
 //! Shrinks the examples of each cause into a finding.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::limits::now;
 use crate::space::catch;
 use crate::tally::{Example, Group};
 use crate::{Finding, Limits, Problem, Report, Reproduction, Size, Space, Tally, Trial};
-
-/// A backstop for very slow cases. A finding that reaches it is not marked as minimal.
-const SHRINK_TIME: Duration = Duration::from_secs(25);
 
 /// Values from `floor` up to `value - 1`, halving the distance to `value` at each step.
 pub fn smaller(value: u64, floor: u64) -> impl Iterator<Item = u64> {
@@ -34,7 +31,7 @@ pub fn conclude<S: Space>(space: &S, tally: &Tally, limits: &Limits) -> Report {
 }
 
 fn finding<S: Space>(space: &S, group: &Group) -> Option<Finding> {
-    let deadline = now() + SHRINK_TIME;
+    let deadline = now() + space.shrink_time();
     let Shrunk {
         seed,
         case,
@@ -73,6 +70,11 @@ fn finding<S: Space>(space: &S, group: &Group) -> Option<Finding> {
         notes: reproduction.notes,
         trace_hash: reproduction.trace_hash,
         command: reproduction.command,
+        real_server: reproduction.real_server,
+        go_overlay: false,
+        confirmed: None,
+        confirmed_file: None,
+        logs: reproduction.logs,
         scenario: reproduction.scenario,
         page: reproduction.page,
     })

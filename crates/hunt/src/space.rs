@@ -2,8 +2,12 @@
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+/// The default of [`Space::shrink_time`].
+pub const SHRINK_TIME: Duration = Duration::from_secs(25);
 
 /// The simulations that a hunt can choose from. Every method must be deterministic.
 pub trait Space: Sync {
@@ -32,6 +36,11 @@ pub trait Space: Sync {
     /// cause, and perturbs only its result.
     fn is_slow(&self) -> bool {
         false
+    }
+
+    /// A backstop for shrinking very slow cases. A finding that reaches it is not marked as minimal.
+    fn shrink_time(&self) -> Duration {
+        SHRINK_TIME
     }
 
     /// The size of a case.
@@ -155,10 +164,16 @@ impl Size {
 #[must_use]
 #[non_exhaustive]
 pub struct Reproduction {
-    pub(crate) scenario: String,
-    pub(crate) page: Option<String>,
+    /// The text of the scenario file.
+    pub scenario: String,
+    /// An HTML report of the replay.
+    pub page: Option<String>,
     pub(crate) trace_hash: Option<String>,
     pub(crate) command: Option<String>,
+    /// The version or folder of the real server that a replay needs.
+    pub real_server: Option<String>,
+    /// The log of each real server during the replay.
+    pub logs: Vec<String>,
     pub(crate) notes: Vec<String>,
 }
 
@@ -186,6 +201,13 @@ impl Reproduction {
     /// Adds the command of the program under test.
     pub fn command(mut self, command: impl Into<String>) -> Self {
         self.command = Some(command.into());
+        self
+    }
+
+    /// Sets the real server that a replay needs, and the log of each of its processes.
+    pub fn real_server(mut self, server: impl Into<String>, logs: Vec<String>) -> Self {
+        self.real_server = Some(server.into());
+        self.logs = logs;
         self
     }
 

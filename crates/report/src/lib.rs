@@ -18,6 +18,7 @@ mod labels;
 mod load;
 mod perfetto;
 mod plausible;
+mod real_server;
 mod result;
 mod run_document;
 mod run_report;
@@ -42,6 +43,7 @@ pub use document::STYLE;
 pub use export::{Column, csv, latency_log, parquet, series_csv, series_parquet};
 pub use file::ResultFile;
 pub use perfetto::PerfettoWriter;
+pub use real_server::RealServer;
 pub use result::{
     Cost, FORMAT, RunLane, RunRecord, RunResult, Stall, Verdict, Violation, World, place,
     replay_command, resolved, shell_word, stored_config,

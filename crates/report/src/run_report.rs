@@ -13,7 +13,7 @@ use tidegate_observe::measure::{NodeUsage, ThroughputFloor};
 use tidegate_scenario::Config;
 use tidegate_scenario::facade::{Extensions, Resolved, Setup};
 
-use crate::{RunResult, Soak, stored_config};
+use crate::{RealServer, RunResult, Soak, stored_config};
 
 /// The result of one run, as stored in its file.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
@@ -49,6 +49,9 @@ pub struct RunDetails {
     /// What a soak test verified, and what drifted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub soak: Option<Soak>,
+    /// The nats-server that took the place of the model. Only runs with `--real-server` have it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub real_server: Option<RealServer>,
     /// The CPU time of each process. It is not stored.
     #[serde(skip)]
     pub process_cpu: ProcessCpu,

@@ -425,7 +425,12 @@ fn check_expect(expect: &Expect) -> Checked {
         return refuse(path.key("errors").index(index), message);
     }
     client_checks::check_causes(expect, &path.key("causes"))?;
-    let judges = [Judges::NAMES.as_slice(), Judges::OF_CLIENTS].concat();
+    let judges = [
+        Judges::NAMES.as_slice(),
+        Judges::OF_CLIENTS,
+        &[Judges::OF_SERVER_PROCESSES],
+    ]
+    .concat();
     let unknown = |judge: &String| !judges.contains(&judge.as_str());
     if let Some(index) = expect.judges.iter().position(unknown) {
         let message = format!(

@@ -36,6 +36,7 @@ mod profiles;
 mod protocol;
 mod publishers;
 mod read;
+mod real_server;
 mod redact;
 mod release;
 mod replay;

@@ -95,7 +95,7 @@ impl Config {
             .map(|problem| (problem.path.to_string(), problem.message))
     }
 
-    fn unsupported_in(&self, lane: Lane) -> Option<Problem> {
+    pub(super) fn unsupported_in(&self, lane: Lane) -> Option<Problem> {
         match lane {
             Lane::Event => {}
             Lane::Wire(substrate) => return self.unsupported_on_wire(substrate),

@@ -91,6 +91,14 @@ causes! {
         "a message was sent while the window was full",
     NO_DEADLINE = "no-deadline":
         "a call waited beyond its ack timeout without progress",
+    PING_NEVER_ANSWERED = "ping-never-answered":
+        "the leader received a ping and sent no reply",
+    SERVER_CRASHED = "server-crashed":
+        "a real server exited although nothing had stopped it",
+    SERVER_SPINS = "server-spins":
+        "a real server kept computing without waiting for time or input",
+    SERVER_OUT_OF_MEMORY = "server-out-of-memory":
+        "a real server outgrew its memory limit",
 }
 
 /// Explains a cause in one sentence.

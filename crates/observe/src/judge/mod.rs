@@ -361,6 +361,9 @@ impl Judges {
     /// that publishers received. The `live` crate implements it.
     pub const OF_READ_BACK: &'static str = "the-stream-has-what-acks-cover";
 
+    /// The judge that reports a real server that fails in simulated time. The `real-server` crate implements it.
+    pub const OF_SERVER_PROCESSES: &'static str = "servers-keep-running";
+
     /// The ADR-50 clauses that the read-back checks.
     pub const READ_BACK_CLAUSE: &'static str =
         "fast.ack.covers-fail, fast.gap.order, fast.gap.report: the stream holds what was promised";

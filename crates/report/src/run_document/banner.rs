@@ -151,6 +151,11 @@ fn about(result: &RunResult) -> Option<&str> {
 
 /// Of real servers, only the version and the addresses are known.
 fn hardware(report: &RunReport) -> Option<String> {
+    if let Some(server) = &report.details.real_server {
+        return Some(format!(
+            "Server: {server}. Its CPU and disk take no time, so this run shows behaviour, not capacity."
+        ));
+    }
     let hardware = report.details.hardware.clone();
     let hardware = match report.world {
         World::Sim => hardware.unwrap_or_else(|| report.full_config().hardware()),

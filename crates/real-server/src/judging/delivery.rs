@@ -1,0 +1,83 @@
+//! What is known about one published frame.
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::cluster::FrameKey;
+use tidegate_model::event::{BatchNumber, DropCause, Event, PublisherId};
+use tidegate_model::nats::{BatchSequence, GapMode};
+use tidegate_model::server::message::Payload;
+use tidegate_sim::backend::Mark;
+
+/// Hashes of what the stream keeps of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Content {
+    pub(super) subject: u64,
+    pub(super) payload: u64,
+}
+
+impl Content {
+    pub(super) fn of(subject: &str, payload: &[u8]) -> Self {
+        Self {
+            subject: xxh3_64(subject.as_bytes()),
+            payload: xxh3_64(payload),
+        }
+    }
+}
+
+/// A frame as its publisher sent it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sent {
+    pub(super) publisher: PublisherId,
+    /// `None` for the messages of probes, and for those that a program sends outside a fast batch.
+    pub(super) identity: Option<(BatchNumber, BatchSequence)>,
+    /// Present for the frames of fast batches.
+    pub(crate) key: Option<FrameKey>,
+    /// The flow and gap mode that a fast batch requests.
+    pub(super) request: (u16, GapMode),
+    /// The index of the scenario's stream that has its subject.
+    pub(super) stream: Option<usize>,
+    pub(super) content: Content,
+    pub(super) payload: Payload,
+    /// A hash of its `Nats-Msg-Id`.
+    pub(super) message_id: Option<u64>,
+}
+
+impl Sent {
+    /// The event for losing a fast batch's frame.
+    pub(crate) fn dropped(&self, cause: DropCause) -> Option<Event> {
+        let (batch, sequence) = self.identity?;
+        Some(Event::Dropped {
+            batch,
+            cause,
+            operation: Some(self.key?.operation),
+            sequence,
+        })
+    }
+
+    /// Whether it carries a message, unlike a ping or an end of batch.
+    pub(super) fn is_message(&self) -> bool {
+        self.key.is_none_or(|key| key.operation.stores())
+    }
+}
+
+/// What the traffic shows of a frame's fate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fate {
+    /// It has not reached a stream. Only the frames of fast batches are followed.
+    Travelling,
+    /// A stream took it without complaint.
+    Accepted,
+    /// A stream rejected it, or ignored it because its batch was ending.
+    Refused,
+    /// A status reported that it did not reach a stream.
+    Bounced,
+}
+
+/// A frame that a server was given.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Delivery {
+    pub(super) sent: Sent,
+    /// Where in the log it reached the stream, or else the last server on its way.
+    pub(super) arrival: Mark,
+    pub(super) fate: Fate,
+}

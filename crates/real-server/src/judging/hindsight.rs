@@ -1,0 +1,280 @@
+//! Places the events that only the read-back reveals: which messages were stored, deduplicated or lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::delivery::{Content, Delivery, Fate};
+use super::matching::{Candidate, match_messages};
+use super::read_back::Contents;
+use super::review::Review;
+use tidegate_core::machine::Time;
+use tidegate_model::event::{BatchNumber, DropCause, Event};
+use tidegate_model::nats::ack::PubAck;
+use tidegate_model::nats::{BatchSequence, StreamSequence};
+use tidegate_sim::backend::Mark;
+
+/// How far each stream had stored at one place in the log.
+pub(super) struct Checkpoint {
+    pub(super) mark: Mark,
+    pub(super) last_sequences: Vec<u64>,
+}
+
+/// A message that a stream stored.
+#[derive(Clone, Copy)]
+struct Stored {
+    delivery: usize,
+    stream: usize,
+    sequence: u64,
+    /// Whether the read-back proves which of the stream's sequences it has.
+    is_exact: bool,
+}
+
+/// What the run has recorded.
+pub(super) struct Record {
+    pub(super) deliveries: Vec<Delivery>,
+    pub(super) checkpoints: Vec<Checkpoint>,
+    /// The replies that raised each batch's acknowledged sequence, in order.
+    coverage: BTreeMap<BatchNumber, Vec<(BatchSequence, Mark)>>,
+    /// The stream sequence in each batch's first PubAck.
+    final_sequences: BTreeMap<BatchNumber, StreamSequence>,
+    duplicate_window: Time,
+}
+
+impl Record {
+    pub(super) const fn new(duplicate_window: Time) -> Self {
+        Self {
+            deliveries: Vec::new(),
+            checkpoints: Vec::new(),
+            coverage: BTreeMap::new(),
+            final_sequences: BTreeMap::new(),
+            duplicate_window,
+        }
+    }
+
+    /// Records that a reply at `mark` covers a batch up to `sequence`.
+    pub(super) fn covered(&mut self, batch: BatchNumber, sequence: BatchSequence, mark: Mark) {
+        let replies = self.coverage.entry(batch).or_default();
+        if replies.last().is_none_or(|(last, _)| *last < sequence) {
+            replies.push((sequence, mark));
+        }
+    }
+
+    pub(super) fn ended(&mut self, batch: BatchNumber, ack: PubAck, mark: Mark) {
+        self.covered(batch, ack.count.unwrap_or_default(), mark);
+        self.final_sequences.entry(batch).or_insert(ack.sequence);
+    }
+
+    /// The events and their places. Of those in one place, duplicates come first, as on a replicated stream.
+    pub(super) fn events(
+        &mut self,
+        contents: &[Contents],
+        end: Mark,
+        review: &mut Review,
+    ) -> Vec<(Mark, Event)> {
+        self.deliveries.sort_by_key(|delivery| delivery.arrival);
+        let (mut duplicates, mut stored) = (Vec::new(), Vec::new());
+        for (stream, contents) in contents.iter().enumerate() {
+            // A mapping may lead any other subject to the first stream.
+            let own: Vec<usize> = (0..self.deliveries.len())
+                .filter(|index| {
+                    let sent = &self.deliveries[*index].sent;
+                    sent.is_message() && sent.stream.unwrap_or(0) == stream
+                })
+                .collect();
+            let mut found = self.find_stored(stream, &own, contents);
+            let is_found: BTreeSet<usize> = found.iter().map(|stored| stored.delivery).collect();
+            let (repeated, missing) = self.classify(&own, &is_found);
+            let present: BTreeSet<u64> = contents
+                .messages
+                .iter()
+                .map(|message| message.sequence)
+                .collect();
+            let assigned = 1..=contents.last_sequence.unwrap_or(0);
+            let removed: Vec<u64> = assigned
+                .filter(|sequence| !present.contains(sequence))
+                .collect();
+            // A stream that has removed as many messages as are missing has stored them all.
+            let is_accounted_for = removed.is_empty() || removed.len() == missing.len();
+            let batches = |indexes: &[usize]| -> Vec<BatchNumber> {
+                let identities = indexes
+                    .iter()
+                    .filter_map(|index| self.deliveries[*index].sent.identity);
+                identities.map(|(batch, _)| batch).collect()
+            };
+            if contents.last_sequence.is_none() {
+                review.mark_unreadable(batches(&own));
+            } else if !is_accounted_for && !missing.is_empty() {
+                review.mark_removed(batches(&missing));
+            } else if removed.is_empty() && stream == 0 {
+                for delivery in missing.iter().map(|index| &self.deliveries[*index]) {
+                    if let Some((batch, _)) = delivery.sent.identity {
+                        review.mark_unstored(batch, delivery.arrival.at);
+                    }
+                }
+            }
+            found.extend(
+                missing
+                    .into_iter()
+                    .zip(removed)
+                    .map(|(delivery, sequence)| Stored {
+                        delivery,
+                        stream,
+                        sequence,
+                        is_exact: false,
+                    }),
+            );
+            found.sort_by_key(|stored| stored.sequence);
+            duplicates.extend(repeated);
+            stored.extend(found);
+        }
+        let mut events: Vec<_> = duplicates
+            .into_iter()
+            .filter_map(|index| self.deduplicated(index))
+            .collect();
+        events.extend(self.stored_events(&stored, end));
+        let is_stored: BTreeSet<usize> = stored.iter().map(|stored| stored.delivery).collect();
+        for (index, delivery) in self.deliveries.iter().enumerate() {
+            if delivery.fate == Fate::Travelling
+                && !is_stored.contains(&index)
+                && let Some(event) = delivery.sent.dropped(DropCause::NoLeader)
+            {
+                events.push((delivery.arrival, event));
+            }
+        }
+        events
+    }
+
+    fn find_stored(&self, stream: usize, own: &[usize], contents: &Contents) -> Vec<Stored> {
+        let deliveries = own.iter().map(|index| &self.deliveries[*index]);
+        let candidates: Vec<Candidate> = (deliveries.clone())
+            .map(|delivery| Candidate {
+                content: delivery.sent.content,
+                arrived_at: delivery.arrival.at,
+                is_timed: delivery.sent.key.is_some(),
+                is_expected: delivery.fate == Fate::Accepted,
+            })
+            .collect();
+        // Equal messages of several batches may have been stored in either order.
+        let mut owners: BTreeMap<Content, BTreeSet<Option<BatchNumber>>> = BTreeMap::new();
+        for Delivery { sent, .. } in deliveries {
+            owners
+                .entry(sent.content)
+                .or_default()
+                .insert(sent.identity.map(|(batch, _)| batch));
+        }
+        let matched = match_messages(&candidates, &contents.messages)
+            .into_iter()
+            .zip(&contents.messages);
+        let stored = matched.filter_map(|(candidate, message)| {
+            Some(Stored {
+                delivery: own[candidate?],
+                stream,
+                sequence: message.sequence,
+                is_exact: owners[&candidates[candidate?].content].len() == 1,
+            })
+        });
+        stored.collect()
+    }
+
+    /// Splits the accepted messages that a stream lacks into the duplicates of an earlier message ID, and the others.
+    fn classify(&self, own: &[usize], is_found: &BTreeSet<usize>) -> (Vec<usize>, Vec<usize>) {
+        let (mut repeated, mut missing, mut first_seen) = (Vec::new(), Vec::new(), BTreeMap::new());
+        for index in own {
+            let Delivery {
+                sent,
+                arrival,
+                fate,
+            } = self.deliveries[*index];
+            let is_stored = is_found.contains(index);
+            if fate != Fate::Accepted && !is_stored {
+                continue;
+            }
+            let earlier = sent.message_id.and_then(|id| first_seen.get(&id));
+            let is_duplicate =
+                earlier.is_some_and(|at: &Time| arrival.at < *at + self.duplicate_window);
+            if is_duplicate && !is_stored {
+                repeated.push(*index);
+                continue;
+            }
+            if let Some(id) = sent.message_id {
+                first_seen.insert(id, arrival.at);
+            }
+            if !is_stored {
+                missing.push(*index);
+            }
+        }
+        (repeated, missing)
+    }
+
+    fn deduplicated(&self, index: usize) -> Option<(Mark, Event)> {
+        let delivery = &self.deliveries[index];
+        let (batch, sequence) = delivery.sent.identity?;
+        Some((delivery.arrival, Event::Deduplicated { batch, sequence }))
+    }
+
+    /// The events for `stored`, which is in the order of each stream. So are the events of each batch.
+    fn stored_events(&self, stored: &[Stored], end: Mark) -> Vec<(Mark, Event)> {
+        let batch_of = |stored: &Stored| {
+            self.deliveries[stored.delivery]
+                .sent
+                .identity
+                .map(|(batch, _)| batch)
+        };
+        let last_of_batch: BTreeMap<_, _> = stored
+            .iter()
+            .map(|stored| (batch_of(stored), stored.sequence))
+            .collect();
+        let mut latest: BTreeMap<BatchNumber, Mark> = BTreeMap::new();
+        let mut events = Vec::new();
+        for stored in stored {
+            let delivery = &self.deliveries[stored.delivery];
+            let Some((batch, sequence)) = delivery.sent.identity else {
+                continue;
+            };
+            let mark = self.place(stored, batch, sequence, end);
+            let mark = *latest
+                .entry(batch)
+                .and_modify(|latest| *latest = mark.max(*latest))
+                .or_insert(mark);
+            // Where the read-back cannot contradict a PubAck, the PubAck is believed.
+            let is_believed = !stored.is_exact && last_of_batch[&Some(batch)] == stored.sequence;
+            let reported = self.final_sequences.get(&batch).filter(|_| is_believed);
+            let event = Event::Stored {
+                batch,
+                bytes: delivery.sent.payload.bytes,
+                digest: delivery.sent.payload.digest,
+                sequence,
+                stream_sequence: reported.copied().unwrap_or(StreamSequence(stored.sequence)),
+            };
+            events.push((mark, event));
+        }
+        events
+    }
+
+    /// A message counts as stored on arrival, unless the next checkpoint lacks it. It then counts from the first
+    /// checkpoint or reply that has it.
+    fn place(
+        &self,
+        stored: &Stored,
+        batch: BatchNumber,
+        sequence: BatchSequence,
+        end: Mark,
+    ) -> Mark {
+        let delivery = &self.deliveries[stored.delivery];
+        let lacks_it =
+            |checkpoint: &Checkpoint| checkpoint.last_sequences[stored.stream] < stored.sequence;
+        let later = &self.checkpoints[self
+            .checkpoints
+            .partition_point(|checkpoint| checkpoint.mark < delivery.arrival)..];
+        if delivery.sent.key.is_none() || !later.first().is_some_and(lacks_it) {
+            return delivery.arrival;
+        }
+        let checkpoint = later
+            .get(later.partition_point(lacks_it))
+            .map_or(end, |checkpoint| checkpoint.mark);
+        let replies = self.coverage.get(&batch).map_or(&[][..], Vec::as_slice);
+        let reply = replies.get(replies.partition_point(|(covered, _)| *covered < sequence));
+        reply
+            .map_or(checkpoint, |(_, mark)| checkpoint.min(*mark))
+            .max(delivery.arrival)
+    }
+}

@@ -1,0 +1,257 @@
+//! Corrects the judges' findings with what events cannot express: failed processes, unread streams, and replies that a
+//! leader owed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::cluster::{Exit, FrameKey, MEMORY_LIMIT, SPIN_SECONDS};
+use tidegate_core::machine::Time;
+use tidegate_model::batch::fast::publisher::ControlFrame;
+use tidegate_model::event::{BatchNumber, Event};
+use tidegate_model::nats::{BatchSequence, Operation};
+use tidegate_observe::judge::{
+    AcksComeAsOftenAsPromised, AcksCoverWhatTheyClaim, Findings, Judge as _, Judges,
+    NothingStoredTwice, PubAckAgreesWithTheStream, Stall, Violation, cause,
+};
+use tidegate_sim::backend::Mark;
+
+/// How long after a frame a leader must have stayed in office to owe a reply, besides a round trip for replication.
+const GRACE: Time = Time::from_millis(500);
+/// The findings that rest on what a stream holds.
+const OF_CONTENTS: [&str; 5] = [
+    AcksCoverWhatTheyClaim::NAME,
+    AcksComeAsOftenAsPromised::NAME,
+    NothingStoredTwice::NAME,
+    PubAckAgreesWithTheStream::NAME,
+    cause::SUCCESS_WITH_MISSING_MESSAGES,
+];
+
+/// A reply that a leader may owe to a frame that it received.
+#[derive(Clone, Copy, Debug)]
+struct Debt {
+    cause: &'static str,
+    at: Time,
+    /// The reply is owed only if the batch was stored up to here.
+    once_stored: Option<BatchSequence>,
+}
+
+/// The replies that the first stream's leaders may owe.
+///
+/// The judges excuse most stalls of a batch that has met a fault. But a leader that stays in office must still answer
+/// what reaches it, so a stall in which it did not is a bug.
+#[derive(Default)]
+pub(super) struct Obligations {
+    debts: BTreeMap<BatchNumber, Vec<Debt>>,
+    leader_changes: Vec<Time>,
+    /// When a server fault was last in effect.
+    disturbed_at: Option<Time>,
+    grace: Time,
+    /// With `no_ack`, a ping for an unknown batch gets no reply.
+    is_silent: bool,
+}
+
+impl Obligations {
+    pub(super) fn new(round_trip: Time, is_silent: bool) -> Self {
+        Self {
+            grace: GRACE + round_trip,
+            is_silent,
+            ..Self::default()
+        }
+    }
+
+    /// Records a frame that reached the leader, and its immediate `replies`.
+    pub(super) fn received(
+        &mut self,
+        at: Time,
+        batch: BatchNumber,
+        key: FrameKey,
+        is_accepted: bool,
+        replies: &[ControlFrame],
+    ) {
+        let (cause, once_stored) = match (key.operation, replies) {
+            (Operation::Ping, []) if !self.is_silent => (cause::PING_NEVER_ANSWERED, None),
+            (Operation::Ping, [ControlFrame::Ack(ack)]) if is_accepted => (
+                cause::FLOW_ACK_NEVER_SENT,
+                Some(ack.sequence.0 + u64::from(ack.messages)),
+            ),
+            (Operation::Commit, _) if is_accepted => {
+                (cause::PUB_ACK_NEVER_SENT, Some(key.sequence.0))
+            }
+            (Operation::CommitEob, _) if is_accepted => {
+                (cause::PUB_ACK_NEVER_SENT, Some(key.sequence.0 - 1))
+            }
+            _ => return,
+        };
+        let once_stored = once_stored.map(BatchSequence);
+        self.debts.entry(batch).or_default().push(Debt {
+            cause,
+            at,
+            once_stored,
+        });
+    }
+
+    pub(super) fn replied(&mut self, batch: BatchNumber, reply: ControlFrame) {
+        if matches!(reply, ControlFrame::PubAck(_) | ControlFrame::Refused(_)) {
+            self.debts.remove(&batch);
+        }
+    }
+
+    pub(super) fn leader_changed(&mut self, at: Time) {
+        self.leader_changes.push(at);
+    }
+
+    pub(super) const fn disturbed(&mut self, at: Time) {
+        self.disturbed_at = Some(at);
+    }
+
+    /// Whether a message that the leader accepted at this time had nothing to stop it from being stored.
+    fn must_store(&self, at: Time) -> bool {
+        self.disturbed_at.max(self.leader_changes.last().copied()) < Some(at)
+    }
+
+    /// The time from which `debt` is overdue, if it ever is. `stored` are the batch's messages, in order.
+    fn overdue_from(&self, debt: Debt, stored: &[(BatchSequence, Time)]) -> Option<Time> {
+        let stored_at = match debt.once_stored {
+            Some(needed) => stored.iter().find(|(sequence, _)| *sequence >= needed)?.1,
+            None => debt.at,
+        };
+        // A ping's answer shows only what was due before it.
+        if debt.cause == cause::FLOW_ACK_NEVER_SENT && debt.at < stored_at + self.grace {
+            return None;
+        }
+        let overdue = stored_at.max(debt.at) + self.grace;
+        let in_office = debt.at..=overdue;
+        (!self.leader_changes.iter().any(|at| in_office.contains(at))).then_some(overdue)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Review {
+    failures: Vec<Violation>,
+    /// The batches of streams that could not be read, and those of which a stream may have removed messages.
+    unreadable: BTreeSet<BatchNumber>,
+    removed: BTreeSet<BatchNumber>,
+    /// When the first stream's leader last accepted a message of each batch that it never stored.
+    unstored: BTreeMap<BatchNumber, Time>,
+    /// For each batch, the causes of the replies that were never sent, and from when they were overdue.
+    overdue: BTreeMap<BatchNumber, Vec<(&'static str, Time)>>,
+}
+
+impl Review {
+    /// Records that a process ended although no fault had stopped it.
+    pub(crate) fn server_failed(&mut self, at: Time, server: u8, exit: &Exit, last_words: &str) {
+        let (cause, what) = match exit {
+            Exit::Requested => return,
+            Exit::Spinning => (
+                cause::SERVER_SPINS,
+                format!(
+                    "is in a busy loop: it used {SPIN_SECONDS} s of CPU time at one instant, or its timers fire without pause"
+                ),
+            ),
+            Exit::Unexpected(_)
+                if last_words.contains("out of memory")
+                    || last_words.contains("cannot allocate memory") =>
+            {
+                (
+                    cause::SERVER_OUT_OF_MEMORY,
+                    format!("outgrew its limit of {} GiB", MEMORY_LIMIT >> 30),
+                )
+            }
+            Exit::Unexpected(status) => (
+                cause::SERVER_CRASHED,
+                format!("crashed ({status}): {last_words}"),
+            ),
+        };
+        self.failures.push(Violation {
+            judge: Judges::OF_SERVER_PROCESSES,
+            clause: "a server runs until it is stopped",
+            cause,
+            at,
+            publisher: None,
+            batch: None,
+            message: format!("server {server} {what}"),
+        });
+    }
+
+    pub(super) fn mark_unreadable(&mut self, batches: Vec<BatchNumber>) {
+        self.unreadable.extend(batches);
+    }
+
+    pub(super) fn mark_removed(&mut self, batches: Vec<BatchNumber>) {
+        self.removed.extend(batches);
+    }
+
+    pub(super) fn mark_unstored(&mut self, batch: BatchNumber, accepted_at: Time) {
+        self.unstored.insert(batch, accepted_at);
+    }
+
+    /// Finds the replies that were owed and never sent. `events` include the stored messages.
+    pub(super) fn check(&mut self, obligations: &Obligations, events: &[(Mark, Event)]) {
+        let mut stored: BTreeMap<BatchNumber, Vec<(BatchSequence, Time)>> = BTreeMap::new();
+        for (mark, event) in events {
+            if let Event::Stored {
+                batch, sequence, ..
+            } = *event
+                && obligations.debts.contains_key(&batch)
+            {
+                stored.entry(batch).or_default().push((sequence, mark.at));
+            }
+        }
+        self.unstored.retain(|_, at| obligations.must_store(*at));
+        for (batch, debts) in &obligations.debts {
+            let stored = stored.get(batch).map_or(&[][..], Vec::as_slice);
+            let overdue = debts
+                .iter()
+                .filter_map(|debt| Some((debt.cause, obligations.overdue_from(*debt, stored)?)));
+            self.overdue.insert(*batch, overdue.collect());
+        }
+    }
+
+    /// What the read-back could not establish, if anything.
+    pub(crate) fn unverified(&self) -> Option<String> {
+        if !self.unreadable.is_empty() {
+            return Some("a stream had no leader after the run, so it was not read back and its messages count as lost".to_owned());
+        }
+        (!self.removed.is_empty()).then(|| {
+            format!(
+                "the stream has removed messages, and loss cannot be told from removal in {} batches; raise its limits",
+                self.removed.len()
+            )
+        })
+    }
+
+    pub(crate) fn apply(&self, findings: &mut Findings) {
+        let is_unverified =
+            |batch| self.unreadable.contains(&batch) || self.removed.contains(&batch);
+        findings.violations.retain(|found| {
+            !OF_CONTENTS.contains(&found.cause) || !found.batch.is_some_and(is_unverified)
+        });
+        findings
+            .violations
+            .splice(..0, self.failures.iter().cloned());
+        for stall in findings
+            .stalls
+            .iter_mut()
+            .filter(|stall| stall.outage && !is_unverified(stall.batch))
+        {
+            self.blame_leader(stall);
+        }
+    }
+
+    /// Turns an outage into a bug if a reply became overdue during its wait, or the leader ignored a message.
+    fn blame_leader(&self, stall: &mut Stall) {
+        let wait = stall.at.since(stall.waited)..=stall.at;
+        let mut overdue = self.overdue.get(&stall.batch).into_iter().flatten();
+        let (cause, release) = match overdue.find(|(_, from)| wait.contains(from)) {
+            Some((cause, _)) => (*cause, "a reply that the leader owes"),
+            None if self.unstored.contains_key(&stall.batch) => (
+                cause::MESSAGES_NOT_STORED,
+                "the leader storing the messages that it received",
+            ),
+            None => return,
+        };
+        stall.cause = cause;
+        stall.explanation = cause::explanation(cause).unwrap_or_default().to_owned();
+        stall.release = release.to_owned();
+        stall.outage = false;
+    }
+}
