@@ -67,6 +67,7 @@
 
 #[doc(hidden)]
 pub mod cli;
+mod confirmation;
 mod diagnose;
 mod facade;
 mod hunt;
@@ -91,7 +92,7 @@ pub use tidegate_core::diagram;
 #[doc(inline)]
 pub use tidegate_driver::client::{BatchOptions, FastBatch, Message, Publisher};
 #[doc(inline)]
-pub use tidegate_hunt::{Finding as HuntFinding, Report as HuntReport};
+pub use tidegate_hunt::{Confirmed, Finding as HuntFinding, Report as HuntReport};
 #[doc(inline)]
 pub use tidegate_live::{Access, Identity};
 #[doc(inline)]

@@ -59,9 +59,10 @@ pub(super) fn check_determinism(
             break;
         }
         if !arguments.json && checked.equal {
-            let runs = match job.command {
-                Some(_) => "three runs of the command",
-                None => "two threads and two processes",
+            let runs = match (job.command, job.real_server) {
+                (Some(_), _) => "three runs of the command",
+                (None, Some(_)) => "three runs of the real server",
+                (None, None) => "two threads and two processes",
             };
             print::out(&format!(
                 "{} seed {}: {} events, equal in {runs}\n",
@@ -105,9 +106,10 @@ fn check(
     arguments: &SimArguments,
     interrupt: &Interrupt,
 ) -> Result<Checked, Failure> {
-    let compared = match job.command {
-        Some(_) => compare_runs(job, interrupt)?,
-        None => compare_simulators(job, arguments, interrupt)?,
+    let compared = if job.command.is_some() || job.real_server.is_some() {
+        compare_runs(job, interrupt)?
+    } else {
+        compare_simulators(job, arguments, interrupt)?
     };
     let (file, seed) = (job.scenario.file.clone(), job.seed.0);
     let replay = replay(job, arguments) + " --check-determinism";
@@ -151,13 +153,14 @@ fn compare_simulators(
     Ok(compared)
 }
 
-/// Compares three runs of the job's command.
+/// Compares three runs of a job with processes of its own.
 fn compare_runs(job: Job<'_>, interrupt: &Interrupt) -> Result<Compared, Failure> {
     let trace = || {
         let mut writer = TraceWriter::new(Vec::new());
         let options = RunOptions::default()
             .seed(job.seed.0)
             .command(job.command)
+            .real_server(job.real_server)
             .cancel(&interrupt.cancel)
             .observer(&mut writer);
         crate::run::run(job.scenario, Target::Simulator, options)

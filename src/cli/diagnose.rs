@@ -10,11 +10,14 @@ use clap::{Args, ValueHint};
 
 use super::folder::{self, Folder};
 use super::interrupt::Interrupt;
+use super::real_server::{ConfirmArguments, ConfirmingServers};
 use super::{Failure, files, print};
-use crate::diagnose::reproduce;
+use crate::confirmation::{Confirmation, Trial};
+use crate::diagnose::{confirm, reproduce};
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_diagnose::{Capture, CaptureError, Diagnosis, Hints, Reproduction};
+use tidegate_report::shell_word;
 use tidegate_scenario::{ProfileName, synonyms};
 
 const EXAMPLES: &str = "\
@@ -49,6 +52,8 @@ pub(super) struct DiagnoseArguments {
     /// The longest time to search for reproductions
     #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "20s")]
     budget: Time,
+    #[command(flatten)]
+    confirm: ConfirmArguments,
     /// Folder for the scenarios [default: results/NAME-diagnosis]
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     out: Option<PathBuf>,
@@ -75,9 +80,10 @@ impl From<CaptureError> for Failure {
 
 /// Runs the command.
 pub(super) fn diagnose(arguments: &DiagnoseArguments) -> Result<(), Failure> {
+    let servers = arguments.confirm.servers()?;
     let mut diagnosis = tidegate_diagnose::diagnose(arguments.captures()?, arguments.hints())?;
     // The diagnosis is printed even if its scenarios cannot be saved.
-    let saved = arguments.save_reproductions(&mut diagnosis);
+    let saved = arguments.save_reproductions(&mut diagnosis, servers);
     print::out(&match arguments.json {
         true => format!("{:#}\n", serde_json::json!(diagnosis)),
         false => diagnosis.document().text(print::colour()),
@@ -130,7 +136,11 @@ impl DiagnoseArguments {
         Ok(captures)
     }
 
-    fn save_reproductions(&self, diagnosis: &mut Diagnosis) -> Result<(), Failure> {
+    fn save_reproductions(
+        &self,
+        diagnosis: &mut Diagnosis,
+        mut servers: Option<ConfirmingServers>,
+    ) -> Result<(), Failure> {
         if diagnosis
             .findings
             .iter()
@@ -150,15 +160,46 @@ impl DiagnoseArguments {
         let budget = Duration::from_nanos(self.budget.as_nanos() / diagnosis.findings.len() as u64);
         for finding in &mut diagnosis.findings {
             for found in reproduce(finding, budget, interrupt.flag()) {
-                let explanation = &mut finding.explanations[found.explanation];
+                let explanation = &finding.explanations[found.explanation];
                 let name = match explanation.reproductions.is_empty() {
                     true => explanation.cause.to_owned(),
                     false => format!("{}-{}", explanation.cause, found.trigger),
                 };
                 let path = save(&folder.path, &name, &found.scenario)?;
-                explanation
+                let mut reproduction = Reproduction::new(path.display().to_string(), found.trigger);
+                if let Some(servers) = &mut servers {
+                    let confirmation = match Trial::of(&found.scenario) {
+                        Err(why) => Confirmation::not_applicable(&why),
+                        Ok(trial) => {
+                            let server = servers.of_version(trial.version())?;
+                            let mut confirmation = confirm(
+                                finding,
+                                found.explanation,
+                                &trial,
+                                &server,
+                                interrupt.flag(),
+                            );
+                            if let Some(scenario) = &confirmation.run {
+                                let path =
+                                    save(&folder.path, &format!("{name}-confirmed"), scenario)?;
+                                let file = shell_word(&path.display().to_string());
+                                confirmation.summary += &format!(
+                                    " To replay that: tidegate sim {file} {}",
+                                    server.option()
+                                );
+                            }
+                            confirmation
+                        }
+                    };
+                    // An interrupted search proves nothing.
+                    if interrupt.signal().is_none() {
+                        reproduction.confirmed = Some(confirmation.label);
+                        reproduction.confirmation = Some(confirmation.summary);
+                    }
+                }
+                finding.explanations[found.explanation]
                     .reproductions
-                    .push(Reproduction::new(path.display().to_string(), found.trigger));
+                    .push(reproduction);
             }
             if let Some(number) = interrupt.signal() {
                 let left = Some("the search for reproductions is incomplete".to_owned());

@@ -40,7 +40,16 @@ fn tip(error: &Error, root: &Command, words: &[String]) -> Option<String> {
     let name = option.strip_prefix("--")?;
     if command.get_name() == "sim" && ["local", "servers", "server", "context"].contains(&name) {
         return Some(
-            "sim uses no real servers; use `tidegate live`, or --replicas 3 to simulate a cluster"
+            "sim connects to no servers; use `tidegate live`, --replicas 3 to simulate a cluster, or --real-server 2.15.1"
+                .to_owned(),
+        );
+    }
+    if name == "real-server"
+        && ["sweep", "tune", "capacity", "plan", "calibrate"].contains(&command.get_name())
+    {
+        return Some(
+            "a real server's CPU and disk take no simulated time, so it cannot answer a study; only `tidegate sim` and \
+             `tidegate hunt` have --real-server"
                 .to_owned(),
         );
     }

@@ -1,5 +1,6 @@
 //! `tidegate hunt`: searches for failures and saves a shrunk scenario for each cause.
 
+mod confirm;
 mod index;
 
 use std::collections::BTreeSet;
@@ -13,18 +14,20 @@ use std::time::Duration;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Arg, Args, ValueHint};
 use tidegate_core::protocol::Protocol;
-use tidegate_hunt::{Finding, Huntable, Limits, Report, Space};
+use tidegate_hunt::{Finding, Huntable, Limits, Report, Reproduction, Space};
 
 use super::ci::CiArguments;
 use super::folder::{self, Folder};
 use super::interrupt::Interrupt;
 use super::job::{ProtocolSettings, SearchSpace};
 use super::protocol::{self, ProtocolCommand};
+use super::real_server::{ConfirmArguments, RealServerArguments, log_path, write_logs};
 use super::scale::PoolArguments;
 use super::sim::exec::ExecArguments;
 use super::workload::WorkloadArguments;
 use super::{Failure, files, print, progress};
 use crate::hunt::{LIVE_COMMAND, NatsSpace, SERVER_ONLY, file_name};
+use crate::run::ShellCommand;
 use tidegate_core::units::Span;
 use tidegate_report::{escape_html, printable, shell_word, write_atomically};
 use tidegate_scenario::{ProfileName, Spec, nearest, synonyms};
@@ -34,6 +37,16 @@ const REPORT_FILE: &str = "hunt.json";
 const REFUSED: [&str; 3] = ["slo", "duration", "consumers"];
 /// The options that conflict with `--exec`. Workers never start a command.
 const NOT_WITH_EXEC: [&str; 4] = ["profile", "control", "control_context", "workers"];
+/// The options that conflict with `--real-server`.
+const NOT_WITH_REAL_SERVER: [&str; 7] = [
+    "confirm",
+    "server_version",
+    "repaired",
+    "calibration",
+    "control",
+    "control_context",
+    "workers",
+];
 /// The workload flags whose settings vary unless they are given.
 const VARIED: [&str; 8] = [
     "publishers",
@@ -54,6 +67,8 @@ Examples:
   tidegate hunt --repaired --seeds 1..5000 --json
   tidegate hunt example:quickstart --budget 10s
   tidegate hunt --exec 'python publish.py' --budget 60s
+  tidegate hunt --profile go --confirm
+  tidegate hunt --real-server ../nats-server --budget 10m
 
 Settings from the file and the flags stay fixed. Each seed varies the others and adds random faults.
 Each finding is saved as a scenario for `tidegate sim`, with an HTML report.
@@ -64,6 +79,7 @@ Exit codes: 0 no findings, 1 findings, 2 invalid usage or input, 3 environment f
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, mut_args(adapt_help))]
 #[command(mut_arg("exec", |exec| exec.conflicts_with_all(NOT_WITH_EXEC)))]
+#[command(mut_arg("real_server", |server| server.conflicts_with_all(NOT_WITH_REAL_SERVER)))]
 pub(super) struct HuntArguments {
     /// Scenario file, - for stdin, or example:NAME [default: vary every setting]
     #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
@@ -85,6 +101,10 @@ pub(super) struct HuntArguments {
     cause: Vec<String>,
     #[command(flatten)]
     exec: ExecArguments,
+    #[command(flatten)]
+    real_server: RealServerArguments,
+    #[command(flatten)]
+    confirm: ConfirmArguments,
     /// Output folder [default: results/NAME-hunt]
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     out: Option<PathBuf>,
@@ -234,12 +254,21 @@ pub(super) fn hunt(arguments: &HuntArguments) -> Result<(), Failure> {
     let name = match (&arguments.file, &arguments.nats.profile) {
         (None, Some(profile)) => profile.as_str(),
         (None, None) if command.is_some() => "exec",
+        (None, None) if arguments.real_server.is_set() => "real-server",
         _ => &scenario.file,
     };
-    let mut space = NatsSpace::new(&scenario, arguments.synthetic, None)?;
+    if arguments.real_server.is_set() {
+        scenario.check_real_server()?;
+    }
+    let mut space = NatsSpace::on_server(
+        &scenario,
+        arguments.synthetic,
+        None,
+        arguments.real_server.server()?,
+    )?;
     check_causes(&arguments.cause, &space.causes())?;
-    if let Some(command) = command {
-        space = space.with_command(command)?;
+    if let Some(command) = &command {
+        space = space.with_command(command.clone())?;
     }
     run(
         &space,
@@ -249,6 +278,7 @@ pub(super) fn hunt(arguments: &HuntArguments) -> Result<(), Failure> {
         },
         name,
         &space.unmodelled,
+        command.as_ref(),
         arguments,
     )
 }
@@ -258,6 +288,8 @@ impl ProtocolCommand for HuntArguments {
         protocol::refuse_nats_options(&[
             ("--synthetic", self.synthetic),
             ("--exec", self.exec.is_set()),
+            ("--real-server", self.real_server.is_set()),
+            ("--confirm", self.confirm.is_set()),
             ("--profile", self.nats.profile.is_some()),
             ("--server-version", self.nats.server_version.is_some()),
             ("--gap", self.nats.gap.is_some()),
@@ -278,7 +310,14 @@ impl ProtocolCommand for HuntArguments {
             settings: ProtocolSettings::of(&scenario.settings),
             fixed_keys: fixed_keys.take(),
         };
-        run(&space, &for_workers, scenario.file(), &Arc::default(), self)
+        run(
+            &space,
+            &for_workers,
+            scenario.file(),
+            &Arc::default(),
+            None,
+            self,
+        )
     }
 }
 
@@ -289,9 +328,11 @@ pub(super) fn run<S: Space>(
     for_workers: &SearchSpace,
     file: &str,
     refusal: &Arc<OnceLock<String>>,
+    command: Option<&ShellCommand>,
     arguments: &HuntArguments,
 ) -> Result<(), Failure> {
     arguments.ci.check(arguments.file.as_slice())?;
+    let mut confirming = arguments.confirm.servers()?;
     let interrupt = Interrupt::catch()?;
     let default = Path::new("results").join(format!("{}-hunt", folder::stem(file)));
     let folder = Folder::open(arguments.out.as_ref().unwrap_or(&default))?;
@@ -329,8 +370,30 @@ pub(super) fn run<S: Space>(
     if let Some(why) = refusal.get() {
         return Err(Failure::Usage(format!("{file}: {why}")));
     }
+    for finding in &mut report.findings {
+        finding.go_overlay = command.is_some_and(ShellCommand::has_go_overlay);
+    }
+    // The findings are saved even if no real server can be built for them.
+    let confirmed = confirming.as_mut().map_or_else(
+        || Ok(Vec::new()),
+        |servers| {
+            confirm::confirm(
+                &mut report.findings,
+                servers,
+                command,
+                arguments.jobs,
+                interrupt.flag(),
+            )
+        },
+    );
+    let confirmations = confirmed.as_deref().unwrap_or_default();
     // If saving fails, the printed report contains the scenarios instead.
-    let saved = save(&mut report, &folder.path, arguments.file.as_deref());
+    let saved = save(
+        &mut report,
+        confirmations,
+        &folder.path,
+        arguments.file.as_deref(),
+    );
     print::out(&if arguments.json {
         json(&report)
     } else {
@@ -340,6 +403,7 @@ pub(super) fn run<S: Space>(
     let index = index::document(&report, file);
     super::report::write_file(&folder.path.join(index::FILE), index.html())?;
     failure.map_or(Ok(()), Err)?;
+    confirmed?;
     let location = format!("see {}", folder.path.display());
     let outcome = match (interrupt.signal(), report.findings.len()) {
         (Some(number), _) => Err(Failure::Signal {
@@ -399,7 +463,11 @@ fn text(report: &Report) -> String {
         notes.filter(|note| note.starts_with(SERVER_ONLY)).count(),
         report.findings.len(),
     );
-    if (1..all).contains(&server) {
+    let is_modelled = report
+        .findings
+        .iter()
+        .all(|finding| finding.real_server.is_none());
+    if (1..all).contains(&server) && is_modelled {
         text += &format!(
             "Known server bugs alone cause {server} of the {all} findings; add --repaired to test only the client.\n"
         );
@@ -417,45 +485,102 @@ fn text(report: &Report) -> String {
 
 /// The command that replays a saved finding.
 fn replay(finding: &Finding) -> Option<String> {
-    let mut line = format!("tidegate sim {}", shell_word(finding.file.as_ref()?));
-    let command = finding.command.iter();
-    line.extend(command.map(|command| format!(" --exec {}", shell_word(command))));
-    Some(line)
+    Some(replay_of(
+        finding,
+        finding.file.as_ref()?,
+        finding.real_server.as_deref(),
+    ))
 }
 
-/// Writes the findings and the report, without overwriting any file.
-fn save(report: &mut Report, folder: &Path, input: Option<&Path>) -> io::Result<()> {
+fn replay_of(finding: &Finding, file: &str, real_server: Option<&str>) -> String {
+    let mut line = format!("tidegate sim {}", shell_word(file));
+    if let Some(command) = &finding.command {
+        line += &format!(" --exec {}", shell_word(command));
+    }
+    if finding.go_overlay {
+        line += " --go-overlay";
+    }
+    if let Some(server) = real_server {
+        line += &format!(" --real-server {}", shell_word(server));
+    }
+    line
+}
+
+/// Writes the findings, the real server's run for each that has one, and the report, without overwriting any file.
+fn save(
+    report: &mut Report,
+    confirmations: &[Option<Reproduction>],
+    folder: &Path,
+    input: Option<&Path>,
+) -> io::Result<()> {
     move_previous_aside(folder, input)?;
-    for finding in report
-        .findings
-        .iter_mut()
-        .filter(|finding| !finding.scenario.is_empty())
-    {
-        let name = finding
-            .id
-            .replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-        let mut path = folder.join(format!("{name}.toml"));
-        let mut copies = 1;
-        while path.exists() || path.with_extension("html").exists() {
-            copies += 1;
-            path = folder.join(format!("{name}-{copies}.toml"));
+    for (index, finding) in report.findings.iter_mut().enumerate() {
+        if finding.scenario.is_empty() {
+            continue;
         }
-        write_atomically(&path, finding.scenario.as_bytes())?;
-        finding.file = Some(path.display().to_string());
-        // The commands in the notes and on the page were written before the path was known.
-        let file = shell_word(&path.display().to_string());
+        let path = save_run(
+            folder,
+            &finding.id,
+            &finding.scenario,
+            finding.page.as_deref(),
+            &finding.logs,
+        )?;
+        // The commands in the notes were written before the path was known.
         for note in &mut finding.notes {
-            *note = note.replace(LIVE_COMMAND, &format!("tidegate live {file}"));
-        }
-        if let Some(page) = &finding.page {
-            let page = page.replace(
-                &format!("tidegate sim {}", file_name(&finding.id)),
-                &format!("tidegate sim {}", escape_html(&file)),
+            *note = note.replace(
+                LIVE_COMMAND,
+                &format!("tidegate live {}", shell_word(&path)),
             );
-            write_atomically(&path.with_extension("html"), page.as_bytes())?;
+        }
+        finding.file = Some(path);
+        if let Some(Some(run)) = confirmations.get(index) {
+            let id = format!("{}-confirmed", finding.id);
+            let path = save_run(folder, &id, &run.scenario, run.page.as_deref(), &run.logs)?;
+            let replay = replay_of(finding, &path, run.real_server.as_deref());
+            finding.notes.push(format!("To replay that: {replay}"));
+            finding.confirmed_file = Some(path);
         }
     }
     write_atomically(&folder.join(REPORT_FILE), json(report).as_bytes())
+}
+
+/// Writes a scenario under a free name, with its page and its servers' logs, and returns its path.
+fn save_run(
+    folder: &Path,
+    id: &str,
+    scenario: &str,
+    page: Option<&str>,
+    logs: &[String],
+) -> io::Result<String> {
+    let name = id.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    let mut path = folder.join(format!("{name}.toml"));
+    let mut copies = 1;
+    while companions(&path).any(|file| file.exists()) {
+        copies += 1;
+        path = folder.join(format!("{name}-{copies}.toml"));
+    }
+    write_atomically(&path, scenario.as_bytes())?;
+    write_logs(&path, logs)?;
+    let file = path.display().to_string();
+    if let Some(page) = page {
+        // The command on the page was written before the path was known.
+        let page = page.replace(
+            &format!("tidegate sim {}", file_name(id)),
+            &format!("tidegate sim {}", escape_html(&shell_word(&file))),
+        );
+        write_atomically(&path.with_extension("html"), page.as_bytes())?;
+    }
+    Ok(file)
+}
+
+/// A scenario's path, and those of its page and of the logs that exist beside it.
+fn companions(scenario: &Path) -> impl Iterator<Item = PathBuf> {
+    let logs = (0..)
+        .map(|server| log_path(scenario, server))
+        .take_while(|log| log.exists());
+    [scenario.to_owned(), scenario.with_extension("html")]
+        .into_iter()
+        .chain(logs)
 }
 
 /// Moves an earlier report and its findings into `hunt.N/`. The input and other files stay.
@@ -470,18 +595,19 @@ fn move_previous_aside(folder: &Path, input: Option<&Path>) -> io::Result<()> {
         "moving the previous result to {}",
         aside.display()
     ));
-    let names = previous
-        .iter()
-        .flat_map(|report| &report.findings)
-        .filter_map(|finding| Path::new(finding.file.as_ref()?).file_name())
-        .flat_map(|name| {
-            ["toml", "html"].map(|extension| Path::new(name).with_extension(extension))
-        });
+    let findings = previous.iter().flat_map(|report| &report.findings);
+    let scenarios = findings.flat_map(|finding| finding.file.iter().chain(&finding.confirmed_file));
+    let mut paths = vec![folder.join(REPORT_FILE), folder.join(index::FILE)];
+    for name in scenarios.filter_map(|file| Path::new(file).file_name()) {
+        paths.extend(companions(&folder.join(name).with_extension("toml")));
+    }
     let input = input.and_then(|input| input.canonicalize().ok());
-    for name in names.chain([REPORT_FILE.into(), index::FILE.into()]) {
-        let path = folder.join(&name);
-        if path.exists() && path.canonicalize().ok() != input {
-            std::fs::rename(path, aside.join(name))?;
+    for path in paths {
+        if let Some(name) = path.file_name()
+            && path.exists()
+            && path.canonicalize().ok() != input
+        {
+            std::fs::rename(&path, aside.join(name))?;
         }
     }
     Ok(())

@@ -26,6 +26,7 @@ mod output;
 mod print;
 mod progress;
 mod protocol;
+mod real_server;
 mod report;
 mod results;
 mod scale;

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::ci::CiArguments;
 use super::exit::Failure;
 use super::folder::{Folder, RunIdentity, move_aside, move_result_aside};
+use super::real_server::write_logs;
 use super::report::{ChartFiles, write_page};
 use super::{print, results};
 use tidegate_report::document::Document;
@@ -217,6 +218,10 @@ fn finish_one(
         replacement.keep_previous(folder)?;
         write_atomically(&folder.result(), result.to_json().as_bytes())
             .map_err(|error| cannot_write(Some(folder), &error))?;
+        if let Some(server) = &result.details.real_server {
+            write_logs(&folder.result(), &server.logs)
+                .map_err(|error| cannot_write(Some(folder), &error))?;
+        }
         write_page(&document, &folder.path.join("report"), ChartFiles::All).map(|_| ())
     });
     let text = if json {

@@ -19,10 +19,11 @@ use super::lane::LaneArguments;
 use super::output::{Output, OutputOptions};
 use super::progress::Progress;
 use super::protocol::dispatch;
+use super::real_server::{RealServerArguments, note_other_binary};
 use super::trace::Trace;
 use super::worker_pool;
 use super::workload::WorkloadArguments;
-use crate::run::ShellCommand;
+use crate::run::{RealServer, ShellCommand};
 use crate::{RunOptions, Target};
 use tidegate_core::seed::Seed;
 use tidegate_report::{RunReport, World};
@@ -38,6 +39,7 @@ Examples:
   tidegate sim example:window-of-one --trace events.txt
   tidegate sim example:lost-flow-ack --seeds 1..20 --set network.jitter=1ms --json
   tidegate sim example:lost-flow-ack --exec 'node publish.mjs'
+  tidegate sim example:lost-flow-ack --real-server 2.15.1
   tidegate sim example:quickstart --check-determinism
   tidegate sim example:window-of-one --exhaustive
   tidegate sim example:fm-04-hold-instead-of-return
@@ -53,6 +55,7 @@ Exit codes: 0 every run met its expectations, 1 a run did not, 2 invalid usage o
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 #[command(mut_arg("exec", |exec| exec.conflicts_with_all(["lane", "substrate", "exhaustive"])))]
+#[command(mut_arg("real_server", |server| server.conflicts_with_all(["lane", "substrate", "exhaustive", "calibration"])))]
 pub(super) struct SimArguments {
     /// Scenario files, - for stdin, or example:NAME (see `tidegate init --list`); optional with workload flags
     #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
@@ -70,6 +73,8 @@ pub(super) struct SimArguments {
     pub(super) lane: LaneArguments,
     #[command(flatten)]
     exec: ExecArguments,
+    #[command(flatten)]
+    real_server: RealServerArguments,
     /// Output folder [default: results/NAME-sim-seedN, or none with --json]
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     out: Option<PathBuf>,
@@ -118,6 +123,7 @@ pub(super) struct Jobs {
     files: Vec<(Spec, Lane, Option<PathBuf>, u64)>,
     seeds_per_file: u64,
     command: Option<ShellCommand>,
+    real_server: Option<RealServer>,
 }
 
 /// A single run.
@@ -128,6 +134,7 @@ pub(super) struct Job<'a> {
     pub(super) lane: Lane,
     pub(super) seed: Seed,
     pub(super) command: Option<&'a ShellCommand>,
+    pub(super) real_server: Option<&'a RealServer>,
 }
 
 impl Jobs {
@@ -136,14 +143,21 @@ impl Jobs {
         let mut scenarios = Vec::with_capacity(arguments.files.len());
         for file in arguments.workload.inputs(&arguments.files)? {
             let scenario = arguments.workload.load(file, None)?;
-            let lane = arguments.lane.lane(&scenario.config);
-            let lane = match command {
-                Some(_) => Lane::Wire(Substrate::Event),
-                None => lane.map_err(Failure::Usage)?,
+            let is_real = arguments.real_server.is_set();
+            let lane = if command.is_some() || is_real {
+                Lane::Wire(Substrate::Event)
+            } else {
+                arguments
+                    .lane
+                    .lane(&scenario.config)
+                    .map_err(Failure::Usage)?
             };
-            scenario
-                .check_simulatable(lane)
-                .map_err(|error| arguments.workload.attribute(error))?;
+            let checked = if is_real {
+                scenario.check_real_server()
+            } else {
+                scenario.check_simulatable(lane)
+            };
+            checked.map_err(|error| arguments.workload.attribute(error))?;
             let first = match arguments.seeds {
                 Some((first, _)) => first,
                 None => arguments.seed.unwrap_or(scenario.config.seed),
@@ -154,6 +168,7 @@ impl Jobs {
             files: scenarios,
             seeds_per_file: arguments.seeds.map_or(1, |(first, last)| last - first + 1),
             command,
+            real_server: arguments.real_server.server()?,
         })
     }
 
@@ -173,6 +188,7 @@ impl Jobs {
             lane: *lane,
             seed: Seed(first + index % self.seeds_per_file),
             command: self.command.as_ref(),
+            real_server: self.real_server.as_ref(),
         })
     }
 
@@ -272,6 +288,7 @@ fn run_one(
         .seed(job.seed.0)
         .lane(job.lane)
         .command(job.command)
+        .real_server(job.real_server)
         .cancel(&interrupt.cancel)
         .progress(&report_progress)
         .strict(arguments.strict)
@@ -285,8 +302,15 @@ fn run_one(
     {
         options = options.diagram();
     }
-    crate::run::run_report(job.scenario, Target::Simulator, options)
-        .map_err(|error| interrupt.failure(error))
+    let mut report = crate::run::run_report(job.scenario, Target::Simulator, options)
+        .map_err(|error| interrupt.failure(error))?;
+    if let Some(note) = job
+        .file
+        .and_then(|file| note_other_binary(file, job.real_server))
+    {
+        report.notes.push(note);
+    }
+    Ok(report)
 }
 
 /// The command that repeats a run.
@@ -294,6 +318,7 @@ pub(super) fn replay(job: Job<'_>, arguments: &SimArguments) -> String {
     std::iter::once(arguments.workload.command("sim", job.file, job.seed.0))
         .chain(arguments.lane.words())
         .chain(job.command.map(ShellCommand::option))
+        .chain(job.real_server.map(RealServer::option))
         .chain(arguments.strict.then(|| "--strict".to_owned()))
         .collect::<Vec<_>>()
         .join(" ")
@@ -336,6 +361,7 @@ mod tests {
             ],
             seeds_per_file: 2,
             command: None,
+            real_server: None,
         };
         let all: Vec<_> = jobs
             .iter()

@@ -6,13 +6,15 @@
 mod space;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tidegate_diagnose::Finding;
 use tidegate_hunt::Limits;
 
 use self::space::Reproductions;
+use crate::confirmation::{Confirmation, Trial};
+use crate::run::RealServer;
 
 /// The scenarios that are kept for one cause.
 const MAX_SCENARIOS: usize = 3;
@@ -23,6 +25,24 @@ pub(crate) struct Reproduced {
     pub(crate) explanation: usize,
     pub(crate) trigger: String,
     pub(crate) scenario: String,
+}
+
+/// Searches for a scenario near `trial` with which a real server shows an explanation of `finding`.
+pub(crate) fn confirm(
+    finding: &Finding,
+    explanation: usize,
+    trial: &Trial,
+    server: &RealServer,
+    stop: &AtomicBool,
+) -> Confirmation<String> {
+    let space = finding
+        .sketch
+        .as_ref()
+        .map(|sketch| Reproductions::new(finding, sketch));
+    trial.search(server, |document| {
+        let space = space.as_ref().filter(|_| !stop.load(Ordering::Relaxed))?;
+        space.on_real_server(document, &finding.explanations[explanation], server)
+    })
 }
 
 /// The smallest scenarios for each explanation of `finding`, with different triggers.

@@ -23,7 +23,7 @@ pub(super) fn items(list: &Value) -> &[Value] {
 }
 
 /// The items of the list at `key`, if there is one.
-pub(super) fn items_mut<'a>(
+pub(crate) fn items_mut<'a>(
     table: &'a mut Value,
     key: &str,
 ) -> impl Iterator<Item = &'a mut Value> + use<'a> {
@@ -35,7 +35,7 @@ pub(super) fn items_mut<'a>(
 }
 
 /// Removes the key or list item at a JSON pointer.
-pub(super) fn remove(document: &mut Value, pointer: &str) -> Option<Value> {
+pub(crate) fn remove(document: &mut Value, pointer: &str) -> Option<Value> {
     let (parent, last) = pointer.rsplit_once('/')?;
     match document.pointer_mut(parent)? {
         Value::Object(table) => table.remove(last),

@@ -17,7 +17,7 @@ use tidegate_hunt::Limits;
 
 use crate::{Cancel, Error, HuntReport, Publisher};
 pub(crate) use confirm::LIVE_COMMAND;
-pub(crate) use document::to_toml;
+pub(crate) use document::{items_mut, remove, to_toml};
 pub(crate) use reproduce::{SERVER_ONLY, file_name};
 pub(crate) use space::NatsSpace;
 use tidegate_scenario::Spec;

@@ -5,13 +5,14 @@ use std::sync::atomic::AtomicBool;
 use serde_json::{Value, json};
 
 use super::document::items_mut;
-use crate::run::ShellCommand;
+use crate::Cancel;
+use crate::run::{RealServer, ShellCommand};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_model::event::{BatchNumber, Event, Observer, Outcome};
 use tidegate_model::nats::GapMode;
 use tidegate_scenario::{Config, GapSetting};
-use tidegate_sim::{RunControl, simulate_program};
+use tidegate_sim::{RunControl, simulate_on, simulate_program};
 
 /// The keys of a publisher that a hunt does not vary for a program.
 pub(super) const UNVARIED: [&str; 6] = [
@@ -38,7 +39,12 @@ pub(super) struct Probe {
 
 impl Probe {
     /// Runs the program once without faults, so that a mistake in the setup is not reported as a finding.
-    pub(super) fn run(command: &ShellCommand, file: &str, base: &Config) -> Result<Self, String> {
+    pub(super) fn run(
+        command: &ShellCommand,
+        real_server: Option<&RealServer>,
+        file: &str,
+        base: &Config,
+    ) -> Result<Self, String> {
         let mut trial = base.clone();
         trial.faults.clear();
         for group in &mut trial.publishers {
@@ -53,7 +59,16 @@ impl Probe {
             observer: Some(&mut probe),
         };
         let program = command.program(file, &trial);
-        let simulated = simulate_program(&trial, Seed(1), &program, control);
+        let simulated = match real_server {
+            Some(server) => simulate_on(
+                &trial,
+                Seed(1),
+                &server.launcher(&Cancel::default()),
+                Some(&program),
+                control,
+            ),
+            None => simulate_program(&trial, Seed(1), &program, control),
+        };
         let findings = simulated
             .map_err(|error| error.to_string())?
             .outcome

@@ -10,7 +10,8 @@ use tidegate_hunt::{Problem, Reproduction};
 use super::NatsSpace;
 use super::confirm::prepare_for_live;
 use super::document::{items_mut, remove, to_toml};
-use crate::{RunOptions, RunResult, Target, Verdict};
+use crate::run::{RealServer, ShellCommand};
+use crate::{RunOptions, Target, Verdict};
 use tidegate_report::document::{Line, Tone};
 use tidegate_report::{RunReport, printable};
 use tidegate_scenario::{Config, RunsIn, Spec, replay_note};
@@ -21,6 +22,8 @@ const MAX_ABOUT: usize = 200;
 const PROGRAM_REPLAYS: usize = 10;
 /// Starts the note of a finding that the reference client has too.
 pub(crate) const SERVER_ONLY: &str = "Server:";
+/// Starts the note of a finding that only a real server shows.
+const REAL_SERVER_ONLY: &str = "Real server:";
 
 /// The name under which the finding `id` is replayed.
 pub(crate) fn file_name(id: &str) -> String {
@@ -31,16 +34,20 @@ pub(super) fn reproduce(
     space: &NatsSpace,
     mut document: Value,
     problem: &Problem,
+    cause: &str,
 ) -> Result<Reproduction, Box<dyn Error>> {
     document["about"] = about(&problem.cause).into();
-    let cause = problem.id.split('/').next().unwrap_or_default();
     document["expect"] = match problem.kind.as_str() {
         "stall" | "violation" => json!({ "verdict": problem.kind, "causes": [cause] }),
         "failed" => json!({ "verdict": "failed" }),
         // The run does not finish, so it has no verdict.
         _ => {
             make_paths_absolute(&mut document, &space.scenario)?;
-            return Ok(Reproduction::new(file_text(space, &document)));
+            return Ok(on_server(
+                space,
+                Reproduction::new(file_text(space, &document)),
+                Vec::new(),
+            ));
         }
     };
     let resolved = space
@@ -62,6 +69,7 @@ pub(super) fn reproduce(
         result = replay(space, &file, &document)?;
     } else if space.publisher.is_none()
         && space.command.is_none()
+        && space.real_server.is_none()
         && let Some(command) = prepare_for_live(&mut document)
     {
         notes.push(command);
@@ -89,29 +97,52 @@ pub(super) fn reproduce(
             .first()
             .map(|unmet| format!("The replay differs, so the run is not deterministic: {unmet}")),
     );
-    let mut page = RunReport::from(result.clone()).document();
+    let mut page = result.document();
     if let Some(side) = side {
         page.explain(Line::labelled(Tone::Plain, "to fix", side));
     }
     let mut reproduction = Reproduction::new(file_text(space, &document)).page(page.html()?);
-    if let Some(hash) = result.trace_hash {
+    if let Some(hash) = &result.trace_hash {
         reproduction = reproduction.trace_hash(hash);
     }
+    let logs = result.details.real_server.map(|server| server.logs);
+    let reproduction = on_server(space, reproduction, logs.unwrap_or_default());
     Ok(notes.into_iter().fold(reproduction, Reproduction::note))
 }
 
-/// The scenario, headed by the command that it needs. Only `--exec` ever starts a command.
+fn on_server(space: &NatsSpace, reproduction: Reproduction, logs: Vec<String>) -> Reproduction {
+    match &space.real_server {
+        Some(server) => reproduction.real_server(server.source(), logs),
+        None => reproduction,
+    }
+}
+
+/// The options that a replay needs, or nothing.
+fn replay_options(space: &NatsSpace) -> String {
+    let command = space.command.iter().map(ShellCommand::option);
+    let options: Vec<_> = command
+        .chain(space.real_server.iter().map(RealServer::option))
+        .collect();
+    options.join(" ")
+}
+
+/// The scenario, headed by the options that it needs. Only `--exec` ever starts a command.
 fn file_text(space: &NatsSpace, document: &Value) -> String {
-    let command = space.command.iter();
-    let header = command.map(|command| format!("# Replay with {}\n", printable(&command.option())));
-    let text: String = header.chain([to_toml(document)]).collect();
+    let (mut text, options) = (String::new(), replay_options(space));
+    if !options.is_empty() {
+        text = format!("# Replay with {}\n", printable(&options));
+    }
+    if let Some(server) = &space.real_server {
+        text += &server.comment();
+    }
+    text += &to_toml(document);
     match replay_note(&text) {
         Some(note) => format!("# Note: {note}.\n{text}"),
         None => text,
     }
 }
 
-fn recurrence(replays: &[RunResult]) -> String {
+fn recurrence(replays: &[RunReport]) -> String {
     let recurred = replays.iter().filter(|replay| replay.expected).count();
     let hashes = BTreeSet::from_iter(replays.iter().map(|replay| &replay.trace_hash));
     let traces = match hashes.len() {
@@ -132,17 +163,19 @@ fn about(cause: &str) -> String {
     }
 }
 
-fn replay(space: &NatsSpace, file: &str, document: &Value) -> Result<RunResult, crate::Error> {
+fn replay(space: &NatsSpace, file: &str, document: &Value) -> Result<RunReport, crate::Error> {
     let scenario = Spec::load_text(file, &to_toml(document), RunsIn::Sim, &[])?;
     let mut options = RunOptions::default().diagram();
     if let Some(publisher) = &space.publisher {
         options = options.publisher(publisher.clone());
     }
-    if let Some(command) = &space.command {
-        let line = format!("tidegate sim {file} {}", command.option());
-        options = options.command(Some(command)).replay(line);
+    if space.command.is_some() || space.real_server.is_some() {
+        options = options
+            .command(space.command.as_ref())
+            .real_server(space.real_server.as_ref())
+            .replay(format!("tidegate sim {file} {}", replay_options(space)));
     }
-    crate::run::run(&scenario, Target::Simulator, options)
+    crate::run::run_report(&scenario, Target::Simulator, options)
 }
 
 /// Replay and calibration files have relative paths, and a finding is saved elsewhere.
@@ -195,7 +228,7 @@ fn diagnosis(
         (group.flow, group.ack_timeout) = (original.flow, original.ack_timeout);
     }
     let is_in_client = space
-        .run_with(&reference, None)
+        .run_with(&reference, None, space.real_server.as_ref())
         .0
         .iter()
         .all(|problem| problem.id != cause);
@@ -207,6 +240,11 @@ fn diagnosis(
             "{SERVER_ONLY} it disappears without the bug {bug}."
         )),
         (None, true) => Some("Client: it disappears with profile adr-50.".to_owned()),
+        (None, false) if space.real_server.is_some() && !space.occurs_in_model(resolved, cause) => {
+            Some(format!(
+                "{REAL_SERVER_ONLY} it also occurs with profile adr-50, and not in the model, which has the known bugs."
+            ))
+        }
         (None, false) => None,
     }
 }

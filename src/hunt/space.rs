@@ -1,19 +1,23 @@
 //! The variants of one NATS scenario, and what counts as a problem in them.
 
 use std::cell::OnceCell;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use serde_json::Value;
-use tidegate_hunt::{Problem, Reproduction, Size, Space, Trial};
+use tidegate_hunt::{Problem, Reproduction, SHRINK_TIME, Size, Space, Trial};
 use tidegate_observe::judge::{Findings, Judge as _, Judges, PubAckAgreesWithTheStream, cause};
+use tidegate_sim::program::Program;
 use tidegate_sim::unmodelled::Unmodelled;
-use tidegate_sim::{Coverage, SimError, check, check_program};
+use tidegate_sim::{Coverage, SimError, check, check_on, check_program};
 
 use super::document::{items, items_mut, remove};
 use super::program::{Probe, may_time_out};
 use super::{generate, reproduce, simplify};
-use crate::run::ShellCommand;
-use crate::{Error, Publisher};
+use crate::confirmation::{self, Confirmation};
+use crate::run::{RealServer, ShellCommand};
+use crate::{Cancel, Error, Publisher};
 use tidegate_scenario::Spec;
 use tidegate_scenario::{Config, RunsIn};
 
@@ -21,6 +25,8 @@ use tidegate_scenario::{Config, RunsIn};
 const MAX_MESSAGES: u64 = 5_000_000;
 /// Replaces `batches = 0`, which publishes until `stop`.
 const BOUNDED_BATCHES: u32 = 3;
+/// A run on real servers takes a few tenths of a second, and shrinking a case takes a few hundred runs.
+const REAL_SERVER_SHRINK_TIME: Duration = Duration::from_secs(90);
 const FAILURE_WITHOUT_FAULT: &str = "failure-without-fault";
 /// Symptoms that several server bugs share. They are grouped by the bug as well.
 const SHARED_SYMPTOMS: [&str; 3] = [
@@ -34,6 +40,7 @@ pub(crate) struct NatsSpace {
     pub(super) scenario: Spec,
     pub(super) publisher: Option<Publisher>,
     pub(super) command: Option<ShellCommand>,
+    pub(super) real_server: Option<RealServer>,
     /// The error of the first run in which the command used a feature that the model lacks. It voids the hunt.
     pub(crate) unmodelled: Arc<OnceLock<String>>,
     /// The command ignores `messages`, so shrinking must not change it.
@@ -66,8 +73,21 @@ impl NatsSpace {
         synthetic: bool,
         publisher: Option<Publisher>,
     ) -> Result<Self, Error> {
-        let scenario = scenario.for_world(RunsIn::Sim)?;
-        scenario.check_simulatable(scenario.config.lane())?;
+        Self::on_server(scenario, synthetic, publisher, None)
+    }
+
+    /// Like [`Self::new`], with `real_server` in place of the model if there is one.
+    pub(crate) fn on_server(
+        scenario: &Spec,
+        synthetic: bool,
+        publisher: Option<Publisher>,
+        real_server: Option<RealServer>,
+    ) -> Result<Self, Error> {
+        let mut scenario = scenario.for_world(RunsIn::Sim)?;
+        match &real_server {
+            Some(server) => scenario = server.adapt(&scenario)?,
+            None => scenario.check_simulatable(scenario.config.lane())?,
+        }
         let file = scenario.file.clone();
         let refuse = |why: &str| Error::Refused(format!("{file}: {why}"));
         let mut fixed = scenario.document()?;
@@ -86,6 +106,7 @@ impl NatsSpace {
             scenario,
             publisher,
             command: None,
+            real_server,
             unmodelled: Arc::default(),
             has_own_length: false,
             fixed,
@@ -110,7 +131,8 @@ impl NatsSpace {
     pub(crate) fn with_command(mut self, command: ShellCommand) -> Result<Self, Error> {
         let file = &self.scenario.file;
         let refuse = |why: &str| Error::Refused(format!("{file}: {why}"));
-        let probe = Probe::run(&command, file, &self.resolved).map_err(|why| refuse(&why))?;
+        let probe = Probe::run(&command, self.real_server.as_ref(), file, &self.resolved)
+            .map_err(|why| refuse(&why))?;
         probe.fix(&mut self.fixed);
         self.resolved = (self.scenario.resolve_variant(&self.fixed)).ok_or_else(|| {
             refuse("the scenario does not fit the flow, gap mode or batch length that the command uses")
@@ -118,6 +140,35 @@ impl NatsSpace {
         self.has_own_length = probe.has_own_length();
         self.command = Some(command);
         Ok(self)
+    }
+
+    /// Searches for a run in which `server` shows the finding `id` of the model.
+    pub(crate) fn confirm(
+        trial: &confirmation::Trial,
+        server: &RealServer,
+        command: Option<&ShellCommand>,
+        id: &str,
+        stop: &AtomicBool,
+    ) -> Confirmation<Reproduction> {
+        let mut space = match Self::on_server(&trial.scenario, false, None, Some(server.clone())) {
+            Ok(space) => space,
+            Err(error) => return Confirmation::not_applicable(&error.to_string()),
+        };
+        space.command = command.cloned();
+        let cause = id.split('/').next().unwrap_or_default();
+        trial.search(server, |mut document| {
+            if stop.load(Ordering::Relaxed) {
+                return None;
+            }
+            if let Some(version) = space.fixed.pointer("/server/version") {
+                document["server"]["version"] = version.clone();
+            }
+            let case = Case::from(document);
+            let (problems, _) = space.run(space.resolve(&case)?);
+            let mut problem = problems.into_iter().find(|problem| problem.id == cause)?;
+            problem.id = format!("{id}-confirmed");
+            reproduce::reproduce(&space, case.document, &problem, cause).ok()
+        })
     }
 
     /// The names by which findings can be selected: kinds, causes, judges and the server's bugs.
@@ -140,14 +191,33 @@ impl NatsSpace {
         for group in &mut trial.publishers {
             (group.count, group.batches, group.messages) = (1, 1, 1);
         }
-        check(&trial, self.publisher.as_ref()).map(drop)
+        self.check_with(&trial, None, self.real_server.as_ref())
+            .map(drop)
+    }
+
+    fn check_with(
+        &self,
+        resolved: &Config,
+        command: Option<&ShellCommand>,
+        real_server: Option<&RealServer>,
+    ) -> Result<(Findings, Coverage), SimError> {
+        let program = command.map(|command| command.program(&self.scenario.file, resolved));
+        let program = program.as_ref().map(|program| program as &dyn Program);
+        match (real_server, program) {
+            (Some(server), _) => check_on(resolved, &server.launcher(&Cancel::default()), program),
+            (None, Some(program)) => check_program(resolved, program),
+            (None, None) => check(resolved, self.publisher.as_ref()),
+        }
     }
 
     fn resolve<'a>(&self, case: &'a Case) -> Option<&'a Config> {
         case.resolved
             .get_or_init(|| {
                 let resolved = self.scenario.resolve_variant(&case.document)?;
-                let refusal = resolved.not_simulated(resolved.lane());
+                let refusal = match self.real_server {
+                    Some(_) => resolved.not_on_real_server(&case.document),
+                    None => resolved.not_simulated(resolved.lane()),
+                };
                 refusal.is_none().then_some(resolved)
             })
             .as_ref()
@@ -155,23 +225,17 @@ impl NatsSpace {
 
     /// Simulates a case. The problems are not yet attributed to server bugs.
     pub(super) fn run(&self, resolved: &Config) -> (Vec<Problem>, Coverage) {
-        self.run_with(resolved, self.command.as_ref())
+        self.run_with(resolved, self.command.as_ref(), self.real_server.as_ref())
     }
 
-    /// Like [`Self::run`], with another command or none.
+    /// Like [`Self::run`], with another command and server, or none.
     pub(super) fn run_with(
         &self,
         resolved: &Config,
         command: Option<&ShellCommand>,
+        real_server: Option<&RealServer>,
     ) -> (Vec<Problem>, Coverage) {
-        let checked = match command {
-            Some(command) => {
-                let program = command.program(&self.scenario.file, resolved);
-                check_program(resolved, &program)
-            }
-            None => check(resolved, self.publisher.as_ref()),
-        };
-        match checked {
+        match self.check_with(resolved, command, real_server) {
             Ok((findings, coverage)) => {
                 let mut problems = problems(findings, coverage);
                 if command.is_some() && coverage.timed_out_without_fault() && may_time_out(resolved)
@@ -181,7 +245,10 @@ impl NatsSpace {
                 (problems, coverage)
             }
             Err(error) if Unmodelled::is_reported_by(&error.message) => {
-                self.unmodelled.get_or_init(|| error.to_string());
+                // A hunt on a real server runs the model only for comparison.
+                if self.real_server.is_none() {
+                    self.unmodelled.get_or_init(|| error.to_string());
+                }
                 (Vec::new(), Coverage::default())
             }
             Err(error) => (
@@ -191,8 +258,17 @@ impl NatsSpace {
         }
     }
 
-    /// The server bug whose repair removes `cause`, found by bisection.
+    /// Whether the model shows `cause` in this case.
+    pub(super) fn occurs_in_model(&self, resolved: &Config, cause: &str) -> bool {
+        let (problems, _) = self.run_with(resolved, self.command.as_ref(), None);
+        problems.iter().any(|problem| problem.id == cause)
+    }
+
+    /// The bug of the model whose repair removes `cause`, found by bisection.
     pub(super) fn server_bug(&self, resolved: &Config, cause: &str) -> Option<String> {
+        if self.real_server.is_some() && !self.occurs_in_model(resolved, cause) {
+            return None;
+        }
         let mut trial = resolved.clone();
         trial = trial.with_modelled_defaults();
         let server = trial.server.take()?;
@@ -203,7 +279,7 @@ impl NatsSpace {
                 server.defects.retain(|enabled| enabled != bug);
                 server.repaired.push(*bug);
             }
-            self.run(&trial).0.iter().any(|problem| problem.id == cause)
+            self.occurs_in_model(&trial, cause)
         };
         if bugs.is_empty() || occurs_without(&bugs.len()) {
             return None;
@@ -308,7 +384,14 @@ impl Space for NatsSpace {
     }
 
     fn is_slow(&self) -> bool {
-        self.command.is_some()
+        self.command.is_some() || self.real_server.is_some()
+    }
+
+    fn shrink_time(&self) -> Duration {
+        match self.real_server {
+            Some(_) => REAL_SERVER_SHRINK_TIME,
+            None => SHRINK_TIME,
+        }
     }
 
     fn size(&self, case: &Case) -> Size {
@@ -324,7 +407,8 @@ impl Space for NatsSpace {
     }
 
     fn reproduce(&self, case: &Case, problem: &Problem) -> Result<Reproduction, String> {
-        let reproduction = reproduce::reproduce(self, case.document.clone(), problem);
+        let cause = problem.id.split('/').next().unwrap_or_default();
+        let reproduction = reproduce::reproduce(self, case.document.clone(), problem, cause);
         let reproduction = reproduction.map_err(|error| error.to_string())?;
         Ok(match &self.command {
             Some(command) => reproduction.command(command.redacted()),

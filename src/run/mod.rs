@@ -7,6 +7,7 @@ mod live;
 mod notes;
 mod options;
 mod program;
+mod real_server;
 mod record;
 mod saturation;
 mod simulated;
@@ -18,9 +19,10 @@ pub use cluster::Cluster;
 pub use error::Error;
 pub use options::RunOptions;
 pub(crate) use program::{RedactedCommand, ShellCommand, environment, signal_of};
+pub(crate) use real_server::RealServer;
 
 use tidegate_report::{RunReport, RunResult};
-use tidegate_scenario::{RunsIn, Spec, replay_note};
+use tidegate_scenario::{LiveServers, RunsIn, Spec, replay_note};
 
 /// Where a scenario runs.
 #[non_exhaustive]
@@ -54,7 +56,13 @@ pub(crate) fn run_report(
     };
     let is_unverified = !options.verify && servers.is_some();
     let scenario = scenario.for_world(servers.map_or(RunsIn::Sim, |_| RunsIn::Live))?;
+    let real_server = options.real_server.clone();
+    let scenario = match &real_server {
+        Some(server) => server.adapt(&scenario)?,
+        None => scenario,
+    };
     let mut result = match target {
+        Target::Simulator if real_server.is_some() => simulated::run(&scenario, options),
         Target::Simulator => simulated::run(&scenario, options)
             .map(|result| record::name_calibration(&scenario, result)),
         Target::Live(_) if options.publisher.is_some() => Err(Error::Refused(
@@ -71,7 +79,9 @@ pub(crate) fn run_report(
     }
     let needs = replay_note(&result.replay);
     result.notes.extend(needs);
-    notes::add_caveats(&scenario, servers, &mut result);
+    // Real servers have none of the model's simplifications.
+    let own = real_server.map(|_| LiveServers::Own(scenario.config.server_count()));
+    notes::add_caveats(&scenario, servers.or(own), &mut result);
     if strict {
         result.fail_on_warnings();
     }

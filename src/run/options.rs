@@ -1,6 +1,6 @@
 //! Options of a run that are not part of its scenario.
 
-use super::{Cancel, ShellCommand};
+use super::{Cancel, RealServer, ShellCommand};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_driver::client::Publisher;
@@ -16,6 +16,7 @@ pub struct RunOptions<'a> {
     pub(super) lane: Option<Lane>,
     pub(super) publisher: Option<Publisher>,
     pub(super) command: Option<ShellCommand>,
+    pub(super) real_server: Option<RealServer>,
     pub(super) diagram: bool,
     pub(super) strict: bool,
     pub(super) keep_streams: bool,
@@ -37,6 +38,7 @@ impl Default for RunOptions<'_> {
             lane: None,
             publisher: None,
             command: None,
+            real_server: None,
             diagram: false,
             strict: false,
             keep_streams: false,
@@ -76,6 +78,12 @@ impl<'a> RunOptions<'a> {
     /// Simulates a process of `command`, if there is one, in place of each fast publisher.
     pub(crate) fn command(mut self, command: Option<&ShellCommand>) -> Self {
         self.command = command.cloned();
+        self
+    }
+
+    /// Simulates processes of `server`, if there is one, in place of the model.
+    pub(crate) fn real_server(mut self, server: Option<&RealServer>) -> Self {
+        self.real_server = server.cloned();
         self
     }
 

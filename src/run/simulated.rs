@@ -13,24 +13,38 @@ use tidegate_model::event::{Event, ExtendedEvent, Observer};
 use tidegate_report::diagram::Explainer;
 use tidegate_report::{RunRecord, RunReport, RunResult, World};
 use tidegate_scenario::{Lane, Spec, Substrate};
+use tidegate_sim::program::Program;
 use tidegate_sim::{RunControl, Simulated};
 
 pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport, Error> {
     let config = &scenario.config;
-    let lane = match options.publisher.is_some() || options.command.is_some() {
-        true => Lane::Wire(Substrate::Event),
-        false => options.lane.unwrap_or_else(|| config.lane()),
+    let has_processes = options.command.is_some() || options.real_server.is_some();
+    let lane = if options.publisher.is_some() || has_processes {
+        Lane::Wire(Substrate::Event)
+    } else {
+        options.lane.unwrap_or_else(|| config.lane())
     };
-    scenario.check_simulatable(lane)?;
+    let servers = options
+        .real_server
+        .as_ref()
+        .map(|server| server.launcher(&options.cancel));
+    if servers.is_none() {
+        scenario.check_simulatable(lane)?;
+    }
     let seed = options.seed_of(scenario);
     let simulate = |control: RunControl<'_>| {
         let (config, publisher) = (&scenario.config, options.publisher.as_ref());
-        let simulated = match &options.command {
-            Some(command) => {
-                let program = command.program(&scenario.file, config);
-                tidegate_sim::simulate_program(config, seed, &program, control)
+        let program = options
+            .command
+            .as_ref()
+            .map(|command| command.program(&scenario.file, config));
+        let program = program.as_ref().map(|program| program as &dyn Program);
+        let simulated = match (&servers, program) {
+            (Some(servers), _) => {
+                tidegate_sim::simulate_on(config, seed, servers, program, control)
             }
-            None => tidegate_sim::simulate(config, seed, lane, publisher, control),
+            (None, Some(program)) => tidegate_sim::simulate_program(config, seed, program, control),
+            (None, None) => tidegate_sim::simulate(config, seed, lane, publisher, control),
         };
         simulated.map_err(|error| match options.cancel.is_cancelled() {
             true => Error::Cancelled,
@@ -39,7 +53,7 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
     };
     let mut floor =
         tidegate_live::soak::floor_recorder(config).filter(|_| options.observer.is_none());
-    // A program may not repeat its run.
+    // A program may not repeat its run, and real servers are slow to.
     let mut recording = Recording {
         events: Vec::new(),
         next: match options.observer {
@@ -47,7 +61,7 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
             None => floor.as_mut().map(|floor| floor as _),
         },
     };
-    let is_recorded = options.diagram && options.command.is_some();
+    let is_recorded = options.diagram && has_processes;
     let stopwatch = Stopwatch::start();
     let control = RunControl {
         stop: options.cancel.flag(),
@@ -107,7 +121,12 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
     }
     let mut report = RunReport::of(result, config);
     report.set_throughput_floor(floor.map(|floor| floor.until(outcome.end)));
-    add_usage(&mut report, scenario, usage);
+    match options.real_server.as_ref().zip(servers) {
+        Some((server, servers)) => {
+            server.add_details(scenario, servers.take_evidence(), &mut report)?;
+        }
+        None => add_usage(&mut report, scenario, usage),
+    }
     Ok(report)
 }
 

@@ -35,6 +35,7 @@ mod profiles;
 mod protocol;
 mod raw;
 mod readme;
+mod real_server;
 mod regret;
 mod released_api;
 mod report;

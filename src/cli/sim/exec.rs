@@ -7,8 +7,10 @@ use clap::{Args, ValueHint};
 
 use crate::cli::Failure;
 use crate::cli::hint::QUOTE_COMMAND;
+use crate::cli::real_server::for_flag;
 use crate::run::ShellCommand;
 use tidegate_core::units::Span;
+use tidegate_real_server::Overlay;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -20,6 +22,9 @@ pub(in crate::cli) struct ExecArguments {
     /// Report a busy loop if the command computes for this much wall time without waiting [default: 10s]
     #[arg(long, value_name = "TIME", requires = "exec", value_parser = parse_timeout)]
     exec_timeout: Option<Duration>,
+    /// Make `go run` and `go build` in the command produce programs for simulated time, so that they need no changes
+    #[arg(long, requires = "exec")]
+    go_overlay: bool,
 }
 
 impl ExecArguments {
@@ -51,11 +56,16 @@ impl ExecArguments {
             )));
         }
         let command = ShellCommand::new(line, self.exec_timeout.unwrap_or(DEFAULT_TIMEOUT));
-        command.map(Some).map_err(|error| {
+        let command = command.map_err(|error| {
             Failure::Surroundings(format!(
                 "--exec: cannot write to the temporary folder: {error}"
             ))
-        })
+        })?;
+        if !self.go_overlay {
+            return Ok(Some(command));
+        }
+        let overlay = Overlay::prepare().map_err(|error| for_flag("--go-overlay", error.into()))?;
+        Ok(Some(command.go_overlay(&overlay)))
     }
 }
 

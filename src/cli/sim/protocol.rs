@@ -45,6 +45,7 @@ impl ProtocolCommand for SimArguments {
         refuse_nats_options(&[
             ("--lane or --substrate", !self.lane.words().is_empty()),
             ("--exec", self.exec.is_set()),
+            ("--real-server", self.real_server.is_set()),
             ("--check-determinism", self.check_determinism),
             ("--max-faults", self.max_faults.is_some()),
             ("--trace in Perfetto format", is_perfetto),

@@ -20,6 +20,7 @@ use super::Cancel;
 use tidegate_core::seed::Seed;
 use tidegate_driver::load::publisher_settings;
 use tidegate_model::event::PublisherId;
+use tidegate_real_server::{EPOCH, Overlay};
 use tidegate_report::shell_word;
 use tidegate_scenario::{Commit, Config, Publishers, SECRET_PREFIX};
 use tidegate_sim::program::{Process, Program};
@@ -43,6 +44,8 @@ pub(crate) struct ShellCommand {
     shims: Arc<TempDir>,
     /// The wall time in which the program must become idle.
     timeout: Duration,
+    /// The variables with which Go builds programs for simulated time. Empty without `--go-overlay`.
+    go_variables: Vec<(&'static str, String)>,
     shows_output: bool,
     cancel: Cancel,
 }
@@ -59,9 +62,22 @@ impl ShellCommand {
             redacted: Arc::new(RedactedCommand::new(line)),
             shims: Arc::new(shims),
             timeout,
+            go_variables: Vec::new(),
             shows_output: false,
             cancel: Cancel::default(),
         })
+    }
+
+    /// Makes the Go programs that the command builds run in simulated time, without a shim.
+    pub(crate) fn go_overlay(mut self, overlay: &Overlay) -> Self {
+        self.go_variables = overlay.variables().into();
+        self.go_variables
+            .push(("TIDEGATE_EPOCH", EPOCH.as_nanos().to_string()));
+        self
+    }
+
+    pub(crate) const fn has_go_overlay(&self) -> bool {
+        !self.go_variables.is_empty()
     }
 
     /// Copies the output of each process to stderr when it has ended.
@@ -83,7 +99,12 @@ impl ShellCommand {
 
     /// The option that selects this command.
     pub(crate) fn option(&self) -> String {
-        format!("--exec {}", shell_word(&self.redacted()))
+        let overlay = if self.has_go_overlay() {
+            " --go-overlay"
+        } else {
+            ""
+        };
+        format!("--exec {}{overlay}", shell_word(&self.redacted()))
     }
 
     /// The command as the publisher of the scenario in `file`.
@@ -127,8 +148,9 @@ impl Program for Launcher<'_> {
             ),
         ];
         let shared = environment(self.file, self.config, group, publisher);
-        let variables = shared.map(|(name, value)| (name, value.into()));
-        let child = Child::start(self.command, variables.into_iter().chain(own));
+        let variables = shared.into_iter().chain(self.command.go_variables.clone());
+        let variables = variables.map(|(name, value)| (name, value.into()));
+        let child = Child::start(self.command, variables.chain(own));
         Ok(Box::new(
             child.map_err(|error| format!("cannot run sh: {error}"))?,
         ))

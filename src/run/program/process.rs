@@ -38,7 +38,7 @@ const MAX_TURN_BYTES: usize = 512 << 20;
 const TAIL_BYTES: u64 = 8 << 10;
 const MAX_QUOTE_CHARS: usize = 300;
 const NO_SHIM: &str = "Node.js and Python programs need NODE_OPTIONS and PYTHONPATH as tidegate sets them, and Go \
-                       programs must call tidegate.Run. For other languages, use `tidegate serve --exec`";
+                       programs need --go-overlay or a call of tidegate.Run. For other languages, use `tidegate serve --exec`";
 
 /// A command in its own process group.
 pub(super) struct Child {

@@ -1,0 +1,435 @@
+//! `--real-server`, `--confirm` and `--go-overlay`: nats-server and Go programs in simulated time.
+
+#[path = "../common/checkout.rs"]
+mod checkout;
+
+use std::process::Command;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::exec::{PATIENT, causes, require};
+use crate::sandbox::{CommandOutput, Sandbox, project, wait_for};
+
+const VERSION: &str = "2.15.1";
+/// Building a server on a busy machine takes minutes.
+const BUILD_TIMEOUT: Duration = Duration::from_secs(1_200);
+const PACED: &str = "[[publishers]]\nflow = 5\nmessages = 60\ngap = 'ok'\narrival = 'constant'\nrate_per_second = 100\n\
+                     ack_timeout = '30s'\n";
+
+/// Present once the release is in the cache, so that tests do not all build it at once.
+static SERVER: LazyLock<Option<()>> = LazyLock::new(|| {
+    Command::new("go").arg("version").output().ok()?;
+    run(
+        &Sandbox::new(),
+        &["sim", "--messages=1", "--real-server", VERSION],
+    )
+    .expect(0);
+    Some(())
+});
+
+fn run(sandbox: &Sandbox, arguments: &[&str]) -> CommandOutput {
+    wait_for(sandbox.command(arguments).spawn().unwrap(), BUILD_TIMEOUT)
+}
+
+fn simulate_on(server: &str, scenario: &str, more: &[&str]) -> Value {
+    let sandbox = Sandbox::with(&[("s.toml", scenario)]);
+    let done = run(
+        &sandbox,
+        &[&["sim", "s.toml", "--json", "--real-server", server], more].concat(),
+    );
+    assert!(matches!(done.code, Some(0 | 1)), "{}", done.err);
+    done.document()
+}
+
+fn simulate(scenario: &str) -> Value {
+    simulate_on(VERSION, scenario, &[])
+}
+
+fn warnings(result: &Value) -> Vec<&str> {
+    let warnings = result["warnings"].as_array().unwrap().iter();
+    warnings
+        .map(|warning| warning["code"].as_str().unwrap())
+        .collect()
+}
+
+#[test]
+fn kill_restart_and_partition_replay_exactly() {
+    require!(*SERVER);
+    let scenario = "stream.replicas = 3\nfaults = [{ action = 'kill', from = '100ms', until = '3s' },\n\
+                    { action = 'restart', from = '12s', until = '13s' },\n\
+                    { action = 'cut-routes', from = '16s', until = '28s' }]\n\
+                    [[publishers]]\ncount = 3\nflow = 5\nmessages = 50\nbatches = 0\nstop = '30s'\ngap = 'ok'\n\
+                    arrival = 'poisson'\nrate_per_second = 10\nretry_no_responders = true";
+    let replay = |folder: &str, seed: &str| {
+        let sandbox = Sandbox::with(&[("s.toml", scenario), (&format!("{folder}/keep"), "")]);
+        let mut command = sandbox.command(&[
+            "sim",
+            "s.toml",
+            "--out=o",
+            "--seed",
+            seed,
+            "--real-server",
+            VERSION,
+        ]);
+        command
+            .env("TMPDIR", sandbox.path(folder))
+            .env(folder, folder);
+        wait_for(command.spawn().unwrap(), BUILD_TIMEOUT);
+        // Nothing is left of the servers' folders.
+        assert_eq!(std::fs::read_dir(sandbox.path(folder)).unwrap().count(), 1);
+        let log = |server| {
+            std::fs::read_to_string(sandbox.path(&format!("o/result.server-{server}.log"))).unwrap()
+        };
+        (sandbox.json("o/result.json"), [0, 1, 2].map(log))
+    };
+    let ((first, logs), (second, second_logs)) = (replay("a", "1"), replay("a_longer_name", "1"));
+    assert_eq!(first["trace_hash"], second["trace_hash"]);
+    assert_eq!(logs, second_logs);
+    assert_ne!(first["trace_hash"], replay("a", "2").0["trace_hash"]);
+
+    assert_eq!(first["real_server"]["version"], VERSION);
+    assert_eq!(first["faults"][0]["server"], 0);
+    assert!(
+        logs[0].contains("08:00:03.000000 [INF] Starting nats-server"),
+        "{}",
+        logs[0]
+    );
+    assert!(
+        logs.iter()
+            .any(|log| log.contains("08:00:12.000000 [INF] Trapped \"terminated\" signal"))
+    );
+    let changes = first["leader_changes"].as_array().unwrap();
+    assert!(
+        changes
+            .iter()
+            .filter(|change| !change["leader"].is_null())
+            .count()
+            >= 3,
+        "{changes:?}"
+    );
+    assert!(first["totals"]["stored"].as_u64() > Some(100));
+}
+
+#[test]
+fn every_client_passes_without_faults() {
+    require!(*SERVER);
+    for client in [
+        "core",
+        "jetstream-extra",
+        "jetstream-async",
+        "jetstream-sync",
+        "atomic",
+    ] {
+        // The payloads are all equal, so only their timestamps identify them.
+        let result = simulate(&format!(
+            "stream.replicas = 3\nstream.allow_atomic = true\n[[publishers]]\ncount = 2\nmessages = 30\nbatches = 2\n\
+             payload = 0\nclient = '{client}'"
+        ));
+        assert_eq!(result["expected"], true, "{client}: {}", result["unmet"]);
+        assert_eq!(
+            (&result["totals"]["stored"], &result["totals"]["lost"]),
+            (&json!(120), &json!(0)),
+            "{client}"
+        );
+    }
+}
+
+#[test]
+fn known_bugs_have_the_causes_of_the_model() {
+    require!(*SERVER);
+    for example in [
+        "window-of-one",
+        "lost-flow-ack",
+        "reject-the-window",
+        "bug-no-first-ack",
+        "bug-pending-for-ever",
+    ] {
+        let example = format!("example:{example}");
+        let model = Sandbox::new()
+            .run(&["sim", &example, "--json"])
+            .expect(0)
+            .document();
+        let real = run(
+            &Sandbox::new(),
+            &["sim", &example, "--json", "--real-server", VERSION],
+        )
+        .expect(0)
+        .document();
+        assert_eq!(
+            (&real["verdict"], causes(&real)),
+            (&model["verdict"], causes(&model)),
+            "{example}"
+        );
+        assert_eq!(
+            real["totals"]["stored"], model["totals"]["stored"],
+            "{example}"
+        );
+    }
+}
+
+#[test]
+fn read_back_tells_removal_from_loss() {
+    require!(*SERVER);
+    let evicting = simulate(&format!("stream.max_messages = 10\n{PACED}"));
+    assert_eq!(
+        (&evicting["expected"], &evicting["totals"]["stored"]),
+        (&json!(true), &json!(60))
+    );
+
+    let forgetful = simulate(&format!(
+        "stream.storage = 'memory'\nfaults = [{{ action = 'kill', from = '300ms', until = '1s' }}]\n{PACED}"
+    ));
+    assert_eq!(forgetful["verdict"], "violation");
+    assert!(causes(&forgetful).contains(&"acks-cover-what-they-claim"));
+    assert!(warnings(&forgetful).contains(&"acknowledged-loss"));
+}
+
+#[test]
+fn server_options_apply() {
+    require!(*SERVER);
+    let result = simulate(&format!(
+        "server.extra.jetstream.limits.batch.max_inflight_total = 1\n{PACED}count = 2\nstagger = '50ms'"
+    ));
+    assert_eq!(
+        (&result["verdict"], &result["totals"]["stored"]),
+        (&json!("failed"), &json!(60))
+    );
+
+    let arguments = [
+        "sim",
+        "--messages=1",
+        "--set=server.extra.no_such_option=1",
+        "--real-server",
+        VERSION,
+    ];
+    let error = run(&Sandbox::new(), &arguments).expect(2).err;
+    assert!(
+        error.contains("did not start") && error.contains("no_such_option"),
+        "{error}"
+    );
+}
+
+#[test]
+fn refuses_what_cannot_apply() {
+    let scenario = "[[publishers]]\n[[faults]]\naction = 'power-loss'\nfrom = '1s'";
+    let sandbox = Sandbox::with(&[("s.toml", scenario)]);
+    for (arguments, reason) in [
+        (
+            &["sim", "s.toml", "--real-server", VERSION][..],
+            "s.toml:3: faults[0].action: \"power-loss\" cannot apply",
+        ),
+        (
+            &["hunt", "s.toml", "--real-server", VERSION],
+            "\"power-loss\" cannot apply",
+        ),
+        (
+            &["sim", "--messages=1", "--real-server", "2.12.0"],
+            "no fast ingest",
+        ),
+        (
+            &["sim", "--messages=1", "--real-server", "."],
+            "not a checkout",
+        ),
+        (
+            &["capacity", "--real-server", VERSION],
+            "cannot answer a study",
+        ),
+        (
+            &["hunt", "--repaired", "--real-server", VERSION],
+            "--repaired",
+        ),
+    ] {
+        let error = sandbox.run(arguments).expect(2).err;
+        assert!(error.contains(reason), "{arguments:?}: {error}");
+    }
+}
+
+#[test]
+fn unsuitable_go_is_a_usage_error() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let sandbox = Sandbox::with(&[("old/go", "#!/bin/sh\necho go1.19.8; echo /no/such/folder")]);
+    std::fs::set_permissions(
+        sandbox.path("old/go"),
+        std::fs::Permissions::from_mode(0o755),
+    )
+    .unwrap();
+    for (path, reason) in [("none", "needs Go"), ("old", "does not fit go1.19.8")] {
+        let mut command = sandbox.command(&["sim", "--messages=1", "--real-server", VERSION]);
+        let error = wait_for(
+            command.env("PATH", sandbox.path(path)).spawn().unwrap(),
+            BUILD_TIMEOUT,
+        )
+        .expect(2)
+        .err;
+        assert!(
+            error.contains(reason) && error.contains("Go 1.26.x works"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn hunt_confirms_a_finding_of_the_model() {
+    require!(*SERVER);
+    let sandbox = Sandbox::new();
+    let arguments = [
+        "hunt",
+        "--seeds=1..300",
+        "--replicas=1",
+        "--cause=rejected-window",
+        "--confirm",
+        "--json",
+        "--out=o",
+    ];
+    let report = run(&sandbox, &arguments).expect(1).document();
+    let finding = &report["findings"][0];
+    assert_eq!(finding["confirmed"], "confirmed", "{finding}");
+    let file = finding["confirmed_file"].as_str().unwrap();
+    assert!(sandbox.path(file).with_extension("server-0.log").is_file());
+
+    let replayed = run(&sandbox, &["sim", file, "--json", "--real-server", VERSION])
+        .expect(0)
+        .document();
+    assert_eq!(causes(&replayed), ["rejected-window"]);
+    assert!(!replayed["notes"].to_string().contains("was found with"));
+    let modelled = sandbox.run(&["sim", file, "--json"]).document();
+    assert!(
+        modelled["notes"]
+            .to_string()
+            .contains("but ran on the model")
+    );
+}
+
+/// One build has all the bugs, each for the pings of a batch with its own flow.
+#[test]
+fn planted_bugs_get_named_results() {
+    require!(*SERVER);
+    let bugs = "switch batch.flow {\ncase 21: panic(\"planted\")\ncase 22: for {}\n\
+                case 23: println(make([]byte, int(batch.flow) << 30))\n}\nsendFlowControl := false";
+    let checkout = checkout::with_change(VERSION, "sendFlowControl := true", bugs);
+    let folder = checkout.path().to_str().unwrap();
+    let scenario = |flow: u16| {
+        format!(
+            "faults = [{{ action = 'drop', frame = 'flow-ack', nth = 2 }}]\n[[publishers]]\nmessages = 99\noutstanding_acks = 1\nflow = {flow}"
+        )
+    };
+    let files = [21, 22, 23, 24].map(|flow| (format!("{flow}.toml"), scenario(flow)));
+    let sandbox = Sandbox::with(
+        &files
+            .each_ref()
+            .map(|(name, text)| (name.as_str(), text.as_str())),
+    );
+    let arguments = [
+        "sim",
+        "21.toml",
+        "22.toml",
+        "23.toml",
+        "24.toml",
+        "--json",
+        "--real-server",
+        folder,
+    ];
+    let runs = run(&sandbox, &arguments).expect(1).document()["runs"].take();
+    let first_causes: Vec<_> = runs
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|run| causes(run)[0])
+        .collect();
+    assert_eq!(
+        first_causes,
+        [
+            "server-crashed",
+            "server-spins",
+            "server-out-of-memory",
+            "ping-never-answered"
+        ]
+    );
+    assert!(
+        runs[0]["violations"][0]["message"]
+            .as_str()
+            .unwrap()
+            .ends_with("panic: planted")
+    );
+    assert_eq!(simulate(&scenario(24))["verdict"], "pass");
+
+    let arguments = [
+        "hunt",
+        "24.toml",
+        "--seeds=1..4",
+        "--replicas=1",
+        "--cause=ping-never-answered",
+        "--json",
+        "--real-server",
+        folder,
+    ];
+    let finding = run(&sandbox, &arguments).expect(1).document()["findings"][0].take();
+    assert_eq!(
+        (&finding["faults"], &finding["real_server"]),
+        (&json!(1), &json!(folder)),
+        "{finding}"
+    );
+    assert!(
+        finding["notes"][0]
+            .as_str()
+            .unwrap()
+            .starts_with("Real server:"),
+        "{finding}"
+    );
+    // The release lacks the bug, and the result says that it is another binary.
+    let file = finding["file"].as_str().unwrap();
+    let replayed = run(&sandbox, &["sim", file, "--json", "--real-server", VERSION])
+        .expect(1)
+        .document();
+    assert!(
+        replayed["notes"]
+            .to_string()
+            .contains("was found with nats-server 2.15.1")
+    );
+}
+
+#[test]
+fn unmodified_go_program_runs_on_model_and_real_server() {
+    require!(*SERVER);
+    let program = format!("go -C '{}' run ./unmodified", project("examples/go"));
+    let scenario = format!(
+        "toml:stream.replicas = 3\nfaults = [{{ action = 'step-down', after = 'message', nth = 30 }}]\n{PACED}"
+    );
+    let arguments = [
+        "sim",
+        &scenario,
+        "--go-overlay",
+        PATIENT,
+        "--exec",
+        &program,
+        "--check-determinism",
+    ];
+    let out = run(&Sandbox::new(), &arguments).expect(0).out;
+    assert!(out.contains("equal in three runs"), "{out}");
+
+    let verifying = format!("{program} verify");
+    let arguments = [
+        "sim",
+        "--replicas=3",
+        "--messages=25",
+        "--go-overlay",
+        PATIENT,
+        "--exec",
+        &verifying,
+    ];
+    let error = run(&Sandbox::new(), &arguments).expect(2).err;
+    assert!(error.contains("consumer"), "{error}");
+    let done = run(
+        &Sandbox::new(),
+        &[&arguments[..], &["--real-server", VERSION]].concat(),
+    )
+    .expect(0);
+    assert!(
+        done.err.contains("consumed 75 and recorded revision 1"),
+        "{}",
+        done.err
+    );
+}
