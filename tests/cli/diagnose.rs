@@ -434,3 +434,34 @@ fn workload_replays_existing_stream() {
         );
     }
 }
+
+#[test]
+fn workload_counts_headers_and_subjects() {
+    let server = local_server();
+    let url = &server.urls()[0];
+    let mut client = Client::connect(url);
+    for (name, retention) in [("KEPT", "limits"), ("JOBS", "workqueue")] {
+        let config =
+            json!({ "name": name, "subjects": [format!("{name}.>")], "retention": retention });
+        client.api(&format!("STREAM.CREATE.{name}"), &config);
+        let subject = format!("{name}.{}", MARKER.repeat(10));
+        let header = format!("traceparent: {}", MARKER.repeat(40));
+        for _ in 0..20 {
+            client.request(&subject, "ack", &header, MARKER);
+        }
+        let info = client.api(&format!("STREAM.INFO.{name}"), &json!({}));
+        let real = info["state"]["bytes"].as_f64().unwrap() / 20.0;
+
+        let sandbox = Sandbox::new();
+        let init = ["init", "--from-stream", name, "--servers", url];
+        assert!(sandbox.run(&init).expect(0).err.contains("headers"));
+        assert_no_marker(sandbox.folder.path());
+        let plan =
+            format!("plan {name}.toml --max-age 1h --repeats 1 --quick --nodes 1 --cores 2 --json");
+        let plan = sandbox.run(&plan.split(' ').collect::<Vec<_>>());
+        let plan = plan.expect(0).document();
+        let planned = plan["recommended"]["data"]["record_bytes"].as_f64();
+        let planned = planned.unwrap_or_else(|| panic!("{plan}"));
+        assert!((planned / real - 1.0).abs() < 0.05, "{planned} for {real}");
+    }
+}

@@ -22,6 +22,14 @@ const SECOND: u64 = 1_000_000_000;
 const MAX_SPAN: u64 = 3_600 * SECOND;
 /// The largest size in a replay file, less room for a message ID.
 const MAX_BYTES: u64 = (1 << 20) - 128;
+/// The subject of the replayed messages, before it is padded to the length of the original's.
+const SUBJECT: &str = "tidegate.replay.data";
+/// The longest padded subject, which leaves room for a subject's number. The rest counts as payload.
+const MAX_SUBJECT_BYTES: u64 = 200;
+/// The version line and the blank line around a message's headers.
+const HEADER_BLOCK_BYTES: u64 = 12;
+/// The header line that `message_ids` stands for: `Nats-Msg-Id` with a UUID.
+const ID_LINE_BYTES: u64 = 51;
 const MAX_SUBJECTS: u64 = 1_000_000;
 /// A third of the time after which the server removes an idle batch.
 const IDLE_PING: u64 = 3 * SECOND;
@@ -154,6 +162,8 @@ struct Workload<'a> {
     sample: &'a StreamSample,
     /// The last hour of the sample, sorted by time.
     arrivals: Vec<Arrival>,
+    /// Whether most of them have a message ID.
+    has_ids: bool,
 }
 
 impl<'a> Workload<'a> {
@@ -170,15 +180,47 @@ impl<'a> Workload<'a> {
                 arrivals.len()
             )));
         }
+        let with_id = arrivals.iter().filter(|arrival| arrival.has_id).count();
         Ok(Self {
             name,
             sample,
+            has_ids: 2 * with_id > arrivals.len(),
             arrivals,
         })
     }
 
     fn span(&self) -> u64 {
         self.arrivals[self.arrivals.len() - 1].time_ns - self.arrivals[0].time_ns
+    }
+
+    /// The bytes of a message's headers and subject that the scenario does not reproduce. They are added to its
+    /// payload, so that it takes as much bandwidth and storage as the original.
+    fn extra_bytes(&self, arrival: &Arrival) -> u64 {
+        let headers = if self.has_ids {
+            arrival.header_bytes.saturating_sub(ID_LINE_BYTES)
+        } else if arrival.header_bytes > 0 {
+            arrival.header_bytes + HEADER_BLOCK_BYTES
+        } else {
+            0
+        };
+        headers + arrival.subject_bytes.saturating_sub(MAX_SUBJECT_BYTES)
+    }
+
+    fn size(&self, arrival: &Arrival) -> u64 {
+        arrival.bytes + self.extra_bytes(arrival)
+    }
+
+    fn mean(&self, bytes: impl Fn(&Arrival) -> u64) -> u64 {
+        self.arrivals.iter().map(bytes).sum::<u64>() / self.arrivals.len() as u64
+    }
+
+    /// A subject that is at least as long as the original's on average, once one of `subjects` numbers is appended.
+    fn subject(&self, subjects: u64) -> String {
+        let mut length = self.mean(|arrival| arrival.subject_bytes.min(MAX_SUBJECT_BYTES)) as usize;
+        if subjects > 1 {
+            length = length.saturating_sub(format!(".{}", subjects / 2).len());
+        }
+        format!("{SUBJECT:_<length$}")
     }
 
     fn rows(&self) -> String {
@@ -188,7 +230,7 @@ impl<'a> Workload<'a> {
                 rows,
                 "{},{}",
                 arrival.time_ns - self.arrivals[0].time_ns,
-                arrival.bytes.min(MAX_BYTES)
+                self.size(arrival).min(MAX_BYTES)
             );
         }
         rows
@@ -196,13 +238,12 @@ impl<'a> Workload<'a> {
 
     fn summary(&self) -> String {
         let messages = self.arrivals.len() as u64;
-        let bytes: u64 = self.arrivals.iter().map(|arrival| arrival.bytes).sum();
         format!(
             "{} messages over {}, {} msg/s, {} on average",
             count(messages),
             duration(self.span()),
             short((messages - 1) as f64 * 1e9 / self.span().max(1) as f64),
-            byte_size(bytes / messages)
+            byte_size(self.mean(|arrival| self.size(arrival)))
         )
     }
 
@@ -248,24 +289,21 @@ impl<'a> Workload<'a> {
         if !omitted.is_empty() {
             let _ = writeln!(text, "omitted = {}", json!(omitted));
         }
+        let subjects = self.sample.info["state"]["num_subjects"].as_u64();
+        let subjects = subjects.unwrap_or(1).min(MAX_SUBJECTS);
         let _ = write!(
             text,
             "\n# A stream does not record its publishers. Set `count`, and the rows are dealt among them.\n\
-             [[publishers]]\ncount = 1\nsubject = \"tidegate.replay.data\"\narrival = \"replay\"\n\
+             [[publishers]]\ncount = 1\nsubject = {}\narrival = \"replay\"\n\
              timestamps = {{ file = {}, share = \"deal\" }}\nstop = {}\n",
+            json!(self.subject(subjects)),
             json!(rows_file),
             time(stop),
         );
-        if let Some(subjects @ 2..) = self.sample.info["state"]["num_subjects"].as_u64() {
-            let _ = writeln!(text, "subjects = {}", subjects.min(MAX_SUBJECTS));
+        if subjects > 1 {
+            let _ = writeln!(text, "subjects = {subjects}");
         }
-        if 2 * self
-            .arrivals
-            .iter()
-            .filter(|arrival| arrival.has_id)
-            .count()
-            > self.arrivals.len()
-        {
+        if self.has_ids {
             text += "message_ids = true\n";
         }
         // Dealing the rows lengthens each publisher's pauses.
@@ -283,7 +321,7 @@ impl<'a> Workload<'a> {
         let oversized = self
             .arrivals
             .iter()
-            .filter(|arrival| arrival.bytes > MAX_BYTES)
+            .filter(|arrival| self.size(arrival) > MAX_BYTES)
             .count();
         let gets = self.sample.reason_for_gets.iter();
         let mut notes = Vec::from_iter(
@@ -305,6 +343,13 @@ impl<'a> Workload<'a> {
         ];
         let counted = counted.into_iter().filter(|(number, _)| *number > 0);
         notes.extend(counted.map(|(number, what)| format!("{} messages {what}", count(number))));
+        let extra = self.mean(|arrival| self.extra_bytes(arrival));
+        if extra > 0 {
+            notes.push(format!(
+                "the sizes include {} of headers per message on average, which the replay sends as payload",
+                byte_size(extra)
+            ));
+        }
         notes
     }
 }

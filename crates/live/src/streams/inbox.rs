@@ -413,6 +413,11 @@ impl<'a> Delivery<'a> {
         values
     }
 
+    /// The header block, with its version line and its final blank line.
+    pub(crate) const fn header_block(&self) -> &'a [u8] {
+        self.header
+    }
+
     /// Parses `$JS.ACK.….<deliveries>.<stream seq>.<consumer seq>.<timestamp>.<pending>`. Both versions of the
     /// subject end this way.
     pub(crate) fn metadata(&self) -> Option<Metadata> {

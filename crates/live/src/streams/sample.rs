@@ -36,6 +36,10 @@ pub struct Arrival {
     pub bytes: u64,
     /// It has a `Nats-Msg-Id`.
     pub has_id: bool,
+    /// The length of its subject.
+    pub subject_bytes: u64,
+    /// The size of its header lines, including their line ends.
+    pub header_bytes: u64,
 }
 
 /// A stream's configuration, and its newest messages.
@@ -166,12 +170,34 @@ async fn pull(inbox: &mut Inbox, subject: &str, batch: u64, last: u64) -> io::Re
                 time_ns,
                 bytes,
                 has_id: id.is_some(),
+                subject_bytes: message.subject.len() as u64,
+                header_bytes: stored_header_bytes(message.header_block()),
             });
         }
         if sequence >= last || metadata.pending == 0 {
             return Ok(arrivals);
         }
     }
+}
+
+/// The size of the header lines of a headers-only delivery, without the one that the consumer adds.
+fn stored_header_bytes(block: &[u8]) -> u64 {
+    let lines = block.split_inclusive(|byte| *byte == b'\n').skip(1);
+    lines
+        .filter(|line| *line != b"\r\n" && !line.starts_with(b"Nats-Msg-Size:"))
+        .map(|line| line.len() as u64)
+        .sum()
+}
+
+fn header_bytes(headers: &async_nats::HeaderMap) -> u64 {
+    let mut bytes = 0;
+    for (name, values) in headers.iter() {
+        let name: &str = name.as_ref();
+        for value in values {
+            bytes += name.len() + ": ".len() + value.as_str().len() + "\r\n".len();
+        }
+    }
+    bytes as u64
 }
 
 /// Gets the newest messages first, so that a limit shortens the sample at its old end.
@@ -214,6 +240,8 @@ async fn by_gets(
                     time_ns: message.time.unix_timestamp_nanos().try_into().unwrap_or(0),
                     bytes: message.payload.len() as u64,
                     has_id: message.headers.get("Nats-Msg-Id").is_some(),
+                    subject_bytes: message.subject.len() as u64,
+                    header_bytes: header_bytes(&message.headers),
                 });
             }
         }
