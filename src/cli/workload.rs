@@ -82,7 +82,7 @@ pub(super) struct WorkloadArguments {
     /// Simulator timing: a file from `tidegate calibrate`, `reference` or `none` [default: reference; none for format 1]
     #[arg(long, value_name = "FILE", help_heading = "Workload")]
     calibration: Option<String>,
-    /// Number of pull consumers; simulated only with --nodes or [cluster] [default: none]
+    /// Number of pull consumers; simulated with --nodes, [cluster] or an SLO for them [default: none]
     #[arg(long, value_name = "N", help_heading = "Workload")]
     consumers: Option<String>,
     /// Stream settings from `nats stream info --json`, or a bare JSON configuration; - for stdin

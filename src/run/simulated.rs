@@ -11,7 +11,7 @@ use super::{Error, RunOptions};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, ExtendedEvent, Observer};
 use tidegate_report::diagram::Explainer;
-use tidegate_report::{RunRecord, RunReport, RunResult, World};
+use tidegate_report::{RunRecord, RunReport, World};
 use tidegate_scenario::{Lane, Spec, Substrate};
 use tidegate_sim::program::Program;
 use tidegate_sim::{RunControl, Simulated};
@@ -71,7 +71,12 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
             false => recording.next.take().map(|observer| observer as _),
         },
     };
-    let Simulated { outcome, usage, .. } = simulate(control)?;
+    let Simulated {
+        outcome,
+        usage,
+        streams,
+        ..
+    } = simulate(control)?;
     let cost = stopwatch.stop(
         outcome.seen.summary.totals.published,
         outcome.end.as_nanos(),
@@ -84,7 +89,7 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
         Some(Lane::Wire(Substrate::Event)) => " --lane wire",
         Some(Lane::Wire(Substrate::Turmoil)) => " --lane wire --substrate turmoil",
     };
-    let mut result = RunResult::new(RunRecord {
+    let record = RunRecord {
         lane: Some(lane.into()),
         partial: outcome.partial,
         unfinished: outcome.unfinished,
@@ -97,9 +102,10 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
             None => format!("{}{lane_option}", record.replay),
         }),
         ..record
-    });
+    };
+    let mut report = RunReport::simulated(record, streams, config);
     if options.diagram
-        && let Some(mut explainer) = Explainer::of(config, &result.violations, &result.stalls)
+        && let Some(mut explainer) = Explainer::of(config, &report.violations, &report.stalls)
     {
         if is_recorded {
             explainer.see_all(&recording.events);
@@ -117,9 +123,8 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
                 observer: Some(&mut explainer),
             })?;
         }
-        result.diagram = (!options.cancel.is_cancelled()).then(|| explainer.finish());
+        report.diagram = (!options.cancel.is_cancelled()).then(|| explainer.finish());
     }
-    let mut report = RunReport::of(result, config);
     report.set_throughput_floor(floor.map(|floor| floor.until(outcome.end)));
     match options.real_server.as_ref().zip(servers) {
         Some((server, servers)) => {

@@ -38,9 +38,9 @@ pub(super) fn add_usage(report: &mut RunReport, scenario: &Spec, usage: Hardware
         {
             report.warn(Warning::REPLICA_BEHIND, message);
         }
-        if let Some(message) = consumers_behind(config, &usage) {
-            report.warn(Warning::CONSUMERS_BEHIND, message);
-        }
+    }
+    if let Some(message) = consumers_behind(config, &usage) {
+        report.warn(Warning::CONSUMERS_BEHIND, message);
     }
     report.details.nodes = usage.nodes;
     report.details.process_cpu.0 = usage.processes;

@@ -4,7 +4,7 @@ use serde_json::json;
 use tidegate_core::machine::Time;
 use tidegate_observe::measure::ConsumerRecorder;
 
-use crate::common::sandbox::{Sandbox, until};
+use crate::common::sandbox::until;
 use crate::streams::{Application, EVENTS, assert_mentions, live};
 
 #[test]
@@ -58,10 +58,6 @@ fn a_backlog_that_remains_fails_latency_objectives() {
     assert_eq!(result["consumers"][0]["final_backlog"], 200);
     assert_mentions(&result["warnings"], "consumers-behind");
     assert_mentions(&result["unmet"], "did not clear the backlog");
-    let simulated = Sandbox::new()
-        .run(&["sim", "--slo", "e2e_p99<1s"])
-        .expect(2);
-    assert_mentions(&simulated.err, "cannot be measured in the simulator");
 }
 
 #[test]

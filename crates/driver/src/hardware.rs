@@ -3,6 +3,7 @@
 mod consumers;
 mod usage;
 
+pub(crate) use consumers::deliveries;
 pub use usage::HardwareUsage;
 
 use tidegate_core::machine::Time;
@@ -17,10 +18,13 @@ const MIN_CONNECTIONS: u64 = 256;
 /// Linux writes a dirty page back after this time (the default `vm.dirty_expire_centisecs`).
 const DIRTY_EXPIRY: Time = Time::from_secs(30);
 
+/// Stands in for unlimited cores: more than the streams and consumers of such a scenario keep busy.
+const UNLIMITED_CORES: u16 = 256;
+
 /// The scenario's hardware, or `None` if it has unlimited cores and free sockets.
 pub(crate) fn model(config: &Config) -> Option<HardwareModel> {
     let Some(cluster) = config.cluster.as_ref() else {
-        return Some(hosts(config.cpu.as_ref()?, config));
+        return without_cluster(config);
     };
     let cpu = config.cpu.clone().unwrap_or_default();
     let mut model = hosts(&cpu, config);
@@ -64,6 +68,28 @@ pub(crate) fn model(config: &Config) -> Option<HardwareModel> {
         &mut model.consumer_update,
     ];
     speed_up(cluster, scaled.into_iter().chain(&mut model.client_frame));
+    Some(model)
+}
+
+/// The hosts of `[cpu]`. Consumers need hardware to run on, which costs nothing without that table.
+fn without_cluster(config: &Config) -> Option<HardwareModel> {
+    if !config.simulates_consumers() {
+        return Some(hosts(config.cpu.as_ref()?, config));
+    }
+    let mut model = HardwareModel::default();
+    if let Some(cpu) = &config.cpu {
+        let costs = cpu.cluster_costs();
+        model = hosts(cpu, config);
+        model.deliver = costs.deliver;
+        model.consumer_ack = costs.consumer_ack;
+        model.consumer_update = costs.consumer_update;
+    } else {
+        model.cpu.cores = UNLIMITED_CORES;
+        model.client_threads = UNLIMITED_CORES;
+        model.connections = config.connections() as u32;
+        model.window = window(config);
+    }
+    model.consumers = consumers::models(config);
     Some(model)
 }
 

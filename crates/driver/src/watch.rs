@@ -4,11 +4,12 @@ mod shard;
 
 pub use shard::ShardObservations;
 
-use crate::modelled;
+use crate::{hardware, modelled};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, ExtendedEvent, Observer, PublisherId, TraceHasher};
+use tidegate_model::server::Server;
 use tidegate_observe::judge::{ClientChecks, FaultScope, Findings, Judges, PublisherConfig};
-use tidegate_observe::measure::{Options, Recorder, Summary};
+use tidegate_observe::measure::{Options, Recorder, StreamLatencies, Summary};
 use tidegate_scenario::{ClientKind, Config, Fault, FaultAction, Publishers};
 
 /// Creates the judges for a scenario. `server_watched` means that server-side events are available.
@@ -115,10 +116,14 @@ impl<'a> Observers<'a> {
             groups: groups.collect(),
             server_watched,
         };
+        let mut recorder = Recorder::new(options);
+        if server_watched && let Some(deliveries) = hardware::deliveries(settings) {
+            recorder.measure_deliveries(deliveries);
+        }
         Self {
             hash: server_watched.then(TraceHasher::default),
             judges: judges(settings, server_watched),
-            recorder: Recorder::new(options),
+            recorder,
             extra,
         }
     }
@@ -154,15 +159,31 @@ impl<'a> Observers<'a> {
 
     /// Collects the results at the end of the run.
     pub fn finish(self, end: Time) -> Observations {
-        let mut summary = self.recorder.finish(end);
+        self.finish_with_streams(end).0
+    }
+
+    /// Like [`Observers::finish`], for a simulation of `server`. Its consumers first clear their backlogs.
+    pub fn finish_simulation(
+        mut self,
+        server: &Server,
+        end: Time,
+    ) -> (Observations, StreamLatencies) {
+        self.recorder.begin_drain(end);
+        server.drain_consumers(end, &mut self.recorder);
+        self.finish_with_streams(end)
+    }
+
+    fn finish_with_streams(self, end: Time) -> (Observations, StreamLatencies) {
+        let (mut summary, streams) = self.recorder.finish_with_streams(end);
         let findings = self.judges.finish(end);
         summary.totals.stalls = findings.stalls.len() as u64;
         summary.long_waits.clone_from(&findings.long_waits);
-        Observations {
+        let observations = Observations {
             trace_hash: self.hash.map(TraceHasher::finish),
             findings,
             summary,
-        }
+        };
+        (observations, streams)
     }
 }
 

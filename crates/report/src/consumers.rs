@@ -1,7 +1,7 @@
 //! Consumer results: headline figures, and whether the consumers kept up.
 
-use crate::RunResult;
 use crate::text::{count, duration, short};
+use crate::{RunResult, World};
 use tidegate_observe::measure::ConsumerSummary;
 use tidegate_scenario::SloMetric;
 
@@ -42,7 +42,8 @@ pub(crate) fn cards(result: &RunResult) -> Vec<(String, String)> {
 
 /// Describes the first group that did not keep up with the publishers.
 pub(crate) fn lagging_group(result: &RunResult) -> Option<String> {
-    if result.partial {
+    // A simulation is judged by its backlog at the end of the load.
+    if result.partial || result.world == World::Sim {
         return None;
     }
     let tolerance = DRAIN_TOLERANCE_NS.max(result.duration_ns / 100 * DRAIN_TOLERANCE_PERCENT);

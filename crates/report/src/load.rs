@@ -100,6 +100,21 @@ impl RunResult {
         Some(Distribution::of(&all))
     }
 
+    /// Combines the groups' times until stored. Like [`RunResult::latency`], it covers the open-loop groups if there
+    /// are any. `None` if no message was timed.
+    pub(crate) fn stored_latency(&self, mut by_group: Vec<Distribution>) -> Option<Distribution> {
+        if by_group.len() == 1 {
+            return by_group.pop().filter(|only| only.count > 0);
+        }
+        let mut all = latency_histogram();
+        for ((_, settings), stored) in self.measured_groups().zip(by_group) {
+            if settings.iter().any(is_open) || !self.is_open_loop() {
+                all.add(stored.histogram().ok()?).ok()?;
+            }
+        }
+        (!all.is_empty()).then(|| Distribution::of(&all))
+    }
+
     /// When a group sent its last message, or failing that, when the last batch of the run ended.
     pub(crate) fn last_sent_ns(&self, group: &GroupSummary) -> u64 {
         group.last_sent_ns.unwrap_or(self.window.until_ns)

@@ -18,13 +18,15 @@ const EXEMPT_KEYS: [&str; 3] = ["seed", "config", "extensions"];
 pub(super) type Implausible = (String, String);
 
 /// Checks a run, and `value`, which it was read from.
-pub(super) fn check(run: &RunResult, value: &Value) -> Result<(), Implausible> {
+pub(super) fn check(run: &RunReport, value: &Value) -> Result<(), Implausible> {
     let kept = value.as_object().into_iter().flatten();
     for (key, value) in kept.filter(|(key, _)| !EXEMPT_KEYS.contains(&key.as_str())) {
         check_numbers(value, &mut key.clone())?;
     }
     check_columns(run)?;
-    let all = distributions(run);
+    let mut all = distributions(run);
+    let stored = run.details.stored_latency_ns.iter();
+    all.extend(stored.map(|latency| ("stored_latency_ns".to_owned(), latency)));
     for (index, (key, distribution)) in all.iter().enumerate() {
         // Decoding is slow, and a group's distributions are often those of the run.
         if !all[..index.min(2)]

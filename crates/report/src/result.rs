@@ -117,7 +117,8 @@ pub struct RunRecord {
 /// The fields of [`Summary`] are repeated, not flattened, because serde cannot reject unknown
 /// fields of a flattened struct.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+// `remote` turns the derived code into functions, which the implementations in `run_report` call.
+#[serde(deny_unknown_fields, remote = "RunResult")]
 pub struct RunResult {
     /// Version of the format: 1.
     pub format: u32,
@@ -361,6 +362,16 @@ impl RunResult {
 
     /// Like [`RunResult::new`], for a run with consumers.
     pub fn with_consumers(record: RunRecord, consumers: Vec<ConsumerSummary>) -> Self {
+        let is_interrupted = record.partial;
+        let mut result = Self::before_slo(record, consumers);
+        if !is_interrupted {
+            result.enforce_slo(None);
+        }
+        result
+    }
+
+    /// The result, checked against every expectation but the SLO.
+    pub(crate) fn before_slo(record: RunRecord, consumers: Vec<ConsumerSummary>) -> Self {
         let RunRecord {
             settings, summary, ..
         } = record;
@@ -441,11 +452,8 @@ impl RunResult {
             config: settings,
         };
         result.derive();
-        if !record.partial {
-            if result.config.format >= 2 {
-                result.fail_on(|code| warning::SEVERE.contains(&code));
-            }
-            result.enforce_slo();
+        if !record.partial && result.config.format >= 2 {
+            result.fail_on(|code| warning::SEVERE.contains(&code));
         }
         result
     }

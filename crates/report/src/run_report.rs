@@ -7,13 +7,13 @@ use std::sync::LazyLock;
 use schemars::{JsonSchema, Schema, schema_for};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, DeserializeSeed, IntoDeserializer as _, MapAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
-use tidegate_observe::measure::{NodeUsage, ThroughputFloor};
+use tidegate_observe::measure::{Distribution, NodeUsage, StreamLatencies, ThroughputFloor};
 use tidegate_scenario::Config;
 use tidegate_scenario::facade::{Extensions, Resolved, Setup};
 
-use crate::{RealServer, RunResult, Soak, stored_config};
+use crate::{RealServer, RunRecord, RunResult, Soak, stored_config};
 
 /// The result of one run, as stored in its file.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
@@ -37,6 +37,10 @@ pub struct RunDetails {
     /// The scenario's keys that `config` cannot hold, laid out as in the scenario file.
     #[serde(skip_serializing_if = "Extensions::is_empty")]
     pub extensions: Extensions,
+    /// Time from a message's intended start until the stream stored it, for the open-loop groups if there are any.
+    /// Only simulations have it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stored_latency_ns: Option<Distribution>,
     /// The simulated cluster in one line. Absent without `[cluster]`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hardware: Option<String>,
@@ -113,6 +117,20 @@ impl RunReport {
         report
     }
 
+    /// The report of a simulation of `config`, checked against its expectations.
+    #[doc(hidden)]
+    pub fn simulated(record: RunRecord, streams: StreamLatencies, config: &Config) -> Self {
+        let is_interrupted = record.partial;
+        let mut result = RunResult::before_slo(record, streams.consumers);
+        let stored = result.stored_latency(streams.stored_ns);
+        if !is_interrupted {
+            result.enforce_slo(stored.as_ref());
+        }
+        let mut report = Self::of(result, config);
+        report.details.stored_latency_ns = stored;
+        report
+    }
+
     /// Drops the time series and the list of lost ranges; see [`RunResult::without_series`].
     pub fn without_series(mut self) -> Self {
         self.details.throughput_floor = None;
@@ -171,6 +189,7 @@ impl<'de> Visitor<'de> for ReportVisitor {
         let mut details = Map::new();
         let result = RunResult::deserialize(MapAccessDeserializer::new(ResultFields {
             fields,
+            is_detail,
             details: &mut details,
         }))?;
         let details = RunDetails::deserialize(details).map_err(de::Error::custom)?;
@@ -178,9 +197,46 @@ impl<'de> Visitor<'de> for ReportVisitor {
     }
 }
 
+impl Serialize for RunResult {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
+// Every simulation reports `stored_latency_ns`, and programs that read such results as a `RunResult` must still do so.
+impl<'de> Deserialize<'de> for RunResult {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(ResultVisitor)
+    }
+}
+
+struct ResultVisitor;
+
+impl<'de> Visitor<'de> for ResultVisitor {
+    type Value = RunResult;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the result of a run")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<RunResult, A::Error> {
+        RunResult::deserialize(MapAccessDeserializer::new(ResultFields {
+            fields,
+            is_detail: |key| key == "stored_latency_ns",
+            details: &mut Map::new(),
+        }))
+    }
+}
+
+fn is_detail(key: &str) -> bool {
+    static DETAILS: LazyLock<Schema> = LazyLock::new(|| schema_for!(RunDetails));
+    DETAILS.as_value()["properties"].get(key).is_some()
+}
+
 /// Yields the fields of a [`RunResult`], and sets those of [`RunDetails`] aside.
 struct ResultFields<'a, A> {
     fields: A,
+    is_detail: fn(&str) -> bool,
     details: &'a mut Map<String, Value>,
 }
 
@@ -191,9 +247,8 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for ResultFields<'_, A> {
         &mut self,
         seed: K,
     ) -> Result<Option<K::Value>, A::Error> {
-        static DETAILS: LazyLock<Schema> = LazyLock::new(|| schema_for!(RunDetails));
         while let Some(key) = self.fields.next_key::<String>()? {
-            if DETAILS.as_value()["properties"].get(&key).is_none() {
+            if !(self.is_detail)(&key) {
                 return seed.deserialize(key.into_deserializer()).map(Some);
             }
             self.details.insert(key, self.fields.next_value()?);

@@ -6,7 +6,7 @@ use tidegate_observe::measure::{ConsumerSummary, Distribution};
 use tidegate_scenario::{Arrival, Slo, SloMetric};
 
 use crate::text::{byte_size, count, duration, percent, short};
-use crate::{RunResult, Warning};
+use crate::{RunReport, RunResult, Warning, World};
 
 /// The outcome of one objective.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -40,6 +40,18 @@ impl std::fmt::Display for SloCheck {
     }
 }
 
+impl RunReport {
+    /// Like [`RunResult::measure`], including the time until stored.
+    pub fn measure(&self, metric: SloMetric) -> Option<f64> {
+        self.measure_with(metric, self.details.stored_latency_ns.as_ref())
+    }
+
+    /// Like [`RunResult::check_slo`], including the time until stored.
+    pub fn check_slo(&self, slo: &Slo) -> Vec<SloCheck> {
+        self.check_slo_with(slo, self.details.stored_latency_ns.as_ref())
+    }
+}
+
 impl RunResult {
     /// Whether any publisher offers messages on a schedule, regardless of acks.
     pub fn is_open_loop(&self) -> bool {
@@ -64,12 +76,17 @@ impl RunResult {
             .unwrap_or(&self.response_time_ns)
     }
 
-    /// The value of a metric, if the run measured it.
+    /// The value of a metric, if the run measured it. Only a [`RunReport`] has the time until stored.
     pub fn measure(&self, metric: SloMetric) -> Option<f64> {
+        self.measure_with(metric, None)
+    }
+
+    fn measure_with(&self, metric: SloMetric, stored: Option<&Distribution>) -> Option<f64> {
         let lost = self.totals.lost.map(|lost| lost as f64);
         let has_acks = self.ack_latency_ns.count > 0;
         match metric {
             SloMetric::Latency(quantile) => at_quantile(self.latency(), quantile),
+            SloMetric::Stored(quantile) => at_quantile(stored?, quantile),
             SloMetric::ApiLatency(quantile) => {
                 let operations = self.api_latency_ns.values();
                 operations
@@ -114,8 +131,12 @@ impl RunResult {
 
     /// Checks each objective, in order.
     pub fn check_slo(&self, slo: &Slo) -> Vec<SloCheck> {
+        self.check_slo_with(slo, None)
+    }
+
+    fn check_slo_with(&self, slo: &Slo, stored: Option<&Distribution>) -> Vec<SloCheck> {
         let checks = slo.objectives.iter().map(|objective| {
-            let measured = self.measure(objective.metric);
+            let measured = self.measure_with(objective.metric, stored);
             let reason = self.missing_samples(objective.metric);
             SloCheck {
                 objective: objective.to_string(),
@@ -130,10 +151,13 @@ impl RunResult {
     /// Why a metric lacks its worst samples, if it does.
     fn missing_samples(&self, metric: SloMetric) -> Option<String> {
         match metric {
-            SloMetric::Latency(_) | SloMetric::ApiLatency(_) | SloMetric::EndToEnd(_)
+            SloMetric::Latency(_) | SloMetric::ApiLatency(_) | SloMetric::EndToEnd(_) | SloMetric::Stored(_)
                 if self.has_warning(Warning::LOAD_NOT_CARRIED) =>
             {
                 Some("the load was not carried".to_owned())
+            }
+            SloMetric::Stored(_) if self.world == World::Live => {
+                Some("only the simulator sees when a message is stored".to_owned())
             }
             SloMetric::ServerMemory if self.servers.is_empty() => Some(
                 "memory is measured on real servers; for existing ones, list their monitoring URLs in live.monitor"
@@ -166,10 +190,10 @@ impl RunResult {
     }
 
     /// Checks `expect.slo`, and fails the run for each objective that is not met.
-    pub(crate) fn enforce_slo(&mut self) {
+    pub(crate) fn enforce_slo(&mut self, stored: Option<&Distribution>) {
         match self.config.expect.slo.as_deref().map(str::parse) {
             None => return,
-            Some(Ok(slo)) => self.slo = self.check_slo(&slo),
+            Some(Ok(slo)) => self.slo = self.check_slo_with(&slo, stored),
             Some(Err(error)) => self.unmet.push(format!("invalid SLO: {error}")),
         }
         let missed = self.slo.iter().filter(|check| !check.met);

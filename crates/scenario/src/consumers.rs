@@ -113,6 +113,11 @@ impl Config {
             .sum()
     }
 
+    /// Whether the simulator runs the consumers: on a cluster, or because an objective bounds them.
+    pub fn simulates_consumers(&self) -> bool {
+        !self.consumers.is_empty() && (self.cluster.is_some() || self.has_consumer_slo())
+    }
+
     pub(super) fn has_consumer_slo(&self) -> bool {
         let slo = self.expect.slo.iter().flat_map(|text| text.parse::<Slo>());
         slo.flat_map(|slo| slo.objectives)

@@ -55,6 +55,9 @@ pub enum SloMetric {
     Backlog,
     /// The peak resident memory of any real server, in bytes.
     ServerMemory,
+    /// Nanoseconds from intended send time until the stream stores a message, at this quantile. Only simulations
+    /// measure it.
+    Stored(f64),
 }
 
 impl SloMetric {
@@ -91,8 +94,8 @@ impl Objective {
             value.trim(),
         );
         let metric = metric(&name, value).ok_or(
-            "has an unknown metric; use a percentile (p50, p99.9, max), api_p99, throughput, loss, \
-             gap_rate, longest_wait, e2e_p99, delivery_rate, backlog or memory",
+            "has an unknown metric; use a percentile (p50, p99.9, max), stored_p99, api_p99, throughput, \
+             loss, gap_rate, longest_wait, e2e_p99, delivery_rate, backlog or memory",
         )?;
         let limit = limit(metric, value)?;
         let inclusive = match (metric.is_rate(), operator) {
@@ -125,6 +128,7 @@ fn metric(name: &str, value: &str) -> Option<SloMetric> {
         "memory" | "server_memory" => SloMetric::ServerMemory,
         _ => match name.rsplit_once('_') {
             Some(("api", name)) => SloMetric::ApiLatency(quantile(name)?),
+            Some(("stored" | "store", name)) => SloMetric::Stored(quantile(name)?),
             Some(("e2e" | "end_to_end", name)) => SloMetric::EndToEnd(quantile(name)?),
             _ => SloMetric::Latency(quantile(name)?),
         },
@@ -153,6 +157,7 @@ fn limit(metric: SloMetric, value: &str) -> Result<f64, &'static str> {
         SloMetric::Latency(_)
         | SloMetric::ApiLatency(_)
         | SloMetric::EndToEnd(_)
+        | SloMetric::Stored(_)
         | SloMetric::LongestWait => {
             let nanoseconds = value
                 .parse::<Span>()
@@ -232,6 +237,8 @@ mod tests {
             ("api_max≤2s", SloMetric::ApiLatency(1.0), 2e9, 3e9),
             ("throughput>=50k/s", SloMetric::Throughput, 50e3, 49e3),
             ("end-to-end p99<1s", SloMetric::EndToEnd(0.99), 0.9e9, 1e9),
+            ("stored_p99<10ms", SloMetric::Stored(0.99), 9e6, 10e6),
+            ("Stored max<=1s", SloMetric::Stored(1.0), 1e9, 1.1e9),
             ("delivery_rate>1k", SloMetric::DeliveryRate, 1001.0, 1e3),
             ("backlog<=10k", SloMetric::Backlog, 1e4, 10_001.0),
             ("loss=0", SloMetric::Loss, 0.0, 1.0),

@@ -9,6 +9,7 @@ use super::error::{InputError, Problem};
 use super::path::KeyPath;
 use super::shown::shown;
 use super::sizes::check_sizes;
+use super::slo::{Slo, SloMetric};
 use super::{
     ClientKind, Compression, Config, FaultAction, MAX_LIVE_PAYLOAD, PersistMode, Publishers,
     Retention, Spec, Trigger,
@@ -118,7 +119,7 @@ impl Config {
     /// A note that lists the settings that the simulator ignores, if there are any.
     pub fn ignored_by_simulator(&self) -> Option<String> {
         let stream = &self.stream;
-        let ignores_consumers = !self.consumers.is_empty() && self.cluster.is_none();
+        let ignores_consumers = !self.consumers.is_empty() && !self.simulates_consumers();
         let keys = [
             ("consumers", ignores_consumers),
             ("stream.max_age", stream.expiry().is_some()),
@@ -182,13 +183,20 @@ impl Config {
                 return refuse(path, "\"kill\" needs persist_mode = \"default\"");
             }
         }
-        if self.has_consumer_slo() {
-            return refuse(
-                key("expect").key("slo"),
-                "consumer objectives cannot be measured",
-            );
-        }
         None
+    }
+
+    /// Real servers do not say when they store a message: its timestamp is taken before it is replicated or written,
+    /// and on another clock.
+    fn unmeasurable_live(&self) -> Option<Problem> {
+        let slo = self.expect.slo.as_deref()?.parse::<Slo>().ok()?;
+        let mut objectives = slo.objectives.iter();
+        let stored = objectives.find(|it| matches!(it.metric, SloMetric::Stored(_)))?;
+        let message = format!(
+            "`{stored}` cannot be measured on real servers, which timestamp a message before they replicate and write \
+             it; use --slo with e2e_ in place of stored_, which adds the delivery to a consumer"
+        );
+        Some(Problem::new(key("expect").key("slo"), message))
     }
 
     /// Checks the wire lane's limits. turmoil cannot reset, slow or throttle a connection.
@@ -234,19 +242,24 @@ impl Spec {
     /// The scenario has a non-core client in the event lane, too many publishers
     /// for the wire lane, or a cut, slow or limited link on turmoil.
     pub fn check_simulatable(&self, lane: Lane) -> Result<(), InputError> {
-        match self.config.unsupported_in(lane) {
+        let problem = self.config.unsupported_in(lane);
+        match problem.or_else(|| self.config.unsupported_by_model()) {
             Some(problem) => Err(self.refuse(problem)),
-            None => self.check_modelled(),
+            None => Ok(()),
         }
     }
 
-    /// Checks the limits of the server model, which apply to every lane and to `serve`.
+    /// Checks the limits of the server model, which apply to every lane, and those of `serve`.
     ///
     /// # Errors
     /// A message exceeds 1 MiB, a kill would lose asynchronous writes, or an SLO needs consumers.
     pub fn check_modelled(&self) -> Result<(), InputError> {
         match self.config.unsupported_by_model() {
             Some(problem) => Err(self.refuse(problem)),
+            None if self.config.has_consumer_slo() => Err(self.refuse(Problem::new(
+                key("expect").key("slo"),
+                "consumer objectives cannot be measured by `serve`; use `tidegate sim`",
+            ))),
             None => Ok(()),
         }
     }
@@ -268,6 +281,9 @@ impl Spec {
         strict: bool,
     ) -> Result<Vec<String>, InputError> {
         self.check_simulated_keys()?;
+        if let Some(problem) = self.config.unmeasurable_live() {
+            return Err(self.refuse(problem));
+        }
         self.check_max_pending(servers)?;
         self.check_live_faults(servers)?;
         self.check_replicas(servers)?;

@@ -353,6 +353,10 @@ impl<'a> Fabric<'a> {
 
     /// Emits an event that is not ordered with the others.
     pub(super) fn emit_extended(&mut self, at: Time, event: &ExtendedEvent) {
+        // A delivery must follow the events of the messages that it delivers.
+        if matches!(event, ExtendedEvent::Delivered { .. }) && !self.events.is_empty() {
+            self.flush_events();
+        }
         self.observer.see_extended(at, event);
     }
 

@@ -11,6 +11,7 @@ use tidegate_driver::client::Publisher;
 use tidegate_driver::hardware::HardwareUsage;
 use tidegate_driver::watch::{Observations, Observers};
 use tidegate_model::event::Observer;
+use tidegate_observe::measure::StreamLatencies;
 use tidegate_scenario::{Config, Lane};
 
 /// Queue events between progress reports and cancellation checks.
@@ -49,6 +50,8 @@ pub struct Simulated {
     pub outcome: SimOutcome,
     /// How busy the hardware was.
     pub usage: HardwareUsage,
+    /// The time until stored, and the consumers' measurements.
+    pub streams: StreamLatencies,
 }
 
 /// Runs a scenario with the given seed and lane.
@@ -146,16 +149,21 @@ fn run_event_lane(
     }
     let (end, steps) = (world.now(), world.steps());
     let usage = HardwareUsage::of(config, world.server(), end);
-    drop(world);
+    let server = world.into_server();
     if settled {
         observers.settle();
     }
+    let (seen, streams) = observers.finish_simulation(&server, end);
     let outcome = SimOutcome {
-        seen: observers.finish(end),
+        seen,
         end,
         partial,
         unfinished,
         steps,
     };
-    Ok(Simulated { outcome, usage })
+    Ok(Simulated {
+        outcome,
+        usage,
+        streams,
+    })
 }

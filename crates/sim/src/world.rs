@@ -161,6 +161,11 @@ impl<'a> World<'a> {
         &self.server
     }
 
+    /// Ends the simulation, and keeps only its server.
+    pub fn into_server(self) -> Server {
+        self.server
+    }
+
     /// Handles up to `budget` queue events. The observer has seen their events on return.
     pub fn run(&mut self, budget: u64) -> Progress {
         // If an invariant fails, a trace needs the events that led to it.

@@ -57,6 +57,9 @@ pub struct Sample {
     pub(crate) lost: Option<u64>,
     pub(crate) gap_rate: f64,
     pub(crate) granted_flow: Option<f64>,
+    /// The time until stored, in a simulation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stored_p99_ns: Option<f64>,
     /// Of the slowest consumer group, if there are consumers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) end_to_end_p99_ns: Option<f64>,
@@ -119,7 +122,7 @@ impl Sample {
     /// Reduces a result. The counts in its `[expect]` are ignored, since they hold for one setting only.
     pub fn of(report: &RunReport, slo: &Slo) -> Self {
         let result = &report.result;
-        let checks = result.check_slo(slo);
+        let checks = report.check_slo(slo);
         let objectives = || slo.objectives.iter().zip(&checks);
         let missed: Vec<String> = checks
             .iter()
@@ -190,6 +193,7 @@ impl Sample {
                 )
             }),
             granted_flow: result.granted_flow(),
+            stored_p99_ns: report.details.stored_latency_ns.as_ref().and_then(p99),
             end_to_end_p99_ns: result.measure(SloMetric::EndToEnd(0.99)),
             delivered_per_second: result.measure(SloMetric::DeliveryRate),
             slo_values: checks.iter().map(|check| check.measured).collect(),
@@ -358,6 +362,8 @@ pub(crate) struct Summary {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cause: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) stored_p99_ns: Option<Estimate>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) end_to_end_p99_ns: Option<Estimate>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) delivered_per_second: Option<Estimate>,
@@ -387,6 +393,7 @@ impl Summary {
             response_p99_ns: estimate(|sample| sample.response_p99_ns),
             acks_per_message: estimate(|sample| sample.acks_per_message).map(|acks| acks.mean),
             cause: worst.and_then(|sample| sample.cause.clone()),
+            stored_p99_ns: estimate(|sample| sample.stored_p99_ns),
             end_to_end_p99_ns: estimate(|sample| sample.end_to_end_p99_ns),
             delivered_per_second: estimate(|sample| sample.delivered_per_second),
             granted_flow: estimate(|sample| sample.granted_flow).map(|flow| flow.mean),
@@ -480,6 +487,9 @@ pub(crate) fn columns(rows: &[&Summary]) -> Vec<Column> {
     if rows.iter().any(|row| row.ack_p99_ns.is_some()) {
         add("ack_p99_ns", |row| row.ack_p99_ns);
         add("response_p99_ns", |row| row.response_p99_ns);
+    }
+    if rows.iter().any(|row| row.stored_p99_ns.is_some()) {
+        add("stored_p99_ns", |row| row.stored_p99_ns);
     }
     columns
 }

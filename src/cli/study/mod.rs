@@ -65,8 +65,8 @@ Examples:
   tidegate capacity --rtt 5ms --slo 'p99<100ms,loss=0' --vary publishers=1..16:x2
   tidegate capacity --publishers 16 --slo 'p99<50ms' --local 3
 
-An SLO can bound any percentile (p50, p99.9, max), api_p99, throughput, loss, gap_rate and
-longest_wait; on real servers also e2e_p99, delivery_rate and backlog. Without one, capacity is
+An SLO can bound any percentile (p50, p99.9, max), e2e_p99, api_p99, throughput, loss, gap_rate,
+longest_wait, delivery_rate, backlog and, in the simulator, stored_p99. Without one, capacity is
 the highest rate that is carried. A latency SLO also has a minimum rate, because at low rates a
 message waits for the next flow ack. The capacity is confirmed on fresh seeds and in a longer run.
 With --rate, the answer says whether the cluster is enough, and --strict exits with 1 if it is not.

@@ -1,6 +1,7 @@
 //! Events beyond the closed [`Event`](super::Event) enumeration.
 
 use crate::raft::RaftEvent;
+use tidegate_core::machine::Time;
 
 /// An event that reaches observers through [`Observer::see_extended`](super::Observer::see_extended). It is not part
 /// of traces or their hashes.
@@ -15,5 +16,24 @@ pub enum ExtendedEvent {
         replica: u8,
         /// What changed.
         event: RaftEvent,
+    },
+    /// A simulated consumer sent its next messages to a client. It follows their
+    /// [`Event::Stored`](super::Event::Stored).
+    Delivered {
+        /// The consumer's index in [`HardwareModel::consumers`](crate::server::HardwareModel::consumers).
+        consumer: u32,
+        /// How many messages it sent.
+        messages: u64,
+        /// How many it has yet to send.
+        backlog: u64,
+        /// When the client starts to process the first of them.
+        begins: Time,
+    },
+    /// A simulated consumer stopped, after the run.
+    ConsumerStopped {
+        /// The consumer's index in [`HardwareModel::consumers`](crate::server::HardwareModel::consumers).
+        consumer: u32,
+        /// How many messages it never sent.
+        backlog: u64,
     },
 }

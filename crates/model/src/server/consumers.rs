@@ -6,10 +6,12 @@
 
 use std::collections::VecDeque;
 
+use super::Server;
 use super::cluster::Servers;
 use super::hardware::Hardware;
 use super::hosted::HostedStream;
 use super::message::ConnectionId;
+use crate::event::{ExtendedEvent, Observer};
 use tidegate_core::cpu::Thread;
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
@@ -44,6 +46,8 @@ pub struct ConsumerModel {
     pub start: Time,
     /// One-way latency between a client and its node.
     pub latency: Time,
+    /// How long the clients may take to clear the backlog after the run.
+    pub drain: Time,
 }
 
 /// All consumers of a cluster.
@@ -57,6 +61,8 @@ pub(super) struct Consumers {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Consumer {
     pub(super) model: ConsumerModel,
+    /// Its place among the models.
+    number: u32,
     /// Selects its leader among the stream's replicas.
     draw: u64,
     /// The node of its latest round.
@@ -101,6 +107,7 @@ impl Consumers {
             let own = connections.by_ref().take(model.clients as usize);
             Consumer {
                 model: *model,
+                number: index as u32,
                 draw: seed.child("consumer", index).0,
                 node: 0,
                 seen: 0,
@@ -149,27 +156,56 @@ impl Consumers {
         }
     }
 
-    /// Runs the round that is due.
+    /// Runs the round that is due, and returns its delivery.
     pub(super) fn wake(
         &mut self,
         now: Time,
         places: &[Option<HostedStream>],
         servers: &Servers,
         hardware: &mut Hardware,
-    ) {
+    ) -> Option<ExtendedEvent> {
         let index = self.due.winner().1;
         let consumer = &mut self.all[index];
         let position = places.get(consumer.model.stream as usize);
-        let is_served = position
-            .and_then(|position| consumer.round(now, position.as_ref()?, servers, hardware))
-            .is_some();
+        let delivery = position
+            .and_then(|position| consumer.round(now, position.as_ref()?, servers, hardware));
         // Without a running replica, it waits for the stream's next message.
-        let due = if is_served {
+        let due = if delivery.is_some() {
             consumer.due()
         } else {
             Time::NEVER
         };
         self.due.set(index, due.max(now));
+        delivery
+    }
+}
+
+impl Server {
+    /// Shows `observer` how the consumers clear their backlogs after a run that ended at `end`. It works on a copy,
+    /// so the run is no longer and its use of the hardware is the same.
+    pub fn drain_consumers(&self, end: Time, observer: &mut dyn Observer) {
+        let (Some(consumers), Some(hardware)) = (&self.consumers, &self.hardware) else {
+            return;
+        };
+        let (mut consumers, mut hardware) = (consumers.clone(), hardware.clone());
+        while consumers.due() != Time::NEVER {
+            let (now, index) = (consumers.due().max(end), consumers.due.winner().1);
+            let model = consumers.all[index].model;
+            if now > end.max(model.start) + model.drain {
+                consumers.due.set(index, Time::NEVER);
+            } else if let Some(delivery) =
+                consumers.wake(now, &self.hosted_streams, &self.servers, &mut hardware)
+            {
+                observer.see_extended(now, &delivery);
+            }
+        }
+        for consumer in &consumers.all {
+            let stopped = ExtendedEvent::ConsumerStopped {
+                consumer: consumer.number,
+                backlog: consumer.backlog(),
+            };
+            observer.see_extended(end, &stopped);
+        }
     }
 }
 
@@ -191,7 +227,7 @@ impl Consumer {
         index: &HostedStream,
         servers: &Servers,
         hardware: &mut Hardware,
-    ) -> Option<()> {
+    ) -> Option<ExtendedEvent> {
         let running = || index.nodes().filter(|node| servers.is_up(*node));
         self.node = running().nth((self.draw % running().count().max(1) as u64) as usize)?;
         let (model, node) = (self.model, usize::from(self.node));
@@ -208,13 +244,18 @@ impl Consumer {
         let bytes = messages * (self.record_bytes + DELIVERY_BYTES);
         self.free = hardware.deliver(now, (node, &mut self.delivery), messages);
         let committed = self.replicate(now, messages + acks, index, servers, hardware);
-        let home = servers.home(ConnectionId(client.connection));
-        let latency = servers.latency(self.node, home) + model.latency;
+        // Without a topology, a client connects to the server of its consumer.
+        let (mut home, mut latency) = (self.node, model.latency);
+        if servers.has_topology() {
+            home = servers.home(ConnectionId(client.connection));
+            latency += servers.latency(self.node, home);
+        }
         let path = (client.connection, usize::from(home), node);
         let sent = committed + latency;
         let received = sent + hardware.send_to_consumer(now, path, (messages, bytes));
         let processing = Time::from_nanos(model.processing.as_nanos().saturating_mul(messages));
-        client.idle = client.idle.max(received) + processing;
+        let begins = client.idle.max(received);
+        client.idle = begins + processing;
 
         let frames = acks + u64::from(client.credit == 0);
         let mut answered = client.idle;
@@ -229,7 +270,12 @@ impl Consumer {
         } else {
             self.clients.push_front(client);
         }
-        Some(())
+        Some(ExtendedEvent::Delivered {
+            consumer: self.number,
+            messages,
+            backlog: self.backlog(),
+            begins,
+        })
     }
 
     /// Logs deliveries and acks on every running replica, and returns when a quorum has them.

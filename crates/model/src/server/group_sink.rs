@@ -5,12 +5,21 @@ use super::{Action, Server};
 use crate::event::ExtendedEvent;
 use tidegate_core::machine::{Sink, Time};
 
-/// The Raft events of the streams after the first, until the driver collects them.
+/// The Raft events of the streams after the first, and the consumers' deliveries, until the driver collects them.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct RaftEvents {
+pub(super) struct ExtendedEvents {
     /// Only streams with a lower number are recorded.
     streams: u32,
     pending: Vec<(Time, ExtendedEvent)>,
+}
+
+impl ExtendedEvents {
+    /// Keeps a delivery if the driver collects events.
+    pub(super) fn record_delivery(&mut self, now: Time, delivery: ExtendedEvent) {
+        if self.streams > 0 {
+            self.pending.push((now, delivery));
+        }
+    }
 }
 
 impl Server {
@@ -20,7 +29,7 @@ impl Server {
         self.raft_events.streams = streams;
     }
 
-    /// Drains the recorded Raft events, oldest first.
+    /// Drains the recorded Raft events and deliveries, oldest first.
     pub fn take_raft_events(&mut self) -> impl Iterator<Item = (Time, ExtendedEvent)> {
         self.raft_events.pending.drain(..)
     }
@@ -34,7 +43,7 @@ pub(super) struct GroupSink<'a> {
     pub(super) is_first: bool,
     pub(super) is_only: bool,
     pub(super) leader_changed: bool,
-    pub(super) raft_events: &'a mut RaftEvents,
+    pub(super) raft_events: &'a mut ExtendedEvents,
     pub(super) out: &'a mut dyn Sink<Action>,
 }
 

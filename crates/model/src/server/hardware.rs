@@ -407,6 +407,10 @@ impl Hardware {
             return self.run(now, worker, cost, Time::ZERO);
         }
         let cost = cost + self.file_cost(1, bytes);
+        // Only the nodes of a topology have a disk that consumers share with the streams.
+        if !self.has_devices() {
+            return self.run(now, worker, cost, Time::ZERO);
+        }
         if self.syncs {
             return self.write(now, worker, cost + self.model.sync, (1, bytes));
         }

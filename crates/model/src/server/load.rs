@@ -90,6 +90,10 @@ impl Server {
                 HostedStream::Group(group) => group.raise_loops(&mut load.loops),
             }
         }
+        for consumer in self.consumers.iter().flat_map(|it| it.all()) {
+            load.delivered += consumer.delivered;
+            load.undelivered += consumer.backlog();
+        }
         if load.nodes.is_empty() {
             return Some(load);
         }
@@ -114,8 +118,6 @@ impl Server {
             }
         }
         for consumer in self.consumers.iter().flat_map(|it| it.all()) {
-            load.delivered += consumer.delivered;
-            load.undelivered += consumer.backlog();
             let Some(Some(index)) = self.hosted_streams.get(consumer.model.stream as usize) else {
                 continue;
             };

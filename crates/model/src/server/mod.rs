@@ -47,7 +47,7 @@ use consumers::Consumers;
 use context::ServerContext;
 use filters::Filters;
 use group::Group;
-use group_sink::{GroupSink, RaftEvents};
+use group_sink::{ExtendedEvents, GroupSink};
 use hardware::Hardware;
 pub use hardware::HardwareModel;
 use hosted::{HostedStream, NextEvent};
@@ -165,7 +165,7 @@ pub struct Server {
     /// The model's defects, looked up once.
     defect_flags: DefectFlags,
     policy: Option<Arc<CustomPolicy>>,
-    raft_events: RaftEvents,
+    raft_events: ExtendedEvents,
     hardware: Option<Box<Hardware>>,
     /// Present with a topology.
     mesh: Option<Box<Mesh>>,
@@ -185,7 +185,7 @@ impl Server {
         Self {
             defect_flags: DefectFlags::of(&model),
             policy: None,
-            raft_events: RaftEvents::default(),
+            raft_events: ExtendedEvents::default(),
             servers: Servers::new(&model.cluster),
             model,
             subjects: Subjects::default(),
@@ -431,7 +431,7 @@ impl Server {
         if let [Some(HostedStream::Group(group))] = &mut self.hosted_streams[..] {
             group.queue_forwarded(before.min(self.cluster_due), &self.model);
         }
-        if self.cluster_due < before {
+        if self.cluster_due < before && self.mesh.is_some() {
             let others = self.next_of_streams().0.min(self.consumers_due());
             self.queue_from_mesh(before.min(others));
         }

@@ -42,14 +42,14 @@ impl Server {
     /// # Panics
     /// If the topology does not have one node per server.
     pub fn install_hardware(&mut self, model: HardwareModel, seed: Seed) {
+        let connections = model.connections.max(1);
         if let Some(topology) = &model.topology {
-            let connections = model.connections.max(1);
             (self.servers).deploy(topology, connections + model.consumer_clients(), seed);
             let mesh = Mesh::new(topology, self.model.cluster.bits_per_second);
             self.mesh = Some(Box::new(mesh));
-            self.consumers = (!model.consumers.is_empty())
-                .then(|| Box::new(Consumers::new(&model.consumers, connections, seed)));
         }
+        self.consumers = (!model.consumers.is_empty())
+            .then(|| Box::new(Consumers::new(&model.consumers, connections, seed)));
         self.hardware = Some(Box::new(Hardware::new(model, &self.model, seed)));
     }
 
@@ -129,7 +129,7 @@ impl Server {
                 .and_then(|_| hosted.leader_among(|_| true));
             streams.count_batches(index, leader, hosted.open_batches());
         }
-        if self.mesh.is_some() {
+        if self.mesh.is_some() || self.consumers.is_some() {
             let is_over = |hardware: &Hardware| now >= hardware.window().until();
             if self.lags.is_none() && self.hardware.as_deref().is_some_and(is_over) {
                 self.lags = Some(self.current_lags());
@@ -160,7 +160,10 @@ impl Server {
     pub(super) fn cluster_turn(&mut self, now: Time, out: &mut dyn Sink<Action>) {
         match (&mut self.consumers, &mut self.hardware) {
             (Some(consumers), Some(hardware)) if consumers.due() <= now => {
-                consumers.wake(now, &self.hosted_streams, &self.servers, hardware);
+                let delivery = consumers.wake(now, &self.hosted_streams, &self.servers, hardware);
+                if let Some(delivery) = delivery {
+                    self.raft_events.record_delivery(now, delivery);
+                }
             }
             _ => self.deliver_forwarded(now, out),
         }

@@ -5,11 +5,14 @@ use std::collections::BTreeSet;
 use super::arrivals::Arrivals;
 use super::in_flight::InFlight;
 use super::sequences::Sequences;
+use super::stored::{Origin, Unstored};
+use tidegate_model::event::BatchNumber;
 
 /// The state of an active batch.
 #[derive(Clone, Default)]
 pub(super) struct Batch {
     pub(super) in_flight: InFlight,
+    pub(super) unstored: Unstored,
     pub(super) arrivals: Arrivals,
     pub(super) publisher: u32,
     pub(super) group: usize,
@@ -51,6 +54,14 @@ pub(super) enum ServerState {
 }
 
 impl Batch {
+    pub(super) const fn origin(&self, number: BatchNumber) -> Origin {
+        Origin {
+            batch: number,
+            group: self.group,
+            publisher: self.publisher,
+        }
+    }
+
     /// Records that the outcome of a message is known, and so of all earlier ones, since links
     /// preserve order.
     #[inline]

@@ -68,6 +68,7 @@ impl ConsumerSample {
 }
 
 /// Builds a [`ConsumerSummary`].
+#[derive(Clone)]
 pub struct ConsumerRecorder {
     summary: ConsumerSummary,
     latency: LatencyHistogram,
@@ -103,7 +104,7 @@ impl ConsumerRecorder {
 
     /// Records a delivery. A redelivery has a latency too, since the first attempt may not have arrived.
     pub fn delivery(&mut self, at: Time, intended: Option<Time>, is_first: bool) {
-        self.last_delivery = at;
+        self.last_delivery = self.last_delivery.max(at);
         if is_first {
             self.summary.delivered += 1;
             self.current.delivered += 1;

@@ -3,6 +3,7 @@
 use super::groups::{GroupPart, group_summaries, socket_latency};
 use super::series::Slice;
 use super::steady::steady_from;
+use super::stored::StreamLatencies;
 use super::summary::{
     BatchTotals, Ending, FoundWarmUp, StallTime, Summary, Throughput, Totals, Window, jain,
 };
@@ -12,7 +13,12 @@ use tidegate_model::event::DropCause;
 
 impl Recorder {
     /// Stops measuring at `end`. Open batches and waits count up to that time.
-    pub fn finish(mut self, end: Time) -> Summary {
+    pub fn finish(self, end: Time) -> Summary {
+        self.finish_with_streams(end).0
+    }
+
+    /// Like [`Recorder::finish`], with what only server-side events show.
+    pub fn finish_with_streams(mut self, end: Time) -> (Summary, StreamLatencies) {
         let open = self.open_batches;
         let live = self.batches.live();
         let mut in_flight = 0_u64;
@@ -29,6 +35,7 @@ impl Recorder {
         }
         for batch in self.batches.live() {
             self.settle_batch(batch);
+            self.end_store_times(batch);
         }
         let until_ns = if open == 0 && self.last_end > 0 {
             self.last_end
@@ -73,7 +80,15 @@ impl Recorder {
         };
         let (series, flow) = self.series.finish(end);
         let (api_latency_ns, api_calls) = self.api.window(part_index);
-        Summary {
+        let mut streams = StreamLatencies::default();
+        if self.server_watched && !self.store_times.is_incomplete {
+            let stored = parts.iter().map(|part| part.stored.histogram());
+            streams.stored_ns = stored.map(|stored| Distribution::of(&stored)).collect();
+        }
+        if let Some(deliveries) = self.store_times.deliveries {
+            streams.consumers = deliveries.finish(end);
+        }
+        let summary = Summary {
             duration_ns: end.as_nanos(),
             long_waits: Vec::new(),
             window,
@@ -97,7 +112,8 @@ impl Recorder {
             leader_changes: self.leader_changes,
             lost_ranges: self.fates.into_ranges(),
             totals,
-        }
+        };
+        (summary, streams)
     }
 
     /// The first part of the measurement window and, for an automatic warm-up, how it was detected.

@@ -76,6 +76,9 @@ pub(super) struct GroupPart {
     late: Option<Box<Late>>,
     /// From send until the ack reached the socket, if reported.
     socket: LazyHistogram,
+    /// From the intended start until stored. Only simulations know it, and they have no shards.
+    #[serde(skip)]
+    pub(super) stored: LazyHistogram,
 }
 
 /// Messages sent behind schedule.
@@ -90,6 +93,7 @@ impl Part for GroupPart {
         self.acknowledged += next.acknowledged;
         self.punctual.absorb(next.punctual);
         self.socket.absorb(next.socket);
+        self.stored.absorb(next.stored);
         match (&mut self.late, next.late) {
             (Some(ours), Some(theirs)) => {
                 ours.latency.absorb(theirs.latency);
@@ -137,12 +141,10 @@ impl AckTimings {
     /// How much later a message can be sent and still count alike in every histogram.
     #[inline]
     pub(super) const fn tolerance(&self) -> u64 {
-        /// Three significant digits take 2,048 sub-buckets.
-        const RESOLVED_BITS: u32 = 11;
         if self.latency != self.response || self.socket.is_some() {
             return 0;
         }
-        self.latency & (u64::MAX >> RESOLVED_BITS >> (self.latency | 1).leading_zeros())
+        histogram_tolerance(self.latency)
     }
 
     /// Records these timings for a number of messages.
@@ -176,6 +178,14 @@ impl AckTimings {
             part.socket.record(socket, messages);
         }
     }
+}
+
+/// How much shorter a latency can be and still fall into the same bucket of a histogram.
+#[inline]
+pub(super) const fn histogram_tolerance(latency: u64) -> u64 {
+    /// Three significant digits take 2,048 sub-buckets.
+    const RESOLVED_BITS: u32 = 11;
+    latency & (u64::MAX >> RESOLVED_BITS >> (latency | 1).leading_zeros())
 }
 
 /// The latency at the socket, if it is known for all `messages` of these parts.

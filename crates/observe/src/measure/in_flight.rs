@@ -49,6 +49,19 @@ impl MessageRun {
         }
     }
 
+    pub(super) const fn first_sequence(&self) -> u64 {
+        self.first as u64
+    }
+
+    /// The message with this sequence, if the run has it.
+    pub(super) fn only(mut self, sequence: u64) -> Option<Self> {
+        if !(self.first_sequence()..self.end()).contains(&sequence) {
+            return None;
+        }
+        self.split_before(sequence);
+        Some(self.split_off_first(1))
+    }
+
     /// One past the last sequence.
     const fn end(&self) -> u64 {
         self.first as u64 + self.messages as u64

@@ -99,7 +99,8 @@ impl Latencies {
     pub(super) fn write<const N: usize>(&self, series: [&mut LatencySeries; N]) {
         let histogram = self.histogram();
         let at = |quantile: f64| Some(histogram.as_ref()?.value_at_quantile(quantile));
-        let [p50, p90, p99, max] = [0.5, 0.9, 0.99, 1.0].map(at);
+        let [p50, p90, p99] = [0.5, 0.9, 0.99].map(at);
+        let max = histogram.as_deref().map(Histogram::max);
         let encoded = histogram.as_deref().map(encode);
         for columns in series {
             columns.p50.push(p50);

@@ -10,6 +10,7 @@ mod batch;
 mod batches;
 mod columns;
 mod consumers;
+mod deliveries;
 mod distribution;
 mod finish;
 mod floor;
@@ -28,12 +29,14 @@ mod sequences;
 mod series;
 mod servers;
 mod steady;
+mod stored;
 mod summary;
 mod usage;
 
 pub use api::ApiCalls;
 pub use columns::{ApiSeries, FlowSeries, LatencySeries, Series};
 pub use consumers::{ConsumerRecorder, ConsumerSample, ConsumerSummary};
+pub use deliveries::{ConsumerGroup, Deliveries};
 pub use distribution::{Distribution, DistributionError, LatencyHistogram, latency_histogram};
 pub use floor::{FloorRecorder, ThroughputFloor};
 pub use generator::{Ceiling, CpuUsage, GeneratorStats, LateStarts, ThreadStats, WorkerStats};
@@ -42,6 +45,7 @@ pub use lost::{LossReport, LostRange, LostRanges, Ranges, ReportedLosses};
 pub use recorder::{MOMENTS, Options, Recorder};
 pub use sequences::{InsertOutcome, Sequences};
 pub use servers::{ServerFigures, ServerSeries};
+pub use stored::StreamLatencies;
 pub use summary::{
     BatchOutcome, BatchTotals, Ending, FaultTimes, FoundWarmUp, GroupSummary, LeaderChange,
     StallTime, Summary, Throughput, Totals, Window, jain, rounded,

@@ -3,8 +3,9 @@
 use super::Recorder;
 use super::batch::ServerState;
 use super::in_flight::Message;
+use super::outcomes::Position;
 use tidegate_core::machine::Time;
-use tidegate_model::event::{BatchNumber, DropCause, Event, Observer};
+use tidegate_model::event::{BatchNumber, DropCause, Event, ExtendedEvent, Observer};
 use tidegate_model::nats::header::Status;
 use tidegate_model::nats::{BatchSequence, Operation};
 
@@ -28,8 +29,17 @@ impl Observer for Recorder {
                     }
                 }
                 Event::Stored {
-                    batch, sequence, ..
-                } => self.store(*at, batch, sequence.0),
+                    batch,
+                    sequence,
+                    stream_sequence,
+                    ..
+                } => {
+                    let position = Position {
+                        sequence: sequence.0,
+                        stream_sequence: stream_sequence.0,
+                    };
+                    self.store(*at, batch, position);
+                }
                 _ => self.dispatch(*at, event),
             }
         }
@@ -37,6 +47,12 @@ impl Observer for Recorder {
 
     fn see(&mut self, at: Time, event: &Event) {
         self.dispatch(at, event);
+    }
+
+    fn see_extended(&mut self, at: Time, event: &ExtendedEvent) {
+        if let Some(deliveries) = &mut self.store_times.deliveries {
+            deliveries.see(at, event, self.load_end);
+        }
     }
 }
 
@@ -47,8 +63,17 @@ impl Recorder {
         match *event {
             Event::Published { .. } => self.see_publish(at, event),
             Event::Stored {
-                batch, sequence, ..
-            } => self.store(at, batch, sequence.0),
+                batch,
+                sequence,
+                stream_sequence,
+                ..
+            } => {
+                let position = Position {
+                    sequence: sequence.0,
+                    stream_sequence: stream_sequence.0,
+                };
+                self.store(at, batch, position);
+            }
             Event::AckSeen {
                 batch,
                 flow,

@@ -6,12 +6,20 @@
 //! messages in flight.
 
 use super::batch::{Batch, ServerState};
+use super::stored::{Histograms, Turn};
 use super::{InsertOutcome, LossReport, LostRange, LostRanges, Recorder, ReportedLosses};
 use tidegate_core::machine::Time;
 use tidegate_model::event::BatchNumber;
 
 /// The number of loss reports after which a batch is evaluated early.
 const REPORTS: usize = 1_000;
+
+/// Where a stored message is in its batch, and in its stream.
+#[derive(Clone, Copy)]
+pub(super) struct Position {
+    pub(super) sequence: u64,
+    pub(super) stream_sequence: u64,
+}
 
 /// The outcomes of all messages so far.
 #[derive(Clone, Default)]
@@ -88,22 +96,90 @@ impl MessageOutcomes {
 
 impl Recorder {
     #[inline(always)]
-    pub(super) fn store(&mut self, now: Time, number: BatchNumber, sequence: u64) {
+    pub(super) fn store(&mut self, now: Time, number: BatchNumber, position: Position) {
+        let sequence = position.sequence;
         let Some(batch) = self.batches.get_mut(number) else {
             self.count_new(now);
             self.fates.stored_late(number, sequence);
+            self.time_overdue(now, number, position);
             return;
         };
         batch.decide(sequence);
         let came = batch.present.take(sequence);
         let is_behind = sequence <= batch.last_stored;
         batch.last_stored = batch.last_stored.max(sequence);
+        if is_behind {
+            if matches!(came, InsertOutcome::Late) {
+                self.time_overdue(now, number, position);
+            }
+        } else if !batch.unstored.continue_turn(now.as_nanos(), sequence) && self.server_watched {
+            self.begin_turn(now, number, position);
+        }
         self.count_stored(now, came, is_behind);
+    }
+
+    /// Times the messages that a batch stored before, and begins its next turn with this one.
+    #[inline(never)]
+    fn begin_turn(&mut self, now: Time, number: BatchNumber, position: Position) {
+        let Some(batch) = self.batches.get_mut(number) else {
+            return;
+        };
+        let (origin, times) = (batch.origin(number), &mut self.store_times);
+        let histograms = &mut Histograms {
+            places: &self.places,
+            groups: &mut self.groups,
+        };
+        times.end_turn(origin, &mut batch.unstored, histograms);
+        batch.unstored.turn = Turn {
+            at: now.as_nanos(),
+            first: position.sequence,
+            end: position.sequence.saturating_add(1),
+        };
+        // Consumers need each message's place in the stream, so their turns have one message.
+        if times.deliveries.is_some()
+            && let Some(intended) = times.end_turn(origin, &mut batch.unstored, histograms)
+            && let Some(deliveries) = &mut times.deliveries
+        {
+            deliveries.stored(origin.publisher, position.stream_sequence, intended);
+        }
+    }
+
+    /// Times a message that was stored after a later one, or after its batch was over.
+    #[cold]
+    fn time_overdue(&mut self, now: Time, number: BatchNumber, position: Position) {
+        if !self.server_watched {
+            return;
+        }
+        let times = &mut self.store_times;
+        let histograms = &mut Histograms {
+            places: &self.places,
+            groups: &mut self.groups,
+        };
+        if let Some(batch) = self.batches.get_mut(number) {
+            times.end_turn(batch.origin(number), &mut batch.unstored, histograms);
+        }
+        let timed = times.store_overdue(now.as_nanos(), number, position.sequence, histograms);
+        if let Some(((publisher, intended), deliveries)) = timed.zip(times.deliveries.as_mut()) {
+            deliveries.stored(publisher, position.stream_sequence, intended);
+        }
+    }
+
+    /// Times the last messages of a batch that is about to be removed.
+    pub(super) fn end_store_times(&mut self, number: BatchNumber) {
+        if let Some(batch) = self.batches.get_mut(number) {
+            let histograms = &mut Histograms {
+                places: &self.places,
+                groups: &mut self.groups,
+            };
+            let origin = batch.origin(number);
+            self.store_times
+                .end_batch(origin, &mut batch.unstored, histograms);
+        }
     }
 
     /// Counts a stored message of an active batch. The server normally stores a batch in ascending
     /// order.
-    #[inline]
+    #[inline(always)]
     fn count_stored(&mut self, now: Time, came: InsertOutcome, is_behind: bool) {
         match (is_behind, came) {
             (false, _) => self.count_new(now),

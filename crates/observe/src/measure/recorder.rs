@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::Deliveries;
 use super::api::ApiRecord;
 use super::batch::{Batch, ServerState};
 use super::batches::Batches;
@@ -18,6 +19,7 @@ use super::measured::{self, Credit, Measured};
 use super::outcomes::MessageOutcomes;
 use super::parts::{PartLocator, Parts};
 use super::series::SeriesRecorder;
+use super::stored::StoreTimes;
 use super::summary::{FaultTimes, LeaderChange, Totals};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, Outcome, PublisherId};
@@ -88,6 +90,11 @@ pub struct Recorder {
     pub(super) leader_changes: Vec<LeaderChange>,
     #[serde(skip)]
     pub(super) fates: MessageOutcomes,
+    #[serde(skip)]
+    pub(super) store_times: StoreTimes,
+    /// When the run ended, while its consumers drain.
+    #[serde(skip)]
+    pub(super) load_end: Option<Time>,
 }
 
 impl Recorder {
@@ -121,7 +128,19 @@ impl Recorder {
             faults: BTreeMap::new(),
             leader_changes: Vec::new(),
             fates: MessageOutcomes::default(),
+            store_times: StoreTimes::default(),
+            load_end: None,
         }
+    }
+
+    /// Also measures simulated consumers.
+    pub fn measure_deliveries(&mut self, deliveries: Deliveries) {
+        self.store_times.deliveries = Some(Box::new(deliveries));
+    }
+
+    /// The run ended at `end`. Further deliveries count only within the time that their consumer has to drain.
+    pub const fn begin_drain(&mut self, end: Time) {
+        self.load_end = Some(end);
     }
 
     /// Merges parts until they cover `now`.
@@ -170,14 +189,17 @@ impl Recorder {
     ) {
         if self.batches.get_mut(number).is_some() {
             self.close(now, number);
+            self.end_store_times(number);
         }
         let at = now.as_nanos();
         self.publishers = self.publishers.max(publisher.0 as usize + 1);
         let group = self
             .groups
             .partition_point(|group| group.end <= publisher.0);
+        let spare = self.batches.take_spare();
         let batch = Batch {
-            in_flight: self.batches.take_spare().in_flight,
+            in_flight: spare.in_flight,
+            unstored: spare.unstored,
             publisher: publisher.0,
             group: group.min(self.groups.len() - 1),
             flow,
@@ -206,7 +228,12 @@ impl Recorder {
             self.totals.unacknowledged += 1;
             return;
         };
-        batch.newest = batch.newest.max(u64::from(message.sequence));
+        if u64::from(message.sequence) > batch.newest {
+            batch.newest = message.sequence.into();
+            if self.server_watched {
+                batch.unstored.push(message);
+            }
+        }
         let group = &mut self.groups[batch.group];
         group.published += 1;
         group.last_sent = message.sent;
@@ -231,6 +258,9 @@ impl Recorder {
         };
         if !batch.in_flight.extend(next, count) {
             return false;
+        }
+        if self.server_watched {
+            batch.unstored.push_burst(next, count);
         }
         let count = u64::from(count);
         batch.newest = batch.newest.max(u64::from(next.sequence) + count - 1);
@@ -414,6 +444,7 @@ impl Recorder {
             }
         {
             self.settle_batch(number);
+            self.end_store_times(number);
             self.batches.remove(number, |_| ());
         }
     }

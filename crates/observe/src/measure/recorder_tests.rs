@@ -135,6 +135,49 @@ fn latencies(distribution: &crate::measure::Distribution) -> Vec<u64> {
 }
 
 #[test]
+fn stored_latency_covers_late_and_reordered_messages() {
+    let mut recorder = Recorder::new(Options {
+        server_watched: true,
+        ..Options::default()
+    });
+    let (batch, at) = (BatchNumber(0), Time::from_nanos);
+    recorder.start(Time::ZERO, PublisherId(0), batch, 10);
+    for sequence in 1..=4 {
+        let event = Event::Published {
+            batch,
+            operation: Operation::Append,
+            bytes: 1,
+            sequence: BatchSequence(sequence),
+            intended: at(sequence * 10),
+        };
+        recorder.see(at(50), &event);
+    }
+    let store = |recorder: &mut Recorder, sequence, time| {
+        let event = Event::Stored {
+            batch,
+            bytes: 1,
+            digest: 0,
+            sequence: BatchSequence(sequence),
+            stream_sequence: StreamSequence(time),
+        };
+        recorder.see(at(time), &event);
+    };
+    // Message 2 is overtaken, 3 is stored twice, and 4 only after its batch is over.
+    for (sequence, time) in [(1, 110), (3, 230), (2, 320), (3, 330)] {
+        store(&mut recorder, sequence, time);
+    }
+    recorder.close(at(340), batch);
+    recorder.set_server_state(batch, ServerState::Over);
+    store(&mut recorder, 4, 440);
+    let stored = &recorder.clone().finish_with_streams(at(500)).1.stored_ns[0];
+    assert_eq!((stored.count, stored.mean, stored.max), (4, 250.0, 400));
+
+    // Without the start of every message, there is no figure.
+    store(&mut recorder, 5, 450);
+    assert!(recorder.finish_with_streams(at(500)).1.stored_ns.is_empty());
+}
+
+#[test]
 fn later_ack_covers_lost_ack() {
     let mut fixture = Fixture::new(Options::default());
     fixture.at(0).start(0, 0).publish(0, 1);

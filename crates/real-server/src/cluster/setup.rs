@@ -232,7 +232,9 @@ impl Cluster {
             seed,
         }));
         if folders.count == 1 {
-            cluster.network.skip_to(RUN_START.since(SINGLE_SERVER_SETUP));
+            cluster
+                .network
+                .skip_to(RUN_START.since(SINGLE_SERVER_SETUP));
         }
         for server in 0..folders.count {
             cluster.network.start(server)?;

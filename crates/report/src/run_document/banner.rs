@@ -54,7 +54,9 @@ pub(super) fn full(report: &RunReport) -> Banner {
     ));
     lines.extend(hardware(report).map(Line::muted));
     lines.extend(report.full_config().describe_policy().map(Line::muted));
-    lines.push(Line::new(headline(report)));
+    let stored = report.details.stored_latency_ns.as_ref();
+    let stored = stored.map(|stored| format!("; stored p99 {}", duration(stored.p99)));
+    lines.push(Line::new(headline(report) + &stored.unwrap_or_default()));
     let unmet = report.unmet.iter();
     lines.extend(unmet.map(|unmet| Line::labelled(Tone::Bad, "unmet", unmet.as_str())));
     let missed = missed_so_far(report).map(ToString::to_string);

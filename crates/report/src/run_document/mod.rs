@@ -126,7 +126,7 @@ fn provenance(result: &RunResult) -> String {
     format!("seed {seed} · {world} · config {config} · tidegate {version}")
 }
 
-fn cards(result: &RunResult) -> Vec<(String, String)> {
+fn cards(result: &RunReport) -> Vec<(String, String)> {
     let known = |value: Option<String>| value.unwrap_or_else(|| rows::UNKNOWN.to_owned());
     let if_acked = |value: String| known((result.ack_latency_ns.count > 0).then_some(value));
     let (rate, counted) = rows::headline_rate(result);
@@ -141,6 +141,11 @@ fn cards(result: &RunResult) -> Vec<(String, String)> {
     cards.extend([
         (p50, format!("{latency} p50")),
         (p99, format!("{latency} p99")),
+    ]);
+    if let Some(stored) = &result.details.stored_latency_ns {
+        cards.push((duration(stored.p99), "time until stored p99".to_owned()));
+    }
+    cards.extend([
         (
             known(result.totals.lost.map(count)),
             "messages lost".to_owned(),
@@ -202,9 +207,12 @@ fn publisher_rows(
     rows
 }
 
-fn latencies(result: &RunResult) -> Table {
+fn latencies(result: &RunReport) -> Table {
     let latencies = [&result.ack_latency_ns, result.response_time()];
     let mut rows = publisher_rows("", latencies, result.socket_latency_ns.as_ref());
+    if let Some(stored) = &result.details.stored_latency_ns {
+        rows.push(latency_row("time until stored", stored));
+    }
     let waits = &result.stall_time_ns.waits;
     rows.extend((waits.count > 0).then(|| latency_row("wait for the window", waits)));
     for group in &result.consumers {

@@ -10,8 +10,8 @@ use crate::serve::ServerEndpoint;
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_driver::fault::{Faults, Timed};
-use tidegate_driver::hardware::HardwareUsage;
 use tidegate_model::event::{BatchNumber, Event, PublisherId};
+use tidegate_model::server::Server;
 use tidegate_observe::judge::Findings;
 use tidegate_scenario::Config;
 
@@ -63,9 +63,9 @@ pub trait Backend: Connections {
         Time::ZERO
     }
 
-    /// How busy the modelled hardware was.
-    fn usage(&self, _config: &Config, _end: Time) -> HardwareUsage {
-        HardwareUsage::default()
+    /// The server model, if that is what runs.
+    fn model(&self) -> Option<&Server> {
+        None
     }
 
     /// Why the run cannot continue, if so.
@@ -172,7 +172,7 @@ impl Backend for ServerEndpoint {
         self.socket_drained_at(publisher)
     }
 
-    fn usage(&self, config: &Config, end: Time) -> HardwareUsage {
-        HardwareUsage::of(config, self.server(), end)
+    fn model(&self) -> Option<&Server> {
+        Some(self.server())
     }
 }

@@ -21,6 +21,7 @@ use tidegate_core::net::limit::Limit;
 use tidegate_core::seed::Seed;
 use tidegate_driver::client::Publisher;
 use tidegate_driver::fault::{ClusterView, Effect, FaultSchedule, Faults, Transition};
+use tidegate_driver::hardware::HardwareUsage;
 use tidegate_driver::load::{ClientCode, MessageMaker, MessagesOfRun, Plan};
 use tidegate_driver::watch::Observers;
 use tidegate_model::event::{Event, Observer, PublisherId};
@@ -384,8 +385,17 @@ impl<'s, S: Substrate> World<'s, S> {
             Ended::TimeLimit | Ended::Stopped | Ended::Panicked => self.shared.clock.now(),
         };
         let servers = self.shared.endpoint.borrow();
-        let usage = servers.usage(self.settings, end);
-        let mut seen = observers.finish(end);
+        let ((mut seen, streams), usage) = match servers.model() {
+            Some(model) => (
+                observers.finish_simulation(model, end),
+                HardwareUsage::of(self.settings, model, end),
+            ),
+            // A real server does not show when it stored a message.
+            None => (
+                (observers.finish(end), Default::default()),
+                HardwareUsage::default(),
+            ),
+        };
         servers.review(&mut seen.findings);
         let outcome = SimOutcome {
             seen,
@@ -394,7 +404,11 @@ impl<'s, S: Substrate> World<'s, S> {
             unfinished: ended == Ended::TimeLimit && self.shared.unfinished.get() > 0,
             steps,
         };
-        Simulated { outcome, usage }
+        Simulated {
+            outcome,
+            usage,
+            streams,
+        }
     }
 
     /// The error for clients that never connect, for example because the link is too slow for the

@@ -12,7 +12,7 @@ use super::nodes;
 use super::range::Range;
 use super::search::{Probe, by_rate};
 use crate::document::{Table, change, nanoseconds, or_dash, rate};
-use crate::sample::{self, Status, Summary, UNSTABLE};
+use crate::sample::{self, Sample, Status, Summary, UNSTABLE};
 use crate::{Document, Study};
 
 /// Goodput under overload has collapsed if it is below this share of the capacity.
@@ -51,8 +51,15 @@ impl Study for Capacity {
             "goodput",
             "response p50",
             "response p99",
-            "status",
         ];
+        let further = further_latencies(&range.probes);
+        let names = further.iter().map(|(name, _)| *name);
+        let headings: Vec<&str> = headings
+            .into_iter()
+            .chain(names)
+            .chain(["status"])
+            .collect();
+        let cells = |probe: &Probe| cells(probe, &further);
         let (title, nodes) = ("Utilisation at the capacity", &self.findings.nodes);
         document.tables.push(usage::table(title, nodes));
         if !headroom.is_empty() {
@@ -62,22 +69,6 @@ impl Study for Capacity {
             document
                 .tables
                 .push(Table::new("Headroom", &headings, rows));
-        }
-        if headroom
-            .iter()
-            .any(|row| row.probe.sample.end_to_end_p99_ns.is_some())
-        {
-            let rows = headroom.iter().map(|row| {
-                vec![
-                    percent(row.utilisation),
-                    or_dash(row.probe.sample.end_to_end_p99_ns, nanoseconds),
-                ]
-            });
-            document.tables.push(Table::new(
-                "Consumers",
-                &["utilisation", "end-to-end p99"],
-                rows,
-            ));
         }
         if !range.bottleneck.upgrades.is_empty() {
             let rows = range
@@ -100,7 +91,7 @@ impl Study for Capacity {
         let table = Table::new(
             "All probes",
             &headings[1..],
-            probes.iter().map(|probe| cells(probe)),
+            probes.iter().copied().map(cells),
         );
         match document.success {
             true => document.appendix.push(table),
@@ -494,6 +485,20 @@ fn failure(probe: &Probe) -> String {
     )
 }
 
+/// The heading of a latency, and its value in a run.
+type Latency = (&'static str, fn(&Sample) -> Option<f64>);
+
+/// The latencies besides response time that some of the probes measured.
+fn further_latencies(probes: &[Probe]) -> Vec<Latency> {
+    let all: [Latency; 2] = [
+        ("stored p99", |sample| sample.stored_p99_ns),
+        ("end-to-end p99", |sample| sample.end_to_end_p99_ns),
+    ];
+    all.into_iter()
+        .filter(|(_, value)| probes.iter().any(|probe| value(&probe.sample).is_some()))
+        .collect()
+}
+
 fn cells(
     Probe {
         rate_per_second,
@@ -501,16 +506,17 @@ fn cells(
         sample,
         ..
     }: &Probe,
+    further: &[Latency],
 ) -> Vec<String> {
-    vec![
+    let mut cells = vec![
         rate(*rate_per_second),
         rate(sample.throughput_per_second),
         or_dash(sample.p50_ns, nanoseconds),
         or_dash(sample.p99_ns, nanoseconds),
-        format!(
-            "{}{}",
-            sample.status.label(),
-            if *is_long { " (long run)" } else { "" }
-        ),
-    ]
+    ];
+    let further = further.iter();
+    cells.extend(further.map(|(_, value)| or_dash(value(sample), nanoseconds)));
+    let length = if *is_long { " (long run)" } else { "" };
+    cells.push(format!("{}{length}", sample.status.label()));
+    cells
 }

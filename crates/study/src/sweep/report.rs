@@ -156,7 +156,8 @@ impl Sweep {
         let has_consumers = summaries
             .iter()
             .any(|summary| summary.delivered_per_second.is_some());
-        let figures: [(&str, bool, Cell); 9] = [
+        let has_stored = summaries.iter().any(|row| row.stored_p99_ns.is_some());
+        let figures: [(&str, bool, Cell); 10] = [
             ("throughput", true, |row| {
                 show(row.throughput_per_second, rate)
             }),
@@ -164,6 +165,9 @@ impl Sweep {
             ("p99", true, |row| show(row.p99_ns, nanoseconds)),
             ("ack p99", is_open_loop, |row| {
                 show(row.ack_p99_ns, nanoseconds)
+            }),
+            ("stored p99", is_open_loop && has_stored, |row| {
+                show(row.stored_p99_ns, nanoseconds)
             }),
             ("granted flow", is_nats, |row| {
                 or_dash(row.granted_flow, short)

@@ -12,7 +12,7 @@ use super::ranking::{Candidate, HEADROOM};
 use super::setting::{OUTSTANDING_ACKS, Setting};
 use crate::document::{Table, nanoseconds, or_dash, rate, spaced};
 use crate::estimate::show;
-use crate::sample::{self, Status, UNSTABLE};
+use crate::sample::{self, Metric, Status, UNSTABLE};
 use crate::{Document, Study};
 
 /// Longer lists of settings are abridged; the JSON has them in full.
@@ -284,6 +284,16 @@ impl Tuning {
         let (open_loop, disrupted) = (self.search.is_open_loop(), self.search.is_disrupted());
         let latency = format!("{} p99", self.latency);
         let mut headings = vec!["flow/acks", "granted flow", &latency, "throughput"];
+        let candidates: Vec<&Candidate> = candidates.collect();
+        let others: [(&str, Metric); 2] = [
+            ("stored p99", |summary| summary.stored_p99_ns),
+            ("end-to-end p99", |summary| summary.end_to_end_p99_ns),
+        ];
+        let others: Vec<_> = others
+            .into_iter()
+            .filter(|(_, metric)| candidates.iter().any(|one| metric(&one.summary).is_some()))
+            .collect();
+        headings.extend(others.iter().map(|(heading, _)| *heading));
         headings.extend(self.outage_sets_p99.then_some("p99 without faults"));
         headings.extend(open_loop.then_some("throughput at saturation"));
         headings.extend(
@@ -293,7 +303,7 @@ impl Tuning {
                 .flatten(),
         );
         headings.push("");
-        let rows = candidates.map(|one| {
+        let rows = candidates.iter().map(|one| {
             let summary = &one.summary;
             let mut row = vec![
                 self.name(one.setting),
@@ -301,6 +311,11 @@ impl Tuning {
                 show(summary.p99_ns, nanoseconds),
                 show(summary.throughput_per_second, rate),
             ];
+            row.extend(
+                others
+                    .iter()
+                    .map(|(_, metric)| show(metric(summary), nanoseconds)),
+            );
             row.extend(
                 self.outage_sets_p99
                     .then(|| or_dash(one.p99_without_faults_ns, nanoseconds)),
