@@ -18,6 +18,16 @@ pub(super) fn name(file: &Path) -> Result<&str, Failure> {
 
 /// Reads UTF-8 text up to a size limit. The error is a phrase to follow the name of the input.
 pub(super) fn read_text(input: impl Read, max_mebibytes: u64) -> Result<String, String> {
+    String::from_utf8(read_bytes(input, max_mebibytes)?).map_err(|_| "is not UTF-8 text".to_owned())
+}
+
+/// Like [`read_file`], for a file in any encoding.
+pub(super) fn read_file_bytes(path: &Path, max_mebibytes: u64) -> Result<Vec<u8>, String> {
+    let file = std::fs::File::open(path).map_err(|why| format!("cannot be read: {why}"))?;
+    read_bytes(file, max_mebibytes)
+}
+
+fn read_bytes(input: impl Read, max_mebibytes: u64) -> Result<Vec<u8>, String> {
     let (limit, mut bytes) = (max_mebibytes << 20, Vec::new());
     input
         .take(limit + 1)
@@ -26,7 +36,7 @@ pub(super) fn read_text(input: impl Read, max_mebibytes: u64) -> Result<String, 
     if bytes.len() as u64 > limit {
         return Err(format!("is larger than {max_mebibytes} MiB"));
     }
-    String::from_utf8(bytes).map_err(|_| "is not UTF-8 text".to_owned())
+    Ok(bytes)
 }
 
 /// [`read_text`] for a file. The error does not contain the path.

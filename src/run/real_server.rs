@@ -98,7 +98,7 @@ impl RealServer {
             .collect();
         if !ignored.is_empty() {
             let message = format!(
-                "hardware takes no time on a real server, which ignores {}",
+                "a real server in simulated time ignores {}",
                 ignored.join(", ")
             );
             report.warn(Warning::SETTING_IGNORED, message);

@@ -9,6 +9,7 @@ use common::sandbox;
 
 mod answers;
 mod calibrate;
+mod catalog;
 mod combinations;
 mod compare;
 mod compatibility;
@@ -26,6 +27,7 @@ mod fixtures;
 mod hunt;
 mod identity;
 mod input;
+mod latency;
 mod live;
 mod load;
 mod output;

@@ -102,6 +102,7 @@ pub use stream::{
 };
 pub use stream_config::StreamImport;
 pub use targets::{Lane, LiveServers, SETTINGS_OF_REAL_SERVERS, Substrate};
+pub use text::decode as decode_text;
 pub use timestamps::{Moments, MomentsError};
 pub use warning::Warning;
 

@@ -3,7 +3,10 @@
 use std::borrow::Cow;
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark. The error is the first invalid line.
-pub(super) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, usize> {
+///
+/// # Errors
+/// The text is in neither encoding.
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, usize> {
     match bytes {
         [0xff, 0xfe, rest @ ..] => Ok(utf16(rest, u16::from_le_bytes).into()),
         [0xfe, 0xff, rest @ ..] => Ok(utf16(rest, u16::from_be_bytes).into()),

@@ -55,6 +55,8 @@ impl Warning {
     pub const NOT_VERIFIED: &str = "not-verified";
     /// A soak test's stream removed messages at a limit before they were read.
     pub const EXPIRED_UNREAD: &str = "expired-unread";
+    /// A plan's node type has a disk or a sustained bandwidth that its catalogue does not state.
+    pub const ASSUMED_HARDWARE: &str = "assumed-hardware";
 
     pub(crate) const CODES: &[&str] = &[
         Self::LOAD_NOT_CARRIED,
@@ -77,6 +79,7 @@ impl Warning {
         Self::REPLICA_BEHIND,
         Self::NOT_VERIFIED,
         Self::EXPIRED_UNREAD,
+        Self::ASSUMED_HARDWARE,
     ];
 
     /// Creates a warning.

@@ -170,8 +170,8 @@ impl PlanArguments {
                 "--survive" => options.survive(value.parse::<Survive>().map_err(invalid)?),
                 "--utilisation" => options.utilisation(share(value).map_err(invalid)?),
                 "--catalog" => {
-                    let text = files::read_file(Path::new(value), 1).map_err(invalid)?;
-                    options.catalog(Catalog::parse(value, &text)?)
+                    let bytes = files::read_file_bytes(Path::new(value), 4).map_err(invalid)?;
+                    options.catalog(Catalog::parse_bytes(value, &bytes)?)
                 }
                 "--node-type" => options.node_type(value),
                 "--disk-size" => options.disk_size(value.parse::<Bytes>().map_err(invalid)?.0),

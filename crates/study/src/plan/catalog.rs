@@ -1,12 +1,19 @@
 //! The node types that a plan chooses from, and their prices.
 
+mod cells;
 mod columns;
+mod locale;
+mod mistake;
+mod number;
 mod read;
+mod sheet;
+#[cfg(test)]
+mod tests;
 
 use serde::Serialize;
 use tidegate_core::units::{BitRate, Bytes};
 use tidegate_report::text::byte_size;
-use tidegate_scenario::{ClusterSettings, DiskSpec, InputError, Spec, Storage, nearest};
+use tidegate_scenario::{ClusterSettings, DiskSpec, InputError, Spec, Storage, Warning, nearest};
 
 use super::Request;
 use crate::StudyError;
@@ -15,6 +22,8 @@ use crate::StudyError;
 const SHAPES: [(u16, u64); 5] = [(2, 5), (4, 10), (8, 10), (16, 25), (32, 25)];
 /// Their disks, and what each adds to the cost. A core costs 1.
 const DISKS: [(&str, f64); 3] = [("gp3", 0.0), ("ssd", 1.0), ("nvme", 2.0)];
+/// The interface of a row that names none: that of the smallest built-in shape.
+const MODEST_NIC: BitRate = BitRate(SHAPES[0].1 * 1_000_000_000);
 const MAX_BUILT_IN_DISK: u64 = 64 << 40;
 const MEMORY_PER_CORE: u64 = 4 << 30;
 pub(super) const HOURS_PER_MONTH: f64 = 730.0;
@@ -28,18 +37,27 @@ pub struct Catalog {
     /// Per GB between zones.
     traffic_price: Option<f64>,
     ignored_columns: Vec<String>,
-    counts_vcpus: bool,
+    skipped_lines: Vec<usize>,
+    /// Whether a disk was inferred from a description such as `2 x 950 NVMe SSD`.
+    describes_disks: bool,
 }
 
 /// One row of a catalogue.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Entry {
     name: String,
+    /// From a second column of names, such as `API Name`.
+    alias: Option<String>,
     cores: u16,
+    counts_vcpus: bool,
     price: f64,
     memory: Option<Bytes>,
     nic: Option<BitRate>,
+    /// Whether `nic` is a burst rate or a rating.
+    is_nic_vague: bool,
     disk: Option<DiskSpec>,
+    /// Whether the row gives one figure of `disk`, and the others are assumed.
+    is_disk_partial: bool,
     disk_size: Option<u64>,
     storage_price: Option<f64>,
     cpu_speed: Option<f64>,
@@ -67,6 +85,8 @@ pub(super) struct NodeType {
     pub(super) price: f64,
     /// Per GB and month of a volume that is sized for the data.
     pub(super) storage_price: Option<f64>,
+    /// Whether neither the catalogue nor the user states its disk or its sustained bandwidth.
+    pub(super) is_assumed: bool,
 }
 
 /// The node types that remain once the fixed dimensions are applied.
@@ -83,37 +103,99 @@ impl Catalog {
     /// Parses CSV or TOML. Errors refer to the text as `file`.
     ///
     /// # Errors
-    /// A column is missing or misspelt, or a cell is invalid. The error names the row and the column.
+    /// A column is missing or misspelt, or a cell is invalid. The error has a line for each such cell, with its row
+    /// and column.
     pub fn parse(file: &str, text: &str) -> Result<Self, InputError> {
         read::parse(file, text)
     }
 
+    /// Like [`Catalog::parse`], for a file in UTF-8, UTF-16 or Windows-1252.
+    ///
+    /// # Errors
+    /// See [`Catalog::parse`].
+    pub fn parse_bytes(file: &str, bytes: &[u8]) -> Result<Self, InputError> {
+        read::parse_bytes(file, bytes)
+    }
+
     /// What the user should know about the way the file was read.
     pub(super) fn notes(&self, scenario: &Spec) -> Vec<String> {
-        let lacks = |key: &str, is_absent: fn(&Entry) -> bool| {
-            self.entries.iter().any(is_absent) && !scenario.is_explicit(&format!("cluster.{key}"))
-        };
-        let assumed = [
-            lacks("memory", |it| it.memory.is_none()).then_some("4 GiB of memory per core"),
-            lacks("nic", |it| it.nic.is_none()).then_some("a 10Gbit/s interface"),
-            lacks("disk", |it| it.disk.is_none()).then_some("an nvme disk"),
-        ];
-        let assumed = Vec::from_iter(assumed.into_iter().flatten()).join(", ");
-        let ignored = self.ignored_columns.join(", ");
-        let notes = [
-            (!assumed.is_empty())
-                .then(|| format!("Where the catalogue does not say, a node has {assumed}.")),
-            (!ignored.is_empty()).then(|| format!("Ignored columns of the catalogue: {ignored}.")),
-            self.counts_vcpus.then(|| {
+        let any = |has: fn(&Entry) -> bool| self.entries.iter().any(has);
+        let is_open = |key: &str| !scenario.is_explicit(&format!("cluster.{key}"));
+        let mut assumed = Vec::new();
+        if any(|it| it.memory.is_none()) && is_open("memory") {
+            assumed.push("4 GiB of memory per core".to_owned());
+        }
+        if any(|it| it.nic.is_none()) && is_open("nic") {
+            assumed.push(format!("a {MODEST_NIC} interface"));
+        }
+        if any(|it| it.disk.is_none()) && is_open("disk") || any(|it| it.is_disk_partial) {
+            assumed.push(format!("a {} disk", disk_name(modest_disk())));
+        }
+        let mut notes = Vec::new();
+        if !assumed.is_empty() {
+            notes.push(format!(
+                "Where the catalogue does not say, a node has {}; add columns, or use --nic and --disk.",
+                assumed.join(", ")
+            ));
+        }
+        if any(|it| it.is_nic_vague) {
+            notes.push(
+                "A bandwidth such as \"Up to 10 Gigabit\" is a burst rate, and \"Moderate\" is no figure; give the \
+                 sustained bandwidth in a nic column, or with --nic."
+                    .to_owned(),
+            );
+        }
+        if self.describes_disks {
+            notes.push(
+                "A disk that the catalogue calls NVMe, SSD or HDD has the speed of that preset; \
+                 disk_throughput and disk_iops columns replace it."
+                    .to_owned(),
+            );
+        }
+        if !self.skipped_lines.is_empty() {
+            let lines: Vec<String> = self.skipped_lines.iter().map(usize::to_string).collect();
+            notes.push(format!(
+                "Skipped rows of the catalogue, which have no price: {}.",
+                listed(&lines)
+            ));
+        }
+        if !self.ignored_columns.is_empty() {
+            notes.push(format!(
+                "Ignored columns of the catalogue: {}.",
+                listed(&self.ignored_columns)
+            ));
+        }
+        if any(|it| it.counts_vcpus) {
+            notes.push(
                 "Two vCPUs count as one core; use a cores column if they are physical cores."
-                    .to_owned()
-            }),
-        ];
-        notes.into_iter().flatten().collect()
+                    .to_owned(),
+            );
+        }
+        notes
     }
 }
 
+/// The first items, and the number of the others.
+fn listed(items: &[String]) -> String {
+    const MAX_LISTED: usize = 12;
+    match items.split_at_checked(MAX_LISTED) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => items.join(", "),
+    }
+}
+
+/// The disk of a row that names none: that of the cheapest built-in shapes.
+fn modest_disk() -> DiskSpec {
+    DISKS[0].0.parse().expect("it is a preset")
+}
+
 impl NodeType {
+    /// The code of the warning that a plan with this node type has.
+    pub(super) fn warning(&self) -> Option<String> {
+        self.is_assumed
+            .then(|| Warning::ASSUMED_HARDWARE.to_owned())
+    }
+
     /// `8 cores, 32 GiB, 10Gbit/s, ssd`.
     pub(super) fn describe(&self) -> String {
         format!(
@@ -157,7 +239,7 @@ impl Fixed {
         }
         agrees(self.cores, Some(entry.cores))
             && agrees(self.memory, entry.memory)
-            && agrees(self.nic, entry.nic)
+            && (entry.is_nic_vague || agrees(self.nic, entry.nic))
             && agrees(self.disk, entry.disk)
     }
 
@@ -218,14 +300,18 @@ impl Offer {
         );
         if let Some(name) = &request.node_type {
             let names = || entries.iter().map(|entry| entry.name.as_str());
-            if !names().any(|own| own.eq_ignore_ascii_case(name)) {
+            let is_named = |entry: &Entry| entry.name.eq_ignore_ascii_case(name);
+            let has_alias =
+                |entry: &Entry| entry.alias.iter().any(|it| it.eq_ignore_ascii_case(name));
+            let has_name = entries.iter().any(is_named);
+            if !has_name && !entries.iter().any(has_alias) {
                 let advice = nearest(name, names()).map_or_else(
                     || format!("expected {}", Vec::from_iter(names().take(20)).join(", ")),
                     |nearest| format!("did you mean {nearest}?"),
                 );
                 return usage(format!("--node-type {name}: no such node type; {advice}"));
             }
-            entries.retain(|entry| entry.name.eq_ignore_ascii_case(name));
+            entries.retain(|entry| is_named(entry) || !has_name && has_alias(entry));
         }
         entries.retain(|entry| fixed.allows(entry));
         if let Some(catalog) = catalog.filter(|_| entries.is_empty()) {
@@ -234,13 +320,19 @@ impl Offer {
                 catalog.file
             ));
         }
+        let uses_disk = scenario.config.stream.storage == Storage::File;
         let node_type = |entry: Entry| NodeType {
+            is_assumed: fixed.nic.is_none() && (entry.nic.is_none() || entry.is_nic_vague)
+                || uses_disk && (entry.disk.or(fixed.disk).is_none() || entry.is_disk_partial),
             cores: entry.cores,
             cpu_speed: entry.cpu_speed.unwrap_or(cluster.cpu_speed),
             memory: (entry.memory.or(fixed.memory))
                 .unwrap_or_else(|| Bytes(u64::from(entry.cores) * MEMORY_PER_CORE)),
-            nic: entry.nic.unwrap_or(cluster.nic),
-            disk: entry.disk.unwrap_or(cluster.disk),
+            nic: match (entry.nic, fixed.nic) {
+                (Some(own), Some(fixed)) => own.min(fixed),
+                (own, fixed) => own.or(fixed).unwrap_or(MODEST_NIC),
+            },
+            disk: entry.disk.or(fixed.disk).unwrap_or_else(modest_disk),
             disk_size: request.disk_size.or(entry.disk_size),
             price: entry.price,
             // The price of a node includes a disk of its own.

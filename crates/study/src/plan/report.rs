@@ -119,6 +119,7 @@ impl Plan {
             Some(self.cost(best)),
             self.bottleneck(best),
             self.latency(best),
+            best.time_until_stored(),
             self.min_rate(),
             best.confirmed.then(|| self.headroom()),
             Some(Self::storage(best)),

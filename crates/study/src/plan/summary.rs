@@ -53,6 +53,10 @@ pub struct Design {
     pub(super) average_rate_p99_ns: Option<f64>,
     /// The nodes of each stream.
     pub(super) placement: Vec<Vec<u8>>,
+    /// With all nodes up, like `p99_ns`.
+    pub(super) stored_p99_ns: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) end_to_end_p99_ns: Option<f64>,
     #[serde(skip)]
     pub(super) hardware: String,
     /// The flow and the outstanding acks of each fast-ingest group.
@@ -61,7 +65,6 @@ pub struct Design {
     /// Whether the price of a node includes a disk of a known size.
     #[serde(skip)]
     pub(super) has_own_disk: bool,
-    #[serde(skip)]
     pub(super) warnings: Vec<String>,
 }
 
@@ -216,6 +219,8 @@ impl Design {
             },
             utilisation: measured.chain(computed).collect(),
             p99_ns: highest(false, &|sample| sample.p99_ns),
+            stored_p99_ns: highest(false, &|sample| sample.stored_p99_ns),
+            end_to_end_p99_ns: highest(false, &|sample| sample.end_to_end_p99_ns),
             degraded_p99_ns: highest(true, &|sample| sample.p99_ns),
             average_rate_p99_ns: at_average.filter_map(|(_, it)| it.p99_ns).reduce(f64::max),
             placement: super::placement::nodes_of_streams(
@@ -226,8 +231,23 @@ impl Design {
             hardware: node.describe(),
             windows,
             has_own_disk: has_own_disk && node.disk_size.is_some(),
-            warnings: distinct(healthy.flat_map(|(_, sample)| &sample.warnings)),
+            warnings: distinct(
+                healthy
+                    .flat_map(|(_, sample)| &sample.warnings)
+                    .chain(&node.warning()),
+            ),
         }
+    }
+
+    /// How soon messages are stored and consumed, which does not depend on the wait for the flow ack.
+    pub(super) fn time_until_stored(&self) -> Option<String> {
+        let stored = crate::document::nanoseconds(self.stored_p99_ns?);
+        let consumed = self.end_to_end_p99_ns.map(crate::document::nanoseconds);
+        let consumed = consumed.map(|p99| format!(", and {p99} until a consumer has the message"));
+        Some(format!(
+            "Time until stored: p99 up to {stored} with all nodes up{}. Response time adds the wait for the flow ack.",
+            consumed.unwrap_or_default()
+        ))
     }
 
     /// The resource with the highest utilisation.

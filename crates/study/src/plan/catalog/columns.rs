@@ -1,241 +1,265 @@
-//! The columns of a catalogue: their headings as spreadsheets spell them, and their cells.
+//! The columns of a catalogue, and their headings as price lists spell them.
 
-use tidegate_core::units::{BitRate, Bytes};
-use tidegate_scenario::{DiskSpec, nearest};
+use tidegate_scenario::nearest;
 
-use super::{Entry, Period};
+use super::number::{currency, period_hours};
 
-/// What a column holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What a column holds. A row is read in this order, so later fields amend earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Field {
     Name,
-    Cores,
     Vcpus,
+    Cores,
     Memory,
     Nic,
+    DiskSize,
     Disk,
     DiskThroughput,
     DiskIops,
-    DiskSize,
     Price,
+    /// The period of the price, where it has a column of its own.
+    PriceUnit,
     StoragePrice,
     CpuSpeed,
 }
 
-/// The first heading of each field is the documented one.
-const HEADINGS: [(Field, &[&str]); 12] = [
-    (
-        Field::Name,
-        &[
-            "name",
-            "type",
-            "node",
-            "node_type",
-            "instance",
-            "instance_type",
-            "instance_name",
-        ],
-    ),
-    (Field::Cores, &["cores", "cpu_cores", "cpu", "cpus"]),
-    (Field::Vcpus, &["vcpus", "vcpu"]),
-    (Field::Memory, &["memory", "ram", "mem"]),
-    (
-        Field::Nic,
-        &["nic", "network", "bandwidth", "network_bandwidth"],
-    ),
-    (Field::Disk, &["disk", "disk_type"]),
-    (Field::DiskThroughput, &["disk_throughput"]),
-    (Field::DiskIops, &["disk_iops", "iops"]),
-    (
-        Field::DiskSize,
-        &["disk_size", "disk_capacity", "disk_bytes", "storage"],
-    ),
-    (Field::Price, &["price", "cost"]),
-    (
-        Field::StoragePrice,
-        &["storage_price", "storage_cost", "disk_price"],
-    ),
-    (Field::CpuSpeed, &["cpu_speed"]),
+/// A catalogue needs one field of each list.
+pub(super) const REQUIRED: [&[Field]; 3] = [
+    &[Field::Name],
+    &[Field::Cores, Field::Vcpus],
+    &[Field::Price],
 ];
-const HOURLY: [&str; 4] = ["h", "hr", "hour", "hourly"];
-const MONTHLY: [&str; 3] = ["mo", "month", "monthly"];
-const CURRENCIES: [&str; 5] = ["usd", "eur", "gbp", "chf", "jpy"];
-const SIZE_UNITS: [&str; 6] = ["mb", "mib", "gb", "gib", "tb", "tib"];
-/// A larger bare number is more likely MiB than GiB.
-const MAX_BARE_MEMORY: f64 = 4_096.0;
+
+/// The headings of a field, separated by spaces.
+struct Headings {
+    field: Field,
+    /// The documented heading and its synonyms.
+    own: &'static str,
+    /// Those of cloud price lists and other languages. They yield to the others, and to each other in this order.
+    foreign: &'static str,
+}
+
+const fn headings(field: Field, own: &'static str, foreign: &'static str) -> Headings {
+    Headings {
+        field,
+        own,
+        foreign,
+    }
+}
+
+const HEADINGS: [Headings; 13] = [
+    headings(
+        Field::Name,
+        "name instance_type node_type instance_name instance node type",
+        "api_name machine_type machine_types machine_name vm_name vm_size size_name instance_size server_type \
+         server_name arm_sku_name sku_name machine server model plan flavor shape slug product size sku \
+         typ bezeichnung modell instanz nom nombre nome naam",
+    ),
+    headings(
+        Field::Cores,
+        "cores cpu_cores cpu cpus",
+        "physical_cores core core_count cpu_count kerne cpu_kerne cœurs coeurs núcleos",
+    ),
+    headings(
+        Field::Vcpus,
+        "vcpus vcpu",
+        "virtual_cpus vcpu_count vcpus_qty vcores vcore guest_cpus v_cpus number_cores number_vcpus threads",
+    ),
+    headings(
+        Field::Memory,
+        "memory ram mem",
+        "instance_memory memory_size arbeitsspeicher mémoire memoria geheugen",
+    ),
+    headings(
+        Field::Nic,
+        "nic network bandwidth network_bandwidth",
+        "baseline_bandwidth baseline_network_bandwidth network_performance network_speed network_throughput \
+         egress_bandwidth expected_network_bandwidth networking uplink netzwerk bandbreite réseau red",
+    ),
+    headings(
+        Field::Disk,
+        "disk disk_type",
+        "storage_type instance_storage_type volume_type festplatte disque disco",
+    ),
+    headings(
+        Field::DiskThroughput,
+        "disk_throughput",
+        "storage_throughput disk_bandwidth",
+    ),
+    headings(Field::DiskIops, "disk_iops iops", "storage_iops"),
+    headings(
+        Field::DiskSize,
+        "disk_size disk_capacity disk_bytes storage",
+        "instance_storage local_storage local_disk disk_local disk_space storage_size speicherplatz stockage \
+         almacenamiento",
+    ),
+    headings(
+        Field::Price,
+        "price cost",
+        "on_demand on_demand_cost on_demand_price on_demand_pricing on_demand_rate ondemand payg payg_price \
+         price_unit unit_price prices pricing costs preis kosten prix tarif precio preço prezzo prijs",
+    ),
+    headings(Field::PriceUnit, "", "unit unit_measure billing_period"),
+    headings(
+        Field::StoragePrice,
+        "storage_price storage_cost disk_price",
+        "",
+    ),
+    headings(Field::CpuSpeed, "cpu_speed", ""),
+];
+/// Words that only join others.
+const JOINERS: [&str; 7] = ["per", "in", "s", "of", "pro", "par", "por"];
+/// Words that do not change what a column holds.
+const QUALIFIERS: [&str; 13] = [
+    "linux", "max", "maximum", "default", "list", "retail", "net", "netto", "excl", "ex", "incl",
+    "vat", "ht",
+];
+/// The kinds of disk that a heading or a cell can name, most specific first. Each is a preset.
+pub(super) const MEDIA: [&str; 4] = ["nvme", "gp3", "hdd", "ssd"];
 
 /// A recognised heading.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Column {
     pub(super) field: Field,
-    /// The unit of bare numbers, if the heading has one.
+    /// Of several columns of one field, the lowest is read. It is 0 for the field's own headings.
+    pub(super) rank: usize,
+    /// The unit of bare numbers as it is written, if the heading has one.
+    pub(super) unit: Option<String>,
+    /// The period of its prices.
+    pub(super) hours: Option<f64>,
+    /// The kind of disk, as in `NVMe SSD`.
+    pub(super) medium: Option<&'static str>,
+}
+
+/// The parts of a heading.
+#[derive(Default)]
+struct Words {
+    name: String,
     unit: Option<String>,
-    pub(super) period: Option<Period>,
+    hours: Option<f64>,
+    medium: Option<&'static str>,
+    is_qualified: bool,
+}
+
+impl Words {
+    fn of(heading: &str) -> Self {
+        let mut heading = heading.replace(['-', '_'], " ");
+        if let Some(at) = heading.to_ascii_lowercase().find("pay as you go") {
+            heading.replace_range(at..at + "pay as you go".len(), "payg");
+        }
+        let (mut words, mut name) = (Self::default(), Vec::new());
+        for written in heading.split(|c: char| !c.is_alphanumeric()) {
+            let word = written.to_lowercase();
+            if word.is_empty() || JOINERS.contains(&word.as_str()) || currency(&word).is_some() {
+                continue;
+            }
+            if is_unit(&word) || ["Go", "To"].contains(&written) {
+                words.unit = Some(written.to_owned());
+            } else if let Some(hours) = period_hours(&word) {
+                words.hours = Some(hours);
+            } else if let Some(medium) = MEDIA.into_iter().find(|medium| *medium == word) {
+                words.medium.get_or_insert(medium);
+            } else if QUALIFIERS.contains(&word.as_str()) {
+                words.is_qualified = true;
+            } else {
+                name.push(word);
+            }
+        }
+        words.name = name.join("_");
+        words
+    }
+}
+
+fn is_unit(word: &str) -> bool {
+    const ENDINGS: [&str; 9] = [
+        "b", "ib", "bit", "bits", "bps", "ibps", "byte", "bytes", "be",
+    ];
+    let ending = word.strip_prefix(['m', 'g', 't']);
+    ending.is_some_and(|ending| ENDINGS.contains(&ending)) || word == "gigabit"
+}
+
+/// `memory In MB` for `memoryInMB`.
+fn split_camel_case(heading: &str) -> String {
+    let mut split = String::new();
+    for c in heading.chars() {
+        if c.is_uppercase() && split.ends_with(char::is_lowercase) {
+            split.push(' ');
+        }
+        split.push(c);
+    }
+    split.replace("i B", "iB")
 }
 
 impl Field {
+    /// The documented heading.
     pub(super) fn heading(self) -> &'static str {
-        let found = HEADINGS.iter().find(|(field, _)| *field == self);
-        found.map_or("", |(_, headings)| headings[0])
+        let found = HEADINGS.iter().find(|headings| headings.field == self);
+        found.and_then(|it| it.own.split(' ').next()).unwrap_or("")
+    }
+
+    /// The field that an unknown heading is probably a typo for: `memroy` is one, but `disk_model` and `score` are not.
+    pub(super) fn misspelt_as(heading: &str) -> Option<Self> {
+        let name = Words::of(heading).name;
+        let fields = || HEADINGS.iter().map(|headings| headings.field);
+        let similar = fields().map(Self::heading).filter(|known| {
+            let foreign = name.chars().filter(|c| !known.contains(*c));
+            known.len().abs_diff(name.len()) <= 1
+                && foreign.count() <= 1
+                && known.chars().next() == name.chars().next()
+                && !name.is_empty()
+        });
+        let meant = nearest(&name, similar)?;
+        fields().find(|field| field.heading() == meant)
     }
 }
 
 impl Column {
-    /// `None` for a column that plans do not use. A probable typo is an error.
-    pub(super) fn recognise(heading: &str) -> Result<Option<Self>, String> {
-        let counts_bytes = heading.contains("B/") || heading.contains("Bps");
-        let heading = heading.to_lowercase();
-        let (mut name, mut unit, mut period) = (Vec::new(), None, None);
-        for word in heading.split(|c: char| !c.is_alphanumeric()) {
-            match word {
-                "" | "per" | "in" | "s" => {}
-                "gbit" | "gbps" | "mbit" | "mbps" => unit = Some(word.to_owned()),
-                _ if SIZE_UNITS.contains(&word) => unit = Some(word.to_owned()),
-                _ if HOURLY.contains(&word) => period = Some(Period::Hour),
-                _ if MONTHLY.contains(&word) => period = Some(Period::Month),
-                _ if CURRENCIES.contains(&word) => {}
-                _ => name.push(word),
-            }
-        }
-        let name = match name.join("_") {
-            name if name.is_empty() && period.is_some() => "price".to_owned(),
+    /// `None` for a column that plans do not use.
+    pub(super) fn recognise(heading: &str) -> Option<Self> {
+        Self::of(Words::of(heading)).or_else(|| {
+            let column = Self::of(Words::of(&split_camel_case(heading)))?;
+            Some(Self {
+                rank: column.rank + 1,
+                ..column
+            })
+        })
+    }
+
+    fn of(words: Words) -> Option<Self> {
+        let name = match words.name.as_str() {
+            "" | "rate" if words.hours.is_some() => "price",
+            "" | "local" | "disk" if words.medium.is_some() => "storage",
             name => name,
         };
-        let mut known = HEADINGS.iter();
-        let Some(&(field, _)) = known.find(|(_, headings)| headings.contains(&name.as_str()))
-        else {
-            let documented = HEADINGS.iter().map(|(_, headings)| headings[0]);
-            // `disk_model` is another column, but `memroy` is a typo.
-            let similar = documented.filter(|known| {
-                let foreign = name.chars().filter(|c| !known.contains(*c));
-                known.len().abs_diff(name.len()) <= 1 && foreign.count() <= 1
-            });
-            return nearest(&name, similar).map_or(Ok(None), |meant| {
-                Err(format!("unknown column; did you mean `{meant}`?"))
-            });
-        };
+        let (field, rank) = HEADINGS.iter().find_map(|headings| {
+            let place = |list: &str| list.split_whitespace().position(|known| known == name);
+            // Price lists have a name and a type, so those are ranked too.
+            let own =
+                place(headings.own).map(|at| if headings.field == Field::Name { at } else { 0 });
+            let foreign = || Some(headings.own.len() + place(headings.foreign)?);
+            Some((headings.field, own.or_else(foreign)?))
+        })?;
         let field = match field {
-            Field::Disk if unit.is_some() => Field::DiskSize,
-            Field::Price if unit.is_some() => Field::StoragePrice,
+            Field::Disk if words.unit.is_some() => Field::DiskSize,
+            Field::Price if words.unit.is_some() => Field::StoragePrice,
             field => field,
         };
-        if field == Field::Nic && counts_bytes {
-            return Err("give the interface in Gbit/s or Mbit/s".to_owned());
-        }
-        if let Some(unit) = (unit.as_mut()).filter(|unit| field == Field::Nic && unit.len() == 2) {
-            // It was `Gb/s` or `Mb/s`.
-            unit.push_str("it");
-        }
-        let is_per_gigabyte = unit.as_deref().is_none_or(|unit| unit == "gb");
-        if field == Field::StoragePrice && (period == Some(Period::Hour) || !is_per_gigabyte) {
-            return Err("give the price of storage per GB and month".to_owned());
-        }
-        Ok(Some(Self {
+        // `Size (GB)` is no name, `SSD price` is not a node's, and `Bandwidth (TB/month)` is an allowance.
+        let is_other = match field {
+            Field::Name => words.unit.is_some() || words.medium.is_some() || words.hours.is_some(),
+            Field::Price => words.medium.is_some(),
+            Field::Nic => words.hours.is_some(),
+            _ => false,
+        };
+        let is_indirect = words.is_qualified || words.medium.is_some() || words.name != name;
+        (!is_other).then_some(Self {
             field,
-            unit,
-            period,
-        }))
+            rank: 2 * rank + usize::from(is_indirect),
+            unit: words.unit,
+            hours: words.hours,
+            medium: words.medium,
+        })
     }
-
-    /// Stores a cell that is not empty. The disk must be read before its throughput and its IOPS.
-    pub(super) fn read(
-        &self,
-        cell: &str,
-        has_decimal_comma: bool,
-        entry: &mut Entry,
-    ) -> Result<(), String> {
-        let quantity = || quantity(cell, has_decimal_comma);
-        let plain = |low: f64, high: f64| {
-            let (number, unit) = quantity()?;
-            match unit.is_empty() && (low..=high).contains(&number) {
-                true => Ok(number),
-                false => Err(format!("expected a number from {low} to {high}")),
-            }
-        };
-        let with_unit = |default: &str| {
-            let (number, unit) = quantity()?;
-            let own = Some(unit.as_str()).filter(|unit| !unit.is_empty());
-            let unit = own.or(self.unit.as_deref()).unwrap_or(default);
-            Ok::<_, String>(format!("{number}{unit}"))
-        };
-        let size = |default: &str| with_unit(default)?.parse::<Bytes>();
-        let disk = entry.disk.unwrap_or_default();
-        match self.field {
-            Field::Name => cell.clone_into(&mut entry.name),
-            Field::Cores | Field::Vcpus => {
-                let count = plain(1.0, 1_024.0)?;
-                if count.fract() != 0.0 {
-                    return Err("expected a whole number".to_owned());
-                }
-                let per_core = if self.field == Field::Vcpus { 2 } else { 1 };
-                entry.cores = (count as u16 / per_core).max(1);
-            }
-            Field::Memory => {
-                if self.unit.is_none() && plain(MAX_BARE_MEMORY + 1.0, f64::MAX).is_ok() {
-                    return Err("add a unit, such as GiB or MiB".to_owned());
-                }
-                let memory = size("GiB")?;
-                if !(16 << 20..=64 << 40).contains(&memory.0) {
-                    return Err("expected 16MiB to 64TiB".to_owned());
-                }
-                entry.memory = Some(memory);
-            }
-            Field::Nic => {
-                let nic: BitRate = with_unit("Gbit/s")?.parse()?;
-                if !(1_000_000..=1_000_000_000_000).contains(&nic.0) {
-                    return Err("expected 1Mbit/s to 1000Gbit/s".to_owned());
-                }
-                entry.nic = Some(nic);
-            }
-            Field::Disk => entry.disk = Some(cell.parse()?),
-            Field::DiskThroughput => {
-                let text = with_unit("MB")?.to_lowercase();
-                let Bytes(rate) = text.trim_end_matches("/s").trim_end_matches("ps").parse()?;
-                entry.disk = Some(with_limits(disk, rate, disk.iops)?);
-            }
-            Field::DiskIops => {
-                let iops = plain(1.0, 1e8)? as u64;
-                entry.disk = Some(with_limits(disk, disk.bytes_per_second, iops)?);
-            }
-            Field::DiskSize => match size("GB")? {
-                Bytes(0) => return Err("expected a size above 0, or an empty cell".to_owned()),
-                Bytes(size) => entry.disk_size = Some(size),
-            },
-            Field::Price => entry.price = plain(1e-6, 1e9)?,
-            Field::StoragePrice => entry.storage_price = Some(plain(0.0, 1e9)?),
-            Field::CpuSpeed => entry.cpu_speed = Some(plain(0.05, 20.0)?),
-        }
-        Ok(())
-    }
-}
-
-fn with_limits(mut disk: DiskSpec, bytes_per_second: u64, iops: u64) -> Result<DiskSpec, String> {
-    (disk.bytes_per_second, disk.iops) = (bytes_per_second, iops);
-    // Parsing checks the ranges.
-    disk.to_string().parse()
-}
-
-/// Splits a cell such as `$1,200.50`, `0,17 €` or `16 GiB` into its number and its unit.
-pub(super) fn quantity(cell: &str, has_decimal_comma: bool) -> Result<(f64, String), String> {
-    let is_decoration = |c: char| c.is_whitespace() || "$€£¥_'".contains(c);
-    let mut text = cell.replace(is_decoration, "");
-    for currency in CURRENCIES {
-        text = text.replace(&currency.to_uppercase(), "");
-    }
-    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.' && c != ',');
-    let (digits, unit) = text.split_at(end.unwrap_or(text.len()));
-    let is_decimal = |comma: usize| {
-        let (whole, fraction) = (&digits[..comma], &digits[comma + 1..]);
-        let could_group = fraction.len() == 3 && whole != "0" && !whole.contains('.');
-        !fraction.contains('.') && !whole.contains(',') && (has_decimal_comma || !could_group)
-    };
-    let digits = match digits.rfind(',').is_some_and(is_decimal) {
-        true => digits.replace('.', "").replace(',', "."),
-        false => digits.replace(',', ""),
-    };
-    let number = digits.parse::<f64>().ok().filter(|it| it.is_finite());
-    let number = number.ok_or("expected a positive number")?;
-    Ok((number, unit.to_owned()))
 }
 
 #[cfg(test)]
@@ -243,37 +267,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_spreadsheet_numbers() {
-        for (cell, has_decimal_comma, number) in [
-            ("$1,200.50", false, 1_200.5),
-            ("1,200", false, 1_200.0),
-            ("1,200,000", false, 1.2e6),
-            ("0,085", false, 0.085),
-            ("12,5", false, 12.5),
-            ("1.200,50 €", true, 1_200.5),
-            ("1,250", true, 1.25),
-            ("EUR 7", true, 7.0),
-        ] {
-            let read = quantity(cell, has_decimal_comma);
-            assert_eq!(read, Ok((number, String::new())), "{cell}");
-        }
-    }
-
-    #[test]
     fn recognises_headings() {
         for (heading, field) in [
             ("Instance type", Some(Field::Name)),
             ("Memory (GiB)", Some(Field::Memory)),
+            ("memoryInMB", Some(Field::Memory)),
+            ("vCPU(s)", Some(Field::Vcpus)),
             ("Disk (TB)", Some(Field::DiskSize)),
+            ("NVMe SSD", Some(Field::DiskSize)),
             ("USD/hour", Some(Field::Price)),
+            ("Pay as you go", Some(Field::Price)),
+            ("Linux On Demand cost", Some(Field::Price)),
             ("price_per_gb_month", Some(Field::StoragePrice)),
+            ("Windows On Demand cost", None),
+            ("Spot price (USD)", None),
+            ("EBS Bandwidth (Gbps)", None),
+            ("Temp storage (SSD) GiB", None),
+            ("GPU memory", None),
             ("Region", None),
-            ("Notes", None),
             ("Disk model", None),
         ] {
-            let column = Column::recognise(heading).unwrap();
+            let column = Column::recognise(heading);
             assert_eq!(column.map(|column| column.field), field, "{heading}");
         }
-        assert!(Column::recognise("memroy").is_err());
+        assert_eq!(Field::misspelt_as("memroy"), Some(Field::Memory));
+        assert_eq!(Field::misspelt_as("Score"), None);
     }
 }

@@ -1,365 +1,346 @@
-//! Reads a catalogue from CSV or TOML. Both become rows of cells, which are interpreted alike.
+//! Interprets the rows of a catalogue as node types.
 
+use std::collections::BTreeSet;
+
+use tidegate_core::units::{BitRate, Bytes};
 use tidegate_report::printable;
-use tidegate_scenario::InputError;
-use toml::de::{DeTable, DeValue};
+use tidegate_scenario::{DiskSpec, InputError};
 
-use super::columns::{Column, Field, quantity};
-use super::{Catalog, Entry};
+use super::cells::{Reading, is_placeholder};
+use super::columns::{Column, Field, REQUIRED};
+use super::locale::Locale;
+use super::mistake::{Mistake, error, shown};
+use super::sheet::{self, Cell, MAX_ROWS, Row, Sheet};
+use super::{Catalog, Entry, HOURS_PER_MONTH, Period, modest_disk};
 
-const MAX_ENTRIES: usize = 1_000;
-const MAX_QUOTED_CHARS: usize = 40;
-const REQUIRED: [&[Field]; 3] = [
-    &[Field::Name],
-    &[Field::Cores, Field::Vcpus],
-    &[Field::Price],
-];
+/// Larger nodes count as this many cores, the most that a scenario allows.
+const MAX_CORES: u16 = 1_024;
 
-struct Cell {
-    line: usize,
-    heading: String,
-    text: String,
-}
-
-struct Row {
-    line: usize,
-    cells: Vec<Cell>,
-}
-
-#[derive(Default)]
-struct Sheet {
-    rows: Vec<Row>,
-    /// The line of the headings, in CSV.
-    header: Option<usize>,
-    has_decimal_comma: bool,
-    traffic_price: Option<f64>,
-}
-
-/// An error without its file.
-struct Mistake {
-    line: Option<usize>,
-    heading: Option<String>,
-    message: String,
-}
-
-fn mistake(line: usize, heading: Option<&str>, message: impl Into<String>) -> Mistake {
-    Mistake {
-        line: Some(line),
-        heading: heading.map(shown),
-        message: message.into(),
-    }
-}
-
-fn shown(text: &str) -> String {
-    printable(&String::from_iter(text.chars().take(MAX_QUOTED_CHARS))).into_owned()
+pub(super) fn parse_bytes(file: &str, bytes: &[u8]) -> Result<Catalog, InputError> {
+    let text = sheet::decode(bytes).map_err(|mistake| error(file, false, vec![mistake]))?;
+    parse(file, &text)
 }
 
 pub(super) fn parse(file: &str, text: &str) -> Result<Catalog, InputError> {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-    let text = text.replace('\r', "\n");
+    let text = text.trim_end_matches('\u{1a}').replace('\r', "\n");
     let is_toml = match file.to_lowercase().rsplit_once('.') {
         Some((_, "toml")) => true,
         Some((_, "csv" | "tsv")) => false,
         _ => text.lines().any(|line| line.starts_with('[')),
     };
-    let sheet = if is_toml { toml(&text) } else { csv(&text) };
-    let catalog = sheet.and_then(|sheet| interpret(file, &sheet));
-    catalog.map_err(|mistake| InputError {
-        file: printable(file).into_owned(),
-        line: mistake.line,
-        key: (mistake.heading.zip(mistake.line)).map(|(heading, line)| match is_toml {
-            true => heading,
-            false => format!("row {line}, column \"{heading}\""),
-        }),
-        message: printable(&mistake.message).into_owned(),
-    })
+    let sheet = if is_toml {
+        sheet::toml(&text)
+    } else {
+        sheet::csv(&text)
+    };
+    let sheet = sheet.map_err(|mistake| vec![mistake]);
+    let catalog = sheet.and_then(|sheet| interpret(file, sheet));
+    catalog.map_err(|mistakes| error(file, is_toml, mistakes))
 }
 
-fn line_at(text: &str, offset: usize) -> usize {
-    let before = text.bytes().take(offset);
-    1 + before.filter(|byte| *byte == b'\n').count()
-}
-
-fn csv(text: &str) -> Result<Sheet, Mistake> {
-    let is_separator = |c: char| [',', ';', '\t'].contains(&c);
-    let is_name = |cell: &str| {
-        let column = Column::recognise(cell).ok().flatten();
-        column.is_some_and(|column| REQUIRED.concat().contains(&column.field))
-    };
-    // A title or comments may precede the headings.
-    let is_header = |line: &&str| {
-        !line.starts_with('#')
-            && line.contains(is_separator)
-            && line.split(is_separator).any(is_name)
-    };
-    let Some((skipped, header)) = text.lines().enumerate().find(|(_, line)| is_header(line)) else {
-        let message = "has no headings; start with a row such as name,cores,memory,disk,price";
-        return Err(mistake(1, None, message));
-    };
-    let count = |separator: &u8| header.bytes().filter(|byte| byte == separator).count();
-    let separator = [b'\t', b';', b','].into_iter().max_by_key(count);
-    let body = Vec::from_iter(text.lines().skip(skipped)).join("\n");
-    let mut reader = csv::ReaderBuilder::new()
-        .delimiter(separator.unwrap_or(b','))
-        .has_headers(false)
-        .flexible(true)
-        .trim(csv::Trim::All)
-        .from_reader(body.as_bytes());
-    let mut sheet = Sheet {
-        header: Some(skipped + 1),
-        has_decimal_comma: separator == Some(b';'),
-        ..Sheet::default()
-    };
-    let mut records = reader.records().map_while(Result::ok);
-    let headings = records.next().unwrap_or_default();
-    let is_data = |record: &csv::StringRecord| {
-        record.iter().any(|cell| !cell.is_empty()) && !record[0].starts_with('#')
-    };
-    for record in records.filter(is_data).take(MAX_ENTRIES + 1) {
-        // The position of a record includes the empty lines before it.
-        let start = record.position().map_or(0, |at| at.byte() as usize);
-        let empty = body.bytes().skip(start).take_while(|byte| *byte == b'\n');
-        let line = skipped + line_at(&body, start + empty.count());
-        if record.iter().skip(headings.len()).any(|it| !it.is_empty()) {
-            let message =
-                "the row has more cells than headings; quote cells that contain the separator";
-            let column = (headings.len() + 1).to_string();
-            return Err(mistake(line, Some(&column), message));
-        }
-        let cells = headings.iter().enumerate().map(|(index, heading)| Cell {
-            line,
-            heading: heading.to_owned(),
-            text: record.get(index).unwrap_or_default().to_owned(),
-        });
-        sheet.rows.push(Row {
-            line,
-            cells: cells.collect(),
-        });
+fn interpret(file: &str, mut sheet: Sheet) -> Result<Catalog, Vec<Mistake>> {
+    if let Some(row) = sheet.rows.get(MAX_ROWS) {
+        let message = format!("has more than {MAX_ROWS} node types; remove some");
+        return Err(vec![Mistake::in_line(row.line, &message)]);
     }
-    Ok(sheet)
+    let mistakes = std::mem::take(&mut sheet.mistakes);
+    let headings = sheet.headings.iter();
+    let columns: Vec<_> = headings.map(|it| Column::recognise(&it.text)).collect();
+    let mut reader = Reader {
+        locale: Locale::of(&sheet, &columns),
+        sheet: &sheet,
+        used: BTreeSet::new(),
+        columns,
+        mistakes,
+        currency: None,
+        catalog: Catalog {
+            file: printable(file).into_owned(),
+            traffic_price: sheet.traffic_price,
+            entries: Vec::new(),
+            period: None,
+            ignored_columns: Vec::new(),
+            skipped_lines: Vec::new(),
+            describes_disks: false,
+        },
+    };
+    reader.check_headings();
+    let rows = sheet.rows.iter();
+    let mut rows: Vec<Priced> = rows.filter_map(|row| reader.read_row(row)).collect();
+    reader.check_names(&mut rows);
+    reader.unify_periods(&mut rows);
+    reader.finish(rows)
 }
 
-fn toml(text: &str) -> Result<Sheet, Mistake> {
-    let document = DeTable::parse(text).map_err(|error| {
-        let line = line_at(text, error.span().map_or(0, |span| span.start));
-        mistake(line, None, error.message())
-    })?;
-    let scalar = |value: &DeValue<'_>| match value {
-        DeValue::String(text) => Some(text.to_string()),
-        DeValue::Integer(number) if number.radix() == 10 => Some(number.as_str().to_owned()),
-        DeValue::Float(number) => Some(number.as_str().parse::<f64>().ok()?.to_string()),
-        _ => None,
-    };
-    let mut sheet = Sheet::default();
-    for (key, value) in document.get_ref() {
-        let (line, key) = (line_at(text, key.span().start), key.get_ref());
-        if key == "traffic_price" {
-            let price = scalar(value.get_ref()).and_then(|text| quantity(&text, false).ok());
-            let price = price.filter(|(_, unit)| unit.is_empty());
-            let invalid = || mistake(line, Some(key), "expected a price per GB, such as 0.02");
-            sheet.traffic_price = Some(price.ok_or_else(invalid)?.0);
-            continue;
-        }
-        let unknown = || {
-            let message =
-                "unknown key; expected traffic_price, and a [[node]] table for each node type";
-            mistake(line, Some(key), message)
-        };
-        let items = value.get_ref().as_array().ok_or_else(unknown)?;
-        for item in items.iter().take(MAX_ENTRIES + 1) {
-            let table = item.get_ref().as_table().ok_or_else(unknown)?;
-            let cells = table.iter().map(|(key, value)| Cell {
-                line: line_at(text, key.span().start),
-                heading: key.get_ref().to_string(),
-                text: scalar(value.get_ref())
-                    .unwrap_or_else(|| text.get(value.span()).unwrap_or("?").to_owned()),
-            });
-            sheet.rows.push(Row {
-                line: line_at(text, item.span().start),
-                cells: cells.collect(),
-            });
+/// A node type whose price is still for the period that its row gave.
+struct Priced {
+    line: usize,
+    entry: Entry,
+    hours: Option<f64>,
+}
+
+struct Reader<'a> {
+    sheet: &'a Sheet,
+    /// One for each heading.
+    columns: Vec<Option<Column>>,
+    /// The indices of those that some row was read from.
+    used: BTreeSet<usize>,
+    locale: Locale,
+    currency: Option<&'static str>,
+    catalog: Catalog,
+    mistakes: Vec<Mistake>,
+}
+
+impl<'a> Reader<'a> {
+    fn refuse_heading(&mut self, column: usize, message: &str) {
+        let heading = &self.sheet.headings[column];
+        let mistake = Mistake::at(heading.line, &heading.text, message);
+        if !self.mistakes.contains(&mistake) {
+            self.mistakes.push(mistake);
         }
     }
-    Ok(sheet)
-}
 
-fn interpret(file: &str, sheet: &Sheet) -> Result<Catalog, Mistake> {
-    let mut catalog = Catalog {
-        file: printable(file).into_owned(),
-        entries: Vec::new(),
-        period: None,
-        traffic_price: sheet.traffic_price,
-        ignored_columns: Vec::new(),
-        counts_vcpus: false,
-    };
-    if let Some(row) = sheet.rows.get(MAX_ENTRIES) {
-        let message = format!("has more than {MAX_ENTRIES} node types; remove some");
-        return Err(mistake(row.line, None, message));
+    fn refuse(&mut self, cell: &Cell, message: &str) {
+        let heading = &self.sheet.headings[cell.column].text;
+        self.mistakes.push(Mistake::at(cell.line, heading, message));
     }
-    for row in &sheet.rows {
-        let entry = catalog.read(sheet, row)?;
-        let mut names = catalog.entries.iter().map(|other| &other.name);
-        if names.any(|name| name.eq_ignore_ascii_case(&entry.name)) {
-            let message = format!("\"{}\" is listed twice; rename one", shown(&entry.name));
-            return Err(mistake(row.line, Some("name"), message));
-        }
-        catalog.entries.push(entry);
-    }
-    match catalog.entries.is_empty() {
-        true => Err(Mistake {
-            line: None,
-            heading: None,
-            message: "lists no node type; each needs a name, cores and a price".to_owned(),
-        }),
-        false => Ok(catalog),
-    }
-}
 
-impl Catalog {
-    /// Interprets one row, and notes what it shows about the whole file.
-    fn read(&mut self, sheet: &Sheet, row: &Row) -> Result<Entry, Mistake> {
-        let mut cells: Vec<(Column, &Cell)> = Vec::new();
-        for cell in &row.cells {
-            let line = sheet.header.unwrap_or(cell.line);
-            let bad_heading = |message| mistake(line, Some(&cell.heading), message);
-            let Some(column) = Column::recognise(&cell.heading).map_err(bad_heading)? else {
-                let heading = shown(&cell.heading);
-                if !heading.is_empty() && !self.ignored_columns.contains(&heading) {
-                    self.ignored_columns.push(heading);
+    fn check_headings(&mut self) {
+        let sheet = self.sheet;
+        let mut fields: Vec<Field> = self.columns.iter().flatten().map(|it| it.field).collect();
+        for (index, heading) in sheet.headings.iter().enumerate() {
+            match &self.columns[index] {
+                Some(column) if column.field == Field::StoragePrice => {
+                    let mut unit = column.unit.iter();
+                    if column.hours.is_some_and(|hours| hours != HOURS_PER_MONTH)
+                        || unit.any(|unit| !unit.eq_ignore_ascii_case("gb"))
+                    {
+                        self.refuse_heading(index, "give the price of storage per GB and month");
+                    }
                 }
+                Some(_) => {}
+                None => {
+                    // In TOML, the other tables may have the right key.
+                    let is_lacking = |it: &Field| sheet.separator.is_none() || !fields.contains(it);
+                    if let Some(meant) = Field::misspelt_as(&heading.text).filter(is_lacking) {
+                        let message =
+                            format!("unknown column; did you mean `{}`?", meant.heading());
+                        self.refuse_heading(index, &message);
+                        fields.push(meant);
+                    }
+                }
+            }
+        }
+        if let Some(first) = sheet.headings.first().filter(|_| sheet.separator.is_some()) {
+            for required in REQUIRED {
+                if !required.iter().any(|field| fields.contains(field)) {
+                    self.mistakes.push(missing(first.line, required[0]));
+                }
+            }
+        }
+    }
+
+    /// The cell of a row for each field, in the order of the fields, and the second best name.
+    fn select(&mut self, row: &'a Row) -> (Vec<(Column, &'a Cell)>, Option<&'a Cell>) {
+        let cells = row.cells.iter();
+        let mut cells: Vec<(Column, &Cell)> = cells
+            .filter_map(|cell| Some((self.columns[cell.column].clone()?, cell)))
+            .collect();
+        // Of an hourly and a monthly price, the monthly one is what a node that always runs costs.
+        let order = |it: &Column| (it.field, it.rank, it.hours != Some(HOURS_PER_MONTH));
+        cells.sort_by_key(|(column, _)| order(column));
+        for pair in cells.windows(2) {
+            let [(first, kept), (second, cell)] = pair else {
                 continue;
             };
-            if let Some((_, other)) = cells.iter().find(|(it, _)| it.field == column.field) {
-                let other = shown(&other.heading);
-                return Err(bad_heading(format!(
-                    "means the same as \"{other}\"; remove one"
-                )));
+            if order(first) == order(second) && first.hours == second.hours && first.rank == 0 {
+                let other = shown(&self.sheet.headings[kept.column].text);
+                let message = format!("means the same as \"{other}\"; remove one");
+                self.refuse_heading(cell.column, &message);
             }
-            if column.field == Field::Price {
-                if !self.entries.is_empty() && self.period != column.period {
-                    let message = "is for another period than the first price; use one heading";
-                    return Err(bad_heading(message.to_owned()));
-                }
-                self.period = column.period;
-            }
-            cells.push((column, cell));
         }
-        let is_empty = |cell: &Cell| ["", "-"].contains(&cell.text.as_str());
+        let second = cells.get(1).filter(|(it, _)| it.field == Field::Name);
+        let alias = second.map(|(_, cell)| *cell);
+        cells.dedup_by_key(|(column, _)| column.field);
+        self.used.extend(cells.iter().map(|(_, cell)| cell.column));
+        (cells, alias)
+    }
+
+    /// `None` for a row that is skipped.
+    fn read_row(&mut self, row: &'a Row) -> Option<Priced> {
+        let (mut cells, alias) = self.select(row);
+        let filled = row.cells.iter().filter(|cell| !cell.text.is_empty());
+        let is_caption = filled.count() == 1 && self.sheet.separator.is_some();
+        let is_unpriced = cells.iter().any(|(column, cell)| {
+            column.field == Field::Price && !cell.text.is_empty() && is_placeholder(&cell.text)
+        });
+        if is_caption || is_unpriced {
+            self.catalog.skipped_lines.push(row.line);
+            return None;
+        }
+        let is_empty = |column: &Column, cell: &Cell| match column.field {
+            Field::Name => ["", "-"].contains(&cell.text.as_str()),
+            _ => is_placeholder(&cell.text),
+        };
         for fields in REQUIRED {
             let own = || cells.iter().filter(|(it, _)| fields.contains(&it.field));
             match own().next() {
-                Some(_) if own().any(|(_, cell)| !is_empty(cell)) => {}
-                Some((_, cell)) => {
-                    let message = "is empty; every node type needs one";
-                    return Err(mistake(cell.line, Some(&cell.heading), message));
+                Some((_, cell)) if own().all(|(column, cell)| is_empty(column, cell)) => {
+                    self.refuse(cell, "is empty; every node type needs one");
                 }
-                None => {
-                    let line = sheet.header.unwrap_or(row.line);
-                    return Err(mistake(
-                        line,
-                        Some(fields[0].heading()),
-                        "is missing; add it",
-                    ));
+                None if self.sheet.separator.is_none() => {
+                    self.mistakes.push(missing(row.line, fields[0]));
+                }
+                _ => {}
+            }
+        }
+        cells.retain(|(column, cell)| !is_empty(column, cell));
+        let mut priced = Priced {
+            line: row.line,
+            entry: Entry::default(),
+            hours: None,
+        };
+        priced.entry.alias = alias.map(|it| it.text.clone()).filter(|it| !it.is_empty());
+        let has = |field| cells.iter().any(|(column, _)| column.field == field);
+        if has(Field::DiskThroughput) && has(Field::DiskIops) {
+            priced.entry.disk = Some(DiskSpec::default());
+        }
+        for (column, cell) in &cells {
+            let reading = self.locale.read(column, cell);
+            let stored =
+                reading.and_then(|reading| self.store(column, cell, &reading, &mut priced));
+            if let Err(why) = stored {
+                let value = shown(&cell.text);
+                if why.starts_with(&format!("\"{value}\"")) {
+                    self.refuse(cell, &why);
+                } else {
+                    self.refuse(cell, &format!("\"{value}\" is invalid; {why}"));
                 }
             }
         }
-        cells.retain(|(_, cell)| !is_empty(cell));
-        self.counts_vcpus |= cells.iter().all(|(it, _)| it.field != Field::Cores);
-        // Cores replace vCPUs, and single figures replace those of the disk.
-        cells.sort_by_key(|(column, _)| ![Field::Vcpus, Field::Disk].contains(&column.field));
-        let mut entry = Entry::default();
-        for (column, cell) in cells {
-            let read = column.read(&cell.text, sheet.has_decimal_comma, &mut entry);
-            read.map_err(|why| {
-                let value = shown(&cell.text);
-                let message = match why.contains(&value) && !why.starts_with("expected") {
-                    true => why,
-                    false => format!("\"{value}\" is invalid; {why}"),
-                };
-                mistake(cell.line, Some(&cell.heading), message)
-            })?;
+        Some(priced)
+    }
+
+    fn store(
+        &mut self,
+        column: &Column,
+        cell: &Cell,
+        reading: &Reading,
+        priced: &mut Priced,
+    ) -> Result<(), String> {
+        let entry = &mut priced.entry;
+        let number = reading.value.unwrap_or_default();
+        let whole = reading.value.map(|value| value as u64);
+        match column.field {
+            Field::Name => entry.name.clone_from(&cell.text),
+            Field::Cores | Field::Vcpus => {
+                let per_core = if reading.is_virtual { 2 } else { 1 };
+                entry.cores = (number as u16 / per_core).clamp(1, MAX_CORES);
+                entry.counts_vcpus = reading.is_virtual;
+            }
+            Field::Memory => entry.memory = whole.map(Bytes),
+            Field::Nic => {
+                entry.nic = whole.map(BitRate);
+                entry.is_nic_vague = reading.is_vague;
+            }
+            Field::Disk | Field::DiskSize => {
+                entry.disk_size = entry.disk_size.or(whole);
+                entry.disk = reading.disk.or(entry.disk);
+                self.catalog.describes_disks |= reading.is_described;
+            }
+            Field::DiskThroughput | Field::DiskIops => {
+                entry.is_disk_partial |= entry.disk.is_none();
+                let disk = entry.disk.get_or_insert_with(modest_disk);
+                if column.field == Field::DiskIops {
+                    disk.iops = number as u64;
+                } else {
+                    disk.bytes_per_second = number as u64;
+                }
+            }
+            Field::Price => {
+                entry.price = number;
+                priced.hours = reading.hours.or(column.hours);
+            }
+            Field::PriceUnit => priced.hours = priced.hours.or(reading.hours),
+            Field::StoragePrice => entry.storage_price = reading.value,
+            Field::CpuSpeed => entry.cpu_speed = reading.value,
         }
-        Ok(entry)
+        match reading.currency {
+            Some(own) if *self.currency.get_or_insert(own) != own => {
+                Err("it is in another currency than the first price; convert it".to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Names must differ. Where they do not and a second column of names does, that one is used.
+    fn check_names(&mut self, rows: &mut [Priced]) {
+        let distinct = |name: fn(&Entry) -> Option<&String>| {
+            let names = rows.iter().filter_map(|row| name(&row.entry));
+            let names: BTreeSet<String> = names.map(|it| it.to_ascii_lowercase()).collect();
+            names.len() == rows.len()
+        };
+        if !distinct(|entry| Some(&entry.name)) && distinct(|entry| entry.alias.as_ref()) {
+            for row in rows.iter_mut() {
+                row.entry.name = row.entry.alias.take().unwrap_or_default();
+            }
+        }
+        let mut names = BTreeSet::new();
+        for row in rows.iter().filter(|row| !row.entry.name.is_empty()) {
+            if !names.insert(row.entry.name.to_ascii_lowercase()) {
+                let name = shown(&row.entry.name);
+                let message = format!("\"{name}\" is listed twice; keep one row, or rename it");
+                self.mistakes.push(Mistake::at(row.line, "name", &message));
+            }
+        }
+    }
+
+    /// Converts the prices to hours if the first is hourly, and otherwise to months.
+    fn unify_periods(&mut self, rows: &mut [Priced]) {
+        let Some(first) = rows.iter().find_map(|row| row.hours) else {
+            return;
+        };
+        let (period, hours) = if first == 1.0 {
+            (Period::Hour, 1.0)
+        } else {
+            (Period::Month, HOURS_PER_MONTH)
+        };
+        self.catalog.period = Some(period);
+        for row in rows {
+            match row.hours {
+                Some(own) => row.entry.price *= hours / own,
+                None if row.entry.price > 0.0 => {
+                    let message = "has no period, unlike other prices; add per hour or per month";
+                    self.mistakes.push(Mistake::at(row.line, "price", message));
+                }
+                None => {}
+            }
+        }
+    }
+
+    fn finish(mut self, rows: Vec<Priced>) -> Result<Catalog, Vec<Mistake>> {
+        if rows.is_empty() && self.mistakes.is_empty() {
+            let message = "lists no node type; each needs a name, cores and a price";
+            self.mistakes
+                .push(match self.catalog.skipped_lines.first() {
+                    Some(line) => Mistake::in_line(*line, message),
+                    None => Mistake::of_file(message),
+                });
+        }
+        if !self.mistakes.is_empty() {
+            return Err(self.mistakes);
+        }
+        let headings = self.sheet.headings.iter().enumerate();
+        let ignored =
+            headings.filter(|(index, it)| !self.used.contains(index) && !it.text.is_empty());
+        Ok(Catalog {
+            entries: rows.into_iter().map(|row| row.entry).collect(),
+            ignored_columns: ignored.map(|(_, heading)| shown(&heading.text)).collect(),
+            ..self.catalog
+        })
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use rand::RngExt as _;
-    use tidegate_core::seed::Seed;
-
-    use super::super::Period;
-    use super::*;
-
-    #[test]
-    fn formats_agree() {
-        let export = "\u{feff}Prices of May;;;\r\nInstance type;vCPU;Memory (GiB);Network (Gb/s);Disk;IOPS;\
-                      Disk size (TB);Price (€/hour)\r\n;;;\r\nlarge;8;32;12,5;gp3;6000;1,9;0,40 €\r\n";
-        let toml = "[[node]]\nname = 'large'\nvcpus = 8\nmemory = '32GiB'\nnic = '12.5Gbit/s'\n\
-                    disk = 'gp3,6000iops'\ndisk_size = '1900GB'\nprice_per_hour = 0.4";
-        let catalog = parse("nodes", export).unwrap();
-        assert_eq!(catalog, parse("nodes", toml).unwrap());
-        let entry = &catalog.entries[0];
-        assert_eq!((entry.cores, entry.price), (4, 0.4));
-        assert_eq!(entry.disk_size, Some(1_900_000_000_000));
-        assert_eq!(catalog.period, Some(Period::Hour));
-    }
-
-    #[test]
-    fn errors_name_row_and_column() {
-        for (text, expected) in [
-            (
-                "name,cores,price\na,2,1\n\nb,x,1",
-                ":4: row 4, column \"cores\": \"x\"",
-            ),
-            ("name,cores,price\na,2,-1", ":2: row 2, column \"price\""),
-            (
-                "name,cores,price\na,2",
-                ":2: row 2, column \"price\": is empty",
-            ),
-            ("name,cores\na,2", ":1: row 1, column \"price\": is missing"),
-            ("name,cores,price\na,2,1,5", ":2: row 2, column \"4\""),
-            (
-                "name,cores,price\na,2,1\nA,4,2",
-                ":3: row 3, column \"name\"",
-            ),
-            ("name,cores,price,memroy\na,2,1,8", "did you mean `memory`?"),
-            ("name,cores,price,disk\na,2,1,gp9", "is not a disk"),
-            ("name,cores,price,memory\na,2,1,16384", "add a unit"),
-            ("name,cores,price", "lists no node type"),
-            ("", "has no headings"),
-            (
-                "[[node]]\nname = 'a'\ncores = 0\nprice = 1",
-                ":3: cores: \"0\"",
-            ),
-            ("[[node]]\nname = 'a'\ncores = 2", ":1: price: is missing"),
-            ("[node]\nname = 'a'", ":1: node: unknown key"),
-            ("[[node]]\nname =", "nodes:2: "),
-        ] {
-            let error = parse("nodes", text).unwrap_err().to_string();
-            assert!(error.contains(expected), "{text}: {error}");
-        }
-    }
-
-    #[test]
-    fn accepted_entries_are_usable() {
-        let pieces = [
-            "2", "16", "0", ",", ",", ".", "\"", "\n", "GiB", "gp3", "é", "$", "e9", " ", "-", "#",
-        ];
-        let (mut random, mut accepted) = (Seed(1).generator("catalog", 0), 0);
-        for _ in 0..3_000 {
-            let mut text = "name,cores,price,memory,nic,disk_size,disk\na,2".to_owned();
-            text.extend((0..random.random_range(0..3)).map(|_| ",4"));
-            text.extend((0..4).map(|_| pieces[random.random_range(0..pieces.len())]));
-            match parse("nodes.csv", &text) {
-                Ok(catalog) => {
-                    let mut entries = catalog.entries.iter();
-                    assert!(entries.all(|it| it.cores > 0 && it.price > 0.0), "{text}");
-                    accepted += 1;
-                }
-                Err(error) => assert!(error.line.is_some(), "{text}: {error}"),
-            }
-        }
-        assert!(accepted > 50, "{accepted}");
-    }
+fn missing(line: usize, field: Field) -> Mistake {
+    Mistake::at(line, field.heading(), "is missing; add it")
 }
