@@ -5,6 +5,7 @@
 //! temporary folder on a disk rather than tmpfs.
 
 #![expect(clippy::expect_used, reason = "a benchmark may panic")]
+#![expect(clippy::disallowed_methods, reason = "real servers run in wall time")]
 
 use std::net::TcpListener;
 use std::ops::RangeInclusive;

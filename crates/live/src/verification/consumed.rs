@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use super::reading::Stored;
 use super::subjects::Subjects;
 use super::verifier::{Origin, UntaggedPublishers, Verifier};
+use crate::streams::target::TargetStream;
 use tidegate_driver::load::PayloadContent;
 use tidegate_scenario::Config;
 
@@ -31,7 +32,9 @@ impl ConsumedLog {
     /// Returns `None` unless the run's consumers remove messages.
     pub(crate) fn new(verifier: &Verifier<'_>) -> Option<Self> {
         let streams = verifier.target.streams();
-        if verifier.config.consumers.is_empty() || !streams.iter().any(|it| it.removes_consumed()) {
+        if verifier.config.consumers.is_empty()
+            || !streams.iter().any(TargetStream::removes_consumed)
+        {
             return None;
         }
         let windows = streams.iter().map(|stream| {

@@ -287,7 +287,7 @@ impl Traffic {
         match reply {
             ControlFrame::Ack(ack) => {
                 self.record
-                    .covered(number, ack.sequence, self.lane.mark(now))
+                    .covered(number, ack.sequence, self.lane.mark(now));
             }
             ControlFrame::PubAck(ack) => self.record.ended(number, ack, self.lane.mark(now)),
             ControlFrame::Error { .. } | ControlFrame::Refused(_)

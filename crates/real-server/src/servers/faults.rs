@@ -92,7 +92,7 @@ impl Injector {
                 }
             }
             Some(Effect::Inject(server, NodeFault::Start)) => {
-                self.restart(server, &mut cluster.network)?
+                self.restart(server, &mut cluster.network)?;
             }
             Some(Effect::Inject(server, fault)) => {
                 return Ok(self.inject(index, server, fault, cluster));

@@ -208,7 +208,7 @@ fn storage(column: &Column, cell: &str, mark: DecimalMark) -> Result<Reading, St
             return Err(EXPECTED.to_owned());
         }
         size = Some((number * factor.ok_or(EXPECTED)?).round()).filter(|size| *size > 0.0);
-        medium = size.and(medium.or(column.medium));
+        medium = medium.or(column.medium).filter(|_| size.is_some());
     } else if words(&lower).any(|word| ["ebs", "remote", "network"].contains(&word)) {
         // A volume is not as fast as a local disk of its kind.
         medium = medium.filter(|medium| *medium == "gp3");
