@@ -68,7 +68,7 @@ Examples:
   tidegate hunt example:quickstart --budget 10s
   tidegate hunt --exec 'python publish.py' --budget 60s
   tidegate hunt --profile go --confirm
-  tidegate hunt --real-server ../nats-server --budget 10m
+  tidegate hunt --real-server 2.15.1 --budget 10m
 
 Settings from the file and the flags stay fixed. Each seed varies the others and adds random faults.
 Each finding is saved as a scenario for `tidegate sim`, with an HTML report.

@@ -357,9 +357,9 @@ fn sweep_charts_the_gap_rate() {
 fn capacity_names_the_node_resource() {
     let workload =
         "capacity --nodes 3 --replicas 3 --streams 3 --publishers 12 --size 16KiB --flow 10";
-    // Each node stores every message twice, in the Raft log and in the stream, and receives it at least once.
+    // Each node receives and stores every message. The Raft log is compacted before the page cache writes it back.
     for (hardware, resource, bound) in [
-        ("--disk 20MB/s", "disk-throughput", 20e6 / 2.0 / 16_384.0),
+        ("--disk 20MB/s", "disk-throughput", 20e6 / 16_384.0),
         ("--nic 100Mbit/s", "interface", 100e6 / 8.0 / 16_384.0),
     ] {
         let (summary, found, _) = report(&format!("{workload} {hardware}"), 0);

@@ -90,7 +90,7 @@ fn kill_restart_and_partition_replay_exactly() {
     assert_ne!(first["trace_hash"], replay("a", "2").0["trace_hash"]);
 
     assert_eq!(first["real_server"]["version"], VERSION);
-    assert_eq!(first["faults"][0]["server"], 0);
+    assert_eq!(first["faults"][0]["servers"], json!(["server 0"]));
     assert!(
         logs[0].contains("08:00:03.000000 [INF] Starting nats-server"),
         "{}",
@@ -146,7 +146,7 @@ fn known_bugs_have_the_causes_of_the_model() {
         "bug-no-first-ack",
         "bug-pending-for-ever",
     ] {
-        let example = format!("example:{example}");
+        let example = project(&format!("sims/nats/{example}.toml"));
         let model = Sandbox::new()
             .run(&["sim", &example, "--json"])
             .expect(0)
@@ -184,6 +184,24 @@ fn read_back_tells_removal_from_loss() {
     assert_eq!(forgetful["verdict"], "violation");
     assert!(causes(&forgetful).contains(&"acks-cover-what-they-claim"));
     assert!(warnings(&forgetful).contains(&"acknowledged-loss"));
+}
+
+#[test]
+fn equal_async_messages_are_not_blamed_for_each_other() {
+    require!(*SERVER);
+    let scenario = |payload: u32| {
+        format!(
+            "stream.replicas = 3\nfaults = [{{ action = 'kill', from = '100ms', until = '20s' }}]\n[[publishers]]\n\
+             client = 'jetstream-async'\ncount = 3\narrival = 'constant'\nrate_per_second = 20\nbatches = 0\n\
+             messages = 20\nstop = '15s'\npayload = {payload}"
+        )
+    };
+    let (distinct, equal) = (simulate(&scenario(128)), simulate(&scenario(0)));
+    assert!(distinct["totals"]["lost"].as_u64() > Some(0));
+    assert_eq!(distinct["violations"], json!([]));
+    assert!(!warnings(&distinct).contains(&"not-verified"));
+    assert_eq!(equal["violations"], json!([]));
+    assert!(warnings(&equal).contains(&"not-verified"));
 }
 
 #[test]

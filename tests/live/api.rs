@@ -74,7 +74,7 @@ fn a_simulated_result_equals_the_json_of_the_command_line() {
     ] {
         let arguments = [&["sim", &file, "--seed", "7", "--json"], flags].concat();
         let mut printed = Sandbox::new().run(&arguments).expect(0).document();
-        let result = tidegate::run(&scenario, Target::Simulator, options.seed(7)).unwrap();
+        let result = tidegate::run_report(&scenario, Target::Simulator, options.seed(7)).unwrap();
         // Both go through text, so that floats are rounded alike.
         let mut returned: Value = serde_json::from_str(&json!(result).to_string()).unwrap();
         printed["cost"].take();

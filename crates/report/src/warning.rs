@@ -1,5 +1,6 @@
 //! Warnings: the ways in which a run did not do, or did not measure, what was asked.
 
+use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_model::nats::header::{MESSAGE_ID, Status};
 use tidegate_observe::measure::GeneratorStats;
 use tidegate_scenario::facade::Publishers;
@@ -304,7 +305,13 @@ fn window_exceeds_queue(run: &RunResult) -> Option<String> {
     let flow_share = (u64::from(server.flow_total) / batches.max(1)).max(1);
     let mean_size = totals.published_bytes.checked_div(totals.published)?;
     // An open loop fills its window only under overload.
-    let overflowed = totals.errors.contains_key(&Status::TOO_MANY_REQUESTS.code);
+    // Most messages of an atomic batch have no reply subject, so only its commit shows that some were dropped.
+    let overflowed = [
+        Status::TOO_MANY_REQUESTS.code,
+        ErrorCode::AtomicIncomplete.number(),
+    ]
+    .iter()
+    .any(|code| totals.errors.contains_key(code));
     let (mut messages, mut bytes) = (0_u64, 0_u64);
     for group in config
         .publishers
@@ -317,6 +324,7 @@ fn window_exceeds_queue(run: &RunResult) -> Option<String> {
             client if client.is_fast_ingest() => {
                 flow_share.min(group.flow.into()) * u64::from(group.outstanding_acks)
             }
+            client if client.is_atomic() => u64::from(group.messages),
             _ => 0,
         };
         let in_flight = window.min(group.messages.into()) * u64::from(group.count);
@@ -338,8 +346,14 @@ fn window_exceeds_queue(run: &RunResult) -> Option<String> {
         return None;
     };
     let assumed = config.server.as_ref().map_or(" by default", |_| "");
+    let is_atomic = |group: &Publishers| group.client.is_atomic();
+    let remedy = if config.publishers.iter().all(is_atomic) {
+        "an atomic batch is sent at once, so lower `messages` or `count`"
+    } else {
+        "lower `flow`, `outstanding_acks` or `in_flight`"
+    };
     Some(format!(
         "the publishers' windows (up to {windows}) exceed the stream's ingest queue ({queue}{assumed}), which \
-         drops messages with status 429 when full; lower `flow`, `outstanding_acks` or `in_flight`"
+         drops messages with status 429 when full; {remedy}"
     ))
 }

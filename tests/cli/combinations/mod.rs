@@ -124,10 +124,23 @@ impl Case {
             .collect();
         let known_bug = self.combination.known_bug();
         let is_known = !causes.is_empty() && causes.iter().all(|cause| *cause == known_bug);
-        if result["verdict"] != "pass" && !is_known {
+        if result["verdict"] != "pass" && !is_known && !self.overflows_ingest_queue(&result) {
             return Err(format!("sim: {}", result["unmet"]));
         }
         Ok(result)
+    }
+
+    /// Whether atomic batches, which have no flow control, were refused because they overflowed the ingest queue, and
+    /// the result says so.
+    fn overflows_ingest_queue(&self, result: &Value) -> bool {
+        let warnings = result["warnings"].as_array().unwrap();
+        let errors = result["totals"]["errors"].as_object().unwrap();
+        self.combination.client.is_atomic()
+            && result["verdict"] == "failed"
+            && errors.keys().all(|code| code == "10176" || code == "429")
+            && warnings
+                .iter()
+                .any(|warning| warning["code"] == "window-exceeds-queue")
     }
 
     fn check_saved_result(&self) -> Result<(), String> {
@@ -192,6 +205,15 @@ fn correct_clients_pass_every_command() {
             None => Ok(()),
         }
     });
+}
+
+/// jetstream-extra's deadlock at the end of a replay, and atomic batches beyond the ingest queue.
+#[test]
+fn rare_combinations_are_explained() {
+    for seed in [488, 995] {
+        let result = Case::new(seed).simulate().unwrap();
+        assert_ne!(result["verdict"], "pass", "seed {seed}");
+    }
 }
 
 #[test]

@@ -4,6 +4,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster::FrameKey;
 use tidegate_model::event::{BatchNumber, DropCause, Event, PublisherId};
+use tidegate_model::nats::header::{BATCH_ID, BATCH_SEQUENCE, HeaderBlock, MESSAGE_ID};
+use tidegate_model::nats::wire::Publish;
 use tidegate_model::nats::{BatchSequence, GapMode};
 use tidegate_model::server::message::Payload;
 use tidegate_sim::backend::Mark;
@@ -13,12 +15,16 @@ use tidegate_sim::backend::Mark;
 pub(super) struct Content {
     pub(super) subject: u64,
     pub(super) payload: u64,
+    /// The headers that tell equal payloads apart.
+    pub(super) headers: [Option<u64>; 3],
 }
 
 impl Content {
-    pub(super) fn of(subject: &str, payload: &[u8]) -> Self {
+    pub(super) fn of(subject: &str, header: Option<&HeaderBlock>, payload: &[u8]) -> Self {
+        let hash = |name| Some(xxh3_64(header?.headers.get(name)?.as_bytes()));
         Self {
             subject: xxh3_64(subject.as_bytes()),
+            headers: [BATCH_ID, BATCH_SEQUENCE, MESSAGE_ID].map(hash),
             payload: xxh3_64(payload),
         }
     }
@@ -40,9 +46,22 @@ pub(crate) struct Sent {
     pub(super) payload: Payload,
     /// A hash of its `Nats-Msg-Id`.
     pub(super) message_id: Option<u64>,
+    /// Whether it is the marker that ends an atomic batch, which is not stored.
+    pub(super) ends_atomic_batch: bool,
 }
 
 impl Sent {
+    /// Sets what depends on the inbox and the batch ID, from the frame as the servers get it.
+    pub(crate) fn take_names_from(&mut self, publish: &Publish) {
+        let reply = publish.reply.as_ref();
+        self.key = reply.and_then(|reply| FrameKey::of(reply.as_str()));
+        let header = publish
+            .header
+            .as_deref()
+            .and_then(|header| HeaderBlock::parse(header).ok());
+        self.content = Content::of(publish.subject.as_str(), header.as_ref(), &publish.payload);
+    }
+
     /// The event for losing a fast batch's frame.
     pub(crate) fn dropped(&self, cause: DropCause) -> Option<Event> {
         let (batch, sequence) = self.identity?;
@@ -56,7 +75,7 @@ impl Sent {
 
     /// Whether it carries a message, unlike a ping or an end of batch.
     pub(super) fn is_message(&self) -> bool {
-        self.key.is_none_or(|key| key.operation.stores())
+        !self.ends_atomic_batch && self.key.is_none_or(|key| key.operation.stores())
     }
 }
 

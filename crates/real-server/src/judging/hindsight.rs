@@ -100,6 +100,7 @@ impl Record {
                     .filter_map(|index| self.deliveries[*index].sent.identity);
                 identities.map(|(batch, _)| batch).collect()
             };
+            review.mark_ambiguous(batches(&self.indistinguishable(&own, &missing)));
             if contents.last_sequence.is_none() {
                 review.mark_unreadable(batches(&own));
             } else if !is_accounted_for && !missing.is_empty() {
@@ -173,6 +174,21 @@ impl Record {
             })
         });
         stored.collect()
+    }
+
+    /// The messages outside fast batches that equal a missing one with another identity. Their arrival at the leader
+    /// is not followed, so nothing tells which of them was lost.
+    fn indistinguishable(&self, own: &[usize], missing: &[usize]) -> Vec<usize> {
+        let sent = |index: &usize| &self.deliveries[*index].sent;
+        let mut lost: BTreeMap<Content, BTreeSet<_>> = BTreeMap::new();
+        for sent in missing.iter().map(sent).filter(|sent| sent.key.is_none()) {
+            lost.entry(sent.content).or_default().insert(sent.identity);
+        }
+        let equals_a_lost_one = |index: &usize| {
+            let identities = lost.get(&sent(index).content);
+            identities.is_some_and(|identities| !identities.contains(&sent(index).identity))
+        };
+        own.iter().copied().filter(equals_a_lost_one).collect()
     }
 
     /// Splits the accepted messages that a stream lacks into the duplicates of an earlier message ID, and the others.

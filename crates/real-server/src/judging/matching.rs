@@ -46,6 +46,7 @@ pub(super) fn match_messages(
         (
             are_subjects_kept.then_some(content.subject),
             content.payload,
+            content.headers,
         )
     };
     let mut groups: BTreeMap<_, Group> = BTreeMap::new();
@@ -94,7 +95,8 @@ mod tests {
 
     /// Matches messages to candidates. Each is a payload and a time; a candidate in capitals is unexpected.
     fn matched(candidates: &[(char, u64)], messages: &[(char, u64)]) -> Vec<Option<usize>> {
-        let content = |payload: char| Content::of("subject", &[payload.to_ascii_lowercase() as u8]);
+        let content =
+            |payload: char| Content::of("subject", None, &[payload.to_ascii_lowercase() as u8]);
         let candidates: Vec<_> = (candidates.iter())
             .map(|&(payload, at)| Candidate {
                 content: content(payload),

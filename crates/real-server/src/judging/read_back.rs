@@ -10,6 +10,7 @@ use time::format_description::well_known::Rfc3339;
 use super::delivery::Content;
 use crate::cluster::{Cluster, StreamState, StreamView, stream_time};
 use tidegate_core::machine::Time;
+use tidegate_model::nats::header::HeaderBlock;
 
 /// A leader stores what its predecessor left before it answers. This allows for several failed elections.
 const LEADER_TIMEOUT: Time = Time::from_secs(60);
@@ -142,13 +143,13 @@ fn read_messages(
 }
 
 fn stored_message(message: &Value) -> Option<StoredMessage> {
-    let payload = BASE64_STANDARD
-        .decode(message["data"].as_str().unwrap_or_default())
-        .ok()?;
+    let decode = |field: &str| BASE64_STANDARD.decode(message[field].as_str().unwrap_or_default());
+    let (header, payload) = (decode("hdrs").ok()?, decode("data").ok()?);
+    let header = HeaderBlock::parse(&header).ok();
     let timestamp = OffsetDateTime::parse(message["time"].as_str()?, &Rfc3339).ok()?;
     Some(StoredMessage {
         sequence: message["seq"].as_u64()?,
         at: stream_time(u64::try_from(timestamp.unix_timestamp_nanos()).ok()?),
-        content: Content::of(message["subject"].as_str()?, &payload),
+        content: Content::of(message["subject"].as_str()?, header.as_ref(), &payload),
     })
 }

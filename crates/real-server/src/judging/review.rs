@@ -130,6 +130,8 @@ pub(crate) struct Review {
     /// The batches of streams that could not be read, and those of which a stream may have removed messages.
     unreadable: BTreeSet<BatchNumber>,
     removed: BTreeSet<BatchNumber>,
+    /// The batches with a stored message that cannot be told from a lost one.
+    ambiguous: BTreeSet<BatchNumber>,
     /// When the first stream's leader last accepted a message of each batch that it never stored.
     unstored: BTreeMap<BatchNumber, Time>,
     /// For each batch, the causes of the replies that were never sent, and from when they were overdue.
@@ -180,6 +182,10 @@ impl Review {
         self.removed.extend(batches);
     }
 
+    pub(super) fn mark_ambiguous(&mut self, batches: Vec<BatchNumber>) {
+        self.ambiguous.extend(batches);
+    }
+
     pub(super) fn mark_unstored(&mut self, batch: BatchNumber, accepted_at: Time) {
         self.unstored.insert(batch, accepted_at);
     }
@@ -211,6 +217,9 @@ impl Review {
         if !self.unreadable.is_empty() {
             return Some("a stream had no leader after the run, so it was not read back and its messages count as lost".to_owned());
         }
+        if !self.ambiguous.is_empty() {
+            return Some("some of several equal messages were lost, and nothing tells which; use larger payloads or message IDs".to_owned());
+        }
         (!self.removed.is_empty()).then(|| {
             format!(
                 "the stream has removed messages, and loss cannot be told from removal in {} batches; raise its limits",
@@ -220,8 +229,8 @@ impl Review {
     }
 
     pub(crate) fn apply(&self, findings: &mut Findings) {
-        let is_unverified =
-            |batch| self.unreadable.contains(&batch) || self.removed.contains(&batch);
+        let unverified = [&self.unreadable, &self.removed, &self.ambiguous];
+        let is_unverified = |batch| unverified.iter().any(|batches| batches.contains(&batch));
         findings.violations.retain(|found| {
             !OF_CONTENTS.contains(&found.cause) || !found.batch.is_some_and(is_unverified)
         });

@@ -16,7 +16,7 @@ use tidegate_driver::client::read_control_frame;
 use tidegate_driver::load::PayloadContent;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, DropCause, Event, PublisherId};
-use tidegate_model::nats::header::{HeaderBlock, MESSAGE_ID, Status};
+use tidegate_model::nats::header::{BATCH_COMMIT, HeaderBlock, MESSAGE_ID, Status};
 use tidegate_model::nats::reply::{self, Parsed};
 use tidegate_model::nats::wire::{Message, Publish, ServerFrame};
 use tidegate_model::nats::{BatchSequence, GapMode, Operation, subject};
@@ -110,7 +110,8 @@ impl Traffic {
         Some((number, self.batches.get(&number)?.publisher))
     }
 
-    /// Describes a publish, unless it concerns neither a batch nor a stream of the scenario. The caller sets its key.
+    /// Describes a publish, unless it concerns neither a batch nor a stream of the scenario. The caller
+    /// completes it with [`Sent::take_names_from`].
     pub(crate) fn identify(
         &mut self,
         publisher: PublisherId,
@@ -120,21 +121,20 @@ impl Traffic {
             .header
             .as_deref()
             .and_then(|header| HeaderBlock::parse(header).ok());
-        let message_id = header
-            .as_ref()
-            .and_then(|block| block.headers.get(MESSAGE_ID));
+        let value_of = |name| header.as_ref().and_then(|block| block.headers.get(name));
         let mut sent = Sent {
             publisher,
             identity: None,
             key: None,
             request: (0, GapMode::Fail),
             stream: self.stream_of(publish.subject.as_str()),
-            content: Content::of(publish.subject.as_str(), &publish.payload),
+            content: Content::of(publish.subject.as_str(), header.as_ref(), &publish.payload),
             payload: Payload {
                 bytes: u32::try_from(publish.payload.len()).unwrap_or(u32::MAX),
                 digest: PayloadContent::carried_digest(&publish.payload),
             },
-            message_id: message_id.map(|id| xxh3_64(id.as_bytes())),
+            message_id: value_of(MESSAGE_ID).map(|id| xxh3_64(id.as_bytes())),
+            ends_atomic_batch: value_of(BATCH_COMMIT) == Some("eob"),
         };
         let inbox = publish.reply.as_ref().map_or("", |reply| reply.as_str());
         if let Parsed::Fast(fast) = reply::parse(inbox) {

@@ -200,10 +200,7 @@ impl Gateway {
                 self.names.replace(&mut frame);
             }
             if let (Some(sent), ClientFrame::Publish(publish)) = (&mut sent, &frame) {
-                sent.key = publish
-                    .reply
-                    .as_ref()
-                    .and_then(|reply| FrameKey::of(reply.as_str()));
+                sent.take_names_from(publish);
             }
             let kind = sent
                 .and_then(|sent| sent.key)
