@@ -4,6 +4,8 @@
 //! direction, on which the `scanner` follows fast batches. `monitor` is tidegate's own client, and `setup` forms the
 //! cluster.
 
+#[cfg(target_os = "linux")]
+mod affinity;
 mod lockstep;
 mod monitor;
 mod network;

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+#[cfg(target_os = "linux")]
+use super::affinity::SharedCore;
 use super::lockstep::{Input, Output, SocketId};
 use super::path::Path;
 use super::process::{Process, Program, TurnEnd};
@@ -145,6 +147,8 @@ pub(crate) struct Network {
     starts: u64,
     dials: u64,
     accepts: u32,
+    #[cfg(target_os = "linux")]
+    _core: Option<SharedCore>,
 }
 
 impl Network {
@@ -163,6 +167,8 @@ impl Network {
             starts: 0,
             dials: 0,
             accepts: 0,
+            #[cfg(target_os = "linux")]
+            _core: SharedCore::take(),
             layout,
         }
     }

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 use super::lockstep::{self, Output};
 use tidegate_core::machine::Time;
@@ -94,12 +93,8 @@ impl Process {
             // Ctrl-C must reach only tidegate, which then stops the servers.
             .process_group(0)
             .spawn()?;
-        let limit = Rlimit {
-            current: Some(MEMORY_LIMIT),
-            maximum: Some(MEMORY_LIMIT),
-        };
-        // This fails only if the server has exited, or if its limit is already lower.
-        let _ = prlimit(Some(Pid::from_child(&child)), Resource::Data, limit);
+        #[cfg(target_os = "linux")]
+        limit_memory(&child);
         let pipe = Pipe {
             stdout: child.stdout.take().expect("stdout is piped"),
             child,
@@ -137,6 +132,18 @@ impl Process {
             }
         }
     }
+}
+
+#[cfg(target_os = "linux")]
+fn limit_memory(child: &Child) {
+    use rustix::process::{Pid, Resource, Rlimit, prlimit};
+
+    let limit = Rlimit {
+        current: Some(MEMORY_LIMIT),
+        maximum: Some(MEMORY_LIMIT),
+    };
+    // This fails only if the server has exited, or if its limit is already lower.
+    let _ = prlimit(Some(Pid::from_child(child)), Resource::Data, limit);
 }
 
 impl Pipe {

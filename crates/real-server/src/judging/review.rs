@@ -222,7 +222,8 @@ impl Review {
         }
         (!self.removed.is_empty()).then(|| {
             format!(
-                "the stream has removed messages, and loss cannot be told from removal in {} batches; raise its limits",
+                "the stream has removed messages, and loss cannot be told from removal in {} batches; raise its limits, and use \
+                 the retention \"limits\"",
                 self.removed.len()
             )
         })
