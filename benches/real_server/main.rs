@@ -76,7 +76,7 @@ fn main() {
             "replay" => [VERSION, "2.14.6"].into_iter().for_each(replay::replay),
             "speed" => replay::speed(),
             "agreement" => agreement::agreement(
-                seeds.clone().unwrap_or(1_001..=1_500),
+                seeds.clone().unwrap_or(2_001..=2_500),
                 option("--keep=").map(Path::new),
             ),
             "bugs" => bugs::replay_all(),

@@ -204,6 +204,21 @@ fn equal_async_messages_are_not_blamed_for_each_other() {
     assert!(warnings(&equal).contains(&"not-verified"));
 }
 
+/// The publisher gives up after two seconds, while its leader holds messages that it could not replicate.
+#[test]
+fn the_rest_of_a_fault_decides_what_is_stored() {
+    require!(*SERVER);
+    let stored = |fault: &str| {
+        let scenario = format!(
+            "stream.replicas = 3\nfaults = [{{ {fault}, from = '35ms' }}]\n[[publishers]]\nflow = 5\nmessages = 100\n\
+             arrival = 'constant'\nrate_per_second = 100\nack_timeout = '2s'"
+        );
+        simulate(&scenario)["totals"]["stored"].clone()
+    };
+    assert_eq!(stored("action = 'cut-routes', until = '100ms'"), 10);
+    assert_eq!(stored("action = 'hold-routes', until = '14s'"), 4);
+}
+
 #[test]
 fn server_options_apply() {
     require!(*SERVER);

@@ -94,6 +94,11 @@ impl Traffic {
         self.max_pending
     }
 
+    /// Whether a batch has had no PubAck.
+    pub(crate) fn has_open_batches(&self) -> bool {
+        !self.open.is_empty()
+    }
+
     pub(crate) const fn identities(&mut self) -> &mut Identities {
         &mut self.identities
     }

@@ -48,7 +48,7 @@ pub(super) struct Run {
     round_trip: Time,
     now: Time,
     next_checkpoint: Time,
-    disturbed_at: Time,
+    disturbed_at: Option<Time>,
     rescheduled: Rc<Notify>,
     failure: Option<String>,
     evidence: Arc<Mutex<Evidence>>,
@@ -85,7 +85,7 @@ impl Run {
             } else {
                 Time::NEVER
             },
-            disturbed_at: Time::ZERO,
+            disturbed_at: None,
             rescheduled: Rc::default(),
             failure: None,
             evidence: Arc::clone(&servers.evidence),
@@ -195,7 +195,7 @@ impl Run {
     }
 
     fn advance_fault(&mut self) -> Result<(), String> {
-        self.disturbed_at = self.now;
+        self.disturbed_at = Some(self.now);
         self.traffic.disturbed(self.now);
         // It shows which messages the fault catches unreplicated.
         self.take_checkpoint()?;
@@ -234,15 +234,21 @@ impl Run {
             }
         }
         self.traffic.checkpoint(self.now);
-        let may_lag = self.injector.is_active()
-            || self.now < self.disturbed_at + AFTERMATH
-            || self.round_trip >= SLOW_ROUND_TRIP;
+        let may_lag = self.is_disturbed() || self.round_trip >= SLOW_ROUND_TRIP;
         self.next_checkpoint = if may_lag {
             self.now + CHECKPOINT_INTERVAL
         } else {
             Time::NEVER
         };
         Ok(())
+    }
+
+    /// Whether a server fault is in effect, or the cluster may still be recovering from one.
+    fn is_disturbed(&self) -> bool {
+        self.injector.is_active()
+            || self
+                .disturbed_at
+                .is_some_and(|at| self.now < at + AFTERMATH)
     }
 
     /// The publisher of each frame in flight between a socket and a stream.
@@ -272,6 +278,15 @@ impl Run {
             let drain = self.now + Time::from_nanos(self.round_trip.as_nanos() * DRAIN_ROUND_TRIPS);
             while self.take_turn(drain)? {}
         }
+        let end = self.now;
+        if is_complete
+            && self.leadership.is_replicated()
+            && self.is_disturbed()
+            && self.traffic.has_open_batches()
+        {
+            // The leader may hold messages that it could not replicate. The rest of the fault decides their fate.
+            self.advance(end + AFTERMATH)?;
+        }
         if self.injector.is_active() || !is_complete {
             self.traffic.disturbed(self.now);
         }
@@ -283,7 +298,7 @@ impl Run {
         for (server, exit) in std::mem::take(&mut self.cluster.exits) {
             self.record_exit(server, &exit);
         }
-        let events = self.traffic.conclude(self.now, &contents, &mut self.review);
+        let events = self.traffic.conclude(end, &contents, &mut self.review);
         *self.evidence.lock().unwrap_or_else(PoisonError::into_inner) = Evidence {
             logs: (0..self.cluster.network.size())
                 .map(|server| self.folders.log(server))
