@@ -15,8 +15,11 @@ use tidegate_core::units::Span;
 use tidegate_hunt::Confirmed;
 use tidegate_scenario::{RunsIn, Spec};
 
-/// A race that a tenth of the neighbours hit is missed in about 1 % of searches.
-const ATTEMPTS: u64 = 40;
+/// Half of them shift the faults, and half bring them forward. A race that a seventh of either half hits is missed in 1 %
+/// of searches.
+const ATTEMPTS: u64 = 60;
+/// Without CPU and disk time, a closed loop ends up to this many times sooner than in the model.
+const MAX_SPEED_UP: f64 = 20.0;
 /// How far a fault is moved, in microseconds: from a part of a round trip to the time of a leader transfer.
 const SHIFTS: [u64; 9] = [0, 20, 50, 100, 200, 400, 1_000, 5_000, 30_000];
 /// Keys that describe the model's run, and repairs. A bug that remains on a repaired server needs no repair to show.
@@ -93,24 +96,19 @@ impl Trial {
         server: &RealServer,
         mut run: impl FnMut(Value) -> Option<T>,
     ) -> Confirmation<T> {
-        let version = server.description().version;
+        let server = server.name();
         let found =
             (0..ATTEMPTS).find_map(|attempt| Some((attempt, run(self.neighbour(attempt))?)));
         let (label, summary) = match &found {
-            Some((0, _)) => (
-                Confirmed::Confirmed,
-                format!("Confirmed on nats-server {version}."),
-            ),
+            Some((0, _)) => (Confirmed::Confirmed, format!("Confirmed on {server}.")),
             Some(_) => (
                 Confirmed::Confirmed,
-                format!(
-                    "Confirmed on nats-server {version}, with another seed or slightly different fault times."
-                ),
+                format!("Confirmed on {server}, with another seed or other fault times."),
             ),
             None => (
                 Confirmed::NotConfirmed,
                 format!(
-                    "Not confirmed on nats-server {version} in {ATTEMPTS} runs with nearby seeds and fault times. The \
+                    "Not confirmed on {server} in {ATTEMPTS} runs with nearby seeds and fault times. The \
                      model may be wrong, or the race may need CPU time, disk time or preemption."
                 ),
             ),
@@ -130,11 +128,14 @@ impl Trial {
         }
         document["seed"] = attempt.into();
         let mut random = Seed(attempt).generator("confirmation", 0);
+        let speed_up = MAX_SPEED_UP.powf(random.random_range(0.0..1.0));
         for fault in items_mut(&mut document, "faults").filter(|fault| fault["frame"].is_null()) {
             let time = |key: &str| Some(fault[key].as_str()?.parse::<Span>().ok()?.0);
             let (from, until) = (time("from").unwrap_or(Time::ZERO), time("until"));
             let shift = Time::from_micros(SHIFTS[random.random_range(0..SHIFTS.len())]);
-            let moved = if random.random() {
+            let moved = if attempt.is_multiple_of(2) {
+                Time::from_micros((from.as_nanos() as f64 / 1e3 / speed_up) as u64)
+            } else if random.random() {
                 from + shift
             } else {
                 from.since(shift)

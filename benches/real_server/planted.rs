@@ -42,7 +42,7 @@ pub(crate) fn planted(seeds: &RangeInclusive<u64>) {
     let known = causes_found(VERSION, &seeds);
     println!("the unmodified server shows {known:?}");
     for (bug, old, new) in PLANTED {
-        let checkout = checkout::with_change(VERSION, old, new);
+        let checkout = checkout::with_changes(VERSION, &[(old, new)]);
         let folder = checkout.path().display().to_string();
         #[expect(clippy::disallowed_methods, reason = "wall time is what is measured")]
         let started = Instant::now();

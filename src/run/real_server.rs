@@ -28,6 +28,14 @@ impl RealServer {
         self.0.source.to_string()
     }
 
+    /// Its name in a sentence. A checkout is not the release whose version it declares.
+    pub(crate) fn name(&self) -> String {
+        match &self.0.source {
+            Source::Release(version) => format!("nats-server {version}"),
+            checkout => format!("the checkout {checkout}"),
+        }
+    }
+
     /// The option that selects this server.
     pub(crate) fn option(&self) -> String {
         format!("--real-server {}", shell_word(&self.source()))

@@ -181,9 +181,86 @@ fn read_back_tells_removal_from_loss() {
     let forgetful = simulate(&format!(
         "stream.storage = 'memory'\nfaults = [{{ action = 'kill', from = '300ms', until = '1s' }}]\n{PACED}"
     ));
-    assert_eq!(forgetful["verdict"], "violation");
-    assert!(causes(&forgetful).contains(&"acks-cover-what-they-claim"));
+    assert_eq!(forgetful["violations"], json!([]));
     assert!(warnings(&forgetful).contains(&"acknowledged-loss"));
+
+    let counter = simulate(&format!(
+        "stream.extra.allow_msg_counter = true\n{PACED}payload = 0\n\
+         headers = [{{ from = 1, to = 60, name = 'Nats-Incr', value = '+1' }}]"
+    ));
+    assert_eq!(
+        (&counter["expected"], &counter["totals"]["stored"]),
+        (&json!(true), &json!(60))
+    );
+}
+
+#[test]
+fn streams_of_programs_are_read_back() {
+    const PROGRAM: &str = r#"
+import asyncio, json, sys
+
+async def main() -> None:
+    reader, writer = await asyncio.open_connection("localhost", 4222)
+    writer.write(b'CONNECT {"verbose":false}\r\nSUB _INBOX.> 1\r\n')
+
+    async def request(subject: str, reply: str, body: str) -> None:
+        writer.write(f"PUB {subject} _INBOX.{reply} {len(body)}\r\n{body}\r\n".encode())
+        while not (await reader.readline()).startswith(b"MSG"):
+            pass
+
+    stream = {"name": "OWN", "subjects": ["own"], "allow_batched": True}
+    await request("$JS.API.STREAM.CREATE.OWN", "a", json.dumps(stream))
+    await request("own", "b.10.fail.1.0.$FI", "first")
+    await request("own", "b.10.fail.2.2.$FI", "last")
+    for operation in sys.argv[1:]:
+        await request(f"$JS.API.STREAM.{operation}.OWN", "a", "")
+    writer.close()
+
+asyncio.run(main())
+"#;
+    require!(*SERVER);
+    let sandbox = Sandbox::with(&[("own.py", PROGRAM)]);
+    for (operation, is_verified) in [("", true), ("PURGE", true), ("DELETE", false)] {
+        let program = format!("python3 own.py {operation}");
+        let arguments = [
+            "sim",
+            "--messages=2",
+            "--json",
+            PATIENT,
+            "--exec",
+            &program,
+            "--real-server",
+            VERSION,
+        ];
+        let result = run(&sandbox, &arguments)
+            .expect(i32::from(!is_verified))
+            .document();
+        assert_eq!(
+            (&result["violations"], &result["totals"]["stored"]),
+            (&json!([]), &json!(2))
+        );
+        assert_eq!(
+            warnings(&result).contains(&"not-verified"),
+            !is_verified,
+            "{operation}"
+        );
+    }
+}
+
+#[test]
+fn confirmation_brings_faults_forward_into_a_faster_load() {
+    require!(*SERVER);
+    let arguments = [
+        "hunt",
+        "--profile=go",
+        "--seeds=32..32",
+        "--confirm",
+        "--json",
+    ];
+    let report = run(&Sandbox::new(), &arguments).expect(1).document();
+    for finding in report["findings"].as_array().unwrap() {
+        assert_eq!(finding["confirmed"], "confirmed", "{finding}");
+    }
 }
 
 #[test]
@@ -336,14 +413,57 @@ fn hunt_confirms_a_finding_of_the_model() {
     );
 }
 
+/// Each applies to the messages with its own subject.
+const STORAGE_BUGS: (&str, &str) = (
+    "\t// Store actual msg.\n",
+    "if subject == \"tidegate.repeat\" { msgId = _EMPTY_ }\n\
+     if mset.lseq == 9 && (subject == \"tidegate.remove\" || subject == \"tidegate.diverge\" && !isLeader) {\n\
+     defer store.RemoveMsg(5) }\n",
+);
+const PUB_ACK_BUG: (&str, &str) = (
+    "\t\tresponse = append(pubAck, strconv.FormatUint(seq, 10)...)\n\t\tif batchId != _EMPTY_ {",
+    "if subject == \"tidegate.ack\" { seq += 7 }\n\
+     response = append(pubAck, strconv.FormatUint(seq, 10)...)\nif batchId != _EMPTY_ {",
+);
+
+fn check_storage_bugs(checkout: &str) {
+    let repeated = "headers = [{ from = 5, to = 6, name = 'Nats-Msg-Id', value = 'same' }]";
+    let cases = [
+        ("remove", "flow = 5", "acks-cover-what-they-claim"),
+        (
+            "diverge",
+            "[stream]\nreplicas = 3",
+            "replicas-apply-the-same",
+        ),
+        ("repeat", repeated, "nothing-stored-twice"),
+        (
+            "ack",
+            "client = 'jetstream-sync'",
+            "pub-ack-agrees-with-the-stream",
+        ),
+    ];
+    for (bug, keys, cause) in cases {
+        let scenario = format!("[[publishers]]\nmessages = 20\nsubject = 'tidegate.{bug}'\n{keys}");
+        let result = simulate_on(checkout, &scenario, &[]);
+        assert!(
+            causes(&result).contains(&cause),
+            "{bug}: {}",
+            result["unmet"]
+        );
+        assert_eq!(simulate(&scenario)["expected"], true, "{bug}");
+    }
+}
+
 /// One build has all the bugs, each for the pings of a batch with its own flow.
 #[test]
 fn planted_bugs_get_named_results() {
     require!(*SERVER);
     let bugs = "switch batch.flow {\ncase 21: panic(\"planted\")\ncase 22: for {}\n\
                 case 23: println(make([]byte, int(batch.flow) << 30))\n}\nsendFlowControl := false";
-    let checkout = checkout::with_change(VERSION, "sendFlowControl := true", bugs);
+    let changes = [("sendFlowControl := true", bugs), STORAGE_BUGS, PUB_ACK_BUG];
+    let checkout = checkout::with_changes(VERSION, &changes);
     let folder = checkout.path().to_str().unwrap();
+    check_storage_bugs(folder);
     let scenario = |flow: u16| {
         format!(
             "faults = [{{ action = 'drop', frame = 'flow-ack', nth = 2 }}]\n[[publishers]]\nmessages = 99\noutstanding_acks = 1\nflow = {flow}"

@@ -1,4 +1,4 @@
-//! A copy of nats-server's source with one change in its batch code.
+//! A copy of nats-server's source with changes in its batch code.
 
 use std::fs;
 use std::process::Command;
@@ -7,8 +7,8 @@ use tempfile::TempDir;
 
 const FILES: [&str; 2] = ["server/jetstream_batching.go", "server/stream.go"];
 
-/// A checkout of a release in which `new` replaces `old`, which must occur exactly once.
-pub(crate) fn with_change(version: &str, old: &str, new: &str) -> TempDir {
+/// A checkout of a release in which the second text of each pair replaces the first, which must occur exactly once.
+pub(crate) fn with_changes(version: &str, changes: &[(&str, &str)]) -> TempDir {
     let checkout = tempfile::tempdir().expect("a temporary folder");
     let module = format!("github.com/nats-io/nats-server/v2@v{version}");
     let mut go = Command::new("go");
@@ -27,12 +27,14 @@ pub(crate) fn with_change(version: &str, old: &str, new: &str) -> TempDir {
         .arg(checkout.path())
         .status();
     assert!(copied.expect("cp runs").success());
-    let mut places = 0;
-    for file in FILES.map(|file| checkout.path().join(file)) {
-        let text = fs::read_to_string(&file).expect("the release has this file");
-        places += text.matches(old).count();
-        fs::write(file, text.replace(old, new)).expect("the copy is writable");
+    for (old, new) in changes {
+        let mut places = 0;
+        for file in FILES.map(|file| checkout.path().join(file)) {
+            let text = fs::read_to_string(&file).expect("the release has this file");
+            places += text.matches(old).count();
+            fs::write(file, text.replace(old, new)).expect("the copy is writable");
+        }
+        assert_eq!(places, 1, "{old}");
     }
-    assert_eq!(places, 1, "{old}");
     checkout
 }

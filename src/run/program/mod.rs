@@ -70,7 +70,8 @@ impl ShellCommand {
 
     /// Makes the Go programs that the command builds run in simulated time, without a shim.
     pub(crate) fn go_overlay(mut self, overlay: &Overlay) -> Self {
-        self.go_variables = overlay.variables().into();
+        let own_flags = std::env::var("GOFLAGS").unwrap_or_default();
+        self.go_variables = overlay.variables(&own_flags).into();
         self.go_variables
             .push(("TIDEGATE_EPOCH", EPOCH.as_nanos().to_string()));
         self

@@ -95,7 +95,7 @@ impl Binary {
         let built = scratch.path().join("nats-server");
         let mut go = Command::new("go");
         // An enclosing workspace or the user's settings must not affect the build.
-        go.envs(overlay.variables())
+        go.envs(overlay.variables(""))
             .envs([("GOWORK", "off"), ("GO111MODULE", "on"), ("GOAMD64", "v1")])
             .envs([("GOOS", "linux"), ("GOARCH", "amd64")])
             .env_remove("GOEXPERIMENT");
@@ -145,15 +145,20 @@ fn compile(
     progress: &mut dyn FnMut(&str),
 ) -> Result<(), BuildError> {
     let cannot_run = |error| BuildError::Environment(format!("cannot run go: {error}"));
-    progress("");
     go.stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped());
     let mut child = go.spawn().map_err(cannot_run)?;
     let output = BufReader::new(child.stderr.take().expect("stderr is piped"));
-    let mut errors = Vec::new();
+    let (mut errors, mut has_started) = (Vec::new(), false);
     for line in output.lines().map_while(Result::ok) {
-        if !line.contains(' ') {
+        let is_package = !line.contains(' ');
+        // Go links a checkout each time, even if nothing has changed.
+        let is_work = is_package || line.starts_with("go: downloading");
+        if is_work && line != MODULE && !std::mem::replace(&mut has_started, true) {
+            progress("");
+        }
+        if is_package {
             progress(&line);
         } else if !line.starts_with("go: downloading") && errors.len() < ERROR_LINES {
             errors.push(redact_urls(&line));

@@ -62,11 +62,12 @@ impl Overlay {
         Ok(overlay)
     }
 
-    /// The variables with which `go build` and `go run` use the overlay.
-    pub fn variables(&self) -> [(&'static str, String); 3] {
+    /// The variables with which `go build` and `go run` use the overlay, in addition to the `GOFLAGS` in `own_flags`.
+    pub fn variables(&self, own_flags: &str) -> [(&'static str, String); 3] {
         let overlay = self.folder.join("overlay.json");
         let flags = format!(
-            "-trimpath -buildvcs=false -tags=faketime '-overlay={}'",
+            "{} '-overlay={}'",
+            with_fake_time(own_flags),
             overlay.display()
         );
         [
@@ -130,6 +131,19 @@ fn installed_go() -> Result<(String, PathBuf), BuildError> {
     }
 }
 
+/// Adds the flags that the overlay needs. Of several `-tags`, Go takes the last, so that one gets the user's tags too.
+fn with_fake_time(own_flags: &str) -> String {
+    let mut words = own_flags.split_whitespace();
+    let tags = words.rfind(|word| word.trim_start_matches('-').starts_with("tags="));
+    let tags = tags.map_or_else(
+        || "-tags=faketime".to_owned(),
+        |tags| format!("{tags},faketime"),
+    );
+    format!("{own_flags} -trimpath -buildvcs=false {tags}")
+        .trim_start()
+        .to_owned()
+}
+
 /// The text of every file of the overlay, by its path below `sources`.
 fn edited_files(sources: &Path) -> Result<BTreeMap<&'static str, String>, String> {
     let mut files: BTreeMap<_, _> = ADDED
@@ -158,4 +172,22 @@ fn write_if_changed(path: &Path, text: &str) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
     file.persist(path)?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn own_flags_and_tags_are_kept() {
+        assert_eq!(
+            with_fake_time(""),
+            "-trimpath -buildvcs=false -tags=faketime"
+        );
+        let flags = with_fake_time("-tags=a,b -mod=vendor");
+        assert!(
+            flags.contains("-mod=vendor") && flags.ends_with(" -tags=a,b,faketime"),
+            "{flags}"
+        );
+    }
 }

@@ -15,8 +15,10 @@ use tidegate_sim::backend::Mark;
 pub(super) struct Content {
     pub(super) subject: u64,
     pub(super) payload: u64,
-    /// The headers that tell equal payloads apart.
-    pub(super) headers: [Option<u64>; 3],
+    /// The ID and sequence of an atomic batch, and the message ID, which tell equal payloads apart.
+    pub(super) batch_id: Option<u64>,
+    pub(super) batch_sequence: Option<u64>,
+    pub(super) message_id: Option<u64>,
 }
 
 impl Content {
@@ -24,7 +26,9 @@ impl Content {
         let hash = |name| Some(xxh3_64(header?.headers.get(name)?.as_bytes()));
         Self {
             subject: xxh3_64(subject.as_bytes()),
-            headers: [BATCH_ID, BATCH_SEQUENCE, MESSAGE_ID].map(hash),
+            batch_id: hash(BATCH_ID),
+            batch_sequence: hash(BATCH_SEQUENCE),
+            message_id: hash(MESSAGE_ID),
             payload: xxh3_64(payload),
         }
     }
@@ -44,8 +48,8 @@ pub(crate) struct Sent {
     pub(super) stream: Option<usize>,
     pub(super) content: Content,
     pub(super) payload: Payload,
-    /// A hash of its `Nats-Msg-Id`.
-    pub(super) message_id: Option<u64>,
+    /// A hash of its reply subject.
+    pub(super) reply: Option<u64>,
     /// Whether it is the marker that ends an atomic batch, which is not stored.
     pub(super) ends_atomic_batch: bool,
 }
@@ -55,6 +59,7 @@ impl Sent {
     pub(crate) fn take_names_from(&mut self, publish: &Publish) {
         let reply = publish.reply.as_ref();
         self.key = reply.and_then(|reply| FrameKey::of(reply.as_str()));
+        self.reply = reply.map(|reply| xxh3_64(reply.as_bytes()));
         let header = publish
             .header
             .as_deref()
@@ -71,6 +76,13 @@ impl Sent {
             operation: Some(self.key?.operation),
             sequence,
         })
+    }
+
+    /// Whether a PubAck for this frame may refer to `stored`. A counter replaces each payload with its total.
+    pub(super) fn is_acknowledged_by(&self, stored: Content, is_counter: bool) -> bool {
+        let is_same_payload =
+            stored.payload == self.content.payload || is_counter || self.ends_atomic_batch;
+        is_same_payload && stored.batch_id == self.content.batch_id
     }
 
     /// Whether it carries a message, unlike a ping or an end of batch.
@@ -99,4 +111,6 @@ pub(super) struct Delivery {
     /// Where in the log it reached the stream, or else the last server on its way.
     pub(super) arrival: Mark,
     pub(super) fate: Fate,
+    /// The stream sequence in its PubAck, if it is outside a fast batch and no duplicate.
+    pub(super) acknowledged_as: Option<u64>,
 }

@@ -2,14 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::delivery::{Content, Delivery, Fate};
+use super::audit;
+use super::delivery::{Content, Delivery, Fate, Sent};
 use super::matching::{Candidate, match_messages};
 use super::read_back::Contents;
-use super::review::Review;
+use super::removal::Interference;
+use super::review::{Doubt, Review};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, DropCause, Event};
 use tidegate_model::nats::ack::PubAck;
 use tidegate_model::nats::{BatchSequence, StreamSequence};
+use tidegate_observe::judge::Violation;
 use tidegate_sim::backend::Mark;
 
 /// How far each stream had stored at one place in the log.
@@ -28,6 +31,13 @@ struct Stored {
     is_exact: bool,
 }
 
+/// The messages that were delivered to one stream, and the accepted ones that it lacks.
+struct Absent<'a> {
+    stream: usize,
+    own: &'a [usize],
+    missing: &'a [usize],
+}
+
 /// What the run has recorded.
 pub(super) struct Record {
     pub(super) deliveries: Vec<Delivery>,
@@ -36,16 +46,22 @@ pub(super) struct Record {
     coverage: BTreeMap<BatchNumber, Vec<(BatchSequence, Mark)>>,
     /// The stream sequence in each batch's first PubAck.
     final_sequences: BTreeMap<BatchNumber, StreamSequence>,
+    /// By their hashes, the subjects of fast batches that none of the scenario's streams captures.
+    pub(super) other_subjects: BTreeMap<u64, String>,
+    pub(super) interference: Interference,
+    /// That of the scenario's streams.
     duplicate_window: Time,
 }
 
 impl Record {
-    pub(super) const fn new(duplicate_window: Time) -> Self {
+    pub(super) fn new(duplicate_window: Time) -> Self {
         Self {
             deliveries: Vec::new(),
             checkpoints: Vec::new(),
             coverage: BTreeMap::new(),
             final_sequences: BTreeMap::new(),
+            other_subjects: BTreeMap::new(),
+            interference: Interference::default(),
             duplicate_window,
         }
     }
@@ -71,58 +87,47 @@ impl Record {
         review: &mut Review,
     ) -> Vec<(Mark, Event)> {
         self.deliveries.sort_by_key(|delivery| delivery.arrival);
+        // The last list is of the deliveries whose stream no longer has their subject.
+        let mut by_stream = vec![Vec::new(); contents.len() + 1];
+        for (index, delivery) in self.deliveries.iter().enumerate() {
+            by_stream[self
+                .stream_of(&delivery.sent, contents)
+                .unwrap_or(contents.len())]
+            .push(index);
+        }
         let (mut duplicates, mut stored) = (Vec::new(), Vec::new());
-        for (stream, contents) in contents.iter().enumerate() {
-            // A mapping may lead any other subject to the first stream.
-            let own: Vec<usize> = (0..self.deliveries.len())
-                .filter(|index| {
-                    let sent = &self.deliveries[*index].sent;
-                    sent.is_message() && sent.stream.unwrap_or(0) == stream
-                })
-                .collect();
-            let mut found = self.find_stored(stream, &own, contents);
+        for (stream, delivered) in by_stream.iter().enumerate() {
+            let is_message = |index: &usize| self.deliveries[*index].sent.is_message();
+            let own: Vec<usize> = delivered.iter().copied().filter(is_message).collect();
+            let contents = contents.get(stream);
+            let mut found = contents.map_or_else(Vec::new, |contents| {
+                self.find_stored(stream, &own, contents)
+            });
             let is_found: BTreeSet<usize> = found.iter().map(|stored| stored.delivery).collect();
-            let (repeated, missing) = self.classify(&own, &is_found);
-            let present: BTreeSet<u64> = contents
-                .messages
-                .iter()
-                .map(|message| message.sequence)
-                .collect();
-            let assigned = 1..=contents.last_sequence.unwrap_or(0);
-            let removed: Vec<u64> = assigned
-                .filter(|sequence| !present.contains(sequence))
-                .collect();
-            // A stream that has removed as many messages as are missing has stored them all.
-            let is_accounted_for = removed.is_empty() || removed.len() == missing.len();
-            let batches = |indexes: &[usize]| -> Vec<BatchNumber> {
-                let identities = indexes
-                    .iter()
-                    .filter_map(|index| self.deliveries[*index].sent.identity);
-                identities.map(|(batch, _)| batch).collect()
+            let (repeated, missing) = self.classify(&own, &is_found, contents);
+            let absent = Absent {
+                stream,
+                own: &own,
+                missing: &missing,
             };
-            review.mark_ambiguous(batches(&self.indistinguishable(&own, &missing)));
-            if contents.last_sequence.is_none() {
-                review.mark_unreadable(batches(&own));
-            } else if !is_accounted_for && !missing.is_empty() {
-                review.mark_removed(batches(&missing));
-            } else if removed.is_empty() && stream == 0 {
-                for delivery in missing.iter().map(|index| &self.deliveries[*index]) {
-                    if let Some((batch, _)) = delivery.sent.identity {
-                        review.mark_unstored(batch, delivery.arrival.at);
-                    }
+            let removed = match contents
+                .filter(|contents| !self.interference.deleted().contains(&contents.name))
+            {
+                Some(contents) => {
+                    review.add_violations(self.audit(contents, delivered));
+                    self.explain(&absent, contents, review)
                 }
-            }
-            found.extend(
-                missing
-                    .into_iter()
-                    .zip(removed)
-                    .map(|(delivery, sequence)| Stored {
-                        delivery,
-                        stream,
-                        sequence,
-                        is_exact: false,
-                    }),
-            );
+                None => {
+                    review.doubt(self.batches_of(&missing), Doubt::Deleted);
+                    missing.iter().map(|delivery| (*delivery, 0)).collect()
+                }
+            };
+            found.extend(removed.into_iter().map(|(delivery, sequence)| Stored {
+                delivery,
+                stream,
+                sequence,
+                is_exact: false,
+            }));
             found.sort_by_key(|stored| stored.sequence);
             duplicates.extend(repeated);
             stored.extend(found);
@@ -144,6 +149,115 @@ impl Record {
         events
     }
 
+    /// The index of the stream that a frame was for, unless a client has taken its subject from that stream.
+    fn stream_of(&self, sent: &Sent, contents: &[Contents]) -> Option<usize> {
+        let Some(subject) = self.other_subjects.get(&sent.content.subject) else {
+            return sent.stream;
+        };
+        let captured = contents
+            .iter()
+            .position(|contents| contents.rules.captures(subject));
+        // A mapping may lead any other subject to the first stream.
+        captured.or_else(|| (!self.interference.has_changed_streams()).then_some(0))
+    }
+
+    fn batches_of(&self, deliveries: &[usize]) -> Vec<BatchNumber> {
+        let identities = deliveries
+            .iter()
+            .filter_map(|index| self.deliveries[*index].sent.identity);
+        identities.map(|(batch, _)| batch).collect()
+    }
+
+    fn largest_payload(&self, deliveries: &[usize]) -> u64 {
+        let sizes = deliveries
+            .iter()
+            .map(|index| self.deliveries[*index].sent.payload.bytes);
+        sizes.max().unwrap_or(0).into()
+    }
+
+    fn audit(&self, contents: &Contents, delivered: &[usize]) -> Vec<Violation> {
+        if !contents.is_known {
+            return Vec::new();
+        }
+        let removed = self
+            .interference
+            .explained_sequences(contents, self.largest_payload(delivered));
+        let deliveries = delivered.iter().map(|index| &self.deliveries[*index]);
+        let remembered = deliveries.filter(|delivery| {
+            !self
+                .interference
+                .may_have_forgotten(contents, delivery.arrival.at)
+        });
+        let mut violations = vec![audit::false_pub_ack(
+            contents,
+            remembered,
+            &removed.into_iter().collect(),
+        )];
+        // An update may have changed the duplicate window.
+        if !self.interference.has_changed_streams() {
+            violations.push(audit::repeated_message_id(contents));
+        }
+        if self.interference.removes_in_step(contents) {
+            violations.push(audit::diverged_replica(contents));
+        }
+        violations.into_iter().flatten().collect()
+    }
+
+    /// The missing messages that the stream has removed, with their sequences. `review` learns about the others.
+    fn explain(
+        &self,
+        absent: &Absent<'_>,
+        contents: &Contents,
+        review: &mut Review,
+    ) -> Vec<(usize, u64)> {
+        if !contents.is_known {
+            review.doubt(self.batches_of(absent.own), Doubt::NoLeader);
+            return Vec::new();
+        }
+        let delivery = |index: &usize| (*index, &self.deliveries[*index]);
+        let missing: Vec<_> = absent.missing.iter().map(delivery).collect();
+        let subjects = absent
+            .own
+            .iter()
+            .map(|index| self.deliveries[*index].sent.content.subject)
+            .collect();
+        let removals = self.interference.removals(
+            contents,
+            &missing,
+            &subjects,
+            self.largest_payload(absent.own),
+        );
+        if removals.is_uncertain {
+            review.doubt(self.batches_of(absent.missing), Doubt::Removed);
+            return removals.stored;
+        }
+        let is_removed: BTreeSet<usize> = removals.stored.iter().map(|(index, _)| *index).collect();
+        let lost: Vec<usize> = absent
+            .missing
+            .iter()
+            .copied()
+            .filter(|index| !is_removed.contains(index))
+            .collect();
+        review.doubt(
+            self.batches_of(&self.indistinguishable(absent.own, &lost)),
+            Doubt::Ambiguous,
+        );
+        for (_, delivery) in lost.iter().map(delivery) {
+            let Some((batch, _)) = delivery.sent.identity else {
+                continue;
+            };
+            if self
+                .interference
+                .may_have_forgotten(contents, delivery.arrival.at)
+            {
+                review.mark_forgotten(batch);
+            } else if absent.stream == 0 {
+                review.mark_unstored(batch, delivery.arrival.at);
+            }
+        }
+        removals.stored
+    }
+
     fn find_stored(&self, stream: usize, own: &[usize], contents: &Contents) -> Vec<Stored> {
         let deliveries = own.iter().map(|index| &self.deliveries[*index]);
         let candidates: Vec<Candidate> = (deliveries.clone())
@@ -162,9 +276,13 @@ impl Record {
                 .or_default()
                 .insert(sent.identity.map(|(batch, _)| batch));
         }
-        let matched = match_messages(&candidates, &contents.messages)
-            .into_iter()
-            .zip(&contents.messages);
+        let matched = match_messages(
+            &candidates,
+            &contents.messages,
+            !contents.rules.allow_msg_counter,
+        )
+        .into_iter()
+        .zip(&contents.messages);
         let stored = matched.filter_map(|(candidate, message)| {
             Some(Stored {
                 delivery: own[candidate?],
@@ -192,26 +310,35 @@ impl Record {
     }
 
     /// Splits the accepted messages that a stream lacks into the duplicates of an earlier message ID, and the others.
-    fn classify(&self, own: &[usize], is_found: &BTreeSet<usize>) -> (Vec<usize>, Vec<usize>) {
+    fn classify(
+        &self,
+        own: &[usize],
+        is_found: &BTreeSet<usize>,
+        contents: Option<&Contents>,
+    ) -> (Vec<usize>, Vec<usize>) {
+        let window = match contents.map(|contents| contents.rules.duplicate_window) {
+            Some(nanoseconds @ 1..) => Time::from_nanos(nanoseconds),
+            _ => self.duplicate_window,
+        };
         let (mut repeated, mut missing, mut first_seen) = (Vec::new(), Vec::new(), BTreeMap::new());
         for index in own {
             let Delivery {
                 sent,
                 arrival,
                 fate,
+                ..
             } = self.deliveries[*index];
             let is_stored = is_found.contains(index);
             if fate != Fate::Accepted && !is_stored {
                 continue;
             }
-            let earlier = sent.message_id.and_then(|id| first_seen.get(&id));
-            let is_duplicate =
-                earlier.is_some_and(|at: &Time| arrival.at < *at + self.duplicate_window);
+            let earlier = sent.content.message_id.and_then(|id| first_seen.get(&id));
+            let is_duplicate = earlier.is_some_and(|at: &Time| arrival.at < *at + window);
             if is_duplicate && !is_stored {
                 repeated.push(*index);
                 continue;
             }
-            if let Some(id) = sent.message_id {
+            if let Some(id) = sent.content.message_id {
                 first_seen.insert(id, arrival.at);
             }
             if !is_stored {
@@ -276,8 +403,11 @@ impl Record {
         end: Mark,
     ) -> Mark {
         let delivery = &self.deliveries[stored.delivery];
-        let lacks_it =
-            |checkpoint: &Checkpoint| checkpoint.last_sequences[stored.stream] < stored.sequence;
+        // Checkpoints cover only the scenario's streams.
+        let lacks_it = |checkpoint: &Checkpoint| {
+            let last = checkpoint.last_sequences.get(stored.stream);
+            last.is_some_and(|last| *last < stored.sequence)
+        };
         let later = &self.checkpoints[self
             .checkpoints
             .partition_point(|checkpoint| checkpoint.mark < delivery.arrival)..];

@@ -29,10 +29,11 @@ struct Group {
 }
 
 /// The index of the candidate for each message, or `None` for a message of another origin. `candidates` are in the order
-/// of arrival. One that matches several messages was stored twice.
+/// of arrival. One that matches several messages was stored twice. A counter keeps no payloads.
 pub(super) fn match_messages(
     candidates: &[Candidate],
     messages: &[StoredMessage],
+    are_payloads_kept: bool,
 ) -> Vec<Option<usize>> {
     // A mapping or transform changes the subject, so subjects count only if the stream shows one that was published.
     let published: BTreeSet<u64> = candidates
@@ -42,12 +43,18 @@ pub(super) fn match_messages(
     let are_subjects_kept = messages
         .iter()
         .any(|message| published.contains(&message.content.subject));
-    let key = |content: Content| {
-        (
-            are_subjects_kept.then_some(content.subject),
-            content.payload,
-            content.headers,
-        )
+    let key = |content: Content| Content {
+        subject: if are_subjects_kept {
+            content.subject
+        } else {
+            0
+        },
+        payload: if are_payloads_kept {
+            content.payload
+        } else {
+            0
+        },
+        ..content
     };
     let mut groups: BTreeMap<_, Group> = BTreeMap::new();
     for (index, candidate) in candidates.iter().enumerate() {
@@ -112,7 +119,7 @@ mod tests {
                 content: content(payload),
             })
             .collect();
-        match_messages(&candidates, &messages)
+        match_messages(&candidates, &messages, true)
     }
 
     #[test]

@@ -1,19 +1,24 @@
 //! Heals the cluster after a run, and reads its streams.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use serde::Deserialize as _;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::delivery::Content;
-use crate::cluster::{Cluster, StreamState, StreamView, stream_time};
+use crate::cluster::{Cluster, RUN_START, StreamState, StreamView, stream_time};
 use tidegate_core::machine::Time;
 use tidegate_model::nats::header::HeaderBlock;
+use tidegate_model::nats::subject;
 
 /// A leader stores what its predecessor left before it answers. This allows for several failed elections.
 const LEADER_TIMEOUT: Time = Time::from_secs(60);
+/// A follower learns of the last commit with the next heartbeat, which takes up to two seconds.
+const CATCH_UP_TIMEOUT: Time = Time::from_secs(3);
 const RETRY_INTERVAL: Time = Time::from_millis(250);
 /// The most requests at a time, well below the 10,000 that the server's API queue holds.
 const MAX_REQUESTS: u64 = 500;
@@ -33,19 +38,66 @@ pub(super) struct StoredMessage {
     pub(super) content: Content,
 }
 
-/// What a stream holds.
-#[derive(Debug)]
-pub(crate) struct Contents {
-    pub(super) messages: Vec<StoredMessage>,
-    /// The last sequence that it has assigned, or `None` if it could not be read.
-    pub(super) last_sequence: Option<u64>,
+/// The settings of a stream that decide what it keeps. A limit of 0 or less is none.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Rules {
+    subjects: Vec<String>,
+    pub(super) storage: String,
+    pub(super) num_replicas: usize,
+    pub(super) retention: String,
+    pub(super) discard: String,
+    pub(super) max_msgs: i64,
+    pub(super) max_bytes: i64,
+    pub(super) max_age: i64,
+    pub(super) max_msgs_per_subject: i64,
+    pub(super) duplicate_window: u64,
+    pub(super) allow_rollup_hdrs: bool,
+    pub(super) allow_msg_ttl: bool,
+    pub(super) allow_msg_counter: bool,
 }
 
-/// Ends all faults, and reads each stream once it has a leader. A server allows a client `max_pending` unsent bytes.
-pub(crate) fn read_back(
+impl Rules {
+    pub(super) fn captures(&self, name: &str) -> bool {
+        self.subjects
+            .iter()
+            .any(|filter| subject::matches(filter, name))
+    }
+}
+
+/// What a stream holds.
+#[derive(Debug, Default)]
+pub(super) struct Contents {
+    pub(super) name: String,
+    /// Whether it had a leader, or no longer exists. Otherwise the other fields are empty.
+    pub(super) is_known: bool,
+    pub(super) read_at: Time,
+    pub(super) rules: Rules,
+    pub(super) state: StreamState,
+    /// In the order of their sequences.
+    pub(super) messages: Vec<StoredMessage>,
+    /// The state of each server's replica.
+    pub(super) replicas: Vec<(u8, StreamState)>,
+}
+
+/// What to read.
+pub(super) struct Request<'a> {
+    /// The scenario's streams.
+    pub(super) streams: &'a [String],
+    /// The subjects of fast batches that those do not capture. A program may have created streams for them.
+    pub(super) other_subjects: &'a BTreeMap<u64, String>,
+    /// The streams that a client has deleted.
+    pub(super) deleted: &'a BTreeSet<String>,
+    /// The storage of the scenario's streams, as the API names it.
+    pub(super) storage: &'a str,
+    /// How many unsent bytes a server allows a client.
+    pub(super) max_pending: u64,
+}
+
+/// Ends all faults, and reads each stream once it has a leader. The scenario's streams come first.
+pub(super) fn read_back(
     cluster: &mut Cluster,
-    streams: &[String],
-    max_pending: u64,
+    request: &Request<'_>,
 ) -> Result<Vec<Contents>, String> {
     cluster.network.set_instant(true);
     for server in 0..cluster.network.size() {
@@ -58,47 +110,75 @@ pub(crate) fn read_back(
     // Whatever the faults have held back arrives before the first request.
     cluster.pause(RETRY_INTERVAL)?;
     let deadline = cluster.network.now() + LEADER_TIMEOUT;
-    streams
-        .iter()
-        .map(|stream| read_stream(cluster, stream, max_pending, deadline))
+    let mut names = request.streams.to_vec();
+    if !request.other_subjects.is_empty() {
+        names.extend(other_streams(cluster, request)?);
+    }
+    names
+        .into_iter()
+        .map(|name| read_stream(cluster, name, request, deadline))
         .collect()
+}
+
+/// The streams that any server has, besides the scenario's.
+fn other_streams(cluster: &mut Cluster, request: &Request<'_>) -> Result<BTreeSet<String>, String> {
+    let mut names = BTreeSet::new();
+    for server in 0..cluster.network.size() {
+        let views = cluster.inspect(server)?.unwrap_or_default();
+        names.extend(views.into_iter().map(|view| view.name));
+    }
+    names.retain(|name| !request.streams.contains(name));
+    Ok(names)
 }
 
 fn read_stream(
     cluster: &mut Cluster,
-    stream: &str,
-    max_pending: u64,
+    name: String,
+    request: &Request<'_>,
     deadline: Time,
 ) -> Result<Contents, String> {
-    loop {
-        if let Some(state) = settled_state(cluster, stream)?
-            && let Some(messages) = read_messages(cluster, stream, &state, max_pending)?
-        {
-            let last_sequence = Some(state.last_seq);
-            return Ok(Contents {
-                messages,
-                last_sequence,
-            });
+    let mut contents = Contents {
+        name,
+        ..Contents::default()
+    };
+    while !contents.is_known && cluster.network.now() < deadline {
+        contents.is_known = try_to_read(cluster, &mut contents, request)?;
+        if !contents.is_known {
+            cluster.pause(RETRY_INTERVAL)?;
         }
-        if cluster.network.now() >= deadline {
-            return Ok(Contents {
-                messages: Vec::new(),
-                last_sequence: None,
-            });
-        }
-        cluster.pause(RETRY_INTERVAL)?;
     }
+    contents.read_at = cluster.network.now().since(RUN_START);
+    Ok(contents)
 }
 
-/// The state of a stream whose leader has a quorum that has caught up. A leader that was cut off has none.
-fn settled_state(cluster: &mut Cluster, stream: &str) -> Result<Option<StreamState>, String> {
-    let Some(info) = cluster.call(&format!("STREAM.INFO.{stream}"), &Value::Null)? else {
-        return Ok(None);
+/// Fills in `contents`, and returns whether that succeeded. It needs a leader with a quorum that has caught up.
+fn try_to_read(
+    cluster: &mut Cluster,
+    contents: &mut Contents,
+    request: &Request<'_>,
+) -> Result<bool, String> {
+    let name = &contents.name;
+    let Some(info) = cluster.call(&format!("STREAM.INFO.{name}"), &Value::Null)? else {
+        return Ok(false);
     };
     if !info["error"].is_null() {
-        // A single server forgets a memory stream when it restarts.
-        let is_gone = info["error"]["err_code"] == STREAM_NOT_FOUND && cluster.network.size() == 1;
-        return Ok(is_gone.then(StreamState::default));
+        let is_gone = info["error"]["err_code"] == STREAM_NOT_FOUND;
+        if is_gone && !request.deleted.contains(name) {
+            // Only a single server forgets a stream, if it is in memory. In a cluster, this server has yet to catch up.
+            contents.rules.storage = request.storage.to_owned();
+            return Ok(cluster.network.size() == 1);
+        }
+        return Ok(is_gone);
+    }
+    let rules = Rules::deserialize(&info["config"])
+        .map_err(|error| format!("cannot read stream {name}: {error}"))?;
+    let is_used = request.streams.contains(name)
+        || request
+            .other_subjects
+            .values()
+            .any(|subject| rules.captures(subject));
+    if !is_used {
+        return Ok(true);
     }
     let StreamView {
         state,
@@ -111,7 +191,41 @@ fn settled_state(cluster: &mut Cluster, stream: &str) -> Result<Option<StreamSta
         .filter(|follower| follower.current)
         .count();
     let has_leader = group.replicas.is_empty() || !group.leader.is_empty();
-    Ok((has_leader && 2 * current >= group.replicas.len()).then_some(state))
+    if !has_leader || 2 * current < group.replicas.len() {
+        return Ok(false);
+    }
+    let Some(messages) = read_messages(cluster, name, &state, request.max_pending)? else {
+        return Ok(false);
+    };
+    if !group.replicas.is_empty() {
+        contents.replicas = replica_states(cluster, name, state.last_seq)?;
+    }
+    (contents.rules, contents.state, contents.messages) = (rules, state, messages);
+    Ok(true)
+}
+
+/// Each server's own state of a stream, once all have reached `last_sequence` or have had the time to.
+fn replica_states(
+    cluster: &mut Cluster,
+    stream: &str,
+    last_sequence: u64,
+) -> Result<Vec<(u8, StreamState)>, String> {
+    let deadline = cluster.network.now() + CATCH_UP_TIMEOUT;
+    loop {
+        let mut states = Vec::new();
+        for server in 0..cluster.network.size() {
+            let views = cluster.inspect(server)?.unwrap_or_default();
+            let own = views.into_iter().filter(|view| view.name == stream);
+            states.extend(own.map(|view| (server, view.state)));
+        }
+        let have_caught_up = states
+            .iter()
+            .all(|(_, state)| state.last_seq >= last_sequence);
+        if have_caught_up || cluster.network.now() >= deadline {
+            return Ok(states);
+        }
+        cluster.pause(RETRY_INTERVAL)?;
+    }
 }
 
 /// Requests every message by its sequence, which unlike a consumer works with any retention. `None` if one fails.
@@ -152,4 +266,27 @@ fn stored_message(message: &Value) -> Option<StoredMessage> {
         at: stream_time(u64::try_from(timestamp.unix_timestamp_nanos()).ok()?),
         content: Content::of(message["subject"].as_str()?, header.as_ref(), &payload),
     })
+}
+
+#[cfg(test)]
+impl Contents {
+    /// The stream `S`, with messages that were each stored at as many seconds as their sequence.
+    pub(super) fn example(rules: Value, sequences: &[u64]) -> Self {
+        let message = |sequence: &u64| StoredMessage {
+            sequence: *sequence,
+            at: Time::from_secs(*sequence),
+            content: Content::of("subject", None, &[]),
+        };
+        Self {
+            name: "S".to_owned(),
+            rules: Rules::deserialize(rules).unwrap(),
+            state: StreamState {
+                messages: sequences.len() as u64,
+                last_seq: sequences[sequences.len() - 1],
+                ..StreamState::default()
+            },
+            messages: sequences.iter().map(message).collect(),
+            ..Self::default()
+        }
+    }
 }

@@ -124,14 +124,41 @@ impl Obligations {
     }
 }
 
+/// Why the read-back cannot judge a batch, from the most to the least severe.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Doubt {
+    NoLeader,
+    Deleted,
+    Removed,
+    Ambiguous,
+}
+
+impl Doubt {
+    const fn explanation(self) -> &'static str {
+        match self {
+            Self::NoLeader => {
+                "a stream had no leader after the run, so it was not read back and its messages count as lost"
+            }
+            Self::Deleted => {
+                "a client deleted a stream or changed its subjects, so its messages were not read back and count as stored; leave the stream in place"
+            }
+            Self::Removed => {
+                "the stream has removed messages, and loss cannot be told from removal; raise its limits, and use the retention \"limits\""
+            }
+            Self::Ambiguous => {
+                "some of several equal messages were lost, and nothing tells which; use larger payloads or message IDs"
+            }
+        }
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Review {
-    failures: Vec<Violation>,
-    /// The batches of streams that could not be read, and those of which a stream may have removed messages.
-    unreadable: BTreeSet<BatchNumber>,
-    removed: BTreeSet<BatchNumber>,
-    /// The batches with a stored message that cannot be told from a lost one.
-    ambiguous: BTreeSet<BatchNumber>,
+    /// Those of processes and of whole streams.
+    violations: Vec<Violation>,
+    doubts: BTreeMap<BatchNumber, Doubt>,
+    /// The batches of which a memory stream has forgotten messages when its servers stopped, as it must.
+    forgotten: BTreeSet<BatchNumber>,
     /// When the first stream's leader last accepted a message of each batch that it never stored.
     unstored: BTreeMap<BatchNumber, Time>,
     /// For each batch, the causes of the replies that were never sent, and from when they were overdue.
@@ -163,7 +190,7 @@ impl Review {
                 format!("crashed ({status}): {last_words}"),
             ),
         };
-        self.failures.push(Violation {
+        self.violations.push(Violation {
             judge: Judges::OF_SERVER_PROCESSES,
             clause: "a server runs until it is stopped",
             cause,
@@ -174,16 +201,17 @@ impl Review {
         });
     }
 
-    pub(super) fn mark_unreadable(&mut self, batches: Vec<BatchNumber>) {
-        self.unreadable.extend(batches);
+    pub(super) fn add_violations(&mut self, violations: Vec<Violation>) {
+        self.violations.extend(violations);
     }
 
-    pub(super) fn mark_removed(&mut self, batches: Vec<BatchNumber>) {
-        self.removed.extend(batches);
+    pub(super) fn doubt(&mut self, batches: Vec<BatchNumber>, doubt: Doubt) {
+        self.doubts
+            .extend(batches.into_iter().map(|batch| (batch, doubt)));
     }
 
-    pub(super) fn mark_ambiguous(&mut self, batches: Vec<BatchNumber>) {
-        self.ambiguous.extend(batches);
+    pub(super) fn mark_forgotten(&mut self, batch: BatchNumber) {
+        self.forgotten.insert(batch);
     }
 
     pub(super) fn mark_unstored(&mut self, batch: BatchNumber, accepted_at: Time) {
@@ -214,30 +242,21 @@ impl Review {
 
     /// What the read-back could not establish, if anything.
     pub(crate) fn unverified(&self) -> Option<String> {
-        if !self.unreadable.is_empty() {
-            return Some("a stream had no leader after the run, so it was not read back and its messages count as lost".to_owned());
-        }
-        if !self.ambiguous.is_empty() {
-            return Some("some of several equal messages were lost, and nothing tells which; use larger payloads or message IDs".to_owned());
-        }
-        (!self.removed.is_empty()).then(|| {
-            format!(
-                "the stream has removed messages, and loss cannot be told from removal in {} batches; raise its limits, and use \
-                 the retention \"limits\"",
-                self.removed.len()
-            )
-        })
+        self.doubts
+            .values()
+            .min()
+            .map(|doubt| doubt.explanation().to_owned())
     }
 
     pub(crate) fn apply(&self, findings: &mut Findings) {
-        let unverified = [&self.unreadable, &self.removed, &self.ambiguous];
-        let is_unverified = |batch| unverified.iter().any(|batches| batches.contains(&batch));
+        let is_unverified =
+            |batch| self.doubts.contains_key(&batch) || self.forgotten.contains(&batch);
         findings.violations.retain(|found| {
             !OF_CONTENTS.contains(&found.cause) || !found.batch.is_some_and(is_unverified)
         });
         findings
             .violations
-            .splice(..0, self.failures.iter().cloned());
+            .splice(..0, self.violations.iter().cloned());
         for stall in findings
             .stalls
             .iter_mut()

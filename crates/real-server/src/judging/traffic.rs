@@ -8,20 +8,22 @@ use super::batch::Batch;
 use super::delivery::{Content, Delivery, Fate, Sent};
 use super::hindsight::{Checkpoint, Record};
 use super::limits::check_load;
-use super::read_back::Contents;
+use super::read_back::{Request, read_back};
 use super::review::{Obligations, Review};
-use crate::cluster::{FrameKey, MAX_REPLY_TOKENS, Sighting, StreamView, Turn, route_round_trip};
+use crate::cluster::{
+    Cluster, FrameKey, MAX_REPLY_TOKENS, Sighting, StreamView, Turn, route_round_trip,
+};
 use tidegate_core::machine::Time;
 use tidegate_driver::client::read_control_frame;
 use tidegate_driver::load::PayloadContent;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, DropCause, Event, PublisherId};
-use tidegate_model::nats::header::{BATCH_COMMIT, HeaderBlock, MESSAGE_ID, Status};
+use tidegate_model::nats::header::{BATCH_COMMIT, HeaderBlock, Status};
 use tidegate_model::nats::reply::{self, Parsed};
 use tidegate_model::nats::wire::{Message, Publish, ServerFrame};
 use tidegate_model::nats::{BatchSequence, GapMode, Operation, subject};
 use tidegate_model::server::message::Payload;
-use tidegate_scenario::Config;
+use tidegate_scenario::{Config, Storage};
 use tidegate_sim::backend::{Identities, LaneHandle, Mark};
 
 struct Followed {
@@ -39,6 +41,7 @@ pub(crate) struct Traffic {
     is_replicated: bool,
     idle_timeout: Time,
     max_pending: u64,
+    storage: &'static str,
     identities: Identities,
     /// The latest identity of each content outside a fast batch, which a client's retry repeats.
     retried: BTreeMap<Content, (BatchNumber, BatchSequence)>,
@@ -48,6 +51,8 @@ pub(crate) struct Traffic {
     open: BTreeSet<BatchNumber>,
     /// The deliveries with each key, as indexes into the record.
     by_key: BTreeMap<FrameKey, Vec<usize>>,
+    /// The unanswered deliveries outside fast batches, by the hash of their reply subject.
+    by_reply: BTreeMap<u64, usize>,
     /// Each server with a stream from whose subjects it has unsubscribed.
     withdrawn: BTreeSet<(u8, usize)>,
     leader: Option<u8>,
@@ -72,12 +77,17 @@ impl Traffic {
             is_replicated: config.stream.replicas > 1,
             idle_timeout: server.batch_idle_timeout.0,
             max_pending: server.max_pending.0,
+            storage: match config.stream.storage {
+                Storage::File => "file",
+                Storage::Memory => "memory",
+            },
             identities: Identities::default(),
             retried: BTreeMap::new(),
             numbers: BTreeMap::new(),
             batches: BTreeMap::new(),
             open: BTreeSet::new(),
             by_key: BTreeMap::new(),
+            by_reply: BTreeMap::new(),
             withdrawn: BTreeSet::new(),
             leader,
             bytes: 0,
@@ -88,10 +98,6 @@ impl Traffic {
 
     pub(crate) fn stream_names(&self) -> &[String] {
         &self.stream_names
-    }
-
-    pub(crate) const fn max_pending(&self) -> u64 {
-        self.max_pending
     }
 
     /// Whether a batch has had no PubAck.
@@ -126,6 +132,9 @@ impl Traffic {
             .header
             .as_deref()
             .and_then(|header| HeaderBlock::parse(header).ok());
+        self.record
+            .interference
+            .see_publish(publish.subject.as_str(), header.as_ref());
         let value_of = |name| header.as_ref().and_then(|block| block.headers.get(name));
         let mut sent = Sent {
             publisher,
@@ -138,7 +147,7 @@ impl Traffic {
                 bytes: u32::try_from(publish.payload.len()).unwrap_or(u32::MAX),
                 digest: PayloadContent::carried_digest(&publish.payload),
             },
-            message_id: value_of(MESSAGE_ID).map(|id| xxh3_64(id.as_bytes())),
+            reply: None,
             ends_atomic_batch: value_of(BATCH_COMMIT) == Some("eob"),
         };
         let inbox = publish.reply.as_ref().map_or("", |reply| reply.as_str());
@@ -150,6 +159,10 @@ impl Traffic {
             }
             sent.identity = Some((self.lane.batch_number(fast.batch_id), fast.sequence));
             sent.request = (fast.flow, fast.gap);
+            if sent.stream.is_none() {
+                let others = &mut self.record.other_subjects;
+                others.insert(sent.content.subject, publish.subject.as_str().to_owned());
+            }
             if self.lane.has_programs() {
                 // Payloads may hold a process ID or the real date, which must not change the trace hash.
                 sent.payload.digest = 0;
@@ -178,6 +191,8 @@ impl Traffic {
                 server: None,
             });
             self.by_key.entry(key).or_default().push(deliveries.len());
+        } else if let Some(reply) = sent.reply {
+            self.by_reply.insert(reply, deliveries.len());
         }
         deliveries.push(Delivery {
             sent,
@@ -187,6 +202,7 @@ impl Traffic {
             } else {
                 Fate::Accepted
             },
+            acknowledged_as: None,
         });
         check_load(deliveries.len() as u64, self.bytes)
     }
@@ -197,8 +213,11 @@ impl Traffic {
         now: Time,
         turn: &Turn,
         observed: &[Message],
-        to_clients: impl Iterator<Item = &'a ServerFrame>,
+        to_clients: impl Iterator<Item = &'a ServerFrame> + Clone,
     ) {
+        for frame in to_clients.clone() {
+            self.see_plain_reply(frame);
+        }
         let mut forwarded = BTreeSet::new();
         for sighting in &turn.routed {
             match sighting {
@@ -228,6 +247,16 @@ impl Traffic {
         }
         for (key, reply) in replies {
             self.see_reply(now, key, reply);
+        }
+    }
+
+    fn see_plain_reply(&mut self, frame: &ServerFrame) {
+        if let ServerFrame::Message(message) = frame
+            && let Some(index) = self.by_reply.remove(&xxh3_64(message.subject.as_bytes()))
+            && let Ok(ControlFrame::PubAck(ack)) = read_control_frame(message)
+            && !ack.duplicate
+        {
+            self.record.deliveries[index].acknowledged_as = Some(ack.sequence.0);
         }
     }
 
@@ -329,6 +358,7 @@ impl Traffic {
 
     /// Records that a process has ended. Without replicas, its batches end with it.
     pub(crate) fn server_stopped(&mut self, now: Time, server: u8) {
+        self.record.interference.server_stopped(now, server);
         self.withdrawn.retain(|(other, _)| *other != server);
         let mut events = Vec::new();
         for followed in self.batches.values_mut() {
@@ -361,14 +391,22 @@ impl Traffic {
         });
     }
 
-    /// The events that only the streams' `contents`, or the passing of time, reveal.
+    /// Reads the streams back, and returns the events that only they, or the passing of time until `end`, reveal.
     pub(crate) fn conclude(
         &mut self,
         end: Time,
-        contents: &[Contents],
+        cluster: &mut Cluster,
         review: &mut Review,
-    ) -> Vec<(Mark, Event)> {
-        let mut events = self.record.events(contents, self.lane.mark(end), review);
+    ) -> Result<Vec<(Mark, Event)>, String> {
+        let request = Request {
+            streams: &self.stream_names,
+            other_subjects: &self.record.other_subjects,
+            deleted: self.record.interference.deleted(),
+            storage: self.storage,
+            max_pending: self.max_pending,
+        };
+        let contents = read_back(cluster, &request)?;
+        let mut events = self.record.events(&contents, self.lane.mark(end), review);
         review.check(&self.obligations, &events);
         for (batch, followed) in &mut self.batches {
             let expired = Event::BatchForgotten {
@@ -378,7 +416,7 @@ impl Traffic {
             let expiries = followed.batch.expiries(end).iter();
             events.extend(expiries.map(|at| (self.lane.mark_before(*at), expired)));
         }
-        events
+        Ok(events)
     }
 
     fn emit(&mut self, now: Time, events: Vec<Event>) {

@@ -14,7 +14,7 @@ use super::{Evidence, RealServers};
 use crate::cluster::{
     Cluster, Exit, Folders, MonitoredTurn, Peer, RUN_START, Sighting, route_round_trip,
 };
-use crate::judging::{Review, Traffic, read_back};
+use crate::judging::{Review, Traffic};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_driver::fault::{Faults, Timed};
@@ -290,15 +290,12 @@ impl Run {
         if self.injector.is_active() || !is_complete {
             self.traffic.disturbed(self.now);
         }
-        let contents = read_back(
-            &mut self.cluster,
-            self.traffic.stream_names(),
-            self.traffic.max_pending(),
-        )?;
+        let events = self
+            .traffic
+            .conclude(end, &mut self.cluster, &mut self.review)?;
         for (server, exit) in std::mem::take(&mut self.cluster.exits) {
             self.record_exit(server, &exit);
         }
-        let events = self.traffic.conclude(end, &contents, &mut self.review);
         *self.evidence.lock().unwrap_or_else(PoisonError::into_inner) = Evidence {
             logs: (0..self.cluster.network.size())
                 .map(|server| self.folders.log(server))
