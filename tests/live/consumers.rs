@@ -142,6 +142,18 @@ fn unconsumed_removals_are_not_verified() {
 }
 
 #[test]
+fn soak_without_acks_accounts_for_every_removal() {
+    let flags = "--set stream.retention=interest --soak on --rate 200";
+    let text = format!("{EVENTS}subjects = 2\n[[consumers]]\nack_policy = 'none'\n");
+    live(&text, flags).expect(0);
+    let filtered = live(&format!("{text}filter = 'events.in.0'"), flags);
+    assert_mentions(
+        &filtered.expect(1).document()["unmet"],
+        "100 messages left the stream without being identified",
+    );
+}
+
+#[test]
 fn wrong_subject_is_a_violation() {
     let application = Application::with_stream(json!({ "allow_batched": true }));
     let result = application.during_run(EVENTS, "--soak off", || {

@@ -388,6 +388,7 @@ async fn run_load(
         &rules,
         schedule,
         world.clock(),
+        options.seed,
         consumed_log,
     );
     // Hands the follower the batches that it does not have yet.
@@ -421,6 +422,7 @@ async fn run_load(
             return Err(error);
         }
         never = dispatcher.run() => match never {},
+        never = follower.sample_growth() => match never {},
         never = follower.relieve_consumed_log() => match never {},
     };
     let finished_at = world.now();

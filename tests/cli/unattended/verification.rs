@@ -54,34 +54,77 @@ fn duplicate_is_not_hidden_by_loss() {
     }
 }
 
+/// The result of a run whose stream is purged again and again, which must fail it.
+fn purged_run(flags: &str) -> Value {
+    let (sandbox, server) = (Sandbox::new(), Server::start(""));
+    let url = server.url();
+    let line = format!("live --rate 500 --duration 2s {flags} --servers {url} --json");
+    let has_ended = AtomicBool::new(false);
+    let done = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            until("the run to end", || {
+                server.api("STREAM.PURGE.TIDEGATE", &json!({}));
+                has_ended.load(Ordering::Relaxed)
+            });
+        });
+        let done = sandbox.run(&words(&line));
+        has_ended.store(true, Ordering::Relaxed);
+        done
+    });
+    let result = done.expect(1).document();
+    let message = warning(&result, "not-verified");
+    assert!(message.contains("purged"), "{flags}: {message}");
+    assert!(result["unmet"].to_string().contains("purged"), "{flags}");
+    result
+}
+
 #[test]
 fn purge_fails_the_run_and_is_named() {
     for soak in ["on", "off"] {
-        let (sandbox, server) = (Sandbox::new(), Server::start(""));
-        let line = format!(
-            "live --rate 500 --duration 2s --set stream.max_bytes=64MiB --soak {soak} --servers {} --json",
-            server.url()
-        );
-        let has_ended = AtomicBool::new(false);
-        let done = std::thread::scope(|scope| {
-            scope.spawn(|| {
-                until("the run to end", || {
-                    server.api("STREAM.PURGE.TIDEGATE", &json!({}));
-                    has_ended.load(Ordering::Relaxed)
-                });
-            });
-            let done = sandbox.run(&words(&line));
-            has_ended.store(true, Ordering::Relaxed);
-            done
-        });
-        let result = done.expect(1).document();
-        assert_eq!(result["verdict"], "violation", "--soak {soak}");
-        let message = warning(&result, "not-verified");
-        assert!(message.contains("purged"), "{message}");
-        assert!(result["unmet"].to_string().contains("purged"));
-        let totals = &result["totals"];
-        assert!(totals["lost"].as_u64() > Some(0), "{totals}");
-        assert_eq!(totals["lost"], totals["acknowledged_lost"]);
+        for setting in ["max_bytes=64MiB", "retention=workqueue"] {
+            let result = purged_run(&format!("--set stream.{setting} --soak {soak}"));
+            assert_eq!(result["verdict"], "violation", "{setting}, --soak {soak}");
+            let totals = &result["totals"];
+            assert!(totals["lost"].as_u64() > Some(0), "{totals}");
+            assert_eq!(totals["lost"], totals["acknowledged_lost"]);
+        }
+    }
+}
+
+#[test]
+fn subject_limit_does_not_hide_a_purge() {
+    for soak in ["on", "off"] {
+        let result = purged_run(&format!(
+            "--set stream.max_messages_per_subject=1 --set publishers.0.subjects=5000 --soak {soak}"
+        ));
+        assert_ne!(result["totals"]["lost"], 0, "--soak {soak}");
+    }
+}
+
+#[test]
+fn replaced_messages_are_not_lost() {
+    let rollup = |value: &str| {
+        format!(
+            "stream.extra.allow_rollup_hdrs = true\n[[publishers]]\nsubjects = 3\n\
+             headers = [{{ from = 200, to = 202, name = 'Nats-Rollup', value = '{value}' }}]"
+        )
+    };
+    let limited = |publishers: &str| {
+        format!("stream.max_messages_per_subject = 2\n[[publishers]]\nsubjects = 100\n{publishers}")
+    };
+    for scenario in [
+        rollup("all"),
+        rollup("sub"),
+        limited("batches = 2"),
+        limited("count = 3\nsubject_choice = 'zipf'"),
+        limited("count = 3\nsubject_choice = 'random'\nsubject = 'tidegate.shared'"),
+    ] {
+        let sandbox = Sandbox::with(&[("s.toml", &format!("{scenario}\nmessages = 300"))]);
+        for soak in ["on", "off"] {
+            let line = format!("live s.toml --seed 7 --soak {soak} --json");
+            let result = sandbox.run(&words(&line)).expect(0).document();
+            assert_eq!(result["totals"]["lost"], 0, "{scenario}");
+        }
     }
 }
 

@@ -72,6 +72,12 @@ impl ConsumedLog {
         self.window(stream)?.surplus(limit)
     }
 
+    /// Removes and returns the sequences that were delivered after the follower had passed them.
+    pub(super) fn take_late(&self, stream: usize) -> Vec<u64> {
+        self.window(stream)
+            .map_or_else(Vec::new, |mut window| std::mem::take(&mut window.late))
+    }
+
     fn window(&self, stream: usize) -> Option<MutexGuard<'_, Window>> {
         let window = self.windows[stream].as_ref()?;
         Some(window.lock().unwrap_or_else(PoisonError::into_inner))
@@ -84,6 +90,8 @@ struct Window {
     first: u64,
     slots: VecDeque<Option<Origin>>,
     capacity: usize,
+    /// Sequences that were delivered after their slots had been taken.
+    late: Vec<u64>,
 }
 
 impl Window {
@@ -92,11 +100,15 @@ impl Window {
             first,
             slots: VecDeque::new(),
             capacity,
+            late: Vec::new(),
         }
     }
 
     fn insert(&mut self, sequence: u64, origin: Origin) {
         let offset = sequence.checked_sub(self.first);
+        if offset.is_none() && self.late.len() < self.capacity / EARLY_DIVISOR {
+            self.late.push(sequence);
+        }
         let Some(offset) = offset.filter(|offset| *offset < self.capacity as u64) else {
             return;
         };
@@ -148,6 +160,7 @@ mod tests {
         window.insert(13, Origin::Probe);
         window.insert(22, Origin::Probe);
         assert_eq!(window.surplus(9), None);
+        assert_eq!(window.late, [9]);
         assert_eq!(window.take_through(22).len(), 1);
     }
 }

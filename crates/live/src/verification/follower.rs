@@ -4,6 +4,7 @@
 //! last read. At most a few thousand messages are in memory.
 
 use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use super::history::{BatchHistory, History};
 use super::ledger::Ledger;
 use super::missing::LossRules;
 use super::reading::{Reading, Stored};
-use super::removal::expiry;
+use super::removal::{Read, Removals};
+use super::replacement::{Effect, Load};
 use super::subjects::{SubjectTally, Subjects};
 use super::verifier::{Origin, UntaggedPublishers, Verifier, until_quiet};
 use super::verify::{Finding, Verification};
@@ -24,6 +26,7 @@ use crate::generator::clock::Clock;
 use crate::streams::inbox::Inbox;
 use crate::streams::target::TargetStream;
 use tidegate_core::machine::Time;
+use tidegate_core::seed::Seed;
 use tidegate_driver::load::{Identity, PayloadContent};
 use tidegate_model::event::{BatchNumber, Event};
 use tidegate_model::nats::{BatchSequence, StreamSequence};
@@ -37,6 +40,8 @@ const MANY_SINGLE_GETS: u64 = 10_000;
 /// A large log of consumed messages is matched in steps of about a millisecond, at up to 2 million messages a second.
 const RELIEF_INTERVAL: Duration = Duration::from_millis(10);
 const RELIEF_MESSAGES: usize = 20_000;
+/// Bounds the memory for sequences that may be on their way to a consumer, at about 16 MiB.
+const MAX_IN_FLIGHT: usize = 1 << 20;
 const CALL: &str = "reading the stream";
 
 /// When a run reads its streams.
@@ -57,6 +62,7 @@ pub(crate) struct Follower<'a> {
     rules: &'a LossRules,
     schedule: Schedule,
     clock: Clock,
+    seed: Seed,
     subjects: Subjects,
     consumed: Option<Arc<ConsumedLog>>,
     state: RefCell<State<'a>>,
@@ -65,6 +71,13 @@ pub(crate) struct Follower<'a> {
 struct State<'a> {
     ledger: Ledger<'a>,
     positions: Vec<Position>,
+    removals: Vec<Removals<'a>>,
+    /// The messages of the ended batches, by publisher.
+    published: BTreeMap<u32, u64>,
+    /// The skipped sequences, with their stream, that a consumer without acks may yet receive.
+    in_flight: BTreeSet<(usize, u64)>,
+    /// How many of those it did.
+    delivered_late: u64,
     has_lost_shards: bool,
     /// When the latest successful read started. No unread message is older.
     read_from: Time,
@@ -110,6 +123,7 @@ impl<'a> Follower<'a> {
         rules: &'a LossRules,
         schedule: Schedule,
         clock: Clock,
+        seed: Seed,
         consumed: Option<Arc<ConsumedLog>>,
     ) -> Self {
         let streams = verifier.target.streams();
@@ -118,9 +132,17 @@ impl<'a> Follower<'a> {
             last_reported: stream.last_sequence,
             ..Position::default()
         });
+        let max_payload = verifier.target.connection().max_payload as u64;
+        let removals = streams
+            .iter()
+            .map(|stream| Removals::new(verifier.config, stream, max_payload));
         let state = State {
             ledger: Ledger::new(rules, streams.len()),
             positions: positions.collect(),
+            removals: removals.collect(),
+            published: BTreeMap::new(),
+            in_flight: BTreeSet::new(),
+            delivered_late: 0,
             has_lost_shards: false,
             read_from: Time::ZERO,
             has_found_own: false,
@@ -133,6 +155,7 @@ impl<'a> Follower<'a> {
             rules,
             schedule,
             clock,
+            seed,
             subjects: verifier.subjects(),
             consumed,
             state: RefCell::new(state),
@@ -146,6 +169,7 @@ impl<'a> Follower<'a> {
             let stream = batch.publisher.0 as usize % state.positions.len();
             state.positions[stream].guaranteed += batch.guaranteed(self.rules);
             state.positions[stream].most_sent += batch.most_sent();
+            *state.published.entry(batch.publisher.0).or_default() += batch.published.0;
             let number = match self.schedule {
                 Schedule::Afterwards => state.ledger.added() as u32,
                 Schedule::Throughout | Schedule::Never => batch.index,
@@ -179,6 +203,23 @@ impl<'a> Follower<'a> {
                 Ok(_) => state.ledger.settle(state.read_from, self.probed_so_far()),
                 // Reads fail during faults. The next one continues from the same position.
                 Err(error) => state.failures.add(error),
+            }
+        }
+    }
+
+    /// Dates the messages of streams that expire them, in a run that reads only afterwards. This is cancel safe.
+    pub(crate) async fn sample_growth(&self) -> Infallible {
+        if self.schedule != Schedule::Afterwards {
+            return std::future::pending().await;
+        }
+        loop {
+            tokio::time::sleep(READ_INTERVAL).await;
+            for index in 0..self.verifier.target.streams().len() {
+                let is_due = self.state.borrow().removals[index].needs_sample(self.clock.now());
+                if is_due {
+                    // Requests fail during faults. A later sample then dates the messages, less precisely.
+                    let _ = self.observe(index).await;
+                }
             }
         }
     }
@@ -240,6 +281,14 @@ impl<'a> Follower<'a> {
         let ledger = std::mem::replace(&mut state.ledger, empty);
         let mut verification = ledger.finish(probed, state.has_lost_shards);
         self.add_reading_problems(state, &mut verification);
+        self.add_excess_removals(state, probed, &mut verification);
+        if self.may_overtake() {
+            self.match_late_deliveries(state);
+            report_unconsumed(
+                verification.expired.saturating_sub(state.delivered_late),
+                &mut verification,
+            );
+        }
         if !is_stable && state.has_found_own {
             let message = "the run's messages were still being stored when the read-back ended";
             verification.warn(Warning::NOT_VERIFIED, message.to_owned());
@@ -333,9 +382,8 @@ impl<'a> Follower<'a> {
     ) -> Result<bool, LiveError> {
         let (started, mut has_grown) = (self.clock.now(), false);
         self.state.borrow_mut().has_found_own = false;
-        let streams = self.verifier.target.streams().iter().zip(readings);
-        for (index, (stream, reading)) in streams.enumerate() {
-            let reported = self.leader_state(stream).await?;
+        for (index, reading) in readings.iter_mut().enumerate() {
+            let reported = self.observe(index).await?;
             let [first, last] =
                 ["first_seq", "last_seq"].map(|key| reported[key].as_u64().unwrap_or(0));
             let next = self.state.borrow_mut().positions[index].next_to_read(last);
@@ -353,6 +401,7 @@ impl<'a> Follower<'a> {
             self.explain_skips(index, &reported).await?;
         }
         let state = &mut *self.state.borrow_mut();
+        self.match_late_deliveries(state);
         (state.read_from, state.failures.is_ongoing) = (started, false);
         Ok(has_grown)
     }
@@ -360,26 +409,42 @@ impl<'a> Follower<'a> {
     /// Decides whether the sequences that a stream has skipped expired or were purged. `before` is its state before
     /// the read.
     async fn explain_skips(&self, index: usize, before: &Value) -> Result<(), LiveError> {
-        let Verifier { target, config, .. } = *self.verifier;
         if self.state.borrow().positions[index].unexplained.is_empty() {
             return Ok(());
         }
-        let stream = &target.streams()[index];
-        let age = self.clock.now().since(self.state.borrow().read_from);
-        let max_payload = target.connection().max_payload as u64;
-        let expiry_in = |reported: &Value| expiry(config, stream, reported, age, max_payload);
-        // The stream may have filled up during the read.
-        let after = self.leader_state(stream).await?;
-        let expiry = expiry_in(before).max(expiry_in(&after));
-        let state = &mut *self.state.borrow_mut();
+        let after = self.observe(index).await?;
+        let (state, now) = (&mut *self.state.borrow_mut(), self.clock.now());
         let ranges = std::mem::take(&mut state.positions[index].unexplained);
-        let purged = expiry.purged(&ranges, &after);
+        let purged = state.removals[index].explain(&Read {
+            skipped: &ranges,
+            before,
+            after: &after,
+            now,
+            age: now.since(state.read_from),
+        });
         state.ledger.mark_purged(purged);
+        if self.may_overtake() {
+            let room = MAX_IN_FLIGHT - state.in_flight.len();
+            let sequences = ranges.iter().flat_map(|(first, last)| *first..=*last);
+            state
+                .in_flight
+                .extend(sequences.take(room).map(|sequence| (index, sequence)));
+        }
         if state.failures.is_ongoing {
             let skipped: u64 = ranges.iter().map(|(first, last)| last - first + 1).sum();
             state.failures.expired += skipped - purged;
         }
         Ok(())
+    }
+
+    /// Requests the state of a stream, and keeps it as evidence on removals.
+    async fn observe(&self, index: usize) -> Result<Value, LiveError> {
+        let at = self.clock.now();
+        let reported = self
+            .leader_state(&self.verifier.target.streams()[index])
+            .await?;
+        self.state.borrow_mut().removals[index].observe(at, &reported);
+        Ok(reported)
     }
 
     /// A stream without a leader may be described by a replica that lags.
@@ -459,6 +524,15 @@ impl<'a> Follower<'a> {
             }
         };
         state.has_found_own = true;
+        let removals = &mut state.removals[stream];
+        let is_rollup = removals
+            .headers
+            .effects(identity.publisher, identity.sequence)
+            .any(|effect| effect == Effect::RollsUpStream);
+        if is_rollup {
+            removals.roll_up();
+            state.positions[stream].unexplained.clear();
+        }
         Some((state.ledger.take(stream, identity)?, identity))
     }
 
@@ -479,20 +553,49 @@ impl<'a> Follower<'a> {
         state.skip_to(stream, last);
     }
 
-    /// Reports messages that neither the run's consumers nor a read saw. A loss and a duplicate among them would cancel.
-    fn add_unconsumed(&self, verification: &mut Verification) {
-        // Without acks, a soak test's reader can find a message gone that is still on its way to a consumer.
+    /// Without acks, a soak test's reader can find a message gone that is still on its way to a consumer.
+    fn may_overtake(&self) -> bool {
         let mut groups = self.verifier.config.consumers.iter();
-        let may_overtake = self.schedule == Schedule::Throughout
-            && groups.any(|group| group.ack_policy == AckPolicy::None);
-        if self.consumed.is_some() && verification.expired > 0 && !may_overtake {
-            verification.read_back.loss_is_known = false;
-            let message = format!(
-                "{} messages left the stream without being identified by the run's consumers; let them receive \
-                 every subject, or raise the stream's limits",
-                verification.expired
-            );
-            verification.warn(Warning::NOT_VERIFIED, message);
+        self.consumed.is_some()
+            && self.schedule == Schedule::Throughout
+            && groups.any(|group| group.ack_policy == AckPolicy::None)
+    }
+
+    /// Counts the skipped sequences that the run's consumers have received since.
+    fn match_late_deliveries(&self, state: &mut State<'_>) {
+        let Some(log) = &self.consumed else { return };
+        for stream in 0..state.positions.len() {
+            for sequence in log.take_late(stream) {
+                state.delivered_late += u64::from(state.in_flight.remove(&(stream, sequence)));
+            }
+        }
+    }
+
+    /// Reports a stream that lost more messages than the run's later messages and headers can have removed.
+    fn add_excess_removals(
+        &self,
+        state: &State<'_>,
+        probed: Option<u64>,
+        verification: &mut Verification,
+    ) {
+        let load = Load {
+            config: self.verifier.config,
+            seed: self.seed,
+            published: &state.published,
+        };
+        let streams = self.verifier.target.streams().iter().zip(&state.removals);
+        let excess = streams.enumerate().find_map(|(index, (stream, removals))| {
+            removals.excess(self.clock.now(), || {
+                let mut allowance = load.allowance(index, stream);
+                // Probes use the first stream, and remove their own messages.
+                if index == 0 {
+                    allowance.replaced += probed.unwrap_or(0);
+                }
+                allowance
+            })
+        });
+        if let Some(message) = excess {
+            report_doubt(message, verification);
         }
     }
 
@@ -509,7 +612,12 @@ impl<'a> Follower<'a> {
         }
         state.failures.report(verification);
         state.subjects.report(verification);
-        self.add_unconsumed(verification);
+        if self.consumed.is_some() && !self.may_overtake() {
+            report_unconsumed(verification.expired, verification);
+        }
+        if let Some(message) = state.removals.iter().find_map(Removals::unverified) {
+            report_doubt(message, verification);
+        }
         if self.schedule == Schedule::Throughout && verification.expired > 0 {
             let message = format!(
                 "{} messages expired before they were read, so they were only counted; raise the stream's limits",
@@ -567,6 +675,25 @@ impl Failures {
             let note = format!("{failed}, and later ones made up for them: {latest}");
             verification.read_back.notes.push(note);
         }
+    }
+}
+
+/// Reports messages that neither the run's consumers nor a read saw. A loss and a duplicate among them would cancel.
+fn report_unconsumed(messages: u64, verification: &mut Verification) {
+    if messages > 0 {
+        let message = format!(
+            "{messages} messages left the stream without being identified by the run's consumers; let them receive \
+             every subject, or raise the stream's limits"
+        );
+        report_doubt(message, verification);
+    }
+}
+
+/// Reports removals that may not be expiry, unless none of the run's messages is among them.
+fn report_doubt(message: String, verification: &mut Verification) {
+    if verification.expired > 0 {
+        verification.read_back.loss_is_known = false;
+        verification.warn(Warning::NOT_VERIFIED, message);
     }
 }
 

@@ -7,6 +7,7 @@ pub(crate) mod ledger;
 pub(crate) mod missing;
 pub(crate) mod reading;
 pub(crate) mod removal;
+mod replacement;
 mod subjects;
 pub(crate) mod verifier;
 pub(crate) mod verify;
