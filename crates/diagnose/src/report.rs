@@ -507,7 +507,7 @@ impl Builder {
             ),
             (
                 self.idle,
-                "open, with no sign of progress when the capture ends. The publisher may be idle, paused or cut off.",
+                "open, with no sign of progress when the capture ends. The publisher may be idle, paused or cut off, or its latest messages may have reached no stream. Capture until the next ack.",
             ),
             (
                 self.abandoned,

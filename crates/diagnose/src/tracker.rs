@@ -99,6 +99,7 @@ impl Tracker {
             Entry::Request {
                 peer,
                 client,
+                user,
                 subject,
                 topic,
                 bytes,
@@ -128,6 +129,7 @@ impl Tracker {
                     }
                     tracked.move_to(peer, mark);
                     tracked.client = client;
+                    tracked.vitals.user = user;
                     tracked
                         .vitals
                         .address(mark, topic, &subject, &self.incidents);
@@ -236,6 +238,7 @@ impl Tracker {
                     tracked.vitals.deny(mark, &topic, statement);
                 }
             }
+            Entry::LoginRefused(user) => self.incidents.logins.refuse(mark, user),
             Entry::Report(report) => self.incidents.add(mark, report),
             Entry::ApiRequest {
                 peer,
@@ -347,6 +350,7 @@ impl Tracker {
                 .incidents
                 .suspicions(key, &tracked.batch, &tracked.vitals, captures),
             capture_end: captures.iter().filter_map(|capture| capture.end).max(),
+            reloaded_at: self.incidents.logins.latest_reload(),
             shows_replies: self.has_replies || tracked.peer.vantage == Vantage::Client,
             is_clustered: captures.iter().any(Capture::has_routes),
             has_several_logs: captures.len() > 1,

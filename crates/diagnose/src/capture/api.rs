@@ -60,6 +60,7 @@ pub(crate) struct StreamConfig {
     pub(crate) name: Name,
     pub(crate) subjects: Vec<Topic>,
     pub(crate) no_ack: bool,
+    pub(crate) is_sealed: bool,
 }
 
 #[derive(Debug)]
@@ -113,6 +114,7 @@ fn config(json: &[u8]) -> Option<StreamConfig> {
             .map(|filter| Topic::new(filter.as_bytes()))
             .collect(),
         no_ack: field(json, b"\"no_ack\":").unwrap_or(false),
+        is_sealed: field(json, b"\"sealed\":").unwrap_or(false),
     })
 }
 

@@ -11,6 +11,7 @@ mod frames;
 mod lines;
 mod notices;
 mod otlp;
+mod owner;
 mod server_log;
 mod source;
 mod subscriber;
@@ -147,6 +148,8 @@ pub(crate) enum Stage {
     JetStreamStarting,
     Ready,
     TraceToggled,
+    /// A reload of the configuration, which can change any user, mapping or limit.
+    AccountsReloaded,
 }
 
 impl Stage {
@@ -169,6 +172,8 @@ pub(crate) enum Entry {
     Request {
         peer: Peer,
         client: Client,
+        /// The name or key of the connection's user, if the log shows it.
+        user: Option<Name>,
         subject: Subject,
         topic: Topic,
         bytes: Option<u64>,
@@ -188,6 +193,8 @@ pub(crate) enum Entry {
         /// The error in a reply.
         refusal: Option<Statement>,
     },
+    /// The server refused a connection of this user.
+    LoginRefused(Name),
     Subscribed {
         peer: Peer,
         subscription: u64,

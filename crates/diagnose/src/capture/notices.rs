@@ -1,10 +1,10 @@
 //! Reads the lines of a server's log that are not traffic: errors, warnings and notices.
 
-use memchr::memchr;
 use memchr::memmem::find;
 use tidegate_model::nats::version::Release;
 
 use super::api::after;
+use super::owner::Owner;
 use super::server_log::Level;
 use super::{Entry, Name, Notice, Peer, Stage, Statement, Topic, Vantage, frames, wording};
 use crate::incident::{Report, Scope, cause};
@@ -17,19 +17,17 @@ pub(super) fn of_server(text: &[u8], level: Level) -> Vec<Entry> {
             _ => vec![entry],
         };
     }
-    // Consumers have leaders and quorums too, which do not concern a publisher.
-    if find(text, b"JetStream cluster consumer").is_some() {
-        return Vec::new();
-    }
-    let stream = stream_name(text);
+    let owner = Owner::of(text);
+    let (scope, stream) = match owner {
+        // Consumers have leaders, quorums and stores too, which do not concern a publisher.
+        Owner::Consumer => return Vec::new(),
+        Owner::Stream { account, name } => (Scope::Stream { account, name }, Some(name)),
+        Owner::Account(account) => (Scope::Account(account), None),
+        Owner::RaftGroup | Owner::Server => (Scope::Server, None),
+    };
     if let (Some(name), Some(_)) = (stream, find(text, b"Starting restore for stream")) {
         return vec![Entry::StreamRestored(name)];
     }
-    let scope = match (stream, account_name(text)) {
-        (Some(name), account) => Scope::Stream { account, name },
-        (None, Some(account)) => Scope::Account(account),
-        (None, None) => Scope::Server,
-    };
     let Some(statement) = wording::outage(text) else {
         let is_alarming = level == Level::Error || (level == Level::Warning && stream.is_some());
         let unknown = is_alarming.then_some(Statement::unquoted(cause::SERVER_ERROR));
@@ -37,6 +35,13 @@ pub(super) fn of_server(text: &[u8], level: Level) -> Vec<Entry> {
         let report = statement.map(|statement| Report::suggestive(statement, scope));
         return report.map(Entry::Report).into_iter().collect();
     };
+    // The group may be another stream's, and so may a name without an account.
+    if matches!(
+        owner,
+        Owner::RaftGroup | Owner::Stream { account: None, .. }
+    ) {
+        return vec![Entry::Report(Report::suggestive(statement, scope))];
+    }
     let mut entries = vec![Entry::Report(Report::decisive(statement, scope))];
     match statement.cause {
         cause::SERVER_STOPPED => entries.push(Entry::Notice(Notice::Stopping)),
@@ -60,6 +65,7 @@ pub(super) fn of_connection(
     }
     if peer.vantage == Vantage::Client {
         entries.extend(of_client(peer, account, text, level));
+        entries.extend(refused_user(text).map(Entry::LoginRefused));
     } else if let Some(statement) = route_loss(text) {
         entries.push(Entry::Notice(Notice::RouteClosed));
         entries.push(Entry::Report(Report::decisive(statement, Scope::Server)));
@@ -99,6 +105,12 @@ fn of_client(peer: Peer, account: Option<Name>, text: &[u8], level: Level) -> Op
     Some(Entry::Report(Report::decisive(statement, scope)))
 }
 
+/// The name or key in `authentication error - User "NAME"`, or its forms for `Nkey` and `JWT User`.
+fn refused_user(text: &[u8]) -> Option<Name> {
+    let rest = text.strip_prefix(b"authentication error - ")?;
+    rest.split(|byte| *byte == b'"').nth(1).map(Name::new)
+}
+
 fn route_loss(text: &[u8]) -> Option<Statement> {
     const CLOSINGS: [&str; 3] = [
         "Router connection closed",
@@ -113,37 +125,14 @@ fn route_loss(text: &[u8]) -> Option<Statement> {
     is_loss.then_some(Statement::new(cause::ROUTE_LOST, words))
 }
 
-/// The stream in `'ACCOUNT > STREAM'` or `'ACCOUNT' > 'STREAM'`. With a third part, the line is about a consumer.
-fn stream_name(text: &[u8]) -> Option<Name> {
-    let rest = after(&text[memchr(b'\'', text)?..], b" > ")?;
-    let rest = rest.strip_prefix(b"'").unwrap_or(rest);
-    Some(Name::new(&rest[..memchr(b'\'', rest)?]))
-}
-
-/// The account of the stream that a line names, or the account whose limits were exceeded.
-fn account_name(text: &[u8]) -> Option<Name> {
-    let is_quote = |byte: &u8| matches!(byte, b'\'' | b'"');
-    let name = if stream_name(text).is_some() {
-        let quoted = &text[memchr(b'\'', text)?..];
-        let account = &quoted[1..find(quoted, b" > ")?];
-        let account = account.strip_suffix(b"'").unwrap_or(account);
-        account.rsplit(is_quote).next()?
-    } else {
-        let quoted = after(text, b"limits exceeded for account: \"")
-            .or_else(|| after(text, b"account limits exceeded for '"))?;
-        quoted.split(is_quote).next()?
-    };
-    // In operator mode, a slash and the account's name tag may follow.
-    name.split(|byte| *byte == b'/').next().map(Name::new)
-}
-
 pub(super) fn stage(text: &[u8]) -> Option<Stage> {
-    const STAGES: [(&[u8], Stage); 5] = [
+    const STAGES: [(&[u8], Stage); 6] = [
         (b"Starting nats-server", Stage::Starting),
         (b"Starting JetStream", Stage::JetStreamStarting),
         (b"Restarting JetStream", Stage::JetStreamStarting),
         (b"Server is ready", Stage::Ready),
         (b"Reloaded: trace =", Stage::TraceToggled),
+        (b"Reloaded: accounts", Stage::AccountsReloaded),
     ];
     let (words, stage) = STAGES
         .iter()

@@ -252,6 +252,7 @@ struct Connection<'a> {
     /// `vVERSION:LANG:NAME`
     label: &'a [u8],
     account: Option<Name>,
+    user: Option<Name>,
     text: &'a [u8],
 }
 
@@ -308,7 +309,7 @@ fn connection(text: &[u8]) -> Option<Connection<'_>> {
         vantage,
     };
     let (mut rest, mut label) = (rest[id.len()..].strip_prefix(b" - ")?, None);
-    let mut account = None;
+    let (mut account, mut user) = (None, None);
     while let Some(quoted) = rest.strip_prefix(b"\"") {
         let end = closing_quote(quoted)?;
         let part = &quoted[..end];
@@ -318,6 +319,7 @@ fn connection(text: &[u8]) -> Option<Connection<'_>> {
             memchr(b'/', part).filter(|slash| memchr(b':', &part[..*slash]).is_none())
         {
             account = Some(Name::new(&part[..slash]));
+            user = api::after(part, b":").map(Name::new);
         }
         rest = quoted[end + 1..].strip_prefix(b" - ")?;
     }
@@ -326,6 +328,7 @@ fn connection(text: &[u8]) -> Option<Connection<'_>> {
         label: label.unwrap_or_default(),
         // A leaf node's account may have another name on each side.
         account: account.filter(|_| vantage == Vantage::Client),
+        user,
         text: rest,
     })
 }
@@ -390,6 +393,7 @@ fn inbound<'a>(
             Some(Entry::Request {
                 peer,
                 client: Client::from_label(label),
+                user: connection.user,
                 subject,
                 topic: Topic::new(topic),
                 bytes: Some(bytes),

@@ -86,6 +86,7 @@ impl Subscriber {
             out.push_back(record(Entry::Request {
                 peer: PEER,
                 client: Client::default(),
+                user: None,
                 subject,
                 topic: Topic::new(heading.subject.as_bytes()),
                 bytes: None,

@@ -5,6 +5,7 @@
 //! last message that the server acknowledged and the batch's failure.
 
 pub(crate) mod cause;
+mod logins;
 mod pause;
 mod streams;
 mod vitals;
@@ -12,6 +13,7 @@ mod window;
 
 use tidegate_core::machine::Time;
 
+use self::logins::Logins;
 use self::pause::Silences;
 use self::streams::Streams;
 pub(crate) use self::vitals::Vitals;
@@ -151,6 +153,7 @@ pub(crate) struct Incidents {
     requests: Vec<Request>,
     pub(crate) streams: Streams,
     pub(crate) silences: Silences,
+    pub(crate) logins: Logins,
     /// The latest sign that JetStream works. Earlier outages do not concern a new batch.
     pub(crate) recovered: Mark,
     /// A server is starting, and has not mentioned JetStream.
@@ -189,6 +192,7 @@ impl Incidents {
             }
             Stage::Ready => {}
             Stage::TraceToggled => self.streams.shows_all = false,
+            Stage::AccountsReloaded => self.logins.reload(mark),
         }
     }
 
@@ -222,6 +226,10 @@ impl Incidents {
 
     /// Confirms the oldest matching request, or withdraws it.
     pub(crate) fn response(&mut self, peer: Peer, account: Option<Name>, response: Response) {
+        let is_sealed = response
+            .config
+            .as_ref()
+            .is_some_and(|config| config.is_sealed);
         if let Some(config) = response.config {
             self.streams.configure(account, config);
         }
@@ -267,12 +275,16 @@ impl Incidents {
             self.streams.delete(account, stream, mark);
         }
         // Most updates leave a batch alone.
-        if action != Action::Update
+        if (action != Action::Update || is_sealed)
             && let Ok(index) = self
                 .list
                 .binary_search_by_key(&mark, |incident| incident.mark)
         {
-            self.list[index].report.confidence = Confidence::Certain;
+            let report = &mut self.list[index].report;
+            report.confidence = Confidence::Certain;
+            if is_sealed {
+                report.statement.cause = cause::STREAM_SEALED;
+            }
         }
     }
 

@@ -64,6 +64,7 @@ impl Incidents {
         }
         suspicions.extend(window.reported());
         suspicions.extend(window.without_stream());
+        suspicions.extend(window.refused_reconnect());
         suspicions.extend(window.pauses(captures));
         suspicions
     }
@@ -133,14 +134,18 @@ impl Window<'_> {
             }
             Scope::Connection(key) => vitals.connections.contains(key).then_some(Certain),
             Scope::Stream { name, .. } => match vitals.stream {
+                None if self.is_excluded_by(*name) => None,
                 None => Some(Possible),
                 Some(own) if own != *name => None,
-                Some(_) if cause == cause::STREAM_DELETED => Some(Certain),
+                Some(_) if matches!(cause, cause::STREAM_DELETED | cause::STREAM_SEALED) => {
+                    Some(Certain)
+                }
                 Some(_) => Some(Likely),
             },
             Scope::Subjects { filter, .. } => {
                 filter.matches(vitals.topic.as_ref()?).then_some(Possible)
             }
+            Scope::Server if self.is_bystander(mark, cause) => Some(Possible),
             // In a cluster, the log does not say which servers hold the stream.
             Scope::Server if self.is_clustered => Some(Likely),
             Scope::Server
@@ -194,12 +199,37 @@ impl Window<'_> {
     }
 
     fn has_lost_subject(&self) -> bool {
-        let destination = self.vitals.stream.zip(self.vitals.topic.as_ref());
-        destination.is_some_and(|(name, topic)| {
-            self.incidents
-                .streams
-                .excludes(self.key.account, name, topic)
-        })
+        self.vitals
+            .stream
+            .is_some_and(|name| self.is_excluded_by(name))
+    }
+
+    /// Whether a stream is known not to capture the batch's subject.
+    fn is_excluded_by(&self, stream: Name) -> bool {
+        let (streams, topic) = (&self.incidents.streams, self.vitals.topic.as_ref());
+        topic.is_some_and(|topic| streams.excludes(self.key.account, stream, topic))
+    }
+
+    /// Whether an incident is that of another server than the publisher's, while the stream had answered everything.
+    fn is_bystander(&self, mark: Mark, cause: &str) -> bool {
+        let (batch, vitals) = (self.batch, self.vitals);
+        let is_elsewhere =
+            cause == cause::ROUTE_LOST || mark.capture != vitals.last_request.capture;
+        let is_answered = batch
+            .last_ack()
+            .is_some_and(|ack| ack.sequence >= batch.sent())
+            && batch.commit.is_none()
+            && batch.failure().is_none()
+            && batch.silence.pings == 0;
+        is_elsewhere && is_answered && !vitals.connections.is_empty()
+    }
+
+    fn refused_reconnect(&self) -> Option<Suspicion> {
+        if self.batch.departure?.is_explicit || self.vitals.failed.is_some() {
+            return None;
+        }
+        let logins = &self.incidents.logins;
+        logins.refused_reconnect(self.vitals.user?, self.vitals.left?)
     }
 
     /// Explains a first message that no stream answered. nats-server does not log the status 503 that it sends then.

@@ -4,6 +4,8 @@ mod accounts;
 mod exports;
 mod incidents;
 mod losses;
+mod open;
+mod scopes;
 
 use std::io::Read as _;
 use std::path::PathBuf;

@@ -15,7 +15,7 @@ use crate::incident::{Suspicion, cause as incident};
 /// By default, the server removes a batch that has been idle for 10 s.
 const IDLE_LIMIT: Time = Time::from_secs(11);
 /// Clients try to reconnect within about 2 s.
-const RECONNECT_LIMIT: Time = Time::from_secs(5);
+pub(crate) const RECONNECT_LIMIT: Time = Time::from_secs(5);
 /// The most phrases of the servers that a finding quotes.
 const MAX_QUOTES: usize = 4;
 /// What a rejected message can lead to.
@@ -183,8 +183,12 @@ impl Case<'_> {
                 .iter()
                 .any(|other| other.statement.cause == incident::SERVER_PAUSED);
         let may_have_moved = self.known.is_clustered && !self.known.has_several_logs;
+        let is_locked_out = self.known.suspicions.iter().any(|other| {
+            other.statement.cause == incident::AUTHENTICATION_FAILED && other.confidence >= Likely
+        });
         departure.is_explicit
             || has_waited
+            || is_locked_out
             || (!may_have_moved && self.quiet() >= Some(RECONNECT_LIMIT))
     }
 

@@ -22,7 +22,7 @@ use crate::capture::{Notice, Vantage};
 use crate::client::Fit;
 use crate::incident::{self, Suspicion, Vitals};
 
-pub(crate) use self::lead::sentence;
+pub(crate) use self::lead::{RECONNECT_LIMIT, sentence};
 
 pub(crate) const MESSAGES_LOST: &str = "messages-lost";
 pub(crate) const MESSAGE_REPEATED: &str = "message-repeated";
@@ -75,7 +75,7 @@ const MIN_TIMEOUT: Time = Time::from_millis(450);
 /// The longest time from the loss of a leader to the notice of its successor.
 pub(crate) const ELECTION: Time = Time::from_secs(15);
 
-/// A batch that has been quiet for longer than this, and than twice its earlier waits, is not making progress.
+/// An older ack is no evidence of progress, unless it covers every message and the publisher has paused as long before.
 const PROGRESS: Time = Time::from_secs(1);
 
 /// The class of a cause.
@@ -191,6 +191,8 @@ pub(crate) struct Circumstances<'a> {
     /// The incidents that may have hit the batch, apart from the errors in its replies.
     pub(crate) suspicions: Vec<Suspicion>,
     pub(crate) capture_end: Option<Time>,
+    /// When a server last reloaded its configuration.
+    pub(crate) reloaded_at: Option<Time>,
     /// A missing reply was not sent, rather than not captured.
     pub(crate) shows_replies: bool,
     pub(crate) is_clustered: bool,
@@ -339,7 +341,9 @@ impl Case<'_> {
         Some(self.known.capture_end?.since(self.batch.last_at?))
     }
 
-    /// Whether messages and acks were still flowing when the captures ended.
+    /// Whether the server was still acknowledging messages when the captures ended.
+    ///
+    /// Messages within the window prove nothing, because the log does not show whether a stream received them.
     fn is_progressing(&self) -> bool {
         let batch = self.batch;
         let (Some(end), Some(ack), Some(sent_at)) = (
@@ -347,6 +351,9 @@ impl Case<'_> {
             batch.last_ack(),
             batch.silence.since,
         ) else {
+            return false;
+        };
+        let Some(acked_at) = ack.at else {
             return false;
         };
         let longest = batch
@@ -360,10 +367,15 @@ impl Case<'_> {
             .rejected
             .is_some_and(|(run, _)| run.to >= batch.sent());
         let is_suspect = self.known.suspicions.iter().any(|suspicion| {
-            suspicion.confidence >= Confidence::Likely || suspicion.evidence.is_some()
+            suspicion.confidence >= Confidence::Likely
+                || suspicion.evidence.is_some()
+                || suspicion.mark.at > ack.at
         });
+        // The first ack has sequence 0, and answers message 1.
+        let is_all_acked = ack.sequence.max(1) >= batch.sent() && batch.commit.is_none();
         is_recent(sent_at)
-            && (!batch.is_owed_reply() || ack.at.is_some_and(is_recent))
+            && (is_all_acked || end.since(acked_at) <= PROGRESS)
+            && self.known.reloaded_at < ack.at
             && batch.silence.pings == 0
             && !is_rejecting
             && !is_suspect
