@@ -319,6 +319,8 @@ function simulateClocks() {
     construct: (date, parts, target) => Reflect.construct(date, parts.length ? parts : [wallClock()], target),
     apply: () => new Date().toString(),
   });
+  replace(Date.prototype, { constructor: Date });
+  simulateDateFormats();
   replace(performance, { now: () => readClock() / NS_PER_MS, timeOrigin: EPOCH_MS });
   const hrtime = ([seconds, nanoseconds] = [0, 0]) => {
     const elapsed = readClock() - seconds * 1e9 - nanoseconds;
@@ -335,6 +337,28 @@ function simulateClocks() {
       const result = wait(array, index, value, 0);
       if (result === "timed-out") blockUntil(now + Math.ceil(delay * NS_PER_MS));
       return result;
+    },
+  });
+}
+
+/** Without a date, `Intl.DateTimeFormat` would format the time of V8's internal clock. */
+function simulateDateFormats() {
+  const { prototype } = Intl.DateTimeFormat;
+  const { formatToParts } = prototype;
+  const realFormat = Object.getOwnPropertyDescriptor(prototype, "format")?.get;
+  /** @type {WeakMap<Intl.DateTimeFormat, (date?: Date | number) => string>} */
+  const formats = new WeakMap();
+  Object.defineProperty(prototype, "format", {
+    // As in V8, each formatter has one bound function.
+    get() {
+      const format = realFormat?.call(this);
+      if (!formats.has(this)) formats.set(this, (date = Date.now()) => format(date));
+      return formats.get(this);
+    },
+  });
+  replace(prototype, {
+    formatToParts(date = Date.now()) {
+      return formatToParts.call(this, date);
     },
   });
 }

@@ -19,6 +19,7 @@ import math
 import os
 import queue
 import random
+import select
 import selectors
 import signal
 import socket
@@ -28,7 +29,7 @@ import time
 import weakref
 from asyncio.trsock import TransportSocket
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from types import ModuleType
 from typing import Any, NoReturn
 
@@ -56,6 +57,7 @@ WRITE_BUFFER_BYTES = 64 * 1024
 
 SUBPROCESS = "started a subprocess"
 THREAD = "started a thread"
+REAL_DESCRIPTOR = "waited for a real file descriptor"
 # The modules whose threads are simulated.
 EXECUTOR_MODULES = ("asyncio.base_events", "concurrent.futures.thread")
 # The audit events that end the run.
@@ -86,6 +88,16 @@ ERROR_KINDS = {
     "FastPublishResponseError": "other",
     "InvalidBatchAckError": "other",
 }
+
+
+class Builtin:
+    """A function with leading arguments. Like a built-in, it stays unbound in a class, as in `logging.Formatter`."""
+
+    def __init__(self, function: Callable[..., object], *arguments: object) -> None:
+        self._call = functools.partial(function, *arguments)
+
+    def __call__(self, *arguments: object, **options: object) -> object:
+        return self._call(*arguments, **options)
 
 
 class Simulator:
@@ -266,7 +278,7 @@ class Selector(selectors.SelectSelector):
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         if len(self.get_map()) > 1:
-            simulator.escape("waited for a real file descriptor")
+            simulator.escape(REAL_DESCRIPTOR)
         poll = functools.partial(super().select, 0)
         if simulator.running:
             simulator.block(lambda: bool(poll()), timeout)
@@ -274,6 +286,32 @@ class Selector(selectors.SelectSelector):
         events = poll()
         simulator.wait(0 if events else timeout)
         return events
+
+
+class Poll:
+    """The object that `select.poll` returns."""
+
+    _create = select.poll
+
+    def __init__(self) -> None:
+        self._poll = Poll._create()
+        self._registered = 0
+        self.modify = self._poll.modify
+
+    def register(self, descriptor: Any, *mask: int) -> None:
+        self._poll.register(descriptor, *mask)
+        self._registered += 1
+
+    def unregister(self, descriptor: Any) -> None:
+        self._poll.unregister(descriptor)
+        self._registered -= 1
+
+    def poll(self, milliseconds: float | None = None, /) -> list[tuple[int, int]]:
+        ready = self._poll.poll(0)
+        if not ready and milliseconds != 0:
+            seconds = None if milliseconds is None or milliseconds < 0 else milliseconds / 1000
+            wait_without_events(self._registered > 0, seconds)
+        return ready
 
 
 class Socket:
@@ -462,15 +500,64 @@ def simulate_clocks() -> None:
     replace(time, monotonic=seconds, perf_counter=seconds, monotonic_ns=nanoseconds, perf_counter_ns=nanoseconds)
     replace(time, time=lambda: EPOCH_NS / 1e9 + seconds(), time_ns=lambda: EPOCH_NS + nanoseconds())
     replace(time, sleep=simulator.sleep)
+    real_times = os.times
+    replace(os, times=lambda: os.times_result((*real_times()[:4], seconds())))
     real_clock_ns = time.clock_gettime_ns
 
     def clock_ns(clock: int) -> int:
-        if clock == time.CLOCK_REALTIME:
+        if clock in (time.CLOCK_REALTIME, time.CLOCK_TAI):
             return time.time_ns()
         is_monotonic = clock in (time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC_RAW, time.CLOCK_BOOTTIME)
         return nanoseconds() if is_monotonic else real_clock_ns(clock)
 
     replace(time, clock_gettime_ns=clock_ns, clock_gettime=lambda clock: clock_ns(clock) / 1e9)
+
+
+def simulate_calendar() -> None:
+    """Without an argument, these functions would read the system's clock."""
+    gmtime, localtime, ctime, asctime, strftime = time.gmtime, time.localtime, time.ctime, time.asctime, time.strftime
+
+    def or_now(convert: Callable[[float], object], seconds: float | None = None, /) -> object:
+        return convert(time.time() if seconds is None else seconds)
+
+    def or_local_time(convert: Callable[..., str], required: int, /, *arguments: object) -> str:
+        return convert(*arguments, time.localtime()) if len(arguments) == required else convert(*arguments)
+
+    replace(time, gmtime=Builtin(or_now, gmtime), localtime=Builtin(or_now, localtime), ctime=Builtin(or_now, ctime))
+    replace(time, asctime=Builtin(or_local_time, asctime, 0), strftime=Builtin(or_local_time, strftime, 1))
+
+
+def simulate_waits() -> None:
+    """A wait without file descriptors is a sleep. Nothing in simulated time can make a real one ready."""
+    real_select, real_sigtimedwait = select.select, signal.sigtimedwait
+
+    def simulated_select(
+        readers: Iterable[Any], writers: Iterable[Any], errors: Iterable[Any], timeout: float | None = None, /
+    ) -> tuple[list[Any], list[Any], list[Any]]:
+        lists = list(readers), list(writers), list(errors)
+        ready = real_select(*lists, 0 if timeout is None else min(timeout, 0))
+        if not any(ready) and timeout != 0:
+            wait_without_events(any(lists), timeout)
+        return ready
+
+    def sigtimedwait(signals: Iterable[int], timeout: float, /) -> signal.struct_siginfo | None:
+        pending = real_sigtimedwait(signals, min(timeout, 0))
+        return pending if pending is not None or timeout == 0 else unsupported("signal.sigtimedwait")
+
+    replace(select, select=Builtin(simulated_select), poll=Builtin(Poll), epoll=Builtin(unsupported, "select.epoll"))
+    replace(selectors.SelectSelector, _select=select.select)
+    replace(selectors.PollSelector, _selector_cls=Poll)
+    replace(selectors.EpollSelector, _selector_cls=select.epoll)
+    replace(signal, sigtimedwait=sigtimedwait)
+
+
+def wait_without_events(has_descriptors: bool, seconds: float | None) -> None:
+    if has_descriptors:
+        simulator.escape(REAL_DESCRIPTOR)
+    elif seconds is None:
+        simulator.block(lambda: False, None)
+    else:
+        simulator.sleep(seconds)
 
 
 def simulate_threads() -> None:
@@ -493,7 +580,7 @@ def simulate_threads() -> None:
 
 def forbid_unsupported() -> None:
     """These would use real time, or fail on a simulated connection, and the program would get the blame."""
-    for name in ("alarm", "setitimer"):
+    for name in ("alarm", "setitimer", "pause"):
         setattr(signal, name, functools.partial(unsupported, f"signal.{name}"))
     for name in ("sendfile", "start_tls"):
         setattr(asyncio.BaseEventLoop, name, staticmethod(functools.partial(unsupported, f"loop.{name}")))
@@ -603,6 +690,8 @@ def flush_before_exit() -> None:
 
 def start() -> None:
     simulate_clocks()
+    simulate_calendar()
+    simulate_waits()
     seed_randomness()
     replace(selectors, DefaultSelector=Selector)
     replace(socket, getaddrinfo=getaddrinfo, gethostbyname=lambda _name: LOOPBACK)

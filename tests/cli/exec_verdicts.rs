@@ -225,6 +225,18 @@ fn unimplemented_calls_are_not_violations() {
             "python3 -c 'import signal; signal.alarm(1)'",
             "signal.alarm",
         ),
+        (
+            "python3 -c 'import os, select; select.select([os.pipe()[0]], [], [], 1)'",
+            "real file descriptor",
+        ),
+        (
+            "python3 -c 'import select; select.epoll().poll(1)'",
+            "select.epoll",
+        ),
+        (
+            "python3 -c 'import signal; signal.sigtimedwait([signal.SIGUSR1], 1)'",
+            "signal.sigtimedwait",
+        ),
     ] {
         let err = run(&["sim"], "", command).expect(2).err;
         assert!(

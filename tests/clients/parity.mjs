@@ -116,6 +116,19 @@ const checks = {
     await sleep(1);
     return [during, hasFired];
   },
+  dates() {
+    const formatter = new Intl.DateTimeFormat("en", { dateStyle: "full", timeStyle: "long" });
+    const isNow = (format) => {
+      const [before, implicit, after] = [format(new Date()), format(), format(new Date())];
+      return implicit === before || implicit === after || before !== after;
+    };
+    return [
+      new Date().constructor === Date,
+      isNow(formatter.format),
+      isNow((date) => JSON.stringify(formatter.formatToParts(date))),
+      formatter.format(0),
+    ];
+  },
   async ticks() {
     const controller = new AbortController();
     let count = 0;

@@ -4,7 +4,12 @@ Each observation follows from the order of events, so a busy machine cannot chan
 """
 
 import asyncio
+import calendar
+import datetime
+import logging
 import os
+import select
+import selectors
 import signal
 import socket
 import sys
@@ -61,6 +66,42 @@ async def blocking() -> object:
     start = time.clock_gettime(time.CLOCK_MONOTONIC)
     time.sleep(0.02)
     return timer.done(), time.clock_gettime(time.CLOCK_MONOTONIC) - start >= 0.01
+
+
+async def dates() -> object:
+    before = int(time.time())
+    readings = [
+        calendar.timegm(time.gmtime()),
+        time.mktime(time.localtime(None)),
+        time.mktime(time.strptime(time.ctime())),
+        time.mktime(time.strptime(time.asctime())),
+        int(time.strftime("%s")),
+    ]
+    today = datetime.date.today()
+    after = time.time()
+    # The system's coarse clock can be a tick behind, and a local time repeats when summer time ends.
+    is_now = [any(before - 1 <= reading + shift <= after for shift in (-3600, 0, 3600)) for reading in readings]
+    is_today = today in map(datetime.date.fromtimestamp, (before, after))
+
+    class Formatter(logging.Formatter):
+        converter = time.gmtime  # type: ignore[assignment]
+
+    epoch = Formatter().formatTime(logging.makeLogRecord({"created": 0}), "%Y")
+    return is_now, is_today, epoch, time.asctime(time.gmtime(0))
+
+
+async def waits() -> object:
+    def timed(wait: Callable[[], object]) -> object:
+        start = time.monotonic()
+        return wait(), time.monotonic() - start >= 0.01
+
+    return (
+        timed(lambda: select.select([], [], [], 0.02)),
+        timed(lambda: select.poll().poll(20)),
+        timed(lambda: selectors.SelectSelector().select(0.02)),
+        timed(lambda: selectors.PollSelector().select(0.02)),
+        failure(lambda: select.select([], [], [], -1)),
+    )
 
 
 async def read_timeout() -> object:
@@ -162,7 +203,7 @@ async def job_deadline() -> object:
 
 async def main() -> None:
     sockets = (read_timeout, properties, half_close, server_close, protocol_error, socket_options)
-    for check in (timers, polling, blocking, *sockets, signals, jobs, job_deadline):
+    for check in (timers, polling, blocking, dates, waits, *sockets, signals, jobs, job_deadline):
         print("SEEN", check.__name__, await check(), file=sys.stderr)
     print("SEEN end true", file=sys.stderr)
 
