@@ -88,6 +88,9 @@ pub(super) struct WorkloadArguments {
     /// Stream settings from `nats stream info --json`, or a bare JSON configuration; - for stdin
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath, help_heading = "Workload")]
     stream_config: Option<String>,
+    /// Whether `--stream-config` also copies the settings that do not affect a run, for a command that writes streams.
+    #[arg(skip)]
+    pub(super) copies_whole_stream: bool,
     /// The overrides from `--stream-config`, which may be a pipe and is therefore read once.
     #[arg(skip)]
     imported: OnceLock<Result<Vec<String>, String>>,
@@ -346,10 +349,14 @@ impl WorkloadArguments {
             return Ok(Vec::new());
         };
         let imported = self.imported.get_or_init(|| {
-            let mut import = StreamImport::parse(&match flag.value {
+            let text = match flag.value {
                 "-" => files::read_text(std::io::stdin(), 16)?,
                 path => files::read_file(Path::new(path), 16)?,
-            })?;
+            };
+            let mut import = StreamImport::parse(&text)?;
+            if self.copies_whole_stream {
+                import.overrides.extend(passive_stream_settings(&text));
+            }
             if !import.omitted.is_empty() {
                 let omitted = Value::from(import.omitted.clone());
                 import.overrides.push(format!("stream.omitted={omitted}"));
@@ -626,4 +633,24 @@ fn inline_toml(value: &Value) -> String {
         .map(|(key, value)| format!("{key} = {}", inline_toml(value)))
         .collect();
     format!("{{ {} }}", entries.join(", "))
+}
+
+/// The overrides for the settings of a stream that [`StreamImport`] drops because they do not affect a run.
+fn passive_stream_settings(text: &str) -> Vec<String> {
+    let document: Value =
+        serde_json::from_str(text.trim_start_matches('\u{feff}')).unwrap_or_default();
+    let config = document.get("config").unwrap_or(&document);
+    let mut overrides = Vec::new();
+    for setting in ["description", "metadata", "allow_direct", "mirror_direct"] {
+        let mut value = config[setting].clone();
+        if let Some(metadata) = value.as_object_mut() {
+            // The server writes these itself.
+            metadata.retain(|key, _| !key.starts_with("_nats."));
+        }
+        if !StreamImport::is_equivalent(&value, &json!(false)) {
+            let value = StreamImport::toml_value(setting, &value);
+            overrides.push(format!("stream.extra.{setting}={value}"));
+        }
+    }
+    overrides
 }

@@ -55,6 +55,26 @@ fn missing_hardware_is_modest_and_warns() {
 }
 
 #[test]
+fn metered_costs_need_a_period() {
+    for flag in ["--storage-price 0.08", "--traffic-price 0.02"] {
+        let flags = format!("--max-age 1d {flag}");
+        let error = run(b"name,cores,price\na,2,0.067\n", &flags).expect(2).err;
+        assert!(error.contains("price_per_hour"), "{error}");
+        recommended(b"name,cores,price_per_hour\na,2,0.067\n", &flags);
+    }
+}
+
+#[test]
+fn one_vcpu_is_half_a_core() {
+    let one = recommended(b"name,vcpus,price\na,1,1\n", "");
+    let half = recommended(b"name,cores,cpu_speed,memory,price\na,1,0.5,2,1\n", "");
+    let two = recommended(b"name,vcpus,price\na,2,1\n", "");
+    assert_eq!(one["utilisation"], half["utilisation"]);
+    let cpu = |plan: &Value| plan["utilisation"][0]["healthy"].as_f64().unwrap();
+    assert!(cpu(&one) > 1.5 * cpu(&two), "{one} {two}");
+}
+
+#[test]
 fn spreadsheets_are_read_as_meant() {
     let catalogs: [(&[u8], f64); 7] = [
         (b"name,vcpus,network,price\na,8,25 Gigabit,1\n", 1.0),

@@ -1,8 +1,10 @@
 //! `plan`, on loads that simulate quickly. `benches/plan.rs` checks larger ones.
 
+mod deployment;
 #[path = "../common/plans.rs"]
 mod plans;
 mod safety;
+mod schedules;
 
 use std::path::Path;
 use std::sync::LazyLock;

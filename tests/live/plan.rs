@@ -171,6 +171,40 @@ fn deploy(flags: &str) -> Value {
     placement.clone()
 }
 
+/// The printed run of ten minutes is refused, if at all, before it publishes. So it is interrupted once it does.
+#[test]
+fn confirm_step_starts_as_printed() {
+    for flags in [
+        "--rate 1k --storage memory --slo stored_p99<1s",
+        "--rate 1k --size 4kB --utilisation 100% --set stream.max_bytes=840MB",
+        "--rate 20 --consumers 59 --utilisation 5% --max-age 10m",
+    ] {
+        let sandbox = Sandbox::new();
+        let line = format!("plan {flags} --duration 200ms --repeats 1 --quick --out out --json");
+        let words: Vec<&str> = line.split(' ').collect();
+        let plan = sandbox.run(&words).expect(0).document();
+        let servers = Deployed::start(&sandbox, &plan);
+        until("the server answers", || {
+            servers.call("INFO", &json!({})).is_some()
+        });
+        let printed = plan["confirm"].as_str().unwrap();
+        let line = printed.replace("--context NAME", &format!("--servers {}", servers.url));
+        let mut run = Command::new(env!("CARGO_BIN_EXE_tidegate"))
+            .args(line.split(' ').skip(1))
+            .current_dir(sandbox.path("."))
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap();
+        until("the run publishes", || {
+            assert_eq!(run.try_wait().unwrap(), None, "{flags}");
+            let info = servers.call("STREAM.INFO.TIDEGATE", &json!({}));
+            info.is_some_and(|info| info["state"]["messages"].as_u64() > Some(0))
+        });
+        run.kill().unwrap();
+        run.wait().unwrap();
+    }
+}
+
 #[test]
 fn single_replicas_spread_as_planned() {
     let placement = deploy("--nodes 3 --streams 6 --storage memory");

@@ -124,24 +124,6 @@ pub(crate) fn lasting(scenario: &Spec, length: Time) -> Spec {
     lasting
 }
 
-/// The scenario as a steady load of its peak rate, which the groups share in proportion to their own peaks.
-pub(crate) fn at_peak(scenario: &Spec) -> Option<Spec> {
-    let groups = scenario.config.publishers.iter();
-    let share = total_rate(&scenario.config)? / groups.filter_map(group_rate).sum::<f64>();
-    let mut steady = scenario.clone();
-    for group in &mut steady.config.publishers {
-        group.rate_per_second = Some(share * group_rate(group)? / f64::from(group.count));
-        group.rates.clear();
-        group.pauses.clear();
-        (group.start, group.stagger, group.stop_stagger) = Default::default();
-        (group.on_for, group.off_for) = (None, None);
-    }
-    for group in &mut steady.config.consumers {
-        group.start = Span::default();
-    }
-    Some(steady)
-}
-
 /// Whether an override such as `--duration` sets the length of the run.
 pub(crate) fn has_given_length(scenario: &Spec) -> bool {
     scenario.is_overridden("publishers.*.stop")
@@ -385,19 +367,6 @@ pub(crate) fn total_rate(config: &Config) -> Option<f64> {
         .map(|at| groups().map(|group| rate_at(group, at)).sum())
         .fold(0.0, f64::max);
     (peak > 0.0 && groups().all(|group| group_rate(group).is_some())).then_some(peak)
-}
-
-/// The mean of the total rate over the times at which a scheduled load publishes, if it has an end.
-pub(crate) fn mean_scheduled_rate(config: &Config) -> Option<f64> {
-    const SAMPLES: u64 = 1_000;
-    let step = length(config)?.as_nanos() / SAMPLES;
-    let total = |sample: u64| -> f64 {
-        let at = Time::from_nanos(sample * step + step / 2);
-        let groups = config.publishers.iter();
-        groups.map(|group| rate_at(group, at)).sum()
-    };
-    let rates: Vec<f64> = (0..SAMPLES).map(total).filter(|it| *it > 0.0).collect();
-    (!rates.is_empty()).then(|| rates.iter().sum::<f64>() / rates.len() as f64)
 }
 
 /// The scenario with its open-loop groups `factor` times as fast.

@@ -110,6 +110,7 @@ fn adapt(argument: Arg) -> Arg {
 pub(in crate::cli) fn plan(arguments: &mut PlanArguments) -> Result<(), Failure> {
     // Even pacing would flatter a plan.
     arguments.study.workload.rate_is_poisson = true;
+    arguments.study.workload.copies_whole_stream = true;
     let study = &arguments.study;
     if !study.target.replay().is_empty() {
         return Err(Failure::Usage(

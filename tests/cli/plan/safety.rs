@@ -278,6 +278,17 @@ fn fsync_is_never_cheaper() {
 }
 
 #[test]
+fn near_miss_searches_flow_and_acks() {
+    // Only flows from 8 to 11 hold, most of them with 2 outstanding acks. The first window is 11 with 3.
+    let load = "--rate 4k --publishers 8 --size 200 --replicas 3 --nodes 3 --streams 1 --cores 2 --disk ssd \
+        --nic 1Gbit/s --set cluster.cpu_speed=0.05 --slo p99<60ms --quick";
+    plan(&format!("{load} --flow 11 --outstanding-acks 3"), 1);
+    for fixed in ["", "--flow 11"] {
+        plan(&format!("{load} {fixed}"), 0);
+    }
+}
+
+#[test]
 fn capacity_agrees_with_the_plan() {
     let cluster = format!("{BUSY} --cores 2 --nic 5Gbit/s --flow 50 --outstanding-acks 3");
     let line = format!("capacity {cluster} --set warm_up=125ms --json");

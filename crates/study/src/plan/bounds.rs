@@ -10,7 +10,7 @@ use super::format::share;
 use super::problem::Problem;
 use super::space::Candidate;
 use super::window::Window;
-use super::{settings, storage};
+use super::{limits, settings, storage};
 use crate::document::{nanoseconds, rate};
 
 const KIB: f64 = 1_024.0;
@@ -39,7 +39,7 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
     let cores = cpu_seconds(problem, total) / nodes / node.cpu_speed;
 
     let memory_size = |bytes: f64| byte_size(bytes as u64);
-    let limits: [(_, _, _, Unit); 4] = [
+    let resources: [(_, _, _, Unit); 4] = [
         (
             "memory",
             demand.memory_bytes,
@@ -60,7 +60,7 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
         ),
         ("cores", cores, node.cores.into(), three_digits),
     ];
-    let fullest = limits.into_iter();
+    let fullest = resources.into_iter();
     let (name, needed, limit, unit) = fullest.max_by(|a, b| (a.1 / a.2).total_cmp(&(b.1 / b.2)))?;
     let of_node = Shortfall::exceeding(needed / limit / problem.target, || {
         let (needed, limit, target) = (unit(needed), unit(limit), share(problem.target));
@@ -72,6 +72,7 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
         of_stream(problem, &candidate.loads, node.cpu_speed),
         storage::check(problem, candidate),
         settings::check_idle_timeout(problem),
+        limits::check(problem, candidate.streams),
         settings::check_server_batches(problem, candidate.streams, demand.most_streams),
     ];
     shortfalls

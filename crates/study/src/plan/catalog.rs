@@ -26,6 +26,8 @@ const DISKS: [(&str, f64); 3] = [("gp3", 0.0), ("ssd", 1.0), ("nvme", 2.0)];
 const MODEST_NIC: BitRate = BitRate(SHAPES[0].1 * 1_000_000_000);
 const MAX_BUILT_IN_DISK: u64 = 64 << 40;
 const MEMORY_PER_CORE: u64 = 4 << 30;
+/// The lower bound of `cluster.cpu_speed`.
+const MIN_CPU_SPEED: f64 = 0.05;
 pub(super) const HOURS_PER_MONTH: f64 = 730.0;
 
 /// Node types with their prices, from a CSV or TOML file.
@@ -50,6 +52,8 @@ struct Entry {
     alias: Option<String>,
     cores: u16,
     counts_vcpus: bool,
+    /// Whether its one core stands for a single vCPU.
+    is_half_core: bool,
     price: f64,
     memory: Option<Bytes>,
     nic: Option<BitRate>,
@@ -76,6 +80,8 @@ pub(super) enum Period {
 pub(super) struct NodeType {
     pub(super) name: String,
     pub(super) cores: u16,
+    /// A single vCPU is simulated as one core of half the speed.
+    is_half_core: bool,
     pub(super) cpu_speed: f64,
     pub(super) memory: Bytes,
     pub(super) nic: BitRate,
@@ -128,7 +134,9 @@ impl Catalog {
         if any(|it| it.nic.is_none()) && is_open("nic") {
             assumed.push(format!("a {MODEST_NIC} interface"));
         }
-        if any(|it| it.disk.is_none()) && is_open("disk") || any(|it| it.is_disk_partial) {
+        let lacks_disk = any(|it| it.disk.is_none()) && is_open("disk");
+        let uses_disk = scenario.config.stream.storage == Storage::File;
+        if uses_disk && (lacks_disk || any(|it| it.is_disk_partial)) {
             assumed.push(format!("a {} disk", disk_name(modest_disk())));
         }
         let mut notes = Vec::new();
@@ -145,7 +153,7 @@ impl Catalog {
                     .to_owned(),
             );
         }
-        if self.describes_disks {
+        if uses_disk && self.describes_disks {
             notes.push(
                 "A disk that the catalogue calls NVMe, SSD or HDD has the speed of that preset; \
                  disk_throughput and disk_iops columns replace it."
@@ -167,7 +175,8 @@ impl Catalog {
         }
         if any(|it| it.counts_vcpus) {
             notes.push(
-                "Two vCPUs count as one core; use a cores column if they are physical cores."
+                "Two vCPUs count as one core, a single one as a core of half the speed, and other odd numbers are \
+                 rounded down; use a cores column if they are physical cores."
                     .to_owned(),
             );
         }
@@ -189,6 +198,17 @@ fn modest_disk() -> DiskSpec {
     DISKS[0].0.parse().expect("it is a preset")
 }
 
+impl Entry {
+    fn core_share(&self) -> f64 {
+        if self.is_half_core { 0.5 } else { 1.0 }
+    }
+
+    fn default_memory(&self) -> Bytes {
+        let cores = f64::from(self.cores) * self.core_share();
+        Bytes((cores * MEMORY_PER_CORE as f64) as u64)
+    }
+}
+
 impl NodeType {
     /// The code of the warning that a plan with this node type has.
     pub(super) fn warning(&self) -> Option<String> {
@@ -198,9 +218,13 @@ impl NodeType {
 
     /// `8 cores, 32 GiB, 10Gbit/s, ssd`.
     pub(super) fn describe(&self) -> String {
+        let cores = if self.is_half_core {
+            "half a core".to_owned()
+        } else {
+            super::counted(self.cores.into(), "core")
+        };
         format!(
-            "{}, {}, {}, {}",
-            super::counted(self.cores.into(), "core"),
+            "{cores}, {}, {}, {}",
             byte_size(self.memory.0),
             self.nic,
             disk_name(self.disk)
@@ -325,9 +349,10 @@ impl Offer {
             is_assumed: fixed.nic.is_none() && (entry.nic.is_none() || entry.is_nic_vague)
                 || uses_disk && (entry.disk.or(fixed.disk).is_none() || entry.is_disk_partial),
             cores: entry.cores,
-            cpu_speed: entry.cpu_speed.unwrap_or(cluster.cpu_speed),
-            memory: (entry.memory.or(fixed.memory))
-                .unwrap_or_else(|| Bytes(u64::from(entry.cores) * MEMORY_PER_CORE)),
+            is_half_core: entry.is_half_core,
+            cpu_speed: (entry.core_share() * entry.cpu_speed.unwrap_or(cluster.cpu_speed))
+                .max(MIN_CPU_SPEED),
+            memory: (entry.memory.or(fixed.memory)).unwrap_or_else(|| entry.default_memory()),
             nic: match (entry.nic, fixed.nic) {
                 (Some(own), Some(fixed)) => own.min(fixed),
                 (own, fixed) => own.or(fixed).unwrap_or(MODEST_NIC),
@@ -351,11 +376,17 @@ impl Offer {
         }
         let traffic_price = request.traffic_price.or_else(|| catalog?.traffic_price);
         let is_metered = has_volumes || traffic_price.is_some();
+        if let Some(catalog) = catalog.filter(|it| is_metered && it.period.is_none()) {
+            return usage(format!(
+                "{}: the prices have no period, so storage and traffic cannot be added to them; rename the column \
+                 or key `price` to `price_per_hour` or `price_per_month`",
+                catalog.file
+            ));
+        }
         Ok(Self {
             types,
             file: catalog.map(|catalog| catalog.file.clone()),
-            period: (catalog.and_then(|catalog| catalog.period))
-                .or_else(|| is_metered.then_some(Period::Month)),
+            period: catalog.and_then(|catalog| catalog.period),
             traffic_price,
         })
     }

@@ -51,7 +51,7 @@ pub(super) enum Kind {
     Stress,
     /// The same for longer.
     Long,
-    /// The average rate, at which a flow takes longest to fill.
+    /// The average rate or the lowest of a schedule, at which a flow takes longest to fill.
     Quiet,
     /// The slow publishers alone, for longer than the server keeps an idle batch.
     Idle,
@@ -131,8 +131,8 @@ pub(super) fn stages(problem: &Problem, nodes: u8) -> Vec<Vec<Check>> {
         ]);
     }
     checks.push(in_turn(lowest, 0));
-    let mut groups = problem.scenario.config.publishers.iter();
-    if groups.any(|group| settings::may_idle(problem, group)) {
+    let mut groups = problem.groups();
+    if groups.any(|(group, variation)| settings::may_idle(problem, group, variation)) {
         checks.push(Check::healthy(Kind::Idle, 0));
     }
     let mut distinct = Vec::new();
@@ -177,30 +177,32 @@ pub(super) fn run(
 }
 
 /// The load at a `share` of its peak.
-pub(super) fn slowed(scenario: &Spec, share: f64) -> Spec {
+pub(super) fn slowed(problem: &Problem, scenario: &Spec, share: f64) -> Spec {
     let length = workload::length(&scenario.config).map_or(1.0, Time::as_secs_f64);
     let stretch = share
         .recip()
         .min(MAX_STRETCH.max(MAX_QUIET_SECONDS / length));
-    workload::stretched(&workload::scaled(scenario, share), stretch)
+    workload::stretched(&problem.below_peak(scenario, share), stretch)
 }
 
 /// Only the publishers whose batches may idle, and no more of them than it takes to show a loss.
 fn idling(problem: &Problem, scenario: &Spec) -> Spec {
     let server = scenario.config.server.clone().unwrap_or_default();
     let length = Time::from_nanos(IDLE_TIMEOUTS * server.batch_idle_timeout.0.as_nanos());
-    let mut slow = scenario.clone();
+    let mut slow = problem.below_peak(scenario, problem.quiet);
     let config = &mut slow.config;
-    config
-        .publishers
-        .retain(|group| settings::may_idle(problem, group));
+    let groups = config.publishers.iter().zip(problem.groups());
+    config.publishers = groups
+        .filter(|(_, (at_peak, variation))| settings::may_idle(problem, at_peak, variation))
+        .map(|(group, _)| group.clone())
+        .collect();
     config.consumers.clear();
     config.expect.slo = None;
     for group in &mut config.publishers {
-        let messages = problem.quiet * group.rate_per_second.unwrap_or(1.0) * length.as_secs_f64();
+        let messages = group.rate_per_second.unwrap_or(1.0) * length.as_secs_f64();
         group.count = group.count.min((IDLE_MESSAGES / messages).ceil() as u32);
     }
-    workload::ending_at(&workload::scaled(&slow, problem.quiet), length)
+    workload::ending_at(&slow, length)
 }
 
 impl Check {
@@ -245,7 +247,7 @@ impl Check {
             Kind::Load => scenario.clone(),
             Kind::Stress => workload::scaled(scenario, factor),
             Kind::Long => workload::stretched(&workload::scaled(scenario, factor), LONG_RUN),
-            Kind::Quiet => slowed(scenario, factor),
+            Kind::Quiet => slowed(problem, scenario, factor),
             Kind::Idle => idling(problem, scenario),
         };
         Trial::new(self.degrade(problem.survive, scenario), self.repeat)
@@ -268,7 +270,8 @@ impl Check {
             Kind::Stress | Kind::Long => {
                 format!("at {offered} (the peak / {})", share(problem.target))
             }
-            Kind::Quiet => format!("at the average of {offered}"),
+            Kind::Quiet if problem.is_quiet_at_average() => format!("at the average of {offered}"),
+            Kind::Quiet => format!("at the lowest rate of {offered}"),
             Kind::Idle => "when batches idle".to_owned(),
         };
         match (self.down, problem.survive) {

@@ -28,6 +28,26 @@ pub(super) fn per_stream(problem: &Problem, streams: u32) -> u32 {
         .sum()
 }
 
+/// The most consumers that the server holds for one of the streams. Clients that share one count once.
+pub(super) fn on_server(problem: &Problem, streams: u32) -> u32 {
+    let groups = problem.scenario.config.consumers.iter();
+    groups
+        .map(|group| {
+            if has_one_consumer(group) {
+                1
+            } else {
+                clients(problem, group, streams).div_ceil(streams)
+            }
+        })
+        .sum()
+}
+
+/// Whether all of the group's clients on a stream pull from the same consumer.
+pub(super) fn has_one_consumer(group: &Consumers) -> bool {
+    let has_own_filters = group.filter.iter().any(|it| it.contains("{consumer}"));
+    group.shared == Some(true) && !has_own_filters
+}
+
 /// The overrides that give a scenario those clients.
 pub(super) fn overrides(problem: &Problem, streams: u32) -> Vec<String> {
     let groups = problem.scenario.config.consumers.iter().enumerate();

@@ -8,6 +8,7 @@ use tidegate_core::machine::Time;
 use tidegate_scenario::{Publishers, Storage, StreamSettings};
 
 use super::problem::Problem;
+use super::schedule::Variation;
 use super::{consumers, memory, placement};
 use crate::workload;
 
@@ -47,6 +48,12 @@ pub(super) struct Load {
     pub(super) subjects: f64,
     /// The bytes of one replica, once the stream is at its limit.
     pub(super) retained: f64,
+    /// Its messages at that time.
+    pub(super) retained_messages: f64,
+    /// The rates above are those of the peak, and these are their averages.
+    pub(super) mean_rate: f64,
+    pub(super) mean_body_rate: f64,
+    pub(super) mean_record_rate: f64,
 }
 
 impl Add for Load {
@@ -61,6 +68,10 @@ impl Add for Load {
             id_rate: self.id_rate + other.id_rate,
             subjects: self.subjects + other.subjects,
             retained: self.retained + other.retained,
+            retained_messages: self.retained_messages + other.retained_messages,
+            mean_rate: self.mean_rate + other.mean_rate,
+            mean_body_rate: self.mean_body_rate + other.mean_body_rate,
+            mean_record_rate: self.mean_record_rate + other.mean_record_rate,
         }
     }
 }
@@ -69,6 +80,21 @@ impl Load {
     /// The bytes per second of one copy on a route or in a Raft log.
     pub(super) fn transit_rate(self) -> f64 {
         self.body_rate + self.rate * IN_TRANSIT
+    }
+
+    /// The same load at its average rates.
+    pub(super) const fn on_average(self) -> Self {
+        Self {
+            rate: self.mean_rate,
+            body_rate: self.mean_body_rate,
+            record_rate: self.mean_record_rate,
+            ..self
+        }
+    }
+
+    /// The size of a stored message.
+    pub(super) fn record_bytes(self) -> f64 {
+        self.record_rate / self.rate.max(f64::MIN_POSITIVE)
     }
 }
 
@@ -99,8 +125,9 @@ impl Streams {
     pub(super) fn new(problem: &Problem, groups: &[Publishers], count: u32) -> Self {
         let mut streams = vec![Load::default(); count as usize];
         let mut first = 0;
-        for group in groups {
-            let one = publisher_load(&problem.stream, group, first, count);
+        for (group, variation) in groups.iter().zip(&problem.variations) {
+            let at_peak = publisher_load(&problem.stream, group, first, count);
+            let one = with_averages(at_peak, group, variation);
             let shares_subjects = !group.subject.contains("{publisher}");
             // Publishers are assigned in turn.
             for offset in 0..group.count.min(count) {
@@ -110,6 +137,9 @@ impl Streams {
                 stream.rate += publishers * one.rate;
                 stream.body_rate += publishers * one.body_rate;
                 stream.record_rate += publishers * one.record_rate;
+                stream.mean_rate += publishers * one.mean_rate;
+                stream.mean_body_rate += publishers * one.mean_body_rate;
+                stream.mean_record_rate += publishers * one.mean_record_rate;
                 stream.id_rate += publishers * one.id_rate;
                 stream.subjects += one.subjects * if shares_subjects { 1.0 } else { publishers };
             }
@@ -169,7 +199,7 @@ impl Streams {
                 Storage::File => is_limited(&problem.stream).then(|| most(&on_disk)),
             },
             memory_bytes: most(&|loads| memory::peak_bytes(problem, loads, connections, readers)),
-            zone_bytes_per_second: problem.duty * copies * total.transit_rate(),
+            zone_bytes_per_second: copies * total.on_average().transit_rate(),
         }
     }
 }
@@ -189,16 +219,16 @@ pub(super) const fn file_overhead(problem: &Problem) -> f64 {
         }
 }
 
-/// What `max_age` retains, in seconds of the peak rate.
-pub(super) fn retained_seconds(problem: &Problem) -> Option<f64> {
+/// What `max_age` retains of a quantity with these rates at the peak and on average.
+pub(super) fn retained_by_age(problem: &Problem, peak_rate: f64, mean_rate: f64) -> Option<f64> {
     let age = max_age(&problem.stream)?;
     // The plan sets `max_bytes` to what it has sized. Under the user's own, nothing stops a longer peak from filling
     // the memory.
     if problem.stream.storage == Storage::Memory && problem.stream.max_bytes.is_some() {
-        return Some(age);
+        return Some(age * peak_rate);
     }
     let peak = age.min(PEAK_SECONDS);
-    Some(peak + problem.duty * (age - peak))
+    Some(peak * peak_rate + (age - peak) * mean_rate)
 }
 
 pub(super) fn max_age(stream: &StreamSettings) -> Option<f64> {
@@ -214,15 +244,40 @@ pub(super) fn is_limited(stream: &StreamSettings) -> bool {
 /// Fills in what a stream holds at the first of its limits.
 fn retain(problem: &Problem, load: &mut Load) {
     let stream = &problem.stream;
-    let record = load.record_rate / load.rate.max(f64::MIN_POSITIVE);
-    let limits = [
-        retained_seconds(problem).map(|seconds| seconds * load.rate),
-        (stream.max_bytes).map(|bytes| bytes.0 as f64 / record.max(1.0)),
+    // Messages may be larger at the peak than on average, or smaller.
+    let (at_peak, on_average) = (load.record_bytes(), load.on_average().record_bytes());
+    let counts = [
         stream.max_messages.map(|count| count as f64),
         (stream.max_messages_per_subject).map(|count| count as f64 * load.subjects),
     ];
-    let messages = limits.into_iter().flatten().reduce(f64::min);
-    load.retained = messages.unwrap_or(0.0) * record;
+    let max_count = counts.into_iter().flatten().reduce(f64::min);
+    let max_bytes = stream.max_bytes.map(|bytes| bytes.0 as f64);
+    let least = |limits: [Option<f64>; 3]| {
+        let least = limits.into_iter().flatten().reduce(f64::min);
+        least.filter(|_| load.rate > 0.0).unwrap_or(0.0)
+    };
+    let bytes = least([
+        retained_by_age(problem, load.record_rate, load.mean_record_rate),
+        max_bytes,
+        max_count.map(|count| count * at_peak.max(on_average)),
+    ]);
+    let messages = least([
+        retained_by_age(problem, load.rate, load.mean_rate),
+        max_bytes.map(|bytes| bytes / at_peak.min(on_average).max(1.0)),
+        max_count,
+    ]);
+    (load.retained, load.retained_messages) = (bytes, messages);
+}
+
+/// Adds the averages to the load of a publisher at its peak.
+fn with_averages(load: Load, group: &Publishers, variation: &Variation) -> Load {
+    let surplus = load.rate * (workload::mean_payload(group) - variation.mean_payload);
+    Load {
+        mean_rate: variation.duty * load.rate,
+        mean_body_rate: variation.duty * (load.body_rate - surplus),
+        mean_record_rate: variation.duty * (load.record_rate - surplus),
+        ..load
+    }
 }
 
 /// The load of an average publisher of a group whose first publisher has the number `first`.

@@ -11,7 +11,7 @@ use tidegate_scenario::{
 use super::problem::Problem;
 use super::storage::Budget;
 use super::verify::Passed;
-use super::{memory, placement};
+use super::{limits, memory, placement};
 
 pub(super) const ENVIRONMENT: &str = "plan-server.env";
 pub(super) const PUBLISHERS: &str = "plan-publishers.toml";
@@ -222,8 +222,15 @@ impl<'a> Deployment<'a> {
                 duration(default.batch_idle_timeout),
             ),
         ]);
+        let mut raised = Vec::new();
+        if let Some(count) = limits::raised_max_consumers(problem, self.best.candidate.streams) {
+            raised.push(format!("default_max_consumers: {count}"));
+        }
         if !batch.is_empty() {
-            lines.push(format!("limits {{ batch {{ {} }} }}", batch.join(", ")));
+            raised.push(format!("batch {{ {} }}", batch.join(", ")));
+        }
+        if !raised.is_empty() {
+            lines.push(format!("limits {{ {} }}", raised.join(", ")));
         }
         lines
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Map, Value, json};
 use tidegate_core::units::Bytes;
 use tidegate_report::shell_word;
-use tidegate_scenario::{SETTINGS_OF_REAL_SERVERS, Spec, Storage, replay_note};
+use tidegate_scenario::{Objective, SETTINGS_OF_REAL_SERVERS, Slo, SloMetric, Spec, replay_note};
 
 use super::checks::{Check, Kind};
 use super::deployment::Deployment;
@@ -31,6 +31,10 @@ const LIVE_STREAM_KEYS: [&str; 6] = [
     "placement",
     "extra",
 ];
+/// `live` marks its streams with its own metadata, and neither setting affects a run.
+const LABELS: [&str; 2] = ["description", "metadata"];
+/// Long enough for the page cache's write-back and for Raft snapshots.
+const CONFIRM_MINUTES: u32 = 10;
 const DEGRADED_COMMENT: &str = "\
 # The plan during its worst failure, for `tidegate sim`. The load starts once every stream has a leader again.
 ";
@@ -81,12 +85,34 @@ fn of_check(problem: &Problem, scenario: &Spec, check: Check) -> Spec {
     trial.scenario
 }
 
-/// Long enough for the page cache's write-back and for Raft snapshots.
 pub(super) fn confirm_command(file: &str) -> String {
     format!(
-        "tidegate live {} --context NAME --duration 10m --set warm_up=10s",
+        "tidegate live {} --context NAME --duration {CONFIRM_MINUTES}m --set warm_up=10s",
         shell_word(file)
     )
+}
+
+/// The objectives that only the simulator measures, if there are any.
+pub(super) fn unmeasurable(slo: &Slo) -> Option<Slo> {
+    let mut simulated = slo.clone();
+    simulated.objectives.retain(is_simulated_only);
+    (!simulated.objectives.is_empty()).then_some(simulated)
+}
+
+const fn is_simulated_only(objective: &Objective) -> bool {
+    matches!(objective.metric, SloMetric::Stored(_))
+}
+
+/// The SLO for real servers, if they cannot measure all of the scenario's.
+fn live_slo(scenario: &Spec) -> Option<String> {
+    let mut slo: Slo = scenario.config.expect.slo.as_deref()?.parse().ok()?;
+    unmeasurable(&slo)?;
+    slo.objectives.retain(|it| !is_simulated_only(it));
+    if slo.objectives.is_empty() {
+        // Every plan promises this much.
+        return Some("loss=0".to_owned());
+    }
+    Some(slo.to_string())
 }
 
 /// The keys that only one target applies go into its `[only.*]` table, so that neither warns about them.
@@ -135,7 +161,8 @@ fn scenario(
     let stream = live_stream(problem, candidate)?;
     // Monitoring URLs may hold credentials.
     take(&mut document["live"], |key| key == "monitor");
-    document["only"] = json!({ "sim": simulated, "live": { "stream": stream } });
+    let live = json!({ "stream": stream, "expect": { "slo": live_slo(scenario) } });
+    document["only"] = json!({ "sim": simulated, "live": live });
     prune(&mut document);
     let text =
         toml::to_string(&document).map_err(|error| StudyError::Environment(error.to_string()))?;
@@ -160,13 +187,14 @@ fn live_stream(problem: &Problem, candidate: &Candidate) -> Result<Value, StudyE
         let tag = placement::stream_tag(&problem.stream.name) + suffix;
         stream["placement"] = json!(placement::with_tag(&problem.stream, tag));
     }
-    if problem.stream.storage == Storage::Memory {
-        let largest = Budget::of(problem, candidate)
-            .stream_bytes
-            .into_iter()
-            .max();
-        stream["max_bytes"] = json!(largest.map(Bytes));
-    }
+    take(&mut stream["extra"], |key| LABELS.contains(&key));
+    let seconds = f64::from(60 * CONFIRM_MINUTES);
+    let budget = Budget::of(problem, candidate);
+    stream["max_bytes"] = json!(
+        budget
+            .confirmation_bytes(problem, &candidate.demand, seconds)
+            .map(Bytes)
+    );
     Ok(stream)
 }
 

@@ -69,7 +69,7 @@ pub(super) fn go_limit_bytes(node_bytes: u64) -> u64 {
 /// The live data of one replica, once its stream is at its limit.
 fn replica(problem: &Problem, load: &Load) -> f64 {
     let stream = &problem.stream;
-    let messages = load.retained * load.rate / load.record_rate.max(f64::MIN_POSITIVE);
+    let messages = load.retained_messages;
     let subjects = if messages > 0.0 {
         messages.min(load.subjects)
     } else {

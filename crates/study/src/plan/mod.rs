@@ -13,6 +13,7 @@ mod deployment;
 mod failover;
 mod files;
 mod format;
+mod limits;
 mod memory;
 mod outlook;
 mod placement;
@@ -20,6 +21,7 @@ mod problem;
 mod pruning;
 mod replay;
 mod report;
+mod schedule;
 mod search;
 mod settings;
 mod space;
@@ -221,7 +223,10 @@ pub fn run(evaluator: &mut Evaluator<'_>, request: &Request) -> Result<Plan, Stu
     });
     evaluator.header.notes = report::notes(&problem, best, request, evaluator.scenario);
     if let Some(best) = best {
-        evaluator.header.hardware = Some(best.scenario.config.hardware());
+        // The scenario of a memory stream leaves out the node's disk.
+        let mut config = best.scenario.config.clone();
+        config.cluster.get_or_insert_default().disk = best.candidate.hardware(&problem).disk;
+        evaluator.header.hardware = Some(config.hardware());
     }
     let alternatives = search.accepted.iter().skip(1);
     let paths = |extension: &str| -> Vec<String> {

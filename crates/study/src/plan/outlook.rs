@@ -102,7 +102,7 @@ fn lowest_share(
     let slo = problem.slo_below_peak();
     let mut next_repeat = best.next_repeat();
     let mut run = |share: f64, seeds: usize| {
-        let scenario = checks::slowed(&best.scenario, share);
+        let scenario = checks::slowed(problem, &best.scenario, share);
         let repeats = next_repeat..next_repeat + seeds;
         next_repeat += seeds;
         let trials: Vec<Trial> = repeats.map(|it| Trial::new(scenario.clone(), it)).collect();

@@ -3,12 +3,13 @@
 use tidegate_core::machine::Time;
 use tidegate_core::units::Bytes;
 use tidegate_scenario::{
-    ClientKind, ClusterSettings, Retention, RunsIn, Slo, SloMetric, Spec, Storage, StreamSettings,
-    WarmUp,
+    ClientKind, ClusterSettings, Publishers, Retention, RunsIn, Slo, SloMetric, Spec, Storage,
+    StreamSettings, WarmUp,
 };
 
 use super::catalog::{NodeType, Offer};
-use super::{Request, Survive, consumers, demand, pruning, replay, settings, space};
+use super::schedule::{Schedule, Variation};
+use super::{Request, Survive, consumers, demand, pruning, settings, space};
 use crate::document::rate;
 use crate::outage::{MIN_REPLICAS, Outage};
 use crate::{Evaluator, StudyError, workload};
@@ -42,8 +43,10 @@ pub(super) struct Problem {
     pub(super) rate: f64,
     /// The average rate as a share of `rate`.
     pub(super) duty: f64,
-    /// The lowest rate at which the SLO must hold, as a share of `rate`: the average, or that of a schedule.
+    /// The lowest rate at which the SLO must hold, as a share of `rate`: the average, or the lowest of a schedule.
     pub(super) quiet: f64,
+    /// The same for each publisher group.
+    pub(super) variations: Vec<Variation>,
     pub(super) target: f64,
     pub(super) survive: Survive,
     pub(super) zones: u8,
@@ -68,25 +71,31 @@ impl Problem {
     ) -> Result<(Self, Vec<String>), StudyError> {
         let original = evaluator.scenario;
         check(evaluator, request)?;
-        let (flat, surplus) = replay::flattened(original);
-        let Some(mut scenario) = workload::at_peak(&flat) else {
+        let Some(mut schedule) = Schedule::of(original, &evaluator.slo) else {
             return usage(format!(
                 "{}: a plan needs the rate of the load; add --rate, or give every publisher group a rate_per_second",
                 original.file
             ));
         };
-        let peak = workload::total_rate(&flat.config).unwrap_or(1.0);
+        let peak = schedule.rate(|_| 1.0);
         if request.average_rate.is_some_and(|average| average > peak) {
             return usage(format!(
                 "--average-rate is above the peak of {}; lower it, or raise --rate",
                 rate(peak)
             ));
         }
+        if let Some(average) = request.average_rate {
+            schedule.set_average(average);
+        }
+        let average = (request.average_rate).unwrap_or_else(|| schedule.rate(|it| it.duty));
+        let quiet = schedule.rate(|it| it.quiet);
+        let (mut scenario, variations) = (schedule.peak, schedule.groups);
         let mut remarks = Vec::new();
         if !workload::has_steady_load(&original.config) {
             remarks.push(format!(
-                "The load varies over time, so the plan sustains its peak, and stores {} on average.",
-                rate(request.average_rate.unwrap_or(peak - surplus))
+                "The load varies over time, so the plan sustains every publisher group at its own peak in messages and in \
+                 bytes, all at once. It stores {} on average.",
+                rate(average)
             ));
         }
         let live = original.for_world(RunsIn::Live)?;
@@ -130,9 +139,6 @@ impl Problem {
             streams = Some(1);
             remarks.push(format!("Only one stream is considered, because {why}."));
         }
-        let average = request.average_rate.unwrap_or(peak - surplus);
-        let has_schedule = flat.config.publishers.iter().any(|it| !it.rates.is_empty());
-        let scheduled = workload::mean_scheduled_rate(&flat.config).filter(|_| has_schedule);
         let offer = Offer::new(request, original)?;
         let nodes = original
             .is_explicit("cluster.nodes")
@@ -148,7 +154,8 @@ impl Problem {
             slo: evaluator.slo.clone(),
             rate: peak,
             duty: average / peak,
-            quiet: scheduled.map_or(average, |mean| mean.min(average)) / peak,
+            quiet: quiet / peak,
+            variations,
             target: request.utilisation.unwrap_or(DEFAULT_TARGET),
             survive,
             zones: cluster.zones,
@@ -171,6 +178,28 @@ impl Problem {
             rate: self.rate * factor,
             ..self.clone()
         }
+    }
+
+    /// The publisher groups at their peaks.
+    pub(super) fn groups(&self) -> impl Iterator<Item = (&Publishers, &Variation)> {
+        self.scenario.config.publishers.iter().zip(&self.variations)
+    }
+
+    /// Whether the lowest rate at which the SLO must hold is the average, apart from rounding.
+    pub(super) fn is_quiet_at_average(&self) -> bool {
+        (self.quiet / self.duty - 1.0).abs() < 1e-6
+    }
+
+    /// `scenario` with its groups in the proportions of their lowest rates, at a `share` of the total peak.
+    pub(super) fn below_peak(&self, scenario: &Spec, share: f64) -> Spec {
+        let mut slow = scenario.clone();
+        for (group, variation) in slow.config.publishers.iter_mut().zip(&self.variations) {
+            let rates = group.rate_per_second.iter_mut();
+            for rate in rates.chain(&mut group.burst_rate_per_second) {
+                *rate *= share * (variation.quiet / self.quiet);
+            }
+        }
+        slow
     }
 
     pub(super) const fn replicas(&self) -> u8 {

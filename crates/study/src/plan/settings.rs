@@ -10,6 +10,7 @@ use tidegate_scenario::{
 
 use super::checks::Shortfall;
 use super::problem::Problem;
+use super::schedule::{self, Variation};
 use crate::document::nanoseconds;
 use crate::outage::MIN_REPLICAS;
 use crate::tune::setting::{ACK_TIMEOUTS, PING_INTERVALS};
@@ -50,10 +51,10 @@ pub(super) const fn ends_with_burst(group: &Publishers) -> bool {
 }
 
 /// Whether the group's batches can reach the server's default idle timeout between two messages, at the lowest rate.
-pub(super) fn may_idle(problem: &Problem, group: &Publishers) -> bool {
+pub(super) fn may_idle(problem: &Problem, group: &Publishers, variation: &Variation) -> bool {
     let default = ServerSettings::default().batch_idle_timeout;
     let timeout = default.min(server(&problem.scenario.config).batch_idle_timeout);
-    longest_gap(problem, group) > problem.target * timeout.0.as_secs_f64()
+    longest_gap(group, variation) > problem.target * timeout.0.as_secs_f64()
 }
 
 /// Whether some batches stay open only because their messages arrive often enough.
@@ -149,11 +150,11 @@ fn of_publishers(scenario: &Spec) -> Vec<String> {
 }
 
 /// The longest time between two messages of an open batch, in seconds.
-fn longest_gap(problem: &Problem, group: &Publishers) -> f64 {
+fn longest_gap(group: &Publishers, variation: &Variation) -> f64 {
     if !group.client.commits() || ends_with_burst(group) {
         return 0.0;
     }
-    let rate = problem.quiet * group.rate_per_second.unwrap_or(1.0);
+    let rate = variation.quiet * group.rate_per_second.unwrap_or(1.0);
     let interval = f64::from(group.burst) / rate;
     if group.arrival == Arrival::Poisson {
         LONGEST_POISSON_GAP * interval
@@ -164,13 +165,16 @@ fn longest_gap(problem: &Problem, group: &Publishers) -> f64 {
 
 /// The longest time for which any open batch gets neither a message nor a ping, in seconds.
 fn longest_silence(problem: &Problem) -> f64 {
-    let groups = problem.scenario.config.publishers.iter();
-    let silences = groups
+    let silences = problem
+        .groups()
         .zip(&problem.original.config.publishers)
-        .filter(|(group, _)| group.client.commits())
-        .map(|(group, written)| {
+        .filter(|((group, _), _)| group.client.commits())
+        .map(|((group, variation), written)| {
             let pauses = written.pauses.iter().map(|it| it.span.0.as_secs_f64());
-            let gap = pauses.fold(longest_gap(problem, group), f64::max);
+            let mut gap = pauses.fold(longest_gap(group, variation), f64::max);
+            if !ends_with_burst(group) {
+                gap = gap.max(schedule::longest_lull(written));
+            }
             let ping = group.idle_ping.map(|ping| ping.0.as_secs_f64());
             ping.map_or(gap, |ping| ping.min(gap))
         });

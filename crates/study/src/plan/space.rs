@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use serde_json::Value;
-use tidegate_scenario::Spec;
+use tidegate_scenario::{Spec, Storage};
 
 use super::catalog::{HOURS_PER_MONTH, NodeType};
 use super::demand::{Demand, Streams};
@@ -86,10 +86,12 @@ impl Candidate {
             format!("cluster.cores={}", node.cores),
             format!("cluster.memory={}", text(&node.memory)),
             format!("cluster.nic={}", text(&node.nic)),
-            format!("cluster.disk={}", text(&node.disk)),
             format!("stream.count={}", self.streams),
         ];
-        if node.cpu_speed != 1.0 {
+        if problem.stream.storage == Storage::File {
+            changes.push(format!("cluster.disk={}", text(&node.disk)));
+        }
+        if node.cpu_speed != 1.0 || problem.scenario.is_explicit("cluster.cpu_speed") {
             changes.push(format!("cluster.cpu_speed={:?}", node.cpu_speed));
         }
         changes.extend(consumers::overrides(problem, self.streams));

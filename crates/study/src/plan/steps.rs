@@ -12,7 +12,7 @@ use super::format::decimal_size;
 use super::problem::Problem;
 use super::summary::Design;
 use super::verify::Passed;
-use super::{counted, files, placement};
+use super::{consumers, counted, files, limits, placement};
 
 /// One thing that the plan relies on.
 #[derive(Serialize)]
@@ -52,6 +52,20 @@ pub(super) fn all(problem: &Problem, best: &Passed, design: &Design, folder: &Pa
         "confirm",
         files::confirm_command(&scenario.to_string_lossy()),
     );
+    if let Some(unmeasured) = files::unmeasurable(&problem.slo) {
+        let action = format!(
+            "Real servers do not say when they store a message, so that run does not check {unmeasured}; \
+             an e2e_ objective with a consumer is an upper bound."
+        );
+        add("mind what is unconfirmed", action);
+    }
+    if let Some(omitted) = problem.stream.omitted.as_ref().filter(|it| !it.is_empty()) {
+        let action = format!(
+            "The stream files leave out {}, whose load is not planned; copy them from the original.",
+            tidegate_report::printable(&omitted.join(" and "))
+        );
+        add("complete the streams", action);
+    }
     let create = match design.streams {
         1 => format!("nats stream add --config {}", path("plan-stream.json")),
         _ => format!(
@@ -76,7 +90,7 @@ pub(super) fn all(problem: &Problem, best: &Passed, design: &Design, folder: &Pa
     }
     for group in &config.consumers {
         let clients = counted(group.clients(design.streams), "client");
-        let action = match (design.streams, group.shared) {
+        let mut action = match (design.streams, group.shared) {
             (1, _) => format!("{}: {clients}.", group.name),
             (_, Some(true)) => format!(
                 "{}: {clients}, with one shared consumer on each stream.",
@@ -87,6 +101,11 @@ pub(super) fn all(problem: &Problem, best: &Passed, design: &Design, folder: &Pa
                 group.name
             ),
         };
+        // Each client keeps up to two pull requests waiting.
+        let waiting = 2 * group.clients(design.streams).div_ceil(design.streams);
+        if consumers::has_one_consumer(group) && waiting > limits::DEFAULT_MAX_WAITING {
+            action = format!("{action} Set max_waiting={waiting}.");
+        }
         add("run the consumers", action);
     }
     steps
@@ -147,6 +166,9 @@ fn server_settings(problem: &Problem, best: &Passed, design: &Design) -> Vec<Str
     if own.batches_per_server != default.batches_per_server {
         settings.push(format!("max_inflight_total: {}", own.batches_per_server));
     }
+    if let Some(count) = limits::raised_max_consumers(problem, design.streams) {
+        settings.push(format!("default_max_consumers: {count}"));
+    }
     if config.cluster.iter().any(|cluster| cluster.tls) {
         settings.push("your TLS settings".to_owned());
     }
@@ -173,12 +195,16 @@ fn publishers(group: &Publishers, is_named: bool) -> String {
 pub(super) fn assumed_load(problem: &Problem) -> String {
     let stream = &problem.stream;
     let peak = crate::document::rate(problem.rate);
-    let rates = if problem.quiet < 1.0 {
-        let average = crate::document::rate(problem.quiet * problem.rate);
+    let mut rates = if problem.duty < 1.0 {
+        let average = crate::document::rate(problem.duty * problem.rate);
         format!("{peak} at the peak and {average} on average")
     } else {
         format!("{peak} at all times")
     };
+    if problem.quiet < 1.0 && !problem.is_quiet_at_average() {
+        let lowest = crate::document::rate(problem.quiet * problem.rate);
+        rates = format!("{rates}, down to {lowest} while publishing");
+    }
     let age = stream.max_age.filter(|age| age.0 > Time::ZERO);
     let limits = [
         age.map(|age| format!("for {age}")),

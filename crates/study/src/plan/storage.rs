@@ -18,6 +18,11 @@ const USABLE: f64 = 0.9;
 const SLACK: f64 = 1.05;
 /// A stream has room for several of the largest messages, however little it receives.
 const MIN_STREAM_BYTES: f64 = (8 << 20) as f64;
+/// The share of the server's limit that the run which confirms a plan may fill. `live` leaves 10 % of the free storage
+/// to other applications, and stops a run some time before it would reach them.
+const CONFIRMABLE: f64 = 0.8;
+/// A full stream briefly holds a new message, of up to `max_payload`, besides the one that it replaces.
+const LARGEST_MESSAGE: f64 = (1 << 20) as f64;
 
 /// The limits of a deployment, and what they mean for its retention.
 pub(super) struct Budget {
@@ -25,8 +30,11 @@ pub(super) struct Budget {
     pub(super) server_bytes: Option<u64>,
     /// The `max_bytes` of each stream, or nothing without `server_bytes`.
     pub(super) stream_bytes: Vec<u64>,
-    /// How long the tightest stream takes to fill at the peak rate.
+    /// How long the tightest stream takes to fill at the average rate.
     pub(super) seconds_to_fill: Option<f64>,
+    /// How long the load may stay at its peak before a stream discards messages that are younger than `max_age`. It is
+    /// `None` without such a limit, and 0 if even the average rate fills a stream.
+    pub(super) longest_peak_seconds: Option<f64>,
 }
 
 /// The smallest disk for the fullest node, in bytes. `None` if nothing limits the streams.
@@ -57,18 +65,24 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
             )
         })
     });
-    too_small.or_else(|| check_discard(problem, candidate.demand.busiest_stream))
+    too_small.or_else(|| {
+        let loads = candidate.loads.each().iter().filter(|load| load.rate > 0.0);
+        let rejecting = loads.filter_map(|load| check_discard(problem, *load));
+        rejecting.max_by(Shortfall::cmp_excess)
+    })
 }
 
-fn check_discard(problem: &Problem, busiest: Load) -> Option<Shortfall> {
+fn check_discard(problem: &Problem, load: Load) -> Option<Shortfall> {
     let stream = &problem.stream;
     let keeps_all = stream.retention.unwrap_or_default() == Retention::Limits;
     if stream.discard != Discard::New || !keeps_all {
         return None;
     }
-    let full = seconds_to_fill(problem, busiest, stream.max_bytes.map(|it| it.0))?;
+    let max_bytes = stream.max_bytes.map(|it| it.0);
+    let full = seconds_to_fill(problem, load, max_bytes)?;
+    let duty = full / seconds_to_fill(problem, load.on_average(), max_bytes)?;
     // Without an age, a stream fills at any rate.
-    let needed = demand::retained_seconds(problem).unwrap_or(2.0 * full);
+    let needed = demand::retained_by_age(problem, 1.0, duty).unwrap_or(2.0 * full);
     Shortfall::exceeding(needed / full, || {
         format!(
             "stream limit: with discard = \"new\", a stream is full after {} at the peak, and then rejects messages; \
@@ -97,25 +111,52 @@ impl Budget {
             Storage::File => disk.map(|disk| USABLE * disk),
             Storage::Memory => {
                 let largest = stream_bytes.iter().copied().max().unwrap_or(0) as f64;
-                Some(SLACK * largest * f64::from(candidate.demand.most_streams))
+                let streams = f64::from(candidate.demand.most_streams);
+                Some(streams * (largest + LARGEST_MESSAGE) / CONFIRMABLE)
             }
         };
-        let times = loads.iter().zip(&stream_bytes);
-        let times = times.filter_map(|(load, bytes)| seconds_to_fill(problem, *load, Some(*bytes)));
+        let shortest = |time: &dyn Fn(Load, u64) -> Option<f64>| {
+            let streams = loads.iter().zip(&stream_bytes);
+            let times = streams.filter_map(|(load, bytes)| time(*load, *bytes));
+            times.reduce(f64::min)
+        };
         Self {
             server_bytes: server_bytes.map(|bytes| bytes.ceil() as u64),
-            seconds_to_fill: times.reduce(f64::min),
+            seconds_to_fill: shortest(&|load, bytes| {
+                seconds_to_fill(problem, load.on_average(), Some(bytes))
+            }),
+            longest_peak_seconds: shortest(&|load, bytes| longest_peak(problem, load, bytes)),
             stream_bytes,
         }
     }
 
-    /// How long the load may stay at its peak before a stream discards messages that are younger than `max_age`. It is
-    /// `None` without such a limit, and 0 if even the average rate fills a stream.
-    pub(super) fn longest_peak_seconds(&self, problem: &Problem) -> Option<f64> {
-        let (age, full) = (demand::max_age(&problem.stream)?, self.seconds_to_fill?);
-        let spare = (full - problem.duty * age).max(0.0);
-        (full < age).then(|| spare / (1.0 - problem.duty).max(f64::EPSILON))
+    /// The `max_bytes` of the streams in a run of `seconds` at the peak on the planned servers, if they need one that
+    /// the scenario lacks.
+    pub(super) fn confirmation_bytes(
+        &self,
+        problem: &Problem,
+        demand: &Demand,
+        seconds: f64,
+    ) -> Option<u64> {
+        let stream = &problem.stream;
+        if stream.storage == Storage::Memory {
+            return self.stream_bytes.iter().copied().max();
+        }
+        let room = CONFIRMABLE * self.server_bytes? as f64 / f64::from(demand.most_streams);
+        let kept = demand::max_age(stream).map_or(seconds, |age| age.min(seconds));
+        let written = kept * demand.busiest_stream.record_rate;
+        let stored = (stream.max_bytes).map_or(written, |bytes| written.min(bytes.0 as f64));
+        // With another policy, a lower limit would reject messages.
+        (stored > room && stream.discard != Discard::New).then_some(room as u64)
     }
+}
+
+fn longest_peak(problem: &Problem, load: Load, max_bytes: u64) -> Option<f64> {
+    let age = demand::max_age(&problem.stream)?;
+    let full = seconds_to_fill(problem, load, Some(max_bytes))?;
+    let duty = full / seconds_to_fill(problem, load.on_average(), Some(max_bytes))?;
+    let spare = (full - duty * age).max(0.0);
+    (full < age).then(|| spare / (1.0 - duty).max(f64::EPSILON))
 }
 
 /// The user's own `max_bytes`, or else the stream's share of the room that there is.

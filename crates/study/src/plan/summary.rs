@@ -49,7 +49,7 @@ pub struct Design {
     pub(super) utilisation: Vec<Utilisation>,
     pub(super) p99_ns: Option<f64>,
     pub(super) degraded_p99_ns: Option<f64>,
-    /// At the average rate, if that is below the peak.
+    /// At the average rate or the lowest of a schedule, if that is below the peak.
     pub(super) average_rate_p99_ns: Option<f64>,
     /// The nodes of each stream.
     pub(super) placement: Vec<Vec<u8>>,
@@ -206,13 +206,13 @@ impl Design {
             costs: candidate.cost,
             data: Data {
                 storage,
-                record_bytes: demand.total.record_rate / demand.total.rate,
+                record_bytes: demand.total.on_average().record_bytes(),
                 retained_bytes: is_limited(&problem.stream).then_some(demand.total.retained as u64),
                 expires: max_age(&problem.stream).is_some(),
                 max_store_bytes: budget.server_bytes,
-                fill_seconds: budget.seconds_to_fill.map(|it| it / problem.duty),
-                longest_peak_seconds: budget.longest_peak_seconds(problem),
-                growth_bytes_per_second: problem.duty * demand.fullest_node.record_rate,
+                fill_seconds: budget.seconds_to_fill,
+                longest_peak_seconds: budget.longest_peak_seconds,
+                growth_bytes_per_second: demand.fullest_node.mean_record_rate,
                 server_memory_bytes: demand.memory_bytes as u64,
                 go_memory_limit_bytes: super::memory::go_limit_bytes(node.memory.0),
                 zone_bytes_per_second: demand.zone_bytes_per_second,

@@ -148,6 +148,7 @@ impl Verifier<'_> {
         let mut window = self.candidate.first_window(self.problem);
         let mut flows = FlowSearch::new(&window);
         let mut closest: Option<Box<Failure>> = None;
+        let mut is_bisecting = true;
         loop {
             let failure = match self.verify(evaluator, &window)? {
                 Ok(passed) => return Ok(Ok(passed)),
@@ -159,7 +160,14 @@ impl Verifier<'_> {
                 Some(known) if known.distance() <= failure.distance() => known,
                 _ => failure,
             };
-            match advice.and_then(|advice| flows.next(advice)) {
+            let mut next = advice
+                .filter(|_| is_bisecting)
+                .and_then(|advice| flows.next(advice));
+            if next.is_none() && closer.shortfall.cause == Cause::Slow {
+                is_bisecting = false;
+                next = flows.next_near(&closer.window, closer.shortfall.excess);
+            }
+            match next {
                 Some(next) => window = next,
                 None => return Ok(Err(closer)),
             }

@@ -3,6 +3,9 @@
 //! A high flow saves acks and so CPU time, but a message waits until its flow is complete. The search starts with the
 //! highest flow whose wait fits the SLO at the average rate, and bisects from there if a run shows the need. Latency is
 //! not monotonic in the flow for bursts, so, as in `tune`, the flows that divide a burst are tried as well.
+//!
+//! On a busy server, a lower flow shortens the wait but adds acks, and more outstanding acks lengthen its queues. A run
+//! does not show which effect prevails, so a near miss ends with a local search in both settings.
 
 use std::ops::RangeInclusive;
 
@@ -27,6 +30,15 @@ const GRID_STEP: f64 = 1.5;
 const FACTORS: RangeInclusive<f64> = 1e-5..=1e5;
 /// From this flow on, acks take too little of a server's time for a higher one to relieve it.
 const EFFICIENT_FLOW: u16 = 16;
+/// The local search starts if the SLO is missed by at most this factor. The first flow takes up to `WAIT_SHARE` of the
+/// SLO, so no other saves more.
+const NEAR_MISS: f64 = 1.0 + WAIT_SHARE;
+/// Its factors on the flow. The fine ones change the latency by a few percent, so they are for misses of that size.
+const COARSE_STEPS: [f64; 3] = [1.0, 0.8, 1.25];
+const FINE_STEPS: [f64; 2] = [0.9, 1.1];
+const FINE_MISS: f64 = 1.1;
+/// It gives up after this many windows.
+const MAX_NEIGHBOURS: usize = 20;
 
 /// The settings of the groups that use fast ingest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,6 +72,8 @@ pub(super) struct FlowSearch {
     factor: f64,
     too_low: Option<f64>,
     too_high: Option<f64>,
+    /// The number of windows that the local search has proposed.
+    neighbours: usize,
 }
 
 impl FlowSearch {
@@ -70,6 +84,7 @@ impl FlowSearch {
             factor: 1.0,
             too_low: None,
             too_high: None,
+            neighbours: 0,
         }
     }
 
@@ -101,6 +116,21 @@ impl FlowSearch {
             }
         }
         self.next_of_grid()
+    }
+
+    /// An untried window next to `closest`, which misses the SLO by the factor `excess`.
+    pub(super) fn next_near(&mut self, closest: &Window, excess: f64) -> Option<Window> {
+        if excess > NEAR_MISS || self.neighbours >= MAX_NEIGHBOURS {
+            return None;
+        }
+        let fine = FINE_STEPS.into_iter().filter(|_| excess <= FINE_MISS);
+        let factors = COARSE_STEPS.into_iter().chain(fine);
+        let window = factors
+            .flat_map(|factor| [-1, 0, 1].map(|acks| closest.moved(factor, acks)))
+            .find(|window| !self.tried.contains(window))?;
+        self.tried.push(window.clone());
+        self.neighbours += 1;
+        Some(window)
     }
 
     /// A run does not show which way is better for bursts, so their search ends with a grid of all flows, down to 1.
@@ -139,8 +169,9 @@ impl Window {
             let mut flow = rate * length / FLOWS_PER_RUN;
             if let Some(limit) = problem.latency_limit() {
                 let wait = WAIT_SHARE * (limit - problem.round_trip());
-                flow = flow.min(filled_within(group, problem.quiet * rate, wait));
-                let useful = problem.quiet * rate * problem.longest_flow_wait();
+                let quiet_rate = problem.variations[one.group].quiet * rate;
+                flow = flow.min(filled_within(group, quiet_rate, wait));
+                let useful = quiet_rate * problem.longest_flow_wait();
                 let useful = (useful + f64::from(group.burst)).ceil() as u16;
                 if !ends_with_burst(group) {
                     one.highest = useful.clamp(one.lowest, one.highest);
@@ -199,11 +230,24 @@ impl Window {
         scaled
     }
 
+    /// The window with `factor` times the flow, changed by at least one message, and with `acks` more outstanding acks.
+    fn moved(&self, factor: f64, acks: i8) -> Self {
+        let mut moved = self.clone();
+        for one in &mut moved.0 {
+            let flow = f64::from(one.flow) * factor;
+            one.set_flow(if factor > 1.0 { flow.ceil() } else { flow });
+            if !one.has_fixed_acks {
+                one.acks = (one.acks.saturating_add_signed(acks)).clamp(1, MAX_OUTSTANDING_ACKS);
+            }
+        }
+        moved
+    }
+
     /// One outstanding ack less than the most that ADR-50 allows, where the choice is open.
     pub(super) fn with_fewer_acks(&self) -> Option<Self> {
         let mut narrower = self.clone();
         for one in &mut narrower.0 {
-            one.acks -= u8::from(!one.has_fixed_acks);
+            one.acks -= u8::from(!one.has_fixed_acks && one.acks == MAX_OUTSTANDING_ACKS);
         }
         (narrower != *self).then_some(narrower)
     }

@@ -237,6 +237,7 @@ impl<'a> Reader<'a> {
                 let per_core = if reading.is_virtual { 2 } else { 1 };
                 entry.cores = (number as u16 / per_core).clamp(1, MAX_CORES);
                 entry.counts_vcpus = reading.is_virtual;
+                entry.is_half_core = reading.is_virtual && whole == Some(1);
             }
             Field::Memory => entry.memory = whole.map(Bytes),
             Field::Nic => {
