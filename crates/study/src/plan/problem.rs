@@ -190,6 +190,14 @@ impl Problem {
         (self.quiet / self.duty - 1.0).abs() < 1e-6
     }
 
+    pub(super) fn quiet_rate_name(&self) -> &'static str {
+        if self.is_quiet_at_average() {
+            "the average rate"
+        } else {
+            "the lowest rate"
+        }
+    }
+
     /// `scenario` with its groups in the proportions of their lowest rates, at a `share` of the total peak.
     pub(super) fn below_peak(&self, scenario: &Spec, share: f64) -> Spec {
         let mut slow = scenario.clone();

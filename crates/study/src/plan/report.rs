@@ -243,7 +243,8 @@ impl Plan {
             .map(|(p99, failure)| format!("{} with {failure}", nanoseconds(p99)));
         let healthy = (best.p99_ns).map(|p99| format!("{} with all nodes up", nanoseconds(p99)));
         let average = best.average_rate_p99_ns;
-        let average = average.map(|p99| format!("{} at the average rate", nanoseconds(p99)));
+        let average =
+            average.map(|p99| format!("{} at {}", nanoseconds(p99), best.quiet_rate_name));
         let figures: Vec<String> = [degraded, healthy, average].into_iter().flatten().collect();
         let figures = figures.join(", ");
         let slo = (self.header.slo.as_ref()).map(|slo| format!("; the SLO is {slo}"));
@@ -493,9 +494,10 @@ pub(super) fn notes(
         };
         notes.push(format!(
             "A plan must hold at {} on {} of leaders and clients{turns} and in a run {LONG_RUN} times as long. It must also \
-             hold at the peak and at the average rate, and lose nothing.",
+             hold at the peak and at {}, and lose nothing.",
             rate(problem.rate / problem.target),
-            counted(checks::placements(problem, candidate.nodes) as u32, "random placement")
+            counted(checks::placements(problem, candidate.nodes) as u32, "random placement"),
+            problem.quiet_rate_name()
         ));
         notes.extend(workload::describe_length(&scenario.config));
         let calibration = scenario.calibration();

@@ -57,6 +57,9 @@ pub struct Design {
     pub(super) stored_p99_ns: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) end_to_end_p99_ns: Option<f64>,
+    /// The rate of `average_rate_p99_ns`, in words.
+    #[serde(skip)]
+    pub(super) quiet_rate_name: &'static str,
     #[serde(skip)]
     pub(super) hardware: String,
     /// The flow and the outstanding acks of each fast-ingest group.
@@ -228,6 +231,7 @@ impl Design {
                 candidate.nodes,
                 candidate.streams,
             ),
+            quiet_rate_name: problem.quiet_rate_name(),
             hardware: node.describe(),
             windows,
             has_own_disk: has_own_disk && node.disk_size.is_some(),
