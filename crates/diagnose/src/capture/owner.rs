@@ -62,13 +62,16 @@ fn of_raft(text: &[u8]) -> Option<Owner> {
 /// `Filestore [NAME]`, where the name is that of a stream or a Raft group. Only a file's path shows the account.
 fn of_store(text: &[u8]) -> Option<Owner> {
     let (name, rest) = split_at_byte(after(text, b"Filestore [")?, b']')?;
+    if let Some(group) = of_group(name) {
+        return Some(group);
+    }
     let folder = [b"/streams/", name, b"/"].concat();
     let account =
         find(rest, &folder).and_then(|end| rest[..end].rsplit(|byte| *byte == b'/').next());
-    of_group(name).or(Some(Owner::Stream {
+    Some(Owner::Stream {
         account: account.map(Name::new),
         name: Name::new(name),
-    }))
+    })
 }
 
 /// Groups are called `_meta_`, or like `S-R3F-x1y2z3` for a stream and `C-R3F-x1y2z3` for a consumer.
