@@ -49,8 +49,8 @@ fix: ## Format the code and regenerate the schemas and THIRD-PARTY.md
 	$(CARGO) fmt --all
 	$(CARGO) xtask generate
 
-bench: ## Run the benchmarks
-	$(CARGO) bench --locked --bench '*'
+bench: ## Run every benchmark, and list those that miss a target
+	$(CARGO) bench --locked --no-fail-fast --bench '*'
 
 release:
 	$(CARGO) build --locked --release --bin tidegate

@@ -86,7 +86,10 @@ fn check(index: u64, binary: &Path, baseline: Option<&Path>, totals: &mut Totals
         capacity.is_tight,
         "the capacity is below 90 % of the highest rate that passes",
     );
-    require(ratio <= Some(MAX_TIME_RATIO), "capacity is too slow");
+    require(
+        ratio.is_none_or(|ratio| ratio <= MAX_TIME_RATIO),
+        "capacity is too slow",
+    );
     totals.capacity = (totals.capacity.0 + capacity.passes, totals.capacity.1 + 20);
 
     let (tuned, ratio) = study(binary, baseline, &workload.tune_command(capacity.rate));
@@ -104,7 +107,10 @@ fn check(index: u64, binary: &Path, baseline: Option<&Path>, totals: &mut Totals
         tune.long_runs_hold,
         "a long run fails at the limits of the tuned setting",
     );
-    require(ratio <= Some(MAX_TIME_RATIO), "tune is too slow");
+    require(
+        ratio.is_none_or(|ratio| ratio <= MAX_TIME_RATIO),
+        "tune is too slow",
+    );
     totals.tune = (totals.tune.0 + tune.passes, totals.tune.1 + tune.runs);
 }
 
@@ -119,6 +125,9 @@ fn main() {
             .and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
         ends.expect("--workloads takes FIRST..END")
     });
+    if baseline.is_none() {
+        println!("CPU time is not checked, because there is no --baseline");
+    }
     let mut totals = Totals::default();
     for index in workloads {
         check(index, &binary, baseline.as_deref(), &mut totals);

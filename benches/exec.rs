@@ -80,19 +80,34 @@ fn speed(command: &str) {
     );
 }
 
+/// The first seeds script the situations of the listed bugs, so only the later ones measure the search.
 fn hunt(client: &str, command: &str) {
-    let (report, seconds) = tidegate(&["hunt", "--budget=60s", "--jobs=2"], command);
-    let findings = report["findings"].as_array().into_iter().flatten();
-    let small = findings
-        .filter(|one| one["faults"].as_u64() <= Some(3) && one["messages"].as_u64() <= Some(50));
-    let found = BTreeSet::from_iter(small.filter_map(|finding| finding["id"].as_str()));
+    let searches: [(&str, &[&str]); 3] = [
+        ("with the scripted seeds", &["--seeds=1..40"]),
+        ("without them", &["--seeds=101..140"]),
+        (
+            "without them, in 400 seeds with frame faults",
+            &["--seeds=101..500", "--synthetic"],
+        ),
+    ];
     let listed = listed_causes(client);
-    let missed = Vec::from_iter(listed.difference(&found));
-    println!(
-        "  {} of {} listed causes found and shrunk in {seconds:.0} s; missed: {missed:?}",
-        listed.len() - missed.len(),
-        listed.len()
-    );
+    for (name, flags) in searches {
+        // Selecting a cause that does not occur skips the shrinking.
+        let (report, seconds) = tidegate(
+            &[&["hunt", "--jobs=2", "--cause=panic"], flags].concat(),
+            command,
+        );
+        let counted = report["filtered"].as_array().into_iter().flatten();
+        let found: BTreeSet<&str> = counted
+            .filter_map(|cause| cause["id"].as_str()?.split('/').next())
+            .collect();
+        let missed: Vec<_> = listed.difference(&found).collect();
+        println!(
+            "  {name}: {} of {} listed causes in {seconds:.0} s; missed: {missed:?}",
+            listed.len() - missed.len(),
+            listed.len()
+        );
+    }
 }
 
 /// The bold entries in a client's column of the situation table.

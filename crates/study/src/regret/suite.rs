@@ -5,14 +5,15 @@ use std::str::FromStr;
 
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
-use tidegate_report::text::duration;
+use tidegate_report::text::{count, duration};
 
 const ROUND_TRIPS_US: [u64; 4] = [200, 2_000, 20_000, 100_000];
 const REPLICAS: [u8; 2] = [1, 3];
 const PAYLOADS: [u64; 2] = [128, 4_096];
 const PUBLISHERS: [u32; 4] = [1, 10, 100, 1_000];
-/// Open-loop load, as a share of the closed-loop throughput with the widest window.
-const UTILISATION: f64 = 0.3;
+/// The messages per second of all publishers in an open loop. They depend on no candidate, which would otherwise carry
+/// them by construction, and span the decade below what the reference machine stores on R3.
+const RATES: [u32; 3] = [2_000, 6_000, 18_000];
 const BURSTS_PER_SECOND: f64 = 5.0;
 const MIN_BURST: f64 = 5.0;
 const MIN_WARM_UP_US: u64 = 400_000;
@@ -69,6 +70,7 @@ impl Suite {
                             replicas,
                             payload,
                             publishers,
+                            rate: RATES[(a + b + c + d) % RATES.len()],
                         };
                         let is_included = self == Self::Standard || self == half;
                         members.extend(bulk.with_each_load().filter(|_| is_included));
@@ -119,6 +121,8 @@ pub(super) struct Member {
     replicas: u8,
     payload: u64,
     publishers: u32,
+    /// Of all publishers, unless the loop is closed.
+    rate: u32,
 }
 
 impl Member {
@@ -131,15 +135,6 @@ impl Member {
             })
         });
         all.filter(|member| member.replicas > 1 || !member.leader_change)
-    }
-
-    /// The closed loop whose throughput sets this member's rate, if it has one.
-    pub(super) fn pilot(self) -> Option<Self> {
-        (self.load != Load::Bulk).then_some(Self {
-            load: Load::Bulk,
-            leader_change: false,
-            ..self
-        })
     }
 
     /// The name of the members that have this load shape.
@@ -155,8 +150,8 @@ impl Member {
         }
     }
 
-    /// The overrides for everything except the rate.
-    pub(super) fn shape(self) -> Vec<String> {
+    /// The overrides that describe it.
+    pub(super) fn overrides(self) -> Vec<String> {
         let warm_up = (WARM_UP_ROUND_TRIPS * self.round_trip_us).max(MIN_WARM_UP_US);
         let after = |warm_ups: u64| Span(Time::from_micros(warm_ups * warm_up));
         let is_long = self.load == Load::Bursty || self.leader_change;
@@ -169,20 +164,21 @@ impl Member {
             format!("network.latency={}us", self.round_trip_us / 2),
             format!("warm_up={}", after(1)),
         ];
-        let step_down = format!(r#"faults=[{{action="step-down",from="{}"}}]"#, after(2));
-        changes.extend(self.leader_change.then_some(step_down));
-        changes
-    }
-
-    /// The overrides for the rate, given the throughput of the [pilot](Self::pilot).
-    pub(super) fn arrivals(self, saturation: f64) -> Vec<String> {
-        let each = (UTILISATION * saturation).floor().max(1.0) / f64::from(self.publishers);
-        let mut changes = vec![
-            "publishers.0.arrival=poisson".to_owned(),
-            format!("publishers.0.rate_per_second={each:?}"),
-        ];
-        let burst = (each / BURSTS_PER_SECOND).max(MIN_BURST) as u32;
-        changes.extend((self.load == Load::Bursty).then(|| format!("publishers.0.burst={burst}")));
+        if self.leader_change {
+            changes.push(format!(
+                r#"faults=[{{action="step-down",from="{}"}}]"#,
+                after(2)
+            ));
+        }
+        let each = f64::from(self.rate) / f64::from(self.publishers);
+        if self.load != Load::Bulk {
+            changes.push("publishers.0.arrival=poisson".to_owned());
+            changes.push(format!("publishers.0.rate_per_second={each:?}"));
+        }
+        if self.load == Load::Bursty {
+            let burst = (each / BURSTS_PER_SECOND).max(MIN_BURST) as u32;
+            changes.push(format!("publishers.0.burst={burst}"));
+        }
         changes
     }
 }
@@ -197,7 +193,11 @@ impl fmt::Display for Member {
             Bytes(self.payload),
             self.replicas,
             duration(self.round_trip_us * 1_000)
-        )
+        )?;
+        if self.load != Load::Bulk {
+            write!(f, ", {} msg/s", count(self.rate.into()))?;
+        }
+        Ok(())
     }
 }
 
@@ -211,7 +211,17 @@ mod tests {
         assert_eq!((all.len(), search.len(), holdout.len()), (288, 144, 144));
         let is_in_one = |member| search.contains(member) != holdout.contains(member);
         assert!(all.iter().all(is_in_one));
-        let has_pilot = |member: &Member| member.pilot().is_none_or(|it| search.contains(&it));
-        assert!(search.iter().all(has_pilot));
+    }
+
+    #[test]
+    fn every_round_trip_meets_every_rate_in_each_half() {
+        for suite in [Suite::Search, Suite::Holdout] {
+            let pairs: std::collections::BTreeSet<_> = suite
+                .members()
+                .iter()
+                .map(|member| (member.round_trip_us, member.rate))
+                .collect();
+            assert_eq!(pairs.len(), ROUND_TRIPS_US.len() * RATES.len());
+        }
     }
 }

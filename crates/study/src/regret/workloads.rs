@@ -10,11 +10,9 @@ use super::suite::{self, Member};
 use crate::length::Pace;
 use crate::tune::setting::FlowBudget;
 use crate::vary::{combinations, variant};
-use crate::{Evaluator, StudyError, Trial, Vary, tune, workload};
+use crate::{Evaluator, StudyError, Vary, tune, workload};
 
 const MAX_WORKLOADS: usize = 2_000;
-/// The widest window that nats-server grants.
-const WIDEST: Candidate = Candidate::Client { flow: 500, acks: 3 };
 
 pub(super) struct Workload {
     pub(super) name: String,
@@ -26,8 +24,7 @@ pub(super) struct Workload {
     /// The `sim` command for this workload as it is written.
     pub(super) replay: String,
     source: String,
-    /// The suite's member, and the index of the variant that it is built on.
-    member: Option<(Member, usize)>,
+    is_of_suite: bool,
 }
 
 impl Workload {
@@ -38,7 +35,7 @@ impl Workload {
     /// The candidate whose runs stand for this one. In a suite's closed loops all batches stay open, so after the
     /// warm-up all requests above the server's share behave alike.
     pub(super) fn representative(&self, candidate: Candidate) -> Candidate {
-        let is_saturated = self.member.is_some() && !self.is_open_loop();
+        let is_saturated = self.is_of_suite && !self.is_open_loop();
         let budget = FlowBudget::of(&self.scenario.config).filter(|_| is_saturated);
         match (candidate.window(), budget) {
             (Some((flow, acks)), Some(budget)) if flow >= budget.share => Candidate::Client {
@@ -61,7 +58,7 @@ fn usage<T>(message: String) -> Result<T, StudyError> {
     Err(StudyError::Usage(message))
 }
 
-/// Builds and validates the workloads. Their rates and lengths are left to [`complete`].
+/// Builds and validates the workloads. Their lengths are left to [`complete`].
 pub(super) fn draft(
     evaluator: &Evaluator<'_>,
     scenarios: &[Spec],
@@ -82,7 +79,7 @@ pub(super) fn draft(
             true => without_policy(file)?,
             false => file.clone(),
         };
-        for (number, point) in combinations(axes).enumerate() {
+        for point in combinations(axes) {
             let varied = variant(&base, axes, &point)?;
             check_variant(&varied, request.suite.is_some())?;
             for member in &members {
@@ -103,7 +100,7 @@ pub(super) fn draft(
                     scenario,
                     replay: String::new(),
                     source: source.clone(),
-                    member: member.map(|member| (member, number)),
+                    is_of_suite: member.is_some(),
                 });
             }
         }
@@ -113,7 +110,7 @@ pub(super) fn draft(
 
 /// The member's shape, and a probe of the API latency that a policy causes.
 fn additions(base: &Spec, member: Option<Member>, compares_policies: bool) -> Vec<String> {
-    let mut changes = member.map_or_else(Vec::new, Member::shape);
+    let mut changes = member.map_or_else(Vec::new, Member::overrides);
     let is_core = base.config.publishers[0].client == ClientKind::Core;
     if member.is_some() && is_core && !base.is_explicit("publishers.0.ping_interval") {
         changes.push("publishers.0.ping_interval=250ms".to_owned());
@@ -175,34 +172,14 @@ fn check_variant(scenario: &Spec, is_base_of_suite: bool) -> Result<(), StudyErr
     }
 }
 
-/// Gives a suite's open loops their rates, and other workloads the length that suits a study.
+/// Gives the workloads outside a suite the length that suits a study.
 pub(super) fn complete(
     evaluator: &mut Evaluator<'_>,
     matrix: &mut Matrix,
 ) -> Result<(), StudyError> {
-    let mut pilots = Vec::new();
-    for one in &matrix.workloads {
-        if let Some(key) = one.member.filter(|(member, _)| member.pilot().is_none()) {
-            pilots.push((key, WIDEST.on(&without_policy(&one.scenario)?, &[])?));
-        }
-    }
-    let trials: Vec<Trial> = pilots
-        .iter()
-        .map(|(_, scenario)| Trial::new(scenario.clone(), 0))
-        .collect();
-    let mut samples = Vec::new();
-    evaluator.run_against(&Slo::default(), &trials, |_, sample| samples.push(sample))?;
     for one in &mut matrix.workloads {
-        let pilot = one.member.and_then(|(member, variant)| {
-            let key = (member.pilot()?, variant);
-            Some((member, pilots.iter().position(|pilot| pilot.0 == key)?))
-        });
-        if let Some((member, index)) = pilot {
-            let arrivals = member.arrivals(samples[index].throughput_per_second);
-            one.scenario.apply_set(&arrivals)?;
-        }
         one.note_replay();
-        if one.member.is_none() {
+        if !one.is_of_suite {
             let pace = Pace::of_saturation(evaluator, &one.scenario)?.or_offered(&one.scenario);
             one.scenario = tune::shortened(&one.scenario, pace, false);
         }
