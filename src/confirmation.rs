@@ -96,6 +96,15 @@ impl Trial {
         server: &RealServer,
         mut run: impl FnMut(Value) -> Option<T>,
     ) -> Confirmation<T> {
+        let is_modelled = server.source() == self.version();
+        let doubt = if is_modelled {
+            "The model may be wrong".to_owned()
+        } else {
+            format!(
+                "It may have a fix that {} lacks, the model may be wrong",
+                self.version()
+            )
+        };
         let server = server.name();
         let found =
             (0..ATTEMPTS).find_map(|attempt| Some((attempt, run(self.neighbour(attempt))?)));
@@ -108,8 +117,8 @@ impl Trial {
             None => (
                 Confirmed::NotConfirmed,
                 format!(
-                    "Not confirmed on {server} in {ATTEMPTS} runs with nearby seeds and fault times. The \
-                     model may be wrong, or the race may need CPU time, disk time or preemption."
+                    "Not confirmed on {server} in {ATTEMPTS} runs with nearby seeds and fault times. \
+                     {doubt}, or the race may need CPU time, disk time or preemption."
                 ),
             ),
         };

@@ -18,6 +18,7 @@ use super::{generate, reproduce, simplify};
 use crate::confirmation::{self, Confirmation};
 use crate::run::{RealServer, ShellCommand};
 use crate::{Cancel, Error, Publisher};
+use tidegate_report::Warning;
 use tidegate_scenario::Spec;
 use tidegate_scenario::{Config, RunsIn};
 
@@ -28,6 +29,8 @@ const BOUNDED_BATCHES: u32 = 3;
 /// A run on real servers takes a few tenths of a second, and shrinking a case takes a few hundred runs.
 const REAL_SERVER_SHRINK_TIME: Duration = Duration::from_secs(90);
 const FAILURE_WITHOUT_FAULT: &str = "failure-without-fault";
+/// The kind of a run on a real server whose read-back could not rule out a loss.
+const UNVERIFIED: &str = "inconclusive";
 /// Symptoms that several server bugs share. They are grouped by the bug as well.
 const SHARED_SYMPTOMS: [&str; 3] = [
     cause::PUB_ACK_NEVER_SENT,
@@ -173,10 +176,17 @@ impl NatsSpace {
 
     /// The names by which findings can be selected: kinds, causes, judges and the server's bugs.
     pub(crate) fn causes(&self) -> Vec<String> {
-        let kinds = ["violation", "stall", "failed", "error", Problem::PANIC];
+        let kinds = [
+            "violation",
+            "stall",
+            "failed",
+            "error",
+            Problem::PANIC,
+            UNVERIFIED,
+        ];
         let fixed = kinds
             .into_iter()
-            .chain([FAILURE_WITHOUT_FAULT])
+            .chain([FAILURE_WITHOUT_FAULT, Warning::NOT_VERIFIED])
             .chain(cause::ALL.iter().map(|(id, _)| *id))
             .chain(Judges::NAMES);
         let server = self.resolved.server.clone().unwrap_or_default();
@@ -200,14 +210,22 @@ impl NatsSpace {
         resolved: &Config,
         command: Option<&ShellCommand>,
         real_server: Option<&RealServer>,
-    ) -> Result<(Findings, Coverage), SimError> {
+    ) -> Result<(Vec<Problem>, Coverage), SimError> {
         let program = command.map(|command| command.program(&self.scenario.file, resolved));
         let program = program.as_ref().map(|program| program as &dyn Program);
-        match (real_server, program) {
-            (Some(server), _) => check_on(resolved, &server.launcher(&Cancel::default()), program),
+        let servers = real_server.map(|server| server.launcher(&Cancel::default()));
+        let (findings, coverage) = match (&servers, program) {
+            (Some(servers), _) => check_on(resolved, servers, program),
             (None, Some(program)) => check_program(resolved, program),
             (None, None) => check(resolved, self.publisher.as_ref()),
+        }?;
+        let mut problems = problems(findings, coverage);
+        if problems.is_empty()
+            && let Some(why) = servers.and_then(|servers| servers.take_evidence().unverified)
+        {
+            problems.push(Problem::new(UNVERIFIED, Warning::NOT_VERIFIED, why));
         }
+        Ok((problems, coverage))
     }
 
     fn resolve<'a>(&self, case: &'a Case) -> Option<&'a Config> {
@@ -236,8 +254,7 @@ impl NatsSpace {
         real_server: Option<&RealServer>,
     ) -> (Vec<Problem>, Coverage) {
         match self.check_with(resolved, command, real_server) {
-            Ok((findings, coverage)) => {
-                let mut problems = problems(findings, coverage);
+            Ok((mut problems, coverage)) => {
                 if command.is_some() && coverage.timed_out_without_fault() && may_time_out(resolved)
                 {
                     problems.retain(|problem| problem.id != FAILURE_WITHOUT_FAULT);

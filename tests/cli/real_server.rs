@@ -178,6 +178,19 @@ fn read_back_tells_removal_from_loss() {
         (&json!(true), &json!(60))
     );
 
+    // The messages that the old leader could not replicate are missing too, but no ack covers them.
+    let interrupted = simulate(&format!(
+        "stream = {{ replicas = 3, max_messages = 10 }}\n\
+         faults = [{{ action = 'hold-routes', from = '105ms', until = '12s' }}]\n{PACED}"
+    ));
+    assert!(interrupted["totals"]["lost"].as_u64() > Some(0));
+    assert_eq!(
+        warnings(&interrupted)
+            .iter()
+            .find(|code| ["acknowledged-loss", "not-verified"].contains(code)),
+        None
+    );
+
     let forgetful = simulate(&format!(
         "stream.storage = 'memory'\nfaults = [{{ action = 'kill', from = '300ms', until = '1s' }}]\n{PACED}"
     ));
@@ -245,6 +258,23 @@ asyncio.run(main())
             "{operation}"
         );
     }
+    let arguments = [
+        "hunt",
+        "--seeds=101..102",
+        "--replicas=1",
+        "--json",
+        PATIENT,
+        "--exec",
+        "python3 own.py DELETE",
+        "--real-server",
+        VERSION,
+    ];
+    let report = run(&sandbox, &arguments).expect(1).document();
+    let mut findings = report["findings"].as_array().unwrap().iter();
+    assert!(
+        findings.any(|finding| finding["id"] == "not-verified"),
+        "{report}"
+    );
 }
 
 #[test]
@@ -454,6 +484,38 @@ fn check_storage_bugs(checkout: &str) {
     }
 }
 
+/// Each applies to the stream with its own name, once a leader has taken over.
+const LEADER_BUGS: [(&str, &str); 2] = [
+    (
+        "\t\t// Reset any inflight fast batches. We were",
+        "if mset.cfg.Name == \"DEAF\" && mset.lseq > 0 { mset.unsubscribeInternal(mset.cfg.Subjects[0]) }\n\
+         if mset.cfg.Name == \"LOCK\" && mset.lseq > 0 { select {} }\n//",
+    ),
+    (
+        "\t// Detect gaps.\n",
+        "if mset.cfg.Name == \"GAP\" && batch.seq == 50 { b.lseq-- }\n",
+    ),
+];
+
+fn check_leader_bugs(checkout: &str) {
+    for (bug, cause) in [
+        ("DEAF", "ping-never-answered"),
+        ("LOCK", "ping-never-answered"),
+        ("GAP", "the-stream-has-what-acks-cover"),
+    ] {
+        let scenario = format!(
+            "stream = {{ name = '{bug}', replicas = 3 }}\nfaults = [{{ action = 'step-down', from = '105ms' }}]\n{PACED}"
+        );
+        let result = simulate_on(checkout, &scenario, &[]);
+        assert_eq!(
+            result["violations"][0]["cause"], cause,
+            "{bug}: {}",
+            result["unmet"]
+        );
+        assert_eq!(simulate(&scenario)["violations"], json!([]), "{bug}");
+    }
+}
+
 /// One build has all the bugs, each for the pings of a batch with its own flow.
 #[test]
 fn planted_bugs_get_named_results() {
@@ -461,9 +523,10 @@ fn planted_bugs_get_named_results() {
     let bugs = "switch batch.flow {\ncase 21: panic(\"planted\")\ncase 22: for {}\n\
                 case 23: println(make([]byte, int(batch.flow) << 30))\n}\nsendFlowControl := false";
     let changes = [("sendFlowControl := true", bugs), STORAGE_BUGS, PUB_ACK_BUG];
-    let checkout = checkout::with_changes(VERSION, &changes);
+    let checkout = checkout::with_changes(VERSION, &[&changes[..], &LEADER_BUGS].concat());
     let folder = checkout.path().to_str().unwrap();
     check_storage_bugs(folder);
+    check_leader_bugs(folder);
     let scenario = |flow: u16| {
         format!(
             "faults = [{{ action = 'drop', frame = 'flow-ack', nth = 2 }}]\n[[publishers]]\nmessages = 99\noutstanding_acks = 1\nflow = {flow}"

@@ -129,29 +129,40 @@ impl Cluster {
 
     /// Sends a request to the JetStream API through a server, and returns its number.
     pub(crate) fn send_request(&mut self, server: u8, operation: &str, body: &Value) -> u64 {
+        let body = if body.is_null() {
+            String::new()
+        } else {
+            body.to_string()
+        };
+        self.send(server, &format!("$JS.API.{operation}"), "", body.as_bytes())
+    }
+
+    fn send(&mut self, server: u8, subject: &str, reply_suffix: &str, body: &[u8]) -> u64 {
         self.requests += 1;
         self.connect_monitor(server);
         if let Some(monitor) = self.monitors.get(&server) {
-            let body = if body.is_null() {
-                String::new()
-            } else {
-                body.to_string()
-            };
-            let bytes = monitor.request(
-                self.requests,
-                &format!("$JS.API.{operation}"),
-                body.as_bytes(),
-            );
+            let bytes = monitor.request(self.requests, subject, reply_suffix, body);
             self.network.send(server, monitor.socket, &bytes, None);
         }
         self.requests
     }
 
-    /// Runs the cluster until a request is answered, and returns the answer. Use it only before and after the run.
-    pub(crate) fn await_answer(&mut self, request: u64) -> Result<Option<Value>, String> {
+    /// Pings a fast batch that does not exist, and returns the answer. A stream replies with an error.
+    pub(crate) fn ping(&mut self, subject: &str) -> Result<Option<Message>, String> {
+        // The request's number is the batch ID. The sequence is 2, because old releases open a batch for 1.
+        let request = self.send(self.first_running(), subject, ".10.ok.2.4.$FI", &[]);
+        self.await_message(request)
+    }
+
+    fn await_message(&mut self, request: u64) -> Result<Option<Message>, String> {
         let deadline = self.network.now() + REQUEST_TIMEOUT;
         self.wait(deadline, |cluster| cluster.answers.contains_key(&request))?;
-        let answer = self.answers.remove(&request);
+        Ok(self.answers.remove(&request))
+    }
+
+    /// Runs the cluster until a request is answered, and returns the answer. Use it only before and after the run.
+    pub(crate) fn await_answer(&mut self, request: u64) -> Result<Option<Value>, String> {
+        let answer = self.await_message(request)?;
         Ok(answer.and_then(|answer| serde_json::from_slice(&answer.payload).ok()))
     }
 

@@ -68,9 +68,18 @@ impl Monitor {
         greeting
     }
 
-    /// The bytes of a request.
-    pub(super) fn request(&self, number: u64, subject: &str, body: &[u8]) -> BytesMut {
-        let (mut bytes, inbox) = (BytesMut::new(), format!("{INBOX}.{}.{number}", self.server));
+    /// The bytes of a request. `suffix` ends its reply subject.
+    pub(super) fn request(
+        &self,
+        number: u64,
+        subject: &str,
+        suffix: &str,
+        body: &[u8],
+    ) -> BytesMut {
+        let (mut bytes, inbox) = (
+            BytesMut::new(),
+            format!("{INBOX}.{}.{number}{suffix}", self.server),
+        );
         put_publish(
             &mut bytes,
             (subject.as_bytes(), Some(inbox.as_bytes())),
@@ -97,10 +106,6 @@ impl Monitor {
 }
 
 fn request_number(message: &Message) -> Option<u64> {
-    let (_, number) = message
-        .subject
-        .as_str()
-        .strip_prefix(INBOX)?
-        .rsplit_once('.')?;
-    number.parse().ok()
+    let mut tokens = message.subject.as_str().strip_prefix(INBOX)?.split('.');
+    tokens.nth(2)?.parse().ok()
 }

@@ -247,9 +247,13 @@ impl Cluster {
             ));
         }
         if let Some(refusal) = &cluster.refusal {
+            let advice = if refusal.contains("Auth") {
+                "simulated clients have no credentials, so set server.extra.no_auth_user"
+            } else {
+                "tidegate's own API requests must fit the limits and permissions in server.extra"
+            };
             return Err(format!(
-                "nats-server refused a client with {refusal}; simulated clients have no credentials, so set \
-                 server.extra.no_auth_user or remove the authentication"
+                "nats-server refused a client with {refusal}; {advice}"
             ));
         }
         prepared.map(|()| cluster)

@@ -1,12 +1,15 @@
-//! Checks what a stream holds against promises that no event expresses: message IDs, plain PubAcks and equal replicas.
+//! Checks what a stream holds against promises that no event expresses: message IDs, plain PubAcks, equal
+//! replicas and recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::delivery::Delivery;
-use super::read_back::Contents;
+use super::read_back::{Contents, RECOVERY_TIMEOUT};
+use crate::cluster::StreamState;
 use tidegate_core::machine::Time;
+use tidegate_core::units::Span;
 use tidegate_observe::judge::{
-    Judge as _, NothingStoredTwice, PubAckAgreesWithTheStream, Violation,
+    Judge as _, Judges, NothingStoredTwice, PubAckAgreesWithTheStream, Violation, cause,
 };
 
 /// The name of the model's judge for the same promise.
@@ -83,21 +86,45 @@ pub(super) fn false_pub_ack<'a>(
     })
 }
 
-/// The first replica that has come as far as the leader, but holds another number of messages or bytes.
-pub(super) fn diverged_replica(contents: &Contents) -> Option<Violation> {
+/// A stream that does not work although every fault has ended.
+pub(super) fn unresponsive(contents: &Contents) -> Option<Violation> {
+    let symptom = match (contents.is_known, contents.is_deaf) {
+        (false, _) => "had no leader that answers",
+        (true, true) => "answered no ping",
+        (true, false) => return None,
+    };
+    let text = format!(
+        "stream {} {symptom} for {} after every fault had ended",
+        contents.name,
+        Span(RECOVERY_TIMEOUT)
+    );
+    let clause = "a stream works again once its servers and routes do";
+    Some(Violation {
+        cause: cause::PING_NEVER_ANSWERED,
+        ..violation(Judges::OF_READ_BACK, clause, contents.read_at, text)
+    })
+}
+
+/// The first replica that has not caught up. If all must remove the same messages, also one that has come as far as the
+/// leader, but holds another number of messages or bytes.
+pub(super) fn diverged_replica(contents: &Contents, removes_in_step: bool) -> Option<Violation> {
     let leader = &contents.state;
     let (server, replica) = contents.replicas.iter().find(|(_, replica)| {
-        replica.last_seq == leader.last_seq
-            && (replica.messages, replica.bytes) != (leader.messages, leader.bytes)
+        let differs = (replica.messages, replica.bytes) != (leader.messages, leader.bytes);
+        replica.last_seq < leader.last_seq
+            || (removes_in_step && replica.last_seq == leader.last_seq && differs)
     })?;
+    let describe = |state: &StreamState| {
+        format!(
+            "{} messages of {} bytes up to sequence {}",
+            state.messages, state.bytes, state.last_seq
+        )
+    };
     let text = format!(
-        "at sequence {} of stream {}, server {server} has {} messages of {} bytes, and the leader {} of {}",
-        leader.last_seq,
+        "server {server} has {} of stream {}, but its leader has {}",
+        describe(replica),
         contents.name,
-        replica.messages,
-        replica.bytes,
-        leader.messages,
-        leader.bytes
+        describe(leader)
     );
     Some(violation(
         REPLICAS_AGREE,
@@ -112,8 +139,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cluster::StreamState;
-    use tidegate_observe::judge::Judges;
 
     #[test]
     fn message_id_may_repeat_only_after_the_window() {
@@ -132,8 +157,8 @@ mod tests {
     }
 
     #[test]
-    fn only_a_replica_that_has_caught_up_can_diverge() {
-        let diverges = |last_seq: u64| {
+    fn replica_must_catch_up_and_may_differ_only_by_its_own_removals() {
+        let diverges = |last_seq: u64, removes_in_step: bool| {
             let mut contents = Contents::example(json!({}), &[1, 2]);
             contents.replicas.push((
                 1,
@@ -143,9 +168,9 @@ mod tests {
                     ..StreamState::default()
                 },
             ));
-            diverged_replica(&contents).is_some()
+            diverged_replica(&contents, removes_in_step).is_some()
         };
-        assert!(diverges(2) && !diverges(1));
+        assert!(diverges(2, true) && diverges(1, false) && !diverges(2, false));
         assert!(Judges::NAMES.contains(&REPLICAS_AGREE));
     }
 }

@@ -1,16 +1,17 @@
 //! Places the events that only the read-back reveals: which messages were stored, deduplicated or lost.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::audit;
 use super::delivery::{Content, Delivery, Fate, Sent};
 use super::matching::{Candidate, match_messages};
 use super::read_back::Contents;
-use super::removal::Interference;
+use super::removal::{Interference, Missing};
 use super::review::{Doubt, Review};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, DropCause, Event};
-use tidegate_model::nats::ack::PubAck;
+use tidegate_model::nats::ack::{Gap, PubAck};
 use tidegate_model::nats::{BatchSequence, StreamSequence};
 use tidegate_observe::judge::Violation;
 use tidegate_sim::backend::Mark;
@@ -36,6 +37,7 @@ struct Absent<'a> {
     stream: usize,
     own: &'a [usize],
     missing: &'a [usize],
+    found: &'a BTreeSet<usize>,
 }
 
 /// What the run has recorded.
@@ -44,6 +46,8 @@ pub(super) struct Record {
     pub(super) checkpoints: Vec<Checkpoint>,
     /// The replies that raised each batch's acknowledged sequence, in order.
     coverage: BTreeMap<BatchNumber, Vec<(BatchSequence, Mark)>>,
+    /// The batch sequences that gap reports call lost.
+    gaps: BTreeMap<BatchNumber, Vec<Range<BatchSequence>>>,
     /// The stream sequence in each batch's first PubAck.
     final_sequences: BTreeMap<BatchNumber, StreamSequence>,
     /// By their hashes, the subjects of fast batches that none of the scenario's streams captures.
@@ -59,6 +63,7 @@ impl Record {
             deliveries: Vec::new(),
             checkpoints: Vec::new(),
             coverage: BTreeMap::new(),
+            gaps: BTreeMap::new(),
             final_sequences: BTreeMap::new(),
             other_subjects: BTreeMap::new(),
             interference: Interference::default(),
@@ -72,6 +77,26 @@ impl Record {
         if replies.last().is_none_or(|(last, _)| *last < sequence) {
             replies.push((sequence, mark));
         }
+    }
+
+    pub(super) fn reported(&mut self, batch: BatchNumber, gap: Gap) {
+        self.gaps
+            .entry(batch)
+            .or_default()
+            .push(gap.expected..gap.received);
+    }
+
+    /// Whether a reply says that a message was stored. `committed` are the IDs of the atomic batches with a PubAck.
+    fn is_promised(&self, delivery: &Delivery, committed: &BTreeSet<u64>) -> bool {
+        let (Some(_), Some((batch, sequence))) = (delivery.sent.key, delivery.sent.identity) else {
+            let batch_id = delivery.sent.content.batch_id;
+            return delivery.acknowledged_as.is_some()
+                || batch_id.is_some_and(|id| committed.contains(&id));
+        };
+        let covered = self.coverage.get(&batch).and_then(|replies| replies.last());
+        let mut gaps = self.gaps.get(&batch).into_iter().flatten();
+        covered.is_some_and(|(covered, _)| sequence <= *covered)
+            && !gaps.any(|gap| gap.contains(&sequence))
     }
 
     pub(super) fn ended(&mut self, batch: BatchNumber, ack: PubAck, mark: Mark) {
@@ -109,6 +134,7 @@ impl Record {
                 stream,
                 own: &own,
                 missing: &missing,
+                found: &is_found,
             };
             let removed = match contents
                 .filter(|contents| !self.interference.deleted().contains(&contents.name))
@@ -177,7 +203,7 @@ impl Record {
 
     fn audit(&self, contents: &Contents, delivered: &[usize]) -> Vec<Violation> {
         if !contents.is_known {
-            return Vec::new();
+            return audit::unresponsive(contents).into_iter().collect();
         }
         let removed = self
             .interference
@@ -197,9 +223,11 @@ impl Record {
         if !self.interference.has_changed_streams() {
             violations.push(audit::repeated_message_id(contents));
         }
-        if self.interference.removes_in_step(contents) {
-            violations.push(audit::diverged_replica(contents));
-        }
+        violations.push(audit::diverged_replica(
+            contents,
+            self.interference.removes_in_step(contents),
+        ));
+        violations.push(audit::unresponsive(contents));
         violations.into_iter().flatten().collect()
     }
 
@@ -214,8 +242,29 @@ impl Record {
             review.doubt(self.batches_of(absent.own), Doubt::NoLeader);
             return Vec::new();
         }
-        let delivery = |index: &usize| (*index, &self.deliveries[*index]);
-        let missing: Vec<_> = absent.missing.iter().map(delivery).collect();
+        let acknowledged = self
+            .deliveries
+            .iter()
+            .filter(|delivery| delivery.acknowledged_as.is_some());
+        let committed = acknowledged
+            .filter_map(|delivery| delivery.sent.content.batch_id)
+            .collect();
+        // A copy of a lost frame may have been stored.
+        let stored: BTreeSet<_> = absent
+            .found
+            .iter()
+            .map(|index| self.deliveries[*index].sent.identity)
+            .collect();
+        let describe = |index: &usize| {
+            let delivery = &self.deliveries[*index];
+            let is_copy = delivery.sent.key.is_some() && stored.contains(&delivery.sent.identity);
+            Missing {
+                index: *index,
+                delivery,
+                is_promised: !is_copy && self.is_promised(delivery, &committed),
+            }
+        };
+        let missing: Vec<_> = absent.missing.iter().map(describe).collect();
         let subjects = absent
             .own
             .iter()
@@ -242,17 +291,23 @@ impl Record {
             self.batches_of(&self.indistinguishable(absent.own, &lost)),
             Doubt::Ambiguous,
         );
-        for (_, delivery) in lost.iter().map(delivery) {
-            let Some((batch, _)) = delivery.sent.identity else {
+        for Missing {
+            delivery,
+            is_promised,
+            ..
+        } in lost.iter().map(describe)
+        {
+            let (Some((batch, sequence)), at) = (delivery.sent.identity, delivery.arrival.at)
+            else {
                 continue;
             };
-            if self
-                .interference
-                .may_have_forgotten(contents, delivery.arrival.at)
-            {
+            let is_fast = delivery.sent.key.is_some();
+            if self.interference.may_have_forgotten(contents, at) {
                 review.mark_forgotten(batch);
-            } else if absent.stream == 0 {
-                review.mark_unstored(batch, delivery.arrival.at);
+            } else if is_fast && is_promised {
+                review.accuse(batch, at, format!("message {sequence} is not in the stream, although an ack covers it and no gap report does"));
+            } else if is_fast && absent.stream == 0 {
+                review.mark_unstored(batch, at);
             }
         }
         removals.stored

@@ -15,10 +15,8 @@ use tidegate_core::machine::Time;
 use tidegate_model::nats::header::HeaderBlock;
 use tidegate_model::nats::subject;
 
-/// A leader stores what its predecessor left before it answers. This allows for several failed elections.
-const LEADER_TIMEOUT: Time = Time::from_secs(60);
-/// A follower learns of the last commit with the next heartbeat, which takes up to two seconds.
-const CATCH_UP_TIMEOUT: Time = Time::from_secs(3);
+/// How long a healed cluster may take to work again. This allows for several failed elections and a catch-up.
+pub(super) const RECOVERY_TIMEOUT: Time = Time::from_secs(60);
 const RETRY_INTERVAL: Time = Time::from_millis(250);
 /// The most requests at a time, well below the 10,000 that the server's API queue holds.
 const MAX_REQUESTS: u64 = 500;
@@ -44,6 +42,8 @@ pub(super) struct StoredMessage {
 pub(super) struct Rules {
     subjects: Vec<String>,
     pub(super) storage: String,
+    pub(super) persist_mode: String,
+    no_ack: bool,
     pub(super) num_replicas: usize,
     pub(super) retention: String,
     pub(super) discard: String,
@@ -71,6 +71,8 @@ pub(super) struct Contents {
     pub(super) name: String,
     /// Whether it had a leader, or no longer exists. Otherwise the other fields are empty.
     pub(super) is_known: bool,
+    /// Whether it answers API requests, but not its publishers.
+    pub(super) is_deaf: bool,
     pub(super) read_at: Time,
     pub(super) rules: Rules,
     pub(super) state: StreamState,
@@ -109,7 +111,7 @@ pub(super) fn read_back(
     }
     // Whatever the faults have held back arrives before the first request.
     cluster.pause(RETRY_INTERVAL)?;
-    let deadline = cluster.network.now() + LEADER_TIMEOUT;
+    let deadline = cluster.network.now() + RECOVERY_TIMEOUT;
     let mut names = request.streams.to_vec();
     if !request.other_subjects.is_empty() {
         names.extend(other_streams(cluster, request)?);
@@ -200,7 +202,41 @@ fn try_to_read(
     if !group.replicas.is_empty() {
         contents.replicas = replica_states(cluster, name, state.last_seq)?;
     }
+    contents.is_deaf = is_deaf(cluster, name, &rules, state.last_seq)?;
     (contents.rules, contents.state, contents.messages) = (rules, state, messages);
+    Ok(true)
+}
+
+/// Whether a stream keeps ignoring pings on the subject of its last message.
+fn is_deaf(
+    cluster: &mut Cluster,
+    stream: &str,
+    rules: &Rules,
+    last_sequence: u64,
+) -> Result<bool, String> {
+    let last = cluster
+        .call(
+            &format!("STREAM.MSG.GET.{stream}"),
+            &json!({ "seq": last_sequence }),
+        )?
+        .unwrap_or_default();
+    let Some(subject) = last["message"]["subject"]
+        .as_str()
+        .filter(|subject| rules.captures(subject))
+    else {
+        return Ok(false);
+    };
+    let deadline = cluster.network.now() + RECOVERY_TIMEOUT;
+    while cluster.network.now() < deadline {
+        // The status for a subject without subscribers has no payload.
+        let is_heard = cluster
+            .ping(subject)?
+            .map_or(rules.no_ack, |answer| !answer.payload.is_empty());
+        if is_heard {
+            return Ok(false);
+        }
+        cluster.pause(RETRY_INTERVAL)?;
+    }
     Ok(true)
 }
 
@@ -210,7 +246,7 @@ fn replica_states(
     stream: &str,
     last_sequence: u64,
 ) -> Result<Vec<(u8, StreamState)>, String> {
-    let deadline = cluster.network.now() + CATCH_UP_TIMEOUT;
+    let deadline = cluster.network.now() + RECOVERY_TIMEOUT;
     loop {
         let mut states = Vec::new();
         for server in 0..cluster.network.size() {

@@ -23,12 +23,20 @@ pub(super) struct Interference {
     last_stop: Time,
 }
 
+/// An accepted message that a stream lacks.
+pub(super) struct Missing<'a> {
+    pub(super) index: usize,
+    pub(super) delivery: &'a Delivery,
+    /// Whether an ack says that it was stored.
+    pub(super) is_promised: bool,
+}
+
 /// The messages that a stream has stored and removed, as far as that can be known.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Removals {
     /// The index of each one's delivery, and its stream sequence.
     pub(super) stored: Vec<(usize, u64)>,
-    /// Whether another number of messages is missing than was removed, so that the pairs are a guess.
+    /// Whether a removed message that no ack covers may hide the loss of one that an ack does.
     pub(super) is_uncertain: bool,
 }
 
@@ -64,10 +72,13 @@ impl Interference {
         !self.deleted.is_empty() || !self.altered.is_empty()
     }
 
-    /// Whether a memory stream may have forgotten a message that arrived `at`, because a quorum of replicas stopped.
+    /// Whether a stream that acknowledges before it writes may have forgotten a message that arrived `at`, because a
+    /// quorum of its replicas stopped.
     pub(super) fn may_have_forgotten(&self, contents: &Contents, at: Time) -> bool {
         let quorum = contents.rules.num_replicas / 2 + 1;
-        contents.rules.storage == "memory" && self.stopped.len() >= quorum && at <= self.last_stop
+        let is_volatile =
+            contents.rules.storage == "memory" || contents.rules.persist_mode == "async";
+        is_volatile && self.stopped.len() >= quorum && at <= self.last_stop
     }
 
     /// Whether the stream may have removed a message whatever its place and subject.
@@ -109,7 +120,7 @@ impl Interference {
     pub(super) fn removals(
         &self,
         contents: &Contents,
-        missing: &[(usize, &Delivery)],
+        missing: &[Missing<'_>],
         published: &BTreeSet<u64>,
         largest: u64,
     ) -> Removals {
@@ -125,20 +136,39 @@ impl Interference {
             let stored = per_subject.get(&subject).copied().unwrap_or(0);
             limit > 0 && (stored >= limit || are_subjects_changed)
         };
-        let may_remove_all = self.may_remove_any(contents) || drops_oldest(contents, largest);
-        let removable: Vec<usize> = missing
-            .iter()
-            .filter(|(_, delivery)| {
-                may_remove_all || is_subject_full(delivery.sent.content.subject)
-            })
-            .map(|(index, _)| *index)
-            .collect();
+        let oldest = contents
+            .messages
+            .first()
+            .map_or(Time::NEVER, |message| message.at);
+        let (may_remove_any, drops_oldest) = (
+            self.may_remove_any(contents),
+            drops_oldest(contents, largest),
+        );
+        let is_removable = |missing: &&Missing<'_>| {
+            let Delivery { sent, arrival, .. } = missing.delivery;
+            may_remove_any
+                || (drops_oldest && arrival.at <= oldest)
+                || is_subject_full(sent.content.subject)
+        };
+        let mut removable: Vec<_> = missing.iter().filter(is_removable).collect();
         let sequences = self.explained_sequences(contents, largest);
+        let promised = removable
+            .iter()
+            .filter(|missing| missing.is_promised)
+            .count();
+        let is_uncertain =
+            promised > 0 && promised < sequences.len() && removable.len() != sequences.len();
+        // If more are missing than were removed, those that no ack covers are the first to count as lost.
+        removable.sort_by_key(|missing| !missing.is_promised);
+        let mut removed: Vec<usize> = removable
+            .iter()
+            .take(sequences.len())
+            .map(|missing| missing.index)
+            .collect();
+        removed.sort_unstable();
         Removals {
-            is_uncertain: !sequences.is_empty()
-                && !removable.is_empty()
-                && sequences.len() != removable.len(),
-            stored: removable.into_iter().zip(sequences).collect(),
+            stored: removed.into_iter().zip(sequences).collect(),
+            is_uncertain,
         }
     }
 }

@@ -41,6 +41,10 @@ struct Debt {
 #[derive(Default)]
 pub(super) struct Obligations {
     debts: BTreeMap<BatchNumber, Vec<Debt>>,
+    /// The last message of each batch that the present leader has accepted since the last fault.
+    accepted: BTreeMap<BatchNumber, BatchSequence>,
+    /// When a leader first called a message of each batch lost that it had accepted, and that message.
+    false_gaps: BTreeMap<BatchNumber, (Time, BatchSequence)>,
     leader_changes: Vec<Time>,
     /// When a server fault was last in effect.
     disturbed_at: Option<Time>,
@@ -67,6 +71,7 @@ impl Obligations {
         is_accepted: bool,
         replies: &[ControlFrame],
     ) {
+        self.check_gaps(at, batch, key, is_accepted, replies);
         let (cause, once_stored) = match (key.operation, replies) {
             (Operation::Ping, []) if !self.is_silent => (cause::PING_NEVER_ANSWERED, None),
             (Operation::Ping, [ControlFrame::Ack(ack)]) if is_accepted => (
@@ -89,6 +94,31 @@ impl Obligations {
         });
     }
 
+    fn check_gaps(
+        &mut self,
+        at: Time,
+        batch: BatchNumber,
+        key: FrameKey,
+        is_accepted: bool,
+        replies: &[ControlFrame],
+    ) {
+        if key.sequence == BatchSequence(1) {
+            // It may open the batch anew.
+            self.accepted.remove(&batch);
+        }
+        for reply in replies {
+            if let ControlFrame::Gap(gap) = reply
+                && let Some(last) = self.accepted.get(&batch)
+                && (gap.expected..gap.received).contains(last)
+            {
+                self.false_gaps.entry(batch).or_insert((at, *last));
+            }
+        }
+        if is_accepted && key.operation.stores() {
+            self.accepted.insert(batch, key.sequence);
+        }
+    }
+
     pub(super) fn replied(&mut self, batch: BatchNumber, reply: ControlFrame) {
         if matches!(reply, ControlFrame::PubAck(_) | ControlFrame::Refused(_)) {
             self.debts.remove(&batch);
@@ -97,9 +127,11 @@ impl Obligations {
 
     pub(super) fn leader_changed(&mut self, at: Time) {
         self.leader_changes.push(at);
+        self.accepted.clear();
     }
 
-    pub(super) const fn disturbed(&mut self, at: Time) {
+    pub(super) fn disturbed(&mut self, at: Time) {
+        self.accepted.clear();
         self.disturbed_at = Some(at);
     }
 
@@ -159,6 +191,8 @@ pub(crate) struct Review {
     doubts: BTreeMap<BatchNumber, Doubt>,
     /// The batches of which a memory stream has forgotten messages when its servers stopped, as it must.
     forgotten: BTreeSet<BatchNumber>,
+    /// The first contradiction between the replies to each batch and what happened to it.
+    accusations: BTreeMap<BatchNumber, (Time, String)>,
     /// When the first stream's leader last accepted a message of each batch that it never stored.
     unstored: BTreeMap<BatchNumber, Time>,
     /// For each batch, the causes of the replies that were never sent, and from when they were overdue.
@@ -210,6 +244,10 @@ impl Review {
             .extend(batches.into_iter().map(|batch| (batch, doubt)));
     }
 
+    pub(super) fn accuse(&mut self, batch: BatchNumber, at: Time, message: String) {
+        self.accusations.entry(batch).or_insert((at, message));
+    }
+
     pub(super) fn mark_forgotten(&mut self, batch: BatchNumber) {
         self.forgotten.insert(batch);
     }
@@ -230,7 +268,16 @@ impl Review {
                 stored.entry(batch).or_default().push((sequence, mark.at));
             }
         }
-        self.unstored.retain(|_, at| obligations.must_store(*at));
+        // With `no_ack`, a message may have been rejected without a reply.
+        self.unstored
+            .retain(|_, at| obligations.must_store(*at) && !obligations.is_silent);
+        for (batch, (at, sequence)) in &obligations.false_gaps {
+            self.accuse(
+                *batch,
+                *at,
+                format!("the leader reported a gap at message {sequence}, which it had accepted"),
+            );
+        }
         for (batch, debts) in &obligations.debts {
             let stored = stored.get(batch).map_or(&[][..], Vec::as_slice);
             let overdue = debts
@@ -254,9 +301,12 @@ impl Review {
         findings.violations.retain(|found| {
             !OF_CONTENTS.contains(&found.cause) || !found.batch.is_some_and(is_unverified)
         });
+        let is_primary = |found: &&Violation| {
+            found.judge == Judges::OF_SERVER_PROCESSES || !self.has_failed_server()
+        };
         findings
             .violations
-            .splice(..0, self.violations.iter().cloned());
+            .splice(..0, self.violations.iter().filter(is_primary).cloned());
         for stall in findings
             .stalls
             .iter_mut()
@@ -264,6 +314,44 @@ impl Review {
         {
             self.blame_leader(stall);
         }
+        let accusations = self
+            .accusations
+            .iter()
+            .map(|(batch, (at, message))| (*batch, *at, Judges::OF_READ_BACK, message.as_str()));
+        let ignored = "the leader accepted a message after the last fault, and never stored it";
+        let unstored = self
+            .unstored
+            .iter()
+            .map(|(batch, at)| (*batch, *at, cause::MESSAGES_NOT_STORED, ignored));
+        for (batch, at, cause, message) in accusations.chain(unstored) {
+            // The judges say more precisely what is wrong with a batch, if they have noticed.
+            let is_reported = findings
+                .violations
+                .iter()
+                .any(|found| found.batch == Some(batch))
+                || findings
+                    .stalls
+                    .iter()
+                    .any(|stall| stall.batch == batch && !stall.outage);
+            if !is_reported && !is_unverified(batch) && !self.has_failed_server() {
+                findings.violations.push(Violation {
+                    judge: Judges::OF_READ_BACK,
+                    clause: Judges::READ_BACK_CLAUSE,
+                    cause,
+                    at,
+                    publisher: None,
+                    batch: Some(batch),
+                    message: message.to_owned(),
+                });
+            }
+        }
+    }
+
+    /// Whether a process has failed, which explains whatever else the servers did not do.
+    fn has_failed_server(&self) -> bool {
+        self.violations
+            .iter()
+            .any(|found| found.judge == Judges::OF_SERVER_PROCESSES)
     }
 
     /// Turns an outage into a bug if a reply became overdue during its wait, or the leader ignored a message.

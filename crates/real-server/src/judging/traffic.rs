@@ -323,6 +323,7 @@ impl Traffic {
                 self.record
                     .covered(number, ack.sequence, self.lane.mark(now));
             }
+            ControlFrame::Gap(gap) => self.record.reported(number, gap),
             ControlFrame::PubAck(ack) => self.record.ended(number, ack, self.lane.mark(now)),
             ControlFrame::Error { .. } | ControlFrame::Refused(_)
                 if key.operation != Operation::Ping =>
@@ -370,7 +371,7 @@ impl Traffic {
     }
 
     /// Records that a server fault is in effect.
-    pub(crate) const fn disturbed(&mut self, now: Time) {
+    pub(crate) fn disturbed(&mut self, now: Time) {
         self.obligations.disturbed(now);
     }
 
