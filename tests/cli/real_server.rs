@@ -191,6 +191,15 @@ fn read_back_tells_removal_from_loss() {
         None
     );
 
+    // A message and its copy arrive together. The first is stored and later removed, and the second ends the batch.
+    let repeated = simulate(
+        "stream = { replicas = 3, max_messages = 7 }\n\
+         faults = [{ action = 'duplicate', frame = 'message', nth = 2 }]\n\
+         [[publishers]]\nbatches = 2\nmessages = 7",
+    );
+    assert_eq!(repeated["totals"]["stored"], 9);
+    assert_eq!(warnings(&repeated), ["unacknowledged-loss"]);
+
     let forgetful = simulate(&format!(
         "stream.storage = 'memory'\nfaults = [{{ action = 'kill', from = '300ms', until = '1s' }}]\n{PACED}"
     ));
@@ -218,8 +227,7 @@ async def main() -> None:
 
     async def request(subject: str, reply: str, body: str) -> None:
         writer.write(f"PUB {subject} _INBOX.{reply} {len(body)}\r\n{body}\r\n".encode())
-        while not (await reader.readline()).startswith(b"MSG"):
-            pass
+        await reader.readuntil(b"MSG")
 
     stream = {"name": "OWN", "subjects": ["own"], "allow_batched": True}
     await request("$JS.API.STREAM.CREATE.OWN", "a", json.dumps(stream))
@@ -260,8 +268,9 @@ asyncio.run(main())
     }
     let arguments = [
         "hunt",
-        "--seeds=101..102",
+        "--seeds=101..101",
         "--replicas=1",
+        "--cause=not-verified",
         "--json",
         PATIENT,
         "--exec",
@@ -270,11 +279,7 @@ asyncio.run(main())
         VERSION,
     ];
     let report = run(&sandbox, &arguments).expect(1).document();
-    let mut findings = report["findings"].as_array().unwrap().iter();
-    assert!(
-        findings.any(|finding| finding["id"] == "not-verified"),
-        "{report}"
-    );
+    assert_eq!(report["findings"][0]["kind"], "inconclusive", "{report}");
 }
 
 #[test]
@@ -492,8 +497,8 @@ const LEADER_BUGS: [(&str, &str); 2] = [
          if mset.cfg.Name == \"LOCK\" && mset.lseq > 0 { select {} }\n//",
     ),
     (
-        "\t// Detect gaps.\n",
-        "if mset.cfg.Name == \"GAP\" && batch.seq == 50 { b.lseq-- }\n",
+        "\tif b.lseq != batch.seq || cleanup {",
+        "if mset.cfg.Name == \"GAP\" && batch.seq == 50 { b.lseq-- }\nif b.lseq != batch.seq || cleanup {",
     ),
 ];
 

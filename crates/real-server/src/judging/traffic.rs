@@ -234,11 +234,23 @@ impl Traffic {
         for (key, reply) in &replies {
             by_key.entry(*key).or_default().push(*reply);
         }
+        let mut copies: BTreeMap<FrameKey, usize> = BTreeMap::new();
+        for sighting in &turn.arrived {
+            if let Sighting::Request(key) = *sighting {
+                *copies.entry(key).or_default() += 1;
+            }
+        }
         let mut arrived = Vec::new();
         for sighting in &turn.arrived {
             if let Sighting::Request(key) = *sighting {
-                let replies = by_key.get(&key).map_or(&[][..], Vec::as_slice);
-                arrived.extend(self.arrive(now, turn, key, forwarded.contains(&key), replies));
+                let mut replies = by_key.get(&key).cloned().unwrap_or_default();
+                if copies[&key] > 1 && !self.has_arrived(key) {
+                    // Copies share their reply subject, and a backward gap answers only the later one.
+                    replies.retain(
+                        |reply| !matches!(reply, ControlFrame::Gap(gap) if gap.received < gap.expected),
+                    );
+                }
+                arrived.extend(self.arrive(now, turn, key, forwarded.contains(&key), &replies));
             }
         }
         // Whatever these frames stored comes after the opening of their batches, and before the replies.
@@ -248,6 +260,12 @@ impl Traffic {
         for (key, reply) in replies {
             self.see_reply(now, key, reply);
         }
+    }
+
+    /// Whether any copy of a frame has reached a stream.
+    fn has_arrived(&self, key: FrameKey) -> bool {
+        let mut copies = self.by_key.get(&key).into_iter().flatten();
+        copies.any(|index| self.record.deliveries[*index].fate != Fate::Travelling)
     }
 
     fn see_plain_reply(&mut self, frame: &ServerFrame) {
