@@ -235,7 +235,7 @@ impl WorkloadArguments {
     }
 
     /// The last `--set` that sets `key`. A malformed one is reported when the scenario is loaded.
-    fn override_of(&self, key: &str) -> Option<&Override> {
+    pub(super) fn override_of(&self, key: &str) -> Option<&Override> {
         let parse = || self.set.iter().map(|text| text.parse()).collect();
         let overrides = self.parsed_set.get_or_init(parse).as_deref().ok()?;
         overrides

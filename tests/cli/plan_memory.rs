@@ -27,6 +27,21 @@ fn consumers_keep_blocks_in_memory() {
 }
 
 #[test]
+fn stream_that_fills_its_disk_reads_its_oldest_block() {
+    assert_covers(
+        "--rate 1k --publishers 4 --size 8KiB --disk-size 200MB",
+        70.0,
+    );
+}
+
+#[test]
+fn replaced_messages_keep_their_blocks_in_memory() {
+    let load = "--rate 2k --publishers 2 --size 8KiB --set stream.max_messages_per_subject=1 \
+                --set publishers.0.subjects=20000 --set subject_choice=random";
+    assert_covers(load, 1_189.0);
+}
+
+#[test]
 fn full_memory_stream_doubles_the_heap() {
     let load = "--rate 4k --publishers 4 --set stream.storage=memory";
     assert_covers(

@@ -296,6 +296,8 @@ fn failure(result: &RunResult) -> Option<(Status, String)> {
     failed_by(Warning::ACKNOWLEDGED_LOSS)
         .or_else(|| failed_by(Warning::NOT_VERIFIED))
         .or_else(|| overload(result))
+        // A publisher that is blocked throughout the measurement achieves no rate to compare.
+        .or_else(|| warned(Warning::LOAD_NOT_CARRIED, Status::Overloaded))
         .or_else(|| {
             warned(Warning::CONSUMERS_BEHIND, Status::Overloaded).filter(|_| result.is_open_loop())
         })

@@ -186,7 +186,10 @@ impl PlanArguments {
 
     fn with_max_age(&self, scenario: &Spec) -> Result<Spec, Error> {
         let mut scenario = scenario.clone();
-        if let Some(age) = &self.max_age {
+        // `--set` applies after the other flags.
+        if let Some(age) = &self.max_age
+            && self.study.workload.override_of("stream.max_age").is_none()
+        {
             let change = format!("stream.max_age={}", Value::from(age.as_str()));
             scenario.apply_set(&[change]).map_err(|error| {
                 Error::Refused(format!("--max-age {}: {}", shell_word(age), error.message))

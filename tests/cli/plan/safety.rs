@@ -244,6 +244,126 @@ fn stream_that_would_reject_is_refused() {
 }
 
 #[test]
+fn every_limit_that_rejects_is_checked() {
+    let load = format!("--rate 500 --duration 100ms --streams 1 --set stream.discard=new {QUICK}");
+    let per_subject = "--set stream.discard_new_per_subject=true --max-age 10s";
+    let random = "--set publishers.0.subjects=1000 --set subject_choice=random";
+    for (limits, reason) in [
+        // The plan's own `max_bytes`.
+        ("--disk-size 2GB".to_owned(), "set --max-age"),
+        (
+            "--disk-size 2GB --set stream.retention=workqueue".to_owned(),
+            "--consumers",
+        ),
+        (
+            format!("{per_subject} --set stream.max_messages_per_subject=4000"),
+            "a subject is full after about 8 s",
+        ),
+        // A subject gets five messages in that time on average, but some get more.
+        (
+            format!("{per_subject} {random} --set stream.max_messages_per_subject=8"),
+            "a subject is full",
+        ),
+    ] {
+        let refused = plan(&format!("{load} {limits}"), 1);
+        assert_mentions(&refused["closest"]["reason"], reason);
+    }
+    for limits in [
+        format!("{per_subject} --set stream.max_messages_per_subject=6000"),
+        // New messages replace old ones, so the stream never fills.
+        "--set stream.max_messages_per_subject=10 --set stream.max_messages=1000".to_owned(),
+    ] {
+        plan(&format!("{load} {limits}"), 0);
+    }
+}
+
+#[test]
+fn retention_counts_the_limit_per_subject() {
+    let load = "--rate 500 --duration 100ms --streams 1 --max-age 1h";
+    let limit = "--set stream.max_messages_per_subject=5000";
+    let data = plan(&format!("{load} {limit} {QUICK}"), 0)["recommended"]["data"].take();
+    assert_eq!(data["fill_seconds"], 10.0);
+    assert_eq!(data["longest_peak_seconds"], 0.0);
+}
+
+#[test]
+fn slow_consumers_are_not_multiplied() {
+    let load = format!(
+        "--rate 1k --publishers 4 --duration 1s --set consumers.0.processing_time=2ms --nodes 1 --cores 2 \
+         --disk nvme {QUICK}"
+    );
+    // One client processes 500 messages per second.
+    let refused = plan(&format!("{load} --consumers 1"), 1);
+    assert_mentions(&refused["closest"]["reason"], "consumer");
+    plan(
+        &format!("{load} --consumers 2 --set consumers.0.shared=true"),
+        1,
+    );
+    let enough = plan(
+        &format!("{load} --consumers 5 --set consumers.0.shared=true"),
+        0,
+    );
+    assert_mentions(&enough["steps"], "consumers: 5 clients");
+}
+
+#[test]
+fn workers_may_hold_their_messages() {
+    let load = format!(
+        "--rate 2k --publishers 4 --streams 1 --duration 2s --consumers 3000 --set stream.retention=workqueue \
+         --set consumers.0.batch=1 --set consumers.0.processing_time=1s {QUICK}"
+    );
+    assert_mentions(&plan(&load, 0)["steps"], "max_ack_pending=6000");
+    for (limit, reason) in [
+        (
+            "consumers.0.max_ack_pending=1000",
+            "max_ack_pending is 1000",
+        ),
+        ("consumers.0.ack_wait=500ms", "redelivered after 500ms"),
+    ] {
+        let refused = plan(&format!("{load} --set {limit}"), 1);
+        assert_mentions(&refused["closest"]["reason"], reason);
+    }
+}
+
+#[test]
+fn impossible_consumers_are_refused() {
+    let queue = "--set stream.retention=workqueue";
+    for (flags, reason) in [
+        (
+            format!("{queue} --set consumers.0.shared=false"),
+            "one consumer per subject",
+        ),
+        (
+            format!("{queue} --set consumers.0.ack_policy=none"),
+            "needs \"explicit\"",
+        ),
+        (
+            "--set consumers.0.start=5s".to_owned(),
+            "consumers[0].start",
+        ),
+    ] {
+        let output = run(&Sandbox::new(), &format!("--rate 1k --consumers 2 {flags}"));
+        let error = output.expect(2).err;
+        assert!(error.contains(reason), "{error}");
+    }
+}
+
+#[test]
+fn no_plan_names_the_syncs() {
+    let load = "--rate 40k --publishers 8 --size 2KiB --set disk.sync=always --nodes 1 --cores 2 --disk gp3";
+    let reason = plan(&format!("{load} {QUICK}"), 1)["closest"]["reason"].take();
+    assert_mentions(&reason, "syncs");
+    assert!(!reason.to_string().contains("warm_up"), "{reason}");
+}
+
+#[test]
+fn set_overrides_the_max_age_flag() {
+    let flags = "--rate 500 --duration 100ms --max-age 1h --set stream.max_age=24h";
+    let planned = planned(&format!("{flags} {QUICK}"));
+    assert_eq!(stream(&planned)["max_age"], 24 * 3_600 * 1_000_000_000_u64);
+}
+
+#[test]
 fn simulation_uses_the_planned_placement() {
     let layout = "--nodes 6 --zones 3 --replicas 3 --streams 2 --cores 2";
     let planned = planned(&format!(

@@ -72,7 +72,7 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
         of_stream(problem, &candidate.loads, node.cpu_speed),
         storage::check(problem, candidate),
         settings::check_idle_timeout(problem),
-        limits::check(problem, candidate.streams),
+        limits::check(problem, candidate),
         settings::check_server_batches(problem, candidate.streams, demand.most_streams),
     ];
     shortfalls

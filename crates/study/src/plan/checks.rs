@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use tidegate_core::machine::Time;
 use tidegate_report::text::count;
-use tidegate_scenario::{Slo, Spec, Warning};
+use tidegate_scenario::{Slo, Spec, SyncPolicy, Warning};
 
 use super::format::share;
 use super::problem::Problem;
@@ -321,10 +321,17 @@ impl Check {
             Status::Overloaded => Cause::Overloaded,
             Status::Failed | Status::Stall | Status::Violation => Cause::Lossy,
         };
-        let busiest = Limit::busiest(&sample.nodes, |_| true)
-            .filter(|limit| limit.utilisation > problem.target)
-            .map(|limit| format!("; {}", describe(&limit)))
-            .unwrap_or_default();
+        let mut disks = problem.scenario.config.disk.iter();
+        let syncs = disks.any(|disk| disk.sync == SyncPolicy::Always);
+        let busiest = match Limit::busiest(&sample.nodes, |_| true) {
+            Some(limit) if limit.utilisation <= problem.target => String::new(),
+            Some(limit) if syncs && limit.resource == Part::SerialLoop => format!(
+                "; {}, including its waits for the syncs of disk.sync = \"always\"",
+                describe(&limit)
+            ),
+            Some(limit) => format!("; {}", describe(&limit)),
+            None => String::new(),
+        };
         let why = sample.problem.as_deref().unwrap_or_default();
         let excess = if cause == Cause::Slow {
             sample.slo_ratio

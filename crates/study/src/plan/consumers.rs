@@ -2,8 +2,11 @@
 //!
 //! Unless the user fixes that number, the scenario describes the readers of one stream. When the plan splits it, a
 //! client that received every message needs a consumer on every stream, and clients that share the work are divided.
+//! Clients with a `processing_time` are never multiplied, since that would multiply the messages that they can process.
 
-use tidegate_scenario::{Config, Consumers};
+use tidegate_core::machine::Time;
+use tidegate_model::nats::subject;
+use tidegate_scenario::{AckPolicy, Config, Consumers};
 
 use super::problem::Problem;
 
@@ -14,10 +17,14 @@ const MAX_CLIENTS: u32 = 10_000;
 pub(super) fn clients(problem: &Problem, group: &Consumers, streams: u32) -> u32 {
     match group.count {
         None => streams,
-        Some(count) if problem.streams.is_some() => count.max(streams),
+        Some(count) if problem.streams.is_some() || takes_time(group) => count.max(streams),
         Some(count) if group.shared == Some(true) => count.next_multiple_of(streams),
         Some(count) => count * streams,
     }
+}
+
+fn takes_time(group: &Consumers) -> bool {
+    group.processing_time.0 > Time::ZERO
 }
 
 /// The most clients that one of the streams has.
@@ -73,7 +80,49 @@ pub(super) fn most_streams(config: &Config) -> u32 {
             per_stream += group.clients(1);
         }
     }
-    (MAX_CLIENTS.saturating_sub(workers) / per_stream.max(1)).max(1)
+    let most = (MAX_CLIENTS.saturating_sub(workers) / per_stream.max(1)).max(1);
+    let slow = config.consumers.iter().filter(|group| takes_time(group));
+    slow.map(|group| group.clients(1)).fold(most, u32::min)
+}
+
+/// A group whose clients each spend time on every message, so that each must stay one client.
+pub(super) fn slow_reader(config: &Config) -> Option<&Consumers> {
+    let mut groups = config.consumers.iter();
+    groups.find(|group| takes_time(group) && group.shared != Some(true))
+}
+
+/// Why a work queue would refuse the consumers, if it would.
+pub(super) fn work_queue_conflict(config: &Config) -> Option<String> {
+    let streams = config.stream.count;
+    let mut filters: Vec<(u32, String)> = Vec::new();
+    for (index, group) in config.consumers.iter().enumerate() {
+        if group.ack_policy != AckPolicy::Explicit {
+            return Some(format!(
+                "consumers[{index}].ack_policy: a work queue needs \"explicit\""
+            ));
+        }
+        let consumers = if has_one_consumer(group) {
+            streams
+        } else {
+            group.clients(streams)
+        };
+        for client in 0..consumers {
+            let stream = client % streams;
+            let filter = group.filter_of(client, streams);
+            let filter = filter.unwrap_or_else(|| ">".to_owned());
+            let overlaps = |(other_stream, other): &(u32, String)| {
+                *other_stream == stream && subject::overlap(other, &filter)
+            };
+            if filters.iter().any(overlaps) {
+                return Some(format!(
+                    "consumers[{index}]: a work queue allows one consumer per subject; set shared = true in a single \
+                     group, or distinct filters"
+                ));
+            }
+            filters.push((stream, filter));
+        }
+    }
+    None
 }
 
 /// A filter that would select other messages if the stream were split.

@@ -5,7 +5,7 @@
 use std::ops::Add;
 
 use tidegate_core::machine::Time;
-use tidegate_scenario::{Publishers, Storage, StreamSettings};
+use tidegate_scenario::{Publishers, Storage, StreamSettings, SubjectChoice};
 
 use super::problem::Problem;
 use super::schedule::Variation;
@@ -33,6 +33,9 @@ const RAFT_LOG: f64 = 16.0 * MIB;
 const IN_TRANSIT: f64 = 90.0;
 /// Storage covers a peak of this length on top of the average rate. The report says how long one may last.
 const PEAK_SECONDS: f64 = 3_600.0;
+/// A file store rewrites a block once half of it is replaced (`shouldCompactInline` in `server/filestore.go`), so
+/// replaced messages take up to as much room as those that it retains.
+const REPLACED_PER_RETAINED: f64 = 1.0;
 
 /// The load and the data of one stream, or the sum over several.
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,10 +49,15 @@ pub(super) struct Load {
     /// Messages per second that have a `Nats-Msg-Id`.
     pub(super) id_rate: f64,
     pub(super) subjects: f64,
+    /// The messages per second of the busiest subject.
+    pub(super) subject_rate: f64,
+    pub(super) has_random_subjects: bool,
     /// The bytes of one replica, once the stream is at its limit.
     pub(super) retained: f64,
     /// Its messages at that time.
     pub(super) retained_messages: f64,
+    /// The bytes that a limit per subject has removed from within blocks, and that those blocks still hold.
+    pub(super) replaced: f64,
     /// The rates above are those of the peak, and these are their averages.
     pub(super) mean_rate: f64,
     pub(super) mean_body_rate: f64,
@@ -67,8 +75,11 @@ impl Add for Load {
             record_rate: self.record_rate + other.record_rate,
             id_rate: self.id_rate + other.id_rate,
             subjects: self.subjects + other.subjects,
+            subject_rate: self.subject_rate.max(other.subject_rate),
+            has_random_subjects: self.has_random_subjects || other.has_random_subjects,
             retained: self.retained + other.retained,
             retained_messages: self.retained_messages + other.retained_messages,
+            replaced: self.replaced + other.replaced,
             mean_rate: self.mean_rate + other.mean_rate,
             mean_body_rate: self.mean_body_rate + other.mean_body_rate,
             mean_record_rate: self.mean_record_rate + other.mean_record_rate,
@@ -83,8 +94,9 @@ impl Load {
     }
 
     /// The same load at its average rates.
-    pub(super) const fn on_average(self) -> Self {
+    pub(super) fn on_average(self) -> Self {
         Self {
+            subject_rate: self.subject_rate * self.mean_rate / self.rate.max(f64::MIN_POSITIVE),
             rate: self.mean_rate,
             body_rate: self.mean_body_rate,
             record_rate: self.mean_record_rate,
@@ -124,6 +136,8 @@ impl Streams {
     /// `groups` have the subjects of a scenario with `count` streams.
     pub(super) fn new(problem: &Problem, groups: &[Publishers], count: u32) -> Self {
         let mut streams = vec![Load::default(); count as usize];
+        // Groups whose subjects do not name the publisher may all use the same ones.
+        let mut shared_subject_rates = vec![0.0; count as usize];
         let mut first = 0;
         for (group, variation) in groups.iter().zip(&problem.variations) {
             let at_peak = publisher_load(&problem.stream, group, first, count);
@@ -132,7 +146,8 @@ impl Streams {
             // Publishers are assigned in turn.
             for offset in 0..group.count.min(count) {
                 let publishers = f64::from((group.count - offset).div_ceil(count));
-                let stream = &mut streams[((first + offset) % count) as usize];
+                let index = ((first + offset) % count) as usize;
+                let stream = &mut streams[index];
                 stream.publishers += publishers;
                 stream.rate += publishers * one.rate;
                 stream.body_rate += publishers * one.body_rate;
@@ -141,7 +156,15 @@ impl Streams {
                 stream.mean_body_rate += publishers * one.mean_body_rate;
                 stream.mean_record_rate += publishers * one.mean_record_rate;
                 stream.id_rate += publishers * one.id_rate;
-                stream.subjects += one.subjects * if shares_subjects { 1.0 } else { publishers };
+                stream.has_random_subjects |= one.has_random_subjects;
+                if shares_subjects {
+                    stream.subjects += one.subjects;
+                    shared_subject_rates[index] += publishers * one.subject_rate;
+                    stream.subject_rate = stream.subject_rate.max(shared_subject_rates[index]);
+                } else {
+                    stream.subjects += publishers * one.subjects;
+                    stream.subject_rate = stream.subject_rate.max(one.subject_rate);
+                }
             }
             first += group.count;
         }
@@ -182,8 +205,10 @@ impl Streams {
             held.iter().map(|loads| of_node(loads)).fold(0.0, f64::max)
         };
         let total = sum(&self.0);
-        let on_disk =
-            |loads: &[Load]| sum(loads).retained + loads.len() as f64 * file_overhead(problem);
+        let on_disk = |loads: &[Load]| {
+            let held = sum(loads);
+            held.retained + held.replaced + loads.len() as f64 * file_overhead(problem)
+        };
         let connections = total.publishers / f64::from(problem.survivors(nodes));
         // A client's server is in another zone than the leader as often as chance has it.
         let forwarded = 1.0 - 1.0 / f64::from(zones);
@@ -267,6 +292,45 @@ fn retain(problem: &Problem, load: &mut Load) {
         max_count,
     ]);
     (load.retained, load.retained_messages) = (bytes, messages);
+    if replaces_within_blocks(stream, load) {
+        load.replaced = REPLACED_PER_RETAINED * bytes;
+    }
+}
+
+/// Whether a limit per subject removes messages other than the stream's oldest from its files.
+fn replaces_within_blocks(stream: &StreamSettings, load: &Load) -> bool {
+    let Some(limit) = stream.max_messages_per_subject else {
+        return false;
+    };
+    if stream.storage != Storage::File || stream.discard_new_per_subject {
+        return false;
+    }
+    // Subjects that take turns at one rate lose their messages in the order of the stream.
+    let is_uneven = load.subject_rate * load.subjects > (1.0 + 1e-6) * load.rate;
+    let of_busiest = load.retained_messages * load.subject_rate / load.rate.max(f64::MIN_POSITIVE);
+    (load.has_random_subjects || is_uneven) && most_of_subject(load, of_busiest) > limit as f64
+}
+
+/// The most messages that a subject gets in a time in which it gets `mean` on average.
+pub(super) fn most_of_subject(load: &Load, mean: f64) -> f64 {
+    /// A Poisson count exceeds its mean by this many standard deviations, plus as many messages, about once in a billion.
+    const DEVIATIONS: f64 = 6.0;
+    if load.has_random_subjects {
+        mean + DEVIATIONS * (mean.sqrt() + 1.0)
+    } else {
+        mean
+    }
+}
+
+/// The share of a publisher's messages that its most frequent subject gets.
+fn busiest_subject_share(group: &Publishers) -> f64 {
+    let subjects = f64::from(group.subjects);
+    if group.subject_choice == SubjectChoice::Zipf && group.subjects > 1 {
+        // The harmonic number is at least this.
+        (subjects.ln() + std::f64::consts::EULER_GAMMA).recip()
+    } else {
+        subjects.recip()
+    }
 }
 
 /// Adds the averages to the load of a publisher at its peak.
@@ -320,6 +384,8 @@ fn publisher_load(stream: &StreamSettings, group: &Publishers, first: u32, strea
         record_rate: rate * (body + overhead),
         id_rate: if group.message_ids { rate } else { 0.0 },
         subjects: group.subjects.into(),
+        subject_rate: rate * busiest_subject_share(group),
+        has_random_subjects: group.subjects > 1 && group.subject_choice != SubjectChoice::InTurn,
         ..Load::default()
     }
 }

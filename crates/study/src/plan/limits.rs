@@ -1,22 +1,111 @@
 //! The limits of servers and streams that the simulator does not enforce, or that a short run may not reach.
 
 use serde_json::Value;
-use tidegate_scenario::StreamSettings;
+use tidegate_core::units::Span;
+use tidegate_scenario::{AckPolicy, Consumers, StreamSettings};
 
 use super::checks::Shortfall;
 use super::consumers;
 use super::problem::Problem;
+use super::space::Candidate;
+use crate::workload;
 
 /// `JSDefaultMaxConsumersPerStream`, from nats-server 2.15.0.
 const DEFAULT_MAX_CONSUMERS: u32 = 1_000;
 /// The pull requests that may wait at one consumer, unless it sets `max_waiting`.
 pub(super) const DEFAULT_MAX_WAITING: u32 = 512;
+/// `JsDefaultMaxAckPending`.
+const DEFAULT_MAX_ACK_PENDING: f64 = 1_000.0;
+/// `JsAckWaitDefault`, in seconds.
+const DEFAULT_ACK_WAIT: f64 = 30.0;
+/// A client may have a batch in work while it waits for the acks of the last one to be applied.
+const BATCHES_PER_CLIENT: f64 = 2.0;
 
-/// Fails if the user's own stream settings would refuse the load's consumers or messages.
-pub(super) fn check(problem: &Problem, streams: u32) -> Option<Shortfall> {
-    check_consumers(problem, streams)
+/// Fails if the user's own settings would refuse the load's consumers or messages, or hold the consumers back.
+pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfall> {
+    let mut groups = acknowledging(problem);
+    check_consumers(problem, candidate.streams)
         .or_else(|| check_ack_pending(problem))
+        .or_else(|| groups.find_map(|(_, group)| check_acks(problem, candidate, group)))
         .or_else(|| check_message_size(problem))
+}
+
+/// The overrides that raise the consumers' `max_ack_pending` and `ack_wait` where the defaults are too low.
+pub(super) fn raised_for_consumers(problem: &Problem, candidate: &Candidate) -> Vec<String> {
+    let mut changes = Vec::new();
+    for (index, group) in acknowledging(problem) {
+        let pending = unacknowledged(problem, candidate, group);
+        let is_limited = group.max_ack_pending.is_some() || stream_ack_pending(problem).is_some();
+        if !is_limited && pending > DEFAULT_MAX_ACK_PENDING {
+            let most = most_unacknowledged(problem, candidate, group);
+            changes.push(format!("consumers.{index}.max_ack_pending={most:.0}"));
+        }
+        let wait = batch_seconds(group) / problem.target;
+        if group.ack_wait.is_none() && wait > DEFAULT_ACK_WAIT {
+            let wait = Span(workload::seconds(wait.ceil()));
+            changes.push(format!("consumers.{index}.ack_wait={wait}"));
+        }
+    }
+    changes
+}
+
+fn acknowledging(problem: &Problem) -> impl Iterator<Item = (usize, &Consumers)> {
+    let groups = problem.scenario.config.consumers.iter().enumerate();
+    groups.filter(|(_, group)| group.ack_policy != AckPolicy::None)
+}
+
+/// How long the last message of a full batch waits for its ack.
+fn batch_seconds(group: &Consumers) -> f64 {
+    f64::from(group.batch) * group.processing_time.0.as_secs_f64()
+}
+
+/// The messages of one consumer that its clients can hold.
+fn most_unacknowledged(problem: &Problem, candidate: &Candidate, group: &Consumers) -> f64 {
+    let clients = if consumers::has_one_consumer(group) {
+        consumers::clients(problem, group, candidate.streams).div_ceil(candidate.streams)
+    } else {
+        1
+    };
+    BATCHES_PER_CLIENT * f64::from(clients) * f64::from(group.batch)
+}
+
+/// The messages of one consumer that may be unacknowledged at the peak with its headroom, by Little's law.
+fn unacknowledged(problem: &Problem, candidate: &Candidate, group: &Consumers) -> f64 {
+    let rate = candidate.demand.busiest_stream.rate / problem.target;
+    let seconds = batch_seconds(group) + BATCHES_PER_CLIENT * problem.round_trip();
+    (rate * seconds).min(most_unacknowledged(problem, candidate, group))
+}
+
+/// The simulator enforces neither `max_ack_pending` nor `ack_wait`.
+fn check_acks(problem: &Problem, candidate: &Candidate, group: &Consumers) -> Option<Shortfall> {
+    let own = group.max_ack_pending.map(f64::from);
+    let needed = unacknowledged(problem, candidate, group);
+    let too_few = own.or_else(|| stream_ack_pending(problem)).and_then(|allowed| {
+        Shortfall::exceeding(needed / allowed, || {
+            format!(
+                "consumers: \"{}\" may have {needed:.0} messages unacknowledged, and its max_ack_pending is {allowed}; \
+                 raise that, or lower its batch",
+                group.name
+            )
+        })
+    });
+    too_few.or_else(|| {
+        let wait = group.ack_wait?;
+        let needed = batch_seconds(group);
+        Shortfall::exceeding(needed / wait.0.as_secs_f64(), || {
+            format!(
+                "consumers: a batch of \"{}\" takes {}, and is redelivered after {wait}; raise its ack_wait, or lower \
+                 its batch",
+                group.name,
+                Span(workload::seconds(needed))
+            )
+        })
+    })
+}
+
+/// The stream's limit for its consumers, which is also their default.
+fn stream_ack_pending(problem: &Problem) -> Option<f64> {
+    limit(&extra(&problem.stream, "consumer_limits")?["max_ack_pending"])
 }
 
 /// The server's `default_max_consumers`, if the plan has to raise it.
@@ -60,7 +149,7 @@ fn check_consumers(problem: &Problem, streams: u32) -> Option<Shortfall> {
 }
 
 fn check_ack_pending(problem: &Problem) -> Option<Shortfall> {
-    let allowed = limit(&extra(&problem.stream, "consumer_limits")?["max_ack_pending"])?;
+    let allowed = stream_ack_pending(problem)?;
     let groups = problem.scenario.config.consumers.iter();
     let needed = groups.filter_map(|group| group.max_ack_pending).max()?;
     Shortfall::exceeding(f64::from(needed) / allowed, || {

@@ -83,6 +83,11 @@ fn replica(problem: &Problem, load: &Load) -> f64 {
     if reads_oldest_block(problem, load) {
         store += OLDEST_BLOCK;
     }
+    if load.replaced > 0.0 {
+        // Replacing a message loads its block, which then stays in the cache.
+        let touched = load.rate * CACHE_SECONDS * BLOCK;
+        store += touched.min(load.retained + load.replaced);
+    }
     if problem.replicas() > 1 {
         store += RAFT_LOG;
     }
@@ -91,7 +96,8 @@ fn replica(problem: &Problem, load: &Load) -> f64 {
 
 /// A limit of less than a block is met within the block that is being written.
 fn reads_oldest_block(problem: &Problem, load: &Load) -> bool {
-    problem.stream.storage == Storage::File && load.retained > BLOCK / 2.0
+    let is_large = load.retained > BLOCK / 2.0 || problem.may_fill_disk();
+    problem.stream.storage == Storage::File && is_large
 }
 
 /// The live data that consumers add: their connections, and the blocks that they keep in the cache.

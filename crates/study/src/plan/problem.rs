@@ -108,6 +108,11 @@ impl Problem {
             ));
         }
         prepare(&mut scenario, &stream)?;
+        if stream.retention == Some(Retention::WorkQueue)
+            && let Some(why) = consumers::work_queue_conflict(&scenario.config)
+        {
+            return usage(format!("{}: {why}", original.file));
+        }
 
         let cluster = scenario
             .config
@@ -210,6 +215,18 @@ impl Problem {
         slow
     }
 
+    /// The size of the disk, if it comes with the node or is given, rather than sized for the data.
+    pub(super) fn own_disk_size(&self, node: &NodeType) -> Option<u64> {
+        let is_included = self.offer.file.is_some() && node.storage_price.is_none();
+        node.disk_size.filter(|_| is_included || self.has_disk_size)
+    }
+
+    /// Whether the streams may get their share of a disk as their only limit.
+    pub(super) fn may_fill_disk(&self) -> bool {
+        let mut types = self.offer.types.iter();
+        !demand::is_limited(&self.stream) && types.any(|node| self.own_disk_size(node).is_some())
+    }
+
     pub(super) const fn replicas(&self) -> u8 {
         self.scenario.config.stream.replicas
     }
@@ -295,6 +312,10 @@ fn check(evaluator: &Evaluator<'_>, request: &Request) -> Result<(), StudyError>
     let is_positive = |value: f64| value.is_finite() && value > 0.0;
     let mut prices = request.storage_price.iter().chain(&request.traffic_price);
     let mut groups = config.publishers.iter();
+    let late = config
+        .consumers
+        .iter()
+        .position(|group| group.start.0 > Time::ZERO);
     if evaluator.is_live() {
         usage("plans are searched in the simulator; confirm one with `tidegate live`")
     } else if evaluator.scenario.config.policy.is_some() {
@@ -318,6 +339,11 @@ fn check(evaluator: &Evaluator<'_>, request: &Request) -> Result<(), StudyError>
     } else if groups.any(|group| group.client == ClientKind::Publish || group.outside_stream) {
         usage(format!(
             "{file}: a plan is judged by acks; remove the groups with client = \"publish\" or outside_stream"
+        ))
+    } else if let Some(index) = late {
+        usage(format!(
+            "{file}: consumers[{index}].start: a plan is for consumers that keep up; remove it, and check the catch-up \
+             with `tidegate sim`"
         ))
     } else if (request.utilisation).is_some_and(|target| !(0.05..=1.0).contains(&target)) {
         usage("--utilisation is out of range; expected 5% to 100%")
@@ -356,6 +382,12 @@ fn why_not_split(scenario: &Spec) -> Option<String> {
     if let Some(filter) = consumers::fixed_filter(&scenario.config) {
         return Some(format!(
             "the consumers' filter \"{filter}\" would select other messages with several"
+        ));
+    }
+    if let Some(group) = consumers::slow_reader(&scenario.config) {
+        return Some(format!(
+            "each client of \"{}\" spends its processing_time on every message",
+            group.name
         ));
     }
     let error = scenario.clone().apply_set(&["stream.count=2"]).err()?;

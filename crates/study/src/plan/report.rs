@@ -125,6 +125,11 @@ impl Plan {
             Some(Self::storage(best)),
             Self::retention(best),
             Some(self.memory_and_traffic(best)),
+            best.data.replaces_messages.then(|| {
+                "Warning: the limit per subject makes servers read and rewrite old blocks. The plan includes the memory and \
+                 the space for that, but not the CPU time and the disk traffic, so confirm it with full streams."
+                    .to_owned()
+            }),
             self.failover(),
             finding.map(|it| {
                 format!("Warning: during a leader loss, {it}; `tidegate hunt` finds the cause.")
@@ -291,8 +296,13 @@ impl Plan {
         let holds = period(data.fill_seconds?);
         Some(match data.longest_peak_seconds {
             Some(seconds) if seconds > 0.0 => format!(
-                "Retention: a peak may last {} within max_age; a longer one reaches max_bytes.",
-                period(seconds)
+                "Retention: a peak may last {} within max_age; during a longer one, the streams {}.",
+                period(seconds),
+                if data.rejects_when_full {
+                    "fill and reject messages"
+                } else {
+                    "remove messages early"
+                }
             ),
             Some(_) => format!(
                 "Retention: the streams' limits hold only {holds} at the average rate, which is less than max_age."

@@ -11,7 +11,7 @@ use super::demand::{Demand, Streams};
 use super::problem::Problem;
 use super::storage::{GB, disk_to_provision};
 use super::window::Window;
-use super::{bounds, consumers};
+use super::{bounds, consumers, limits};
 use crate::StudyError;
 
 pub(super) const MAX_NODES: u8 = 64;
@@ -60,12 +60,8 @@ impl Candidate {
         }
     }
 
-    /// The size of the disk, if it comes with the node or is given, rather than sized for the data.
     pub(super) fn own_disk_size(&self, problem: &Problem) -> Option<u64> {
-        let node = self.hardware(problem);
-        let is_included = problem.offer.file.is_some() && node.storage_price.is_none();
-        node.disk_size
-            .filter(|_| is_included || problem.has_disk_size)
+        problem.own_disk_size(self.hardware(problem))
     }
 
     pub(super) fn first_window(&self, problem: &Problem) -> Window {
@@ -95,6 +91,7 @@ impl Candidate {
             changes.push(format!("cluster.cpu_speed={:?}", node.cpu_speed));
         }
         changes.extend(consumers::overrides(problem, self.streams));
+        changes.extend(limits::raised_for_consumers(problem, self));
         changes.extend(window.overrides());
         let mut scenario = problem.timed();
         scenario.apply_set(&changes)?;

@@ -103,8 +103,18 @@ pub(super) fn all(problem: &Problem, best: &Passed, design: &Design, folder: &Pa
         };
         // Each client keeps up to two pull requests waiting.
         let waiting = 2 * group.clients(design.streams).div_ceil(design.streams);
+        let mut settings = Vec::new();
         if consumers::has_one_consumer(group) && waiting > limits::DEFAULT_MAX_WAITING {
-            action = format!("{action} Set max_waiting={waiting}.");
+            settings.push(format!("max_waiting={waiting}"));
+        }
+        if let Some(pending) = group.max_ack_pending {
+            settings.push(format!("max_ack_pending={pending}"));
+        }
+        if let Some(wait) = group.ack_wait {
+            settings.push(format!("ack_wait={wait}"));
+        }
+        if !settings.is_empty() {
+            action = format!("{action} Set {}.", settings.join(", "));
         }
         add("run the consumers", action);
     }
@@ -230,7 +240,7 @@ pub(super) fn assumed_load(problem: &Problem) -> String {
     };
     let groups = problem.scenario.config.consumers.iter();
     let consumers = match groups
-        .map(|it| it.clients(problem.streams.unwrap_or(1)))
+        .map(|group| consumers::clients(problem, group, problem.streams.unwrap_or(1)))
         .sum()
     {
         0 => "no consumers".to_owned(),

@@ -65,44 +65,107 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
             )
         })
     });
-    too_small.or_else(|| {
-        let loads = candidate.loads.each().iter().filter(|load| load.rate > 0.0);
-        let rejecting = loads.filter_map(|load| check_discard(problem, *load));
-        rejecting.max_by(Shortfall::cmp_excess)
-    })
+    too_small.or_else(|| check_discard(problem, candidate))
 }
 
-fn check_discard(problem: &Problem, load: Load) -> Option<Shortfall> {
-    let stream = &problem.stream;
-    let keeps_all = stream.retention.unwrap_or_default() == Retention::Limits;
-    if stream.discard != Discard::New || !keeps_all {
+/// Fails if a stream that discards new messages would reach a limit, whether the user or the plan has set it.
+fn check_discard(problem: &Problem, candidate: &Candidate) -> Option<Shortfall> {
+    let keeps_messages = match problem.stream.retention.unwrap_or_default() {
+        Retention::Limits => true,
+        Retention::WorkQueue => problem.scenario.config.consumers.is_empty(),
+        _ => false,
+    };
+    if problem.stream.discard != Discard::New || !keeps_messages {
         return None;
     }
-    let max_bytes = stream.max_bytes.map(|it| it.0);
-    let full = seconds_to_fill(problem, load, max_bytes)?;
-    let duty = full / seconds_to_fill(problem, load.on_average(), max_bytes)?;
-    // Without an age, a stream fills at any rate.
-    let needed = demand::retained_by_age(problem, 1.0, duty).unwrap_or(2.0 * full);
-    Shortfall::exceeding(needed / full, || {
+    let disk = disk_size(problem, candidate);
+    let loads = candidate.loads.each().iter().filter(|load| load.rate > 0.0);
+    let shortfalls = loads.flat_map(|load| {
+        let max_bytes = stream_limit(problem, &candidate.demand, *load, disk);
+        [
+            check_full_stream(problem, *load, max_bytes),
+            check_full_subject(problem, *load),
+        ]
+    });
+    shortfalls.flatten().max_by(Shortfall::cmp_excess)
+}
+
+fn check_full_stream(problem: &Problem, load: Load, max_bytes: Option<u64>) -> Option<Shortfall> {
+    let stream = &problem.stream;
+    let max_bytes = max_bytes.map(|bytes| bytes as f64);
+    let max_messages = stream.max_messages.map(|count| count as f64);
+    let full = seconds_to_fill_stream(load, max_bytes, max_messages)?;
+    let duty = full / seconds_to_fill_stream(load.on_average(), max_bytes, max_messages)?;
+    // The seconds of the peak that the stream retains. Without another limit, it fills at any rate.
+    let by_subjects = stream
+        .max_messages_per_subject
+        .map(|count| count as f64 * load.subjects / load.rate);
+    let by_age = demand::retained_by_age(problem, 1.0, duty);
+    let needed = by_age.into_iter().chain(by_subjects).reduce(f64::min);
+    Shortfall::exceeding(needed.map_or(2.0, |needed| needed / full), || {
+        let remedy = if stream.retention == Some(Retention::WorkQueue) {
+            "add the --consumers of the work queue"
+        } else if by_age.is_some() {
+            "set a shorter --max-age, or raise its limits"
+        } else {
+            "set --max-age"
+        };
         format!(
             "stream limit: with discard = \"new\", a stream is full after {} at the peak, and then rejects messages; \
-             set a shorter --max-age, or raise its limits",
+             {remedy}",
             period(full)
         )
     })
 }
 
-fn seconds_to_fill(problem: &Problem, load: Load, max_bytes: Option<u64>) -> Option<f64> {
-    let by_bytes = max_bytes.map(|bytes| bytes as f64 / load.record_rate);
-    let by_count = problem.stream.max_messages.map(|it| it as f64 / load.rate);
+fn check_full_subject(problem: &Problem, load: Load) -> Option<Shortfall> {
+    let stream = &problem.stream;
+    let limit = stream.max_messages_per_subject? as f64;
+    if !stream.discard_new_per_subject {
+        return None;
+    }
+    let mean = demand::retained_by_age(problem, load.subject_rate, load.on_average().subject_rate);
+    let excess = mean.map_or(2.0, |mean| demand::most_of_subject(&load, mean) / limit);
+    Shortfall::exceeding(excess, || {
+        format!(
+            "stream limit: with discard_new_per_subject, a subject is full after about {} at the peak, and then rejects \
+             messages; set a shorter --max-age, or raise stream.max_messages_per_subject",
+            period(limit / load.subject_rate)
+        )
+    })
+}
+
+fn seconds_to_fill_stream(
+    load: Load,
+    max_bytes: Option<f64>,
+    max_messages: Option<f64>,
+) -> Option<f64> {
+    let by_bytes = max_bytes.map(|bytes| bytes / load.record_rate);
+    let by_count = max_messages.map(|count| count / load.rate);
     by_bytes.into_iter().chain(by_count).reduce(f64::min)
+}
+
+/// How long a stream with `max_bytes` takes to reach the first of its limits, including that of its busiest subject.
+fn seconds_to_fill(problem: &Problem, load: Load, max_bytes: u64) -> Option<f64> {
+    let stream = &problem.stream;
+    let max_messages = stream.max_messages.map(|count| count as f64);
+    let whole = seconds_to_fill_stream(load, Some(max_bytes as f64), max_messages);
+    let by_subject = stream
+        .max_messages_per_subject
+        .map(|count| count as f64 / load.subject_rate);
+    whole.into_iter().chain(by_subject).reduce(f64::min)
+}
+
+/// The node's own disk, or else the one that the plan provisions.
+fn disk_size(problem: &Problem, candidate: &Candidate) -> Option<f64> {
+    let own = candidate.own_disk_size(problem).map(|size| size as f64);
+    own.or_else(|| disk_to_provision(problem, &candidate.demand))
 }
 
 impl Budget {
     pub(super) fn of(problem: &Problem, candidate: &Candidate) -> Self {
         let loads = candidate.loads.each();
-        let disk = candidate.own_disk_size(problem).map(|size| size as f64);
-        let disk = disk.or_else(|| disk_to_provision(problem, &candidate.demand));
+        let disk = disk_size(problem, candidate);
         let limits = loads
             .iter()
             .filter_map(|load| stream_limit(problem, &candidate.demand, *load, disk));
@@ -123,7 +186,7 @@ impl Budget {
         Self {
             server_bytes: server_bytes.map(|bytes| bytes.ceil() as u64),
             seconds_to_fill: shortest(&|load, bytes| {
-                seconds_to_fill(problem, load.on_average(), Some(bytes))
+                seconds_to_fill(problem, load.on_average(), bytes)
             }),
             longest_peak_seconds: shortest(&|load, bytes| longest_peak(problem, load, bytes)),
             stream_bytes,
@@ -153,8 +216,8 @@ impl Budget {
 
 fn longest_peak(problem: &Problem, load: Load, max_bytes: u64) -> Option<f64> {
     let age = demand::max_age(&problem.stream)?;
-    let full = seconds_to_fill(problem, load, Some(max_bytes))?;
-    let duty = full / seconds_to_fill(problem, load.on_average(), Some(max_bytes))?;
+    let full = seconds_to_fill(problem, load, max_bytes)?;
+    let duty = full / seconds_to_fill(problem, load.on_average(), max_bytes)?;
     let spare = (full - duty * age).max(0.0);
     (full < age).then(|| spare / (1.0 - duty).max(f64::EPSILON))
 }

@@ -1,7 +1,7 @@
 //! Plans and rejections as results state them.
 
 use serde::Serialize;
-use tidegate_scenario::Storage;
+use tidegate_scenario::{Discard, Storage};
 
 use super::catalog::disk_name;
 use super::checks::{Cause, Kind};
@@ -86,6 +86,11 @@ pub(super) struct Data {
     /// Whether the streams have a `max_age`.
     #[serde(skip)]
     pub(super) expires: bool,
+    #[serde(skip)]
+    pub(super) rejects_when_full: bool,
+    /// Whether a limit per subject removes messages from within blocks.
+    #[serde(skip)]
+    pub(super) replaces_messages: bool,
     /// How long a peak may last before messages are discarded ahead of `max_age`. Null if it may last forever.
     pub(super) longest_peak_seconds: Option<f64>,
     /// On the fullest node, at the average rate and until a limit is reached.
@@ -212,6 +217,8 @@ impl Design {
                 record_bytes: demand.total.on_average().record_bytes(),
                 retained_bytes: is_limited(&problem.stream).then_some(demand.total.retained as u64),
                 expires: max_age(&problem.stream).is_some(),
+                rejects_when_full: problem.stream.discard == Discard::New,
+                replaces_messages: demand.total.replaced > 0.0,
                 max_store_bytes: budget.server_bytes,
                 fill_seconds: budget.seconds_to_fill,
                 longest_peak_seconds: budget.longest_peak_seconds,
