@@ -38,7 +38,7 @@ fn stream_that_fills_its_disk_reads_its_oldest_block() {
 fn replaced_messages_keep_their_blocks_in_memory() {
     let load = "--rate 2k --publishers 2 --size 8KiB --set stream.max_messages_per_subject=1 \
                 --set publishers.0.subjects=20000 --set subject_choice=random";
-    assert_covers(load, 1_189.0);
+    assert_covers(load, 2_806.0);
 }
 
 #[test]

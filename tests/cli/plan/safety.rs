@@ -287,6 +287,19 @@ fn retention_counts_the_limit_per_subject() {
 }
 
 #[test]
+fn replacing_messages_limits_the_rate_of_a_stream() {
+    let load = format!(
+        "--rate 10k --size 200 --publishers 4 --duration 100ms --set stream.max_messages_per_subject=1 \
+         --set publishers.0.subjects=1000 {QUICK}"
+    );
+    plan(&format!("{load} --streams 1"), 0);
+    let random = format!("{load} --set subject_choice=random");
+    let refused = plan(&format!("{random} --streams 1"), 1);
+    assert_mentions(&refused["closest"]["reason"], "max_messages_per_subject");
+    assert!(plan(&random, 0)["recommended"]["streams"].as_u64() >= Some(3));
+}
+
+#[test]
 fn slow_consumers_are_not_multiplied() {
     let load = format!(
         "--rate 1k --publishers 4 --duration 1s --set consumers.0.processing_time=2ms --nodes 1 --cores 2 \

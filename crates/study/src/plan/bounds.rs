@@ -10,7 +10,7 @@ use super::format::share;
 use super::problem::Problem;
 use super::space::Candidate;
 use super::window::Window;
-use super::{limits, settings, storage};
+use super::{limits, settings, storage, subjects};
 use crate::document::{nanoseconds, rate};
 
 const KIB: f64 = 1_024.0;
@@ -36,7 +36,8 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
     };
     let sent = followers * (total.body_rate / nodes).max(demand.busiest_stream.body_rate);
     let network = sent.max(held.body_rate);
-    let cores = cpu_seconds(problem, total) / nodes / node.cpu_speed;
+    let cores =
+        (cpu_seconds(problem, total) / nodes + subjects::replacement_cores(&held)) / node.cpu_speed;
 
     let memory_size = |bytes: f64| byte_size(bytes as u64);
     let resources: [(_, _, _, Unit); 4] = [
@@ -86,6 +87,7 @@ pub(super) fn of_stream(problem: &Problem, streams: &Streams, cpu_speed: f64) ->
     let server = problem.scenario.config.server.clone().unwrap_or_default();
     let stream = streams.busiest();
     let ingest = stream.rate * server.message_cost.0.as_secs_f64() / cpu_speed;
+    let replacing = subjects::replacement_cores(&stream) / cpu_speed;
     let window = Window::widest(problem, stream.publishers).tightest(problem, stream.publishers);
     let (needed, size) = window.unwrap_or((0.0, 1.0));
     let shortfalls = [
@@ -95,6 +97,13 @@ pub(super) fn of_stream(problem: &Problem, streams: &Streams, cpu_speed: f64) ->
             let cores = three_digits(ingest);
             format!(
                 "serial loop: a stream's ingest needs at least {cores} cores and can use only one"
+            )
+        }),
+        Shortfall::exceeding(replacing / problem.target, || {
+            let cores = three_digits(replacing);
+            format!(
+                "serial loop: replacing a stream's messages for max_messages_per_subject may take {cores} cores, \
+                 and it can use only one"
             )
         }),
         Shortfall::exceeding(needed / size, || {

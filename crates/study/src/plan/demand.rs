@@ -9,7 +9,7 @@ use tidegate_scenario::{Publishers, Storage, StreamSettings, SubjectChoice};
 
 use super::problem::Problem;
 use super::schedule::Variation;
-use super::{consumers, memory, placement};
+use super::{consumers, memory, placement, subjects};
 use crate::workload;
 
 /// A file store's record has a length, a sequence, a timestamp, the subject's length and a checksum.
@@ -33,9 +33,6 @@ const RAFT_LOG: f64 = 16.0 * MIB;
 const IN_TRANSIT: f64 = 90.0;
 /// Storage covers a peak of this length on top of the average rate. The report says how long one may last.
 const PEAK_SECONDS: f64 = 3_600.0;
-/// A file store rewrites a block once half of it is replaced (`shouldCompactInline` in `server/filestore.go`), so
-/// replaced messages take up to as much room as those that it retains.
-const REPLACED_PER_RETAINED: f64 = 1.0;
 
 /// The load and the data of one stream, or the sum over several.
 #[derive(Clone, Copy, Debug, Default)]
@@ -292,45 +289,7 @@ fn retain(problem: &Problem, load: &mut Load) {
         max_count,
     ]);
     (load.retained, load.retained_messages) = (bytes, messages);
-    if replaces_within_blocks(stream, load) {
-        load.replaced = REPLACED_PER_RETAINED * bytes;
-    }
-}
-
-/// Whether a limit per subject removes messages other than the stream's oldest from its files.
-fn replaces_within_blocks(stream: &StreamSettings, load: &Load) -> bool {
-    let Some(limit) = stream.max_messages_per_subject else {
-        return false;
-    };
-    if stream.storage != Storage::File || stream.discard_new_per_subject {
-        return false;
-    }
-    // Subjects that take turns at one rate lose their messages in the order of the stream.
-    let is_uneven = load.subject_rate * load.subjects > (1.0 + 1e-6) * load.rate;
-    let of_busiest = load.retained_messages * load.subject_rate / load.rate.max(f64::MIN_POSITIVE);
-    (load.has_random_subjects || is_uneven) && most_of_subject(load, of_busiest) > limit as f64
-}
-
-/// The most messages that a subject gets in a time in which it gets `mean` on average.
-pub(super) fn most_of_subject(load: &Load, mean: f64) -> f64 {
-    /// A Poisson count exceeds its mean by this many standard deviations, plus as many messages, about once in a billion.
-    const DEVIATIONS: f64 = 6.0;
-    if load.has_random_subjects {
-        mean + DEVIATIONS * (mean.sqrt() + 1.0)
-    } else {
-        mean
-    }
-}
-
-/// The share of a publisher's messages that its most frequent subject gets.
-fn busiest_subject_share(group: &Publishers) -> f64 {
-    let subjects = f64::from(group.subjects);
-    if group.subject_choice == SubjectChoice::Zipf && group.subjects > 1 {
-        // The harmonic number is at least this.
-        (subjects.ln() + std::f64::consts::EULER_GAMMA).recip()
-    } else {
-        subjects.recip()
-    }
+    load.replaced = subjects::replaced_bytes(problem, load);
 }
 
 /// Adds the averages to the load of a publisher at its peak.
@@ -384,7 +343,7 @@ fn publisher_load(stream: &StreamSettings, group: &Publishers, first: u32, strea
         record_rate: rate * (body + overhead),
         id_rate: if group.message_ids { rate } else { 0.0 },
         subjects: group.subjects.into(),
-        subject_rate: rate * busiest_subject_share(group),
+        subject_rate: rate * subjects::busiest_share(group),
         has_random_subjects: group.subjects > 1 && group.subject_choice != SubjectChoice::InTurn,
         ..Load::default()
     }

@@ -27,6 +27,7 @@ mod settings;
 mod space;
 mod steps;
 mod storage;
+mod subjects;
 mod summary;
 mod verify;
 mod window;

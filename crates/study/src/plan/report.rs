@@ -126,8 +126,8 @@ impl Plan {
             Self::retention(best),
             Some(self.memory_and_traffic(best)),
             best.data.replaces_messages.then(|| {
-                "Warning: the limit per subject makes servers read and rewrite old blocks. The plan includes the memory and \
-                 the space for that, but not the CPU time and the disk traffic, so confirm it with full streams."
+                "Warning: the limit per subject makes servers read and rewrite old blocks. The plan leaves room for that, \
+                 but its latencies and disk traffic do not include it, so confirm it with full streams."
                     .to_owned()
             }),
             self.failover(),

@@ -10,6 +10,7 @@ use super::demand::{self, Demand, Load};
 use super::format::{decimal_size, period};
 use super::problem::Problem;
 use super::space::Candidate;
+use super::subjects;
 
 pub(super) const GB: f64 = 1e9;
 /// The share of a disk that the server may fill. ext4 reserves 5 %, and the rest is for metadata and consumers' state.
@@ -125,7 +126,7 @@ fn check_full_subject(problem: &Problem, load: Load) -> Option<Shortfall> {
         return None;
     }
     let mean = demand::retained_by_age(problem, load.subject_rate, load.on_average().subject_rate);
-    let excess = mean.map_or(2.0, |mean| demand::most_of_subject(&load, mean) / limit);
+    let excess = mean.map_or(2.0, |mean| subjects::most_messages(&load, mean) / limit);
     Shortfall::exceeding(excess, || {
         format!(
             "stream limit: with discard_new_per_subject, a subject is full after about {} at the peak, and then rejects \
