@@ -4,14 +4,19 @@ use crate::sandbox::Sandbox;
 
 const FIXED: &str = "--nodes 1 --cores 8 --streams 1 --duration 300ms --quick --repeats 1 --json";
 
-/// Asserts that the plan covers a measured peak, and is at most 1.6 times as high.
-#[track_caller]
-fn assert_covers(load: &str, peak_mib: f64) {
+/// The planned memory as a multiple of a measured peak.
+fn planned_ratio(load: &str, peak_mib: f64) -> f64 {
     let words = format!("plan {load} {FIXED}");
     let words: Vec<&str> = words.split(' ').collect();
     let plan = Sandbox::with(&[]).run(&words).expect(0).document();
     let bytes = &plan["recommended"]["data"]["server_memory_bytes"];
-    let ratio = bytes.as_f64().unwrap() / (peak_mib * f64::from(1 << 20));
+    bytes.as_f64().unwrap() / (peak_mib * f64::from(1 << 20))
+}
+
+/// Asserts that the plan covers a measured peak, and is at most 1.6 times as high.
+#[track_caller]
+fn assert_covers(load: &str, peak_mib: f64) {
+    let ratio = planned_ratio(load, peak_mib);
     assert!((1.0..=1.6).contains(&ratio), "{load}: {ratio}");
 }
 
@@ -34,11 +39,29 @@ fn stream_that_fills_its_disk_reads_its_oldest_block() {
     );
 }
 
+/// The estimate is an upper bound here, and the manual says by how much.
 #[test]
 fn replaced_messages_keep_their_blocks_in_memory() {
-    let load = "--rate 2k --publishers 2 --size 8KiB --set stream.max_messages_per_subject=1 \
-                --set publishers.0.subjects=20000 --set subject_choice=random";
-    assert_covers(load, 2_806.0);
+    for (load, limit, subjects, choice, peak_mib) in [
+        (
+            "2k --publishers 2 --size 8KiB",
+            1,
+            20_000,
+            "random",
+            2_806.0,
+        ),
+        ("3k --publishers 3 --size 500", 2, 10_000, "random", 347.0),
+        ("1k --publishers 2 --size 4KiB", 3, 2_000, "zipf", 1_225.0),
+        ("400 --publishers 4 --size 20KiB", 5, 500, "random", 1_119.0),
+        ("500 --publishers 1 --size 2KiB", 1, 300, "random", 50.0),
+    ] {
+        let load = format!(
+            "--rate {load} --set stream.max_messages_per_subject={limit} \
+             --set publishers.0.subjects={subjects} --set subject_choice={choice}"
+        );
+        let ratio = planned_ratio(&load, peak_mib);
+        assert!((1.0..=3.3).contains(&ratio), "{load}: {ratio}");
+    }
 }
 
 #[test]

@@ -32,6 +32,8 @@ const RAFT_LOG: f64 = 6.0 * MIB;
 /// Seconds of a stream that its consumers keep in memory. A block expires 10 s after the last read
 /// (`defaultCacheBufferExpiration` in `server/filestore.go`), and its buffer then waits in a pool.
 const CACHE_SECONDS: f64 = 12.0;
+/// A cached block has a buffer for a whole block, also if it has been rewritten at half that size.
+const SPARSE_BLOCKS: f64 = 1.5;
 /// Seconds of the load that wait in socket buffers and queues.
 const QUEUED_SECONDS: f64 = 0.05;
 const CONNECTION: f64 = 48_000.0;
@@ -86,7 +88,7 @@ fn replica(problem: &Problem, load: &Load) -> f64 {
     if load.replaced > 0.0 {
         // Replacing a message loads its block, which then stays in the cache.
         let touched = load.rate * CACHE_SECONDS * BLOCK;
-        store += touched.min(load.retained + load.replaced);
+        store += touched.min(SPARSE_BLOCKS * (load.retained + load.replaced));
     }
     if problem.replicas() > 1 {
         store += RAFT_LOG;
