@@ -276,7 +276,7 @@ pub fn comparison_page(
     sides: &[&Side],
 ) -> Result<String, chart::ChartError> {
     let sides = each(sides.iter().copied());
-    current::comparison_page(&comparison.convert(), &Vec::from_iter(&sides))
+    current::comparison_page(&comparison.convert(), &sides.iter().collect::<Vec<_>>())
 }
 
 pub fn judge(
@@ -314,6 +314,6 @@ pub mod chart {
     }
 
     pub fn overlays(sides: &[&Side]) -> Vec<Chart> {
-        current::overlays(&Vec::from_iter(&each(sides.iter().copied())))
+        current::overlays(&each(sides.iter().copied()).iter().collect::<Vec<_>>())
     }
 }
