@@ -166,15 +166,15 @@ fn list(f: &mut fmt::Formatter<'_>, title: &str, value: &Value) -> fmt::Result {
 
 /// Escapes terminal control characters in untrusted text.
 fn escaped(text: &str) -> String {
-    text.chars()
-        .flat_map(|c| {
-            let is_control = c.is_control();
-            let plain = (!is_control).then_some(c);
-            plain
-                .into_iter()
-                .chain(is_control.then(|| c.escape_default()).into_iter().flatten())
-        })
-        .collect()
+    let mut escaped = String::new();
+    for c in text.chars() {
+        if c.is_control() {
+            escaped.extend(c.escape_default());
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
 }
 
 #[cfg(test)]

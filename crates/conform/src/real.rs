@@ -396,10 +396,7 @@ impl Peer for Real {
         self.was_disturbed =
             has_missed_sentinel || is_late || case.connection.inbox.elections > case.elections;
         drop(case.connection);
-        match case.created {
-            true => self.delete(),
-            false => Ok(()),
-        }
+        if case.created { self.delete() } else { Ok(()) }
     }
 
     fn was_disturbed(&self) -> bool {

@@ -34,10 +34,14 @@ enum Removals {
 impl Removals {
     fn draw(sampler: &mut Sampler, config: &Map<String, Value>) -> Self {
         let in_memory = config.get("storage") == Some(&json!("memory"));
-        match sampler.one_in(2) {
-            _ if in_memory => Self::Any,
-            true => Self::Picked,
-            false => Self::Below,
+        // Sampled for memory streams too, so that the storage does not shift the later samples.
+        let is_picked = sampler.one_in(2);
+        if in_memory {
+            Self::Any
+        } else if is_picked {
+            Self::Picked
+        } else {
+            Self::Below
         }
     }
 

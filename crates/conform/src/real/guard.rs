@@ -19,7 +19,7 @@ pub(super) enum Reach {
 
 impl Reach {
     pub(super) fn of(case: &Case) -> BTreeSet<Self> {
-        let mut all = BTreeSet::from_iter(Self::of_config(&case.initial_config));
+        let mut all: BTreeSet<_> = Self::of_config(&case.initial_config).into_iter().collect();
         for step in &case.steps {
             match &step.kind {
                 StepKind::Publish(messages) => {
