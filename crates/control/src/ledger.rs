@@ -266,7 +266,7 @@ mod tests {
         ] {
             assert!(job.accepts("a", call, offset, chunk));
         }
-        let deliveries = Vec::from_iter(std::iter::from_fn(|| job.deliveries.try_recv().ok()));
+        let deliveries: Vec<_> = std::iter::from_fn(|| job.deliveries.try_recv().ok()).collect();
         let expected = [
             Delivery::Update(b"abc".into()),
             Delivery::Result(Ok(b"d".into())),

@@ -170,7 +170,11 @@ impl Session {
             if *is_closed {
                 return;
             }
-            let jobs = Vec::from_iter(self.ledger().without_ticket().take(CONCURRENT_SUBMISSIONS));
+            let jobs: Vec<_> = self
+                .ledger()
+                .without_ticket()
+                .take(CONCURRENT_SUBMISSIONS)
+                .collect();
             let submissions = jobs.iter().map(|job| self.publish_ticket(*job));
             let failure = join_all(submissions).await.into_iter().flatten().next();
             drop(is_closed);

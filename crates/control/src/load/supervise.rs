@@ -107,8 +107,12 @@ impl Remote {
         if link.commands.is_closed() && !std::mem::replace(&mut self.is_aborting, true) {
             self.unconfirmed.push_back(Command::Abort);
         }
-        self.directive.commands =
-            Vec::from_iter(self.unconfirmed.iter().take(MAX_COMMANDS).copied());
+        self.directive.commands = self
+            .unconfirmed
+            .iter()
+            .take(MAX_COMMANDS)
+            .copied()
+            .collect();
         let payload = serde_json::to_vec(&self.directive).map_err(JobError::failed)?;
         let (client, request) = (
             &self.session.connection.client,
