@@ -134,7 +134,9 @@ impl Device {
         }
         self.all.queue(now, work);
         let transfer = queued.transfer.max(self.all.transfer - self.cache.transfer);
-        let operations = (queued.operations).max(self.all.operations - self.cache.operations);
+        let operations = queued
+            .operations
+            .max(self.all.operations - self.cache.operations);
         self.accepted.transfer += self.measured(now, work.transfer, transfer);
         self.accepted.operations += self.measured(now, work.operations, operations);
         now.max(transfer).max(operations)

@@ -82,7 +82,9 @@ mod tests {
 
     #[test]
     fn delays_add_up_and_the_lowest_rate_wins() {
-        let state = LinkState::from_iter([Limit(9), Slow(MS(2)), Limit(5), Slow(MS(3)), Limit(7)]);
+        let state: LinkState = [Limit(9), Slow(MS(2)), Limit(5), Slow(MS(3)), Limit(7)]
+            .into_iter()
+            .collect();
         assert_eq!((state.delay, state.rate), (MS(5), Some(5)));
         assert!(!state.cut && !state.held);
     }

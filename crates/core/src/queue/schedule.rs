@@ -65,7 +65,9 @@ impl Schedule {
         if old != NO_ENTRY {
             self.fifo.remove(old);
         }
-        self.stale.take_if(|stale| *stale == rank);
+        if self.stale == Some(rank) {
+            self.stale = None;
+        }
         self.tree.set_entry(rank, entry);
     }
 
