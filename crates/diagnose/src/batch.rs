@@ -201,12 +201,13 @@ impl Batch {
         let acked = self.observed.acknowledged();
         let is_reported =
             self.rejected.is_some() || self.last_gap.is_some_and(|gap| acked < gap.expected);
-        match self.gap_mode == GapMode::Fail && is_reported {
-            true => Some((
+        if self.gap_mode == GapMode::Fail && is_reported {
+            Some((
                 Outcome::EndedByServer,
                 self.rejected.map_or(0, |(_, code)| code),
-            )),
-            false => self.observed.failure(),
+            ))
+        } else {
+            self.observed.failure()
         }
     }
 

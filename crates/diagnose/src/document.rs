@@ -31,7 +31,11 @@ impl Diagnosis {
             .map(|(state, number)| format!("{} {}", count(*number), state.word()));
         banner.subject.push(Text::from(match total {
             0 => "no fast-ingest batches".to_owned(),
-            _ => format!("{}: {}", batches(total), Vec::from_iter(states).join(", ")),
+            _ => format!(
+                "{}: {}",
+                batches(total),
+                states.collect::<Vec<_>>().join(", ")
+            ),
         }));
         banner.subject.extend(
             self.server_version
@@ -61,9 +65,12 @@ impl Diagnosis {
         if total > self.findings.len() as u64 {
             document.push(self.table(total));
         }
-        document.push(Vec::from_iter(
-            notes.iter().map(|note| Line::note(note.as_str())),
-        ));
+        document.push(
+            notes
+                .iter()
+                .map(|note| Line::note(note.as_str()))
+                .collect::<Vec<_>>(),
+        );
         document
     }
 
@@ -71,13 +78,14 @@ impl Diagnosis {
         let mut shown: Vec<_> = self.batches.iter().collect();
         shown.sort_by_key(|batch| (batch.cause.is_none(), batch.long_waits.is_empty()));
         shown.truncate(MAX_ROWS);
-        let title = match total > shown.len() as u64 {
-            true => format!(
+        let title = if total > shown.len() as u64 {
+            format!(
                 "Batches ({} of {}; --json lists more)",
                 shown.len(),
                 count(total)
-            ),
-            false => "Batches".to_owned(),
+            )
+        } else {
+            "Batches".to_owned()
         };
         let rows = shown.into_iter().map(|batch| {
             vec![
@@ -147,13 +155,14 @@ impl Explanation {
         } else {
             String::new()
         };
-        let clients = match finding
+        let clients = if finding
             .first
             .as_ref()
             .is_none_or(|first| self.profiles == first.profiles)
         {
-            true => String::new(),
-            false => format!(" (with {})", names(&self.profiles)),
+            String::new()
+        } else {
+            format!(" (with {})", names(&self.profiles))
         };
         let line = |label: &str, text: String| Line::labelled(Tone::Plain, label, text);
         let mut lines = vec![Line::labelled(
@@ -163,9 +172,10 @@ impl Explanation {
         )];
         if self.role != Role::Alternative || finding.cause == UNKNOWN {
             for bug in &self.known_bugs {
-                let (label, whose) = match bug.other_client {
-                    true => ("similar", "A bug of another client: "),
-                    false => ("known bug", ""),
+                let (label, whose) = if bug.other_client {
+                    ("similar", "A bug of another client: ")
+                } else {
+                    ("known bug", "")
                 };
                 lines.push(line(
                     label,
@@ -245,7 +255,7 @@ impl BatchReport {
                     self.last_sequence, self.acknowledged
                 ),
             ),
-            ("errors", Vec::from_iter(errors).join(", ")),
+            ("errors", errors.collect::<Vec<_>>().join(", ")),
             ("longest wait", self.longest_wait().unwrap_or_default()),
         ];
         Block::facts(facts.into_iter().filter(|(_, value)| !value.is_empty()))
@@ -253,11 +263,11 @@ impl BatchReport {
 
     /// The successive flows, abridged.
     fn granted(&self) -> String {
-        let mut flows = Vec::from_iter(
-            self.granted_flow
-                .iter()
-                .map(|change| change.flow.to_string()),
-        );
+        let mut flows: Vec<_> = self
+            .granted_flow
+            .iter()
+            .map(|change| change.flow.to_string())
+            .collect();
         if flows.len() > 5 {
             flows.splice(2..flows.len() - 2, ["…".to_owned()]);
         }
@@ -279,6 +289,10 @@ fn names(profiles: &[ProfileName]) -> String {
     match profiles.len() {
         0 => "no known profile".to_owned(),
         number if number == ProfileName::ALL.len() => "any profile".to_owned(),
-        _ => Vec::from_iter(profiles.iter().map(|profile| profile.word())).join(" or "),
+        _ => profiles
+            .iter()
+            .map(|profile| profile.word())
+            .collect::<Vec<_>>()
+            .join(" or "),
     }
 }

@@ -350,9 +350,10 @@ impl Builder {
             BatchReport::new(batch, known, state, location, origin.order, connection)
         };
         let Some(symptom) = symptom else {
-            return self
-                .plain
-                .extend((self.plain.len() < MAX_LISTED).then(summary));
+            if self.plain.len() < MAX_LISTED {
+                self.plain.push(summary());
+            }
+            return;
         };
         let mut summary = summary();
         let is_tied = symptom.confidence == Confidence::Unknown;
@@ -368,10 +369,9 @@ impl Builder {
         {
             Some(finding) => {
                 finding.occurrences += 1;
-                finding.batches.extend(
-                    (finding.batches.len() < MAX_BATCHES_PER_FINDING)
-                        .then(|| summary.location.clone()),
-                );
+                if finding.batches.len() < MAX_BATCHES_PER_FINDING {
+                    finding.batches.push(summary.location.clone());
+                }
             }
             None => self.findings.push(Finding::new(
                 batch,
@@ -381,8 +381,9 @@ impl Builder {
                 captures,
             )),
         }
-        self.notable
-            .extend((self.notable.len() < MAX_LISTED).then_some(summary));
+        if self.notable.len() < MAX_LISTED {
+            self.notable.push(summary);
+        }
     }
 
     /// Gap mode ok gets past lost and rejected messages, so a commit or progress does not show that all were stored.
@@ -462,11 +463,14 @@ impl Builder {
         Diagnosis {
             verdict,
             doubts,
-            captures: Vec::from_iter(captures.iter().map(|capture| CaptureReport {
-                file: capture.name.clone(),
-                format: capture.format,
-                lines: capture.line_count(),
-            })),
+            captures: captures
+                .iter()
+                .map(|capture| CaptureReport {
+                    file: capture.name.clone(),
+                    format: capture.format,
+                    lines: capture.line_count(),
+                })
+                .collect(),
             server_version,
             totals: self.totals,
             batches,
@@ -709,20 +713,28 @@ impl BatchReport {
             bytes: batch.bytes,
             last_sequence: batch.sent(),
             acknowledged: batch.pub_ack.and_then(|ack| ack.count).unwrap_or(acked),
-            granted_flow: Vec::from_iter(batch.flows.iter().map(|ack| FlowChange {
-                at_ns: offset(ack.at),
-                sequence: ack.sequence,
-                flow: ack.flow,
-            })),
+            granted_flow: batch
+                .flows
+                .iter()
+                .map(|ack| FlowChange {
+                    at_ns: offset(ack.at),
+                    sequence: ack.sequence,
+                    flow: ack.flow,
+                })
+                .collect(),
             gaps: batch.gaps,
             errors: batch.errors.clone(),
             pings: batch.pings,
             reconnects: batch.reconnects,
-            long_waits: Vec::from_iter(batch.waits.iter().map(|wait| LongWait {
-                after: wait.after,
-                waited_ns: wait.length().as_nanos(),
-                cause: wait_cause(wait, known),
-            })),
+            long_waits: batch
+                .waits
+                .iter()
+                .map(|wait| LongWait {
+                    after: wait.after,
+                    waited_ns: wait.length().as_nanos(),
+                    cause: wait_cause(wait, known),
+                })
+                .collect(),
         }
     }
 }
@@ -811,7 +823,10 @@ impl Finding {
         let mut notices = known.notices_in(batch.started_at, batch.last_at).to_vec();
         // A server has several routes to each peer.
         notices.dedup_by_key(|(_, notice)| *notice);
-        let notices = Vec::from_iter(notices.iter().map(|&(at, notice)| (at, describe(notice))));
+        let notices: Vec<_> = notices
+            .iter()
+            .map(|&(at, notice)| (at, describe(notice)))
+            .collect();
         Self {
             cause,
             consequence: symptom.consequence.as_ref().map(|then| then.suspect.cause),

@@ -326,9 +326,9 @@ impl Tracker {
     /// Retires the batches that are over, then those that have been silent longest.
     fn make_room(&mut self, captures: &[Capture<'_>]) {
         let batches = self.batches.iter();
-        let mut ranked = Vec::from_iter(
-            batches.map(|(key, tracked)| (!tracked.batch.is_over(), tracked.touched, *key)),
-        );
+        let mut ranked: Vec<_> = batches
+            .map(|(key, tracked)| (!tracked.batch.is_over(), tracked.touched, *key))
+            .collect();
         ranked.sort_unstable();
         for &(is_open, _, key) in &ranked[..MAX_BATCHES / 4] {
             self.report.retired_early += u64::from(is_open);

@@ -138,5 +138,9 @@ fn date_time(year: u64, month: u64, day: u64, clock: &[u8]) -> Option<Time> {
 /// Parses up to 18 decimal digits.
 pub(super) fn number(digits: &[u8]) -> Option<u64> {
     let is_valid = (1..=18).contains(&digits.len()) && digits.iter().all(u8::is_ascii_digit);
-    is_valid.then(|| (digits.iter()).fold(0, |value, digit| value * 10 + u64::from(digit - b'0')))
+    is_valid.then(|| {
+        digits
+            .iter()
+            .fold(0, |value, digit| value * 10 + u64::from(digit - b'0'))
+    })
 }

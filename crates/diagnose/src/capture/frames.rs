@@ -19,9 +19,10 @@ pub(super) fn subject(text: &[u8]) -> Option<Subject> {
         return None;
     }
     // A gateway prepends `_GR_.CLUSTER.SERVER.` to reply subjects.
-    let text = match text.starts_with(b"_GR_.") {
-        true => text.splitn(4, |byte| *byte == b'.').last()?,
-        false => text,
+    let text = if text.starts_with(b"_GR_.") {
+        text.splitn(4, |byte| *byte == b'.').last()?
+    } else {
+        text
     };
     let Parsed::Fast(fast) = reply::parse(str::from_utf8(text).ok()?) else {
         return None;

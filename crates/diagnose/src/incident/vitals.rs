@@ -184,8 +184,11 @@ impl Vitals {
     /// A subject mapping may have led a stray message to the stream after all, so only a gap shows that it was lost.
     fn settle_stray(&mut self, frame: ControlFrame) {
         if let ControlFrame::Ack(ack) = frame {
-            self.stray
-                .take_if(|(sequence, _)| *sequence <= ack.sequence.0);
+            if let Some((sequence, _)) = self.stray
+                && sequence <= ack.sequence.0
+            {
+                self.stray = None;
+            }
         } else if let ControlFrame::Gap(gap) = frame
             && let Some((_, suspicion)) = self
                 .stray

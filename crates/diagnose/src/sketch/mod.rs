@@ -123,7 +123,7 @@ impl Sketch {
         let least = batch.outstanding_at_least.min(u8::MAX.into());
         let mut outstanding_acks = match known.hints.outstanding_acks {
             Some(outstanding) => vec![outstanding.into()],
-            None => Vec::from_iter(least..=least.max(MAX_OUTSTANDING)),
+            None => (least..=least.max(MAX_OUTSTANDING)).collect(),
         };
         // The clients' default.
         outstanding_acks.sort_by_key(|outstanding| *outstanding != 2);
@@ -196,9 +196,10 @@ impl Sketch {
     /// The length of a candidate's batch.
     pub fn messages(&self, candidate: &Candidate) -> u64 {
         let sent = self.position(candidate, self.sent);
-        match self.commit.is_some() || candidate.trigger.loses_commit() {
-            true => sent,
-            false => sent + u64::from(self.flow) * candidate.outstanding_acks + 2,
+        if self.commit.is_some() || candidate.trigger.loses_commit() {
+            sent
+        } else {
+            sent + u64::from(self.flow) * candidate.outstanding_acks + 2
         }
     }
 

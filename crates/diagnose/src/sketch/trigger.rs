@@ -84,12 +84,10 @@ impl Trigger {
             }
         }
         if suspects(&[verdict::BATCH_EXPIRED]) {
-            return Vec::from_iter(
-                batch
-                    .waits
-                    .last()
-                    .map(|wait| Self::Idle { after: wait.after }),
-            );
+            return match batch.waits.last() {
+                Some(wait) => vec![Self::Idle { after: wait.after }],
+                None => Vec::new(),
+            };
         }
         for back in 0..MAX_OUTSTANDING {
             if suspects(&[

@@ -33,7 +33,7 @@ fn files() -> Vec<String> {
     let names = std::fs::read_dir(folder())
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    let mut names = Vec::from_iter(names.filter(|name| name.ends_with(".gz")));
+    let mut names: Vec<_> = names.filter(|name| name.ends_with(".gz")).collect();
     names.sort();
     names
 }
@@ -54,7 +54,7 @@ fn each_line(text: &str, change: impl Fn(&str) -> String) -> String {
 
 /// Splits `[PID] DATE TIME REST` into an RFC 3339 timestamp and the rest.
 fn split_time(line: &str) -> (String, &str) {
-    let words = Vec::from_iter(line.splitn(4, ' '));
+    let words: Vec<_> = line.splitn(4, ' ').collect();
     (
         format!("{}T{}Z", words[1].replace('/', "-"), words[2]),
         words.get(3).unwrap_or(&""),
@@ -108,10 +108,10 @@ fn payload_cannot_forge_frames() {
 #[test]
 fn missing_payloads_are_inconclusive() {
     let log = read("rust-rejected-window.log.gz");
-    let headers_only = String::from_iter(
-        log.split_inclusive('\n')
-            .filter(|line| !line.contains("MSG_PAYLOAD")),
-    );
+    let headers_only: String = log
+        .split_inclusive('\n')
+        .filter(|line| !line.contains("MSG_PAYLOAD"))
+        .collect();
     let report = report(&headers_only);
     assert_eq!(report["verdict"], "inconclusive");
     assert!(
@@ -142,13 +142,12 @@ fn truncated_gzip_is_read() {
 #[test]
 fn reports_flow_and_waits() {
     let flows = |batch: &Value| {
-        Vec::from_iter(
-            batch["granted_flow"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .map(|change| change["flow"].clone()),
-        )
+        batch["granted_flow"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|change| change["flow"].clone())
+            .collect::<Vec<_>>()
     };
     assert_eq!(
         flows(&report(&read("healthy-three-clients.log.gz"))["batches"][1]),
@@ -171,7 +170,7 @@ fn excerpts_of_healthy_captures_have_no_finding() {
     let mut random = Seed(1).generator("excerpts", 0);
     for file in files().iter().filter(|file| file.contains("healthy")) {
         let text = read(file);
-        let lines = Vec::from_iter(text.split_inclusive('\n'));
+        let lines: Vec<_> = text.split_inclusive('\n').collect();
         for round in 0..40 {
             let from = if round % 4 == 0 {
                 0
@@ -203,7 +202,7 @@ fn excerpts_name_no_other_cause() {
         case["cause"].is_string() && case["replicas"].is_null() && case["sub"].is_null()
     }) {
         let text = read(&format!("{}.log.gz", case["name"].as_str().unwrap()));
-        let lines = Vec::from_iter(text.split_inclusive('\n'));
+        let lines: Vec<_> = text.split_inclusive('\n').collect();
         for from in lines.len().saturating_sub(40)..lines.len() {
             let report = try_report(lines[from..].concat().as_bytes()).unwrap_or_default();
             let finding = &report["findings"][0];
@@ -240,14 +239,13 @@ fn damaged_captures_do_not_panic() {
     {
         let text = read(file);
         for _ in 0..30 {
-            let mut lines = Vec::from_iter(text.split_inclusive('\n').map(str::to_owned));
+            let mut lines: Vec<_> = text.split_inclusive('\n').map(str::to_owned).collect();
             for _ in 0..8 {
                 let [one, other] = [(); 2].map(|()| random.random_range(0..lines.len()));
-                let digits = Vec::from_iter(
-                    lines[one]
-                        .match_indices(|c: char| c.is_ascii_digit())
-                        .map(|(at, _)| at),
-                );
+                let digits: Vec<_> = lines[one]
+                    .match_indices(|c: char| c.is_ascii_digit())
+                    .map(|(at, _)| at)
+                    .collect();
                 match digits.iter().rev().nth(random.random_range(0..8)) {
                     Some(&at) => lines[one]
                         .replace_range(at..=at, NUMBERS[random.random_range(0..NUMBERS.len())]),
@@ -276,7 +274,7 @@ fn damaged_captures_do_not_panic() {
 #[test]
 fn counts_more_batches_than_fit_in_memory() {
     let line = |id| format!("[TRC] a:1 - cid:2 - <<- [PUB a _INBOX.{id}.5.ok.1.0.$FI 0]\n");
-    let report = report(&String::from_iter((0..41_000).map(line)));
+    let report = report(&(0..41_000).map(line).collect::<String>());
     assert_eq!(report["totals"], json!({ "open": 41_000 }));
     assert_eq!(report["batches"].as_array().unwrap().len(), 1_000);
     assert!(
