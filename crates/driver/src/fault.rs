@@ -363,9 +363,10 @@ impl Faults {
         let exits = faults.map(|fault| Exit::new(is_current, fault.lame_duck()));
         // Without `[cluster]`, server 0 leads, whereas a real leader may be anywhere in the order of a
         // rolling restart. Starting with the leader causes 2.25 leader changes on average instead of 1.58.
-        let first_restart = match is_current && config.cluster.is_none() {
-            true => seed.generator("rolling-restart", 0).random(),
-            false => 0,
+        let first_restart = if is_current && config.cluster.is_none() {
+            seed.generator("rolling-restart", 0).random()
+        } else {
+            0
         };
         Self {
             exits: exits.collect(),

@@ -166,9 +166,10 @@ fn why(error: &BatchPublishError) -> (Outcome, u16) {
     }
     // The crate hides the status, so it is inferred from the empty body.
     if let Some(unread) = source.downcast_ref::<serde_json::Error>() {
-        return match unread.is_eof() {
-            true => (Outcome::Refused, Status::TOO_MANY_REQUESTS.code),
-            false => (Outcome::ClientError, 0),
+        return if unread.is_eof() {
+            (Outcome::Refused, Status::TOO_MANY_REQUESTS.code)
+        } else {
+            (Outcome::ClientError, 0)
         };
     }
     match source

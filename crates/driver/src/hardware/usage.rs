@@ -35,9 +35,12 @@ impl HardwareUsage {
             return Self::default();
         };
         let seconds = super::window(config).overlap(Time::ZERO, end).as_secs_f64();
-        let share = |busy: Time| match seconds > 0.0 {
-            true => busy.as_secs_f64() / seconds,
-            false => 0.0,
+        let share = |busy: Time| {
+            if seconds > 0.0 {
+                busy.as_secs_f64() / seconds
+            } else {
+                0.0
+            }
         };
         let mut nodes = Vec::new();
         if let Some(cluster) = config.cluster.as_ref() {

@@ -314,9 +314,10 @@ impl Plan {
             State::Stopped => return Some(Step::Done),
         };
         let until = until.min(self.stop);
-        self.state = match until > now {
-            true => State::BackingOff { until },
-            false => State::Publishing,
+        self.state = if until > now {
+            State::BackingOff { until }
+        } else {
+            State::Publishing
         };
         (until > now).then_some(Step::Wait(until))
     }
@@ -346,9 +347,10 @@ impl Plan {
             return;
         };
         let mut backlog = self.backlog();
-        let overdue = match self.arrivals.is_open_loop() {
-            true => backlog.pass(duty_cycle.leaves, u64::MAX).min(self.left),
-            false => 0,
+        let overdue = if self.arrivals.is_open_loop() {
+            backlog.pass(duty_cycle.leaves, u64::MAX).min(self.left)
+        } else {
+            0
         };
         backlog.leave(duty_cycle.leaves, duty_cycle.off);
         let (arrivals, due) = (backlog.arrivals, backlog.due);
@@ -376,9 +378,10 @@ impl Plan {
     /// responders to the first message, unless the group retries those.
     pub fn batch_over(&mut self, outcome: Outcome, sent: BatchSequence) {
         self.unsent += u64::from(self.sequence).saturating_sub(sent.0);
-        self.refusals = match outcome == Outcome::Refused {
-            true => self.refusals.saturating_add(1),
-            false => 0,
+        self.refusals = if outcome == Outcome::Refused {
+            self.refusals.saturating_add(1)
+        } else {
+            0
         };
         if outcome == Outcome::Interrupted {
             self.offered_until = Time::ZERO;
@@ -669,7 +672,7 @@ mod tests {
                 plan.batch_over(*outcome, BatchSequence(1));
                 Some(now.as_nanos() / 1_000_000)
             });
-            Vec::from_iter(attempts)
+            attempts.collect::<Vec<_>>()
         };
         let mut outcomes = [Outcome::NoResponders; 6];
         outcomes[3] = Outcome::Committed;

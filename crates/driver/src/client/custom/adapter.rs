@@ -186,9 +186,12 @@ impl CustomClient {
             .values()
             .rev()
             .any(|batch| batch.has_id(reply.batch_id));
-        let found = batches.iter_mut().rev().find(|(_, batch)| match is_known {
-            true => batch.has_id(reply.batch_id),
-            false => batch.id.is_none() && batch.position(payload).is_some(),
+        let found = batches.iter_mut().rev().find(|(_, batch)| {
+            if is_known {
+                batch.has_id(reply.batch_id)
+            } else {
+                batch.id.is_none() && batch.position(payload).is_some()
+            }
         });
         let Some((&number, batch)) = found else {
             return;
