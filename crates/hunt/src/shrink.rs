@@ -99,7 +99,9 @@ fn shrink<S: Space>(space: &S, example: &Example, deadline: Instant) -> Shrunk<S
     let assess = |case, problem| Shrunk {
         seed: example.seed,
         is_robust: !space.is_slow()
-            && (space.perturb(&case).iter())
+            && space
+                .perturb(&case)
+                .iter()
                 .all(|copy| now() < deadline && problem_in(copy).is_some()),
         case,
         problem,
