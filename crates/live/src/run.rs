@@ -295,12 +295,13 @@ async fn run_load(
         .filter(|_| options.read_back)
         .map(Arc::new);
     let preparing = async {
-        let unreadable = match options.read_back && options.own_servers.is_none() {
-            true => verifier
+        let unreadable = if options.read_back && options.own_servers.is_none() {
+            verifier
                 .missing_permission()
                 .await
-                .inspect(|why| (options.say)(why)),
-            false => None,
+                .inspect(|why| (options.say)(why))
+        } else {
+            None
         };
         (
             unreadable,
@@ -367,9 +368,12 @@ async fn run_load(
         consumers.drain();
         published
     };
-    let probe_timeout = |published: &Published| match published.aborted {
-        true => Some(Duration::ZERO),
-        false => (!published.is_complete()).then_some(PROBE_GRACE),
+    let probe_timeout = |published: &Published| {
+        if published.aborted {
+            Some(Duration::ZERO)
+        } else {
+            (!published.is_complete()).then_some(PROBE_GRACE)
+        }
     };
     // Local servers are removed with all their data.
     let is_guarded = options.own_servers.is_none();
@@ -530,8 +534,12 @@ async fn run_load(
     notes.extend(monitoring.notes);
     notes.extend(target.connector().server_errors());
     notes.append(&mut shards.server_errors);
-    notes.extend((losses > 0).then(|| lost_connections(losses)));
-    notes.extend(published.used_fallback.then(|| FALLBACK_NOTE.to_owned()));
+    if losses > 0 {
+        notes.push(lost_connections(losses));
+    }
+    if published.used_fallback {
+        notes.push(FALLBACK_NOTE.to_owned());
+    }
     notes.extend(config.publishers.iter().filter_map(only_counted));
     notes.extend(
         target
@@ -597,9 +605,10 @@ async fn lost(
     chaos: Option<&Chaos<'_, '_>>,
     is_soak: bool,
 ) -> LiveError {
-    let timeout = match is_soak {
-        true => SOAK_NO_SERVER_TIMEOUT,
-        false => NO_SERVER_TIMEOUT,
+    let timeout = if is_soak {
+        SOAK_NO_SERVER_TIMEOUT
+    } else {
+        NO_SERVER_TIMEOUT
     };
     let expected = || chaos.is_some_and(Chaos::has_server_down);
     tokio::select! {

@@ -133,9 +133,10 @@ fn study_limit(config: &Config, room: u64) -> Option<Bytes> {
 /// The `max_bytes` for each stream, given the `room` that the free storage has for each.
 fn stream_limit(config: &Config, room: Option<u64>) -> Option<Bytes> {
     let stream = &config.stream;
-    let total = match stream.storage == Storage::Memory {
-        true => MEMORY_BYTES,
-        false => FILE_BYTES,
+    let total = if stream.storage == Storage::Memory {
+        MEMORY_BYTES
+    } else {
+        FILE_BYTES
     };
     let mut limit = (total / u64::from(stream.count)).max(MIN_STREAM_BYTES);
     if let Some(room) = room {

@@ -146,14 +146,14 @@ impl Client<'_> {
             log.record(consumer.stream, &stored);
         }
         let is_first = metadata.deliveries == 1;
-        let is_ours = match message.payload.len() < IDENTIFIED_BYTES as usize {
-            true => self
-                .context
+        let is_ours = if message.payload.len() < IDENTIFIED_BYTES as usize {
+            self.context
                 .config
                 .publishers
                 .iter()
-                .any(|group| group.payload.smallest().0 <= message.payload.len() as u64),
-            false => content.read(message.payload).is_some(),
+                .any(|group| group.payload.smallest().0 <= message.payload.len() as u64)
+        } else {
+            content.read(message.payload).is_some()
         };
         if is_ours {
             self.recorder.borrow_mut().delivery(

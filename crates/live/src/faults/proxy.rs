@@ -388,8 +388,9 @@ impl Backlog {
         if limit.is_none() && self.chunk.is_some() {
             self.wire.open();
         }
-        self.chunk
-            .take_if(|chunk| Some(chunk.bits_per_second) != limit);
+        self.chunk = self
+            .chunk
+            .filter(|chunk| Some(chunk.bits_per_second) == limit);
         if let Some(rate) = limit
             && self.chunk.is_none()
         {
@@ -407,8 +408,10 @@ impl Backlog {
         }
         if let Some(chunk) = &mut self.chunk {
             chunk.bytes -= written;
+            if chunk.bytes == 0 {
+                self.chunk = None;
+            }
         }
-        self.chunk.take_if(|chunk| chunk.bytes == 0);
         let _ = segment.split_to(written);
         if segment.is_empty() {
             self.segments.pop_front();

@@ -262,10 +262,12 @@ pub(super) fn find_in_page(jsz: &[u8], page_size: usize, stream: &StreamIdentity
     let jsz: Jsz = read_object(Some(jsz)).unwrap_or_default();
     let accounts = jsz.account_details.0.unwrap_or_default();
     let details = accounts.iter().filter_map(|it| it.stream_detail.0.as_ref());
-    match details.flatten().any(|detail| stream.matches(detail)) {
-        true => Page::Found,
-        false if accounts.len() >= page_size => Page::Full,
-        false => Page::Last,
+    if details.flatten().any(|detail| stream.matches(detail)) {
+        Page::Found
+    } else if accounts.len() >= page_size {
+        Page::Full
+    } else {
+        Page::Last
     }
 }
 

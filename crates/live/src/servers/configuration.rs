@@ -56,9 +56,10 @@ pub fn quoted_secrets() -> impl Iterator<Item = (String, String)> {
 }
 
 fn keyed(server: &ServerSettings, disk: &DiskSettings) -> [(&'static str, Value); 9] {
-    let sync = match disk.sync == SyncPolicy::Always {
-        true => json!("always"),
-        false => duration(disk.sync_interval.0),
+    let sync = if disk.sync == SyncPolicy::Always {
+        json!("always")
+    } else {
+        duration(disk.sync_interval.0)
     };
     [
         (
@@ -108,9 +109,10 @@ pub(super) fn render(options: &Value) -> String {
 
 fn entries(block: &Value) -> impl Iterator<Item = String> {
     block.as_object().into_iter().flatten().map(|(key, value)| {
-        let key = match is_name(key) && key != "include" {
-            true => key.clone(),
-            false => json!(key).to_string(),
+        let key = if is_name(key) && key != "include" {
+            key.clone()
+        } else {
+            json!(key).to_string()
         };
         let separator = if value.is_object() { "" } else { ":" };
         format!("{key}{separator} {}", literal(value))

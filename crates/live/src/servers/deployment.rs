@@ -89,9 +89,10 @@ impl Deployment {
 
     /// The most replicas that a stream can have on these servers.
     pub(super) fn max_replicas(&self) -> usize {
-        match self.spreads_replicas {
-            true => self.zone_count().min(MAX_REPLICAS),
-            false => self.count().min(MAX_REPLICAS),
+        if self.spreads_replicas {
+            self.zone_count().min(MAX_REPLICAS)
+        } else {
+            self.count().min(MAX_REPLICAS)
         }
     }
 
@@ -120,7 +121,7 @@ impl Deployment {
     }
 
     fn zone_count(&self) -> usize {
-        BTreeSet::from_iter(&self.zones).len()
+        self.zones.iter().collect::<BTreeSet<_>>().len()
     }
 }
 

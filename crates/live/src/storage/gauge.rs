@@ -84,7 +84,9 @@ impl Gauge {
         let mut reported = 0;
         for sample in self.samples.iter().filter(|sample| sample.at >= since) {
             // The usage in `sample` is sure to include only what the run had stored some time before.
-            while (self.samples.get(reported + 1))
+            while self
+                .samples
+                .get(reported + 1)
                 .is_some_and(|next| next.at < sample.at - self.delays.usage_lag)
             {
                 reported += 1;

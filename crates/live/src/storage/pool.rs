@@ -223,7 +223,10 @@ impl Account<'_> {
             promised: 0.0,
         };
         // Unlike usage, the reported reservations count each stream once, whatever its replicas.
-        let known: f64 = (self.own.iter().chain(self.others))
+        let known: f64 = self
+            .own
+            .iter()
+            .chain(self.others)
             .filter(|stream| pool.copies(stream) > 0.0)
             .map(|stream| stream.reserved)
             .sum();

@@ -439,7 +439,9 @@ impl<'a> StorageWatch<'a> {
     /// Adds up a size per replica over the copies that count against `pool`.
     fn total(&self, pool: &Pool, bytes: impl Fn(&Footprint, &Demand) -> f64) -> f64 {
         let streams = self.streams.borrow();
-        (streams.iter().zip(&self.demands))
+        streams
+            .iter()
+            .zip(&self.demands)
             // A size may be infinite, and must not be multiplied by zero.
             .filter(|(stream, _)| pool.copies(stream) > 0.0)
             .map(|(stream, demand)| pool.copies(stream) * bytes(stream, demand))

@@ -173,9 +173,10 @@ impl Claim<'_> {
             User::Replies => ("acks", "choose another prefix"),
             User::ConsumerAcks => ("consumers' acks", "set ack_policy = \"none\""),
         };
-        let or_allow = match self.is_outside() {
-            true => "",
-            false => ", or set allow_destructive = true under [live]",
+        let or_allow = if self.is_outside() {
+            ""
+        } else {
+            ", or set allow_destructive = true under [live]"
         };
         format!(
             "{}: stream {} captures \"{}\" and would store the {messages}; {fix}{or_allow}",
@@ -205,12 +206,11 @@ impl Api<'_> {
         let mut offset = 0;
         loop {
             let query = json!({ "subject": claim.filter, "offset": offset });
-            let page = match is_required {
-                true => {
-                    let call = "listing streams";
-                    self.connection.call(call, "STREAM.NAMES", &query).await?
-                }
-                false => self.optional("STREAM.NAMES", &query).await?,
+            let page = if is_required {
+                let call = "listing streams";
+                self.connection.call(call, "STREAM.NAMES", &query).await?
+            } else {
+                self.optional("STREAM.NAMES", &query).await?
             };
             let names = page["streams"].as_array().map_or(&[][..], Vec::as_slice);
             for name in names.iter().filter_map(Value::as_str) {

@@ -80,12 +80,13 @@ impl TargetStream {
 
     /// If tidegate created the stream, the first of several remedies for its being in the way. Otherwise nothing.
     pub fn deletion_advice(&self) -> String {
-        match self.is_test_stream() {
-            true => format!(
+        if self.is_test_stream() {
+            format!(
                 "tidegate created it, so delete it with `nats stream rm {}` if no run uses it, or ",
                 self.name
-            ),
-            false => String::new(),
+            )
+        } else {
+            String::new()
         }
     }
 
@@ -95,9 +96,10 @@ impl TargetStream {
             name: name.to_owned(),
             created,
             last_sequence: info["state"]["last_seq"].as_u64().unwrap_or(0),
-            removal: match created {
-                true => Removal::default(),
-                false => Removal::from_stream(info),
+            removal: if created {
+                Removal::default()
+            } else {
+                Removal::from_stream(info)
             },
             config: info["config"].clone(),
             state: info["state"].clone(),

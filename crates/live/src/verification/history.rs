@@ -110,7 +110,7 @@ impl History {
     /// Afterwards, batches can no longer be looked up by number.
     pub(crate) fn take_ended(&mut self) -> Vec<BatchHistory> {
         let ended = self.earlier.extract_if(.., |_, (_, had_ended)| *had_ended);
-        let ended = Vec::from_iter(ended.map(|(_, (batch, _))| batch));
+        let ended: Vec<_> = ended.map(|(_, (batch, _))| batch).collect();
         self.taken_messages += ended.iter().map(|batch| batch.published.0).sum::<u64>();
         self.of_publisher.clear();
         for batch in self.batches.drain(..) {

@@ -68,8 +68,12 @@ impl<'a> Reading<'a> {
         temporary: &'a TemporaryConsumers<'a>,
     ) -> Self {
         let mut methods = Vec::new();
-        methods.extend((stream.config["allow_direct"] == true).then_some(Method::DirectGet));
-        methods.extend((!stream.removes_consumed()).then_some(Method::Consumer));
+        if stream.config["allow_direct"] == true {
+            methods.push(Method::DirectGet);
+        }
+        if !stream.removes_consumed() {
+            methods.push(Method::Consumer);
+        }
         // An application may need the consumer slot.
         if stream.limit("max_consumers").is_some() {
             methods.reverse();

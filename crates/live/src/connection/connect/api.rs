@@ -61,7 +61,8 @@ impl Connection {
         let subject = format!("{}.{subject}", self.api_prefix);
         let started = Instant::now();
         let (mut deadline, mut resend) = (pin!(sleep(timeout)), pin!(sleep(interval)));
-        let mut in_flight = FuturesUnordered::from_iter([self.request(call, &subject, body)]);
+        let mut in_flight = FuturesUnordered::new();
+        in_flight.push(self.request(call, &subject, body));
         let mut failure = LiveError::NoAnswer {
             server: self.shown.clone(),
             call,
