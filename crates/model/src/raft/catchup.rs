@@ -98,10 +98,12 @@ impl<E: Entry, S: State> Node<E, S> {
 
     pub(super) fn end_catchup_if_complete(&mut self) {
         let last = self.log.last();
-        let is_complete = |catchup: &mut Catchup| {
-            last.term >= catchup.until.term && last.index >= catchup.until.index
-        };
-        self.catchup.take_if(is_complete);
+        if let Some(catchup) = &self.catchup
+            && last.term >= catchup.until.term
+            && last.index >= catchup.until.index
+        {
+            self.catchup = None;
+        }
     }
 
     /// `catchupStalled`.

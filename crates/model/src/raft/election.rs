@@ -48,9 +48,10 @@ impl<E: Entry, S: State> Node<E, S> {
             return;
         }
         if self.processed < self.commit {
-            let retry = match self.campaigns_early && self.transfer_target {
-                true => self.settings.campaign.least,
-                false => self.settings.campaign_retry,
+            let retry = if self.campaigns_early && self.transfer_target {
+                self.settings.campaign.least
+            } else {
+                self.settings.campaign_retry
             };
             self.election = Timer::fixed(now, retry);
             return;

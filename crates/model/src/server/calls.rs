@@ -155,10 +155,11 @@ impl Server {
     fn check_replicas(&self, config: &StreamConfig) -> Result<(), ApiFailure> {
         let servers = u32::from(self.model.cluster.servers);
         let wanted = config.num_replicas.clamp(1, servers) as u8;
-        let has_room = match self.servers.has_topology() {
-            true => self.servers.running().count() >= usize::from(wanted),
+        let has_room = if self.servers.has_topology() {
+            self.servers.running().count() >= usize::from(wanted)
+        } else {
             // Replicas can only be placed on the first servers.
-            false => (0..wanted).all(|server| self.is_up(server)),
+            (0..wanted).all(|server| self.is_up(server))
         };
         if !has_room {
             return Err(ErrorCode::SystemUnavailable.into());

@@ -108,9 +108,10 @@ impl Servers {
         let mut spread = running.iter().cycle();
         for class in 0..self.homes.len() {
             let home = self.homes[class];
-            self.homes[class] = match self.has_topology() && !self.accepts_clients(home) {
-                true => spread.next().copied().unwrap_or(home),
-                false => self.nearest(home),
+            self.homes[class] = if self.has_topology() && !self.accepts_clients(home) {
+                spread.next().copied().unwrap_or(home)
+            } else {
+                self.nearest(home)
             };
         }
     }

@@ -204,7 +204,9 @@ impl Sink<Action> for RemoteReplies<'_> {
             && home != self.node
         {
             let ends = (self.node, home);
-            return (self.mesh).reply(self.now, ends, action, self.hardware, self.out);
+            return self
+                .mesh
+                .reply(self.now, ends, action, self.hardware, self.out);
         }
         self.out.emit(action);
     }

@@ -354,17 +354,13 @@ impl Hardware {
     ) -> Time {
         let cost = store_cost(messages, bytes, model);
         let admitted = self.store(now, worker.0, messages);
-        let end = match to_file {
-            true if self.has_devices() => {
-                self.write(now, worker, cost + self.file_cost(1, bytes), (0, bytes))
-            }
-            true => self.run(
-                now,
-                worker,
-                cost + self.file_cost(1, bytes),
-                model.disk.files_span(0, bytes),
-            ),
-            false => self.run(now, worker, cost, Time::ZERO),
+        let end = if !to_file {
+            self.run(now, worker, cost, Time::ZERO)
+        } else if self.has_devices() {
+            self.write(now, worker, cost + self.file_cost(1, bytes), (0, bytes))
+        } else {
+            let disk = model.disk.files_span(0, bytes);
+            self.run(now, worker, cost + self.file_cost(1, bytes), disk)
         };
         end.max(admitted)
     }

@@ -222,9 +222,10 @@ impl Host {
             return Some(publish);
         };
         if faults.down.is_some() {
-            match faults.is_routing {
-                true => unheard(&publish, out),
-                false => lost(publish.frame(), Loss::ServerDown, out),
+            if faults.is_routing {
+                unheard(&publish, out);
+            } else {
+                lost(publish.frame(), Loss::ServerDown, out);
             }
             return None;
         }
@@ -540,9 +541,10 @@ impl Host {
     ) -> VecDeque<Publish> {
         let unread = self.take_unread();
         let bytes = unread.iter().map(|publish| u64::from(publish.wire_bytes));
-        let cost = match leads {
-            true => model.loop_span(unread.len() as u64, bytes.sum()),
-            false => Time::ZERO,
+        let cost = if leads {
+            model.loop_span(unread.len() as u64, bytes.sum())
+        } else {
+            Time::ZERO
         };
         if let Some(faults) = &mut self.faults
             && !faults.reads_clients_last

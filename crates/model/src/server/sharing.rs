@@ -44,7 +44,8 @@ impl Server {
     pub fn install_hardware(&mut self, model: HardwareModel, seed: Seed) {
         let connections = model.connections.max(1);
         if let Some(topology) = &model.topology {
-            (self.servers).deploy(topology, connections + model.consumer_clients(), seed);
+            self.servers
+                .deploy(topology, connections + model.consumer_clients(), seed);
             let mesh = Mesh::new(topology, self.model.cluster.bits_per_second);
             self.mesh = Some(Box::new(mesh));
         }

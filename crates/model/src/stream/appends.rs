@@ -31,10 +31,12 @@ impl Stream {
     ) {
         let keeps_all = self.keeps_every_append(context);
         loop {
-            let taken = match keeps_all {
-                false => 0,
-                true if self.is_replicated() => self.propose_appends(slice, context),
-                true => self.store_appends(slice, context, out),
+            let taken = if !keeps_all {
+                0
+            } else if self.is_replicated() {
+                self.propose_appends(slice, context)
+            } else {
+                self.store_appends(slice, context, out)
             };
             let [other, rest @ ..] = &slice[taken..] else {
                 return;

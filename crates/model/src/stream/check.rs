@@ -470,10 +470,11 @@ fn check_increment(directives: &HeaderDirectives<'_>) -> Checked {
     };
     let digits = increment.strip_prefix(['+', '-']).unwrap_or(increment);
     let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-    Err(match is_number {
-        true => ErrorCode::CounterDisabled.into(),
-        false => ErrorCode::CounterInvalid.into(),
-    })
+    if is_number {
+        Err(ErrorCode::CounterDisabled.into())
+    } else {
+        Err(ErrorCode::CounterInvalid.into())
+    }
 }
 
 /// Checks the scheduling headers.

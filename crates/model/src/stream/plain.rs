@@ -22,15 +22,11 @@ impl Stream {
     ) {
         let checked = if self.config.sealed {
             Err(ErrorCode::Sealed.into())
+        } else if self.is_replicated() {
+            self.check_size(header_bytes, publish.payload.bytes)
+                .and_then(|()| self.check_batched(context, publish, directives, header_bytes, None))
         } else {
-            match self.is_replicated() {
-                true => self
-                    .check_size(header_bytes, publish.payload.bytes)
-                    .and_then(|()| {
-                        self.check_batched(context, publish, directives, header_bytes, None)
-                    }),
-                false => self.check_plain(context, publish, directives, header_bytes),
-            }
+            self.check_plain(context, publish, directives, header_bytes)
         };
         let (sequence, duplicate) = match checked {
             Ok(()) if self.is_replicated() => return self.propose(publish, directives, context),

@@ -303,9 +303,10 @@ impl Group {
         let to_file = member.host.stream.writes_files();
         // Term and vote files are synced concurrently with other streams' writes.
         let files = model.disk.files_span(write.files, write.file_bytes);
-        let disk = match to_file {
-            true => model.disk.span(write.records, write.record_bytes),
-            false => Time::ZERO,
+        let disk = if to_file {
+            model.disk.span(write.records, write.record_bytes)
+        } else {
+            Time::ZERO
         };
         files
             + match &mut self.hardware {
@@ -587,11 +588,12 @@ impl Group {
             || since.bytes > self.model.snapshot_bytes;
         // After a restart, the store is ahead of the replayed entries.
         let is_ahead = (member.applied, FULLY_APPLIED) < member.stable;
-        let is_expensive = since.proposals
-            < match context.servers.has_topology() {
-                true => member.host.stream.own_parts(),
-                false => member.host.stream.parts(),
-            };
+        let parts = if context.servers.has_topology() {
+            member.host.stream.own_parts()
+        } else {
+            member.host.stream.parts()
+        };
+        let is_expensive = since.proposals < parts;
         if !is_due || is_ahead || is_expensive || member.host.stream.is_gathering() {
             return;
         }

@@ -115,9 +115,10 @@ impl Hardware {
         (connection, home, node): ConsumerPath,
         size: (u64, u64),
     ) -> Time {
-        let ready = match node == home {
-            true => now,
-            false => self.route(now, now, (node, home), size),
+        let ready = if node == home {
+            now
+        } else {
+            self.route(now, now, (node, home), size)
         };
         let (socket, own) = self.consumer_connection(connection);
         let ends = [End::new(home, 2 * socket + 2), own];
@@ -134,9 +135,10 @@ impl Hardware {
         let (socket, own) = self.consumer_connection(connection);
         let ends = [own, End::new(home, 2 * socket + 1)];
         let read = self.transfer::<true>(now, now, socket, ends, size) - now;
-        match node == home {
-            true => read,
-            false => read + (self.route(now, now, (home, node), size) - now),
+        if node == home {
+            read
+        } else {
+            read + (self.route(now, now, (home, node), size) - now)
         }
     }
 
@@ -164,9 +166,10 @@ impl Hardware {
 
     /// A consumer client's upstream socket and its own end. On a shared host, they have one thread.
     fn consumer_connection(&self, connection: u32) -> (usize, End) {
-        let own = match self.model.shared {
-            true => 0,
-            false => connection - self.model.connections,
+        let own = if self.model.shared {
+            0
+        } else {
+            connection - self.model.connections
         };
         let thread = 2 * self.sockets.len() + (self.client_threads + own) as usize;
         (

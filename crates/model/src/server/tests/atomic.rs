@@ -43,7 +43,9 @@ impl Fixture {
     ) -> Vec<String> {
         let number = sequence.to_string();
         let mut all = vec![(BATCH_ID, id), (BATCH_SEQUENCE, number.as_str())];
-        all.extend((!commit.is_empty()).then_some((BATCH_COMMIT, commit)));
+        if !commit.is_empty() {
+            all.push((BATCH_COMMIT, commit));
+        }
         all.extend(lines);
         self.atomic_with(subject, bytes, &all)
     }

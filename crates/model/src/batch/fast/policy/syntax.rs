@@ -61,9 +61,10 @@ pub(super) fn lower(
         used: BTreeSet::new(),
     };
     let infix = reader.expression(0)?;
-    match reader.rest.is_empty() {
-        true => Ok((infix, reader.used)),
-        false => Err(reader.unexpected("an operator")),
+    if reader.rest.is_empty() {
+        Ok((infix, reader.used))
+    } else {
+        Err(reader.unexpected("an operator"))
     }
 }
 
@@ -119,7 +120,7 @@ impl<'a> Reader<'a> {
 
     fn call(&mut self, name: &str, start: &str, depth: usize) -> Result<String, SyntaxError> {
         if !is_function(name) {
-            let known = Vec::from_iter(functions()).join(", ");
+            let known = functions().collect::<Vec<_>>().join(", ");
             let message = format!("unknown function `{name}`; expected one of {known}");
             return Err(self.error(start, message));
         }
@@ -145,7 +146,7 @@ impl<'a> Reader<'a> {
         }
         let tail = operators.iter().zip(others);
         let tail = tail.map(|(operator, argument)| format!(" {operator} ({argument})"));
-        Ok(format!("(({first}){})", String::from_iter(tail)))
+        Ok(format!("(({first}){})", tail.collect::<String>()))
     }
 
     fn variable(&mut self, name: &str, start: &str) -> Result<String, SyntaxError> {
@@ -158,7 +159,10 @@ impl<'a> Reader<'a> {
             return Ok(format!("{{{name}}}"));
         }
         let parameters = self.parameters.keys().map(String::as_str);
-        let known = Vec::from_iter(signals.map(|name| -> &str { name }).chain(parameters));
+        let known: Vec<_> = signals
+            .map(|name| -> &str { name })
+            .chain(parameters)
+            .collect();
         let known = known.join(", ");
         let message = match Signal::named(name) {
             Some(_) => format!("`{name}` is not known when a batch opens; expected one of {known}"),
@@ -190,9 +194,10 @@ impl<'a> Reader<'a> {
     }
 
     fn close(&mut self) -> Result<(), SyntaxError> {
-        match self.eat(")") {
-            true => Ok(()),
-            false => Err(self.unexpected("an operator or `)`")),
+        if self.eat(")") {
+            Ok(())
+        } else {
+            Err(self.unexpected("an operator or `)`"))
         }
     }
 
@@ -225,8 +230,9 @@ impl<'a> Reader<'a> {
 
 /// `exmex` reads neither signs nor exponents as part of a number, and `Display` writes no exponent.
 fn literal(value: f64) -> String {
-    match value.is_sign_negative() {
-        true => format!("neg({})", -value),
-        false => value.to_string(),
+    if value.is_sign_negative() {
+        format!("neg({})", -value)
+    } else {
+        value.to_string()
     }
 }
