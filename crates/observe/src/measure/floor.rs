@@ -27,9 +27,10 @@ impl ThroughputFloor {
     /// Adds the floor of concurrent publishers.
     #[must_use]
     pub fn merge(self, other: Self) -> Self {
-        let (mut coarse, mut fine) = match self.bucket_ns >= other.bucket_ns {
-            true => (self, other),
-            false => (other, self),
+        let (mut coarse, mut fine) = if self.bucket_ns >= other.bucket_ns {
+            (self, other)
+        } else {
+            (other, self)
         };
         while (1..coarse.bucket_ns).contains(&fine.bucket_ns) {
             fine.fold();
