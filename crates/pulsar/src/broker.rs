@@ -201,9 +201,10 @@ impl Broker {
         out.emit(Event::Acked(id));
         let mut unblocks = false;
         if let Some(unresolved) = self.retrying.get_mut(&slot) {
-            *unresolved &= match self.plan.has(Variant::ScalarRelease) {
-                true => *unresolved - 1,
-                false => !id.bit(),
+            *unresolved &= if self.plan.has(Variant::ScalarRelease) {
+                *unresolved - 1
+            } else {
+                !id.bit()
             };
             if *unresolved == 0 {
                 self.release(position, out);

@@ -167,9 +167,10 @@ impl Consumer {
     /// The guard's rule. Messages of the nacked entry compare equal, so they pass.
     fn is_guarded(&self, position: Position) -> bool {
         self.earliest_nacked(position).is_some_and(|nacked| {
-            match self.plan.has(Variant::ClientSetMembership) {
-                true => position != nacked.position,
-                false => position > nacked.position,
+            if self.plan.has(Variant::ClientSetMembership) {
+                position != nacked.position
+            } else {
+                position > nacked.position
             }
         })
     }
@@ -198,8 +199,9 @@ impl Consumer {
                 self.ack(now, id, out);
             }
         }
-        self.queue
-            .extend((delivery.ack_set != 0).then_some(delivery));
+        if delivery.ack_set != 0 {
+            self.queue.push_back(delivery);
+        }
     }
 
     fn disarms(
@@ -254,7 +256,7 @@ impl Consumer {
 
     fn flush_acks(&mut self, out: Out<'_>) {
         self.timers.cancel(Timer::FlushAcks);
-        let ids = Vec::from_iter(std::mem::take(&mut self.grouped_acks));
+        let ids: Vec<_> = std::mem::take(&mut self.grouped_acks).into_iter().collect();
         if !ids.is_empty() {
             let copies = 1 + usize::from(self.plan.settings.consumers.duplicate_acks);
             out.emit(Event::Sent(self.id, Command::Ack(ids.repeat(copies))));
@@ -274,16 +276,20 @@ impl Consumer {
         if !plan.has(Variant::BrokerHalfOnly) {
             self.arm_guard(message.first(), retry + GUARD_SLACK);
         }
-        let mut returned = Vec::from_iter(plan.has(Variant::ListsOverlap).then_some(position));
+        let mut returned = Vec::new();
+        if plan.has(Variant::ListsOverlap) {
+            returned.push(position);
+        }
         for delivery in self
             .queue
             .split_off(plan.settings.consumers.executor_queue.min(self.queue.len()))
         {
-            match plan.key(delivery.position) == plan.key(position)
+            if plan.key(delivery.position) == plan.key(position)
                 && self.is_guarded(delivery.position)
             {
-                true => returned.extend(self.withhold(delivery, out)),
-                false => self.queue.push_back(delivery),
+                returned.extend(self.withhold(delivery, out));
+            } else {
+                self.queue.push_back(delivery);
             }
         }
         out.emit(Event::Sent(
@@ -377,9 +383,10 @@ impl Consumer {
                 self.hold(delivery, out);
             }
         }
-        match failed {
-            true => self.nack(now, message, out),
-            false => self.ack(now, message.first(), out),
+        if failed {
+            self.nack(now, message, out);
+        } else {
+            self.ack(now, message.first(), out);
         }
     }
 

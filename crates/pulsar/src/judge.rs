@@ -283,12 +283,10 @@ pub(crate) fn at_rest(world: &World) -> Vec<Finding> {
         judges,
         ..
     } = world;
-    let mut findings = Vec::from_iter(
-        judges
-            .unacked()
-            .next()
-            .map(|position| wait_for::explain(world, position)),
-    );
+    let mut findings = Vec::new();
+    if let Some(position) = judges.unacked().next() {
+        findings.push(wait_for::explain(world, position));
+    }
     let is_complete = findings.is_empty();
     let mut violation =
         |judge, message| findings.insert(0, Finding::new(Verdict::Violation, judge, message));

@@ -155,7 +155,7 @@ impl Recorder {
     }
 
     fn summarize(&self, plan: &Plan, outcome: &mut Outcome) {
-        let processed = BTreeSet::from_iter(&self.successes).len();
+        let processed = self.successes.iter().collect::<BTreeSet<_>>().len();
         let sizes = [
             ("messages", plan.settings.message_count()),
             ("processed", processed),

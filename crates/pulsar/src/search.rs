@@ -51,11 +51,13 @@ impl System for World {
                 id,
                 failed: false,
             });
-            steps.extend(self.fails(id, None).then_some(Step::Finish {
-                consumer,
-                id,
-                failed: true,
-            }));
+            if self.fails(id, None) {
+                steps.push(Step::Finish {
+                    consumer,
+                    id,
+                    failed: true,
+                });
+            }
         }
         for (id, consumer) in self.consumers.iter().enumerate() {
             steps.extend(

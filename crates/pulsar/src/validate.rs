@@ -167,13 +167,14 @@ fn validate_fault(fault: &Fault) -> Checked {
         ("until", fault.until.is_some()),
         ("capable", fault.capable.is_some()),
     ] {
-        match required.contains(&key) {
-            true => require(is_set, key, "is missing; this action needs it")?,
-            false => require(
+        if required.contains(&key) {
+            require(is_set, key, "is missing; this action needs it")?;
+        } else {
+            require(
                 !is_set || optional.contains(&key),
                 key,
                 "does not apply to this action; remove it",
-            )?,
+            )?;
         }
     }
     require(

@@ -39,13 +39,14 @@ impl Consumer {
 
     /// The index of the next entry in the client's queue to reach the boundary.
     fn next_received(&self) -> Option<usize> {
-        match self.has_key_queues() {
-            true => (!self.queue.is_empty()).then_some(0),
-            false if self.has_idle_thread() => self
-                .queue
+        if self.has_key_queues() {
+            (!self.queue.is_empty()).then_some(0)
+        } else if self.has_idle_thread() {
+            self.queue
                 .iter()
-                .position(|delivery| self.is_idle(self.plan.key(delivery.position))),
-            false => None,
+                .position(|delivery| self.is_idle(self.plan.key(delivery.position)))
+        } else {
+            None
         }
     }
 
