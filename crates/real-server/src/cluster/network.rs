@@ -381,7 +381,9 @@ impl Network {
                 return Ok(None);
             }
             self.now = due;
-            let arrived: Vec<Segment> = (self.paths.values_mut())
+            let arrived: Vec<Segment> = self
+                .paths
+                .values_mut()
                 .flat_map(|path| std::iter::from_fn(move || path.receive(due)))
                 .collect();
             for segment in arrived {
