@@ -155,12 +155,13 @@ pub(crate) fn to_json(result: &impl Serialize) -> String {
 
 /// Drops further measurements, but not scenario keys: `config` alone would describe another run.
 fn without_details(file: &str, run: RunReport) -> Result<RunResult, InputError> {
-    match run.details.extensions.is_empty() {
-        true => Ok(run.result),
-        false => Err(Loader::new(file).error(
+    if run.details.extensions.is_empty() {
+        Ok(run.result)
+    } else {
+        Err(Loader::new(file).error(
             Some("extensions".to_owned()),
             "a RunResult cannot hold these scenario keys; use RunReport::read_each".to_owned(),
-        )),
+        ))
     }
 }
 

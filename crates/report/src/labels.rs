@@ -7,9 +7,10 @@ use tidegate_scenario::Fault;
 
 /// A sequence, or an inclusive range of them.
 pub(super) fn range(first: u64, last: u64) -> String {
-    match first < last {
-        true => format!("{first}..{last}"),
-        false => first.to_string(),
+    if first < last {
+        format!("{first}..{last}")
+    } else {
+        first.to_string()
     }
 }
 

@@ -56,9 +56,10 @@ impl RunResult {
     /// Each measured group with its settings. The last one covers all remaining groups of the file.
     pub(crate) fn measured_groups(&self) -> impl Iterator<Item = (&GroupSummary, &[Publishers])> {
         self.groups.iter().enumerate().filter_map(|(index, group)| {
-            let settings = match index + 1 == self.groups.len() {
-                true => self.config.publishers.get(index..),
-                false => self.config.publishers.get(index..=index),
+            let settings = if index + 1 == self.groups.len() {
+                self.config.publishers.get(index..)
+            } else {
+                self.config.publishers.get(index..=index)
             };
             Some((group, settings?))
         })
@@ -172,9 +173,10 @@ impl RunResult {
         }
         // An outage that spans the end of the schedule delays the last message by its own length,
         // even if publishers catch up at once.
-        let outage_ns = match self.faults.is_empty() && self.leader_changes.is_empty() {
-            true => 0.0,
-            false => self.stall_time_ns.waits.max as f64,
+        let outage_ns = if self.faults.is_empty() && self.leader_changes.is_empty() {
+            0.0
+        } else {
+            self.stall_time_ns.waits.max as f64
         };
         let lags = self.open_groups().filter_map(|(group, settings)| {
             let settings = settings.first()?;

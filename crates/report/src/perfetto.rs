@@ -84,7 +84,7 @@ impl<W: Write> PerfettoWriter<W> {
     /// # Errors
     /// Returns the first write error.
     pub fn finish(mut self) -> io::Result<W> {
-        for track in Vec::from_iter(self.tracks.keys().copied()) {
+        for track in self.tracks.keys().copied().collect::<Vec<_>>() {
             self.close(track, 0);
         }
         self.written?;

@@ -63,9 +63,10 @@ impl RunResult {
 
     /// The latency that the application sees: response time for open-loop load, otherwise ack latency.
     pub fn latency(&self) -> &Distribution {
-        match self.is_open_loop() {
-            true => self.response_time(),
-            false => &self.ack_latency_ns,
+        if self.is_open_loop() {
+            self.response_time()
+        } else {
+            &self.ack_latency_ns
         }
     }
 

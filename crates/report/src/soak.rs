@@ -57,11 +57,14 @@ impl Soak {
     /// Summarises a run of which `verified` messages were checked one by one.
     pub fn new(result: &RunResult, verified: u64, stream_limit_bytes: Option<u64>) -> Self {
         let series = &result.series;
-        let latency = match result.is_open_loop() {
-            true => &series.response_time_ns,
-            false => &series.ack_latency_ns,
+        let latency = if result.is_open_loop() {
+            &series.response_time_ns
+        } else {
+            &series.ack_latency_ns
         };
-        let times = Vec::from_iter((0..series.len()).map(|index| series.span_of(index).0));
+        let times: Vec<_> = (0..series.len())
+            .map(|index| series.span_of(index).0)
+            .collect();
         let latencies = [
             (DriftMetric::LatencyP50, None, &times, &latency.p50),
             (DriftMetric::LatencyP99, None, &times, &latency.p99),
@@ -131,7 +134,7 @@ fn median(times: &[u64], values: &[Option<u64>], part: (f64, f64), end_ns: u64) 
     let within = part.0 * end_ns as f64..=part.1 * end_ns as f64;
     let samples = times.iter().zip(values);
     let samples = samples.filter(|(at, _)| within.contains(&(**at as f64)));
-    let mut values = Vec::from_iter(samples.filter_map(|(_, value)| *value));
+    let mut values: Vec<_> = samples.filter_map(|(_, value)| *value).collect();
     values.sort_unstable();
     values.get(values.len() / 2).copied()
 }
@@ -161,7 +164,7 @@ mod tests {
         }
         let drift = Soak::new(&result, 0, None).drift;
         let mebibytes = drift.iter().map(|it| (it.early >> 20, it.late >> 20));
-        assert_eq!(Vec::from_iter(mebibytes), [(120, 190), (100, 100)]);
+        assert_eq!(mebibytes.collect::<Vec<_>>(), [(120, 190), (100, 100)]);
         assert!(drift[0].row().1.starts_with("+58 % on leak"));
     }
 }

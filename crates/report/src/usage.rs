@@ -53,7 +53,10 @@ pub fn chart(caption: Caption, nodes: &[NodeUsage]) -> Option<Chart> {
     let resources = RESOURCES.map(|(name, usage, _)| {
         (
             name,
-            Vec::from_iter(nodes.iter().map(|node| usage(node).utilisation())),
+            nodes
+                .iter()
+                .map(|node| usage(node).utilisation())
+                .collect::<Vec<_>>(),
         )
     });
     let loops = nodes

@@ -132,9 +132,12 @@ impl Axis {
 
     /// The position of `value` along the axis, clamped to 0..=1.
     pub(super) fn position(&self, value: f64) -> f64 {
-        let scaled = |value: f64| match self.logarithmic {
-            true => value.max(f64::MIN_POSITIVE).log10(),
-            false => value,
+        let scaled = |value: f64| {
+            if self.logarithmic {
+                value.max(f64::MIN_POSITIVE).log10()
+            } else {
+                value
+            }
         };
         let (low, high) = (scaled(self.low), scaled(self.high));
         let position = (scaled(value) - low) / (high - low);

@@ -15,17 +15,18 @@ impl Chart {
             .frames
             .first()
             .filter(|_| self.x.kind == Kind::Time)?;
-        let marks = self.marks.iter().map(|mark| {
+        let marks: Vec<_> = self.marks.iter().map(|mark| {
             json!({ "from": mark.from, "until": mark.until, "label": mark.label, "colour": colour(mark.paint) })
-        });
+        }).collect();
+        let panels: Vec<_> = layout.frames.iter().map(panel).collect();
         let data = json!({
             "left": first.area.left,
             "right": first.area.right,
             "end": self.x.high,
             "label": self.x_label,
             "labelRows": layout.mark_labels.iter().map(|label| label.row + 1).max().unwrap_or(0),
-            "marks": Vec::from_iter(marks),
-            "panels": Vec::from_iter(layout.frames.iter().map(panel)),
+            "marks": marks,
+            "panels": panels,
         });
         Some(data.to_string())
     }
@@ -33,6 +34,7 @@ impl Chart {
 
 fn panel(frame: &Frame<'_>) -> Value {
     let layers = frame.panel.layers.iter();
+    let series: Vec<_> = layers.filter_map(|layer| series(frame, layer)).collect();
     json!({
         "top": frame.area.top,
         "bottom": frame.area.bottom,
@@ -45,7 +47,7 @@ fn panel(frame: &Frame<'_>) -> Value {
             Kind::Percent => "percent",
             Kind::Number | Kind::Decimal | Kind::Nines | Kind::Category => "number",
         },
-        "series": Vec::from_iter(layers.filter_map(|layer| series(frame, layer))),
+        "series": series,
     })
 }
 

@@ -227,7 +227,10 @@ mod tests {
         let labels = |changes: usize| {
             let mut result = with_leaders(&vec![1_000; changes]);
             result.leader_changes[1].leader = Some("n1".to_owned());
-            Vec::from_iter(of(&result, &[]).into_iter().map(|mark| mark.label))
+            of(&result, &[])
+                .into_iter()
+                .map(|mark| mark.label)
+                .collect::<Vec<_>>()
         };
         assert_eq!(labels(2), ["no leader", "leader: n1"]);
         assert_eq!(labels(40)[..2], ["", "new leader"]);

@@ -209,9 +209,10 @@ impl Plot {
         let is_hidden =
             |layer: &Layer| matches!(&layer.shape, Shape::Line(other) if coincide(other, &line));
         // A line that covers another is dashed, so that both show.
-        let shape = match self.layers.iter().any(is_hidden) {
-            true => Shape::Dashed(line),
-            false => Shape::Line(line),
+        let shape = if self.layers.iter().any(is_hidden) {
+            Shape::Dashed(line)
+        } else {
+            Shape::Line(line)
         };
         self.layers.push(labelled(label, self.paint(), shape));
         let dots = self.cover(points);
@@ -236,7 +237,7 @@ impl Plot {
             let offset = index as f64 * width - BAR_GROUP_WIDTH / 2.0;
             let corners = values.iter().enumerate();
             let corners = corners.filter_map(|(x, value)| Some((x as f64 + offset, (*value)?)));
-            let corners = self.cover(&Vec::from_iter(corners)).into_iter();
+            let corners = self.cover(&corners.collect::<Vec<_>>()).into_iter();
             let bars = corners.map(|(x, height)| (x, x + width, height)).collect();
             self.lines += 1;
             self.layers

@@ -102,9 +102,10 @@ impl SideDigest {
     /// The runs to chart. If they are not all runs, the name says so.
     pub fn into_sample(self) -> Side {
         let SideSummary { name, runs, .. } = self.summary;
-        let name = match runs > SAMPLE_RUNS as u64 {
-            true => format!("{name} (first {SAMPLE_RUNS})"),
-            false => name,
+        let name = if runs > SAMPLE_RUNS as u64 {
+            format!("{name} (first {SAMPLE_RUNS})")
+        } else {
+            name
         };
         Side {
             name,

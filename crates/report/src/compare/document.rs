@@ -91,9 +91,12 @@ fn findings<M>(comparison: &Comparison<M>, describe: Describe<M>) -> Document {
     document.push_detail(Block::Title("Comparison".to_owned()));
     for candidate in &comparison.candidates {
         document.push(banner(&comparison.baseline, candidate));
-        let mut rows = Vec::from_iter(&candidate.rows);
-        let mut notes =
-            Vec::from_iter(candidate.notes.iter().map(|note| Line::note(note.as_str())));
+        let mut rows: Vec<_> = candidate.rows.iter().collect();
+        let mut notes: Vec<_> = candidate
+            .notes
+            .iter()
+            .map(|note| Line::note(note.as_str()))
+            .collect();
         if rows.len() > MAX_ROWS {
             let all = table("All metrics", &rows, describe).folded();
             rows.retain(|row| row.finding != Finding::Same);
@@ -245,12 +248,14 @@ fn changes<M>(comparison: &Comparison<M>, describe: Describe<M>) -> Option<Chart
             Some((position as f64 + offset, row))
         });
         let dots = rows.clone().map(|(x, row)| (x, row.change));
-        plot.dots(&candidate.summary.name, &Vec::from_iter(dots));
+        plot.dots(&candidate.summary.name, &dots.collect::<Vec<_>>());
         let intervals = rows.filter_map(|(x, row)| row.interval.map(|[low, high]| (x, low, high)));
         // An interval from too few runs would flatten all others.
-        plot.intervals(&Vec::from_iter(
-            intervals.filter(|(_, _, high)| *high <= 99.0),
-        ));
+        plot.intervals(
+            &intervals
+                .filter(|(_, _, high)| *high <= 99.0)
+                .collect::<Vec<_>>(),
+        );
     }
     plot.threshold("tolerance", comparison.tolerance);
     plot.threshold("", -comparison.tolerance.max(f64::EPSILON));

@@ -187,9 +187,10 @@ impl Metric {
             return Finding::Unclear;
         };
         let tolerance = self.tolerated(tolerance);
-        let (gain, min, max) = match self.more_is_better() {
-            true => (change, low, high),
-            false => (-change, -high, -low),
+        let (gain, min, max) = if self.more_is_better() {
+            (change, low, high)
+        } else {
+            (-change, -high, -low)
         };
         if max < 0.0 && gain < -tolerance {
             Finding::Worse

@@ -71,9 +71,10 @@ impl Rules<AnyMetric> {
     /// The default rules for these sides: open-loop load is judged by response time, not ack latency.
     /// Consumers are judged if every side has them, and every pair has several runs for their intervals.
     pub fn for_sides(sides: &[SideDigest]) -> Self {
-        let judged = match sides.iter().any(|side| side.open_loop) {
-            true => Metric::JUDGED_OPEN_LOOP,
-            false => Metric::JUDGED,
+        let judged = if sides.iter().any(|side| side.open_loop) {
+            Metric::JUDGED_OPEN_LOOP
+        } else {
+            Metric::JUDGED
         };
         let consumers = [AnyMetric::DeliveryRate, AnyMetric::E2eP99]
             .into_iter()
@@ -110,7 +111,7 @@ pub fn compare_digests(
     rules: &Rules<AnyMetric>,
 ) -> Comparison<AnyMetric> {
     compare_by(
-        &Vec::from_iter(AnyMetric::all()),
+        &AnyMetric::all().collect::<Vec<_>>(),
         baseline,
         candidates,
         rules,

@@ -35,11 +35,14 @@ impl Slices {
     /// has no per-bucket histograms.
     pub(super) fn of(run: &RunResult, response: bool) -> Option<Self> {
         let series = &run.series;
-        let latency = match response {
-            // The series does not separate open-loop groups from closed-loop ones.
-            true if run.open_loop_response_time_ns.is_some() => return None,
-            true => &series.response_time_ns,
-            false => &series.ack_latency_ns,
+        // The series does not separate open-loop groups from closed-loop ones.
+        if response && run.open_loop_response_time_ns.is_some() {
+            return None;
+        }
+        let latency = if response {
+            &series.response_time_ns
+        } else {
+            &series.ack_latency_ns
         };
         let mut values = Vec::new();
         let mut histograms = Vec::new();

@@ -2,6 +2,8 @@
 //!
 //! A study keeps estimates and not runs, so a change is significant if the two intervals are disjoint.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tidegate_observe::measure::rounded;
@@ -225,9 +227,10 @@ impl Point {
 
 impl PointMetric {
     fn describe(&self) -> (String, Metric) {
-        let title = match self.point.is_empty() {
-            true => self.title.to_owned(),
-            false => format!("{}: {}", label(&self.point), self.title),
+        let title = if self.point.is_empty() {
+            self.title.to_owned()
+        } else {
+            format!("{}: {}", label(&self.point), self.title)
         };
         (title, self.kind)
     }
@@ -247,7 +250,7 @@ fn label(values: &Map<String, Value>) -> String {
             (_, Some(number)) => format!("{key}={number}"),
             _ => format!("{key}={value}"),
         });
-    Vec::from_iter(values).join(", ")
+    values.collect::<Vec<_>>().join(", ")
 }
 
 impl Comparison<PointMetric> {
@@ -302,7 +305,9 @@ fn compare(
             (None, Some(Some(_))) => &mut gained,
             (None, _) => continue,
         };
-        list.extend(figure.is_judged.then(|| figure.metric.describe().0));
+        if figure.is_judged {
+            list.push(figure.metric.describe().0);
+        }
     }
     let failing = newly_failing(base, new);
     let judged_rows = || rows.iter().filter(|row| row.judged);
@@ -349,10 +354,11 @@ fn row(figure: Figure, base: Estimate, new: Estimate, tolerance: f64) -> Row<Poi
     let ends =
         |estimate: Estimate| [estimate.low, estimate.high].map(|end| end.unwrap_or(estimate.mean));
     let ([base_low, base_high], [new_low, new_high]) = (ends(base), ends(new));
-    let interval = match base == new {
+    let interval = if base == new {
         // Identical estimates come from the same simulations, whose errors cancel.
-        true => [0.0; 2],
-        false => [change(base_high, new_low), change(base_low, new_high)],
+        [0.0; 2]
+    } else {
+        [change(base_high, new_low), change(base_low, new_high)]
     };
     let has_interval = base.low.is_some() || new.low.is_some();
     let change = change(base.mean, new.mean);
@@ -382,7 +388,7 @@ fn newly_failing(base: &Stored, new: &Stored) -> Vec<String> {
         .iter()
         .filter(is_ok)
         .map(|point| label(&point.values));
-    let passed = std::collections::BTreeSet::from_iter(passed);
+    let passed: BTreeSet<_> = passed.collect();
     let failing = new
         .points
         .iter()
@@ -429,14 +435,15 @@ fn caveats(base: &Stored, new: &Stored) -> Vec<String> {
         notes.push(note.to_owned());
     }
     for (which, study) in [("baseline", base), ("candidate", new)] {
-        notes.extend(study.partial.then(|| format!("the {which} ended early")));
+        if study.partial {
+            notes.push(format!("the {which} ended early"));
+        }
         let points = std::iter::once(&study.own).chain(&study.points);
-        let codes =
-            std::collections::BTreeSet::from_iter(points.flat_map(|point| point.warnings.clone()));
-        let codes = Vec::from_iter(codes);
-        notes.extend(
-            (!codes.is_empty()).then(|| format!("the {which} has warnings: {}", listed(&codes))),
-        );
+        let codes: BTreeSet<_> = points.flat_map(|point| point.warnings.clone()).collect();
+        let codes: Vec<_> = codes.into_iter().collect();
+        if !codes.is_empty() {
+            notes.push(format!("the {which} has warnings: {}", listed(&codes)));
+        }
     }
     notes
 }

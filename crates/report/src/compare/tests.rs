@@ -387,7 +387,9 @@ fn more_baselines_never_weaken() {
             generator.random_range(0.4..1.0),
         );
         let mut draw = |level: f64, runs: u64| {
-            Vec::from_iter((0..runs).map(|_| level * (1.0 + generator.random_range(-noise..noise))))
+            (0..runs)
+                .map(|_| level * (1.0 + generator.random_range(-noise..noise)))
+                .collect::<Vec<_>>()
         };
         let (baseline, candidate) = (draw(1.0, 4), draw(level, 1 + seed % 3));
         let alone = baseline

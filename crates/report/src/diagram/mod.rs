@@ -80,9 +80,10 @@ impl<'d> Layout<'d> {
 
     /// The time of a step. Diagrams without a clock, such as a model checker's, show none.
     fn time(&self, step: &Step) -> String {
-        match self.steps.iter().any(|(step, _)| step.at_ns > 0) {
-            true => seconds(step.at_ns),
-            false => String::new(),
+        if self.steps.iter().any(|(step, _)| step.at_ns > 0) {
+            seconds(step.at_ns)
+        } else {
+            String::new()
         }
     }
 }

@@ -13,9 +13,10 @@ pub fn text(diagram: &Diagram) -> String {
 pub fn text_after(preceding: &str, diagram: &Diagram) -> String {
     let layout = Layout::new(diagram);
     let cause = printable(&diagram.cause);
-    let mut text = match states(preceding, &cause) {
-        true => String::new(),
-        false => format!("{cause}\n\n"),
+    let mut text = if states(preceding, &cause) {
+        String::new()
+    } else {
+        format!("{cause}\n\n")
     };
     let mut line = |margin: &str, parts: &[(usize, &str)]| {
         let mut cells = vec![' '; layout.width];
@@ -25,13 +26,18 @@ pub fn text_after(preceding: &str, diagram: &Diagram) -> String {
                 *cell = character;
             }
         }
-        let cells = String::from_iter(cells);
+        let cells: String = cells.into_iter().collect();
         text.push_str(&format!("{margin:>16}  {}\n", cells.trim_end()));
     };
     let names = layout.names.iter().map(String::as_str);
     line(
         "",
-        &Vec::from_iter(layout.columns.iter().copied().zip(names)),
+        &layout
+            .columns
+            .iter()
+            .copied()
+            .zip(names)
+            .collect::<Vec<_>>(),
     );
     for (step, label) in &layout.steps {
         if let Some(omitted) = omission(step) {

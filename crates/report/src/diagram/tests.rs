@@ -34,7 +34,7 @@ fn truncation_keeps_the_context_of_alerts_and_counts_the_rest() {
     diagram.truncate(5);
     let rows = diagram.steps.iter().map(|step| (step.omitted, &*step.text));
     assert_eq!(
-        Vec::from_iter(rows),
+        rows.collect::<Vec<_>>(),
         [(19, "19"), (0, "fault"), (0, "21"), (76, "98"), (0, "99")]
     );
 }

@@ -74,7 +74,12 @@ fn render(block: &Block) -> Result<String, ChartError> {
             "<section class=\"verdict {}\">\n<strong>{}</strong> {}\n{}</section>\n",
             class(banner.answer.tone),
             escape_html(&banner.answer.content),
-            Vec::from_iter(banner.subject.iter().map(inline)).join(" · "),
+            banner
+                .subject
+                .iter()
+                .map(inline)
+                .collect::<Vec<_>>()
+                .join(" · "),
             paragraphs(&banner.lines),
         ),
         Block::Lines(lines) => paragraphs(lines),
@@ -95,7 +100,7 @@ fn render(block: &Block) -> Result<String, ChartError> {
         Block::Diagram(diagram) => diagram::figure(diagram),
         Block::Code(code) => {
             let lines = code.lines().map(|line| escape_html(line) + "\n");
-            format!("<pre>{}</pre>\n", String::from_iter(lines))
+            format!("<pre>{}</pre>\n", lines.collect::<String>())
         }
         Block::Folded(label, block) => format!(
             "<details><summary>{}</summary>\n{}</details>\n",
@@ -120,14 +125,19 @@ fn figure(chart: &Chart) -> Result<String, ChartError> {
 
 fn pairs(pairs: &[(String, String)], row: impl Fn(String, String) -> String) -> String {
     let pairs = pairs.iter();
-    String::from_iter(pairs.map(|(first, second)| row(escape_html(first), escape_html(second))))
+    pairs
+        .map(|(first, second)| row(escape_html(first), escape_html(second)))
+        .collect()
 }
 
 fn paragraphs(lines: &[Line]) -> String {
     let lines = lines.iter().filter(|line| !line.text.content.is_empty());
-    let lines = lines.map(|Line { label, text }| match label.content.is_empty() {
-        true => format!("<p>{}</p>\n", inline(text)),
-        false => format!("<p><b>{}</b> {}</p>\n", inline(label), inline(text)),
+    let lines = lines.map(|Line { label, text }| {
+        if label.content.is_empty() {
+            format!("<p>{}</p>\n", inline(text))
+        } else {
+            format!("<p><b>{}</b> {}</p>\n", inline(label), inline(text))
+        }
     });
     lines.collect()
 }
@@ -136,19 +146,25 @@ fn grid(table: &Table) -> String {
     let numeric = table.numeric_columns();
     let row = |tag: &str, cells: &[Text]| {
         let cells = cells.iter().zip(&numeric).map(|(cell, is_numeric)| {
-            let class = match is_numeric {
-                true => " class=\"number\"",
-                false if cell.content.len() <= 32 => " class=\"short\"",
-                false => "",
+            let class = if *is_numeric {
+                " class=\"number\""
+            } else if cell.content.len() <= 32 {
+                " class=\"short\""
+            } else {
+                ""
             };
             format!("<{tag}{class}>{}</{tag}>", inline(cell))
         });
-        format!("<tr>{}</tr>\n", String::from_iter(cells))
+        format!("<tr>{}</tr>\n", cells.collect::<String>())
     };
     format!(
         "<div class=\"scroll\"><table>\n{}{}</table></div>\n",
         row("th", &table.headings),
-        String::from_iter(table.rows.iter().map(|cells| row("td", cells)))
+        table
+            .rows
+            .iter()
+            .map(|cells| row("td", cells))
+            .collect::<String>()
     )
 }
 
@@ -163,9 +179,12 @@ fn inline(text: &Text) -> String {
 }
 
 fn url_encoded(file: &str) -> String {
-    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
+    let encode = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
     };
     file.bytes().map(encode).collect()
 }

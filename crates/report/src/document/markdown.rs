@@ -7,7 +7,10 @@ use crate::text::printable;
 impl Document {
     /// The summary as Markdown. Its content cannot add markup, links or mentions.
     pub fn markdown(&self) -> String {
-        Vec::from_iter(self.summary().filter_map(render)).join("\n")
+        self.summary()
+            .filter_map(render)
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 }
 
@@ -27,7 +30,7 @@ fn render(block: &Block) -> Option<String> {
             format!(
                 "{mark}**{}**{}\n{}",
                 escape(&banner.answer.content),
-                String::from_iter(subject),
+                subject.collect::<String>(),
                 list(&banner.lines)
             )
         }
@@ -43,7 +46,7 @@ fn render(block: &Block) -> Option<String> {
         Block::Diagram(diagram) => {
             let text = diagram::text(diagram);
             let lines = text.lines().map(|line| format!("    {line}\n"));
-            format!("**Sequence diagram**\n\n{}", String::from_iter(lines))
+            format!("**Sequence diagram**\n\n{}", lines.collect::<String>())
         }
         Block::Title(_)
         | Block::Heading(_)
@@ -57,9 +60,12 @@ fn render(block: &Block) -> Option<String> {
 
 fn list(lines: &[Line]) -> String {
     let lines = lines.iter().filter(|line| !line.text.content.is_empty());
-    let items = lines.map(|Line { label, text }| match label.content.is_empty() {
-        true => format!("- {}\n", inline(text)),
-        false => format!("- **{}** {}\n", escape(&label.content), inline(text)),
+    let items = lines.map(|Line { label, text }| {
+        if label.content.is_empty() {
+            format!("- {}\n", inline(text))
+        } else {
+            format!("- **{}** {}\n", escape(&label.content), inline(text))
+        }
     });
     items.collect()
 }
@@ -68,7 +74,7 @@ fn grid(table: &Table) -> String {
     let row = |cells: &[Text]| {
         // Only a backslash protects a bar in a table, even inside a code span.
         let cells = cells.iter().map(|cell| inline(cell).replace('|', "\\|"));
-        format!("| {} |\n", Vec::from_iter(cells).join(" | "))
+        format!("| {} |\n", cells.collect::<Vec<_>>().join(" | "))
     };
     let alignment = table.numeric_columns().into_iter();
     let alignment = alignment.map(|is_numeric| if is_numeric { "--:|" } else { "---|" });
@@ -77,8 +83,12 @@ fn grid(table: &Table) -> String {
         "{}{}|{}\n{}",
         title.unwrap_or_default(),
         row(&table.headings),
-        String::from_iter(alignment),
-        String::from_iter(table.rows.iter().map(|cells| row(cells)))
+        alignment.collect::<String>(),
+        table
+            .rows
+            .iter()
+            .map(|cells| row(cells))
+            .collect::<String>()
     )
 }
 
@@ -108,5 +118,5 @@ fn escape(text: &str) -> String {
             .flat_map(|c| backslash(c).into_iter().chain([c]))
             .collect()
     });
-    Vec::from_iter(words).join(" ")
+    words.collect::<Vec<_>>().join(" ")
 }

@@ -78,9 +78,10 @@ impl Document {
             let title = Some(chart.title().to_owned());
             let is_repeat = chart.is_heat_map() && previous == title;
             let block = Block::Chart(Box::new(chart));
-            self.push_detail(match is_repeat {
-                true => Block::folded("The same as a heat map", block),
-                false => block,
+            self.push_detail(if is_repeat {
+                Block::folded("The same as a heat map", block)
+            } else {
+                block
             });
             previous = title;
         }
@@ -142,9 +143,11 @@ impl Block {
     /// Labelled values.
     pub fn facts(facts: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>) -> Self {
         let facts = facts.into_iter();
-        Self::Facts(Vec::from_iter(
-            facts.map(|(label, value)| (label.into(), value.into())),
-        ))
+        Self::Facts(
+            facts
+                .map(|(label, value)| (label.into(), value.into()))
+                .collect(),
+        )
     }
 
     /// A folded glossary, from one `term: definition` per line.
@@ -324,7 +327,7 @@ impl Banner {
 
     /// Adds warning codes to the first line, if there are any.
     pub fn name_warnings<'a>(&mut self, codes: impl Iterator<Item = &'a str>) {
-        let codes = Vec::from_iter(codes).join(", ");
+        let codes = codes.collect::<Vec<_>>().join(", ");
         if !codes.is_empty() {
             self.subject
                 .push(Text::new(Tone::Notable, format!("WARNING: {codes}")));

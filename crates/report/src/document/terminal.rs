@@ -82,7 +82,7 @@ impl Terminal {
             let pair = std::iter::once(fact).chain(right.get(index));
             pair.flat_map(cells).collect()
         });
-        self.grid("", &Vec::from_iter(rows), &[false, true, false, false]);
+        self.grid("", &rows.collect::<Vec<_>>(), &[false, true, false, false]);
     }
 
     fn table(&mut self, table: &Table) {
@@ -93,7 +93,7 @@ impl Terminal {
             "  "
         };
         let rows = std::iter::once(&table.headings).chain(&table.rows).cloned();
-        self.grid(indent, &Vec::from_iter(rows), &table.numeric_columns());
+        self.grid(indent, &rows.collect::<Vec<_>>(), &table.numeric_columns());
     }
 
     fn grid(&mut self, indent: &str, rows: &[Vec<Text>], right_aligned: &[bool]) {
@@ -105,12 +105,13 @@ impl Terminal {
         for row in rows {
             let cells = row.iter().enumerate().map(|(column, cell)| {
                 let padding = " ".repeat(widths[column].saturating_sub(width(cell)));
-                match right_aligned[column] {
-                    true => padding + &self.paint(cell),
-                    false => self.paint(cell) + &padding,
+                if right_aligned[column] {
+                    padding + &self.paint(cell)
+                } else {
+                    self.paint(cell) + &padding
                 }
             });
-            let cells = Vec::from_iter(cells).join("   ");
+            let cells = cells.collect::<Vec<_>>().join("   ");
             self.line(&format!("{indent}{cells}"));
         }
     }

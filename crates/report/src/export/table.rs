@@ -20,7 +20,7 @@ impl Column {
     /// A column of numbers. Those that are not finite are unknown.
     pub fn numbers(name: &str, mut values: Vec<Option<f64>>) -> Self {
         for value in &mut values {
-            value.take_if(|number| !number.is_finite());
+            *value = value.filter(|number| number.is_finite());
         }
         Self {
             name: name.to_owned(),

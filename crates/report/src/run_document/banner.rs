@@ -30,7 +30,9 @@ pub fn describe_workload(config: &Config) -> Vec<String> {
         format!("R{}", config.stream.replicas),
     ];
     let streams = config.stream.count;
-    parts.extend((streams > 1).then(|| format!("{streams} streams")));
+    if streams > 1 {
+        parts.push(format!("{streams} streams"));
+    }
     if let Some(network) = &config.network {
         let round_trip = 2 * network.latency.0.as_nanos();
         parts.push(format!("{} round trip", duration(round_trip)));

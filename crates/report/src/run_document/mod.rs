@@ -82,7 +82,10 @@ impl RunReport {
         document.push(usage::table("Utilisation", &self.details.nodes));
         document.push_section("Performance", Block::facts(rows::performance(self)));
         findings(self, &mut document);
-        document.push_section("Notes", Vec::from_iter(rows::notes(self).map(Line::note)));
+        document.push_section(
+            "Notes",
+            rows::notes(self).map(Line::note).collect::<Vec<_>>(),
+        );
         document.push_detail(Block::Heading("Reference".to_owned()));
         document.push_detail(Block::glossary(GLOSSARY));
         let scenario = Block::Code(self.scenario_text());
@@ -214,7 +217,9 @@ fn latencies(result: &RunReport) -> Table {
         rows.push(latency_row("time until stored", stored));
     }
     let waits = &result.stall_time_ns.waits;
-    rows.extend((waits.count > 0).then(|| latency_row("wait for the window", waits)));
+    if waits.count > 0 {
+        rows.push(latency_row("wait for the window", waits));
+    }
     for group in &result.consumers {
         let name = format!("{}: end to end", group.name);
         rows.push(latency_row(name, &group.end_to_end_latency_ns));
@@ -327,9 +332,10 @@ fn findings(result: &RunResult, document: &mut Document) {
     document.push_detail(Table::new("Lost messages", &headings, ranges));
     if !lost.ranges.is_empty() {
         let unlisted = lost.ranges.len().saturating_sub(MAX_LOST_RANGES) as u64;
-        document.push_detail(Vec::from_iter(more(
-            lost.more.saturating_add(unlisted),
-            "ranges",
-        )));
+        document.push_detail(
+            more(lost.more.saturating_add(unlisted), "ranges")
+                .into_iter()
+                .collect::<Vec<_>>(),
+        );
     }
 }

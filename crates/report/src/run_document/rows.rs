@@ -183,7 +183,7 @@ pub(super) fn timeline(result: &RunReport) -> Vec<(String, String)> {
         };
         (change.at_ns, (what, seconds(change.at_ns)))
     });
-    let mut events = Vec::from_iter(faults.chain(leaders));
+    let mut events: Vec<_> = faults.chain(leaders).collect();
     events.sort_by_key(|(at, _)| *at);
     events.into_iter().map(|(_, event)| event).collect()
 }

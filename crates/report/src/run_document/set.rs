@@ -38,9 +38,10 @@ impl SetTable {
 
     /// Adds a run. Only the first runs get a row, with a higher limit for failed ones.
     pub fn add(&mut self, run: &RunResult) {
-        let (seen, limit) = match run.expected {
-            true => (&mut self.expected, MAX_EXPECTED_RUNS),
-            false => (&mut self.failed, MAX_FAILED_RUNS),
+        let (seen, limit) = if run.expected {
+            (&mut self.expected, MAX_EXPECTED_RUNS)
+        } else {
+            (&mut self.failed, MAX_FAILED_RUNS)
         };
         *seen += 1;
         if *seen <= limit {
@@ -73,9 +74,11 @@ impl SetTable {
         document.push(latency_table("", publisher_rows("", latencies, None)));
         let replays = summary.replay.iter().take(MAX_FAILED_RUNS as usize);
         let replays = replays.map(|command| Line::replay(command));
-        document.push(Vec::from_iter(
-            replays.chain(more(unlisted_failures, "in the result file")),
-        ));
+        document.push(
+            replays
+                .chain(more(unlisted_failures, "in the result file"))
+                .collect::<Vec<_>>(),
+        );
         document
     }
 }

@@ -87,7 +87,11 @@ fn shows_generator_headroom() {
     assert!(!table(&result, false).contains("generator"));
     result.generator = Some(synthetic::generator());
     let text = table(&result, false);
-    let text = Vec::from_iter(text.split(' ').filter(|word| !word.is_empty())).join(" ");
+    let text = text
+        .split(' ')
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()
+        .join(" ");
     for line in [
         "generator 90 % of a core, waited 5 ms for one; 200k msg/s of CPU time",
         "client ceiling 240k msg/s, of which the run used 75 %: client-bound",
