@@ -52,7 +52,10 @@ impl Spec {
             (Warning::FAULT_WITHOUT_EFFECT, self.futile_step_down()),
             (Warning::LOAD_CUT_SHORT, self.truncated_replays()),
             (Warning::SYNCHRONIZED_PUBLISHERS, self.synchronized_groups()),
-            (Warning::COMPRESSIBLE_PAYLOADS, Vec::from_iter(compressible)),
+            (
+                Warning::COMPRESSIBLE_PAYLOADS,
+                compressible.into_iter().collect::<Vec<_>>(),
+            ),
         ]
         .into_iter()
         .filter(|(_, findings)| !findings.is_empty())
@@ -200,9 +203,12 @@ impl Spec {
         let mut faults = self.config.faults.iter();
         let found = faults.position(|fault| fault.action == FaultAction::StepDown);
         let found = found.filter(|_| self.config.stream.replicas == 1);
-        Vec::from_iter(found.map(|index| {
-            format!("fault {index} (step-down) has no other replica to transfer leadership to")
-        }))
+        found
+            .map(|index| {
+                format!("fault {index} (step-down) has no other replica to transfer leadership to")
+            })
+            .into_iter()
+            .collect()
     }
 
     /// Groups whose message limit is below the length of their replay file. With `stop`, the end is deliberate.
@@ -236,14 +242,15 @@ impl Spec {
                 && group.stagger.0 == Time::ZERO
                 && group.spread.is_none()
         });
-        Vec::from_iter(synchronized.next().map(|group| {
-            format!(
-                "all {} publishers of group \"{}\" send at the same instants, which inflates latency; set \
+        let Some(group) = synchronized.next() else {
+            return Vec::new();
+        };
+        vec![format!(
+            "all {} publishers of group \"{}\" send at the same instants, which inflates latency; set \
                  `spread = true`, or `spread = false` to keep the bursts",
-                group.count,
-                shown(&group.name)
-            )
-        }))
+            group.count,
+            shown(&group.name)
+        )]
     }
 
     fn compressible_payloads(&self) -> Option<String> {
@@ -367,7 +374,10 @@ mod tests {
         let codes = |group| {
             let warnings =
                 scenario("stream.compression = 's2'", group).warnings(Some(LiveServers::Given));
-            Vec::from_iter(warnings.into_iter().map(|warning| warning.code))
+            warnings
+                .into_iter()
+                .map(|warning| warning.code)
+                .collect::<Vec<_>>()
         };
         assert_eq!(codes(""), [Warning::COMPRESSIBLE_PAYLOADS]);
         assert!(codes("random_share = 0.5").is_empty());

@@ -217,9 +217,10 @@ impl LiveSettings {
             if !is_monitor(url) {
                 let path = KeyPath::root().key("live").key("monitor").index(index);
                 // The URL may contain a password.
-                let what = match url.contains('@') {
-                    true => "an address with credentials".to_owned(),
-                    false => format!("{:?}", shown(url)),
+                let what = if url.contains('@') {
+                    "an address with credentials".to_owned()
+                } else {
+                    format!("{:?}", shown(url))
                 };
                 let message = format!(
                     "{what} is not valid; expected http://HOST:PORT with an optional path and no credentials"

@@ -66,7 +66,7 @@ pub(super) fn merged(
     let root = KeyPath::root().key(ONLY);
     let tables = only.as_object().ok_or_else(|| not_a_table(only, &root))?;
     let words = RunsIn::ALL.map(|target| (target.word().to_owned(), Value::Null));
-    let known = Map::from_iter(words);
+    let known: Map<_, _> = words.into_iter().collect();
     if let Some(name) = tables.keys().find(|name| !known.contains_key(*name)) {
         return Err(unknown(name, &known, &root));
     }

@@ -40,8 +40,9 @@ impl PolicySettings {
     fn compile(&self) -> Result<CustomPolicy, Problem> {
         let parameters = self.numbers()?;
         let compile = |name, text: &Option<String>, signals| {
-            let parsed =
-                (text.as_deref()).map(|text| Expression::parse(text, signals, &parameters));
+            let parsed = text
+                .as_deref()
+                .map(|text| Expression::parse(text, signals, &parameters));
             let parsed = parsed.transpose();
             parsed.map_err(|error| Problem::new(key("policy").key(name), error.to_string()))
         };
@@ -123,13 +124,20 @@ impl Config {
     pub fn describe_policy(&self) -> Option<String> {
         let policy = self.policy.as_ref()?;
         let parts = [
-            (policy.flow.as_ref().or(policy.initial_flow.as_ref()))
+            policy
+                .flow
+                .as_ref()
+                .or(policy.initial_flow.as_ref())
                 .map(|_| "flow expression".to_owned()),
             policy
                 .ack_delay
                 .map(|delay| format!("ack timer of {delay}")),
         ];
-        let parts = Vec::from_iter(parts.into_iter().flatten()).join(" and ");
+        let parts = parts
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>()
+            .join(" and ");
         (!parts.is_empty())
             .then(|| format!("Server: experimental {parts}, which nats-server lacks"))
     }

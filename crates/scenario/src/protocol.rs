@@ -221,7 +221,9 @@ impl<P: Protocol> ProtocolScenario<P> {
             match value {
                 Value::Object(_) => {
                     let lines = assignments(value, schema).join("\n");
-                    tables.extend((!lines.is_empty()).then(|| format!("\n[{key}]\n{lines}\n")));
+                    if !lines.is_empty() {
+                        tables.push_str(&format!("\n[{key}]\n{lines}\n"));
+                    }
                 }
                 Value::Array(items) if items.iter().any(Value::is_object) => {
                     text += &format!("{key} = [\n");

@@ -486,9 +486,10 @@ impl Publishers {
 
     /// `subject`, with `{subject}` appended where it is implied.
     pub(super) fn subject_pattern(&self) -> String {
-        match self.subjects == 1 || self.subject.contains(SUBJECT) {
-            true => self.subject.clone(),
-            false => format!("{}.{SUBJECT}", self.subject),
+        if self.subjects == 1 || self.subject.contains(SUBJECT) {
+            self.subject.clone()
+        } else {
+            format!("{}.{SUBJECT}", self.subject)
         }
     }
 }

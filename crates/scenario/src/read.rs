@@ -194,12 +194,13 @@ impl Spec {
         let has_same_defaults =
             self.source.only.is_none() && Calibration::selected(&self.draft.written).is_none();
         if target == self.runs_in || has_same_defaults {
-            let draft = match target == self.runs_in {
-                true => Arc::clone(&self.draft),
-                false => Arc::new(Draft {
+            let draft = if target == self.runs_in {
+                Arc::clone(&self.draft)
+            } else {
+                Arc::new(Draft {
                     is_live: target == RunsIn::Live,
                     ..Draft::clone(&self.draft)
-                }),
+                })
             };
             return Ok(Self {
                 runs_in: target,

@@ -429,7 +429,10 @@ mod tests {
         for seed in 0..2_000_u64 {
             let random = xxhash_rust::xxh3::xxh3_64(&seed.to_le_bytes()).to_le_bytes();
             let noise = random.map(|byte| alphabet[usize::from(byte) % alphabet.len()]);
-            let url = format!("http://me:Q{}Q@host:1", String::from_iter(noise));
+            let url = format!(
+                "http://me:Q{}Q@host:1",
+                noise.into_iter().collect::<String>()
+            );
             assert!(
                 !(redact_urls(&url) + &redact_value(&url)).contains('Q'),
                 "{url}"

@@ -42,7 +42,7 @@ pub fn scenario_schema() -> &'static Value {
                 table("Settings that apply only to this kind of run.", configured),
             )
         });
-        let targets = Value::from(Map::from_iter(targets));
+        let targets = Value::from(targets.into_iter().collect::<Map<_, _>>());
         schema["properties"]["protocol"] = serde_json::json!({
             "description": "The protocol. This schema describes NATS scenarios.",
             "type": "string", "enum": ["nats"], "default": "nats",

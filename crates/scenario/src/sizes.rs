@@ -55,9 +55,10 @@ impl Publishers {
 
     /// The maximum size of a header block, or 0 without headers.
     fn largest_header_block(&self) -> u64 {
-        let own = match self.message_ids {
-            true => Headers::line_bytes(MESSAGE_ID, MESSAGE_ID_BYTES),
-            false => 0,
+        let own = if self.message_ids {
+            Headers::line_bytes(MESSAGE_ID, MESSAGE_ID_BYTES)
+        } else {
+            0
         };
         match own + self.largest_lines() {
             0 => 0,

@@ -74,9 +74,10 @@ impl SloMetric {
 impl Objective {
     /// Whether a measured value is within the bound.
     pub fn is_met_by(&self, value: f64) -> bool {
-        let within = match self.metric.is_rate() {
-            true => value > self.limit,
-            false => value < self.limit,
+        let within = if self.metric.is_rate() {
+            value > self.limit
+        } else {
+            value < self.limit
         };
         within || (self.inclusive && value == self.limit)
     }

@@ -106,15 +106,16 @@ pub(super) fn check_group_subjects(
     let filters = stream.subjects.iter().take(5);
     let filters: Vec<String> = filters.map(|one| shown(one)).collect();
     let filters = filters.join(", ");
-    let message = match group.outside_stream {
-        false => format!(
-            "\"{}\" does not match the stream; stream.subjects is {filters}",
-            shown(&odd)
-        ),
-        true => format!(
+    let message = if group.outside_stream {
+        format!(
             "\"{}\" may match the stream ({filters}), which outside_stream = true forbids",
             shown(&odd)
-        ),
+        )
+    } else {
+        format!(
+            "\"{}\" does not match the stream; stream.subjects is {filters}",
+            shown(&odd)
+        )
     };
     Err(Problem::new(path, message))
 }
@@ -127,15 +128,17 @@ fn first_misplaced(
 ) -> Option<String> {
     // An outside subject must match none of the streams.
     let anywhere = stream.subjects.iter().map(|one| one.replace(STREAM, "*"));
-    let anywhere: Vec<String> = match group.outside_stream {
-        true => anywhere.collect(),
-        false => stream.subjects.clone(),
+    let anywhere: Vec<String> = if group.outside_stream {
+        anywhere.collect()
+    } else {
+        stream.subjects.clone()
     };
     let covered = |subject: &str| anywhere.iter().any(|filter| covers(filter, subject));
     // A placeholder matches only wildcards, so a match here holds for every index.
-    let any = match group.subject.contains(SUBJECT) {
-        true => group.subject.clone(),
-        false => group.subject_pattern().replace(SUBJECT, "{index}"),
+    let any = if group.subject.contains(SUBJECT) {
+        group.subject.clone()
+    } else {
+        group.subject_pattern().replace(SUBJECT, "{index}")
     };
     // Filters do not expand `{subject}`, so the same text in a filter must not match it.
     if covered(&any.replace(SUBJECT, "{any subject}")) {
@@ -149,9 +152,12 @@ fn first_misplaced(
         .filter_map(|number| u32::try_from(number).ok())
         .find_map(|number| {
             let own = stream.subjects_of(number % stream.count);
-            let covered = |subject: &str| match group.outside_stream {
-                true => covered(subject),
-                false => own.iter().any(|filter| covers(filter, subject)),
+            let covered = |subject: &str| {
+                if group.outside_stream {
+                    covered(subject)
+                } else {
+                    own.iter().any(|filter| covers(filter, subject))
+                }
             };
             let template = group.subject_template(number, stream.count);
             let mut names = template.names();

@@ -173,7 +173,9 @@ impl FromStr for DiskSpec {
                 ),
                 (latency, 0..=1_000_000_000, "a latency of up to 1s"),
             ];
-            let (figure, (value, range, expected)) = (figures.iter_mut().zip(readings))
+            let (figure, (value, range, expected)) = figures
+                .iter_mut()
+                .zip(readings)
                 .find(|(_, (value, ..))| value.is_some())
                 .ok_or_else(|| not_a_disk(term))?;
             if !value.is_some_and(|value| range.contains(&value)) {
