@@ -325,15 +325,14 @@ impl State {
         self.now = now;
         self.serve(None, events);
         for id in 0..self.clients.len() as u32 {
-            match is_over {
-                true => self
-                    .client(id)
-                    .leave(BatchNumber(id), Outcome::Interrupted, events),
-                false => self
-                    .client(id)
+            if is_over {
+                self.client(id)
+                    .leave(BatchNumber(id), Outcome::Interrupted, events);
+            } else {
+                self.client(id)
                     .act(now, BatchNumber(id), events, |publisher, out| {
                         publisher.wake(now, out);
-                    }),
+                    });
             }
         }
     }
@@ -516,17 +515,15 @@ impl System for State {
 
     fn steps(&self, steps: &mut Vec<Step>) {
         for (id, client) in (0..).zip(&self.clients) {
-            steps.extend(
-                client
-                    .publisher
-                    .as_ref()
-                    .is_some_and(Publisher::is_ready)
-                    .then_some(Step::Offer(id)),
-            );
-            for lost in [false]
-                .into_iter()
-                .chain((self.faults_left > 0).then_some(true))
-            {
+            if client.publisher.as_ref().is_some_and(Publisher::is_ready) {
+                steps.push(Step::Offer(id));
+            }
+            let losses: &[bool] = if self.faults_left > 0 {
+                &[false, true]
+            } else {
+                &[false]
+            };
+            for &lost in losses {
                 steps.extend(client.up.front().map(|_| Step::ToServer { id, lost }));
                 steps.extend(client.down.front().map(|_| Step::ToPublisher { id, lost }));
             }

@@ -24,9 +24,10 @@ impl HostSubjects {
         let total: u64 = groups
             .map(|group| u64::from(group.count) * u64::from(group.subjects))
             .sum();
-        match config.stream.replicas > 1 && total <= MAX_REPLICATED {
-            true => usize::MAX,
-            false => prepared_subjects(config.publisher_count() as usize),
+        if config.stream.replicas > 1 && total <= MAX_REPLICATED {
+            usize::MAX
+        } else {
+            prepared_subjects(config.publisher_count() as usize)
         }
     }
 

@@ -320,7 +320,9 @@ impl Client {
         if kept < SOCKET_BYTES {
             let more = endpoint.take_output(self.id);
             kept += more.len();
-            self.queued.extend((!more.is_empty()).then_some(more));
+            if !more.is_empty() {
+                self.queued.push_back(more);
+            }
         }
         let ahead = kept.min(SOCKET_BYTES);
         let more = ahead.saturating_sub(self.ahead);

@@ -207,9 +207,10 @@ fn require_armed() -> Result<(), SimError> {
     if sim_entropy::is_armed() {
         return Ok(());
     }
-    let refused = match sim_entropy::is_supported() {
-        true => "the wire lane must run on a thread created by `isolated`".to_owned(),
-        false => sim_entropy::Refused::Unsupported.to_string(),
+    let refused = if sim_entropy::is_supported() {
+        "the wire lane must run on a thread created by `isolated`".to_owned()
+    } else {
+        sim_entropy::Refused::Unsupported.to_string()
     };
     Err(SimError::new("lane", &refused))
 }

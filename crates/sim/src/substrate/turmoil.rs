@@ -175,9 +175,10 @@ impl Substrate for TurmoilSubstrate {
         if let Some(host) = hook::take_panics().first() {
             return Progress::Panicked(*host);
         }
-        match elapsed >= until {
-            true => Progress::Reached(until),
-            false => Progress::Going,
+        if elapsed >= until {
+            Progress::Reached(until)
+        } else {
+            Progress::Going
         }
     }
 
@@ -384,9 +385,10 @@ impl hook::Stream for Stream {
     }
 
     fn set_reset_on_close(&self, reset: bool) -> io::Result<()> {
-        match reset {
-            true => Err(io::ErrorKind::Unsupported.into()),
-            false => Ok(()),
+        if reset {
+            Err(io::ErrorKind::Unsupported.into())
+        } else {
+            Ok(())
         }
     }
 }

@@ -25,9 +25,10 @@ pub(super) fn require() -> Result<(), SimError> {
     // A separate thread keeps the probe away from the caller's runtime and a simulation's randomness.
     static PATCHED: LazyLock<bool> =
         LazyLock::new(|| std::thread::spawn(probe).join().unwrap_or(false));
-    match *PATCHED {
-        true => Ok(()),
-        false => Err(SimError::new("lane", MISSING)),
+    if *PATCHED {
+        Ok(())
+    } else {
+        Err(SimError::new("lane", MISSING))
     }
 }
 

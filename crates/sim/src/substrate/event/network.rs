@@ -211,9 +211,10 @@ impl State {
     ) -> Poll<io::Result<()>> {
         let now = self.now;
         let connection = self.connection(index);
-        match connection.is_none_or(|connection| connection.is_readable(end, now)) {
-            true => Poll::Ready(Ok(())),
-            false => self.wait_to_read(index, end, waker),
+        if connection.is_none_or(|connection| connection.is_readable(end, now)) {
+            Poll::Ready(Ok(()))
+        } else {
+            self.wait_to_read(index, end, waker)
         }
     }
 
@@ -263,9 +264,10 @@ impl State {
     ) -> Poll<io::Result<()>> {
         let now = self.now;
         let connection = self.connection(index);
-        match connection.is_none_or(|connection| connection.is_writable(end, now)) {
-            true => Poll::Ready(Ok(())),
-            false => self.wait_to_write(index, end, waker),
+        if connection.is_none_or(|connection| connection.is_writable(end, now)) {
+            Poll::Ready(Ok(()))
+        } else {
+            self.wait_to_write(index, end, waker)
         }
     }
 

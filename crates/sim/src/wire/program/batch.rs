@@ -165,11 +165,14 @@ impl Batch {
             0 => self.is_full(outstanding_acks),
             returned => returned < self.observed.sent().0,
         };
-        match is_blocked {
-            _ if self.has_ended_by(Evidence::Report) => None,
-            true if self.adds > 0 || self.is_open() => self.observed.block(),
-            false if self.adds == 0 && self.is_open() => self.observed.unblock(),
-            _ => None,
+        if self.has_ended_by(Evidence::Report) {
+            None
+        } else if is_blocked && (self.adds > 0 || self.is_open()) {
+            self.observed.block()
+        } else if !is_blocked && self.adds == 0 && self.is_open() {
+            self.observed.unblock()
+        } else {
+            None
         }
     }
 
@@ -191,8 +194,11 @@ impl Batch {
 
     /// Withdraws a provisional end.
     pub(super) fn resume(&mut self) {
-        self.ending
-            .take_if(|ending| ending.evidence < Evidence::Exit);
+        if let Some(ending) = &self.ending
+            && ending.evidence < Evidence::Exit
+        {
+            self.ending = None;
+        }
     }
 
     /// Ends the batch as its traffic suggests. `idle` is the outcome if it neither failed nor waited.
@@ -283,7 +289,13 @@ impl Batch {
             }
             (false, ending) => {
                 // The application continues after a failed add.
-                ending.take_if(|ending| is_reported && ending.outcome != Outcome::Committed);
+                if is_reported
+                    && ending
+                        .as_ref()
+                        .is_some_and(|it| it.outcome != Outcome::Committed)
+                {
+                    *ending = None;
+                }
                 self.adds += 1;
                 self.added_after_failure |= self.flow_failure.is_some();
                 self.added_after_end |= self.final_count.is_some();

@@ -93,11 +93,12 @@ impl<'a> Programs<'a> {
 
     /// Fails unless there is something to judge.
     pub(super) fn require_batches(&self) -> Result<(), SimError> {
-        match self.traffic.iter().all(|one| one.borrow().is_empty()) {
-            true => Err(error(
+        if self.traffic.iter().all(|one| one.borrow().is_empty()) {
+            Err(error(
                 "the command published no fast batch, so there is nothing to judge",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -122,9 +123,10 @@ impl<'a> Programs<'a> {
 
     /// How much the events reveal about the clients.
     pub(super) fn checks(&self) -> ClientChecks {
-        match self.traffic.iter().all(|one| one.borrow().reports_calls()) {
-            true => ClientChecks::Calls,
-            false => ClientChecks::Wire,
+        if self.traffic.iter().all(|one| one.borrow().reports_calls()) {
+            ClientChecks::Calls
+        } else {
+            ClientChecks::Wire
         }
     }
 

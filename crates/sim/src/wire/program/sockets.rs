@@ -128,9 +128,10 @@ impl Sockets {
             socket.is_closing = true;
         }
         let _ = self.poll(context);
-        match self.0.is_empty() {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        if self.0.is_empty() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
         }
     }
 }

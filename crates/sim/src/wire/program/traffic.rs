@@ -159,7 +159,9 @@ impl Traffic {
     /// A program may recover from a failed batch by sending its messages to the stream in another way.
     fn published_without_batch(&mut self, subject: &Token) {
         let endpoint = self.context.shared.endpoint.borrow();
-        let is_same_stream = (self.batch_subject.as_ref())
+        let is_same_stream = self
+            .batch_subject
+            .as_ref()
             .is_some_and(|first| endpoint.is_same_stream(first.as_str(), subject.as_str()));
         drop(endpoint);
         if is_same_stream {
