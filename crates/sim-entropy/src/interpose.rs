@@ -32,9 +32,10 @@ impl Next {
     #[inline]
     fn address(&self) -> *mut c_void {
         let known = self.address.load(Ordering::Relaxed);
-        match known.is_null() {
-            true => self.look_up(),
-            false => known,
+        if known.is_null() {
+            self.look_up()
+        } else {
+            known
         }
     }
 
