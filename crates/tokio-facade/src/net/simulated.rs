@@ -30,9 +30,10 @@ pub(super) async fn ready(stream: &dyn Stream, interest: Interest) -> io::Result
         if interest.is_writable() && stream.poll_write_ready(context)?.is_ready() {
             ready |= Ready::WRITABLE;
         }
-        match ready.is_empty() {
-            true => Poll::Pending,
-            false => Poll::Ready(Ok(ready)),
+        if ready.is_empty() {
+            Poll::Pending
+        } else {
+            Poll::Ready(Ok(ready))
         }
     })
     .await
