@@ -104,7 +104,7 @@ fn outcome(result: &RunResult) -> String {
         .chain(stalls);
     let causes: BTreeSet<_> = causes.map(|cause| format!("**{cause}**")).collect();
     if !causes.is_empty() {
-        return Vec::from_iter(causes).join(", ");
+        return causes.into_iter().collect::<Vec<_>>().join(", ");
     }
     let ending = &result.totals.batches.endings[0];
     match ending.code {

@@ -145,9 +145,10 @@ fn api(figures: &Figures, text: &mut String) {
     text.push_str("| *messages per second* |");
     for cell in &columns {
         let rate = median(&cell.runs, |run| run.messages_per_second);
-        let shown = match cell.runs.iter().all(|run| run.published > 1) {
-            true => thousands(rate / 1e3) + " k",
-            false => "–".to_owned(),
+        let shown = if cell.runs.iter().all(|run| run.published > 1) {
+            thousands(rate / 1e3) + " k"
+        } else {
+            "–".to_owned()
         };
         write!(text, " {shown} |").unwrap();
     }
