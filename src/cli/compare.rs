@@ -219,12 +219,13 @@ fn judge<M>(comparison: &Comparison<M>, strict: bool) -> Result<(), Failure> {
 fn study(path: &Path, file: Option<PathBuf>) -> Result<StudyResult, Failure> {
     let name = path.display().to_string();
     let usage = |why: &str| Failure::Usage(format!("{name}: {why}"));
-    let file = file.ok_or_else(|| match path.exists() {
-        true => usage(
+    let file = file.ok_or_else(|| if path.exists() {
+usage(
             "is not a `capacity` or `sweep` result, but another side is; name results of one kind",
-        ),
-        false => usage("no such file or folder"),
-    })?;
+        )
+} else {
+usage("no such file or folder")
+})?;
     let text = files::read_file(&file, MAX_STUDY_MEBIBYTES).map_err(|why| usage(&why))?;
     Ok(StudyResult::parse(&name, &text)?)
 }
@@ -288,7 +289,7 @@ fn metric(text: &str) -> Result<AnyMetric, String> {
     AnyMetric::all()
         .find(|metric| metric.word() == text)
         .ok_or_else(|| {
-            let known = Vec::from_iter(AnyMetric::all().map(AnyMetric::word));
+            let known: Vec<_> = AnyMetric::all().map(AnyMetric::word).collect();
             format!("unknown metric; expected one of {}", known.join(", "))
         })
 }

@@ -167,7 +167,7 @@ fn compare_runs(job: Job<'_>, interrupt: &Interrupt) -> Result<Compared, Failure
             .map_err(|error| interrupt.failure(error))?;
         let bytes = writer.finish().unwrap_or_default();
         let text = String::from_utf8_lossy(&bytes);
-        Ok::<_, Failure>(Vec::from_iter(text.lines().map(str::to_owned)))
+        Ok::<_, Failure>(text.lines().map(str::to_owned).collect::<Vec<_>>())
     };
     let first = trace()?;
     let mut compared = compare(first.iter().cloned(), trace()?.into_iter());

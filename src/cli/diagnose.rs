@@ -84,10 +84,12 @@ pub(super) fn diagnose(arguments: &DiagnoseArguments) -> Result<(), Failure> {
     let mut diagnosis = tidegate_diagnose::diagnose(arguments.captures()?, arguments.hints())?;
     // The diagnosis is printed even if its scenarios cannot be saved.
     let saved = arguments.save_reproductions(&mut diagnosis, servers);
-    print::out(&match arguments.json {
-        true => format!("{:#}\n", serde_json::json!(diagnosis)),
-        false => diagnosis.document().text(print::colour()),
-    })?;
+    let text = if arguments.json {
+        format!("{:#}\n", serde_json::json!(diagnosis))
+    } else {
+        diagnosis.document().text(print::colour())
+    };
+    print::out(&text)?;
     saved?;
     match diagnosis.findings.len() {
         0 => Ok(()),
@@ -161,9 +163,10 @@ impl DiagnoseArguments {
         for finding in &mut diagnosis.findings {
             for found in reproduce(finding, budget, interrupt.flag()) {
                 let explanation = &finding.explanations[found.explanation];
-                let name = match explanation.reproductions.is_empty() {
-                    true => explanation.cause.to_owned(),
-                    false => format!("{}-{}", explanation.cause, found.trigger),
+                let name = if explanation.reproductions.is_empty() {
+                    explanation.cause.to_owned()
+                } else {
+                    format!("{}-{}", explanation.cause, found.trigger)
                 };
                 let path = save(&folder.path, &name, &found.scenario)?;
                 let mut reproduction = Reproduction::new(path.display().to_string(), found.trigger);

@@ -300,9 +300,9 @@ impl ProtocolCommand for HuntArguments {
         let fixed_keys = std::cell::RefCell::new(Vec::new());
         let is_explicit = |key: &str| {
             let is_fixed = scenario.is_explicit(key);
-            fixed_keys
-                .borrow_mut()
-                .extend(is_fixed.then(|| key.to_owned()));
+            if is_fixed {
+                fixed_keys.borrow_mut().push(key.to_owned());
+            }
             is_fixed
         };
         let space = scenario.settings.space(&is_explicit, protocol::reproduce);
@@ -339,7 +339,9 @@ pub(super) fn run<S: Space>(
     let mut limits = Limits::default()
         .jobs(arguments.jobs.unwrap_or(0) as usize)
         .stop(Arc::clone(interrupt.flag()));
-    limits = arguments.cause.iter().fold(limits, Limits::cause);
+    for cause in &arguments.cause {
+        limits = limits.cause(cause);
+    }
     if let Some(seeds) = &arguments.seeds {
         limits = limits.seeds(seeds.clone());
     }

@@ -62,9 +62,10 @@ impl Interrupt {
     fn listen(self) -> Result<Self, Failure> {
         let failed =
             |error: io::Error| Failure::Surroundings(format!("cannot handle signals: {error}"));
-        let handled = [SIGINT, SIGTERM]
-            .into_iter()
-            .chain(hangup_counts().then_some(SIGHUP));
+        let mut handled = vec![SIGINT, SIGTERM];
+        if hangup_counts() {
+            handled.push(SIGHUP);
+        }
         let mut signals = Signals::new(handled).map_err(failed)?;
         let handler = self.clone();
         std::thread::Builder::new()

@@ -122,9 +122,10 @@ impl<'a> Status<'a> {
             .map(last_stop)
             .fold(Time::ZERO, Time::max)
             .min(config.time_limit.0);
-        let plans = match groups().any(|group| group.arrival == Arrival::Closed) {
-            true => Vec::new(),
-            false => mean_schedule(config),
+        let plans = if groups().any(|group| group.arrival == Arrival::Closed) {
+            Vec::new()
+        } else {
+            mean_schedule(config)
         };
         let quota = |group: &Publishers| match u64::from(group.batches) * u64::from(group.messages)
         {

@@ -78,9 +78,10 @@ impl Replacement {
         if read.is_ok() && previous.is_some() && previous == self.fingerprint {
             return Ok(());
         }
-        let aside = match self.is_default_folder {
-            true => move_aside(&folder.path)?,
-            false => Some(move_result_aside(&folder.path)?),
+        let aside = if self.is_default_folder {
+            move_aside(&folder.path)?
+        } else {
+            Some(move_result_aside(&folder.path)?)
         };
         if let Some(aside) = aside {
             print::note(&format!("moved the previous result to {}", aside.display()));

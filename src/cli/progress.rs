@@ -68,9 +68,10 @@ pub(super) fn can_draw() -> bool {
 }
 
 pub(super) fn bar(visible: bool) -> ProgressBar {
-    let target = match visible {
-        true => ProgressDrawTarget::stderr(),
-        false => ProgressDrawTarget::hidden(),
+    let target = if visible {
+        ProgressDrawTarget::stderr()
+    } else {
+        ProgressDrawTarget::hidden()
     };
     ProgressBar::with_draw_target(None, target)
 }

@@ -141,9 +141,10 @@ pub(super) fn serve(arguments: &ServeArguments) -> Result<(), Failure> {
         }
         Ok(())
     })?;
-    match arguments.json {
-        true => print_json(&summary),
-        false => print::out(&summary.text()),
+    if arguments.json {
+        print_json(&summary)
+    } else {
+        print::out(&summary.text())
     }
 }
 

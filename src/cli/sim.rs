@@ -209,7 +209,9 @@ pub(super) fn sim(arguments: &SimArguments) -> Result<(), Failure> {
     let mut jobs = Jobs::read(arguments)?;
     let interrupt = Interrupt::catch()?;
     let is_single = jobs.len() == 1 && !arguments.check_determinism;
-    jobs.command = (jobs.command).map(|one| one.show_output(is_single).cancel(&interrupt.cancel));
+    jobs.command = jobs
+        .command
+        .map(|one| one.show_output(is_single).cancel(&interrupt.cancel));
     if arguments.check_determinism {
         return check_determinism(&jobs, arguments, &interrupt);
     }

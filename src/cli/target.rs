@@ -55,9 +55,12 @@ impl TargetArguments {
         let local = self.local.map(|count| ("local", count.to_string()));
         let options = servers.into_iter().chain(self.access.words()).chain(local);
         options
-            .map(|(name, value)| match value.is_empty() {
-                true => format!(" --{name}"),
-                false => format!(" --{name} {}", shell_word(&value)),
+            .map(|(name, value)| {
+                if value.is_empty() {
+                    format!(" --{name}")
+                } else {
+                    format!(" --{name} {}", shell_word(&value))
+                }
             })
             .collect()
     }

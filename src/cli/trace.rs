@@ -35,9 +35,10 @@ impl Trace {
             );
         }
         Ok(Self {
-            writer: match is_json {
-                true => Writer::Perfetto(PerfettoWriter::with_faults(out, &config.faults)),
-                false => Writer::Lines(TraceWriter::new(out)),
+            writer: if is_json {
+                Writer::Perfetto(PerfettoWriter::with_faults(out, &config.faults))
+            } else {
+                Writer::Lines(TraceWriter::new(out))
             },
             path: path.to_owned(),
         })

@@ -488,9 +488,10 @@ impl WorkloadArguments {
         let mut total = 0;
         for (index, group) in draft.publishers.iter().enumerate() {
             // Atomic batches have a size limit, so they keep their size.
-            let messages = match group.client.is_atomic() {
-                true => share.min(group.messages.into()),
-                false => share,
+            let messages = if group.client.is_atomic() {
+                share.min(group.messages.into())
+            } else {
+                share
             };
             let batches = share.div_ceil(messages);
             overrides.push(format!("publishers.{index}.messages={messages}"));

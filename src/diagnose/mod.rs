@@ -66,10 +66,13 @@ pub(crate) fn reproduce(
     found.retain(|one| !one.scenario.is_empty());
     let mut reproduced = Vec::new();
     for (index, explanation) in finding.explanations.iter().enumerate() {
-        let mut own = Vec::from_iter(found.iter().filter_map(|one| {
-            let (cause, trigger) = one.id.split_once('/')?;
-            (cause == explanation.cause).then_some((one, trigger))
-        }));
+        let mut own: Vec<_> = found
+            .iter()
+            .filter_map(|one| {
+                let (cause, trigger) = one.id.split_once('/')?;
+                (cause == explanation.cause).then_some((one, trigger))
+            })
+            .collect();
         // Dropping a single frame stands in for a realistic fault, so it comes last.
         own.sort_by_key(|(one, trigger)| (one.faults, *trigger == "drop", one.messages));
         let fewest = own.first().map(|(one, _)| one.faults);

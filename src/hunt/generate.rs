@@ -101,12 +101,12 @@ pub(super) fn edits(fixed: &Value, config: &Config, seed: u64, synthetic: bool) 
     }
     let frame_faults = synthetic && sampler.one_in(2);
     for _ in 0..sampler.pick(&[0, 1, 1, 1, 1, 2, 2, 2, 3, 5]) {
-        let fault = match frame_faults && !sampler.one_in(4) {
-            true => sampler.frame_fault(load),
-            false if sampler.one_in(12) => {
-                json!({ "action": "drop", "frame": "message", "refused": true, "nth": sampler.position(load.messages) })
-            }
-            false => sampler.timed_fault(load, cluster),
+        let fault = if frame_faults && !sampler.one_in(4) {
+            sampler.frame_fault(load)
+        } else if sampler.one_in(12) {
+            json!({ "action": "drop", "frame": "message", "refused": true, "nth": sampler.position(load.messages) })
+        } else {
+            sampler.timed_fault(load, cluster)
         };
         sampler.edits.push(Edit(Faults, fault));
     }
@@ -155,7 +155,9 @@ fn long_batch(ack_timeout: u64, fixed_messages: Option<u64>) -> Value {
     let needed = (length / 2).saturating_mul(MAX_OUTSTANDING_ACKS);
     let latency = fixed_messages.map_or(0, |messages| needed / messages.max(1));
     // A round trip takes at most a quarter of the timeout.
-    let latency = (latency.clamp(LATENCIES.0, LATENCIES.1)).min((ack_timeout / 8).max(1));
+    let latency = latency
+        .clamp(LATENCIES.0, LATENCIES.1)
+        .min((ack_timeout / 8).max(1));
     json!({
         "publisher": { "messages": needed.div_ceil(latency).min(MAX_MESSAGES) },
         "server": { "flow_total": 1 },
@@ -217,9 +219,10 @@ impl Sampler<'_> {
         let (section, group) = (Group(index), &self.config.publishers[index]);
         let (mut flow, mut acks) = (10, 2);
         if group.client.is_fast_ingest() {
-            let flows: &[u64] = match is_cheap {
-                true => &[25, 50, 64, 100, 100, 250],
-                false => &[1, 2, 2, 3, 4, 5, 8, 10, 20, 100],
+            let flows: &[u64] = if is_cheap {
+                &[25, 50, 64, 100, 100, 250]
+            } else {
+                &[1, 2, 2, 3, 4, 5, 8, 10, 20, 100]
             };
             flow = self.number(section, "flow", flows);
             acks = self.number(section, "outstanding_acks", &[1, 2, 2, 3]);
@@ -243,9 +246,10 @@ impl Sampler<'_> {
         let messages = self.number(section, "messages", &sizes.map(|size| size + min - 1));
         let publishers = self.number(section, "count", &[1, 1, 1, 2, 2, 3, 4]);
         // A file that sets `messages` has chosen the size of the run.
-        let batches = match self.table(section)["messages"].is_null() {
-            true => self.number(section, "batches", &[1, 1, 1, 2, 3]),
-            false => group.batches.into(),
+        let batches = if self.table(section)["messages"].is_null() {
+            self.number(section, "batches", &[1, 1, 1, 2, 3])
+        } else {
+            group.batches.into()
         };
         if group.client.commits() {
             self.word(section, "commit", 2, &["message"]);
@@ -254,9 +258,10 @@ impl Sampler<'_> {
         self.word(section, "stagger", 8, &["1ms", "50ms", "2s"]);
         let timeout = self.pick(&[1, 2, 12, 20]) * SECOND;
         let ack_timeout =
-            match self.sometimes(3, section, || json!({ "ack_timeout": duration(timeout) })) {
-                true => timeout,
-                false => microseconds(group.ack_timeout),
+            if self.sometimes(3, section, || json!({ "ack_timeout": duration(timeout) })) {
+                timeout
+            } else {
+                microseconds(group.ack_timeout)
             };
         let pace = self.pick(&[10, 100, 1_000, 10_000]);
         let is_paced = !is_cheap
@@ -420,8 +425,8 @@ impl Sampler<'_> {
 
     fn timed_fault(&mut self, load: Load, cluster: Cluster) -> Value {
         use FaultAction::*;
-        let action = match cluster.replicas > 1 && self.one_in(2) {
-            true => self.pick(&[
+        let action = if cluster.replicas > 1 && self.one_in(2) {
+            self.pick(&[
                 StepDown,
                 StepDown,
                 StepDown,
@@ -433,13 +438,15 @@ impl Sampler<'_> {
                 SlowRoutes,
                 LimitRoutes,
                 RollingRestart,
-            ]),
+            ])
+        } else if cluster.syncs && self.one_in(3) {
             // Without syncs, a power loss discards acknowledged messages by design.
-            false if cluster.syncs && self.one_in(3) => PowerLoss,
-            false => self.pick(&[
+            PowerLoss
+        } else {
+            self.pick(&[
                 Cut, Cut, Cut, Cut, Hold, Hold, Slow, Limit, Kill, Kill, Restart, Freeze, SlowDisk,
                 HoldDisk,
-            ]),
+            ])
         };
         let mut fault = json!({ "action": action.word() });
         let from = self.start(&mut fault, load, cluster);
@@ -486,14 +493,19 @@ impl Sampler<'_> {
     /// Sets the trigger and start of a fault, and returns the start.
     fn start(&mut self, fault: &mut Value, load: Load, cluster: Cluster) -> u64 {
         let follows_fault = matches!(self.edits.last(), Some(Edit(Faults, _)));
-        let trigger = match follows_fault && self.one_in(3) {
-            true if cluster.replicas > 1 && self.one_in(2) => Some("leader-elected"),
-            true => Some(self.pick(&["ping", "gap"])),
-            false if self.one_in(6) => None,
-            false => Some(self.pick(&[
+        let trigger = if follows_fault && self.one_in(3) {
+            if cluster.replicas > 1 && self.one_in(2) {
+                Some("leader-elected")
+            } else {
+                Some(self.pick(&["ping", "gap"]))
+            }
+        } else if self.one_in(6) {
+            None
+        } else {
+            Some(self.pick(&[
                 "message", "message", "message", "flow-ack", "flow-ack", "commit", "commit",
                 "pub-ack",
-            ])),
+            ]))
         };
         let from = match trigger {
             None => self.magnitude(load.end / 20, load.end),

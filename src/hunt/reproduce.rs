@@ -55,7 +55,7 @@ pub(super) fn reproduce(
         .resolve_variant(&document)
         .ok_or("the scenario is invalid")?;
     let side = diagnosis(space, &document, &resolved, cause);
-    let mut notes = Vec::from_iter(side.clone());
+    let mut notes: Vec<_> = side.iter().cloned().collect();
     make_paths_absolute(&mut document, &space.scenario)?;
     let file = file_name(&problem.id);
     let mut result = replay(space, &file, &document)?;
@@ -106,8 +106,11 @@ pub(super) fn reproduce(
         reproduction = reproduction.trace_hash(hash);
     }
     let logs = result.details.real_server.map(|server| server.logs);
-    let reproduction = on_server(space, reproduction, logs.unwrap_or_default());
-    Ok(notes.into_iter().fold(reproduction, Reproduction::note))
+    reproduction = on_server(space, reproduction, logs.unwrap_or_default());
+    for note in notes {
+        reproduction = reproduction.note(note);
+    }
+    Ok(reproduction)
 }
 
 fn on_server(space: &NatsSpace, reproduction: Reproduction, logs: Vec<String>) -> Reproduction {
@@ -144,7 +147,7 @@ fn file_text(space: &NatsSpace, document: &Value) -> String {
 
 fn recurrence(replays: &[RunReport]) -> String {
     let recurred = replays.iter().filter(|replay| replay.expected).count();
-    let hashes = BTreeSet::from_iter(replays.iter().map(|replay| &replay.trace_hash));
+    let hashes: BTreeSet<_> = replays.iter().map(|replay| &replay.trace_hash).collect();
     let traces = match hashes.len() {
         1 => "one trace".to_owned(),
         count => format!("{count} different traces"),
@@ -157,9 +160,10 @@ fn recurrence(replays: &[RunReport]) -> String {
 
 fn about(cause: &str) -> String {
     let line = cause.replace(char::is_control, " ");
-    match line.chars().count() > MAX_ABOUT {
-        true => line.chars().take(MAX_ABOUT - 1).chain(['…']).collect(),
-        false => line,
+    if line.chars().count() > MAX_ABOUT {
+        line.chars().take(MAX_ABOUT - 1).chain(['…']).collect()
+    } else {
+        line
     }
 }
 

@@ -67,9 +67,10 @@ impl Cancel {
     }
 
     fn check(&self) -> Result<(), Error> {
-        match self.is_cancelled() {
-            true => Err(Error::Cancelled),
-            false => Ok(()),
+        if self.is_cancelled() {
+            Err(Error::Cancelled)
+        } else {
+            Ok(())
         }
     }
 

@@ -87,9 +87,9 @@ pub(super) fn run(
     }
     if let Some(result) = &mut result {
         result.notes.extend(differences);
-        result
-            .notes
-            .extend(shares_cores.then(|| SHARED_CORES.to_owned()));
+        if shares_cores {
+            result.notes.push(SHARED_CORES.to_owned());
+        }
     }
     match (finished, result) {
         (Ok(()), result) => result.ok_or(Error::Cancelled),
@@ -162,9 +162,10 @@ impl<'a> LiveRun<'a, '_> {
         {
             return Ok(measured?);
         }
-        let removed = match cancelled {
-            true => streams.remove_soon(&mut self.interrupts).await,
-            false => streams.remove().await,
+        let removed = if cancelled {
+            streams.remove_soon(&mut self.interrupts).await
+        } else {
+            streams.remove().await
         };
         match removed {
             Err(remains) if aborted => (self.options.log)(&remains.to_string()),
@@ -329,11 +330,10 @@ impl<'a> LiveRun<'a, '_> {
         }
         let generator = result.generator.as_ref().map(|stats| stats.cpu_ns);
         let processes = shards.server_cpu_ns.iter().copied().chain(generator);
-        result.details.process_cpu.0 = Vec::from_iter(
-            processes
-                .filter(|_| generator.is_some())
-                .map(Time::from_nanos),
-        );
+        result.details.process_cpu.0 = processes
+            .filter(|_| generator.is_some())
+            .map(Time::from_nanos)
+            .collect();
         result.note_lost_generators(&shards.problems);
         outcome?;
         match shards.problems.into_iter().next() {

@@ -72,10 +72,12 @@ pub(crate) fn run_report(
     }?;
     if is_default_replay {
         // These options decide whether the run meets its expectations.
-        result.replay.extend(strict.then_some(" --strict"));
-        result
-            .replay
-            .extend(is_unverified.then_some(" --no-verify"));
+        if strict {
+            result.replay.push_str(" --strict");
+        }
+        if is_unverified {
+            result.replay.push_str(" --no-verify");
+        }
     }
     let needs = replay_note(&result.replay);
     result.notes.extend(needs);

@@ -62,10 +62,11 @@ pub(super) fn notes(outcome: &LiveOutcome) -> Vec<String> {
     let named = outcome.failures.iter().take(MAX_LISTED_FAILURES);
     notes.extend(named.map(failure_note));
     let more = outcome.failures.len().saturating_sub(MAX_LISTED_FAILURES);
-    notes.extend(
-        (more > 0)
-            .then(|| format!("{more} more publishers failed; see the batch outcomes and errors")),
-    );
+    if more > 0 {
+        notes.push(format!(
+            "{more} more publishers failed; see the batch outcomes and errors"
+        ));
+    }
     match outcome.ended {
         Ended::Complete => {}
         Ended::TimeLimit => notes.push("the scenario's time limit ended the run".to_owned()),
@@ -125,9 +126,10 @@ fn read_back_note(found: &ReadBack) -> String {
         found.stored, found.lost, found.duplicates, found.out_of_order
     );
     if !found.complete || found.foreign > 0 || found.evicted > 0 {
-        let by_probes = match found.probes_are_known {
-            true => "",
-            false => " (including removals by probes, which were unconfirmed when the run ended)",
+        let by_probes = if found.probes_are_known {
+            ""
+        } else {
+            " (including removals by probes, which were unconfirmed when the run ended)"
         };
         note.push_str(&format!(
             "; {} messages from other clients, {} removed before read-back by a limit, retention, purge or \

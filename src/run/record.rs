@@ -45,11 +45,10 @@ pub(super) fn record(
             world,
             &scenario.file,
             seed.0,
-            &Vec::from_iter(
-                scenario
-                    .overrides()
-                    .map(|change| redact_override(change.text())),
-            ),
+            &scenario
+                .overrides()
+                .map(|change| redact_override(change.text()))
+                .collect::<Vec<_>>(),
         ),
     }
 }

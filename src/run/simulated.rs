@@ -46,9 +46,12 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
             (None, Some(program)) => tidegate_sim::simulate_program(config, seed, program, control),
             (None, None) => tidegate_sim::simulate(config, seed, lane, publisher, control),
         };
-        simulated.map_err(|error| match options.cancel.is_cancelled() {
-            true => Error::Cancelled,
-            false => Error::Refused(format!("{}: {error}", scenario.file)),
+        simulated.map_err(|error| {
+            if options.cancel.is_cancelled() {
+                Error::Cancelled
+            } else {
+                Error::Refused(format!("{}: {error}", scenario.file))
+            }
         })
     };
     let mut floor =
@@ -66,9 +69,10 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
     let control = RunControl {
         stop: options.cancel.flag(),
         progress: &mut |now| options.progress.map_or((), |progress| progress(now)),
-        observer: match is_recorded {
-            true => Some(&mut recording),
-            false => recording.next.take().map(|observer| observer as _),
+        observer: if is_recorded {
+            Some(&mut recording)
+        } else {
+            recording.next.take().map(|observer| observer as _)
         },
     };
     let Simulated {

@@ -56,7 +56,9 @@ fn disk_behind(cluster: &ClusterSettings, nodes: &[NodeUsage]) -> Option<String>
         let shares = usages.filter_map(tidegate_observe::measure::Usage::utilisation);
         shares.fold(0.0, f64::max)
     };
-    let (node, hardware) = (nodes.iter().zip(cluster.nodes()))
+    let (node, hardware) = nodes
+        .iter()
+        .zip(cluster.nodes())
         .filter(|(node, _)| load(node) > DISK_BEHIND)
         .max_by(|(one, _), (other, _)| load(one).total_cmp(&load(other)))?;
     let excess = node.disk_throughput.used * (1.0 - 1.0 / load(node));

@@ -87,7 +87,9 @@ fn explain(finding: &Finding) -> Banner {
     let race = "A race: other seeds or latencies may not trigger it.";
     let lines = &mut banner.lines;
     lines.push(Line::new(finding.cause.as_str()));
-    lines.extend(finding.timing_dependent.then(|| Line::new(race)));
+    if finding.timing_dependent {
+        lines.push(Line::new(race));
+    }
     lines.extend(finding.notes.iter().map(|note| Line::new(note.as_str())));
     if let Some(replay) = super::replay(finding) {
         lines.push(Line::replay(&replay));

@@ -69,9 +69,10 @@ pub(super) struct StreamArguments {
 
 fn parse_name(name: &str) -> Result<String, String> {
     let is_invalid = |c: char| c.is_whitespace() || c.is_control() || ".*>/\\".contains(c);
-    match name.is_empty() || name.len() > 255 || name.contains(is_invalid) {
-        true => Err(r"expected a stream name, without white space or any of . * > / \".to_owned()),
-        false => Ok(name.to_owned()),
+    if name.is_empty() || name.len() > 255 || name.contains(is_invalid) {
+        Err(r"expected a stream name, without white space or any of . * > / \".to_owned())
+    } else {
+        Ok(name.to_owned())
     }
 }
 
@@ -324,9 +325,9 @@ impl<'a> Workload<'a> {
             .filter(|arrival| self.size(arrival) > MAX_BYTES)
             .count();
         let gets = self.sample.reason_for_gets.iter();
-        let mut notes = Vec::from_iter(
-            gets.map(|reason| format!("read the stream with single gets: {reason}")),
-        );
+        let mut notes: Vec<_> = gets
+            .map(|reason| format!("read the stream with single gets: {reason}"))
+            .collect();
         let counted = [
             (
                 removed,

@@ -259,7 +259,10 @@ fn encode_latency(
 ) -> fmt::Result {
     let decades = (0..DECADES).map(|decade| 10_u64.pow(decade));
     let bounds = decades.flat_map(|decade| BOUNDS_NS.map(|bound| (bound * decade) as f64 / 1e9));
-    let mut buckets = Vec::from_iter(bounds.chain([f64::INFINITY]).map(|bound| (bound, 0)));
+    let mut buckets: Vec<_> = bounds
+        .chain([f64::INFINITY])
+        .map(|bound| (bound, 0))
+        .collect();
     let (mut sum, mut count) = (0.0, 0);
     for value in latency.into_iter().flat_map(|it| it.iter_recorded()) {
         let (seconds, samples) = (

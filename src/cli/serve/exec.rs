@@ -44,7 +44,9 @@ pub(super) fn exec(
             print::out(&judged.text())?;
         }
         document.push(judged.banner(&replay(file, command, arguments)));
-        failed.extend((!judged.expected).then(|| replay(file, command, arguments)));
+        if !judged.expected {
+            failed.push(replay(file, command, arguments));
+        }
         runs.push(judged);
         if interrupt.signal().is_some() {
             break;
@@ -206,10 +208,12 @@ fn replay(file: &Path, command: &str, arguments: &ServeArguments) -> String {
             .iter()
             .map(|set| format!(" --set {}", shell_word(&redact_override(set)))),
     );
-    line.extend(
-        (arguments.speed != 1_000).then(|| format!(" --speed {}", arguments.speed as f64 / 1e3)),
-    );
-    line.extend(arguments.expect.then_some(" --expect"));
+    if arguments.speed != 1_000 {
+        line.push_str(&format!(" --speed {}", arguments.speed as f64 / 1e3));
+    }
+    if arguments.expect {
+        line.push_str(" --expect");
+    }
     let command = shell_word(RedactedCommand::new(command).line());
     format!("{line} --timeout {} --exec {command}", arguments.timeout)
 }

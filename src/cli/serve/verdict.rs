@@ -116,11 +116,12 @@ impl Evidence {
             Verdict::Violation => true,
             _ => has_unrecovered_failure && signal_of(status).is_none(),
         };
-        let mut problems = Vec::from_iter(match status {
+        let exit_problem = match status {
             Ok(status) if status.success() || is_excused(status) => None,
             Ok(status) => Some(format!("the command failed ({status})")),
             Err(reason) => Some(format!("the command was killed because {reason}")),
-        });
+        };
+        let mut problems: Vec<_> = exit_problem.into_iter().collect();
         let mut endings = totals.batches.endings.iter();
         if expect.verdict == Verdict::Pass
             && endings.any(|ending| ending.outcome == BatchOutcome::ClientError)

@@ -80,12 +80,13 @@ impl ProtocolCommand for SimArguments {
             let first = self.seeds.map(|(first, _)| first).or(self.seed);
             let seed = first.unwrap_or_else(|| scenario.settings.seed().0) + (index % seeds) as u64;
             let detailed = runs <= MAX_RUNS_WITH_SERIES;
-            let outcome = match self.exhaustive {
-                true => scenario
+            let outcome = if self.exhaustive {
+                scenario
                     .settings
                     .search(limits)
-                    .map_err(|error| scenario.locate(error))?,
-                false => self.simulate(&scenario.settings, Seed(seed), detailed, limits)?,
+                    .map_err(|error| scenario.locate(error))?
+            } else {
+                self.simulate(&scenario.settings, Seed(seed), detailed, limits)?
             };
             let mut run = ProtocolRun::new(scenario, seed, self.command(file, seed), outcome);
             if !detailed {

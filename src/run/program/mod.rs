@@ -214,12 +214,13 @@ pub(super) fn ignored_keys(config: &Config) -> String {
         ("message_ids", is_set(&|group| group.message_ids)),
     ];
     let set = keys.iter().filter(|(_, is_set)| *is_set);
-    let names = Vec::from_iter(set.map(|(name, _)| *name)).join(", ");
+    let names = set.map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
     let note =
         "the command decides what it publishes, whatever size, flow and stream the scenario states";
-    match names.is_empty() {
-        true => note.to_owned(),
-        false => format!("{note}; these keys have no effect: {names}"),
+    if names.is_empty() {
+        note.to_owned()
+    } else {
+        format!("{note}; these keys have no effect: {names}")
     }
 }
 

@@ -259,9 +259,10 @@ impl Pipes {
         let tick = Timespec::try_from(TICK).map_err(io::Error::other)?;
         let mut has_exited = false;
         loop {
-            let pipe = match direction == PollFlags::IN {
-                true => PollFd::new(&self.from_child, direction),
-                false => PollFd::new(&self.to_child, direction),
+            let pipe = if direction == PollFlags::IN {
+                PollFd::new(&self.from_child, direction)
+            } else {
+                PollFd::new(&self.to_child, direction)
             };
             match poll(&mut [pipe], Some(&tick)) {
                 Ok(0) | Err(Errno::INTR) => {}
@@ -275,7 +276,10 @@ impl Pipes {
                 return Err(io::Error::other("interrupted"));
             }
             has_exited = self.shell.try_wait()?.is_some();
-            self.time_left = (self.time_left.checked_sub(TICK)).ok_or(ErrorKind::TimedOut)?;
+            self.time_left = self
+                .time_left
+                .checked_sub(TICK)
+                .ok_or(ErrorKind::TimedOut)?;
         }
     }
 
@@ -288,9 +292,10 @@ impl Pipes {
 
 impl Read for Pipes {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self.wait_for(PollFlags::IN)? {
-            true => self.from_child.read(buffer),
-            false => Ok(0),
+        if self.wait_for(PollFlags::IN)? {
+            self.from_child.read(buffer)
+        } else {
+            Ok(0)
         }
     }
 }

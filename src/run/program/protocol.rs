@@ -54,14 +54,15 @@ pub(super) fn read(from: &mut impl BufRead) -> io::Result<Option<Frame>> {
             return Err(invalid("more than 256 MiB in"));
         }
         let mut bytes = Vec::new();
-        match from.take(length).read_to_end(&mut bytes)? as u64 == length {
-            true => Ok(bytes),
-            false => Err(invalid("incomplete body after")),
+        if from.take(length).read_to_end(&mut bytes)? as u64 == length {
+            Ok(bytes)
+        } else {
+            Err(invalid("incomplete body after"))
         }
     };
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
     let words = line.strip_suffix('\n').map(|line| line.split(' '));
-    let words = Vec::from_iter(words.ok_or_else(|| invalid("no line end after"))?);
+    let words: Vec<_> = words.ok_or_else(|| invalid("no line end after"))?.collect();
     Ok(Some(match words[..] {
         ["HELLO", version] => Frame::Hello(number(version)?),
         ["TIME", now] => Frame::Time(Time::from_nanos(number(now)?)),
