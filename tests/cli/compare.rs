@@ -74,7 +74,9 @@ fn exit_code_signals_regression() {
 }
 
 fn run(sandbox: &Sandbox, line: &str, code: i32) -> String {
-    let done = sandbox.run(&Vec::from_iter(line.split(' '))).expect(code);
+    let done = sandbox
+        .run(&line.split(' ').collect::<Vec<_>>())
+        .expect(code);
     done.out + &done.err
 }
 

@@ -30,7 +30,9 @@ fn cases(list: &str, folder: &str) -> Vec<Case> {
         let prefix = format!("{name}.");
         let entries = std::fs::read_dir(folder).unwrap().map(Result::unwrap);
         let own = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
-        let mut files = Vec::from_iter(own.map(|entry| entry.path().display().to_string()));
+        let mut files: Vec<_> = own
+            .map(|entry| entry.path().display().to_string())
+            .collect();
         files.sort();
         let cause = case["cause"].as_str().map(str::to_owned);
         Case {
@@ -103,7 +105,7 @@ fn capture(name: &str) -> String {
 #[test]
 fn names_and_reproduces_recorded_causes() {
     let cases = cases("cases.toml", &project("tests/captures"));
-    let misses = Vec::from_iter(cases.iter().filter_map(|case| check(case).err()));
+    let misses: Vec<_> = cases.iter().filter_map(|case| check(case).err()).collect();
     assert!(misses.is_empty(), "{}", misses.join("\n"));
 }
 
@@ -116,7 +118,7 @@ fn held_out_accuracy() {
     );
     let (faulty, healthy): (Vec<_>, Vec<_>) = cases.iter().partition(|case| case.cause.is_some());
     let misses = |cases: &[&Case]| {
-        let misses = Vec::from_iter(cases.iter().filter_map(|case| check(case).err()));
+        let misses: Vec<_> = cases.iter().filter_map(|case| check(case).err()).collect();
         println!(
             "{} of {} right\n{}",
             cases.len() - misses.len(),
@@ -410,8 +412,10 @@ fn workload_replays_existing_stream() {
             .skip(1)
             .map(|row| row.split_once(',').unwrap().1.parse::<usize>().unwrap());
         assert_eq!(
-            Vec::from_iter(sizes),
-            Vec::from_iter((11..=30).map(|size| size * MARKER.len()))
+            sizes.collect::<Vec<_>>(),
+            (11..=30)
+                .map(|size| size * MARKER.len())
+                .collect::<Vec<_>>()
         );
         sandbox.run(&arguments).expect(2);
 

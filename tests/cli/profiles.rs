@@ -47,7 +47,7 @@ impl Observed {
             let fields = event
                 .split(", ")
                 .filter(|field| !field.starts_with("bytes") && !field.starts_with("digest"));
-            self.traffic.insert(Vec::from_iter(fields).join(", "));
+            self.traffic.insert(fields.collect::<Vec<_>>().join(", "));
         }
     }
 }
@@ -120,7 +120,7 @@ fn observe_package(
         "commit": group.commit,
         "timeout": group.ack_timeout.0.as_secs_f64(),
         "pause": group.publish_cost.0.as_secs_f64(),
-        "rejected": Vec::from_iter(group.headers.iter().flat_map(|rule| rule.from..=rule.to)),
+        "rejected": group.headers.iter().flat_map(|rule| rule.from..=rule.to).collect::<Vec<_>>(),
     })
     .to_string();
     let mut observed = Observed {
@@ -150,7 +150,7 @@ fn compare(profile: &str, folder: &Path, command: &[&str]) {
         let real = observe_package(&scenario, overrides, folder, command);
         assert!(!real.traffic.is_empty(), "{name}");
         for (side, own, other) in [("profile", &model, &real), ("package", &real, &model)] {
-            let extra = Vec::from_iter(own.traffic.difference(&other.traffic));
+            let extra: Vec<_> = own.traffic.difference(&other.traffic).collect();
             if own.result != other.result || !extra.is_empty() {
                 differences.push(format!("{name}, {side}: {} {extra:?}", own.result));
             }

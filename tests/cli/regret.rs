@@ -30,7 +30,7 @@ fn sandbox() -> Sandbox {
 }
 
 fn run(command: &str) -> CommandOutput {
-    sandbox().run(&Vec::from_iter(command.split_whitespace()))
+    sandbox().run(&command.split_whitespace().collect::<Vec<_>>())
 }
 
 fn tune(flags: &str) -> Value {
@@ -66,7 +66,9 @@ fn weights_move_the_compromise() {
 fn report_names_the_defaults_and_the_deciding_workloads() {
     let sandbox = sandbox();
     let command = "tune bulk.toml sensor.toml --repeats 1 --out out --junit out/tune.xml";
-    let done = sandbox.run(&Vec::from_iter(command.split(' '))).expect(0);
+    let done = sandbox
+        .run(&command.split(' ').collect::<Vec<_>>())
+        .expect(0);
     for expected in [
         "Use flow = ",
         "100/2 (most clients) carries every workload; p95 regret ",
@@ -165,7 +167,7 @@ fn weights_count_in_failures() {
     for (weights, carried) in [("5,1", 0), ("1,5", 1)] {
         let command = format!("tune prompt.toml fast.toml --repeats 1 --json --weights {weights}");
         let tuned = sandbox
-            .run(&Vec::from_iter(command.split(' ')))
+            .run(&command.split(' ').collect::<Vec<_>>())
             .expect(0)
             .document();
         assert_eq!(tuned["regret"]["not_carried_weight"], 1.0);
@@ -195,7 +197,9 @@ fn suite_resumes_after_an_interrupt() {
     let sandbox = sandbox();
     let interrupted = |runs: u64| {
         let command = "tune --suite standard-search --jobs 1 --out out --json";
-        let child = sandbox.command(&Vec::from_iter(command.split(' '))).spawn();
+        let child = sandbox
+            .command(&command.split(' ').collect::<Vec<_>>())
+            .spawn();
         let child = child.unwrap();
         until("the journal has grown", || {
             let paths = sandbox.path("out").read_dir().unwrap();
@@ -296,9 +300,9 @@ fn served_clients_meet_the_policy() {
 fn hunt_findings_carry_the_policy() {
     let sandbox = sandbox();
     let hunt = "hunt --profile go --seeds 1..60 --set policy.flow=min(flow,cap) --set policy.parameters.cap=3 --out out";
-    sandbox.run(&Vec::from_iter(hunt.split(' '))).expect(1);
+    sandbox.run(&hunt.split(' ').collect::<Vec<_>>()).expect(1);
     let paths = sandbox.path("out").read_dir().unwrap();
-    let mut files = Vec::from_iter(paths.map(|entry| entry.unwrap().path()));
+    let mut files: Vec<_> = paths.map(|entry| entry.unwrap().path()).collect();
     files.retain(|path| path.extension() == Some("toml".as_ref()));
     assert!(!files.is_empty());
     for file in files {

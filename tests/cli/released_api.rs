@@ -216,7 +216,7 @@ fn plans_are_paired_with_their_groups() {
     let settings = Scenario::parse("x", text).unwrap().settings;
     let plans =
         Plan::all(&settings, Seed(1)).map(|(plan, group)| (plan.publisher().0, &*group.name));
-    assert_eq!(Vec::from_iter(plans), [(0, "a"), (1, "a"), (2, "b")]);
+    assert_eq!(plans.collect::<Vec<_>>(), [(0, "a"), (1, "a"), (2, "b")]);
 }
 
 #[tokio::test]

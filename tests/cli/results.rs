@@ -379,7 +379,7 @@ fn replay_keeps_piped_stream_config() {
     let config = r#"{"name":"WORK","num_replicas":3,"sources":[{"name":"EVENTS"}]}"#;
     let sandbox = Sandbox::with(&[("stream.json", config)]);
     let line = "sim --stream-config - --replicas 1 --messages 10 --strict --json";
-    let mut command = sandbox.command(&Vec::from_iter(line.split(' ')));
+    let mut command = sandbox.command(&line.split(' ').collect::<Vec<_>>());
     command.stdin(std::fs::File::open(sandbox.path("stream.json")).unwrap());
     let first = crate::sandbox::wait(command.spawn().unwrap())
         .expect(1)

@@ -105,7 +105,7 @@ fn nats_cli_creates_planned_streams() {
     let sandbox = crate::sandbox::Sandbox::new();
     // The server reserves the streams' max_bytes, so they must fit this machine's disk.
     let plan = "plan --rate 4 --size 100 --publishers 2 --streams 2 --max-age 7d --repeats 1 --quick --json";
-    let plan = sandbox.run(&Vec::from_iter(plan.split(' '))).expect(0);
+    let plan = sandbox.run(&plan.split(' ').collect::<Vec<_>>()).expect(0);
     for file in plan.document()["stream_configs"].as_array().unwrap() {
         let file = sandbox.path(file.as_str().unwrap());
         nats.succeed(&format!("stream add --config {}", file.display()));

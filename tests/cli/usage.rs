@@ -345,7 +345,9 @@ fn misplaced_options_and_keys_get_a_specific_tip() {
             "quote the whole",
         ),
     ] {
-        let done = sandbox.run(&Vec::from_iter(command.split(' '))).expect(2);
+        let done = sandbox
+            .run(&command.split(' ').collect::<Vec<_>>())
+            .expect(2);
         assert!(done.err.contains(tip), "{command}: {}", done.err);
     }
 }
@@ -357,7 +359,7 @@ fn common_spellings_give_the_same_settings() {
         "--replicas 3 --set stream.storage=memory --flow 7 --set publishers.0.profile=jetstream-extra",
     ].map(|flags| {
         let command = format!("sim --messages 20 --json {flags}");
-        Sandbox::new().run(&Vec::from_iter(command.split(' '))).expect(0).document()
+        Sandbox::new().run(&command.split(' ').collect::<Vec<_>>()).expect(0).document()
     });
     assert_eq!(short["config"], full["config"]);
 }

@@ -56,9 +56,10 @@ impl Planned {
 
     /// The nodes to stop in turn; only `None` if the plan survives no failure.
     pub(crate) fn outages(&self, nodes: u64) -> Vec<Option<u64>> {
-        match self.result["survive"] == "none" {
-            true => vec![None],
-            false => (0..nodes).map(Some).collect(),
+        if self.result["survive"] == "none" {
+            vec![None]
+        } else {
+            (0..nodes).map(Some).collect()
         }
     }
 
@@ -110,9 +111,12 @@ impl Planned {
         let (mut passes, mut highest) = (0, 0.0_f64);
         for seed in seeds {
             let outages = self.outages(self.figure("nodes") as u64).into_iter();
-            let outcomes = Vec::from_iter(outages.map(|down| self.simulate(seed, down, &[])));
+            let outcomes: Vec<_> = outages.map(|down| self.simulate(seed, down, &[])).collect();
             passes += usize::from(outcomes.iter().all(|outcome| outcome.holds));
-            highest = (outcomes.iter().map(|it| it.utilisation)).fold(highest, f64::max);
+            highest = outcomes
+                .iter()
+                .map(|it| it.utilisation)
+                .fold(highest, f64::max);
         }
         (passes, highest)
     }

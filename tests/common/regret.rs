@@ -30,9 +30,12 @@ pub(crate) fn compare(binary: &Path, workloads: &str, flows: &str, tuned: &Value
         let mut values = point["values"].as_object().unwrap().clone();
         let [flow, acks] =
             ["flow", "outstanding_acks"].map(|key| values.remove(key).unwrap().as_u64().unwrap());
-        let cost = match is_open_loop {
-            true => point["p99_ns"]["mean"].as_f64(),
-            false => (point["throughput_per_second"]["mean"].as_f64()).map(f64::recip),
+        let cost = if is_open_loop {
+            point["p99_ns"]["mean"].as_f64()
+        } else {
+            point["throughput_per_second"]["mean"]
+                .as_f64()
+                .map(f64::recip)
         };
         let row = costs.entry(Value::from(values).to_string()).or_default();
         row.insert((flow, acks), cost.filter(|_| point["status"] == "ok"));
@@ -42,7 +45,7 @@ pub(crate) fn compare(binary: &Path, workloads: &str, flows: &str, tuned: &Value
         let regrets = costs.values().filter_map(|row| {
             Some(row[setting]? / row.values().flatten().copied().reduce(f64::min)?)
         });
-        let mut regrets = Vec::from_iter(regrets);
+        let mut regrets: Vec<_> = regrets.collect();
         regrets.sort_by(f64::total_cmp);
         let at = 0.95 * regrets.len().saturating_sub(1) as f64;
         let ends = regrets

@@ -48,9 +48,10 @@ macro_rules! targets {
                     .with_max_len(INPUT_BYTES_MAX);
                 // An iteration limit would cut a timed run short.
                 let timed = std::env::var_os("BOLERO_RANDOM_TEST_TIME_MS").is_some();
-                let target = match timed {
-                    true => target,
-                    false => target.with_iterations($iterations),
+                let target = if timed {
+                    target
+                } else {
+                    target.with_iterations($iterations)
                 };
                 target.for_each(|input: &[u8]| $target::check(input));
             }

@@ -35,7 +35,7 @@ fn predicts_stored_bytes() {
              rate_per_second = 400\n{shape}"
         );
         let sandbox = Sandbox::with(&[("load.toml", &text)]);
-        let run = |line: &str| sandbox.run(&Vec::from_iter(line.split(' '))).expect(0);
+        let run = |line: &str| sandbox.run(&line.split(' ').collect::<Vec<_>>()).expect(0);
         let plan = run("plan load.toml --duration 300ms --repeats 1 --quick --out out --json");
         let predicted = &plan.document()["recommended"]["data"]["record_bytes"];
 

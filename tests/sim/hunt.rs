@@ -97,7 +97,9 @@ fn known_bugs_are_found_from_profile_version_and_gap_mode() {
                 ))
             });
         println!("{file}: {}", found.as_deref().unwrap_or("not found"));
-        missed.extend(found.is_none().then_some(file));
+        if found.is_none() {
+            missed.push(file);
+        }
     }
     assert!(missed.is_empty(), "{missed:#?}");
 }

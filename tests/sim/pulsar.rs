@@ -20,7 +20,7 @@ fn text(name: &str) -> ScenarioText {
 
 fn load(name: &str, set: &[&str]) -> ProtocolScenario<Settings> {
     text(name)
-        .load(&Vec::from_iter(set.iter().map(ToString::to_string)))
+        .load(&set.iter().map(ToString::to_string).collect::<Vec<_>>())
         .unwrap()
 }
 

@@ -127,15 +127,17 @@ fn cut_drops_and_hold_delays() {
             world.host(CLIENT, Box::pin(periodic_client(log)));
             run(&mut world, MS(50));
             assert!(entries.take().len() >= 2);
-            match cut {
-                true => world.cut(CLIENT, SERVER),
-                false => world.hold(CLIENT, SERVER),
+            if cut {
+                world.cut(CLIENT, SERVER);
+            } else {
+                world.hold(CLIENT, SERVER);
             }
             run(&mut world, MS(100));
             assert!(entries.take().len() <= 1);
-            match cut {
-                true => world.heal(CLIENT, SERVER),
-                false => world.release(CLIENT, SERVER),
+            if cut {
+                world.heal(CLIENT, SERVER);
+            } else {
+                world.release(CLIENT, SERVER);
             }
             run(&mut world, MS(200));
             assert_eq!(entries.take().is_empty(), cut, "what was lost stays lost");

@@ -58,7 +58,7 @@ fn jobs_fit_max_payload() {
     let times =
         (0..5_000_u64).map(|row| format!("{}ns\n", row * 100_000 + row * row * row % 99_991));
     let sandbox = Sandbox::with(&[
-        ("times.txt", &String::from_iter(times)),
+        ("times.txt", &times.collect::<String>()),
         (
             "s.toml",
             "[[publishers]]\narrival = 'replay'\ntimestamps = 'times.txt'",

@@ -74,8 +74,9 @@ fn context_prefers_user_to_nkey() {
 
 #[test]
 fn monitoring_reads_later_pages() {
-    let accounts =
-        String::from_iter((1_000..2_030).map(|n| format!("A{n} {{ jetstream: enabled }}\n")));
+    let accounts: String = (1_000..2_030)
+        .map(|n| format!("A{n} {{ jetstream: enabled }}\n"))
+        .collect();
     let server = Server::start(&format!(
         "server_name: n1\nhttp: \"127.0.0.1:-1\"\nno_auth_user: z\naccounts {{\n{accounts}\
          Z {{ jetstream: enabled, users: [{{ user: z, password: z }}] }} }}"

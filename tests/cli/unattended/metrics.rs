@@ -35,7 +35,9 @@ fn scrape(address: &str) -> BTreeMap<String, f64> {
         .lines()
         .filter(|line| line.starts_with("tidegate_"));
     let samples = samples.filter_map(|line| line.rsplit_once(' '));
-    BTreeMap::from_iter(samples.map(|(name, value)| (name.to_owned(), value.parse().unwrap())))
+    samples
+        .map(|(name, value)| (name.to_owned(), value.parse().unwrap()))
+        .collect()
 }
 
 #[test]

@@ -40,12 +40,11 @@ fn short_outage_shows_in_long_run() {
     let line = "sim s.toml --duration 1h --rate 20 --flow 2 --out out --json";
     let floor = sandbox.run(&words(line)).expect(0).document()["throughput_floor"].take();
     let minima = floor["min_per_second"].as_array().unwrap().iter();
-    let outages = Vec::from_iter(
-        (0..)
-            .zip(minima)
-            .filter(|(_, rate)| **rate == 0)
-            .map(|(at, _)| at),
-    );
+    let outages: Vec<_> = (0..)
+        .zip(minima)
+        .filter(|(_, rate)| **rate == 0)
+        .map(|(at, _)| at)
+        .collect();
     assert_eq!(
         outages,
         [1_801_000_000_000 / floor["bucket_ns"].as_u64().unwrap()]

@@ -129,7 +129,7 @@ fn zones_add_round_trips() {
     let scenario = scenario(top, "flow = 1; outstanding_acks = 1; messages = 20");
     let trips = |seed| (report(&scenario, seed).ack_latency_ns.mean / 20e6).round() as u32;
     let trips: std::collections::BTreeSet<u32> = (0..12).map(trips).collect();
-    assert_eq!(Vec::from_iter(trips), [1, 2]);
+    assert_eq!(trips.into_iter().collect::<Vec<_>>(), [1, 2]);
 }
 
 #[test]

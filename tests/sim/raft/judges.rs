@@ -263,7 +263,7 @@ fn each_defect_is_found() {
     }
     // The remaining ones object where unsynced entries are lost: see below.
     found.extend(LOST);
-    assert_eq!(found, Names::from_iter(RaftJudges::NAMES));
+    assert_eq!(found, RaftJudges::NAMES.into_iter().collect::<Names>());
 }
 
 /// The judges that detect data lost in a power failure without syncing.
