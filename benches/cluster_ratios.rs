@@ -78,22 +78,27 @@ fn main() -> ExitCode {
         if !selected.is_empty() && !selected.iter().any(|word| word == name) {
             continue;
         }
-        let machine = match change.contains("--cores") {
-            true => [format!("--cores {cores}"), change.to_owned()],
-            false => [
+        let machine = if change.contains("--cores") {
+            [format!("--cores {cores}"), change.to_owned()]
+        } else {
+            [
                 format!("--cores {cores}"),
                 format!("--cores {cores} {change}"),
-            ],
+            ]
         };
         let sides =
             machine.map(|side| format!("{common} {side} {LENGTH} --set cluster.shared=true"));
         let live = match name {
             "interface" => shaped_pairs(&sides[0], pairs, folder.path()),
-            _ => Some(Vec::from_iter((0..pairs).map(|pair| {
-                in_turn(pair, |side| {
-                    throughput(tidegate(None), &format!("live --no-verify {}", sides[side]))
-                })
-            }))),
+            _ => Some(
+                (0..pairs)
+                    .map(|pair| {
+                        in_turn(pair, |side| {
+                            throughput(tidegate(None), &format!("live --no-verify {}", sides[side]))
+                        })
+                    })
+                    .collect::<Vec<_>>(),
+            ),
         };
         let Some(live) = live else {
             println!("{name:<16}skipped: cannot create network namespaces");
@@ -103,20 +108,22 @@ fn main() -> ExitCode {
             "--calibration {calibration} --set cluster.rtt=0s {}",
             disk(name)
         );
-        let simulated = Vec::from_iter((0..SEEDS).map(|seed| {
-            sides.each_ref().map(|side| {
-                // Loopback has no interface to speak of.
-                let nic = if side.contains("--nic") {
-                    ""
-                } else {
-                    "--nic 100Gbit/s"
-                };
-                throughput(
-                    tidegate(None),
-                    &format!("sim --seed {seed} {side} {nic} {hardware}"),
-                )
+        let simulated: Vec<_> = (0..SEEDS)
+            .map(|seed| {
+                sides.each_ref().map(|side| {
+                    // Loopback has no interface to speak of.
+                    let nic = if side.contains("--nic") {
+                        ""
+                    } else {
+                        "--nic 100Gbit/s"
+                    };
+                    throughput(
+                        tidegate(None),
+                        &format!("sim --seed {seed} {side} {nic} {hardware}"),
+                    )
+                })
             })
-        }));
+            .collect();
         let [(live_rates, live_ratio), (simulated_rates, simulated_ratio)] =
             [live, simulated].map(|pairs| {
                 let [before, after] =

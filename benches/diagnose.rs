@@ -26,10 +26,10 @@ fn log(capture: &str) -> Result<File, Box<dyn Error>> {
         env!("CARGO_MANIFEST_DIR")
     );
     let text = String::from_utf8(Command::new("gzip").args(["-dc", &path]).output()?.stdout)?;
-    let traffic = String::from_iter(
-        text.split_inclusive('\n')
-            .filter(|line| line.contains(":go")),
-    );
+    let traffic: String = text
+        .split_inclusive('\n')
+        .filter(|line| line.contains(":go"))
+        .collect();
     assert!(!traffic.is_empty(), "{path} cannot be read");
     let mut file = BufWriter::new(tempfile::tempfile()?);
     let (mut written, mut copy) = (0, 0);

@@ -107,10 +107,11 @@ impl Row<'_> {
     fn execute(&self, program: OsString, line: &str) -> Result<(String, f64)> {
         let (mut command, urls) = (Command::new(program), self.urls.join(","));
         command.args(line.split_whitespace());
-        match self.setting.tls {
-            true => command.args([&urls.replace("nats://", "tls://"), "--tlsca", "cert.pem"]),
-            false => command.arg(urls),
-        };
+        if self.setting.tls {
+            command.args([&urls.replace("nats://", "tls://"), "--tlsca", "cert.pem"]);
+        } else {
+            command.arg(urls);
+        }
         let mut child = command
             .current_dir(self.folder)
             .env("HOME", self.folder)
@@ -122,9 +123,10 @@ impl Row<'_> {
         let printed = std::io::read_to_string(child.stdout.take().ok_or("no stdout")?)?;
         let cpu_ns = cpu_ticks(Pid::from_child(&child))? * TICK_NS;
         let output = child.wait_with_output()?;
-        match output.status.success() {
-            true => Ok((printed, cpu_ns)),
-            false => Err(format!("{line}: {}", String::from_utf8_lossy(&output.stderr)).into()),
+        if output.status.success() {
+            Ok((printed, cpu_ns))
+        } else {
+            Err(format!("{line}: {}", String::from_utf8_lossy(&output.stderr)).into())
         }
     }
 

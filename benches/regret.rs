@@ -35,7 +35,7 @@ const PAIRS: usize = 7;
 const MIN_SPEED: f64 = 0.7;
 
 fn main() {
-    let arguments = Vec::from_iter(std::env::args().skip(1));
+    let arguments: Vec<_> = std::env::args().skip(1).collect();
     let given = arguments.iter().skip_while(|it| *it != "--binary").nth(1);
     let binary = PathBuf::from(given.map_or(env!("CARGO_BIN_EXE_tidegate"), String::as_str));
     let parts = [
@@ -46,7 +46,10 @@ fn main() {
     let is_named = |name: &str| arguments.iter().any(|argument| argument == name);
     let runs_all = !parts.iter().any(|(name, _)| is_named(name));
     let chosen = parts.iter().filter(|(name, _)| runs_all || is_named(name));
-    let missed = Vec::from_iter(chosen.filter(|(_, part)| !part(&binary)).map(|it| it.0));
+    let missed: Vec<_> = chosen
+        .filter(|(_, part)| !part(&binary))
+        .map(|it| it.0)
+        .collect();
     assert!(missed.is_empty(), "missed: {missed:?}");
 }
 
