@@ -233,7 +233,8 @@ fn scaling(scale: u32) {
 /// The median and range of the speed of one binary and scenario relative to another.
 fn speed_ratio(measured: (&str, &str), reference: (&str, &str)) -> String {
     let mut ratios = [(); PAIRS].map(|()| {
-        let [ours, theirs] = [measured, reference].map(simulate);
+        let [ours, theirs] =
+            [measured, reference].map(|(binary, scenario)| simulate(binary, scenario));
         if measured.1 == reference.1 {
             assert_eq!(ours["trace_hash"], theirs["trace_hash"]);
         }
@@ -249,7 +250,7 @@ fn speed_ratio(measured: (&str, &str), reference: (&str, &str)) -> String {
 }
 
 /// The result of `tidegate sim`.
-fn simulate((binary, scenario): (&str, &str)) -> serde_json::Value {
+fn simulate(binary: &str, scenario: &str) -> serde_json::Value {
     let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let file = folder.path().join("bench.toml");
     std::fs::write(&file, scenario).expect("the temporary folder is writable");

@@ -21,13 +21,29 @@ type Failure = Box<dyn Error + Send + Sync>;
 
 const ROUNDS: usize = 5;
 const PAYLOAD_BYTES: usize = 1_024;
-/// Publishers and messages of the case that is compared with sockets.
-const FEW: (u32, u32) = (10, 50_000);
-const MANY: (u32, u32) = (900, 200);
-const REPLICATED: (u32, u32) = (100, 2_000);
+/// A number of publishers, and the messages of each.
+#[derive(Clone, Copy)]
+struct Case {
+    count: u32,
+    messages: u32,
+}
+
+/// The case that is compared with sockets.
+const FEW: Case = Case {
+    count: 10,
+    messages: 50_000,
+};
+const MANY: Case = Case {
+    count: 900,
+    messages: 200,
+};
+const REPLICATED: Case = Case {
+    count: 100,
+    messages: 2_000,
+};
 const FLOW: u16 = 100;
 
-fn publishers((count, messages): (u32, u32)) -> String {
+fn publishers(Case { count, messages }: Case) -> String {
     format!(
         "format = 1\nabout = \"benchmark\"\ntime_limit = \"1h\"\n\
          [server]\nmessage_cost = \"400ns\"\nkibibyte_cost = \"100ns\"\n\
@@ -39,7 +55,7 @@ fn publishers((count, messages): (u32, u32)) -> String {
 }
 
 /// Built-in publishers on three servers.
-fn replicated(load: (u32, u32)) -> String {
+fn replicated(load: Case) -> String {
     publishers(load)
         .replace("\"jetstream-extra\"", "\"core\"")
         .replace(
@@ -81,7 +97,7 @@ fn now() -> Instant {
 }
 
 /// Wall time for the same publishers on one thread, with one connection each.
-fn over_sockets((count, messages): (u32, u32)) -> Result<f64, Failure> {
+fn over_sockets(Case { count, messages }: Case) -> Result<f64, Failure> {
     let address = respond()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -117,7 +133,7 @@ fn respond() -> Result<SocketAddr, Failure> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     std::thread::spawn(move || {
-        for stream in listener.incoming().take(FEW.0 as usize).flatten() {
+        for stream in listener.incoming().take(FEW.count as usize).flatten() {
             std::thread::spawn(move || serve_client(stream));
         }
     });

@@ -148,13 +148,13 @@ pub(super) fn live(arguments: &LiveArguments) -> Result<(), Failure> {
         if servers.is_none() {
             cluster.resize(scenario.local_servers());
         }
-        let watchers = (exporter.as_ref(), output.folder());
         match run_watched(
             scenario,
             file,
             &mut cluster,
             arguments,
-            watchers,
+            exporter.as_ref(),
+            output.folder(),
             &interrupt.cancel,
         ) {
             Ok(result) => {
@@ -225,7 +225,8 @@ fn run_watched(
     file: Option<&Path>,
     cluster: &mut Cluster,
     arguments: &LiveArguments,
-    (exporter, folder): (Option<&Exporter>, Option<&Path>),
+    exporter: Option<&Exporter>,
+    folder: Option<&Path>,
     cancel: &Cancel,
 ) -> Result<RunReport, Error> {
     let is_soak = match arguments.soak {

@@ -47,7 +47,8 @@ fn a_leader_change_loses_a_window_and_costs_a_ping() {
 
 #[test]
 fn loss_matches_real_servers() {
-    let faults = accuracy::compare(accuracy::LOADS[1], 9);
+    let (load, keys) = accuracy::LOADS[1];
+    let faults = accuracy::compare(load, keys, 9);
     assert_eq!(faults.len(), 5);
     let [median, worst] = accuracy::median_and_worst(faults.iter().map(|fault| fault.lost));
     assert!(median <= 0.25 && worst <= 0.6, "{median} {worst}");

@@ -287,7 +287,13 @@ async fn publish_by_core(messages: u32, event_log: &EventLog<impl Fn(&str)>) -> 
 }
 
 /// Publishers of fast batches, each on a host of its own; the whole trace.
-fn batches((kind, publishes, publishers, messages): Run, seed: u64) -> Vec<String> {
+fn batches(case: Run, seed: u64) -> Vec<String> {
+    let Run {
+        kind,
+        publishes,
+        publishers,
+        messages,
+    } = case;
     isolated(Seed(seed), move || {
         let (mut world, notes) = (world(kind, seed), Notes::default());
         start_server(&mut *world, &notes);
@@ -322,24 +328,45 @@ fn batches((kind, publishes, publishers, messages): Run, seed: u64) -> Vec<Strin
 }
 
 /// The substrate, whose code publishes, how many publishers, and messages of each.
-type Run = (Kind, Publishes, u8, u32);
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    kind: Kind,
+    publishes: Publishes,
+    publishers: u8,
+    messages: u32,
+}
+
+impl Run {
+    const fn new(kind: Kind, publishes: Publishes, publishers: u8, messages: u32) -> Self {
+        Self {
+            kind,
+            publishes,
+            publishers,
+            messages,
+        }
+    }
+}
 
 /// The runs whose determinism is checked.
 const RUNS: [Run; 8] = [
-    (Kind::Event, Publishes::Extra, 1, 1_000),
-    (Kind::Event, Publishes::Extra, 100, 60),
-    (Kind::Event, Publishes::Core, 1, 1_000),
-    (Kind::Event, Publishes::Core, 100, 60),
-    (Kind::Turmoil, Publishes::Extra, 1, 1_000),
-    (Kind::Turmoil, Publishes::Extra, 20, 60),
-    (Kind::Turmoil, Publishes::Core, 1, 1_000),
-    (Kind::Turmoil, Publishes::Core, 20, 60),
+    Run::new(Kind::Event, Publishes::Extra, 1, 1_000),
+    Run::new(Kind::Event, Publishes::Extra, 100, 60),
+    Run::new(Kind::Event, Publishes::Core, 1, 1_000),
+    Run::new(Kind::Event, Publishes::Core, 100, 60),
+    Run::new(Kind::Turmoil, Publishes::Extra, 1, 1_000),
+    Run::new(Kind::Turmoil, Publishes::Extra, 20, 60),
+    Run::new(Kind::Turmoil, Publishes::Core, 1, 1_000),
+    Run::new(Kind::Turmoil, Publishes::Core, 20, 60),
 ];
 
 #[test]
 fn fast_batches_are_committed() {
     for run in RUNS {
-        let (_, _, publishers, messages) = run;
+        let Run {
+            publishers,
+            messages,
+            ..
+        } = run;
         let committed = format!("committed {messages}");
         let notes = batches(run, 1);
         let committed = notes.iter().filter(|note| note.ends_with(&committed));
@@ -381,6 +408,6 @@ fn deterministic_across_processes() {
 
 #[test]
 fn different_seeds_differ() {
-    let run = |seed| batches((Kind::Event, Publishes::Extra, 20, 20), seed);
+    let run = |seed| batches(Run::new(Kind::Event, Publishes::Extra, 20, 20), seed);
     assert_ne!(run(1), run(2));
 }

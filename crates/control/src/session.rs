@@ -96,7 +96,7 @@ impl Session {
         let (number, deliveries) = self.ledger().add(body, is_load);
         self.changed.notify_one();
         Submitted {
-            id: self.id((number, is_load)),
+            id: self.id(number, is_load),
             session: Arc::clone(self),
             deliveries,
         }
@@ -175,7 +175,9 @@ impl Session {
                 .without_ticket()
                 .take(CONCURRENT_SUBMISSIONS)
                 .collect();
-            let submissions = jobs.iter().map(|job| self.publish_ticket(*job));
+            let submissions = jobs
+                .iter()
+                .map(|&(number, is_load)| self.publish_ticket(number, is_load));
             let failure = join_all(submissions).await.into_iter().flatten().next();
             drop(is_closed);
             let must_wait = jobs.is_empty() || failure.is_some();
@@ -188,9 +190,9 @@ impl Session {
         }
     }
 
-    async fn publish_ticket(&self, job: (u64, bool)) -> Option<JobError> {
-        let submitted = queue::submit(&self.connection.client, &self.id(job)).await;
-        submitted.map(|()| self.ledger().queued(job.0)).err()
+    async fn publish_ticket(&self, number: u64, is_load: bool) -> Option<JobError> {
+        let submitted = queue::submit(&self.connection.client, &self.id(number, is_load)).await;
+        submitted.map(|()| self.ledger().queued(number)).err()
     }
 
     /// Expires leases. While jobs wait and none is claimed, finds out why, and repairs the queue.
@@ -214,7 +216,9 @@ impl Session {
             let is_lost = match oldest {
                 _ if workers == Workers::Unreachable => continue,
                 Some(_) if workers == Workers::Idle => true,
-                Some(job) => queue::lacks(&self.connection, &self.id(job)).await,
+                Some((number, is_load)) => {
+                    queue::lacks(&self.connection, &self.id(number, is_load)).await
+                }
                 None => false,
             };
             if self.ledger().claims != claims {
@@ -247,7 +251,7 @@ impl Session {
         }
     }
 
-    fn id(&self, (number, is_load): (u64, bool)) -> JobId {
+    fn id(&self, number: u64, is_load: bool) -> JobId {
         JobId {
             run: self.run.clone(),
             number,

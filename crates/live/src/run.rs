@@ -222,12 +222,14 @@ async fn execute(
             generator,
             cluster,
             storage: &storage,
+            sharding,
+            probes: &mut probes,
         },
         &verifier,
-        &mut probes,
         observers,
-        (sharding, shards),
-        (options, interrupts),
+        shards,
+        options,
+        interrupts,
     )
     .await;
     let timeout = match &result {
@@ -269,26 +271,31 @@ pub fn block_on<T>(runtime: &Runtime, future: impl Future<Output = T>) -> T {
 }
 
 /// The parts of a run that are set up before its load.
-struct Prepared<'a> {
+struct Prepared<'a, 'b> {
     generator: Generator,
     cluster: Option<Cluster<'a>>,
     storage: &'a StorageWatch<'a>,
+    sharding: &'b Sharding,
+    probes: &'b mut Probes,
 }
 
 /// Publishes with consumers, probes and faults running concurrently, then reads the stream back.
 async fn run_load(
     scenario: &Spec,
-    Prepared {
+    prepared: Prepared<'_, '_>,
+    verifier: &Verifier<'_>,
+    observers: &mut [&mut dyn Observer],
+    shards: &mut ShardResult,
+    options: &RunOptions<'_>,
+    interrupts: &mut Interrupts,
+) -> Result<LiveOutcome, LiveError> {
+    let Prepared {
         mut generator,
         cluster,
         storage,
-    }: Prepared<'_>,
-    verifier: &Verifier<'_>,
-    probes: &mut Probes,
-    observers: &mut [&mut dyn Observer],
-    (sharding, shards): (&Sharding, &mut ShardResult),
-    (options, interrupts): (&RunOptions<'_>, &mut Interrupts),
-) -> Result<LiveOutcome, LiveError> {
+        sharding,
+        probes,
+    } = prepared;
     let config = &scenario.config;
     let target = verifier.target;
     let consumed_log = ConsumedLog::new(verifier)

@@ -84,20 +84,14 @@ pub(super) fn walk(
     match (schema["type"].as_str(), value) {
         (Some("object"), Value::Object(object)) => check_object(object, schema, path),
         (Some("array"), Value::Array(items)) => {
-            check_length(items.len(), schema, ("minItems", "maxItems"), "items", path)?;
+            check_length(items.len(), schema, "minItems", "maxItems", "items", path)?;
             items.iter().enumerate().try_for_each(|(index, item)| {
                 walk(item, &schema["items"], &schema["items"], &path.index(index))
             })
         }
         (Some("string"), Value::String(text)) => {
             let length = text.chars().count();
-            check_length(
-                length,
-                schema,
-                ("minLength", "maxLength"),
-                "characters",
-                path,
-            )
+            check_length(length, schema, "minLength", "maxLength", "characters", path)
         }
         (Some("boolean"), Value::Bool(_)) => Ok(()),
         (Some("integer"), Value::Number(number)) if !number.is_f64() => {
@@ -305,7 +299,8 @@ fn listed(words: &[&Value]) -> String {
 fn check_length(
     length: usize,
     schema: &Value,
-    (min, max): (&str, &str),
+    min: &str,
+    max: &str,
     what: &str,
     path: &KeyPath,
 ) -> Result<(), Problem> {

@@ -50,6 +50,13 @@ pub(super) enum Frame {
     ProbeReply(u32, ProbeReply),
 }
 
+/// A frame that is about to enter its link.
+struct Outgoing {
+    frame: Frame,
+    departure: Time,
+    bytes: u64,
+}
+
 /// A message, end-of-batch marker or ping in flight to the server.
 #[derive(Clone, Debug)]
 pub(super) struct UpFrame {
@@ -430,14 +437,12 @@ impl<'a> Fabric<'a> {
         let losses = [lost(DropCause::Fault), lost(DropCause::Cut)];
         let action = self.frame_action(publisher, kind_of(frame.operation));
         let lane = publisher.0 as usize;
-        self.send(
-            publisher,
-            lane,
-            Frame::Up(frame),
-            (departure, bytes),
-            action,
-            losses,
-        );
+        let outgoing = Outgoing {
+            frame: Frame::Up(frame),
+            departure,
+            bytes,
+        };
+        self.send(publisher, lane, outgoing, action, losses);
     }
 
     /// Sends a reply to a publisher.
@@ -479,14 +484,12 @@ impl<'a> Fabric<'a> {
         let action = kind.map_or(FrameAction::Pass, |kind| self.frame_action(publisher, kind));
         let lane = self.clients + publisher.0 as usize;
         let frame = Frame::Down(batch, frame);
-        self.send(
-            publisher,
-            lane,
+        let outgoing = Outgoing {
             frame,
-            (departure, REPLY_FRAME_BYTES),
-            action,
-            losses,
-        );
+            departure,
+            bytes: REPLY_FRAME_BYTES,
+        };
+        self.send(publisher, lane, outgoing, action, losses);
         if self.queue.count(lane) > self.reply_capacity {
             self.update_backlog(publisher.0 as usize, REPLY_FRAME_BYTES);
         }
@@ -554,11 +557,15 @@ impl<'a> Fabric<'a> {
         &mut self,
         publisher: PublisherId,
         lane: usize,
-        frame: Frame,
-        (departure, bytes): (Time, u64),
+        outgoing: Outgoing,
         action: FrameAction,
         [lost, cut]: [Event; 2],
     ) {
+        let Outgoing {
+            frame,
+            departure,
+            bytes,
+        } = outgoing;
         if matches!(action, FrameAction::LostAtOutput(_)) {
             self.emit(&lost);
             return;

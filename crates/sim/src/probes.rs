@@ -81,7 +81,8 @@ impl ProbeHost {
     pub(super) fn answered(
         &mut self,
         number: u32,
-        (code, sequence): ProbeReply,
+        code: u16,
+        sequence: Option<StreamSequence>,
         clients: usize,
         fabric: &mut Fabric<'_>,
     ) {

@@ -228,10 +228,16 @@ impl<'a> World<'a> {
                     let input = self.probes[probe].input(number, request);
                     self.serve(|server, now, sink| server.step(now, input, sink));
                 }
-                Next::Item(lane, &mut Frame::ProbeReply(number, reply)) => {
+                Next::Item(lane, &mut Frame::ProbeReply(number, (code, sequence))) => {
                     self.fabric.delivered(lane);
                     let probe = owner(lane, self.clients) - self.hosts.len();
-                    self.probes[probe].answered(number, reply, self.clients, &mut self.fabric);
+                    self.probes[probe].answered(
+                        number,
+                        code,
+                        sequence,
+                        self.clients,
+                        &mut self.fabric,
+                    );
                 }
                 Next::Wake(wake) => self.wake(Wake::from_index(wake, self.clients)),
             }

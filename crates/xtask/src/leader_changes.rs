@@ -55,8 +55,8 @@ pub(crate) fn document() -> Generated {
 fn accuracy_section() -> String {
     let mut rows = String::new();
     let mut all = Vec::new();
-    for load in accuracy::LOADS {
-        for one in accuracy::compare(load, ACCURACY_SEEDS) {
+    for (load, keys) in accuracy::LOADS {
+        for one in accuracy::compare(load, keys, ACCURACY_SEEDS) {
             let [lost, gaps] = [one.lost, one.gaps].map(|pair @ [live, simulated]| {
                 let error = 100.0 * accuracy::error(pair);
                 format!("{live:.1} | {simulated:.1} | {error:+.0} %")
@@ -64,7 +64,7 @@ fn accuracy_section() -> String {
             writeln!(
                 rows,
                 "| {} | {} | {} | {lost} | {gaps} |",
-                load.0, one.fault, one.live_runs
+                load, one.fault, one.live_runs
             )
             .unwrap();
             all.push(one);

@@ -68,7 +68,7 @@ impl Audit {
     }
 
     /// Sets `key` to `plain`, then to each kind of reference to `secret`.
-    fn each_form(&self, base: &Value, (key, plain): (&str, &str), secret: &str, codes: &[i32]) {
+    fn each_form(&self, base: &Value, key: &str, plain: &str, secret: &str, codes: &[i32]) {
         fs::write(self.server.path("secret"), format!("{secret}\n")).unwrap();
         let embedded = format!("data:;base64,{}", STANDARD.encode(secret));
         for form in [plain, "env://VALUE", "file://${KEYS}/secret", &embedded] {
@@ -95,11 +95,12 @@ fn passwords_and_seeds_work_in_every_form() {
     );
     audit.each_form(
         &json!({ "user": "u", "token": null }),
-        ("password", SECRET),
+        "password",
+        SECRET,
         SECRET,
         &[0],
     );
-    audit.each_form(&json!({}), ("nkey", "$KEYS/secret"), &seed, &[0]);
+    audit.each_form(&json!({}), "nkey", "$KEYS/secret", &seed, &[0]);
     audit.variables(&[("NATS_NKEY", "secret")]).expect(0);
     audit
         .run(
@@ -125,7 +126,7 @@ fn tokens_work_in_every_form() {
         Server::start(folder(), &format!("authorization {{ token: {SECRET:?} }}")),
         &[],
     );
-    audit.each_form(&json!({}), ("token", SECRET), SECRET, &[0]);
+    audit.each_form(&json!({}), "token", SECRET, SECRET, &[0]);
     audit.variables(&[("NATS_USER", SECRET)]).expect(0);
     write_script(
         &audit.server.path("op"),
@@ -144,14 +145,9 @@ fn jwts_work_in_every_form_and_reach_no_file() {
     let seed = user.seed().unwrap();
     let creds = format!("-----BEGIN NATS USER JWT-----\r\n{jwt}\r\n---\r\n{seed}");
     let audit = Audit::new(server, &[&jwt, &bearer, &seed, &creds]);
-    audit.each_form(&json!({}), ("user_jwt", &bearer), &bearer, &[0]);
-    audit.each_form(
-        &json!({ "user_jwt": jwt }),
-        ("user_seed", &seed),
-        &seed,
-        &[0],
-    );
-    audit.each_form(&json!({}), ("creds", "secret"), &creds, &[0]);
+    audit.each_form(&json!({}), "user_jwt", &bearer, &bearer, &[0]);
+    audit.each_form(&json!({ "user_jwt": jwt }), "user_seed", &seed, &seed, &[0]);
+    audit.each_form(&json!({}), "creds", "secret", &creds, &[0]);
     audit.variables(&[("NATS_CREDS", "secret")]).expect(0);
     audit.variables(&[("NATS_JWT", &jwt)]).expect(3);
     write_script(
@@ -221,7 +217,7 @@ fn malformed_credentials_are_never_quoted() {
         ("key", json!({ "cert": "secret" })),
         ("socks_proxy", json!({})),
     ] {
-        audit.each_form(&base, (key, SECRET), &malformed, &[2, 3]);
+        audit.each_form(&base, key, SECRET, &malformed, &[2, 3]);
         audit
             .context(json!({ key: [SECRET] }), &[])
             .expect(2)

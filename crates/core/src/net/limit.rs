@@ -78,7 +78,7 @@ impl Limits {
     }
 
     /// How much of a frame of `bytes` is transmitted between two timestamps.
-    pub(super) fn work(&self, (start, end): (Time, Time), bytes: u64) -> u128 {
+    pub(super) fn work(&self, start: Time, end: Time, bytes: u64) -> u128 {
         let (mut at, mut work) = (start, 0);
         while at < end {
             let (picoseconds_per_byte, next) = self.rate(at);
@@ -175,7 +175,7 @@ mod tests {
             let end = bare.transmission_end(MS(1), bytes);
             assert_eq!(wire.transmission_end(MS(1), bytes), end);
             assert_eq!(end, MS(1) + Time::from_nanos((bytes * 333).div_ceil(1_000)));
-            assert_eq!(wire.end(MS(1), bare.work((MS(1), end), bytes)), end);
+            assert_eq!(wire.end(MS(1), bare.work(MS(1), end, bytes)), end);
         }
     }
 
@@ -184,7 +184,7 @@ mod tests {
         let before = Limits::none(1_000_000);
         // At 8 ms, 5 ms of work remain: 2 ms finish before the limit, 2.5 ms during its 10 ms at
         // quarter rate, and the rest at the original rate.
-        let work = before.work((MS(8), MS(13)), 5_000);
+        let work = before.work(MS(8), MS(13), 5_000);
         let end = wire_with(limit(10, 20, 2_000_000)).end(MS(8), work);
         assert_eq!(end, MS(20) + Time::from_micros(500));
     }

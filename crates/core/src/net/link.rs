@@ -120,9 +120,8 @@ impl Link {
         for passage in in_flight {
             if passage.leaves > now {
                 let begins = passage.begins.max(now);
-                let left = (begins, passage.leaves);
                 passage.begins = begins.max(free_at);
-                let work = before.work(left, passage.bytes);
+                let work = before.work(begins, passage.leaves, passage.bytes);
                 passage.leaves = after.end(passage.begins, work);
                 free_at = passage.leaves;
             }
@@ -156,7 +155,7 @@ impl Link {
             return self.constrained_passage(now, bytes, extra, may_fill);
         }
         let start = now.max(self.free_at);
-        self.transmit((start, start + self.span(bytes)), bytes, self.latency)
+        self.transmit(start, start + self.span(bytes), bytes, self.latency)
     }
 
     /// Sends a frame that the window or a bandwidth limit may delay.
@@ -179,7 +178,7 @@ impl Link {
             None => start + self.span(bytes),
             Some(limits) => limits.transmission_end(start, bytes),
         };
-        let passage = self.transmit((start, end), bytes, self.latency + extra);
+        let passage = self.transmit(start, end, bytes, self.latency + extra);
         if let Some(counted) = &mut self.counted {
             counted.occupy(passage.arrival + self.latency, bytes);
         }
@@ -193,7 +192,7 @@ impl Link {
     }
 
     #[inline(always)]
-    fn transmit(&mut self, (begins, leaves): (Time, Time), bytes: u64, rest: Time) -> Passage {
+    fn transmit(&mut self, begins: Time, leaves: Time, bytes: u64, rest: Time) -> Passage {
         let arrival = (leaves + rest).max(self.last_arrival);
         (self.free_at, self.last_arrival) = (leaves, arrival);
         Passage {

@@ -148,9 +148,10 @@ impl<'w, W: ClientContext> JetStreamClient<'w, W> {
         Ok(self.emitter.ended(at, Outcome::Committed, 0, String::new()))
     }
 
-    fn receive(&mut self, at: Time, (sequence, answer): Answer) -> Result<(), BatchEnd> {
+    fn receive(&mut self, at: Time, answer: Answer) -> Result<(), BatchEnd> {
+        let Answer { sequence, result } = answer;
         let batch = self.emitter.batch;
-        match answer {
+        match result {
             Ok(ack) => self.emitter.emit(
                 at,
                 Event::MessageAckSeen {
@@ -210,7 +211,10 @@ impl<W: ClientContext> BatchClient for JetStreamClient<'_, W> {
 }
 
 /// A message's sequence and result.
-type Answer = (BatchSequence, Result<PublishAck, PublishError>);
+struct Answer {
+    sequence: BatchSequence,
+    result: Result<PublishAck, PublishError>,
+}
 
 /// A message awaiting its PubAck.
 struct PendingAck {
@@ -224,7 +228,7 @@ impl Future for PendingAck {
     fn poll(mut self: Pin<&mut Self>, waiting: &mut Waiting<'_>) -> Poll<Answer> {
         let sequence = self.sequence;
         let answer = self.answer.as_mut().poll(waiting);
-        answer.map(|answer| (sequence, answer))
+        answer.map(|result| Answer { sequence, result })
     }
 }
 

@@ -88,7 +88,8 @@ impl Exit {
     pub(super) fn begin(
         &mut self,
         now: Time,
-        (server, fault): (u8, NodeFault),
+        server: u8,
+        fault: NodeFault,
         cluster: &Server,
     ) -> Option<ExitStep> {
         match (fault, self.lame_duck) {

@@ -210,8 +210,7 @@ impl FaultSchedule {
                 // nats-server ignores SIGTERM in lame duck mode.
                 self.missed(index);
                 transition.effect = None;
-            } else if let Some(step) = self.entries[index].exit.begin(now, (victim, fault), server)
-            {
+            } else if let Some(step) = self.entries[index].exit.begin(now, victim, fault, server) {
                 (transition.effect, transition.exit) = (None, Some(step));
             }
         }

@@ -13,30 +13,14 @@ pub(super) struct Backlog<'p> {
     pub(super) arrivals: Arrivals,
     /// An arrival taken from `arrivals` but not yet offered.
     pub(super) due: Option<Time>,
-    pauses: &'p [Pause],
-    messages: u32,
+    pub(super) pauses: &'p [Pause],
+    pub(super) messages: u32,
     /// Position in the batch, followed by the index of its next pause.
-    sequence: u32,
-    next_pause: usize,
+    pub(super) sequence: u32,
+    pub(super) next_pause: usize,
 }
 
-impl<'p> Backlog<'p> {
-    /// Starts at message `sequence` of a batch of `messages`, before pause `next_pause`.
-    pub(super) fn new(
-        (arrivals, due): (Arrivals, Option<Time>),
-        (pauses, messages): (&'p [Pause], u32),
-        (sequence, next_pause): (u32, usize),
-    ) -> Self {
-        Self {
-            arrivals,
-            due,
-            pauses,
-            messages,
-            sequence,
-            next_pause,
-        }
-    }
-
+impl Backlog<'_> {
     /// Skips up to `max` arrivals before `until` and returns their count.
     pub(super) fn pass(&mut self, until: Time, max: u64) -> u64 {
         let mut draws = MAX_BACKLOG_SAMPLES;

@@ -182,7 +182,8 @@ impl MessageMaker {
         };
         let (content, bytes) = (&self.common.content, planned.bytes as usize);
         let payload = out.put(
-            (planned.subject, subject),
+            planned.subject,
+            subject,
             self.header_block.as_bytes(),
             bytes,
             |out| {

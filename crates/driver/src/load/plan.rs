@@ -364,11 +364,14 @@ impl Plan {
     }
 
     fn backlog(&self) -> Backlog<'_> {
-        Backlog::new(
-            (self.arrivals.clone(), self.due),
-            (&self.pauses, self.messages),
-            (self.sequence, self.next_pause),
-        )
+        Backlog {
+            arrivals: self.arrivals.clone(),
+            due: self.due,
+            pauses: &self.pauses,
+            messages: self.messages,
+            sequence: self.sequence,
+            next_pause: self.next_pause,
+        }
     }
 
     /// Ends the open batch, whose messages were sent up to `sent`, and advances to the next.

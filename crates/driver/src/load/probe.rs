@@ -246,7 +246,8 @@ impl Probe {
     fn answered(
         &mut self,
         now: Time,
-        (number, code): (u32, u16),
+        number: u32,
+        code: u16,
         sequence: Option<StreamSequence>,
         out: &mut dyn Sink<ProbeAction>,
     ) {
@@ -279,7 +280,7 @@ impl Machine for Probe {
                 number,
                 code,
                 sequence,
-            } => self.answered(now, (number, code), sequence, out),
+            } => self.answered(now, number, code, sequence, out),
             ProbeInput::Stop => {
                 // Overdue requests are still sent.
                 self.queue_due(now);

@@ -395,7 +395,7 @@ impl Backlog {
             && self.chunk.is_none()
         {
             let bytes = segment.len().min(Pace::piece_bytes(rate));
-            self.chunk = Some(self.wire.take(clock.now(), rate, (*arrival, bytes)));
+            self.chunk = Some(self.wire.take(clock.now(), rate, *arrival, bytes));
         }
         let mut max = segment.len();
         if let Some(chunk) = self.chunk {

@@ -45,12 +45,7 @@ pub(crate) struct Chunk {
 
 impl Wire {
     /// Reserves bandwidth for `bytes` bytes that have been waiting since `ready`.
-    pub(crate) fn take(
-        &self,
-        now: Time,
-        bits_per_second: u64,
-        (ready, bytes): (Time, usize),
-    ) -> Chunk {
+    pub(crate) fn take(&self, now: Time, bits_per_second: u64, ready: Time, bytes: usize) -> Chunk {
         let at = self.pace().pass(now, bits_per_second, ready, bytes);
         Chunk {
             bytes,

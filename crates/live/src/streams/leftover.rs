@@ -43,13 +43,13 @@ pub(super) async fn is_leftover(target: &Target, stream: &TargetStream, scenario
     // Its workers may publish for a few seconds more.
     let is_quiet = until_quiet(async || {
         let last = target.state_of(stream).await?["last_seq"].as_u64();
-        let range = (read_to + 1, last.unwrap_or(0));
+        let (from, to) = (read_to + 1, last.unwrap_or(0));
         let mut take = |message: &Stored<'_>| {
             is_own &= !matches!(verifier.origin(message, &no_shorts), Origin::Foreign);
         };
-        reading.range(range, &mut inbox, &mut take).await?;
-        read_to = range.1;
-        Ok(is_own && range.0 <= range.1)
+        reading.range(from, to, &mut inbox, &mut take).await?;
+        read_to = to;
+        Ok(is_own && from <= to)
     })
     .await;
     is_quiet == Ok(true) && is_own && is_gone().await

@@ -394,8 +394,9 @@ impl<'a> Follower<'a> {
                         emit(event);
                     }
                 };
-                let range = (first.max(next), last);
-                reading.range(range, inbox, &mut take).await?;
+                reading
+                    .range(first.max(next), last, inbox, &mut take)
+                    .await?;
                 self.advance(&mut self.state.borrow_mut(), index, last);
             }
             self.explain_skips(index, &reported).await?;

@@ -128,7 +128,8 @@ impl<'a> Reading<'a> {
     /// Fails if a request to the leader fails.
     pub(crate) async fn range(
         &mut self,
-        (from, to): (u64, u64),
+        from: u64,
+        to: u64,
         idle: &mut Option<Inbox>,
         take: &mut impl FnMut(&Stored<'_>),
     ) -> Result<(), LiveError> {
@@ -204,7 +205,7 @@ impl<'a> Reading<'a> {
                 let creating = self.temporary.create_reader(self.stream, self.next, false);
                 let (id, limit) = creating.await.map_err(io::Error::other)?;
                 let batch = limit.min(MESSAGES_PER_REQUEST);
-                let read = self.by_consumer(&mut inbox, (&id, batch), to, take).await;
+                let read = self.by_consumer(&mut inbox, &id, batch, to, take).await;
                 // A failure is retried, and reported, at the end of the run.
                 let _ = self.temporary.delete(&id).await;
                 read?;
@@ -217,7 +218,8 @@ impl<'a> Reading<'a> {
     async fn by_consumer(
         &mut self,
         inbox: &mut Inbox,
-        (id, batch): (&str, u64),
+        id: &str,
+        batch: u64,
         to: u64,
         take: &mut impl FnMut(&Stored<'_>),
     ) -> io::Result<()> {

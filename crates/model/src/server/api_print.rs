@@ -59,7 +59,8 @@ pub fn print(call: ApiCall, answer: &Result<ApiAnswer, ApiFailure>, edge: &Edge<
             None => response.fail(call, &evicted_error()),
         },
         Ok(ApiAnswer::Account(info)) => {
-            response.account = Some(AccountJson::new(info, edge.calls));
+            let (total, errors) = edge.calls;
+            response.account = Some(AccountJson::new(info, total, errors));
         }
         Ok(ApiAnswer::Names(names, listed)) => {
             response.list(*listed);
@@ -225,7 +226,7 @@ struct ApiJson {
 }
 
 impl AccountJson {
-    const fn new(info: &AccountInfo, (total, errors): (u64, u64)) -> Self {
+    const fn new(info: &AccountInfo, total: u64, errors: u64) -> Self {
         Self {
             memory: info.memory_bytes,
             storage: info.storage_bytes,

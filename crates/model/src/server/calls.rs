@@ -148,7 +148,7 @@ impl Server {
             raft_events: &mut self.raft_events,
             out,
         };
-        let group = Group::new(now, &stream, (&nodes, leader), &context, out);
+        let group = Group::new(now, &stream, &nodes, leader, &context, out);
         HostedStream::Group(Box::new(group))
     }
 
@@ -219,9 +219,9 @@ impl Server {
         if !matches!(hosted, Some(Some(HostedStream::Group(_)))) {
             return false;
         }
-        let call = (to, request.call());
+        let call = request.call();
         self.on_group(now, index, out, |group, context, out| {
-            group.call(now, call, proposal, context, out);
+            group.call(now, to, call, proposal, context, out);
             None
         });
         true

@@ -71,9 +71,9 @@ impl<T> Channel<T> {
             // Rewinds the ring to the part that is in the CPU cache.
             self.in_flight.clear();
         }
-        let nodes = (self.nodes.0.into(), self.nodes.1.into());
+        let (from, to) = (self.nodes.0.into(), self.nodes.1.into());
         let departure = match hardware {
-            Some(hardware) => hardware.route(now, now, nodes, (1, bytes)),
+            Some(hardware) => hardware.route(now, now, from, to, 1, bytes),
             None => now,
         };
         let mut passage = self.link.passage(departure, bytes, state.delay);

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use super::Server;
 use super::cluster::Servers;
-use super::hardware::Hardware;
+use super::hardware::{ConsumerPath, Hardware, Worker};
 use super::hosted::HostedStream;
 use super::message::ConnectionId;
 use crate::event::{ExtendedEvent, Observer};
@@ -242,7 +242,7 @@ impl Consumer {
         };
 
         let bytes = messages * (self.record_bytes + DELIVERY_BYTES);
-        self.free = hardware.deliver(now, (node, &mut self.delivery), messages);
+        self.free = hardware.deliver(now, Worker::new(node, &mut self.delivery), messages);
         let committed = self.replicate(now, messages + acks, index, servers, hardware);
         // Without a topology, a client connects to the server of its consumer.
         let (mut home, mut latency) = (self.node, model.latency);
@@ -250,9 +250,13 @@ impl Consumer {
             home = servers.home(ConnectionId(client.connection));
             latency += servers.latency(self.node, home);
         }
-        let path = (client.connection, usize::from(home), node);
+        let path = ConsumerPath {
+            connection: client.connection,
+            home: usize::from(home),
+            node,
+        };
         let sent = committed + latency;
-        let received = sent + hardware.send_to_consumer(now, path, (messages, bytes));
+        let received = sent + hardware.send_to_consumer(now, path, messages, bytes);
         let processing = Time::from_nanos(model.processing.as_nanos().saturating_mul(messages));
         let begins = client.idle.max(received);
         client.idle = begins + processing;
@@ -260,9 +264,10 @@ impl Consumer {
         let frames = acks + u64::from(client.credit == 0);
         let mut answered = client.idle;
         if frames > 0 {
-            let returned = hardware.receive_from_consumer(now, path, (frames, frames * ACK_BYTES));
+            let returned = hardware.receive_from_consumer(now, path, frames, frames * ACK_BYTES);
             answered = answered.max(sent + returned) + latency;
-            answered = answered.max(hardware.acknowledge(now, (node, &mut self.acks), frames));
+            answered =
+                answered.max(hardware.acknowledge(now, Worker::new(node, &mut self.acks), frames));
         }
         if client.credit == 0 {
             (client.credit, client.pulls) = (model.batch.max(1).into(), answered);
@@ -300,11 +305,12 @@ impl Consumer {
                 continue;
             }
             let (latency, node) = (servers.latency(self.node, node), usize::from(node));
-            let logged = hardware.log_updates(now, (node, thread), (updates, bytes), to_file);
+            let logged =
+                hardware.log_updates(now, Worker::new(node, thread), updates, bytes, to_file);
             let mut end = self.free + (logged - now);
             if node != leader {
-                for (ends, bytes) in [((leader, node), bytes), ((node, leader), ACK_BYTES)] {
-                    end += hardware.route(now, now, ends, (1, bytes)) - now + latency;
+                for (from, to, bytes) in [(leader, node, bytes), (node, leader, ACK_BYTES)] {
+                    end += hardware.route(now, now, from, to, 1, bytes) - now + latency;
                 }
             }
             stored.push(end);

@@ -45,7 +45,7 @@ impl Server {
             && mesh.is_reading(now, home)
             && mesh.is_in_use(home, leader)
         {
-            return mesh.forward(now, (home, leader), publish, hardware);
+            return mesh.forward(now, home, leader, publish, hardware);
         }
         false
     }
@@ -63,7 +63,7 @@ impl Server {
         else {
             return unheard(publish, out);
         };
-        if !mesh.forward(now, (home, leader), publish, hardware) {
+        if !mesh.forward(now, home, leader, publish, hardware) {
             lost(publish.frame(), Loss::RouteDown, out);
         }
     }
@@ -203,10 +203,9 @@ impl Sink<Action> for RemoteReplies<'_> {
             && let home = self.servers.home(to.connection)
             && home != self.node
         {
-            let ends = (self.node, home);
             return self
                 .mesh
-                .reply(self.now, ends, action, self.hardware, self.out);
+                .reply(self.now, self.node, home, action, self.hardware, self.out);
         }
         self.out.emit(action);
     }

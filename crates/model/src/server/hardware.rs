@@ -7,6 +7,7 @@ mod processors;
 mod sockets;
 
 use self::processors::Processors;
+pub(super) use self::sockets::ConsumerPath;
 use self::sockets::Socket;
 use super::ServerModel;
 use super::cluster::Servers;
@@ -162,6 +163,18 @@ pub(super) struct Hardware {
     targets: Vec<Option<u8>>,
 }
 
+/// A modelled thread, and the server that it runs on.
+pub(super) struct Worker<'a> {
+    server: usize,
+    thread: &'a mut Thread,
+}
+
+impl<'a> Worker<'a> {
+    pub(super) const fn new(server: usize, thread: &'a mut Thread) -> Self {
+        Self { server, thread }
+    }
+}
+
 impl Hardware {
     pub(super) fn new(mut model: HardwareModel, server: &ServerModel, seed: Seed) -> Self {
         model.connections = model.connections.max(1);
@@ -265,8 +278,9 @@ impl Hardware {
     pub(super) fn ingest(
         &mut self,
         now: Time,
-        (server, thread): (usize, &mut Thread),
-        (messages, work): (u64, Work),
+        worker: Worker<'_>,
+        messages: u64,
+        work: Work,
         destination: Destination,
         model: &ServerModel,
     ) -> Time {
@@ -274,13 +288,12 @@ impl Hardware {
         let mut admitted = now;
         if destination != Destination::Raft {
             cost += store_cost(work.writes, work.write_bytes, model);
-            admitted = self.store(now, server, work.writes);
+            admitted = self.store(now, worker.server, work.writes);
         }
         if destination == Destination::File {
             cost += self.file_cost(work.writes, work.write_bytes)
                 + times(self.model.stage_file, work.atomic_batches);
         }
-        let worker = (server, thread);
         let end = match destination {
             Destination::File if self.has_devices() => {
                 // A commit syncs the whole batch once.
@@ -289,10 +302,10 @@ impl Hardware {
                 // `stage_file` includes the CPU time of the staging syncs.
                 cost += times(self.model.sync, syncs);
                 let syncs = syncs + STAGING_SYNCS * work.atomic_batches;
-                self.write(now, worker, cost, (syncs, work.write_bytes))
+                self.write(now, worker, cost, syncs, work.write_bytes)
             }
             Destination::Buffer if self.has_devices() => {
-                self.write(now, worker, cost, (0, work.write_bytes))
+                self.write(now, worker, cost, 0, work.write_bytes)
             }
             Destination::File => {
                 let disk = model.disk.span(work.writes, work.write_bytes);
@@ -306,16 +319,16 @@ impl Hardware {
     }
 
     /// Charges a stream loop for the replies that it sent.
-    pub(super) fn reply(&mut self, now: Time, worker: (usize, &mut Thread), replies: u64) {
+    pub(super) fn reply(&mut self, now: Time, worker: Worker<'_>, replies: u64) {
         self.run(now, worker, times(self.model.ack, replies), Time::ZERO);
     }
 
-    /// When a replica finishes a write to its Raft log, of which the disk needs `disk`.
+    /// When a replica finishes a write to its Raft log.
     pub(super) fn append(
         &mut self,
         now: Time,
-        worker: (usize, &mut Thread),
-        (write, disk): (Write, Time),
+        worker: Worker<'_>,
+        write: Write,
         log: &mut Meter,
         to_file: bool,
         model: &ServerModel,
@@ -332,14 +345,25 @@ impl Hardware {
             if syncs == 0 && write.records > 0 {
                 let filled = log.time_for(now, COMPACTION_BYTES).unwrap_or(Time::ZERO);
                 log.add(now, write.record_bytes);
-                let host = self.host(worker.0);
-                let ready = self.write(now, worker, cost, (0, write.file_bytes));
+                let host = self.host(worker.server);
+                let ready = self.write(now, worker, cost, 0, write.file_bytes);
                 let lifetime = filled.min(COMPACTION_INTERVAL);
                 return ready.max(self.devices[host].write_log(now, write.record_bytes, lifetime));
             }
-            let size = (syncs, write.record_bytes + write.file_bytes);
-            return self.write(now, worker, cost + times(self.model.sync, syncs), size);
+            let bytes = write.record_bytes + write.file_bytes;
+            return self.write(
+                now,
+                worker,
+                cost + times(self.model.sync, syncs),
+                syncs,
+                bytes,
+            );
         }
+        let disk = if to_file {
+            model.disk.span(write.records, write.record_bytes)
+        } else {
+            Time::ZERO
+        };
         self.run(now, worker, cost, disk)
     }
 
@@ -347,17 +371,18 @@ impl Hardware {
     pub(super) fn apply(
         &mut self,
         now: Time,
-        worker: (usize, &mut Thread),
-        (messages, bytes): (u64, u64),
+        worker: Worker<'_>,
+        messages: u64,
+        bytes: u64,
         to_file: bool,
         model: &ServerModel,
     ) -> Time {
         let cost = store_cost(messages, bytes, model);
-        let admitted = self.store(now, worker.0, messages);
+        let admitted = self.store(now, worker.server, messages);
         let end = if !to_file {
             self.run(now, worker, cost, Time::ZERO)
         } else if self.has_devices() {
-            self.write(now, worker, cost + self.file_cost(1, bytes), (0, bytes))
+            self.write(now, worker, cost + self.file_cost(1, bytes), 0, bytes)
         } else {
             let disk = model.disk.files_span(0, bytes);
             self.run(now, worker, cost + self.file_cost(1, bytes), disk)
@@ -366,22 +391,12 @@ impl Hardware {
     }
 
     /// When a consumer has read these messages from the store and queued them for its client.
-    pub(super) fn deliver(
-        &mut self,
-        now: Time,
-        worker: (usize, &mut Thread),
-        messages: u64,
-    ) -> Time {
+    pub(super) fn deliver(&mut self, now: Time, worker: Worker<'_>, messages: u64) -> Time {
         self.run(now, worker, times(self.model.deliver, messages), Time::ZERO)
     }
 
     /// When a consumer has handled these acks and pull requests.
-    pub(super) fn acknowledge(
-        &mut self,
-        now: Time,
-        worker: (usize, &mut Thread),
-        acks: u64,
-    ) -> Time {
+    pub(super) fn acknowledge(&mut self, now: Time, worker: Worker<'_>, acks: u64) -> Time {
         self.run(
             now,
             worker,
@@ -394,8 +409,9 @@ impl Hardware {
     pub(super) fn log_updates(
         &mut self,
         now: Time,
-        worker: (usize, &mut Thread),
-        (updates, bytes): (u64, u64),
+        worker: Worker<'_>,
+        updates: u64,
+        bytes: u64,
         to_file: bool,
     ) -> Time {
         let cost = self.model.entry + times(self.model.consumer_update, updates);
@@ -408,10 +424,10 @@ impl Hardware {
             return self.run(now, worker, cost, Time::ZERO);
         }
         if self.syncs {
-            return self.write(now, worker, cost + self.model.sync, (1, bytes));
+            return self.write(now, worker, cost + self.model.sync, 1, bytes);
         }
-        let host = self.host(worker.0);
-        let ready = self.compute(now, worker, cost);
+        let host = self.host(worker.server);
+        let ready = self.compute(now, worker.server, worker.thread, cost);
         ready.max(self.devices[host].write_log(now, bytes, CONSUMER_COMPACTION_INTERVAL))
     }
 
@@ -438,15 +454,10 @@ impl Hardware {
     }
 
     /// The end of a job that writes `bytes` to a device in `syncs` syncs or, without any, to its page cache.
-    fn write(
-        &mut self,
-        now: Time,
-        (server, thread): (usize, &mut Thread),
-        cost: Time,
-        (syncs, bytes): (u64, u64),
-    ) -> Time {
+    fn write(&mut self, now: Time, worker: Worker<'_>, cost: Time, syncs: u64, bytes: u64) -> Time {
+        let Worker { server, thread } = worker;
         let host = self.host(server);
-        let ready = self.compute(now, (server, thread), cost);
+        let ready = self.compute(now, server, thread, cost);
         match (syncs, bytes) {
             (0, 0) => ready,
             (0, _) => ready.max(self.devices[host].write(now, bytes)),
@@ -464,14 +475,9 @@ impl Hardware {
     }
 
     /// The end of a job that uses a core and the disk concurrently.
-    fn run(
-        &mut self,
-        now: Time,
-        (server, thread): (usize, &mut Thread),
-        cost: Time,
-        disk: Time,
-    ) -> Time {
-        let end = self.compute(now, (server, thread), cost);
+    fn run(&mut self, now: Time, worker: Worker<'_>, cost: Time, disk: Time) -> Time {
+        let Worker { server, thread } = worker;
+        let end = self.compute(now, server, thread, cost);
         if disk == Time::ZERO {
             return end;
         }
@@ -480,7 +486,7 @@ impl Hardware {
     }
 
     #[inline]
-    fn compute(&mut self, now: Time, (server, thread): (usize, &mut Thread), cost: Time) -> Time {
+    fn compute(&mut self, now: Time, server: usize, thread: &mut Thread, cost: Time) -> Time {
         let host = self.host(server);
         let job = self.hosts[host].run(now, thread, cost);
         self.processes[server] += job.end - job.start;

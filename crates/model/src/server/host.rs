@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use super::context::ServerContext;
 use super::disturb::{ActiveFaults, NodeFault};
 use super::durability::Durability;
-use super::hardware::{Destination, Hardware, Work};
+use super::hardware::{Destination, Hardware, Work, Worker};
 use super::hosted::NextEvent;
 use super::message::{AtomicCommit, AtomicFact, Control, Fact, Loss, Publish, Reply, ReplyTo};
 use super::{Action, ServerModel, Source, lost, unheard};
@@ -414,7 +414,7 @@ impl Host {
     ) {
         hardware.reply(
             now,
-            (server, &mut self.thread),
+            Worker::new(server, &mut self.thread),
             std::mem::take(&mut self.uncharged),
         );
         if !std::mem::take(&mut self.unscheduled) || !self.is_processing() {
@@ -426,8 +426,9 @@ impl Host {
             (false, false) if self.buffers_writes() => Destination::Buffer,
             (false, false) => Destination::Memory,
         };
-        let slice = (self.turn.messages.len() as u64, self.turn.work);
-        self.turn_end = hardware.ingest(now, (server, &mut self.thread), slice, destination, model);
+        let (messages, work) = (self.turn.messages.len() as u64, self.turn.work);
+        let worker = Worker::new(server, &mut self.thread);
+        self.turn_end = hardware.ingest(now, worker, messages, work, destination, model);
         if destination == Destination::File {
             self.turn_end = self.write_end(self.turn_end, self.turn.work.writes);
         }

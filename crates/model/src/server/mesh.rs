@@ -104,12 +104,13 @@ impl Mesh {
     pub(super) fn forward(
         &mut self,
         now: Time,
-        (from, to): (u8, u8),
+        from: u8,
+        to: u8,
         publish: &Publish,
         hardware: &mut Hardware,
     ) -> bool {
         let item = || Transit::Publish(publish.clone());
-        self.send(now, (from, to), routed_bytes(publish), item, hardware)
+        self.send(now, from, to, routed_bytes(publish), item, hardware)
             .is_ok()
     }
 
@@ -117,7 +118,8 @@ impl Mesh {
     pub(super) fn reply(
         &mut self,
         now: Time,
-        ends: (u8, u8),
+        from: u8,
+        to: u8,
         action: Action,
         hardware: &mut Hardware,
         out: &mut dyn Sink<Action>,
@@ -127,7 +129,7 @@ impl Mesh {
             Action::ApiReply { .. } => (Transit::ApiReply(Box::new(action)), API_ANSWER_BYTES),
             action => return out.emit(action),
         };
-        if let Err(item) = self.send(now, ends, bytes, || item, hardware) {
+        if let Err(item) = self.send(now, from, to, bytes, || item, hardware) {
             item().lose(Loss::RouteDown, out);
         }
     }
@@ -136,7 +138,8 @@ impl Mesh {
     fn send<F: FnOnce() -> Transit>(
         &mut self,
         now: Time,
-        (from, to): (u8, u8),
+        from: u8,
+        to: u8,
         bytes: u64,
         item: F,
         hardware: &mut Hardware,

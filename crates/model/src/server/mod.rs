@@ -389,7 +389,7 @@ impl Server {
             }
             Some(Some(HostedStream::Group(_))) => {
                 self.on_group(now, route, out, |group, context, out| {
-                    group.publish(now, (context.servers.home(from), publish), context, out);
+                    group.publish(now, context.servers.home(from), publish, context, out);
                     None
                 });
             }
@@ -411,12 +411,7 @@ impl Server {
             }
             Some(Some(HostedStream::Group(group))) => {
                 let hardware = self.hardware.as_deref_mut();
-                group.try_queue(
-                    now,
-                    (self.servers.home(from), publish),
-                    &self.model,
-                    hardware,
-                )
+                group.try_queue(now, self.servers.home(from), publish, &self.model, hardware)
             }
             _ => false,
         }

@@ -308,19 +308,23 @@ impl ServerModel {
 impl ServerModel {
     /// Stream loop time for a message count and total size, excluding disk time.
     pub(super) fn loop_span(&self, messages: u64, bytes: u64) -> Time {
-        span(messages, bytes, (self.message_cost, self.kibibyte_cost))
+        span(messages, bytes, self.message_cost, self.kibibyte_cost)
     }
 }
 
 impl ClusterModel {
     /// Raft leader time for a proposal count and total size, excluding disk time.
     pub(super) fn propose_span(&self, proposals: u64, bytes: u64) -> Time {
-        let costs = (self.propose_cost, self.propose_kibibyte_cost);
-        span(proposals, bytes, costs)
+        span(
+            proposals,
+            bytes,
+            self.propose_cost,
+            self.propose_kibibyte_cost,
+        )
     }
 }
 
-fn span(count: u64, bytes: u64, (each, kibibyte): (Time, Time)) -> Time {
+fn span(count: u64, bytes: u64, each: Time, kibibyte: Time) -> Time {
     let each = each.as_nanos().saturating_mul(count);
     let bytes = kibibyte.as_nanos().saturating_mul(bytes) / 1_024;
     Time::from_nanos(each) + Time::from_nanos(bytes)

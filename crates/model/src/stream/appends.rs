@@ -277,7 +277,7 @@ impl<'a> Append<'a> {
     #[inline(always)]
     fn observe(&mut self, timers: &mut AckTimers, now: Time) {
         let stored = Some(self.publish.payload.bytes);
-        timers.observe((self.fast.batch, &mut self.batch.ingest), now, stored);
+        timers.observe(self.fast.batch, &mut self.batch.ingest, now, stored);
     }
 
     /// Advances the batch past the stored message, and sends the ack that is due, if any. Returns

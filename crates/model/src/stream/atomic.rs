@@ -122,8 +122,12 @@ impl Stream {
 
     fn check_before_atomic(&self, publish: &Publish) -> Result<(), ApiError> {
         let header_bytes = header_bytes(publish);
-        let allowed = (self.config.allow_atomic, ErrorCode::AtomicDisabled);
-        self.check_before_batch(publish, header_bytes, allowed)
+        self.check_before_batch(
+            publish,
+            header_bytes,
+            self.config.allow_atomic,
+            ErrorCode::AtomicDisabled,
+        )
     }
 
     /// Commits a batch atomically. There is no immediate reply if it was proposed.

@@ -33,7 +33,8 @@ impl AckTimers {
     #[inline(always)]
     pub(super) fn observe(
         &mut self,
-        (batch, ingest): (BatchHandle, &mut Ingest),
+        batch: BatchHandle,
+        ingest: &mut Ingest,
         now: Time,
         stored: Option<u32>,
     ) {

@@ -92,8 +92,12 @@ impl Stream {
     }
 
     fn check_before_fast(&self, publish: &Publish, header_bytes: u32) -> Result<(), ApiError> {
-        let allowed = (self.config.allow_batched, ErrorCode::BatchDisabled);
-        self.check_before_batch(publish, header_bytes, allowed)
+        self.check_before_batch(
+            publish,
+            header_bytes,
+            self.config.allow_batched,
+            ErrorCode::BatchDisabled,
+        )
     }
 
     /// Checks that run before batch lookup, so a failure consumes no batch sequence. The last is
@@ -102,7 +106,8 @@ impl Stream {
         &self,
         publish: &Publish,
         header_bytes: u32,
-        (is_allowed, disabled): (bool, ErrorCode),
+        is_allowed: bool,
+        disabled: ErrorCode,
     ) -> Result<(), ApiError> {
         if self.config.sealed {
             return Err(ErrorCode::Sealed.into());
@@ -146,7 +151,7 @@ impl Stream {
             return;
         };
         self.ack_timers
-            .observe((fast.batch, ingest), context.now, None);
+            .observe(fast.batch, ingest, context.now, None);
         let was_committing = ingest.is_committing();
         let mut answers = ReplySink {
             to: publish.reply,
@@ -311,7 +316,7 @@ impl Stream {
         };
         let stored = Some(publish.payload.bytes);
         self.ack_timers
-            .observe((fast.batch, ingest), context.now, stored);
+            .observe(fast.batch, ingest, context.now, stored);
         let mut answers = ReplySink {
             to: publish.reply,
             batch: fast.batch,

@@ -98,7 +98,7 @@ impl Stream {
             let Some((ingest, _)) = self.batches.get_mut(slot) else {
                 continue;
             };
-            self.ack_timers.observe((batch, ingest), context.now, None);
+            self.ack_timers.observe(batch, ingest, context.now, None);
             let to = ingest.reply();
             ingest.reset(rules, &mut ReplySink { to, batch, out });
         }

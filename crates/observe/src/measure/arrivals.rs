@@ -68,7 +68,8 @@ impl Recorder {
         now: Time,
         number: BatchNumber,
         flow: u16,
-        (covers, at): (u64, u64),
+        covers: u64,
+        at: u64,
     ) {
         let Some(batch) = self.batches.get_mut(number).filter(|batch| !batch.ended) else {
             return;

@@ -77,14 +77,14 @@ pub(super) fn wait(parts: &mut Parts<Measured>, locator: &PartLocator, since: u6
         let rest = until - locator.start(part_index);
         parts.at(part_index).rest.record(rest, 1);
     }
-    spread(parts, locator, (since, until), |part, span| {
+    spread(parts, locator, since, until, |part, span| {
         part.waited += span;
     });
 }
 
 /// Records the period during which a batch was open.
 pub(super) fn open(parts: &mut Parts<Measured>, locator: &PartLocator, since: u64, until: u64) {
-    spread(parts, locator, (since, until), |part, span| {
+    spread(parts, locator, since, until, |part, span| {
         part.open_time += span;
     });
 }
@@ -93,7 +93,8 @@ pub(super) fn open(parts: &mut Parts<Measured>, locator: &PartLocator, since: u6
 fn spread(
     parts: &mut Parts<Measured>,
     locator: &PartLocator,
-    (since, until): (u64, u64),
+    since: u64,
+    until: u64,
     add: impl Fn(&mut Measured, u64),
 ) {
     let mut at = since.max(locator.start(0));

@@ -84,7 +84,7 @@ impl Recorder {
                 flow,
                 sequence,
                 arrived,
-            } => self.ack_arrived(at, batch, flow, (sequence.0, arrived.as_nanos())),
+            } => self.ack_arrived(at, batch, flow, sequence.0, arrived.as_nanos()),
             Event::Blocked { batch } => self.block(at, batch),
             Event::Unblocked { batch } => self.unblock(at, batch),
             Event::BatchStarted {

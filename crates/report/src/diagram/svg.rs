@@ -52,7 +52,7 @@ pub fn svg(diagram: &Diagram) -> String {
     for (step, label) in &layout.steps {
         for margin in omission(step).into_iter().chain([layout.time(step)]) {
             canvas.y += ROW;
-            canvas.text((MARGIN - 20, canvas.y + 4), "end", &margin, MUTED);
+            canvas.text(MARGIN - 20, canvas.y + 4, "end", &margin, MUTED);
         }
         if step.from == step.to {
             canvas.label(
@@ -86,7 +86,7 @@ impl Canvas {
         let y = self.y + 7;
         self.path(&format!("M{from} {y}H{tip}"), colour, dashes);
         self.path(&format!("M{tip} {y}{head}"), colour, "none");
-        self.text((from.midpoint(to), y - 5), "middle", label, colour);
+        self.text(from.midpoint(to), y - 5, "middle", label, colour);
     }
 
     /// Draws boxed text that starts on the lifeline at `x`.
@@ -98,10 +98,10 @@ impl Canvas {
             self.y - 11,
             CHARACTER * (length(text) + 2)
         );
-        self.text((x, self.y + 4), "start", text, colour);
+        self.text(x, self.y + 4, "start", text, colour);
     }
 
-    fn text(&mut self, (x, y): (usize, usize), anchor: &str, text: &str, colour: &str) {
+    fn text(&mut self, x: usize, y: usize, anchor: &str, text: &str, colour: &str) {
         put!(
             self.svg,
             "<text x=\"{x}\" y=\"{y}\" text-anchor=\"{anchor}\" style=\"fill:{colour}\">{}</text>\n",

@@ -350,7 +350,7 @@ impl ServerEndpoint {
             return self.emit_lost(&InFlight::Up(id, input), DropCause::Cut);
         }
         let late = InFlight::Up(id, input);
-        self.apply_action(late, action, (id, Direction::Up));
+        self.apply_action(late, action, id, Direction::Up);
     }
 
     /// Sends a reply to a client.
@@ -366,8 +366,8 @@ impl ServerEndpoint {
                 action = self.frame_action(*publisher, kind);
             }
         }
-        let lane = (to.connection, Direction::Down);
-        self.apply_action(InFlight::Down(to, reply), action, lane);
+        let late = InFlight::Down(to, reply);
+        self.apply_action(late, action, to.connection, Direction::Down);
     }
 
     /// Drops, delays, duplicates or forwards a frame.
@@ -375,7 +375,8 @@ impl ServerEndpoint {
         &mut self,
         late: InFlight,
         action: FrameAction,
-        (id, direction): (ConnectionId, Direction),
+        id: ConnectionId,
+        direction: Direction,
     ) {
         match action {
             FrameAction::LostAtOutput(_) | FrameAction::LostOnRoute(_) => {

@@ -203,10 +203,10 @@ impl<'s, S: Substrate> World<'s, S> {
                 let context = PublisherContext::new(Rc::clone(&shared), publisher);
                 let stagger = group.stagger.0.as_nanos().saturating_mul(nth.into());
                 let delay = group.start.0 + Time::from_nanos(stagger);
-                let limits = (clients, settings.time_limit.0);
+                let time_limit = settings.time_limit.0;
                 substrate.host(
                     host_of(publisher),
-                    programs.start(context, group, delay, limits)?,
+                    programs.start(context, group, delay, clients, time_limit)?,
                 );
                 continue;
             }

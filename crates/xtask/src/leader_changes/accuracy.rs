@@ -42,7 +42,7 @@ pub(super) struct Comparison {
 }
 
 /// Simulates each fault that was measured under a load.
-pub(super) fn compare((load, keys): (&str, &str), seeds: u64) -> Vec<Comparison> {
+pub(super) fn compare(load: &str, keys: &str, seeds: u64) -> Vec<Comparison> {
     let lines = MEASURED
         .lines()
         .map(|line| line.split(',').collect::<Vec<_>>());

@@ -31,7 +31,8 @@ impl Appender<'_> {
     #[inline(always)]
     pub(crate) fn put(
         &mut self,
-        (subject_index, subject): (u32, &str),
+        subject_index: u32,
+        subject: &str,
         header: &[u8],
         bytes: usize,
         write_payload: impl FnOnce(&mut BytesMut),

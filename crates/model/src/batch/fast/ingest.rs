@@ -521,7 +521,7 @@ impl Ingest {
         self.acked.0 += messages;
         let (flow, max_flow) = (self.flow, self.max_flow);
         let governor = self.governor.as_mut();
-        let custom = governor.and_then(|it| it.on_ack(messages, (flow, max_flow), rules.pressure));
+        let custom = governor.and_then(|it| it.on_ack(messages, flow, max_flow, rules.pressure));
         self.flow = custom.unwrap_or_else(|| rules.policy.next(flow, max_flow, rules.pressure));
         self.odd_ack = rules.defects.ack_half_as_often && !self.odd_ack;
         if !self.odd_ack {

@@ -170,7 +170,8 @@ impl Governor {
     pub(super) fn on_ack(
         &mut self,
         acked: u64,
-        (flow, requested_flow): (u16, u16),
+        flow: u16,
+        requested_flow: u16,
         pressure: Pressure,
     ) -> Option<u16> {
         let since_ack = self.now.since(self.last_ack);

@@ -45,7 +45,8 @@ impl Front {
         &mut self,
         now: Time,
         server: &Server,
-        (batch, stream): (BatchHandle, StreamNumber),
+        batch: BatchHandle,
+        stream: StreamNumber,
         reason: AbandonReason,
         out: &mut dyn Sink<FrontAction>,
     ) {

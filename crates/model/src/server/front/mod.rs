@@ -311,7 +311,7 @@ impl Front {
                 batch,
                 stream,
                 reason,
-            } => self.publish_abandoned_advisory(now, server, (batch, stream), reason, out),
+            } => self.publish_abandoned_advisory(now, server, batch, stream, reason, out),
             Fact::ApiDropped { requests, .. } => {
                 self.publish_api_limit_advisory(now, requests, out);
             }

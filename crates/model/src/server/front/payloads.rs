@@ -125,7 +125,7 @@ impl PayloadStore {
                 payload,
             } => {
                 let pending_batch = batch.map_or(PendingBatch::Nothing, PendingBatch::FastBatch);
-                let content = self.take((pending_batch, sequence.0, payload.digest), payload.bytes);
+                let content = self.take(pending_batch, sequence.0, *payload);
                 let content = content
                     .or_else(|| self.stored_before(server, *stream, *stream_sequence, *payload));
                 self.store(server, *stream, *stream_sequence, content);
@@ -155,8 +155,8 @@ impl PayloadStore {
                 stream_sequence,
                 payload,
             }) => {
-                let key = (PendingBatch::AtomicBatch(*batch), sequence.0, payload.digest);
-                let content = self.take(key, payload.bytes);
+                let batch = PendingBatch::AtomicBatch(*batch);
+let content = self.take(batch, sequence.0, *payload);
                 self.store(server, *stream, *stream_sequence, content);
             }
             Fact::Atomic(AtomicFact::Dropped {
@@ -164,8 +164,8 @@ impl PayloadStore {
                 sequence,
                 payload,
             }) => {
-                let key = (PendingBatch::AtomicBatch(*batch), sequence.0, payload.digest);
-                self.take(key, payload.bytes);
+                let batch = PendingBatch::AtomicBatch(*batch);
+ self.take(batch, sequence.0, *payload);
             }
             Fact::BatchOpened { .. }
             | Fact::BatchForgotten { .. }
@@ -224,12 +224,9 @@ impl PayloadStore {
         self.bytes -= freed;
     }
 
-    /// Removes the first pending body with this key.
-    fn take(
-        &mut self,
-        (batch, sequence, digest): (PendingBatch, u64, u32),
-        bytes: u32,
-    ) -> Option<Bytes> {
+    /// Removes the first pending body of this message.
+    fn take(&mut self, batch: PendingBatch, sequence: u64, payload: Payload) -> Option<Bytes> {
+        let (bytes, digest) = (payload.bytes, payload.digest);
         if bytes == 0 {
             return None;
         }
@@ -262,8 +259,7 @@ impl PayloadStore {
     }
 
     fn drop_message(&mut self, batch: BatchHandle, sequence: u64, payload: Payload) {
-        let key = (PendingBatch::FastBatch(batch), sequence, payload.digest);
-        self.take(key, payload.bytes);
+        self.take(PendingBatch::FastBatch(batch), sequence, payload);
     }
 
     fn drop_one(&mut self, batch: PendingBatch, sequence: u64) {

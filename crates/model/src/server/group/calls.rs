@@ -105,7 +105,8 @@ impl Group {
     pub(in crate::server) fn call(
         &mut self,
         now: Time,
-        (to, call): (ReplyTo, ApiCall),
+        to: ReplyTo,
+        call: ApiCall,
         proposal: Proposal,
         context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,

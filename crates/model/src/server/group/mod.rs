@@ -91,7 +91,8 @@ impl Group {
     pub(super) fn new(
         now: Time,
         stream: &Stream,
-        (nodes, leader): (&[u8], usize),
+        nodes: &[u8],
+        leader: usize,
         context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) -> Self {
@@ -259,7 +260,8 @@ impl Group {
     pub(super) fn publish(
         &mut self,
         now: Time,
-        (home, publish): (u8, &Publish),
+        home: u8,
+        publish: &Publish,
         context: &ServerContext<'_>,
         out: &mut dyn Sink<Action>,
     ) {

@@ -14,7 +14,8 @@ impl Group {
     pub(in crate::server) fn try_queue(
         &mut self,
         now: Time,
-        (home, publish): (u8, &Publish),
+        home: u8,
+        publish: &Publish,
         model: &ServerModel,
         hardware: Option<&mut Hardware>,
     ) -> bool {

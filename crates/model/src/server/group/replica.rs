@@ -11,6 +11,7 @@ use crate::net::link::Passage;
 use crate::raft::io::Write;
 use crate::raft::message::{Record, lengthened};
 use crate::raft::{self, Entry, LogIndex, Node, NodeId, RaftEvent, Restart, State, Term};
+use crate::server::hardware::Worker;
 use crate::server::host::Host;
 use crate::server::message::Loss;
 use crate::server::{Action, ServerModel, lost, unheard};
@@ -312,8 +313,8 @@ impl Group {
             + match &mut self.hardware {
                 Some(hardware) => hardware.append(
                     now,
-                    (member.host.node.into(), &mut member.appender),
-                    (write, disk),
+                    Worker::new(member.host.node.into(), &mut member.appender),
+                    write,
                     &mut member.log_growth,
                     to_file,
                     model,
@@ -439,11 +440,11 @@ impl Group {
         if let Some(hardware) = &mut self.hardware {
             // Acks leave while later entries are still being applied.
             let (_, record) = &member.committed[0];
-            let size = (record.content.proposed().len() as u64, record.bytes);
+            let (messages, bytes) = (record.content.proposed().len() as u64, record.bytes);
             let to_file = member.host.stream.writes_files();
             member.applying = 1;
-            let worker = (member.host.node.into(), &mut member.applier);
-            member.apply_end = hardware.apply(now, worker, size, to_file, model);
+            let worker = Worker::new(member.host.node.into(), &mut member.applier);
+            member.apply_end = hardware.apply(now, worker, messages, bytes, to_file, model);
             return;
         }
         member.applying = member.committed.len();
@@ -513,7 +514,8 @@ impl Group {
                 continue;
             }
             let appends = runs.apply(
-                (record, position),
+                record,
+                position,
                 &mut member.host,
                 stream_context,
                 &mut routed,

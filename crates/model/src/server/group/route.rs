@@ -143,7 +143,7 @@ impl Routed<'_> {
         let home = self.servers.home(to.connection);
         let Some(entry) = self.entries.of(home) else {
             if let (Some(mesh), Some(hardware)) = (&mut self.mesh, &mut self.hardware) {
-                mesh.reply(self.now, (self.node, home), action, hardware, self.out);
+                mesh.reply(self.now, self.node, home, action, hardware, self.out);
             }
             return;
         };

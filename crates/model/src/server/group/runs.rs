@@ -32,7 +32,8 @@ impl SharedRuns {
     /// Applies a record's ordinary appends from `start` on, and returns their number.
     pub(super) fn apply(
         &mut self,
-        (record, start): (&Arc<Record<Proposal>>, usize),
+        record: &Arc<Record<Proposal>>,
+        start: usize,
         host: &mut Host,
         context: &StreamContext<'_>,
         routed: &mut Routed<'_>,

@@ -34,8 +34,15 @@ impl End {
     }
 }
 
-/// A consumer client's connection, the node that it is connected to, and the consumer's node.
-type ConsumerPath = (u32, usize, usize);
+/// The way between a consumer and one of its clients.
+#[derive(Clone, Copy)]
+pub(in crate::server) struct ConsumerPath {
+    pub(in crate::server) connection: u32,
+    /// The node that the client is connected to.
+    pub(in crate::server) home: usize,
+    /// The consumer's node.
+    pub(in crate::server) node: usize,
+}
 
 impl Hardware {
     /// When frames that are ready at `ready` can start to cross a route.
@@ -44,8 +51,10 @@ impl Hardware {
         &mut self,
         now: Time,
         ready: Time,
-        (from, to): (usize, usize),
-        (frames, bytes): (u64, u64),
+        from: usize,
+        to: usize,
+        frames: u64,
+        bytes: u64,
     ) -> Time {
         let socket = from * self.servers + to;
         let ends = [End::new(from, 2 * socket), End::new(to, 2 * socket + 1)];
@@ -54,7 +63,7 @@ impl Hardware {
             wire_free = wire.free_at();
             wire.pass(now, bytes, Time::ZERO);
         }
-        self.transfer::<false>(now, ready, socket, ends, (frames, bytes))
+        self.transfer::<false>(now, ready, socket, ends, frames, bytes)
             .max(wire_free)
     }
 
@@ -77,10 +86,10 @@ impl Hardware {
         }
         let (socket, home, own) = self.connection(client, home, target);
         let ends = [own, End::new(home, 2 * socket + 1)];
-        let read = self.transfer::<true>(now, now, socket, ends, (1, bytes));
+        let read = self.transfer::<true>(now, now, socket, ends, 1, bytes);
         match target {
             Some(target) if target != home => {
-                self.route(now, read, (home, target), (1, bytes)) + self.route_latency
+                self.route(now, read, home, target, 1, bytes) + self.route_latency
             }
             _ => read,
         }
@@ -99,46 +108,58 @@ impl Hardware {
         let (socket, home, own) = self.connection(client, home, source);
         let (ready, latency) = match source {
             Some(source) if source != home => (
-                self.route(now, now, (source, home), (1, bytes)),
+                self.route(now, now, source, home, 1, bytes),
                 self.route_latency,
             ),
             _ => (now, Time::ZERO),
         };
         let ends = [End::new(home, 2 * socket + 2), own];
-        self.transfer::<true>(now, ready, socket + 1, ends, (1, bytes)) + latency
+        self.transfer::<true>(now, ready, socket + 1, ends, 1, bytes) + latency
     }
 
     /// How long these messages take from a consumer to its client, without the links' latency.
     pub(in crate::server) fn send_to_consumer(
         &mut self,
         now: Time,
-        (connection, home, node): ConsumerPath,
-        size: (u64, u64),
+        path: ConsumerPath,
+        frames: u64,
+        bytes: u64,
     ) -> Time {
+        let ConsumerPath {
+            connection,
+            home,
+            node,
+        } = path;
         let ready = if node == home {
             now
         } else {
-            self.route(now, now, (node, home), size)
+            self.route(now, now, node, home, frames, bytes)
         };
         let (socket, own) = self.consumer_connection(connection);
         let ends = [End::new(home, 2 * socket + 2), own];
-        self.transfer::<true>(now, ready, socket + 1, ends, size) - now
+        self.transfer::<true>(now, ready, socket + 1, ends, frames, bytes) - now
     }
 
     /// Like [`Hardware::send_to_consumer`], for the client's acks.
     pub(in crate::server) fn receive_from_consumer(
         &mut self,
         now: Time,
-        (connection, home, node): ConsumerPath,
-        size: (u64, u64),
+        path: ConsumerPath,
+        frames: u64,
+        bytes: u64,
     ) -> Time {
+        let ConsumerPath {
+            connection,
+            home,
+            node,
+        } = path;
         let (socket, own) = self.consumer_connection(connection);
         let ends = [own, End::new(home, 2 * socket + 1)];
-        let read = self.transfer::<true>(now, now, socket, ends, size) - now;
+        let read = self.transfer::<true>(now, now, socket, ends, frames, bytes) - now;
         if node == home {
             read
         } else {
-            read + (self.route(now, now, (home, node), size) - now)
+            read + (self.route(now, now, home, node, frames, bytes) - now)
         }
     }
 
@@ -192,7 +213,8 @@ impl Hardware {
         ready: Time,
         socket: usize,
         [writer, reader]: [End; 2],
-        (frames, bytes): (u64, u64),
+        frames: u64,
+        bytes: u64,
     ) -> Time {
         let starts_write = now >= self.sockets[socket].flushed;
         let (mut write_cost, mut kibibyte_cost) = (self.model.socket, self.model.frame_kibibyte);

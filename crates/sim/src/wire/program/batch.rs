@@ -222,7 +222,7 @@ impl Batch {
             None => (idle, 0),
         };
         let acknowledged = self.observed.acknowledged();
-        self.end(evidence, moment, (outcome, code), acknowledged);
+        self.end(evidence, moment, outcome, code, acknowledged);
     }
 
     /// Records that the program publishes something else. If the batch has failed, the program has survived that.
@@ -251,7 +251,8 @@ impl Batch {
         &mut self,
         evidence: Evidence,
         moment: Moment,
-        (outcome, code): (Outcome, u16),
+        outcome: Outcome,
+        code: u16,
         acknowledged: BatchSequence,
     ) {
         let gave_up = matches!(outcome, Outcome::TimedOut | Outcome::Interrupted);
@@ -279,13 +280,19 @@ impl Batch {
                 // A concurrent batch fails only now, whatever the program has started meanwhile.
                 self.is_left_behind = false;
                 self.error_kind = result.kind;
-                let outcome = self.classify(result.kind, moment.mark.at);
-                self.end(Evidence::Report, moment, outcome, given);
+                let (outcome, code) = self.classify(result.kind, moment.mark.at);
+                self.end(Evidence::Report, moment, outcome, code, given);
             }
             (false, _) if result.is_commit => {
                 let count = result.count.or(self.final_count).unwrap_or(self.given);
-                let committed = (Outcome::Committed, 0);
-                self.end(Evidence::Report, moment, committed, BatchSequence(count));
+                let acknowledged = BatchSequence(count);
+                self.end(
+                    Evidence::Report,
+                    moment,
+                    Outcome::Committed,
+                    0,
+                    acknowledged,
+                );
             }
             (false, ending) => {
                 // The application continues after a failed add.

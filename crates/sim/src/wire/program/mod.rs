@@ -70,7 +70,8 @@ impl<'a> Programs<'a> {
         context: PublisherContext,
         group: &Publishers,
         delay: Time,
-        (clients, time_limit): (usize, Time),
+        clients: usize,
+        time_limit: Time,
     ) -> Result<LocalFuture, SimError> {
         let seed = self.seed.child("program", context.publisher.0.into());
         let process = self.program.start(group, context.publisher, seed);

@@ -173,7 +173,7 @@ fn governor(flow: &str, ack_delay: Option<Time>) -> Governor {
 
 #[test]
 fn flow_is_clamped_to_the_request() {
-    let next = |flow| governor(flow, None).on_ack(10, (10, 100), Pressure::default());
+    let next = |flow| governor(flow, None).on_ack(10, 10, 100, Pressure::default());
     let flows = ["1e9", "1 / 0", "-5", "0.5", "41.9", "0 / 0"].map(next);
     assert_eq!(
         flows,
@@ -193,7 +193,7 @@ fn signals_describe_the_batch() {
         for message in 1..=100 {
             governor.observe(Time::from_millis(message), Some(300));
             if message % 10 == 0 {
-                flow = governor.on_ack(10, (10, u16::MAX), Pressure::default());
+                flow = governor.on_ack(10, 10, u16::MAX, Pressure::default());
             }
         }
         assert_eq!(flow, Some(expected), "{signal}");
@@ -205,14 +205,14 @@ fn timer_follows_the_oldest_unacknowledged_message() {
     let at = Time::from_millis;
     let mut governor = governor("flow", Some(at(5)));
     assert_eq!(governor.observe(at(1), Some(1)), Some(at(6)));
-    governor.on_ack(1, (1, 1), Pressure::default());
+    governor.on_ack(1, 1, 1, Pressure::default());
     for now in [3, 4] {
         assert_eq!(governor.observe(at(now), Some(1)), None);
         governor.wait();
     }
     assert_eq!(governor.on_timer(at(6), true), Some(at(8)));
     assert_eq!(governor.on_timer(at(8), true), Some(at(8)));
-    governor.on_ack(2, (5, 5), Pressure::default());
+    governor.on_ack(2, 5, 5, Pressure::default());
     assert_eq!(governor.observe(at(9), None), Some(at(14)));
     assert_eq!(governor.on_timer(at(14), true), None);
 }
