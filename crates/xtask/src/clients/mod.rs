@@ -72,7 +72,7 @@ const QUESTIONS: &[(&str, &str, &[&str])] = &[
 
 pub(crate) fn document() -> Generated {
     let text = format!(
-        include_str!("clients/page.txt"),
+        include_str!("page.txt"),
         situations = situations(),
         questions = questions(),
         bugs = known_bugs(),

@@ -75,7 +75,7 @@ fn accuracy_section() -> String {
         format!("{median:.0} % at the median and {worst:.0} % at worst")
     };
     format!(
-        include_str!("leader_changes/accuracy.md"),
+        include_str!("accuracy.md"),
         lost = summary(|one| one.lost),
         gaps = summary(|one| one.gaps),
         seeds = ACCURACY_SEEDS,

@@ -48,7 +48,7 @@ fn a_small_file_has_the_documented_defaults() {
 
 #[test]
 fn parses_every_key() {
-    let text = include_str!("tests/full.toml");
+    let text = include_str!("full.toml");
     let config = Spec::parse("full.toml", text).unwrap().config;
     let rates = &config.publishers[0].rates;
     assert_eq!((rates[0].per_second, rates[0].ramp), (1000.0, false));
@@ -813,7 +813,7 @@ fn each_key(schema: &Value, path: &str, visit: &mut dyn FnMut(&str, &Value, &Val
 
 /// A file in which every list has an item, so that every key has a place.
 fn fully_populated() -> Spec {
-    let mut scenario = Spec::parse("full.toml", include_str!("tests/full.toml")).unwrap();
+    let mut scenario = Spec::parse("full.toml", include_str!("full.toml")).unwrap();
     scenario
         .apply_set(&["cluster.node=[{ index = 0 }]"])
         .unwrap();

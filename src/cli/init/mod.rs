@@ -40,12 +40,12 @@ macro_rules! embed {
 
 const EMBEDDED: &[Example] = embed! {
     ".": ["starter"],
-    "../../sims/nats": [
+    "../../../sims/nats": [
         "quickstart", "window-of-one", "rust-window-of-one", "reject-the-window", "lost-first-ack",
         "lost-flow-ack", "gap-fail", "gap-ok", "bug-false-gap", "api-under-load",
     ],
-    "../../sims/pulsar": ["pip-493", "fm-04-hold-instead-of-return"],
-    "../../workloads": [
+    "../../../sims/pulsar": ["pip-493", "fm-04-hold-instead-of-return"],
+    "../../../workloads": [
         "steady-rate", "rate-ramp", "bursts", "payload-mix", "many-fast-publishers", "api-latency",
         "baseline-async", "baseline-atomic", "baseline-fast", "leader-kill-gap-ok",
         "rolling-restart-gap-ok", "slow-links-gap-ok",
