@@ -224,8 +224,8 @@ fn check(tables: &mut Value) -> Result<Measured, Problem> {
     }
     let mut schema = schemars::schema_for!(Layout).to_value();
     without_null(&mut schema);
-    super::spelling::normalize(tables);
-    super::shape::walk(tables, &schema, &schema, &root)?;
+    crate::read::spelling::normalize(tables);
+    crate::check::shape::walk(tables, &schema, &schema, &root)?;
     Measured::deserialize(&tables["measured"])
         .map_err(|error| Problem::new(root.key("measured"), error.to_string()))
 }

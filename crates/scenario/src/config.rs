@@ -132,7 +132,7 @@ impl Config {
 }
 
 const fn latest_format() -> u32 {
-    super::format::LATEST
+    crate::read::format::LATEST
 }
 
 const fn one() -> u64 {

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::check::check_config;
-use super::draft::Draft;
 use super::error::Problem;
 use super::path::KeyPath;
 use super::redact::redact_document;
-use super::shape::check_shape;
 use super::{Calibration, Config, InputError, Moments, RunsIn, Spec};
+use crate::check::shape::check_shape;
+use crate::read::draft::Draft;
 
 /// Stands in for the names of the scenario and calibration files.
 const NAME: &str = "job";

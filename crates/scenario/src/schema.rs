@@ -10,8 +10,8 @@ use std::sync::OnceLock;
 use serde_json::{Map, Value};
 
 use super::Config;
-use super::only::{ONLY, RunsIn, SHARED_KEYS};
-use super::shorthand::Shorthands;
+use crate::read::only::{ONLY, RunsIn, SHARED_KEYS};
+use crate::read::shorthand::Shorthands;
 
 /// Simulator-only sections, which workloads omit.
 pub(super) const SIMULATOR_SECTIONS: &[&str] = &["server", "disk", "network", "raft", "cpu"];

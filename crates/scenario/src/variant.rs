@@ -4,11 +4,11 @@ use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::check::check_keys_written;
-use super::draft::Draft;
 use super::redact::redact_document;
 use super::schema::settings_schema;
-use super::shape::words;
 use super::{Config, Defect, InputError, ServerSettings, Spec};
+use crate::check::shape::words;
+use crate::read::draft::Draft;
 
 impl Spec {
     /// The keys that the file, the overrides and direct changes set, without defaults. Secrets are references

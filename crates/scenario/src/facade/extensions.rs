@@ -122,7 +122,7 @@ pub enum ExtendedAction {
 pub struct ServerExtensions {
     /// More nats-server options for local servers, under their names in its configuration file. A value of
     /// `"env://NAME"` is read from the environment. The simulator ignores them.
-    #[serde(serialize_with = "crate::live::without_secrets")]
+    #[serde(serialize_with = "crate::keys::live::without_secrets")]
     pub extra: Map<String, Value>,
 }
 

@@ -41,7 +41,7 @@ pub fn redact_setting(key: &str, text: &str, suffix: &str) -> String {
     let path: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
     let is_for_server = path.iter().any(|part| SERVER_KEYS.contains(part));
     let is_for_server = is_for_server && !path.contains(&"stream");
-    let value = super::set::value_of(text).unwrap_or_else(|_| text.into());
+    let value = crate::read::set::value_of(text).unwrap_or_else(|_| text.into());
     let mut redacted = value.clone();
     let is_secret = path.last().is_some_and(|name| is_secret_option(name));
     let mut path = path.into_iter().map(str::to_owned).collect();

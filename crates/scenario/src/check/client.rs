@@ -1,0 +1,131 @@
+//! Validates a group's keys against its client.
+
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use super::{Checked, refuse};
+use crate::path::KeyPath;
+use crate::shown::shown;
+use crate::{ClientKind, Commit, Config, Expect, ExpectedVerdict, Publishers, ServerSettings};
+use tidegate_observe::judge::{Judges, cause};
+
+/// Keys that apply only to fast ingest.
+const FAST_INGEST_KEYS: [&str; 9] = [
+    "flow",
+    "outstanding_acks",
+    "gap",
+    "gate",
+    "profile",
+    "knobs",
+    "idle_ping",
+    "ping_interval",
+    "errors_count_as_acks",
+];
+
+/// The atomic batch limit of jetstream-extra.
+const EXTRA_MESSAGES_MAX: u32 = 1_000;
+
+/// Rejects keys that do not apply to the group's client. `shape` reports unknown clients.
+pub(crate) fn check_keys(group: &Value, path: &KeyPath) -> Checked {
+    let client = group.get("client").unwrap_or(&Value::Null);
+    let client = ClientKind::deserialize(client).unwrap_or(ClientKind::Core);
+    let written = |key: &&str| group.get(*key).is_some();
+    let word = client.word();
+    if !client.is_fast_ingest()
+        && let Some(key) = FAST_INGEST_KEYS.iter().find(|key| written(key))
+    {
+        let message = format!(
+            "applies to fast ingest, which client = \"{word}\" does not use; remove it, or set client = \"core\""
+        );
+        return refuse(path.key(key), message);
+    }
+    if group["profile"] == "dotnet" && written(&"gate") {
+        let message = "conflicts with the window check of profile = \"dotnet\"; set knobs.window_check instead";
+        return refuse(path.key("gate"), message);
+    }
+    if client != ClientKind::JetstreamAsync && written(&"in_flight") {
+        let message = "requires client = \"jetstream-async\"";
+        return refuse(path.key("in_flight"), message);
+    }
+    if !client.commits() && written(&"commit") {
+        let message = format!(
+            "applies to batches, but client = \"{word}\" sends none; it is valid for \"core\", \
+             \"jetstream-extra\", \"atomic\" and \"jetstream-extra-atomic\""
+        );
+        return refuse(path.key("commit"), message);
+    }
+    if client == ClientKind::Publish && written(&"ack_timeout") {
+        let message = "client = \"publish\" does not wait for acks";
+        return refuse(path.key("ack_timeout"), message);
+    }
+    Ok(())
+}
+
+/// Checks that the expected causes exist and suit the expected verdict.
+pub(crate) fn check_causes(expect: &Expect, path: &KeyPath) -> Checked {
+    let known = || cause::ALL.iter().map(|(id, _)| *id).chain(Judges::NAMES);
+    for (index, cause) in expect.causes.iter().enumerate() {
+        let closest = known().min_by_key(|id| strsim::levenshtein(id, &shown(cause)));
+        if let Some(closest) = closest.filter(|id| id != cause) {
+            let message = format!(
+                "\"{}\" is not a cause; the closest is \"{closest}\", and docs/causes.md lists them all",
+                shown(cause)
+            );
+            return refuse(path.index(index), message);
+        }
+    }
+    let has_findings = matches!(
+        expect.verdict,
+        ExpectedVerdict::Stall | ExpectedVerdict::Violation
+    );
+    if !expect.causes.is_empty() && !has_findings {
+        let message = "lists expected findings, so verdict must be \"stall\" or \"violation\"";
+        return refuse(path.clone(), message);
+    }
+    Ok(())
+}
+
+/// The maximum number of messages in an atomic batch, and which side imposes it.
+pub(crate) fn atomic_batch_limit(
+    client: ClientKind,
+    server: Option<&ServerSettings>,
+) -> (u32, &'static str) {
+    let limit = server.cloned().unwrap_or_default().atomic_batch_messages;
+    match client {
+        ClientKind::JetstreamExtraAtomic if limit > EXTRA_MESSAGES_MAX => {
+            (EXTRA_MESSAGES_MAX, "client")
+        }
+        _ => (limit, "server"),
+    }
+}
+
+/// Rejects settings under which every atomic batch would fail.
+pub(crate) fn check_atomic(group: &Publishers, config: &Config, path: &KeyPath) -> Checked {
+    if !group.client.is_atomic() {
+        return Ok(());
+    }
+    let word = group.client.word();
+    if !config.stream.allow_atomic {
+        let message = format!("\"{word}\" needs stream.allow_atomic = true");
+        return refuse(path.key("client"), message);
+    }
+    let (max, owner) = atomic_batch_limit(group.client, config.server.as_ref());
+    if group.messages > max {
+        let message = format!(
+            "{} is out of range for client = \"{word}\"; expected 1 to {max}, the {owner}'s \
+             atomic batch limit",
+            group.messages
+        );
+        return refuse(path.key("messages"), message);
+    }
+    if group.client == ClientKind::JetstreamExtraAtomic && group.commit == Commit::Eob {
+        let message =
+            format!("\"eob\" is not supported by client = \"{word}\"; use \"message\" or \"none\"");
+        return refuse(path.key("commit"), message);
+    }
+    if group.client == ClientKind::JetstreamExtraAtomic && group.message_ids {
+        let message = format!("client = \"{word}\" does not support message IDs");
+        return refuse(path.key("message_ids"), message);
+    }
+    Ok(())
+}

@@ -1,0 +1,140 @@
+//! Arrival processes: rates, rate schedules and replay files.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use tidegate_core::units::Span;
+
+/// The arrival process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Arrival {
+    /// Closed loop: publish as fast as the client accepts messages.
+    Closed,
+    /// Open loop at a constant rate.
+    Constant,
+    /// Open loop with exponential inter-arrival times.
+    Poisson,
+    /// Open loop at the timestamps in a replay file.
+    Replay,
+}
+
+/// An entry in a rate schedule.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RateChange {
+    /// When the rate is reached, relative to the publisher's start. Must be after the previous
+    /// entry.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "720h"))]
+    pub at: Span,
+    /// Messages per second per publisher, with a resolution of 0.001. May be 0.
+    #[schemars(range(min = 0, max = 10_000_000))]
+    pub per_second: f64,
+    /// Ramp linearly from the previous entry instead of stepping.
+    #[serde(default)]
+    pub ramp: bool,
+}
+
+/// A replay file: one timestamp per line, or CSV or TSV with a `timestamp` and an optional `size`
+/// column.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "a file name, or { file = \"…\" } with options")]
+pub enum Timestamps {
+    /// Path, relative to the scenario file.
+    File(#[schemars(length(min = 1, max = 1000))] String),
+    /// Path and options.
+    Read(TimestampsFile),
+}
+
+/// A replay file and its options.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TimestampsFile {
+    /// Path, relative to the scenario file.
+    #[schemars(length(min = 1, max = 1000))]
+    pub file: String,
+    /// Unit of plain numbers. A column name such as `time_ms` takes precedence over the default,
+    /// `"s"`.
+    #[serde(default)]
+    pub unit: MomentUnit,
+    /// Time origin. Dates and epoch times always count from the earliest one.
+    #[serde(default)]
+    pub origin: MomentOrigin,
+    /// How timestamps are distributed among the group's publishers.
+    #[serde(default)]
+    pub share: MomentShare,
+    /// Repeat the file with this period. By default it is played once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-minimum" = "1us", "x-maximum" = "24h"))]
+    pub repeat_every: Option<Span>,
+    /// Required digest of the file's contents: 16 hexadecimal digits, as shown in results.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 16, max = 16))]
+    pub digest: Option<String>,
+}
+
+/// The unit of plain numbers in a replay file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum MomentUnit {
+    /// Seconds.
+    #[default]
+    S,
+    /// Milliseconds.
+    Ms,
+    /// Microseconds.
+    Us,
+    /// Nanoseconds.
+    Ns,
+}
+
+impl MomentUnit {
+    /// Nanoseconds per unit.
+    pub(crate) const fn nanoseconds(self) -> u64 {
+        match self {
+            Self::S => 1_000_000_000,
+            Self::Ms => 1_000_000,
+            Self::Us => 1_000,
+            Self::Ns => 1,
+        }
+    }
+}
+
+/// The time origin of a replay file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum MomentOrigin {
+    /// Timestamps are offsets from the publisher's start.
+    #[default]
+    Start,
+    /// The earliest timestamp is the publisher's start.
+    First,
+}
+
+/// How timestamps are distributed among a group's publishers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum MomentShare {
+    /// Every publisher replays all timestamps.
+    #[default]
+    Copy,
+    /// Timestamps are assigned round-robin.
+    Deal,
+}
+
+impl Timestamps {
+    /// The replay options, with defaults filled in.
+    pub fn read(&self) -> TimestampsFile {
+        match self {
+            Self::Read(read) => read.clone(),
+            Self::File(file) => TimestampsFile {
+                file: file.clone(),
+                unit: MomentUnit::default(),
+                origin: MomentOrigin::default(),
+                share: MomentShare::default(),
+                repeat_every: None,
+                digest: None,
+            },
+        }
+    }
+}

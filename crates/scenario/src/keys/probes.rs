@@ -1,0 +1,148 @@
+//! `[[probes]]`: API requests that are timed under load.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{Config, Slo, SloMetric, StreamSettings};
+use tidegate_core::machine::Time;
+use tidegate_core::units::Span;
+
+/// One kind of request, sent at a fixed rate on its own connection.
+///
+/// Probes are open-loop: each request is sent on schedule without waiting for earlier replies, and
+/// its latency is measured from the scheduled time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Probe {
+    /// The request to send.
+    pub operation: ProbeOperation,
+    /// Interval between requests.
+    #[serde(default = "every")]
+    #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
+    pub every: Span,
+    /// When the first request is sent, before `time_limit`.
+    #[serde(default)]
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "720h"))]
+    pub start: Span,
+    /// When to stop sending. Defaults to when all publishers have finished.
+    #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "720h"))]
+    pub stop: Option<Span>,
+    /// Request timeout. The default matches most NATS clients, so replies slower than ADR-50's 2 s
+    /// are still measured.
+    #[serde(default = "timeout")]
+    #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
+    pub timeout: Span,
+}
+
+impl Probe {
+    /// A probe with every other key at its default.
+    pub(crate) fn new(operation: ProbeOperation) -> Self {
+        Self {
+            operation,
+            every: every(),
+            start: Span::default(),
+            stop: None,
+            timeout: timeout(),
+        }
+    }
+}
+
+const fn every() -> Span {
+    Span(Time::from_millis(100))
+}
+
+const fn timeout() -> Span {
+    Span(Time::from_secs(5))
+}
+
+/// The request that a probe sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ProbeOperation {
+    /// Gets stream info.
+    Info,
+    /// Gets the probe's own first message by sequence.
+    MessageGet,
+    /// Deletes a message that the probe published earlier.
+    MessageDelete,
+    /// Purges the probe's own subject in the stream, where it keeps a message.
+    Purge,
+    /// Purges a separate R1 memory stream, to isolate the latency that is independent of the loaded
+    /// stream.
+    PurgeOther,
+    /// Updates the stream's description.
+    Update,
+    /// Publishes a message to the stream and waits for its PubAck.
+    Publish,
+}
+
+impl ProbeOperation {
+    /// Whether the probe publishes to the stream.
+    pub const fn publishes(self) -> bool {
+        match self {
+            Self::MessageGet | Self::MessageDelete | Self::Purge | Self::Publish => true,
+            Self::Info | Self::PurgeOther | Self::Update => false,
+        }
+    }
+}
+
+impl Config {
+    /// Adds a stream info probe if `expect.slo` bounds API latency and nothing would measure it.
+    pub(crate) fn add_probe_for_slo(&mut self) {
+        let slo = self.expect.slo.iter().flat_map(|text| text.parse::<Slo>());
+        let mut objectives = slo.flat_map(|slo| slo.objectives);
+        if self.probes.is_empty()
+            && objectives.any(|it| matches!(it.metric, SloMetric::ApiLatency(_)))
+        {
+            self.probes.push(Probe {
+                operation: ProbeOperation::Info,
+                every: every(),
+                start: Span::default(),
+                stop: None,
+                timeout: timeout(),
+            });
+        }
+    }
+
+    /// The subject filter for probe messages, which is disjoint from publishers' subjects.
+    pub(crate) fn probe_filter(&self) -> String {
+        format!("PROBES.{}.>", self.stream.name)
+    }
+
+    /// The subject of the probe with this index.
+    pub fn probe_subject(&self, probe: u32) -> String {
+        format!("PROBES.{}.{probe}", self.stream.name)
+    }
+
+    /// Whether `subject` belongs to a probe.
+    pub fn is_of_probe(&self, subject: &str) -> bool {
+        let rest = subject.strip_prefix("PROBES.");
+        let rest = rest.and_then(|rest| rest.strip_prefix(self.stream.name.as_str()));
+        !self.probes.is_empty() && rest.is_some_and(|rest| rest.starts_with('.'))
+    }
+
+    /// The stream that [`ProbeOperation::PurgeOther`] purges, if the file has such a probe.
+    pub fn other_stream(&self) -> Option<String> {
+        let mut probes = self.probes.iter();
+        let is_needed = probes.any(|probe| probe.operation == ProbeOperation::PurgeOther);
+        is_needed.then(|| format!("{}_PROBES", self.stream.name))
+    }
+
+    /// The first stream, with the probes' subjects added if needed.
+    pub fn stream_of_run(&self) -> StreamSettings {
+        let mut stream = self.stream.numbered(0);
+        let mut probes = self.probes.iter();
+        if probes.any(|probe| probe.operation.publishes()) {
+            stream.subjects.push(self.probe_filter());
+        }
+        stream
+    }
+
+    /// All streams of the run. Probes target the first.
+    pub fn streams_of_run(&self) -> Vec<StreamSettings> {
+        let others = self.stream.each().skip(1);
+        std::iter::once(self.stream_of_run())
+            .chain(others)
+            .collect()
+    }
+}
