@@ -4,32 +4,22 @@
 
 pub mod api;
 pub mod api_json;
-mod api_pool;
-mod api_print;
-mod calls;
-mod channel;
 mod cluster;
 mod consumers;
 mod context;
 pub mod disturb;
-mod durability;
 mod filters;
-mod forwarding;
 pub mod front;
 mod group;
-mod group_sink;
 mod hardware;
 mod host;
 mod hosted;
 mod invariants;
-mod load;
-mod mesh;
 pub mod message;
 mod model;
-mod requests;
+mod routes;
 mod sharing;
 pub mod stamp;
-mod topology;
 mod unanswered;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -39,26 +29,26 @@ use crate::batch::fast::policy::CustomPolicy;
 use crate::raft::{NodeId, RaftEvent, Range};
 use crate::stream::Stream;
 use crate::stream::subjects::Subjects;
+use api::pool::{ApiWorkerPool, QueuedRequest};
+use api::routing::DelayedStage;
 use api::{ApiAnswer, ApiCall, ApiFailure, ApiRequest};
-use api_pool::{ApiWorkerPool, QueuedRequest};
 use cluster::Servers;
 pub use consumers::ConsumerModel;
 use consumers::Consumers;
 use context::ServerContext;
 use filters::Filters;
 use group::Group;
-use group_sink::{ExtendedEvents, GroupSink};
+use group::sink::{ExtendedEvents, GroupSink};
 use hardware::Hardware;
 pub use hardware::HardwareModel;
+pub use hardware::load::{Lag, Load, LoopTimes, NodeLoad};
+pub use hardware::topology::{NodeModel, Topology};
 use hosted::{HostedStream, NextEvent};
-pub use load::{Lag, Load, LoopTimes, NodeLoad};
-use mesh::{Mesh, Transit};
 use message::{ConnectionId, Fact, Loss, Publish, Reply, ReplyTo, StreamNumber, SubjectId};
 use model::DefectFlags;
 pub use model::{ClusterModel, Home, ServerDefect, ServerModel};
-use requests::DelayedStage;
+use routes::mesh::{Mesh, Transit};
 use tidegate_core::machine::{Machine, Sink, Time};
-pub use topology::{NodeModel, Topology};
 use unanswered::{lost, unheard};
 
 /// An input to the server.
@@ -173,7 +163,7 @@ pub struct Server {
     /// The earliest event of these two.
     cluster_due: Time,
     /// Each node's lag at the end of the measurement window, once that has passed.
-    lags: Option<Vec<load::Lag>>,
+    lags: Option<Vec<hardware::load::Lag>>,
     /// Present with more than one stream.
     index: Option<sharing::StreamIndex>,
 }

@@ -3,8 +3,8 @@
 use super::consumers::Consumers;
 use super::hardware::{Hardware, HardwareModel};
 use super::hosted::HostedStream;
-use super::mesh::Mesh;
 use super::message::{ConnectionId, SubjectId};
+use super::routes::mesh::Mesh;
 use super::{Action, Server};
 use tidegate_core::machine::{Sink, Time};
 use tidegate_core::seed::Seed;

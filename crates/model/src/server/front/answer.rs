@@ -12,7 +12,7 @@ use crate::nats::error_code::{ApiError, ErrorCode};
 use crate::nats::header::{HeaderBlock, Headers, Status};
 use crate::server::Server;
 use crate::server::api::{ApiAnswer, ApiCall, ApiFailure, StoredMessage};
-use crate::server::api_print::{Edge, print};
+use crate::server::api_json::{Edge, print};
 use tidegate_core::machine::{Sink, Time};
 
 impl Front {

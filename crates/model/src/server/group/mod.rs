@@ -14,16 +14,17 @@ mod replica;
 mod route;
 mod runs;
 mod schedule;
+pub(super) mod sink;
 
 use std::collections::VecDeque;
 
-use super::api_pool::QueuedRequest;
+use super::api::pool::QueuedRequest;
 use super::cluster::Servers;
 use super::hardware::Hardware;
 use super::host::Host;
-use super::mesh::Mesh;
 use super::message::{Fact, Loss, Publish, Reply, ReplyTo};
 use super::model::{ClusterModel, ServerModel};
+use super::routes::mesh::Mesh;
 use super::{Action, ServerContext, Source, lost, unheard};
 use crate::nats::StreamSequence;
 use crate::net::link::Link;

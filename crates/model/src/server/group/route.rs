@@ -5,14 +5,16 @@ use super::schedule::DirtyTracked;
 use crate::nats::StreamSequence;
 use crate::raft::Term;
 use crate::raft::message::Message;
+use crate::server::api::pool::QueuedRequest;
 use crate::server::api::{ApiAnswer, ApiCall, ApiFailure};
-use crate::server::api_pool::QueuedRequest;
-use crate::server::channel::{API_ANSWER_BYTES, Channel, REPLY_BYTES, ROUTE_BYTES, routed_bytes};
 use crate::server::cluster::Servers;
 use crate::server::hardware::Hardware;
-use crate::server::mesh::Mesh;
+use crate::server::hardware::topology::MAX_NODES;
 use crate::server::message::{AtomicFact, Fact, Loss, Publish, Reply, ReplyTo};
-use crate::server::topology::MAX_NODES;
+use crate::server::routes::channel::{
+    API_ANSWER_BYTES, Channel, REPLY_BYTES, ROUTE_BYTES, routed_bytes,
+};
+use crate::server::routes::mesh::Mesh;
 use crate::server::{Action, lost};
 use crate::stream::proposal::Proposal;
 use tidegate_core::machine::{Sink, Time};

@@ -3,17 +3,19 @@
 //! A server without hardware gives each stream unlimited cores and its own disk, and handles sockets for free.
 //! Hardware without a [`Topology`] has identical hosts, no interfaces, and disks that do one thing at a time.
 
+pub(super) mod load;
 mod processors;
 mod sockets;
+pub(super) mod topology;
 
+use self::load::{Load, NodeLoad};
 use self::processors::Processors;
 pub(super) use self::sockets::ConsumerPath;
 use self::sockets::Socket;
+use self::topology::{NodeModel, Topology};
 use super::ServerModel;
 use super::cluster::Servers;
 use super::consumers::ConsumerModel;
-use super::load::{Load, NodeLoad};
-use super::topology::{NodeModel, Topology};
 use crate::net::link::Link;
 use crate::raft::io::Write;
 use tidegate_core::cpu::{Cpu, CpuModel, Thread};

@@ -1,8 +1,8 @@
 //! The path of a frame: the writer's thread, the interfaces and the reader's thread.
 
+use super::load::Load;
 use super::{Hardware, per_kibibyte, times};
 use crate::server::cluster::Servers;
-use crate::server::load::Load;
 use crate::server::message::ConnectionId;
 use tidegate_core::cpu::Thread;
 use tidegate_core::machine::Time;

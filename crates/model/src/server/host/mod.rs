@@ -3,11 +3,13 @@
 //! The loop drains the whole queue as one slice and sends replies only after processing it, so the
 //! acks for a burst are sent after the burst.
 
+mod durability;
+
 use std::collections::VecDeque;
 
+use self::durability::Durability;
 use super::context::ServerContext;
 use super::disturb::{ActiveFaults, NodeFault};
-use super::durability::Durability;
 use super::hardware::{Destination, Hardware, Work, Worker};
 use super::hosted::NextEvent;
 use super::message::{AtomicCommit, AtomicFact, Control, Fact, Loss, Publish, Reply, ReplyTo};

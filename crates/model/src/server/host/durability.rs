@@ -1,24 +1,24 @@
 //! What a stream on a single server keeps when its process ends. Replicas recover from their Raft log
 //! instead.
 
-use super::Action;
-use super::disturb::NodeFault;
-use super::host::Host;
-use super::message::Fact;
+use super::Host;
 use crate::nats::StreamSequence;
 use crate::net::disk::Disk;
+use crate::server::Action;
+use crate::server::disturb::NodeFault;
+use crate::server::message::Fact;
 use crate::stream::config::Storage;
 use tidegate_core::machine::{Sink, Time};
 
 /// The progress of a file store's background syncs (`server/filestore.go`, `syncBlocks`).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Durability {
+pub(in crate::server) struct Durability {
     synced: StreamSequence,
     next_sync: Time,
 }
 
 impl Durability {
-    pub(super) const UNSYNCED: Self = Self {
+    pub(in crate::server) const UNSYNCED: Self = Self {
         synced: StreamSequence(0),
         next_sync: Time::NEVER,
     };
@@ -26,13 +26,13 @@ impl Durability {
 
 impl Host {
     /// Starts the sync timer when the store opens.
-    pub(super) fn begin_syncs(&mut self, now: Time, disk: &Disk) {
+    pub(in crate::server) fn begin_syncs(&mut self, now: Time, disk: &Disk) {
         self.durability.next_sync = disk.first_sync(now, 0, 1);
     }
 
     /// Performs an overdue sync. Syncs are evaluated lazily, before each write and each fault.
     #[inline]
-    pub(super) fn sync(&mut self, now: Time, disk: &Disk) {
+    pub(in crate::server) fn sync(&mut self, now: Time, disk: &Disk) {
         let due = self.durability.next_sync;
         if due <= now && self.write_end(self.resumes_at(now), 0) == now {
             self.durability = Durability {
@@ -43,7 +43,7 @@ impl Host {
     }
 
     /// Injects a fault into the server of an unreplicated stream.
-    pub(super) fn inject_standalone(
+    pub(in crate::server) fn inject_standalone(
         &mut self,
         now: Time,
         fault: NodeFault,

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use super::api::{
+use super::{
     AccountInfo, ApiAnswer, ApiCall, ApiFailure, ApiRequest, InfoDetails, Listed, Page,
     StoredMessage, StreamInfo, Which,
 };
-use super::group::MAX_REPLICAS;
-use super::host::Host;
-use super::{Action, Group, GroupSink, HostedStream, Server, ServerContext};
 use crate::batch::message::{ReplyTo, StreamNumber, SubjectId};
 use crate::nats::StreamSequence;
 use crate::nats::error_code::ErrorCode;
 use crate::nats::subject::OfServer;
+use crate::server::group::MAX_REPLICAS;
+use crate::server::host::Host;
+use crate::server::{Action, Group, GroupSink, HostedStream, Server, ServerContext};
 use crate::stream::Stream;
 use crate::stream::config::{Storage, StreamConfig};
 use crate::stream::proposal::Proposal;
@@ -28,7 +28,7 @@ type Answer = Result<ApiAnswer, ApiFailure>;
 
 impl Server {
     /// Executes a call at `now`.
-    pub(super) fn answer(
+    pub(in crate::server) fn answer(
         &mut self,
         now: Time,
         request: &ApiRequest,
@@ -198,7 +198,7 @@ impl Server {
 
     /// Proposes a call that needs consensus, to be answered on apply. Returns calls that should be
     /// answered immediately.
-    pub(super) fn propose_call(
+    pub(in crate::server) fn propose_call(
         &mut self,
         now: Time,
         to: ReplyTo,
@@ -261,7 +261,7 @@ impl Server {
     }
 
     /// Removes the memory streams. Only a cluster's meta group would have kept their configuration over a restart.
-    pub(super) fn forget_memory_streams(&mut self, out: &mut dyn Sink<Action>) {
+    pub(in crate::server) fn forget_memory_streams(&mut self, out: &mut dyn Sink<Action>) {
         let in_memory = self
             .streams()
             .filter(|stream| stream.config().storage == Storage::Memory);

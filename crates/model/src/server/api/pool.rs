@@ -6,31 +6,31 @@
 
 use std::collections::VecDeque;
 
-use super::api::{ApiCall, ApiRequest};
-use super::message::ReplyTo;
+use super::{ApiCall, ApiRequest};
+use crate::server::message::ReplyTo;
 use tidegate_core::machine::Time;
 
 /// A pending API request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct QueuedRequest {
-    pub(super) to: ReplyTo,
-    pub(super) request: Box<ApiRequest>,
+pub(in crate::server) struct QueuedRequest {
+    pub(in crate::server) to: ReplyTo,
+    pub(in crate::server) request: Box<ApiRequest>,
 }
 
 /// Worker pool parameters.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct PoolModel {
+pub(in crate::server) struct PoolModel {
     /// Maximum concurrent requests.
-    pub(super) workers: usize,
+    pub(in crate::server) workers: usize,
     /// Queue length at which all queued requests are dropped.
-    pub(super) limit: usize,
+    pub(in crate::server) limit: usize,
     /// Service time per request.
-    pub(super) cost: Time,
+    pub(in crate::server) cost: Time,
 }
 
 /// Workers and queues.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct ApiWorkerPool {
+pub(in crate::server) struct ApiWorkerPool {
     calls: VecDeque<QueuedRequest>,
     infos: VecDeque<QueuedRequest>,
     /// Running requests. Service time is constant, so they complete in FIFO order.
@@ -39,7 +39,12 @@ pub(super) struct ApiWorkerPool {
 
 impl ApiWorkerPool {
     /// Enqueues a request. Returns how many were dropped on overflow, including this one.
-    pub(super) fn take(&mut self, now: Time, queued: QueuedRequest, model: PoolModel) -> u32 {
+    pub(in crate::server) fn take(
+        &mut self,
+        now: Time,
+        queued: QueuedRequest,
+        model: PoolModel,
+    ) -> u32 {
         let queue = match queued.request.call() {
             ApiCall::Info
             | ApiCall::List
@@ -75,12 +80,16 @@ impl ApiWorkerPool {
     }
 
     /// When the next request is done.
-    pub(super) fn due(&self) -> Time {
+    pub(in crate::server) fn due(&self) -> Time {
         self.running.front().map_or(Time::NEVER, |(at, _)| *at)
     }
 
     /// Returns the completed request and starts the next.
-    pub(super) fn finish(&mut self, now: Time, model: PoolModel) -> Option<QueuedRequest> {
+    pub(in crate::server) fn finish(
+        &mut self,
+        now: Time,
+        model: PoolModel,
+    ) -> Option<QueuedRequest> {
         let (_, queued) = self.running.pop_front()?;
         self.begin(now, model);
         Some(queued)

@@ -1,15 +1,15 @@
 //! How busy the hardware was during the measurement window.
 
-use super::Server;
-use super::hosted::HostedStream;
+use crate::server::Server;
+use crate::server::hosted::HostedStream;
 use tidegate_core::machine::Time;
 use tidegate_core::net::device::DeviceTime;
 
-/// The busy time of each resource during [`HardwareModel::window`](super::HardwareModel::window).
+/// The busy time of each resource during [`HardwareModel::window`](crate::server::HardwareModel::window).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Load {
-    /// One per node of the [`Topology`](super::Topology); empty without one.
+    /// One per node of the [`Topology`](crate::server::Topology); empty without one.
     pub nodes: Vec<NodeLoad>,
     /// The busiest thread that runs publishers.
     pub publisher_thread: Time,
@@ -71,7 +71,7 @@ pub struct Lag {
 
 impl NodeLoad {
     /// Keeps a loop if it is the busiest so far.
-    pub(super) fn compare(&mut self, busy: Time, name: impl FnOnce() -> String) {
+    pub(in crate::server) fn compare(&mut self, busy: Time, name: impl FnOnce() -> String) {
         if busy > self.busiest_loop.as_ref().map_or(Time::ZERO, |it| it.1) {
             self.busiest_loop = Some((name(), busy));
         }
@@ -131,7 +131,7 @@ impl Server {
 
     /// For each node, the replica that lacks the most messages.
     #[cold]
-    pub(super) fn current_lags(&self) -> Vec<Lag> {
+    pub(in crate::server) fn current_lags(&self) -> Vec<Lag> {
         let mut lags = vec![Lag::default(); self.servers.count()];
         for index in self.hosted_streams.iter().flatten() {
             let HostedStream::Group(group) = index else {

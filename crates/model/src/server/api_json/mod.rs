@@ -1,10 +1,12 @@
 //! Parses the subjects and JSON bodies of JetStream API requests.
 
+mod print;
+
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-pub use super::api_print::{Edge, print};
+pub use self::print::{Edge, print};
 
 use super::api::{ApiCall, ApiFailure, ApiRequest, InfoDetails, Page, Purge, Which};
 use crate::nats::StreamSequence;

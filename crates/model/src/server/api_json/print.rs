@@ -8,12 +8,12 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::api::{
+use crate::nats::header::Headers;
+use crate::server::api::{
     AccountInfo, ApiAnswer, ApiCall, ApiFailure, ClusterInfo, FollowerInfo, Listed, StoredMessage,
     StreamInfo,
 };
-use super::stamp;
-use crate::nats::header::Headers;
+use crate::server::stamp;
 use crate::stream::config::StreamConfig;
 use tidegate_core::machine::Time;
 

@@ -3,13 +3,13 @@
 //! A group has its own routes between its replicas. Both kinds compete for the same sockets and interfaces.
 
 use super::channel::{API_ANSWER_BYTES, Channel, REPLY_BYTES, routed_bytes};
-use super::disturb::NodeFault;
-use super::hardware::Hardware;
-use super::message::{Loss, Publish, Reply, ReplyTo};
-use super::topology::Topology;
-use super::{Action, lost};
 use crate::net::limit::Limit;
 use crate::net::link::{Link, Passage};
+use crate::server::disturb::NodeFault;
+use crate::server::hardware::Hardware;
+use crate::server::hardware::topology::Topology;
+use crate::server::message::{Loss, Publish, Reply, ReplyTo};
+use crate::server::{Action, lost};
 use tidegate_core::machine::{Sink, Time};
 use tidegate_core::net::fault::LinkFault;
 use tidegate_core::tournament::Tournament;
@@ -19,7 +19,7 @@ const AFTER_REPLICAS: Time = Time::from_nanos(4);
 
 /// An item in flight.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Transit {
+pub(in crate::server) enum Transit {
     Publish(Publish),
     Answer(ReplyTo, Reply),
     ApiReply(Box<Action>),
@@ -38,7 +38,7 @@ impl Transit {
 
 /// The routes between all nodes. A node's route to itself holds the messages that its clients send while it is frozen.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Mesh {
+pub(in crate::server) struct Mesh {
     /// By sender and receiver.
     routes: Vec<Channel<Transit>>,
     /// When each route next delivers.
@@ -48,7 +48,7 @@ pub(super) struct Mesh {
 }
 
 impl Mesh {
-    pub(super) fn new(topology: &Topology, bits_per_second: u64) -> Self {
+    pub(in crate::server) fn new(topology: &Topology, bits_per_second: u64) -> Self {
         let count = topology.nodes.len();
         let route = |index: usize| {
             let ends = (index / count, index % count);
@@ -65,7 +65,7 @@ impl Mesh {
 
     /// The next delivery.
     #[inline]
-    pub(super) fn due(&self) -> Time {
+    pub(in crate::server) fn due(&self) -> Time {
         self.due.winner().0
     }
 
@@ -75,24 +75,24 @@ impl Mesh {
     }
 
     #[inline]
-    pub(super) fn is_cut(&self, from: u8, to: u8) -> bool {
+    pub(in crate::server) fn is_cut(&self, from: u8, to: u8) -> bool {
         self.routes[self.index(from, to)].faults.state().cut
     }
 
     /// Whether a route has items in flight, so that another does not change [`Mesh::due`].
     #[inline]
-    pub(super) fn is_in_use(&self, from: u8, to: u8) -> bool {
+    pub(in crate::server) fn is_in_use(&self, from: u8, to: u8) -> bool {
         !self.routes[self.index(from, to)].in_flight.is_empty()
     }
 
     /// Whether a node reads a client's message at once.
     #[inline]
-    pub(super) fn is_reading(&self, now: Time, node: u8) -> bool {
+    pub(in crate::server) fn is_reading(&self, now: Time, node: u8) -> bool {
         now >= self.resumes[usize::from(node)] && !self.is_in_use(node, node)
     }
 
     /// Keeps a client's message until its node reads again.
-    pub(super) fn defer(&mut self, now: Time, node: u8, publish: &Publish) {
+    pub(in crate::server) fn defer(&mut self, now: Time, node: u8, publish: &Publish) {
         let item = (Passage::at(now), Transit::Publish(publish.clone()));
         let index = self.index(node, node);
         self.routes[index].in_flight.push_back(item);
@@ -101,7 +101,7 @@ impl Mesh {
 
     /// Sends a client's message. Returns false if the route is cut.
     #[inline]
-    pub(super) fn forward(
+    pub(in crate::server) fn forward(
         &mut self,
         now: Time,
         from: u8,
@@ -115,7 +115,7 @@ impl Mesh {
     }
 
     /// Sends a reply or an API response to its client's node. Other actions are emitted.
-    pub(super) fn reply(
+    pub(in crate::server) fn reply(
         &mut self,
         now: Time,
         from: u8,
@@ -160,7 +160,7 @@ impl Mesh {
 
     /// The next item to be delivered, with its sender and receiver.
     #[inline]
-    pub(super) fn peek(&self) -> Option<((u8, u8), &Transit)> {
+    pub(in crate::server) fn peek(&self) -> Option<((u8, u8), &Transit)> {
         let route = self.routes.get(self.due.winner().1)?;
         let (_, item) = route.in_flight.front()?;
         Some(((route.ends.0 as u8, route.ends.1 as u8), item))
@@ -168,7 +168,7 @@ impl Mesh {
 
     /// Removes the item that [`Mesh::peek`] returns.
     #[inline]
-    pub(super) fn pop(&mut self) -> Option<((u8, u8), Transit)> {
+    pub(in crate::server) fn pop(&mut self) -> Option<((u8, u8), Transit)> {
         let index = self.due.winner().1;
         let route = self.routes.get_mut(index)?;
         let (_, item) = route.in_flight.pop_front()?;
@@ -185,13 +185,13 @@ impl Mesh {
     }
 
     /// Everything in flight.
-    pub(super) fn in_flight(&self) -> impl Iterator<Item = &Transit> {
+    pub(in crate::server) fn in_flight(&self) -> impl Iterator<Item = &Transit> {
         let items = self.routes.iter().flat_map(|route| &route.in_flight);
         items.map(|(_, item)| item)
     }
 
     /// Applies a fault to a node's routes.
-    pub(super) fn inject(
+    pub(in crate::server) fn inject(
         &mut self,
         now: Time,
         node: u8,

@@ -5,7 +5,7 @@ use tidegate_core::net::device::DeviceModel;
 use tidegate_core::seed::Seed;
 
 /// The most nodes that a cluster can have.
-pub(super) const MAX_NODES: usize = 64;
+pub(in crate::server) const MAX_NODES: usize = 64;
 
 /// A cluster of separate machines.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -39,16 +39,16 @@ pub struct NodeModel {
 
 /// A node that can take a new stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Candidate {
-    pub(super) node: u8,
-    pub(super) streams: u32,
+pub(in crate::server) struct Candidate {
+    pub(in crate::server) node: u8,
+    pub(in crate::server) streams: u32,
     /// How many of its streams are replicated.
-    pub(super) replicated: u32,
+    pub(in crate::server) replicated: u32,
 }
 
 impl Topology {
     /// One-way latency between two nodes.
-    pub(super) fn latency_between(&self, from: u8, to: u8) -> Time {
+    pub(in crate::server) fn latency_between(&self, from: u8, to: u8) -> Time {
         match (from == to, self.zone(from) == self.zone(to)) {
             (true, _) => Time::ZERO,
             (false, true) => self.latency,
@@ -56,7 +56,7 @@ impl Topology {
         }
     }
 
-    pub(super) fn zone(&self, node: u8) -> u32 {
+    pub(in crate::server) fn zone(&self, node: u8) -> u32 {
         self.nodes.get(usize::from(node)).map_or(0, |it| it.zone)
     }
 
@@ -65,7 +65,7 @@ impl Topology {
     /// This follows `selectPeerGroup` and `setPreferred` in nats-server's `server/jetstream_cluster.go`, with the zone
     /// as `unique_tag`. The server shuffles the nodes and keeps the first of each zone before it compares their load,
     /// so streams are not balanced within a zone. It refuses more replicas than zones; here the zones take turns.
-    pub(super) fn place(
+    pub(in crate::server) fn place(
         &self,
         mut candidates: Vec<Candidate>,
         replicas: usize,
@@ -90,7 +90,7 @@ impl Topology {
 
     /// The node of each of `connections` clients. Any node is equally likely, as for a client that shuffles the
     /// servers' URLs, but each round of clients covers all nodes.
-    pub(super) fn homes(&self, connections: u32, seed: Seed) -> Vec<u8> {
+    pub(in crate::server) fn homes(&self, connections: u32, seed: Seed) -> Vec<u8> {
         let round = |round: u64| {
             let seed = seed.child("homes", round);
             let mut nodes: Vec<u8> = (0..self.nodes.len().max(1) as u8).collect();

@@ -1,13 +1,13 @@
 //! Separates the actions of several replica groups, which do not name their stream.
 
-use super::message::{Fact, StreamNumber};
-use super::{Action, Server};
 use crate::event::ExtendedEvent;
+use crate::server::message::{Fact, StreamNumber};
+use crate::server::{Action, Server};
 use tidegate_core::machine::{Sink, Time};
 
 /// The Raft events of the streams after the first, and the consumers' deliveries, until the driver collects them.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct ExtendedEvents {
+pub(in crate::server) struct ExtendedEvents {
     /// Only streams with a lower number are recorded.
     streams: u32,
     pending: Vec<(Time, ExtendedEvent)>,
@@ -15,7 +15,7 @@ pub(super) struct ExtendedEvents {
 
 impl ExtendedEvents {
     /// Keeps a delivery if the driver collects events.
-    pub(super) fn record_delivery(&mut self, now: Time, delivery: ExtendedEvent) {
+    pub(in crate::server) fn record_delivery(&mut self, now: Time, delivery: ExtendedEvent) {
         if self.streams > 0 {
             self.pending.push((now, delivery));
         }
@@ -37,14 +37,14 @@ impl Server {
 
 /// Emits the Raft events of the first stream and records the others. With several groups, it leaves leader changes to
 /// the server, which combines them.
-pub(super) struct GroupSink<'a> {
-    pub(super) now: Time,
-    pub(super) stream: StreamNumber,
-    pub(super) is_first: bool,
-    pub(super) is_only: bool,
-    pub(super) leader_changed: bool,
-    pub(super) raft_events: &'a mut ExtendedEvents,
-    pub(super) out: &'a mut dyn Sink<Action>,
+pub(in crate::server) struct GroupSink<'a> {
+    pub(in crate::server) now: Time,
+    pub(in crate::server) stream: StreamNumber,
+    pub(in crate::server) is_first: bool,
+    pub(in crate::server) is_only: bool,
+    pub(in crate::server) leader_changed: bool,
+    pub(in crate::server) raft_events: &'a mut ExtendedEvents,
+    pub(in crate::server) out: &'a mut dyn Sink<Action>,
 }
 
 impl Sink<Action> for GroupSink<'_> {

@@ -1,6 +1,10 @@
 //! Typed JetStream API requests and responses.
 //!
-//! `api_json` parses requests and `api_print` serializes responses.
+//! `routing` takes a request to its server, `pool` queues it, and `handlers` answers it. The JSON form is in `api_json`.
+
+mod handlers;
+pub(super) mod pool;
+pub(super) mod routing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,18 +1,18 @@
 //! Passes messages between a client's node and a stream that has no replica there, over the [`Mesh`].
 
-use super::cluster::Servers;
-use super::hardware::Hardware;
-use super::host::Host;
-use super::hosted::HostedStream;
 use super::mesh::{Mesh, Transit};
-use super::message::{Loss, Publish};
-use super::{Action, NOWHERE, Server, ServerContext, lost, unheard};
+use crate::server::cluster::Servers;
+use crate::server::hardware::Hardware;
+use crate::server::host::Host;
+use crate::server::hosted::HostedStream;
+use crate::server::message::{Loss, Publish};
+use crate::server::{Action, NOWHERE, Server, ServerContext, lost, unheard};
 use tidegate_core::machine::{Sink, Time};
 
 impl Server {
     /// Forwards a message of a client on `home`, unless its stream has a replica there. Returns whether it did.
     #[inline(never)]
-    pub(super) fn forward(
+    pub(in crate::server) fn forward(
         &mut self,
         now: Time,
         home: u8,
@@ -38,7 +38,12 @@ impl Server {
 
     /// Like [`Server::forward`] if the message only joins others on its route. Otherwise changes nothing.
     #[inline(never)]
-    pub(super) fn try_forward(&mut self, now: Time, home: u8, publish: &Publish) -> bool {
+    pub(in crate::server) fn try_forward(
+        &mut self,
+        now: Time,
+        home: u8,
+        publish: &Publish,
+    ) -> bool {
         if let Some(leader) = self.leader_known_to(home, publish)
             && let (Some(mesh), Some(hardware)) = (&mut self.mesh, &mut self.hardware)
             && self.servers.is_up(home)
@@ -83,7 +88,7 @@ impl Server {
     }
 
     /// Delivers the next item on the mesh.
-    pub(super) fn deliver_forwarded(&mut self, now: Time, out: &mut dyn Sink<Action>) {
+    pub(in crate::server) fn deliver_forwarded(&mut self, now: Time, out: &mut dyn Sink<Action>) {
         let Some(((from, to), item)) = self.mesh.as_mut().and_then(|mesh| mesh.pop()) else {
             return;
         };
@@ -127,7 +132,7 @@ impl Server {
 
     /// Delivers the items that are due before `before` while they only join a busy ingest queue.
     #[inline(never)]
-    pub(super) fn queue_from_mesh(&mut self, before: Time) {
+    pub(in crate::server) fn queue_from_mesh(&mut self, before: Time) {
         let Some(mesh) = &mut self.mesh else { return };
         while let at = mesh.due()
             && at < before
@@ -145,7 +150,7 @@ impl Server {
     /// Runs a closure on an unreplicated stream, and routes its replies to their clients' nodes. The closure returns
     /// whether the loop needs a choice.
     #[inline(always)]
-    pub(super) fn on_host(
+    pub(in crate::server) fn on_host(
         &mut self,
         now: Time,
         index: u32,

@@ -2,10 +2,10 @@
 //!
 //! Requests for a replicated stream are forwarded to its leader.
 
-use super::api::{ApiAnswer, ApiCall, ApiFailure, ApiRequest};
-use super::api_pool::{PoolModel, QueuedRequest};
-use super::message::{Fact, ReplyTo};
-use super::{Action, HostedStream, Server};
+use super::pool::{PoolModel, QueuedRequest};
+use super::{ApiAnswer, ApiCall, ApiFailure, ApiRequest};
+use crate::server::message::{Fact, ReplyTo};
+use crate::server::{Action, HostedStream, Server};
 use tidegate_core::machine::{Sink, Time};
 
 /// Assumed size of a configuration or response on a route.
@@ -13,7 +13,7 @@ const CONFIG_BYTES: u64 = 1_000;
 
 /// A delayed stage of an API request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) enum DelayedStage {
+pub(in crate::server) enum DelayedStage {
     /// It arrives at this server.
     Arrival(u8, QueuedRequest),
     /// It acquires the stream lock, or the other servers' agreement, on this server.
@@ -24,7 +24,7 @@ pub(super) enum DelayedStage {
 
 impl Server {
     /// Receives an API request. Requests to a server that is down are lost.
-    pub(super) fn receive_request(
+    pub(in crate::server) fn receive_request(
         &mut self,
         now: Time,
         queued: QueuedRequest,
@@ -68,7 +68,7 @@ impl Server {
     }
 
     /// Enqueues a request on the responsible server.
-    pub(super) fn take_request(
+    pub(in crate::server) fn take_request(
         &mut self,
         now: Time,
         server: u8,
@@ -87,7 +87,7 @@ impl Server {
     }
 
     /// Handles the next API event.
-    pub(super) fn api_turn(&mut self, now: Time, out: &mut dyn Sink<Action>) {
+    pub(in crate::server) fn api_turn(&mut self, now: Time, out: &mut dyn Sink<Action>) {
         let mut later = self.api_delayed.iter();
         if let Some(index) = later.position(|(at, _)| *at <= now) {
             match self.api_delayed.remove(index).1 {
@@ -125,7 +125,7 @@ impl Server {
     }
 
     /// Drops the requests of a server that went down.
-    pub(super) fn forget_requests(&mut self, server: u8) {
+    pub(in crate::server) fn forget_requests(&mut self, server: u8) {
         self.api_pools[usize::from(server)] = Default::default();
         self.api_delayed.retain(|(_, later)| match later {
             DelayedStage::Arrival(at, _) | DelayedStage::Settlement(at, _) => *at != server,
@@ -135,7 +135,7 @@ impl Server {
     }
 
     /// Caches the time of the next API event, which every step reads.
-    pub(super) fn update_api_due(&mut self) {
+    pub(in crate::server) fn update_api_due(&mut self) {
         let later = self.api_delayed.iter().map(|(at, _)| *at);
         let api_pools = (0..self.api_pools.len() as u8).map(|server| self.pool_due(server));
         self.api_due = later.chain(api_pools).min().unwrap_or(Time::NEVER);
