@@ -93,20 +93,20 @@ pub(super) fn edits(fixed: &Value, config: &Config, seed: u64, synthetic: bool) 
     let loads: Vec<_> = (0..config.publishers.len())
         .map(|index| sampler.group(index, replicas, is_cheap))
         .collect();
-    let load = sampler.pick(&loads);
-    let cluster = sampler.cluster(replicas, load, synthetic);
+    let scale = sampler.pick(&loads);
+    let cluster = sampler.cluster(replicas, scale, synthetic);
     if sampler.one_in(10) {
-        sampler.lose_in_flight(load);
+        sampler.lose_in_flight(scale);
         return sampler.edits;
     }
     let frame_faults = synthetic && sampler.one_in(2);
     for _ in 0..sampler.pick(&[0, 1, 1, 1, 1, 2, 2, 2, 3, 5]) {
         let fault = if frame_faults && !sampler.one_in(4) {
-            sampler.frame_fault(load)
+            sampler.frame_fault(scale)
         } else if sampler.one_in(12) {
-            json!({ "action": "drop", "frame": "message", "refused": true, "nth": sampler.position(load.messages) })
+            json!({ "action": "drop", "frame": "message", "refused": true, "nth": sampler.position(scale.messages) })
         } else {
-            sampler.timed_fault(load, cluster)
+            sampler.timed_fault(scale, cluster)
         };
         sampler.edits.push(Edit(Faults, fault));
     }
@@ -189,7 +189,7 @@ fn directed(group: usize, fixed: &Value, situation: &Value) -> Vec<Edit> {
 
 /// The properties of a publisher group that faults are scaled to. Times are in microseconds.
 #[derive(Clone, Copy)]
-struct Load {
+struct GroupScale {
     publishers: u64,
     messages: u64,
     flow: u64,
@@ -215,7 +215,7 @@ struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
-    fn group(&mut self, index: usize, replicas: u64, is_cheap: bool) -> Load {
+    fn group(&mut self, index: usize, replicas: u64, is_cheap: bool) -> GroupScale {
         let (section, group) = (Group(index), &self.config.publishers[index]);
         let (mut flow, mut acks) = (10, 2);
         if group.client.is_fast_ingest() {
@@ -299,7 +299,7 @@ impl Sampler<'_> {
             self.sometimes(12, section, || json!({ "message_ids": true }));
         }
         let end = microseconds(group.start) + (messages * batches).saturating_mul(SECOND) / rate;
-        Load {
+        GroupScale {
             publishers,
             messages,
             flow,
@@ -326,9 +326,9 @@ impl Sampler<'_> {
         json!({ "from": from, "to": to, "name": name, "value": value })
     }
 
-    fn cluster(&mut self, replicas: u64, load: Load, synthetic: bool) -> Cluster {
+    fn cluster(&mut self, replicas: u64, scale: GroupScale, synthetic: bool) -> Cluster {
         let (stream, server, network) = (Table("stream"), Table("server"), Table("network"));
-        let limit = self.position(load.messages);
+        let limit = self.position(scale.messages);
         self.sometimes(
             25,
             stream,
@@ -347,7 +347,7 @@ impl Sampler<'_> {
         self.sometimes(
             30,
             server,
-            || json!({ "ingest_messages": limit.min(load.flow) }),
+            || json!({ "ingest_messages": limit.min(scale.flow) }),
         );
         self.word(network, "latency", 4, &["1ms", "5ms", "40ms"]);
         self.word(network, "jitter", 10, &["100us", "2ms"]);
@@ -383,9 +383,12 @@ impl Sampler<'_> {
 
     /// Cuts a slow link while a request or its reply is halfway across. The margins are wide enough
     /// to lose the same frames on real servers.
-    fn lose_in_flight(&mut self, load: Load) {
+    fn lose_in_flight(&mut self, scale: GroupScale) {
         let trigger = self.pick(&["message", "message", "commit"]);
-        let (nth, from) = (self.occurrence(trigger, load), self.pick(&["25ms", "75ms"]));
+        let (nth, from) = (
+            self.occurrence(trigger, scale),
+            self.pick(&["25ms", "75ms"]),
+        );
         let faults = [
             json!({ "action": "slow", "from": "0s", "delay": "50ms" }),
             json!({ "action": "cut", "after": trigger, "nth": nth, "from": from, "until": "200ms" }),
@@ -393,7 +396,7 @@ impl Sampler<'_> {
         self.edits.extend(faults.map(|fault| Edit(Faults, fault)));
     }
 
-    fn frame_fault(&mut self, load: Load) -> Value {
+    fn frame_fault(&mut self, scale: GroupScale) -> Value {
         let action = self.pick(&["drop", "drop", "drop", "duplicate", "duplicate", "delay"]);
         let frame = self.pick(&[
             "message",
@@ -408,14 +411,14 @@ impl Sampler<'_> {
             "ping",
         ]);
         let mut fault =
-            json!({ "action": action, "frame": frame, "nth": self.occurrence(frame, load) });
+            json!({ "action": action, "frame": frame, "nth": self.occurrence(frame, scale) });
         if self.one_in(5) {
             fault["count"] = self.between(2, 4).into();
         }
         if action == "delay" || (action == "duplicate" && self.one_in(2)) {
-            let end = load.end.min(load.ack_timeout);
+            let end = scale.end.min(scale.ack_timeout);
             let delays = [
-                self.magnitude(100, load.ack_timeout),
+                self.magnitude(100, scale.ack_timeout),
                 self.magnitude(end / 8, end),
             ];
             fault["delay"] = duration(self.pick(&delays));
@@ -423,7 +426,7 @@ impl Sampler<'_> {
         fault
     }
 
-    fn timed_fault(&mut self, load: Load, cluster: Cluster) -> Value {
+    fn timed_fault(&mut self, scale: GroupScale, cluster: Cluster) -> Value {
         use FaultAction::*;
         let action = if cluster.replicas > 1 && self.one_in(2) {
             self.pick(&[
@@ -449,11 +452,11 @@ impl Sampler<'_> {
             ])
         };
         let mut fault = json!({ "action": action.word() });
-        let from = self.start(&mut fault, load, cluster);
+        let from = self.start(&mut fault, scale, cluster);
         // A blip, a wait that includes a ping, or an outage that includes an election.
         let lengths = [
             self.magnitude(MILLISECOND, SECOND),
-            load.ack_timeout * self.between(4, 9) / 10,
+            scale.ack_timeout * self.between(4, 9) / 10,
             self.between(1, 15) * SECOND,
         ];
         let length = self.pick(&lengths);
@@ -479,7 +482,7 @@ impl Sampler<'_> {
             _ => {}
         }
         if action.is_of_links() && self.one_in(3) {
-            fault["publisher"] = self.between(0, load.publishers - 1).into();
+            fault["publisher"] = self.between(0, scale.publishers - 1).into();
         }
         if action.is_of_server() && self.one_in(3) {
             fault["server"] = self.between(0, cluster.servers - 1).into();
@@ -491,7 +494,7 @@ impl Sampler<'_> {
     }
 
     /// Sets the trigger and start of a fault, and returns the start.
-    fn start(&mut self, fault: &mut Value, load: Load, cluster: Cluster) -> u64 {
+    fn start(&mut self, fault: &mut Value, scale: GroupScale, cluster: Cluster) -> u64 {
         let follows_fault = matches!(self.edits.last(), Some(Edit(Faults, _)));
         let trigger = if follows_fault && self.one_in(3) {
             if cluster.replicas > 1 && self.one_in(2) {
@@ -508,10 +511,10 @@ impl Sampler<'_> {
             ]))
         };
         let from = match trigger {
-            None => self.magnitude(load.end / 20, load.end),
+            None => self.magnitude(scale.end / 20, scale.end),
             Some(trigger) => {
                 fault["after"] = trigger.into();
-                fault["nth"] = self.occurrence(trigger, load).into();
+                fault["nth"] = self.occurrence(trigger, scale).into();
                 let delays = [
                     0,
                     self.magnitude(50, MILLISECOND),
@@ -525,10 +528,10 @@ impl Sampler<'_> {
     }
 
     /// Which frame of this kind to target.
-    fn occurrence(&mut self, frame: &str, load: Load) -> u64 {
+    fn occurrence(&mut self, frame: &str, scale: GroupScale) -> u64 {
         match frame {
-            "message" => self.position(load.messages),
-            "flow-ack" => self.position(load.messages / load.flow + load.publishers.min(4)),
+            "message" => self.position(scale.messages),
+            "flow-ack" => self.position(scale.messages / scale.flow + scale.publishers.min(4)),
             _ => 1,
         }
     }

@@ -9,7 +9,7 @@ use tidegate_model::event::{BatchNumber, Outcome};
 use tidegate_model::nats::ack::{FlowAck, Gap};
 use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 
-use crate::client::Habits;
+use crate::client::PingBehaviour;
 use crate::timeline::{Row, Timeline};
 
 /// The silence from which a wait is reported.
@@ -131,7 +131,7 @@ pub(crate) struct Batch {
     /// The latest sequences that did not arrive, and whether the client reconnected meanwhile.
     pub(crate) missing: Option<(Run, bool)>,
     pub(crate) outstanding_at_least: u64,
-    pub(crate) habits: Habits,
+    pub(crate) ping_behaviour: PingBehaviour,
     pub(crate) silence: Silence,
     pub(crate) waits: Vec<Wait>,
     pub(crate) reconnects: u64,
@@ -168,7 +168,7 @@ impl Batch {
             commit: None,
             missing: None,
             outstanding_at_least: 1,
-            habits: Habits::default(),
+            ping_behaviour: PingBehaviour::default(),
             silence: Silence::default(),
             waits: Vec::new(),
             reconnects: 0,
@@ -307,15 +307,15 @@ impl Batch {
             u64::from(self.departure.is_some_and(|left| left.is_explicit));
         match self.commit {
             Some(Operation::CommitEob) => {
-                self.habits.pings_in_commit = true;
-                self.habits.counts_marker = Some(sequence > self.sent());
+                self.ping_behaviour.pings_in_commit = true;
+                self.ping_behaviour.counts_marker = Some(sequence > self.sent());
             }
-            Some(_) => self.habits.pings_in_commit = true,
+            Some(_) => self.ping_behaviour.pings_in_commit = true,
             None if self.has_start && sequence == 1 && self.acks.is_empty() => {
-                self.habits.pings_first = true;
+                self.ping_behaviour.pings_first = true;
             }
             None => {
-                self.habits.pings_in_window = true;
+                self.ping_behaviour.pings_in_window = true;
                 let stops_at = |sent| self.acks.iter().any(|ack| ack.fills_window(sent).is_some());
                 let (is_full, is_short) = (stops_at(sequence), stops_at(sequence + 1));
                 // After a lost frame or a change of flow, the arithmetic could match by chance.
@@ -324,7 +324,7 @@ impl Batch {
                     && self.flows.len() == 1
                     && self.gaps == 0
                 {
-                    self.habits.stops_short = Some(is_short);
+                    self.ping_behaviour.stops_short = Some(is_short);
                 }
             }
         }

@@ -49,7 +49,7 @@ impl Client {
 
 /// What a client's pings reveal about it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Habits {
+pub(crate) struct PingBehaviour {
     /// It pinged for the first reply.
     pub(crate) pings_first: bool,
     pub(crate) pings_in_window: bool,
@@ -60,7 +60,7 @@ pub(crate) struct Habits {
     pub(crate) stops_short: Option<bool>,
 }
 
-impl Habits {
+impl PingBehaviour {
     fn allow(self, profile: ProfileName) -> bool {
         let knobs = profile.knobs();
         let stops_short = knobs.window_check == WindowCheck::BeforePublish;
@@ -85,9 +85,13 @@ pub(crate) struct Fit {
 }
 
 impl Fit {
-    pub(crate) fn new(hint: Option<ProfileName>, client: Client, habits: Habits) -> Self {
+    pub(crate) fn new(
+        hint: Option<ProfileName>,
+        client: Client,
+        ping_behaviour: PingBehaviour,
+    ) -> Self {
         match hint.or(client.0) {
-            Some(profile) if habits.allow(profile) => Self {
+            Some(profile) if ping_behaviour.allow(profile) => Self {
                 profiles: vec![profile],
                 is_named: true,
                 contradicted: None,
@@ -96,7 +100,7 @@ impl Fit {
                 profiles: ProfileName::ALL
                     .iter()
                     .copied()
-                    .filter(|profile| habits.allow(*profile))
+                    .filter(|profile| ping_behaviour.allow(*profile))
                     .collect(),
                 is_named: false,
                 contradicted,

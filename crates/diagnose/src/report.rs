@@ -11,10 +11,10 @@ use tidegate_scenario::ProfileName;
 
 use crate::advice::{self, KnownBug};
 use crate::batch::{Batch, Wait};
-use crate::capture::{Capture, Format, Notice, Vantage};
+use crate::capture::{Capture, CapturePoint, Format, Notice};
 use crate::incident::{self, Mark, Suspicion};
 use crate::sketch::{Sketch, rounded};
-use crate::verdict::{self, Circumstances, Confidence, Judgement, Kind, State, Suspect, Symptom};
+use crate::verdict::{self, BatchContext, Confidence, Judgement, Kind, State, Suspect, Symptom};
 
 /// The batches that are listed, of those with a finding and of the rest.
 const MAX_LISTED: usize = 1_000;
@@ -299,7 +299,7 @@ impl Builder {
     pub(crate) fn add(
         &mut self,
         batch: &Batch,
-        known: &Circumstances<'_>,
+        known: &BatchContext<'_>,
         origin: Mark,
         connection: Option<u64>,
         captures: &[Capture<'_>],
@@ -332,11 +332,11 @@ impl Builder {
         }
         self.skipping += u64::from(
             symptom.is_none()
-                && known.vantage == Vantage::Client
+                && known.capture_point == CapturePoint::Client
                 && batch.gaps > 0
                 && batch.missing.is_some_and(|(_, reconnected)| !reconnected),
         );
-        self.second_hand += u64::from(known.vantage == Vantage::Route);
+        self.second_hand += u64::from(known.capture_point == CapturePoint::Route);
         self.above_hint += u64::from(
             known
                 .hints
@@ -387,7 +387,7 @@ impl Builder {
     }
 
     /// Gap mode ok gets past lost and rejected messages, so a commit or progress does not show that all were stored.
-    fn count_losses(&mut self, batch: &Batch, known: &Circumstances<'_>) {
+    fn count_losses(&mut self, batch: &Batch, known: &BatchContext<'_>) {
         let count = batch.pub_ack.and_then(|ack| ack.count);
         let is_short = count.is_some_and(|count| count < batch.sent());
         self.with_gaps += u64::from(batch.gaps > 0 || is_short);
@@ -685,7 +685,7 @@ pub(crate) fn batches(number: u64) -> String {
 impl BatchReport {
     fn new(
         batch: &Batch,
-        known: &Circumstances<'_>,
+        known: &BatchContext<'_>,
         state: State,
         location: String,
         order: u64,
@@ -769,7 +769,7 @@ fn is_pause(suspicion: &Suspicion, wait: &Wait) -> bool {
         .is_some_and(|at| (wait.from..wait.until).contains(&at))
 }
 
-fn wait_cause(wait: &Wait, known: &Circumstances<'_>) -> &'static str {
+fn wait_cause(wait: &Wait, known: &BatchContext<'_>) -> &'static str {
     let notices = known.notices_in(Some(wait.from), Some(wait.until));
     let after_ping = wait.silence.last_ping.map(|at| wait.until.since(at));
     if wait.silence.reconnected {
@@ -797,7 +797,7 @@ fn wait_cause(wait: &Wait, known: &Circumstances<'_>) -> &'static str {
 impl Finding {
     fn new(
         batch: &Batch,
-        known: &Circumstances<'_>,
+        known: &BatchContext<'_>,
         symptom: Symptom,
         first: BatchReport,
         captures: &[Capture<'_>],

@@ -8,11 +8,11 @@ use tidegate_model::nats::Operation;
 
 use crate::Hints;
 use crate::batch::{Batch, Departure};
-use crate::capture::{BatchKey, Capture, Entry, Notice, Peer, Record, Subject, Vantage};
+use crate::capture::{BatchKey, Capture, CapturePoint, Entry, Notice, Peer, Record, Subject};
 use crate::client::{Client, Fit};
 use crate::incident::{Incidents, Mark, Report, Scope, Vitals};
 use crate::report::{Builder, Diagnosis};
-use crate::verdict::Circumstances;
+use crate::verdict::BatchContext;
 
 /// The batches in memory. When there are more, a quarter is retired.
 const MAX_BATCHES: usize = 40_000;
@@ -105,7 +105,7 @@ impl Tracker {
                 bytes,
             } => {
                 let is_reused = |tracked: &Tracked| {
-                    tracked.batch.is_over() && tracked.peer.vantage <= peer.vantage
+                    tracked.batch.is_over() && tracked.peer.capture_point <= peer.capture_point
                 };
                 // A subscriber may print a reply before its request.
                 let has_ended = |tracked: &Tracked| tracked.has_request && is_reused(tracked);
@@ -167,14 +167,14 @@ impl Tracker {
                 if is_new {
                     tracked.reader = Some(copy);
                 }
-                if tracked.reader == Some(copy) || peer.vantage == Vantage::Route {
+                if tracked.reader == Some(copy) || peer.capture_point == CapturePoint::Route {
                     tracked.batch.reply(at, subject.operation, frame);
                     tracked.vitals.name_stream(stream);
                     if let Some(frame) = frame {
                         tracked.vitals.reply(mark, frame, statement, &tracked.batch);
                     }
                 }
-                if is_new && peer.vantage == Vantage::Client {
+                if is_new && peer.capture_point == CapturePoint::Client {
                     self.subscribe(copy, subject.batch);
                 }
             }
@@ -194,7 +194,7 @@ impl Tracker {
                 if let Some(tracked) = self
                     .batches
                     .get_mut(&batch)
-                    .filter(|tracked| tracked.peer.vantage == peer.vantage)
+                    .filter(|tracked| tracked.peer.capture_point == peer.capture_point)
                 {
                     tracked.move_to(peer, mark);
                 }
@@ -218,7 +218,7 @@ impl Tracker {
                 }
                 if let Some(tracked) = batch
                     .and_then(|batch| self.batches.get_mut(&batch))
-                    .filter(|tracked| tracked.peer.vantage == Vantage::Route)
+                    .filter(|tracked| tracked.peer.capture_point == CapturePoint::Route)
                 {
                     tracked.batch.leave(Departure {
                         at,
@@ -340,10 +340,14 @@ impl Tracker {
         let Some(tracked) = self.batches.remove(&key) else {
             return;
         };
-        let circumstances = Circumstances {
+        let context = BatchContext {
             hints: self.hints,
-            fit: Fit::new(self.hints.profile, tracked.client, tracked.batch.habits),
-            vantage: tracked.peer.vantage,
+            fit: Fit::new(
+                self.hints.profile,
+                tracked.client,
+                tracked.batch.ping_behaviour,
+            ),
+            capture_point: tracked.peer.capture_point,
             notices: &self.notices,
             vitals: &tracked.vitals,
             suspicions: self
@@ -351,15 +355,16 @@ impl Tracker {
                 .suspicions(key, &tracked.batch, &tracked.vitals, captures),
             capture_end: captures.iter().filter_map(|capture| capture.end).max(),
             reloaded_at: self.incidents.logins.latest_reload(),
-            shows_replies: self.has_replies || tracked.peer.vantage == Vantage::Client,
+            shows_replies: self.has_replies || tracked.peer.capture_point == CapturePoint::Client,
             is_clustered: captures.iter().any(Capture::has_routes),
             has_several_logs: captures.len() > 1,
             server_version: self.version.as_deref(),
         };
-        let connection = (tracked.peer.vantage == Vantage::Client).then_some(tracked.peer.id);
+        let connection =
+            (tracked.peer.capture_point == CapturePoint::Client).then_some(tracked.peer.id);
         self.report.add(
             &tracked.batch,
-            &circumstances,
+            &context,
             tracked.origin,
             connection,
             captures,
@@ -367,7 +372,7 @@ impl Tracker {
     }
 }
 
-/// The batch of a frame, unless a better vantage point shows it too.
+/// The batch of a frame, unless a better capture point shows it too.
 fn find<'a>(
     batches: &'a mut BTreeMap<BatchKey, Box<Tracked>>,
     incidents: &Incidents,
@@ -388,10 +393,10 @@ fn find<'a>(
     let tracked = batches
         .entry(subject.batch)
         .or_insert_with(|| Box::new(new()));
-    if peer.vantage < tracked.peer.vantage {
+    if peer.capture_point < tracked.peer.capture_point {
         return None;
     }
-    if peer.vantage > tracked.peer.vantage {
+    if peer.capture_point > tracked.peer.capture_point {
         **tracked = new();
     }
     tracked.touched = mark.order;
@@ -401,13 +406,13 @@ fn find<'a>(
 impl Tracked {
     /// Notes that the publisher was heard on `peer`.
     fn move_to(&mut self, peer: Peer, mark: Mark) {
-        if peer.vantage == Vantage::Client {
+        if peer.capture_point == CapturePoint::Client {
             self.vitals.connect(mark, peer.key);
         }
-        let has_moved = match peer.vantage {
-            Vantage::Client => peer != self.peer,
+        let has_moved = match peer.capture_point {
+            CapturePoint::Client => peer != self.peer,
             // A new leader has its own routes, so only a return of the client's traffic counts.
-            Vantage::Route | Vantage::Subscriber => {
+            CapturePoint::Route | CapturePoint::Subscriber => {
                 self.batch.departure.is_some() && self.batch.pub_ack.is_none()
             }
         };

@@ -17,7 +17,7 @@ const LIVE_JITTER_NS: f64 = 100e6;
 
 /// How open-loop publishers failed to keep to their schedule.
 #[derive(Clone, Copy)]
-pub(crate) enum Shortfall {
+pub(crate) enum ScheduleMiss {
     /// Messages were still in the backlog when publishing stopped.
     Unsent { unsent: u64, offered: u64 },
     /// The last message was sent long after it was due.
@@ -147,7 +147,7 @@ impl RunResult {
 
     /// Whether the run ended with a significant backlog. One that was cleared earlier shows in the
     /// response time only.
-    pub(crate) fn shortfall(&self) -> Option<Shortfall> {
+    pub(crate) fn schedule_miss(&self) -> Option<ScheduleMiss> {
         if !self.is_open_loop() {
             return None;
         }
@@ -163,13 +163,13 @@ impl RunResult {
             .map(|group| u64::from(group.count) * u64::from(group.burst.saturating_sub(1)))
             .sum();
         let backlog = unsent.saturating_sub(last_bursts);
-        // However short the run, sending less than half of the load is a shortfall.
+        // However short the run, sending less than half of the load misses the schedule.
         let tolerated =
             (slack_ns / self.load_duration_ns().max(1) as f64).clamp(BACKLOG_FRACTION, 0.5);
         if (backlog > BACKLOG_MESSAGES && backlog as f64 > tolerated * offered as f64)
             || unsent > BACKLOG_MESSAGES.max(offered / 2)
         {
-            return Some(Shortfall::Unsent { unsent, offered });
+            return Some(ScheduleMiss::Unsent { unsent, offered });
         }
         // An outage that spans the end of the schedule delays the last message by its own length,
         // even if publishers catch up at once.
@@ -194,7 +194,7 @@ impl RunResult {
             (lag_ns as f64 > period + outage_ns + slack_ns.max(BACKLOG_FRACTION * duration))
                 .then_some(lag_ns)
         });
-        lags.max().map(|lag_ns| Shortfall::Late { lag_ns })
+        lags.max().map(|lag_ns| ScheduleMiss::Late { lag_ns })
     }
 
     /// The configured total rate, if all open-loop publishers hold theirs over the same period.
@@ -230,14 +230,18 @@ impl RunResult {
 
     pub(crate) fn offered_rate(&self) -> Option<f64> {
         let mean = |messages: u64, ns: u64| (ns > 0).then(|| messages as f64 / ns as f64 * 1e9);
-        let rate = self.constant_rate().or_else(|| match self.shortfall() {
-            Some(Shortfall::Unsent { offered, .. }) => mean(offered, self.load_duration_ns()),
-            Some(Shortfall::Late { lag_ns }) => mean(
-                self.open_loop_published(),
-                self.load_duration_ns().saturating_sub(lag_ns),
-            ),
-            None => Some(self.throughput.published_per_second - self.background_per_second()),
-        })?;
+        let rate = self
+            .constant_rate()
+            .or_else(|| match self.schedule_miss() {
+                Some(ScheduleMiss::Unsent { offered, .. }) => {
+                    mean(offered, self.load_duration_ns())
+                }
+                Some(ScheduleMiss::Late { lag_ns }) => mean(
+                    self.open_loop_published(),
+                    self.load_duration_ns().saturating_sub(lag_ns),
+                ),
+                None => Some(self.throughput.published_per_second - self.background_per_second()),
+            })?;
         (self.is_open_loop() && rate > 0.0).then(|| rounded(rate, 3))
     }
 

@@ -6,7 +6,7 @@ use tidegate_observe::measure::GeneratorStats;
 use tidegate_scenario::facade::Publishers;
 use tidegate_scenario::{Arrival, ClientKind, Fault, Warning};
 
-use crate::load::Shortfall;
+use crate::load::ScheduleMiss;
 use crate::text::{byte_size, count, duration, percent};
 use crate::{RunResult, World};
 
@@ -137,12 +137,12 @@ fn listed(mut findings: impl Iterator<Item = String>) -> Option<String> {
 }
 
 fn load_not_carried(run: &RunResult) -> Option<String> {
-    Some(match run.shortfall()? {
-        Shortfall::Unsent { unsent, offered } => format!(
+    Some(match run.schedule_miss()? {
+        ScheduleMiss::Unsent { unsent, offered } => format!(
             "{} were never sent, so the latencies understate the delay",
             part_of(unsent, offered, "offered")
         ),
-        Shortfall::Late { lag_ns } => format!(
+        ScheduleMiss::Late { lag_ns } => format!(
             "publishers could not sustain the offered rate and finished {} behind schedule",
             duration(lag_ns)
         ),

@@ -157,7 +157,7 @@ enum Step {
     },
 }
 
-struct Load {
+struct ClientConfig {
     group: Publishers,
     settings: Arc<publisher::Settings>,
     subject: SubjectId,
@@ -165,7 +165,7 @@ struct Load {
 
 #[derive(Clone, Hash)]
 struct Client {
-    load: Shared<Load>,
+    load: Shared<ClientConfig>,
     /// `None` once the batch has ended.
     publisher: Option<Publisher>,
     offered: u32,
@@ -201,7 +201,7 @@ impl State {
                     .subject_template(plan.publisher().0, settings.stream.count)
                     .name(0),
             );
-            let load = Load {
+            let load = ClientConfig {
                 group: group.clone(),
                 settings: model::group(group, settings).settings,
                 subject,
@@ -380,7 +380,7 @@ impl State {
     }
 }
 
-impl Load {
+impl ClientConfig {
     fn payload_bytes(&self, operation: Operation) -> u32 {
         match self.group.payload {
             PayloadSize::Fixed(size) if operation.stores() => size.0 as u32,

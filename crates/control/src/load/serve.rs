@@ -30,7 +30,7 @@ pub(crate) async fn serve(task: &Task<'_>) {
         let why = JobError::control("cannot subscribe");
         return task.finish(Err(why)).await;
     };
-    let load = Load {
+    let load = RunningLoad {
         task,
         clock: WallClock::new(),
         meter: Meter::default(),
@@ -51,7 +51,7 @@ struct Orders {
     commands: Vec<Command>,
 }
 
-struct Load<'a> {
+struct RunningLoad<'a> {
     task: &'a Task<'a>,
     clock: WallClock,
     meter: Meter,
@@ -59,7 +59,7 @@ struct Load<'a> {
     orders: watch::Sender<Orders>,
 }
 
-impl Load<'_> {
+impl RunningLoad<'_> {
     async fn answer(&self, mut requests: Subscriber) {
         while let Some(request) = requests.next().await {
             let (Some(reply), Ok(directive)) = (

@@ -114,7 +114,7 @@ pub(crate) struct Subject {
 
 /// Where frames were observed, from the least to the most informative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Vantage {
+pub(crate) enum CapturePoint {
     Subscriber,
     /// A route, gateway or leaf node connection.
     Route,
@@ -127,7 +127,7 @@ pub(crate) struct Peer {
     /// A hash of the address and the ID, which tells the connections of different servers apart.
     pub(crate) key: u64,
     pub(crate) id: u64,
-    pub(crate) vantage: Vantage,
+    pub(crate) capture_point: CapturePoint,
 }
 
 /// Something that a server logged about itself.

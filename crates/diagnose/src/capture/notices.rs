@@ -6,7 +6,7 @@ use tidegate_model::nats::version::Release;
 use super::api::after;
 use super::owner::Owner;
 use super::server_log::Level;
-use super::{Entry, Name, Notice, Peer, Stage, Statement, Topic, Vantage, frames, wording};
+use super::{CapturePoint, Entry, Name, Notice, Peer, Stage, Statement, Topic, frames, wording};
 use crate::incident::{Report, Scope, cause};
 
 /// A line about the server itself, or one of its streams.
@@ -63,7 +63,7 @@ pub(super) fn of_connection(
     if text.starts_with(b"Slow Consumer Detected") {
         entries.push(Entry::Notice(Notice::SlowConsumer));
     }
-    if peer.vantage == Vantage::Client {
+    if peer.capture_point == CapturePoint::Client {
         entries.extend(of_client(peer, account, text, level));
         entries.extend(refused_user(text).map(Entry::LoginRefused));
     } else if let Some(statement) = route_loss(text) {

@@ -13,7 +13,9 @@ use tidegate_model::nats::reply::SUFFIX;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::decoration::{PREFIX_BYTES, SEPARATORS, log_time, number};
-use super::{Entry, Name, Peer, Record, Stage, Statement, Topic, Vantage, api, frames, notices};
+use super::{
+    CapturePoint, Entry, Name, Peer, Record, Stage, Statement, Topic, api, frames, notices,
+};
 use crate::client::Client;
 use crate::incident::{Report, Scope};
 use crate::verdict::NO_RESPONDERS;
@@ -105,7 +107,7 @@ pub(super) fn start(line: &[u8]) -> Option<usize> {
             // The server's internal clients have a name in place of an address.
             return Some(dash);
         }
-        vantage(&kind[..memchr(b':', kind)?])?;
+        capture_point(&kind[..memchr(b':', kind)?])?;
         let separator = before.iter().rposition(|byte| SEPARATORS.contains(byte));
         Some(separator.map_or(0, |separator| separator + 1))
     });
@@ -152,7 +154,7 @@ impl ServerLog {
             return;
         };
         let Connection { peer, text, .. } = connection;
-        self.has_routes |= peer.vantage == Vantage::Route;
+        self.has_routes |= peer.capture_point == CapturePoint::Route;
         let traced = text
             .split_at_checked(4)
             .filter(|(arrow, _)| DIRECTIONS.contains(arrow));
@@ -171,7 +173,7 @@ impl ServerLog {
             if let Some(mut reply) = self.pending.remove(&peer.key) {
                 reply.entry.read_reply(&unquote(quoted));
                 out.push_back(reply);
-            } else if peer.vantage == Vantage::Client {
+            } else if peer.capture_point == CapturePoint::Client {
                 out.extend(api_response(&connection, quoted).map(record));
             }
             return;
@@ -262,10 +264,10 @@ impl Connection<'_> {
     }
 }
 
-fn vantage(kind: &[u8]) -> Option<Vantage> {
+fn capture_point(kind: &[u8]) -> Option<CapturePoint> {
     match kind {
-        b"cid" | b"wid" => Some(Vantage::Client),
-        b"rid" | b"gid" | b"lid" | b"lid_ws" => Some(Vantage::Route),
+        b"cid" | b"wid" => Some(CapturePoint::Client),
+        b"rid" | b"gid" | b"lid" | b"lid_ws" => Some(CapturePoint::Route),
         _ => None,
     }
 }
@@ -302,11 +304,11 @@ fn connection(text: &[u8]) -> Option<Connection<'_>> {
     let rest = text[address..].strip_prefix(b" - ")?;
     let id = &rest[..memchr(b' ', rest)?];
     let (kind, digits) = id.split_at(memchr(b':', id)?);
-    let vantage = vantage(kind)?;
+    let capture_point = capture_point(kind)?;
     let peer = Peer {
         key: xxh3_64(&text[..address + " - ".len() + id.len()]),
         id: number(&digits[1..])?,
-        vantage,
+        capture_point,
     };
     let (mut rest, mut label) = (rest[id.len()..].strip_prefix(b" - ")?, None);
     let (mut account, mut user) = (None, None);
@@ -327,7 +329,7 @@ fn connection(text: &[u8]) -> Option<Connection<'_>> {
         peer,
         label: label.unwrap_or_default(),
         // A leaf node's account may have another name on each side.
-        account: account.filter(|_| vantage == Vantage::Client),
+        account: account.filter(|_| capture_point == CapturePoint::Client),
         user,
         text: rest,
     })
@@ -373,7 +375,7 @@ fn inbound<'a>(
             let bytes = number(words.next_back()?)?;
             // A route names the account first, unless it is dedicated to one.
             let (first, second) = (words.next()?, words.next());
-            let has_account = peer.vantage == Vantage::Route
+            let has_account = peer.capture_point == CapturePoint::Route
                 && second.is_some_and(|word| !word.ends_with(SUFFIX.as_bytes()));
             let topic = second.filter(|_| has_account).unwrap_or(first);
             if let Some((action, stream)) = api::request(first).or_else(|| api::request(topic)) {

@@ -11,13 +11,13 @@ use std::collections::VecDeque;
 use tidegate_core::machine::Time;
 
 use super::decoration::{number, subscriber_time};
-use super::{Entry, Peer, Record, Topic, Vantage, api, frames};
+use super::{CapturePoint, Entry, Peer, Record, Topic, api, frames};
 use crate::client::Client;
 
 const PEER: Peer = Peer {
     key: 0,
     id: 0,
-    vantage: Vantage::Subscriber,
+    capture_point: CapturePoint::Subscriber,
 };
 
 /// The line that starts a message.

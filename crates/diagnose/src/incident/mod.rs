@@ -7,9 +7,9 @@
 pub(crate) mod cause;
 mod logins;
 mod pause;
+mod search;
 mod streams;
 mod vitals;
-mod window;
 
 use tidegate_core::machine::Time;
 
@@ -17,7 +17,9 @@ use self::logins::Logins;
 use self::pause::Silences;
 use self::streams::Streams;
 pub(crate) use self::vitals::Vitals;
-use crate::capture::{Action, BatchKey, Name, Peer, Response, Stage, Statement, Topic, Vantage};
+use crate::capture::{
+    Action, BatchKey, CapturePoint, Name, Peer, Response, Stage, Statement, Topic,
+};
 use crate::verdict::Confidence;
 
 const MAX_INCIDENTS: usize = 100_000;
@@ -246,7 +248,8 @@ impl Incidents {
         } = self.requests.remove(index);
         // Other servers log the same request as it arrives on their routes.
         let is_copy = |other: &mut Request| {
-            other.peer.vantage == Vantage::Route && (other.action, other.stream) == (action, stream)
+            other.peer.capture_point == CapturePoint::Route
+                && (other.action, other.stream) == (action, stream)
         };
         let copies: Vec<_> = self
             .requests

@@ -16,7 +16,7 @@ use tidegate_scenario::ProfileName;
 use self::trigger::Trigger;
 use crate::batch::{Batch, Run};
 use crate::ending::{Ending, Replay};
-use crate::verdict::{Circumstances, MAX_OUTSTANDING, Symptom};
+use crate::verdict::{BatchContext, MAX_OUTSTANDING, Symptom};
 
 /// The full windows before the first relevant message, until shrinking removes them.
 const LEAD_IN: u64 = 3;
@@ -89,7 +89,7 @@ impl Candidate {
 impl Sketch {
     pub(crate) fn new(
         batch: &Batch,
-        known: &Circumstances<'_>,
+        known: &BatchContext<'_>,
         symptom: &Symptom,
         ack_timeout: Option<Time>,
     ) -> Self {

@@ -8,8 +8,8 @@ use tidegate_observe::judge::cause;
 
 use super::{Candidate, Sketch};
 use crate::batch::{Batch, Run};
-use crate::capture::Vantage;
-use crate::verdict::{self, Circumstances, MAX_OUTSTANDING, Symptom};
+use crate::capture::CapturePoint;
+use crate::verdict::{self, BatchContext, MAX_OUTSTANDING, Symptom};
 
 /// The one-way latency of a link that is cut, so that a frame is in flight for long enough to be lost.
 const LATENCY: &str = "5ms";
@@ -58,7 +58,7 @@ pub(super) enum Trigger {
 }
 
 impl Trigger {
-    pub(super) fn all(batch: &Batch, known: &Circumstances<'_>, symptom: &Symptom) -> Vec<Self> {
+    pub(super) fn all(batch: &Batch, known: &BatchContext<'_>, symptom: &Symptom) -> Vec<Self> {
         let suspects = |causes: &[&str]| {
             symptom
                 .suspects
@@ -145,7 +145,7 @@ impl Trigger {
         if suspects(&[cause::PUB_ACK_LOST, cause::UNKNOWN_BATCH_AFTER_COMMIT]) {
             triggers.push(Self::DropPubAck);
         }
-        if batch.reconnects > 0 || known.vantage != Vantage::Client {
+        if batch.reconnects > 0 || known.capture_point != CapturePoint::Client {
             for &at in &points {
                 triggers.extend([false, true].map(|loses_reply| Self::Cut { at, loses_reply }));
             }

@@ -15,7 +15,7 @@ use super::{
     MESSAGES_LOST, NO_RESPONDERS, Symptom,
 };
 use crate::batch::{Run, Wait};
-use crate::capture::{Notice, Vantage};
+use crate::capture::{CapturePoint, Notice};
 use crate::timeline::error_code;
 
 const UNKNOWN_BATCH: u16 = ErrorCode::BatchUnknown.number();
@@ -228,7 +228,7 @@ impl Case<'_> {
     /// The latest sequences that were missing on an unbroken client connection, which cannot lose frames.
     pub(super) fn skipped(&self) -> Option<Run> {
         let (run, has_reconnected) = self.batch.missing?;
-        (!has_reconnected && self.known.vantage == Vantage::Client).then_some(run)
+        (!has_reconnected && self.known.capture_point == CapturePoint::Client).then_some(run)
     }
 
     fn describe_loss(&self, run: Run) -> String {
@@ -237,8 +237,8 @@ impl Case<'_> {
             .missing
             .filter(|(missing, _)| missing.from == run.from);
         let is_beyond = run.from > batch.sent();
-        let circumstance = match missing {
-            _ if self.known.vantage != Vantage::Client => "",
+        let detail = match missing {
+            _ if self.known.capture_point != CapturePoint::Client => "",
             Some((_, true)) => " after the client reconnected",
             Some((_, false)) => " on an unbroken connection",
             None if is_beyond && batch.silence.reconnected => " after the client reconnected",
@@ -246,7 +246,7 @@ impl Case<'_> {
             None if self.is_disturbed() => " after a leader change",
             None => " between the client's server and the stream",
         };
-        format!("The server reported {run} as missing{circumstance}")
+        format!("The server reported {run} as missing{detail}")
     }
 
     /// Whether a refusal ended the batch. A status only loses one message, unless the client gives up at it.

@@ -9,7 +9,7 @@ use super::{
     BATCH_EXPIRED, BATCH_REFUSED, BATCH_UNKNOWN, Case, Consequence, MESSAGE_REJECTED,
     MESSAGES_LOST, NO_RESPONDERS, State, Symptom,
 };
-use crate::capture::Vantage;
+use crate::capture::CapturePoint;
 use crate::incident::{Suspicion, cause as incident};
 
 /// By default, the server removes a batch that has been idle for 10 s.
@@ -146,7 +146,7 @@ impl Case<'_> {
                 self.batch.silence.pings > 0 || self.quiet() >= Some(IDLE_LIMIT)
             }
             State::Open | State::Unreadable => {
-                self.known.vantage != Vantage::Route && self.quiet() >= Some(IDLE_LIMIT)
+                self.known.capture_point != CapturePoint::Route && self.quiet() >= Some(IDLE_LIMIT)
             }
         };
         let is_shown =
@@ -164,7 +164,7 @@ impl Case<'_> {
 
     /// Whether no batch gets past the incident.
     fn is_conclusive(&self, suspicion: &Suspicion) -> bool {
-        suspicion.confidence == Certain && self.known.vantage != Vantage::Route
+        suspicion.confidence == Certain && self.known.capture_point != CapturePoint::Route
     }
 
     /// Whether the client left, and cannot be about to reconnect.
@@ -172,7 +172,7 @@ impl Case<'_> {
         let Some(departure) = self
             .batch
             .departure
-            .filter(|_| self.known.vantage == Vantage::Client)
+            .filter(|_| self.known.capture_point == CapturePoint::Client)
         else {
             return false;
         };

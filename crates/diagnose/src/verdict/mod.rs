@@ -18,7 +18,7 @@ use tidegate_scenario::ProfileName;
 
 use crate::Hints;
 use crate::batch::{Ack, Batch, Wait};
-use crate::capture::{Notice, Vantage};
+use crate::capture::{CapturePoint, Notice};
 use crate::client::Fit;
 use crate::incident::{self, Suspicion, Vitals};
 
@@ -181,10 +181,10 @@ impl State {
 }
 
 /// What is known about a batch besides its frames.
-pub(crate) struct Circumstances<'a> {
+pub(crate) struct BatchContext<'a> {
     pub(crate) hints: Hints,
     pub(crate) fit: Fit,
-    pub(crate) vantage: Vantage,
+    pub(crate) capture_point: CapturePoint,
     /// Sorted by time.
     pub(crate) notices: &'a [(Time, Notice)],
     pub(crate) vitals: &'a Vitals,
@@ -200,7 +200,7 @@ pub(crate) struct Circumstances<'a> {
     pub(crate) server_version: Option<&'a str>,
 }
 
-impl Circumstances<'_> {
+impl BatchContext<'_> {
     pub(crate) fn notices_in(&self, from: Option<Time>, until: Option<Time>) -> &[(Time, Notice)] {
         let (Some(from), Some(until)) = (from, until) else {
             return &[];
@@ -211,7 +211,7 @@ impl Circumstances<'_> {
 
     /// Whether the stream may be replicated. A subscriber cannot tell.
     pub(crate) fn may_be_clustered(&self) -> bool {
-        self.is_clustered || self.vantage == Vantage::Subscriber
+        self.is_clustered || self.capture_point == CapturePoint::Subscriber
     }
 }
 
@@ -252,10 +252,10 @@ pub(crate) struct Judgement {
     pub(crate) is_progressing: bool,
 }
 
-pub(crate) fn judge(batch: &Batch, circumstances: &Circumstances<'_>) -> Judgement {
+pub(crate) fn judge(batch: &Batch, context: &BatchContext<'_>) -> Judgement {
     let case = Case {
         batch,
-        known: circumstances,
+        known: context,
     };
     let (state, symptom) = by_frames(&case);
     let symptom = case.lead(state, symptom);
@@ -279,7 +279,7 @@ pub(crate) fn judge(batch: &Batch, circumstances: &Circumstances<'_>) -> Judgeme
 
 /// Judges a batch by its own frames alone.
 fn by_frames(case: &Case<'_>) -> (State, Option<Symptom>) {
-    let (batch, circumstances) = (case.batch, case.known);
+    let (batch, context) = (case.batch, case.known);
     let is_fatal = batch.gap_mode == GapMode::Fail || batch.pub_ack.is_some();
     if batch.is_committed() {
         return (State::Committed, case.committed());
@@ -293,7 +293,7 @@ fn by_frames(case: &Case<'_>) -> (State, Option<Symptom>) {
         Some((Outcome::Refused | Outcome::NoResponders, code)) if case.is_final(code) => {
             (State::Failed, Some(case.refused(code)))
         }
-        _ if !circumstances.shows_replies || batch.sent() == 0 => (State::Unreadable, None),
+        _ if !context.shows_replies || batch.sent() == 0 => (State::Unreadable, None),
         _ => match (case.unfinished(), batch.departure) {
             (Some(symptom), _) if Kind::of(symptom.suspects[0].cause) == Kind::Stall => {
                 (State::Stalled, Some(symptom))
@@ -308,7 +308,7 @@ fn by_frames(case: &Case<'_>) -> (State, Option<Symptom>) {
 /// A batch under judgement.
 struct Case<'a> {
     batch: &'a Batch,
-    known: &'a Circumstances<'a>,
+    known: &'a BatchContext<'a>,
 }
 
 impl Case<'_> {

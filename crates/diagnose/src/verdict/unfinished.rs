@@ -9,7 +9,7 @@ use super::Confidence::{Certain, Likely, Possible, Unknown};
 use super::ended::with;
 use super::{Case, NO_RESPONDERS, Symptom};
 use crate::batch::Ack;
-use crate::capture::{Notice, Vantage};
+use crate::capture::{CapturePoint, Notice};
 
 /// Above the default ack timeout of every client, and the server's idle timeout.
 const MAX_DEFAULT_TIMEOUT: Time = Time::from_secs(11);
@@ -61,7 +61,7 @@ impl Case<'_> {
                 .ack_timeout
                 .map_or(MAX_DEFAULT_TIMEOUT, |timeout| timeout + timeout);
             // A subscriber never sees a client leave. In a server's log, one that has not left may still resume.
-            let is_blind = self.known.vantage == Vantage::Subscriber;
+            let is_blind = self.known.capture_point == CapturePoint::Subscriber;
             let has_stopped =
                 quiet.is_some_and(|quiet| quiet >= limit) && (is_blind || silence.pings > 0);
             return if has_stopped {
@@ -368,7 +368,7 @@ impl Case<'_> {
         let confidence = match exit {
             Exit::Untimed if !self.known.fit.is_named => return None,
             Exit::Untimed => Possible,
-            _ if self.known.vantage == Vantage::Subscriber => Possible,
+            _ if self.known.capture_point == CapturePoint::Subscriber => Possible,
             // Only a broken connection loses a frame. On an intact one, the application may have been idle.
             _ if silence.reconnected || self.known.hints.ack_timeout.is_some() => Likely,
             _ => Possible,

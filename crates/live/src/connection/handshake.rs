@@ -12,13 +12,13 @@ use crate::error::clean;
 use tidegate_model::nats::wire::{Decoder, Limits, ServerFrame};
 
 /// A connection for a few requests.
-pub(crate) struct Probe {
+pub(crate) struct BlockingConnection {
     socket: TcpStream,
     decoder: Decoder<ServerFrame>,
     info: Value,
 }
 
-impl Probe {
+impl BlockingConnection {
     /// Connects and reads `INFO`. `timeout` applies to each step.
     ///
     /// # Errors
@@ -27,18 +27,18 @@ impl Probe {
         let socket = TcpStream::connect_timeout(&address, timeout).map_err(describe)?;
         socket.set_read_timeout(Some(timeout)).map_err(describe)?;
         socket.set_write_timeout(Some(timeout)).map_err(describe)?;
-        let mut probe = Self {
+        let mut connection = Self {
             socket,
             decoder: Decoder::new(Limits::default()),
             info: Value::Null,
         };
-        let info = probe.next_frame().and_then(|frame| match frame {
+        let info = connection.next_frame().and_then(|frame| match frame {
             ServerFrame::Info(info) => serde_json::from_str(info.as_str()).map_err(describe),
             _ => Err("received another frame".to_owned()),
         });
-        probe.info = info.map_err(|why| format!("expected INFO: {why}"))?;
-        probe.send("CONNECT {\"verbose\":false,\"pedantic\":false,\"headers\":true,\"no_responders\":true}\r\n")?;
-        Ok(probe)
+        connection.info = info.map_err(|why| format!("expected INFO: {why}"))?;
+        connection.send("CONNECT {\"verbose\":false,\"pedantic\":false,\"headers\":true,\"no_responders\":true}\r\n")?;
+        Ok(connection)
     }
 
     /// The `server_name` from `INFO`.
@@ -121,16 +121,16 @@ mod tests {
         address
     }
 
-    fn connect(bytes: &'static [u8]) -> Result<Probe, String> {
-        Probe::connect(answer(bytes), Duration::from_secs(5))
+    fn connect(bytes: &'static [u8]) -> Result<BlockingConnection, String> {
+        BlockingConnection::connect(answer(bytes), Duration::from_secs(5))
     }
 
     #[test]
     fn reads_info_and_response() {
         let bytes = b"INFO {\"server_name\":\"n0\",\"version\":\"2.15.1\"} \r\nPING\r\nMSG _INBOX.probe 1 9\r\n{\"a\":\"b\"}\r\n";
-        let mut probe = connect(bytes).unwrap();
-        assert_eq!(probe.server_name(), "n0");
-        let answer = probe.request("x", &Value::Null).unwrap();
+        let mut connection = connect(bytes).unwrap();
+        assert_eq!(connection.server_name(), "n0");
+        let answer = connection.request("x", &Value::Null).unwrap();
         assert_eq!(answer["a"], "b");
     }
 

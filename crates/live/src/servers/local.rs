@@ -18,8 +18,8 @@ use crate::faults::links::Links;
 use crate::generator::clock::Clock;
 use crate::monitoring::poll::Monitored;
 use crate::servers::deployment::Deployment;
+use crate::servers::layout::Layout;
 use crate::servers::node::Node;
-use crate::servers::plan::Plan;
 
 /// Startup is retried because another process may take a port between selection and use.
 const PORT_ATTEMPTS: u32 = 5;
@@ -228,31 +228,31 @@ impl LocalServers {
             .tempdir()
             .map_err(|error| LiveError::system("cannot create a temporary directory", error))?;
         let count = deployment.count();
-        let plan = {
+        let layout = {
             // The proxies' thread starts here.
             let _pinned = deployment.pin_generator();
-            Plan::new(deployment, options, ports, directory.path())?
+            Layout::new(deployment, options, ports, directory.path())?
         };
         let mut servers = Self {
             nodes: Vec::with_capacity(count),
-            urls: plan.urls(),
-            names: (0..count).map(|index| plan.name(index)).collect(),
-            monitors: plan.monitors(),
+            urls: layout.urls(),
+            names: (0..count).map(|index| layout.name(index)).collect(),
+            monitors: layout.monitors(),
             links: None,
-            certificate: plan.certificate(),
+            certificate: layout.certificate(),
             directory: Some(directory),
         };
         for index in 0..count {
             let _pinned = deployment.pin(index);
-            let node = Node::spawn(&options.binary, plan.node(index), plan.root())?;
+            let node = Node::spawn(&options.binary, layout.node(index), layout.root())?;
             servers.nodes.push(node);
         }
-        servers.wait_ready(&plan, options)?;
-        servers.links = plan.into_links().map(Box::new);
+        servers.wait_ready(&layout, options)?;
+        servers.links = layout.into_links().map(Box::new);
         Ok(servers)
     }
 
-    fn wait_ready(&self, plan: &Plan<'_>, options: &Options) -> Result<(), StartError> {
+    fn wait_ready(&self, layout: &Layout<'_>, options: &Options) -> Result<(), StartError> {
         let clock = Clock::start();
         let timeout = options.patience;
         loop {
@@ -262,7 +262,7 @@ impl LocalServers {
             for node in &self.nodes {
                 check_alive(node)?;
             }
-            let Err(last) = plan.is_ready() else {
+            let Err(last) = layout.is_ready() else {
                 return Ok(());
             };
             if clock.is_past(timeout) {

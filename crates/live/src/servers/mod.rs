@@ -4,6 +4,6 @@ pub(crate) mod affinity;
 pub(crate) mod configuration;
 pub(crate) mod deployment;
 pub(crate) mod fetch;
+pub(crate) mod layout;
 pub(crate) mod local;
 pub(crate) mod node;
-pub(crate) mod plan;

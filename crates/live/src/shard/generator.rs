@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use super::job::stream_info;
-use super::thread::Load;
+use super::thread::SharedRun;
 use super::{Command, Feed, LoadJob, Relay, Shard, ShardResult, Sharding, Shards, default_threads};
 use crate::generator::fleet::{Ended, Fleet, LiveWorld, Published, announce_grace};
 use crate::{Clock, History, Interrupts, LiveError, RunOptions, Target};
@@ -100,7 +100,7 @@ impl Generator {
             .await?;
             return Ok(Self::Inline(Some(fleet)));
         }
-        let load = Load {
+        let load = SharedRun {
             scenario: scenario.clone(),
             seed: options.seed,
             run,

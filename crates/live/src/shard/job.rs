@@ -5,7 +5,7 @@ use std::num::NonZero;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::thread::Load;
+use super::thread::SharedRun;
 use super::{Reporting, Shard, Shards, default_threads};
 use crate::progress::Meter;
 use crate::streams::ownership;
@@ -45,7 +45,7 @@ impl LoadJob {
         let threads = threads
             .or(self.threads)
             .unwrap_or_else(|| default_threads(0));
-        let load = Load {
+        let load = SharedRun {
             scenario,
             seed: Seed(self.seed),
             run: self.run,

@@ -26,7 +26,7 @@ use tidegate_scenario::Spec;
 const START_NOTICE: Duration = Duration::from_millis(5);
 
 /// What the threads of a run have in common.
-pub(super) struct Load {
+pub(super) struct SharedRun {
     pub(super) scenario: Spec,
     pub(super) seed: Seed,
     pub(super) run: u64,
@@ -34,7 +34,7 @@ pub(super) struct Load {
     pub(super) connector: Connector,
 }
 
-impl Load {
+impl SharedRun {
     /// Splits `shard` over at most `threads` threads, and connects their publishers.
     pub(super) async fn connect(
         self,

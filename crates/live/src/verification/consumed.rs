@@ -25,7 +25,7 @@ pub(crate) struct ConsumedLog {
     shorts: UntaggedPublishers,
     subjects: Subjects,
     /// By stream. One that keeps consumed messages has none.
-    windows: Vec<Option<Mutex<Window>>>,
+    buffers: Vec<Option<Mutex<RecordBuffer>>>,
 }
 
 impl ConsumedLog {
@@ -37,24 +37,24 @@ impl ConsumedLog {
         {
             return None;
         }
-        let windows = streams.iter().map(|stream| {
-            let window = Window::new(stream.last_sequence + 1, MAX_SLOTS / streams.len());
-            stream.removes_consumed().then(|| Mutex::new(window))
+        let buffers = streams.iter().map(|stream| {
+            let buffer = RecordBuffer::new(stream.last_sequence + 1, MAX_SLOTS / streams.len());
+            stream.removes_consumed().then(|| Mutex::new(buffer))
         });
         Some(Self {
             config: verifier.config.clone(),
             content: verifier.content.clone(),
             shorts: verifier.untagged_publishers(),
             subjects: verifier.subjects(),
-            windows: windows.collect(),
+            buffers: buffers.collect(),
         })
     }
 
     /// Records a delivery from the stream with this index.
     pub(crate) fn record(&self, stream: usize, message: &Stored<'_>) {
-        if let Some(mut window) = self.window(stream) {
+        if let Some(mut buffer) = self.buffer(stream) {
             let origin = self.shorts.origin(&self.config, &self.content, message);
-            window.insert(
+            buffer.insert(
                 message.sequence,
                 origin.check_subject(&self.subjects, message.subject),
             );
@@ -63,29 +63,29 @@ impl ConsumedLog {
 
     /// Removes the records up to `last`, and returns them with their sequences, in order.
     pub(super) fn take_through(&self, stream: usize, last: u64) -> Vec<(u64, Origin)> {
-        self.window(stream)
-            .map_or_else(Vec::new, |mut window| window.take_through(last))
+        self.buffer(stream)
+            .map_or_else(Vec::new, |mut buffer| buffer.take_through(last))
     }
 
     /// If the log is filling up, the last sequence of at most `limit` records that can be taken without leaving a hole.
     pub(super) fn surplus(&self, stream: usize, limit: usize) -> Option<u64> {
-        self.window(stream)?.surplus(limit)
+        self.buffer(stream)?.surplus(limit)
     }
 
     /// Removes and returns the sequences that were delivered after the follower had passed them.
     pub(super) fn take_late(&self, stream: usize) -> Vec<u64> {
-        self.window(stream)
-            .map_or_else(Vec::new, |mut window| std::mem::take(&mut window.late))
+        self.buffer(stream)
+            .map_or_else(Vec::new, |mut buffer| std::mem::take(&mut buffer.late))
     }
 
-    fn window(&self, stream: usize) -> Option<MutexGuard<'_, Window>> {
-        let window = self.windows[stream].as_ref()?;
-        Some(window.lock().unwrap_or_else(PoisonError::into_inner))
+    fn buffer(&self, stream: usize) -> Option<MutexGuard<'_, RecordBuffer>> {
+        let buffer = self.buffers[stream].as_ref()?;
+        Some(buffer.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 /// The records of one stream, by sequence. Consumers deliver out of order and more than once.
-struct Window {
+struct RecordBuffer {
     /// The sequence of the first slot.
     first: u64,
     slots: VecDeque<Option<Origin>>,
@@ -94,7 +94,7 @@ struct Window {
     late: Vec<u64>,
 }
 
-impl Window {
+impl RecordBuffer {
     const fn new(first: u64, capacity: usize) -> Self {
         Self {
             first,
@@ -148,19 +148,19 @@ mod tests {
 
     #[test]
     fn orders_deliveries_and_ignores_repeats() {
-        let mut window = Window::new(10, 8);
+        let mut buffer = RecordBuffer::new(10, 8);
         // 9 precedes the run, and 18 exceeds the capacity.
         for sequence in [13, 11, 10, 11, 9, 18] {
-            window.insert(sequence, Origin::Probe);
+            buffer.insert(sequence, Origin::Probe);
         }
-        assert_eq!((window.surplus(1), window.surplus(9)), (Some(10), Some(11)));
-        let taken = window.take_through(20);
+        assert_eq!((buffer.surplus(1), buffer.surplus(9)), (Some(10), Some(11)));
+        let taken = buffer.take_through(20);
         let sequences: Vec<u64> = taken.iter().map(|(sequence, _)| *sequence).collect();
         assert_eq!(sequences, [10, 11, 13]);
-        window.insert(13, Origin::Probe);
-        window.insert(22, Origin::Probe);
-        assert_eq!(window.surplus(9), None);
-        assert_eq!(window.late, [9]);
-        assert_eq!(window.take_through(22).len(), 1);
+        buffer.insert(13, Origin::Probe);
+        buffer.insert(22, Origin::Probe);
+        assert_eq!(buffer.surplus(9), None);
+        assert_eq!(buffer.late, [9]);
+        assert_eq!(buffer.take_through(22).len(), 1);
     }
 }

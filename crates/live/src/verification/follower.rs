@@ -17,7 +17,7 @@ use super::ledger::Ledger;
 use super::missing::LossRules;
 use super::reading::{Reading, Stored};
 use super::removal::{Read, Removals};
-use super::replacement::{Effect, Load};
+use super::replacement::{Effect, PublishedLoad};
 use super::subjects::{SubjectTally, Subjects};
 use super::verifier::{Origin, UntaggedPublishers, Verifier, until_quiet};
 use super::verify::{Finding, Verification};
@@ -579,7 +579,7 @@ impl<'a> Follower<'a> {
         probed: Option<u64>,
         verification: &mut Verification,
     ) {
-        let load = Load {
+        let load = PublishedLoad {
             config: self.verifier.config,
             seed: self.seed,
             published: &state.published,

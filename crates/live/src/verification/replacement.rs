@@ -117,14 +117,14 @@ pub(super) struct Allowance {
 }
 
 /// What a run has published.
-pub(super) struct Load<'a> {
+pub(super) struct PublishedLoad<'a> {
     pub(super) config: &'a Config,
     pub(super) seed: Seed,
     /// The number of messages, by publisher.
     pub(super) published: &'a BTreeMap<u32, u64>,
 }
 
-impl Load<'_> {
+impl PublishedLoad<'_> {
     /// The allowance of the stream with this `index`. It is exact unless batches failed or subjects were rewritten.
     pub(super) fn allowance(&self, index: usize, stream: &TargetStream) -> Allowance {
         let streams = self.config.stream.count;

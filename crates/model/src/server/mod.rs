@@ -41,7 +41,7 @@ use group::Group;
 use group::sink::{ExtendedEvents, GroupSink};
 use hardware::Hardware;
 pub use hardware::HardwareModel;
-pub use hardware::load::{Lag, Load, LoopTimes, NodeLoad};
+pub use hardware::load::{HardwareLoad, Lag, LoopTimes, NodeLoad};
 pub use hardware::topology::{NodeModel, Topology};
 use hosted::{HostedStream, NextEvent};
 use message::{ConnectionId, Fact, Loss, Publish, Reply, ReplyTo, StreamNumber, SubjectId};

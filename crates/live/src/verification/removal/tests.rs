@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::*;
-use crate::verification::replacement::Load;
+use crate::verification::replacement::PublishedLoad;
 use Verdict::{Explained, NotVerified, Purged};
 use tidegate_core::seed::Seed;
 use tidegate_scenario::Spec;
@@ -54,7 +54,7 @@ fn judge(settings: &str, publishers: &str, skipped: &[Range], state: &Value) -> 
         now,
         age: now,
     });
-    let load = Load {
+    let load = PublishedLoad {
         config: &config,
         seed: Seed(1),
         published: &BTreeMap::from([(0, 100)]),

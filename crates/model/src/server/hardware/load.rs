@@ -8,7 +8,7 @@ use tidegate_core::net::device::DeviceTime;
 /// The busy time of each resource during [`HardwareModel::window`](crate::server::HardwareModel::window).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
-pub struct Load {
+pub struct HardwareLoad {
     /// One per node of the [`Topology`](crate::server::Topology); empty without one.
     pub nodes: Vec<NodeLoad>,
     /// The busiest thread that runs publishers.
@@ -80,7 +80,7 @@ impl NodeLoad {
 
 impl Server {
     /// The load on the hardware so far, or `None` without hardware.
-    pub fn load(&self) -> Option<Load> {
+    pub fn load(&self) -> Option<HardwareLoad> {
         let mut load = self.hardware.as_ref()?.load(&self.servers);
         for hosted in self.hosted_streams.iter().flatten() {
             match hosted {

@@ -8,7 +8,7 @@ mod processors;
 mod sockets;
 pub(super) mod topology;
 
-use self::load::{Load, NodeLoad};
+use self::load::{HardwareLoad, NodeLoad};
 use self::processors::Processors;
 pub(super) use self::sockets::ConsumerPath;
 use self::sockets::Socket;
@@ -79,7 +79,7 @@ pub struct HardwareModel {
     pub contention: Time,
     /// The socket costs of a client in thousandths of a server's, if they differ.
     pub client_permille: Option<u16>,
-    /// When the [`Load`] is measured.
+    /// When the [`HardwareLoad`] is measured.
     pub window: Window,
     /// The nodes of a cluster. Unless hosts are `shared`, each client then has a machine of its own. The fields below
     /// need a topology.
@@ -248,7 +248,7 @@ impl Hardware {
     }
 
     /// The busy time of the hosts, the disks and the sockets' threads.
-    pub(super) fn load(&self, servers: &Servers) -> Load {
+    pub(super) fn load(&self, servers: &Servers) -> HardwareLoad {
         let node = |node: usize| NodeLoad {
             cpu: self.hosts[self.host(node)].busy(),
             inbound: self.inbound[node].busy(),
@@ -256,11 +256,11 @@ impl Hardware {
             disk: self.devices[self.host(node)].accepted(),
             ..NodeLoad::default()
         };
-        let mut load = Load {
+        let mut load = HardwareLoad {
             nodes: (0..self.inbound.len()).map(node).collect(),
             processes: self.processes.clone(),
             most_stored: self.stored.iter().copied().max().unwrap_or(0),
-            ..Load::default()
+            ..HardwareLoad::default()
         };
         self.add_socket_load(&mut load, servers);
         load

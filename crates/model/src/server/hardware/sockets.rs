@@ -1,6 +1,6 @@
 //! The path of a frame: the writer's thread, the interfaces and the reader's thread.
 
-use super::load::Load;
+use super::load::HardwareLoad;
 use super::{Hardware, per_kibibyte, times};
 use crate::server::cluster::Servers;
 use crate::server::message::ConnectionId;
@@ -269,7 +269,7 @@ impl Hardware {
     }
 
     /// Adds the threads at both ends of the sockets.
-    pub(super) fn add_socket_load(&self, load: &mut Load, servers: &Servers) {
+    pub(super) fn add_socket_load(&self, load: &mut HardwareLoad, servers: &Servers) {
         let (sockets, clients) = self.threads.split_at(2 * self.sockets.len());
         let publishers = clients.iter().take(self.client_threads as usize);
         load.publisher_thread = publishers.map(Thread::busy).max().unwrap_or_default();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::connection::handshake::Probe;
+use crate::connection::handshake::BlockingConnection;
 use crate::error::LiveError;
 use crate::faults::links::Links;
 use crate::servers::configuration::{merge, render};
@@ -15,13 +15,13 @@ use crate::servers::deployment::{Deployment, tag};
 use crate::servers::local::Options;
 
 /// Timeout for each step of a readiness check.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const READINESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 const CERTIFICATE: &str = "certificate.pem";
 const KEY: &str = "key.pem";
 
 /// Names, ports and directories of the servers to start.
-pub(crate) struct Plan<'a> {
+pub(crate) struct Layout<'a> {
     deployment: &'a Deployment,
     root: PathBuf,
     unique: String,
@@ -32,8 +32,8 @@ pub(crate) struct Plan<'a> {
     links: Option<Links>,
 }
 
-impl<'a> Plan<'a> {
-    /// Plans the servers and writes their configuration under `root`. `ports` are the preferred
+impl<'a> Layout<'a> {
+    /// Lays out the servers and writes their configuration under `root`. `ports` are the preferred
     /// client ports.
     ///
     /// # Errors
@@ -56,7 +56,7 @@ impl<'a> Plan<'a> {
         let named = options.links.as_ref();
         let links = (named.is_some() || deployment.delays_routes())
             .then(|| Links::open(client_ports, route_ports, named, deployment));
-        let plan = Self {
+        let layout = Self {
             deployment,
             root: root.to_owned(),
             unique,
@@ -72,10 +72,11 @@ impl<'a> Plan<'a> {
             .map_err(|error| LiveError::system("cannot create a certificate", error))?;
         let pem = certificate.map(|it| [it.cert.pem(), it.signing_key.serialize_pem()]);
         for index in 0..count {
-            plan.write_config(index, &options.extra_config, pem.as_ref())
+            layout
+                .write_config(index, &options.extra_config, pem.as_ref())
                 .map_err(|error| LiveError::system("cannot write a server configuration", error))?;
         }
-        Ok(plan)
+        Ok(layout)
     }
 
     /// The directory shared by all servers.
@@ -189,17 +190,17 @@ impl<'a> Plan<'a> {
         let mut first = None;
         for index in 0..self.client_ports.len() {
             let address = self.address(index);
-            let probe = Probe::connect(address, PROBE_TIMEOUT)?;
-            if probe.server_name() != self.name(index) {
+            let connection = BlockingConnection::connect(address, READINESS_TIMEOUT)?;
+            if connection.server_name() != self.name(index) {
                 return Err(format!("a different server is listening at {address}"));
             }
-            first.get_or_insert(probe);
+            first.get_or_insert(connection);
         }
-        let Some(mut probe) = first else {
+        let Some(mut connection) = first else {
             return Ok(());
         };
         if self.client_ports.len() == 1 {
-            return accepted(&probe.request("$JS.API.INFO", &json!({}))?);
+            return accepted(&connection.request("$JS.API.INFO", &json!({}))?);
         }
         let mut place = |replicas: usize, tags: &[String]| {
             // A name per configuration, so that a repeated request finds its own stream.
@@ -207,8 +208,8 @@ impl<'a> Plan<'a> {
             let config = json!({
                 "name": name, "storage": "memory", "num_replicas": replicas, "placement": { "tags": tags },
             });
-            accepted(&probe.request(&format!("$JS.API.STREAM.CREATE.{name}"), &config)?)?;
-            accepted(&probe.request(&format!("$JS.API.STREAM.DELETE.{name}"), &json!({}))?)
+            accepted(&connection.request(&format!("$JS.API.STREAM.CREATE.{name}"), &config)?)?;
+            accepted(&connection.request(&format!("$JS.API.STREAM.DELETE.{name}"), &json!({}))?)
         };
         let (count, replicas) = (self.client_ports.len(), self.deployment.max_replicas());
         place(replicas, &[])?;

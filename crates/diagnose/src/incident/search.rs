@@ -15,7 +15,7 @@ const NEARBY: Time = Time::from_secs(1);
 const MAX_EXAMINED: usize = 5_000;
 
 /// A batch that did not end well, and the period in which something must have hit it.
-struct Window<'a> {
+struct IncidentSearch<'a> {
     incidents: &'a Incidents,
     key: BatchKey,
     batch: &'a Batch,
@@ -42,7 +42,7 @@ impl Incidents {
         };
         // Once a client has reconnected, its wait says nothing about the server.
         let waiting = waiting.filter(|mark| mark.at.is_some() && !batch.silence.reconnected);
-        let window = Window {
+        let search = IncidentSearch {
             incidents: self,
             key,
             batch,
@@ -55,22 +55,22 @@ impl Incidents {
                 .min(),
         };
         let is_inside = |suspicion: &&Suspicion| {
-            suspicion.mark >= window.from
+            suspicion.mark >= search.from
                 && vitals.failed.is_none_or(|failed| suspicion.mark <= failed)
         };
         let mut suspicions: Vec<_> = vitals.inferred.iter().filter(is_inside).cloned().collect();
         if batch.is_committed() {
             return suspicions;
         }
-        suspicions.extend(window.reported());
-        suspicions.extend(window.without_stream());
-        suspicions.extend(window.refused_reconnect());
-        suspicions.extend(window.pauses(captures));
+        suspicions.extend(search.reported());
+        suspicions.extend(search.without_stream());
+        suspicions.extend(search.refused_reconnect());
+        suspicions.extend(search.pauses(captures));
         suspicions
     }
 }
 
-impl Window<'_> {
+impl IncidentSearch<'_> {
     fn reported(&self) -> impl Iterator<Item = Suspicion> {
         let list = &self.incidents.list;
         // A batch that never opened may have run into an outage that began earlier.
