@@ -12,7 +12,6 @@ mod credential;
 mod determinism;
 mod diagnose;
 mod exit;
-mod explore;
 mod files;
 mod folder;
 mod hint;

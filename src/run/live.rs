@@ -12,9 +12,9 @@ use super::{Cluster, Error, RunOptions, saturation};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_core::units::Bytes;
-use tidegate_driver::watch::{Observations, Observers};
+use tidegate_driver::watch::{Observations, Observers, floor_recorder};
 use tidegate_live::shard::{ShardResult, Sharding, SharedObserver};
-use tidegate_live::soak::{self, Bounding, Interim};
+use tidegate_live::soak::{Bounding, Interim};
 use tidegate_live::{
     self as live, Ceilings, Connector, Deployment, Ended, Interrupts, LiveError, LiveOutcome,
     LocalServers, ReadBack, Target as Streams, TargetStream, check_target,
@@ -216,7 +216,7 @@ impl<'a> LiveRun<'a, '_> {
             .map(|observer| observer as &mut dyn Observer)
             .or_else(|| meter.as_mut().map(|meter| meter as _));
         let observers = RefCell::new(Observers::of(&self.scenario.config, false, extra));
-        let floor = soak::floor_recorder(&self.scenario.config).map(RefCell::new);
+        let floor = floor_recorder(&self.scenario.config).map(RefCell::new);
         let mut last_event = LastEvent::default();
         let options = live::RunOptions {
             seed: self.options.seed_of(self.scenario),

@@ -9,6 +9,7 @@ use super::stopwatch::Stopwatch;
 use super::usage::add_usage;
 use super::{Error, RunOptions};
 use tidegate_core::machine::Time;
+use tidegate_driver::watch::floor_recorder;
 use tidegate_model::event::{Event, ExtendedEvent, Observer};
 use tidegate_report::diagram::Explainer;
 use tidegate_report::{RunRecord, RunReport, World};
@@ -54,8 +55,7 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
             }
         })
     };
-    let mut floor =
-        tidegate_live::soak::floor_recorder(config).filter(|_| options.observer.is_none());
+    let mut floor = floor_recorder(config).filter(|_| options.observer.is_none());
     // A program may not repeat its run, and real servers are slow to.
     let mut recording = Recording {
         events: Vec::new(),

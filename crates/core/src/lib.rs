@@ -8,6 +8,7 @@ pub mod net;
 pub mod protocol;
 pub mod queue;
 pub mod seed;
+pub mod storage;
 pub mod tournament;
 pub mod units;
 pub mod window;

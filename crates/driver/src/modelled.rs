@@ -4,8 +4,8 @@ use rand::RngExt;
 
 use crate::hardware;
 use tidegate_core::machine::Time;
-use tidegate_core::net::disk::Disk;
 use tidegate_core::seed::{Generator, Seed};
+use tidegate_core::storage::disk::Disk;
 use tidegate_model::batch::fast::flow::BackpressureSignal;
 use tidegate_model::net::outbound::SlowConsumerLimits;
 use tidegate_model::raft::{self, RaftDefect, RaftDefects, Range};

@@ -16,11 +16,9 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::Bytes;
 use tidegate_driver::client::ClientContext as _;
 use tidegate_driver::watch::ShardObservations;
-use tidegate_observe::measure::{FloorRecorder, ServerSeries, ThroughputFloor};
+use tidegate_observe::measure::{ServerSeries, ThroughputFloor};
 use tidegate_scenario::{Config, Discard, SOAK_FROM, Storage, StreamSettings, Warning};
 
-/// From about here, a bucket of the time series spans several seconds.
-const FLOOR_FROM: Time = Time::from_secs(200);
 /// What a soak test's streams may hold together, and the least that one of many gets.
 const FILE_BYTES: u64 = 1 << 30;
 const MEMORY_BYTES: u64 = 256 << 20;
@@ -57,13 +55,7 @@ pub struct Interim {
 
 /// Whether the load is scheduled to last long enough for a soak test.
 pub fn is_long(config: &Config) -> bool {
-    last_stop(config) >= SOAK_FROM
-}
-
-/// An observer of the slowest seconds, if the run may last long enough to need one.
-pub fn floor_recorder(config: &Config) -> Option<FloorRecorder> {
-    (last_stop(config) >= FLOOR_FROM || config.time_limit.0 > SOAK_FROM)
-        .then(FloorRecorder::default)
+    config.last_stop() >= SOAK_FROM
 }
 
 /// What decides the size of the streams of a soak test, or of a study's run.
@@ -121,7 +113,7 @@ fn study_limit(config: &Config, room: u64) -> Option<Bytes> {
     let limit = room / FREE_STORAGE_DIVISOR;
     let is_ample = room.saturating_mul(u64::from(stream.count)) >= AMPLE_BYTES;
     let is_bounded = stream.max_bytes.is_some() || stream.max_messages.is_some();
-    if last_stop(config) > DERIVED_RUN {
+    if config.last_stop() > DERIVED_RUN {
         return None;
     }
     if is_ample || is_bounded || stream.discard == Discard::New || limit < SMALLEST_USEFUL_BYTES {
@@ -151,11 +143,6 @@ fn stream_limit(config: &Config, room: Option<u64>) -> Option<Bytes> {
         return None;
     }
     Some(Bytes(limit))
-}
-
-fn last_stop(config: &Config) -> Time {
-    let stops = config.publishers.iter().filter_map(|group| group.stop);
-    stops.map(|stop| stop.0).fold(Time::ZERO, Time::max)
 }
 
 /// Passes the news of a run's publishers on to its follower and its watcher.

@@ -4,7 +4,7 @@
 //! stored results can be rendered at any later time.
 
 mod api;
-mod atomic;
+mod atomic_file;
 pub mod chart;
 mod compare;
 mod consumers;
@@ -33,7 +33,7 @@ mod verdict;
 mod warm_up;
 mod warning;
 
-pub use atomic::{AtomicFile, Unfinished, discard_unfinished, remove_stale, write_atomically};
+pub use atomic_file::{AtomicFile, Unfinished, discard_unfinished, remove_stale, write_atomically};
 pub use compare::{
     AnyMetric, Basis, Candidate, Comparison, Finding, Metric, PointMetric, Row, Rules, Side,
     SideDigest, SideSummary, StudyResult, compare, compare_digests, comparison_document,

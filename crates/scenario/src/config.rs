@@ -98,6 +98,12 @@ impl Config {
             .expect("every other key has a default")
     }
 
+    /// The latest `stop` of a publisher group, or zero if none has one.
+    pub fn last_stop(&self) -> Time {
+        let stops = self.publishers.iter().filter_map(|group| group.stop);
+        stops.map(|stop| stop.0).fold(Time::ZERO, Time::max)
+    }
+
     /// All keys as a document in the layout of a file, with references in place of secrets.
     pub fn to_document(&self) -> serde_json::Value {
         serde_json::json!(self)

@@ -1,10 +1,7 @@
-//! Pure timing models of links, interfaces, byte streams and disks.
+//! Pure timing models of links, interfaces and byte streams.
 
-pub mod device;
-pub mod disk;
 pub mod fault;
 pub mod interface;
 pub mod limit;
 pub mod link;
-pub mod meter;
 pub mod pace;

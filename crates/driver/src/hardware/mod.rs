@@ -7,7 +7,7 @@ pub(crate) use consumers::deliveries;
 pub use usage::HardwareUsage;
 
 use tidegate_core::machine::Time;
-use tidegate_core::net::disk::Disk;
+use tidegate_core::storage::disk::Disk;
 use tidegate_core::units::Span;
 use tidegate_core::window::Window;
 use tidegate_model::server::{HardwareModel, NodeModel, ServerModel, Topology};

@@ -9,8 +9,17 @@ use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, ExtendedEvent, Observer, PublisherId, TraceHasher};
 use tidegate_model::server::Server;
 use tidegate_observe::judge::{ClientChecks, FaultScope, Findings, Judges, PublisherConfig};
-use tidegate_observe::measure::{Options, Recorder, StreamLatencies, Summary};
-use tidegate_scenario::{ClientKind, Config, Fault, FaultAction, Publishers};
+use tidegate_observe::measure::{FloorRecorder, Options, Recorder, StreamLatencies, Summary};
+use tidegate_scenario::{ClientKind, Config, Fault, FaultAction, Publishers, SOAK_FROM};
+
+/// From about here, a bucket of the time series spans several seconds.
+const FLOOR_FROM: Time = Time::from_secs(200);
+
+/// An observer of the slowest seconds, if the run may last long enough to need one.
+pub fn floor_recorder(config: &Config) -> Option<FloorRecorder> {
+    (config.last_stop() >= FLOOR_FROM || config.time_limit.0 > SOAK_FROM)
+        .then(FloorRecorder::default)
+}
 
 /// Creates the judges for a scenario. `server_watched` means that server-side events are available.
 pub fn judges(settings: &Config, server_watched: bool) -> Judges {

@@ -14,11 +14,11 @@ use super::{
 };
 use crate::generator::fleet::{Ended, Fleet, LiveWorld, reserve_descriptors};
 use crate::progress::Meter;
-use crate::{Connector, Interrupts, LiveError, soak};
+use crate::{Connector, Interrupts, LiveError};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_driver::client::ClientContext as _;
-use tidegate_driver::watch::Observers;
+use tidegate_driver::watch::{Observers, floor_recorder};
 use tidegate_model::event::{Event, Observer};
 use tidegate_scenario::Spec;
 
@@ -87,7 +87,7 @@ impl SharedRun {
         let observers = Observers::of(config, false, meter.as_mut().map(|meter| meter as _));
         let (observers, floor) = (
             RefCell::new(observers),
-            soak::floor_recorder(config).map(RefCell::new),
+            floor_recorder(config).map(RefCell::new),
         );
         let floor_until = |end| floor.as_ref().map(|floor| floor.borrow().until(end));
         let snapshot = |at, is_final| Snapshot {

@@ -2,4 +2,5 @@
 
 pub mod outbound;
 
-pub use tidegate_core::net::{disk, limit, link, pace};
+pub use tidegate_core::net::{limit, link, pace};
+pub use tidegate_core::storage::disk;

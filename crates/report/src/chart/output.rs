@@ -8,7 +8,7 @@ use plotters::prelude::*;
 use super::Chart;
 use super::canvas::{Canvas, OVERSAMPLING, Paint, TextOffset};
 use super::layout::{Layout, WIDTH};
-use crate::atomic::temporary_beside;
+use crate::atomic_file::temporary_beside;
 use crate::text::escape_html;
 
 /// A chart that could not be drawn or written.

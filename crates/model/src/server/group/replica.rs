@@ -19,7 +19,7 @@ pub(super) use crate::stream::proposal::Proposal;
 use crate::stream::{Stream, StreamContext};
 use tidegate_core::cpu::Thread;
 use tidegate_core::machine::{Machine as _, Sink, Time};
-use tidegate_core::net::meter::Meter;
+use tidegate_core::storage::meter::Meter;
 
 impl Entry for Proposal {
     fn bytes(&self) -> u64 {

@@ -3,7 +3,7 @@
 use crate::server::Server;
 use crate::server::hosted::HostedStream;
 use tidegate_core::machine::Time;
-use tidegate_core::net::device::DeviceTime;
+use tidegate_core::storage::device::DeviceTime;
 
 /// The busy time of each resource during [`HardwareModel::window`](crate::server::HardwareModel::window).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

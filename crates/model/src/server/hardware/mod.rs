@@ -20,10 +20,10 @@ use crate::net::link::Link;
 use crate::raft::io::Write;
 use tidegate_core::cpu::{Cpu, CpuModel, Thread};
 use tidegate_core::machine::Time;
-use tidegate_core::net::device::Device;
 use tidegate_core::net::interface::Interface;
-use tidegate_core::net::meter::Meter;
 use tidegate_core::seed::Seed;
+use tidegate_core::storage::device::Device;
+use tidegate_core::storage::meter::Meter;
 use tidegate_core::window::Window;
 
 /// The syncs of an atomic batch's staging store, whatever the sync policy: two metadata files, their directory after

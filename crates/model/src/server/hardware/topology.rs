@@ -1,8 +1,8 @@
 //! The machines of a cluster, and where streams and clients are placed on them.
 
 use tidegate_core::machine::Time;
-use tidegate_core::net::device::DeviceModel;
 use tidegate_core::seed::Seed;
+use tidegate_core::storage::device::DeviceModel;
 
 /// The most nodes that a cluster can have.
 pub(in crate::server) const MAX_NODES: usize = 64;

@@ -1,5 +1,7 @@
 //! `tidegate conform`: replays recorded exchanges against the model or a real server.
 
+mod random;
+
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -10,7 +12,6 @@ use super::Failure;
 use super::address::{ENVIRONMENT, named};
 use super::ci::CiArguments;
 use super::credential::Environment;
-use super::explore;
 use super::files;
 use super::interrupt::Interrupt;
 use super::print;
@@ -166,7 +167,7 @@ fn verdict(outcome: &Result<(), Failure>) -> Document {
 fn execute(arguments: &ConformArguments, against: Against) -> Result<(), Failure> {
     if let Some(operations) = arguments.random {
         let options = options(arguments, against, Pace::Fenced)?;
-        return explore::explore(arguments, operations, &options);
+        return random::explore(arguments, operations, &options);
     }
     let files = read(&arguments.files)?;
     let options = options(arguments, against, Pace::Quiet)?;

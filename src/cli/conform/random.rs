@@ -4,11 +4,11 @@ use std::io::Write as _;
 
 use serde_json::{Value, json};
 
-use super::Failure;
-use super::conform::{ConformArguments, failure};
-use super::files;
-use super::print;
-use super::progress::Progress;
+use super::{ConformArguments, failure};
+use crate::cli::Failure;
+use crate::cli::files;
+use crate::cli::print;
+use crate::cli::progress::Progress;
 use tidegate_conform::random::{Random, Tally, explore as play};
 use tidegate_conform::{Against, Failed, Options, Skipped, Summary, model_for};
 use tidegate_report::AtomicFile;
