@@ -1,7 +1,9 @@
 //! `tidegate sim`: runs scenarios in the simulator.
 
 pub(super) mod exec;
+mod exhaustive;
 mod protocol;
+mod protocol_runs;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -91,7 +93,7 @@ pub(super) struct SimArguments {
     #[arg(long, conflicts_with_all = ["seed", "seeds", "jobs", "trace", "check_determinism", "lane", "substrate"])]
     exhaustive: bool,
     /// State limit of --exhaustive; memory grows with it [default: 5M]
-    #[arg(long, value_name = "N", requires = "exhaustive", value_parser = protocol::parse_states)]
+    #[arg(long, value_name = "N", requires = "exhaustive", value_parser = exhaustive::parse_states)]
     max_states: Option<u64>,
     /// Lost frames and early timers that --exhaustive injects into a NATS scenario [default: 1]
     #[arg(long, value_name = "N", requires = "exhaustive")]
@@ -204,7 +206,7 @@ pub(super) fn sim(arguments: &SimArguments) -> Result<(), Failure> {
         return result;
     }
     if arguments.exhaustive {
-        return protocol::search_nats(arguments);
+        return exhaustive::search_nats(arguments);
     }
     let mut jobs = Jobs::read(arguments)?;
     let interrupt = Interrupt::catch()?;
