@@ -9,6 +9,7 @@ pub mod protocol;
 pub mod queue;
 pub mod seed;
 pub mod storage;
+pub mod text;
 pub mod tournament;
 pub mod units;
 pub mod window;

@@ -25,6 +25,7 @@ pub use settings::Settings;
 
 use tidegate_core::protocol::{Control, InvalidKey, Outcome, Protocol, SearchLimits};
 use tidegate_core::seed::Seed;
+use tidegate_core::text::plural;
 
 impl Protocol for Settings {
     const NAME: &'static str = "pulsar";
@@ -37,14 +38,11 @@ impl Protocol for Settings {
     }
 
     fn describe(&self) -> Vec<String> {
-        let counted = |count: usize, noun: &str| {
-            format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-        };
         vec![
             "Pulsar Key_Shared".to_owned(),
-            counted(self.consumers.count, "consumer"),
-            counted(self.key_names().len(), "key"),
-            counted(self.message_count(), "message"),
+            plural(self.consumers.count as u64, "consumer"),
+            plural(self.key_names().len() as u64, "key"),
+            plural(self.message_count() as u64, "message"),
         ]
     }
 

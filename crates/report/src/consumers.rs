@@ -2,6 +2,7 @@
 
 use crate::text::{count, duration, short};
 use crate::{RunResult, World};
+use tidegate_core::text::plural;
 use tidegate_observe::measure::ConsumerSummary;
 use tidegate_scenario::SloMetric;
 
@@ -13,10 +14,9 @@ const DRAIN_TOLERANCE_PERCENT: u64 = 2;
 pub(crate) fn describe(group: &ConsumerSummary) -> String {
     let known = |backlog: Option<u64>| backlog.map_or_else(|| "unknown".to_owned(), count);
     let mut text = format!(
-        "{} ({} client{}): {} delivered at {} msg/s; backlog max {}, final {}",
+        "{} ({}): {} delivered at {} msg/s; backlog max {}, final {}",
         group.name,
-        group.clients,
-        if group.clients == 1 { "" } else { "s" },
+        plural(group.clients.into(), "client"),
         count(group.delivered),
         short(group.delivered_per_second),
         known(group.max_backlog),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::batch::message::SubjectId;
+pub use crate::nats::subject::overlap;
 
 /// All subjects seen by a server, numbered from 0 by first appearance.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -53,6 +54,8 @@ impl Subjects {
 }
 
 /// Whether the literal `subject` matches `filter`. `*` matches one token, a final `>` one or more.
+///
+/// Unlike [`crate::nats::subject::matches`], it treats an empty token like any other.
 pub fn matches(filter: &str, subject: &str) -> bool {
     let mut tokens = subject.split('.');
     let mut wanted = filter.split('.').peekable();
@@ -67,20 +70,6 @@ pub fn matches(filter: &str, subject: &str) -> bool {
         }
     }
     tokens.next().is_none()
-}
-
-/// Whether any subject matches both filters.
-pub fn overlap(one: &str, other: &str) -> bool {
-    let mut left = one.split('.');
-    let mut right = other.split('.');
-    loop {
-        match (left.next(), right.next()) {
-            (None, None) => return true,
-            (Some(">"), Some(_)) | (Some(_), Some(">")) => return true,
-            (Some(a), Some(b)) if a == b || a == "*" || b == "*" => {}
-            _ => return false,
-        }
-    }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use super::{
 use crate::chart::{self, Caption, Chart, ChartError, Plot, Scale, Unit};
 use crate::document::{Banner, Block, Document, Line, Table, Text, Tone};
 use crate::text::percent;
+use tidegate_core::text::plural;
 
 /// A longer table is cut to its first rows that changed, and the page has the whole one.
 const MAX_ROWS: usize = 40;
@@ -153,8 +154,8 @@ fn banner<M>(baseline: &SideSummary, candidate: &Candidate<M>) -> Banner {
 /// `NAME (3 live runs)`.
 fn side(summary: &SideSummary) -> String {
     let SideSummary { name, runs, .. } = summary;
-    let ending = if *runs == 1 { "" } else { "s" };
-    format!("{name} ({runs} {} run{ending})", summary.world.as_str())
+    let noun = format!("{} run", summary.world.as_str());
+    format!("{name} ({})", plural(*runs, &noun))
 }
 
 fn table<M>(title: &str, rows: &[&Row<M>], describe: Describe<M>) -> Table {

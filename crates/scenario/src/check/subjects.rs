@@ -9,6 +9,7 @@ use crate::path::KeyPath;
 use crate::shown::shown;
 use crate::{Publishers, StreamSettings};
 use tidegate_model::nats::subject::OfServer;
+use tidegate_model::stream::subjects::matches;
 
 /// Comparison budget per group for enumerating subjects, so that an untrusted file with a thousand
 /// groups still validates quickly.
@@ -133,7 +134,7 @@ fn first_misplaced(
     } else {
         stream.subjects.clone()
     };
-    let covered = |subject: &str| anywhere.iter().any(|filter| covers(filter, subject));
+    let covered = |subject: &str| anywhere.iter().any(|filter| matches(filter, subject));
     // A placeholder matches only wildcards, so a match here holds for every index.
     let any = if group.subject.contains(SUBJECT) {
         group.subject.clone()
@@ -156,7 +157,7 @@ fn first_misplaced(
                 if group.outside_stream {
                     covered(subject)
                 } else {
-                    own.iter().any(|filter| covers(filter, subject))
+                    own.iter().any(|filter| matches(filter, subject))
                 }
             };
             let template = group.subject_template(number, stream.count);
@@ -191,21 +192,6 @@ fn malformed(subject: &str, wildcards: bool) -> Option<&'static str> {
     early.then_some("`>` must be the last token")
 }
 
-/// Whether `filter` matches `subject`.
-fn covers(filter: &str, subject: &str) -> bool {
-    let mut tokens = subject.split('.');
-    for wanted in filter.split('.') {
-        match (wanted, tokens.next()) {
-            (">", Some(_)) => return true,
-            (_, None) => return false,
-            ("*", Some(_)) => {}
-            (wanted, Some(token)) if wanted == token => {}
-            (_, Some(_)) => return false,
-        }
-    }
-    tokens.next().is_none()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -225,7 +211,7 @@ mod tests {
             ("*.b", "a.b", true),
             ("a.b.c", "a.b", false),
         ] {
-            assert_eq!(covers(filter, subject), covered, "{filter} {subject}");
+            assert_eq!(matches(filter, subject), covered, "{filter} {subject}");
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::{ClusterSettings, Node};
 use crate::Config;
+use tidegate_core::text::plural;
 use tidegate_core::units::{BitRate, Bytes};
 
 impl Config {
@@ -12,14 +13,14 @@ impl Config {
         }
         let spread = self.cpu.as_ref().and_then(|cpu| cpu.servers);
         let servers = self.stream.replicas.max(spread.unwrap_or(1));
-        let servers = counted(servers.into(), "server");
+        let servers = plural(servers.into(), "server");
         let hosts = match &self.cpu {
             None => format!("{servers} with unlimited cores"),
-            Some(cpu) => match (cpu.shared, counted(cpu.cores.into(), "core")) {
+            Some(cpu) => match (cpu.shared, plural(cpu.cores.into(), "core")) {
                 (true, cores) => format!("{servers} and the publishers share {cores}"),
                 (false, cores) => format!(
                     "{servers} with {cores} per host, publishers on {}",
-                    counted(cpu.client_threads.into(), "thread")
+                    plural(cpu.client_threads.into(), "thread")
                 ),
             },
         };
@@ -31,7 +32,7 @@ impl Config {
 impl ClusterSettings {
     fn describe(&self) -> String {
         let nodes = self.nodes();
-        let mut text = counted(nodes.len() as u32, "node");
+        let mut text = plural(nodes.len() as u64, "node");
         if self.zones > 1 {
             text += &format!(" in {} zones {} apart", self.zones, self.zone_rtt);
         }
@@ -61,12 +62,11 @@ impl ClusterSettings {
 }
 
 fn shape(node: &Node) -> String {
-    let (cores, nic) = (counted(node.cores, "core"), node.nic_bytes_per_second * 8);
+    let (cores, nic) = (
+        plural(node.cores.into(), "core"),
+        node.nic_bytes_per_second * 8,
+    );
     format!("{cores}, {}, disk {}", BitRate(nic), node.disk)
-}
-
-fn counted(count: u32, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::expression::Signal;
+use tidegate_core::text::plural;
 
 /// Longer spellings come first.
 const OPERATORS: [&str; 12] = [
@@ -137,8 +138,8 @@ impl<'a> Reader<'a> {
         };
         let (needed, given) = (operators.len() + 1, others.len() + 1);
         if needed != given {
-            let plural = if needed == 1 { "" } else { "s" };
-            let message = format!("`{name}` takes {needed} argument{plural}, not {given}");
+            let arguments = plural(needed as u64, "argument");
+            let message = format!("`{name}` takes {arguments}, not {given}");
             return Err(self.error(start, message));
         }
         if others.is_empty() {
