@@ -315,7 +315,8 @@ impl Record {
 
     fn find_stored(&self, stream: usize, own: &[usize], contents: &Contents) -> Vec<Stored> {
         let deliveries = own.iter().map(|index| &self.deliveries[*index]);
-        let candidates: Vec<Candidate> = (deliveries.clone())
+        let candidates: Vec<Candidate> = deliveries
+            .clone()
             .map(|delivery| Candidate {
                 content: delivery.sent.content,
                 arrived_at: delivery.arrival.at,

@@ -104,7 +104,8 @@ mod tests {
     fn matched(candidates: &[(char, u64)], messages: &[(char, u64)]) -> Vec<Option<usize>> {
         let content =
             |payload: char| Content::of("subject", None, &[payload.to_ascii_lowercase() as u8]);
-        let candidates: Vec<_> = (candidates.iter())
+        let candidates: Vec<_> = candidates
+            .iter()
             .map(|&(payload, at)| Candidate {
                 content: content(payload),
                 arrived_at: Time::from_secs(at),
@@ -112,7 +113,8 @@ mod tests {
                 is_expected: payload.is_lowercase(),
             })
             .collect();
-        let messages: Vec<_> = (messages.iter())
+        let messages: Vec<_> = messages
+            .iter()
             .map(|&(payload, at)| StoredMessage {
                 sequence: 0,
                 at: Time::from_secs(at),
