@@ -109,9 +109,9 @@ impl Document {
         banner
             .lines
             .extend(self.header.hardware_line().map(Line::muted));
-        banner
-            .lines
-            .extend((!self.details.is_empty()).then(|| Line::new("")));
+        if !self.details.is_empty() {
+            banner.lines.push(Line::new(""));
+        }
         banner
             .lines
             .extend(self.details.iter().map(|detail| Line::new(detail.as_str())));
@@ -133,7 +133,7 @@ impl Document {
         }
         document.push_section(
             "Method",
-            Vec::from_iter(self.notes().into_iter().map(Line::note)),
+            self.notes().into_iter().map(Line::note).collect::<Vec<_>>(),
         );
         let mut replay = vec![Line::replay(&self.header.replay)];
         replay.extend(tidegate_scenario::replay_note(&self.header.replay).map(Line::note));
@@ -142,9 +142,10 @@ impl Document {
     }
 
     fn headline(&self) -> String {
-        match self.warnings.is_empty() {
-            true => self.answer.clone(),
-            false => format!("{} (warnings: {})", self.answer, self.warnings.join(", ")),
+        if self.warnings.is_empty() {
+            self.answer.clone()
+        } else {
+            format!("{} (warnings: {})", self.answer, self.warnings.join(", "))
         }
     }
 

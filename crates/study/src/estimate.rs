@@ -21,12 +21,13 @@ impl Estimate {
         let count = values.len() as f64;
         let mean = values.iter().sum::<f64>() / count;
         let squares: f64 = values.iter().map(|value| (value - mean).powi(2)).sum();
-        let margin = StudentsT::new(0.0, 1.0, count - 1.0)
-            .ok()
-            .map(|t| match squares > 0.0 {
-                true => t.inverse_cdf(0.975) * (squares / (count - 1.0) / count).sqrt(),
-                false => 0.0,
-            });
+        let margin = StudentsT::new(0.0, 1.0, count - 1.0).ok().map(|t| {
+            if squares > 0.0 {
+                t.inverse_cdf(0.975) * (squares / (count - 1.0) / count).sqrt()
+            } else {
+                0.0
+            }
+        });
         Some(Self {
             mean: rounded(mean, 6),
             low: margin.map(|margin| rounded((mean - margin).max(0.0), 6)),

@@ -125,7 +125,8 @@ impl<'a> Evaluator<'a> {
         let outside = calibration.and_then(|it| scenario.config.extrapolation(it));
         let ignored = scenario.config.ignored_by_simulator();
         let warnings = scenario.warnings(servers).into_iter();
-        let notes = (outside.into_iter())
+        let notes = outside
+            .into_iter()
             .chain(ignored.filter(|_| servers.is_none()))
             .chain(scenario.config.describe_policy())
             .chain(warnings.map(|warning| format!("warning {warning}")))

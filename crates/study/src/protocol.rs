@@ -135,11 +135,11 @@ impl ProtocolRun {
                 .collect();
             line += &format!(" ({})", judges.join(", "));
         }
-        line += match self.expected {
-            true if !findings.is_empty() => ", as expected",
-            false if !partial => ", NOT as expected",
-            _ => "",
-        };
+        if self.expected && !findings.is_empty() {
+            line += ", as expected";
+        } else if !self.expected && !partial {
+            line += ", NOT as expected";
+        }
         let extent = match *search {
             None => format!("seed {}", self.seed),
             Some(Search {

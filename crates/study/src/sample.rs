@@ -328,13 +328,14 @@ fn overload(result: &RunResult) -> Option<(Status, String)> {
     (falls_behind || have_quit || result.has_warning(Warning::LOAD_NOT_CARRIED)).then(|| {
         let totals = &result.totals;
         // Random arrivals can exceed their nominal rate.
-        let shortfall = match achieved < offered {
-            true => format!("{} of {}", short(achieved), rate(offered)),
-            false => format!(
+        let shortfall = if achieved < offered {
+            format!("{} of {}", short(achieved), rate(offered))
+        } else {
+            format!(
                 "{} of {} messages",
                 count(totals.acknowledged),
                 count(totals.offered)
-            ),
+            )
         };
         let problem = format!("publishers fall behind ({shortfall} acknowledged)");
         (Status::Overloaded, problem)

@@ -195,11 +195,12 @@ pub(crate) fn variant(
             let is_spread = matches!(group.arrival, Arrival::Closed | Arrival::Constant)
                 && scenario.config.format >= 2
                 && scenario.config.publishers[index].spread.is_none();
-            shares.extend(is_spread.then(|| format!("publishers.{index}.spread=true")));
-            shares.extend(
-                (group.arrival == Arrival::Closed)
-                    .then(|| format!("publishers.{index}.arrival=constant")),
-            );
+            if is_spread {
+                shares.push(format!("publishers.{index}.spread=true"));
+            }
+            if group.arrival == Arrival::Closed {
+                shares.push(format!("publishers.{index}.arrival=constant"));
+            }
         }
         if redivide(|vary| vary.fixed_total_messages) {
             let (key, each) = if group.client.is_atomic() {

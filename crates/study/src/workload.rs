@@ -156,9 +156,10 @@ pub(crate) fn stretched(scenario: &Spec, factor: f64) -> Spec {
     stretch(&mut config.time_limit);
     for group in &mut config.publishers {
         group.stop.iter_mut().for_each(stretch);
-        let count = match group.batches == 1 && !group.client.is_atomic() {
-            true => &mut group.messages,
-            false => &mut group.batches,
+        let count = if group.batches == 1 && !group.client.is_atomic() {
+            &mut group.messages
+        } else {
+            &mut group.batches
         };
         *count = (f64::from(*count) * factor).ceil() as u32;
     }
@@ -304,13 +305,14 @@ pub(crate) fn round_trip(config: &Config, live: bool) -> Time {
 pub(crate) fn with_longer_round_trip(scenario: &Spec, extra: Time, live: bool) -> Spec {
     let mut longer = scenario.clone();
     let (config, one_way) = (&mut longer.config, Time::from_nanos(extra.as_nanos() / 2));
-    match live {
-        true => config.faults.push(Fault {
+    if live {
+        config.faults.push(Fault {
             from: Some(Span::default()),
             delay: Some(Span(one_way)),
             ..Fault::new(FaultAction::Slow)
-        }),
-        false => config.network.get_or_insert_default().latency.0 += one_way,
+        });
+    } else {
+        config.network.get_or_insert_default().latency.0 += one_way;
     }
     longer
 }
@@ -475,7 +477,9 @@ pub(crate) fn describe<'a>(world: World, variants: impl IntoIterator<Item = &'a 
 fn traits(config: &Config) -> Vec<String> {
     let mut parts = describe_workload(config);
     parts.extend(total_rate(config).map(|total| format!("{} offered", rate(total))));
-    parts.extend(has_disruptions(config).then(|| "with faults".to_owned()));
+    if has_disruptions(config) {
+        parts.push("with faults".to_owned());
+    }
     parts
 }
 

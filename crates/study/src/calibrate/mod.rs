@@ -292,11 +292,10 @@ fn compare(
     let accuracy = Accuracy::of(&points, &measurements);
     let faults = faults::compare(evaluator, base, &measurements.faults)?;
     let misfit = (accuracy.throughput.median_error > MAX_ERROR).then(|| {
-        let advice = match is_check {
-            true => "if only their speed has changed, use --rescale, and otherwise calibrate again",
-            false => {
-                "check that the servers are otherwise idle, and give their core count with --cores"
-            }
+        let advice = if is_check {
+            "if only their speed has changed, use --rescale, and otherwise calibrate again"
+        } else {
+            "check that the servers are otherwise idle, and give their core count with --cores"
         };
         format!("the simulator does not match these servers ({accuracy}); {advice}")
     });
@@ -311,7 +310,9 @@ fn compare(
         .chain(&measurements.scaling)
         .map(|one| one.runs.len())
         .sum();
-    header.calibration.take_if(|_| !is_check);
+    if !is_check {
+        header.calibration = None;
+    }
     Ok(Comparison {
         header,
         is_check,

@@ -223,9 +223,10 @@ fn survey(
     range.judge_need(evaluator, timed)?;
     // In the simulator, what limits the throughput is known even if no rate meets the SLO.
     if range.max_rate_per_second.is_some() || !(evaluator.is_live() || searches.is_empty()) {
-        range.bottleneck = match evaluator.is_live() {
-            true => bottleneck::by_observation(&baseline, &searches),
-            false => bottleneck::by_experiment(evaluator, saturated, &baseline)?,
+        range.bottleneck = if evaluator.is_live() {
+            bottleneck::by_observation(&baseline, &searches)
+        } else {
+            bottleneck::by_experiment(evaluator, saturated, &baseline)?
         };
         if let Some(top) = &range.top {
             range.bottleneck.locate(subject.baseline, top);
@@ -300,9 +301,10 @@ fn method(scenario: &Spec, repeats: usize) -> impl Iterator<Item = String> {
         1 => "one search".to_owned(),
         _ => format!("the lowest of {repeats} searches"),
     };
-    let long_run = match workload::is_steady(&scenario.config) {
-        true => format!(" and in a run {LONG_RUN} times as long"),
-        false => String::new(),
+    let long_run = if workload::is_steady(&scenario.config) {
+        format!(" and in a run {LONG_RUN} times as long")
+    } else {
+        String::new()
     };
     let checks = format!(
         "A capacity comes from {searches}, and is lowered until it holds on fresh seeds{long_run}."

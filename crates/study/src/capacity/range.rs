@@ -80,9 +80,10 @@ pub(super) struct Subject<'a> {
 impl Subject<'_> {
     fn variant(&self, rate: f64, is_long: bool, turn: usize) -> Spec {
         let scenario = workload::at_rate(self.scenario, rate);
-        let scenario = match is_long {
-            true => workload::stretched(&scenario, LONG_RUN),
-            false => scenario,
+        let scenario = if is_long {
+            workload::stretched(&scenario, LONG_RUN)
+        } else {
+            scenario
         };
         match self.degraded {
             Some((outages, _)) => outages[turn % outages.len()].before_load(scenario, self.is_live),

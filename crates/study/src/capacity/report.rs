@@ -93,9 +93,10 @@ impl Study for Capacity {
             &headings[1..],
             probes.iter().copied().map(cells),
         );
-        match document.success {
-            true => document.appendix.push(table),
-            false => document.tables.push(table),
+        if document.success {
+            document.appendix.push(table);
+        } else {
+            document.tables.push(table);
         }
         if !range.checks.is_empty() {
             let rows = range.checks.iter().map(cells);

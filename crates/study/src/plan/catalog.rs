@@ -330,7 +330,12 @@ impl Offer {
             let has_name = entries.iter().any(is_named);
             if !has_name && !entries.iter().any(has_alias) {
                 let advice = nearest(name, names()).map_or_else(
-                    || format!("expected {}", Vec::from_iter(names().take(20)).join(", ")),
+                    || {
+                        format!(
+                            "expected {}",
+                            names().take(20).collect::<Vec<_>>().join(", ")
+                        )
+                    },
                     |nearest| format!("did you mean {nearest}?"),
                 );
                 return usage(format!("--node-type {name}: no such node type; {advice}"));
@@ -352,7 +357,10 @@ impl Offer {
             is_half_core: entry.is_half_core,
             cpu_speed: (entry.core_share() * entry.cpu_speed.unwrap_or(cluster.cpu_speed))
                 .max(MIN_CPU_SPEED),
-            memory: (entry.memory.or(fixed.memory)).unwrap_or_else(|| entry.default_memory()),
+            memory: entry
+                .memory
+                .or(fixed.memory)
+                .unwrap_or_else(|| entry.default_memory()),
             nic: match (entry.nic, fixed.nic) {
                 (Some(own), Some(fixed)) => own.min(fixed),
                 (own, fixed) => own.or(fixed).unwrap_or(MODEST_NIC),
@@ -361,7 +369,8 @@ impl Offer {
             disk_size: request.disk_size.or(entry.disk_size),
             price: entry.price,
             // The price of a node includes a disk of its own.
-            storage_price: (entry.storage_price)
+            storage_price: entry
+                .storage_price
                 .or_else(|| request.storage_price.filter(|_| entry.disk_size.is_none())),
             name: entry.name,
         };

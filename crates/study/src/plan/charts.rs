@@ -23,11 +23,12 @@ impl Plan {
         let resources = || best.utilisation.iter();
         let names = resources().map(|it| it.resource.to_owned()).collect();
         let mut plot = Plot::new(
-            (self.header).caption("utilisation", "Utilisation of the busiest node"),
+            self.header
+                .caption("utilisation", "Utilisation of the busiest node"),
             Scale::categories("resource", names),
             Scale::linear("highest over all placements", Unit::Fraction),
         );
-        let degraded = Vec::from_iter(resources().map(|it| it.degraded));
+        let degraded: Vec<_> = resources().map(|it| it.degraded).collect();
         let mut series = vec![("healthy", resources().map(|it| Some(it.healthy)).collect())];
         series.extend(self.failure().map(|label| (label, degraded)));
         plot.grouped_bars(&series);
@@ -38,15 +39,20 @@ impl Plan {
 
     fn latency_chart(&self) -> Chart {
         let mut plot = Plot::new(
-            (self.header).caption("latency", "Response time against offered rate"),
+            self.header
+                .caption("latency", "Response time against offered rate"),
             Scale::linear(OFFERED, Unit::Count),
             Scale::new("response time p99", Unit::Nanoseconds),
         );
         for (label, is_degraded) in [(Some("healthy"), false), (self.failure(), true)] {
-            let points = (self.outlook.latency.iter()).filter(|it| it.degraded == is_degraded);
+            let points = self
+                .outlook
+                .latency
+                .iter()
+                .filter(|it| it.degraded == is_degraded);
             let points = points.filter_map(|it| Some((it.rate_per_second, it.p99_ns?)));
             if let Some(label) = label {
-                plot.line(label, &Vec::from_iter(points));
+                plot.line(label, &points.collect::<Vec<_>>());
             }
         }
         for objective in &self.slo.objectives {
@@ -61,13 +67,14 @@ impl Plan {
 
     fn cost_chart(&self) -> Chart {
         let mut plot = Plot::new(
-            (self.header).caption("cost", "Estimated cost as the load grows"),
+            self.header
+                .caption("cost", "Estimated cost as the load grows"),
             Scale::linear(OFFERED, Unit::Count),
             Scale::linear(format!("cost {}", self.cost_unit()).trim_end(), Unit::Count),
         );
         let growth = &self.outlook.growth;
         let points = growth.iter().map(|it| (it.rate_per_second, it.cost));
-        plot.line("", &Vec::from_iter(points));
+        plot.line("", &points.collect::<Vec<_>>());
         let mut last = None;
         for point in growth {
             let label = format!("{} × {}", point.nodes, point.node_type);

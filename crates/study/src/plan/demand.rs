@@ -270,7 +270,9 @@ fn retain(problem: &Problem, load: &mut Load) {
     let (at_peak, on_average) = (load.record_bytes(), load.on_average().record_bytes());
     let counts = [
         stream.max_messages.map(|count| count as f64),
-        (stream.max_messages_per_subject).map(|count| count as f64 * load.subjects),
+        stream
+            .max_messages_per_subject
+            .map(|count| count as f64 * load.subjects),
     ];
     let max_count = counts.into_iter().flatten().reduce(f64::min);
     let max_bytes = stream.max_bytes.map(|bytes| bytes.0 as f64);

@@ -214,7 +214,9 @@ fn take(table: &mut Value, select: impl Fn(&str) -> bool) -> Value {
     let Some(table) = table.as_object_mut() else {
         return Value::Null;
     };
-    let (taken, kept) = (std::mem::take(table).into_iter()).partition(|(key, _)| select(key));
+    let (taken, kept) = std::mem::take(table)
+        .into_iter()
+        .partition(|(key, _)| select(key));
     *table = kept;
     Value::Object(taken)
 }

@@ -87,7 +87,9 @@ impl Problem {
         if let Some(average) = request.average_rate {
             schedule.set_average(average);
         }
-        let average = (request.average_rate).unwrap_or_else(|| schedule.rate(|it| it.duty));
+        let average = request
+            .average_rate
+            .unwrap_or_else(|| schedule.rate(|it| it.duty));
         let quiet = schedule.rate(|it| it.quiet);
         let (mut scenario, variations) = (schedule.peak, schedule.groups);
         let mut remarks = Vec::new();
@@ -137,7 +139,9 @@ impl Problem {
                 original.file
             ));
         }
-        let mut streams = (original.is_explicit("stream.count")).then_some(config.stream.count);
+        let mut streams = original
+            .is_explicit("stream.count")
+            .then_some(config.stream.count);
         if streams.is_none()
             && let Some(why) = why_not_split(&scenario)
         {
@@ -345,7 +349,10 @@ fn check(evaluator: &Evaluator<'_>, request: &Request) -> Result<(), StudyError>
             "{file}: consumers[{index}].start: a plan is for consumers that keep up; remove it, and check the catch-up \
              with `tidegate sim`"
         ))
-    } else if (request.utilisation).is_some_and(|target| !(0.05..=1.0).contains(&target)) {
+    } else if request
+        .utilisation
+        .is_some_and(|target| !(0.05..=1.0).contains(&target))
+    {
         usage("--utilisation is out of range; expected 5% to 100%")
     } else if request.average_rate.is_some_and(|rate| !is_positive(rate)) {
         usage("--average-rate must be above 0")

@@ -40,7 +40,7 @@ impl Study for Plan {
         let accepted = self.recommended.iter().chain(&self.alternatives);
         let accepted =
             accepted.map(|it| (&it.node_type, it.nodes, it.cores, it.streams, it.cost, None));
-        let rejected = (self.rejected.iter()).map(|it| {
+        let rejected = self.rejected.iter().map(|it| {
             (
                 &it.node_type,
                 it.nodes,
@@ -50,7 +50,7 @@ impl Study for Plan {
                 Some(&it.reason),
             )
         });
-        let rows = Vec::from_iter(accepted.chain(rejected));
+        let rows: Vec<_> = accepted.chain(rejected).collect();
         let rows = || rows.iter();
         vec![
             Column::texts("node_type", rows().map(|it| Some(it.0.clone())).collect()),
@@ -103,7 +103,7 @@ impl Plan {
             Some(counted(best.streams, "stream")),
             window(best),
         ];
-        let parts = Vec::from_iter(parts.into_iter().flatten());
+        let parts: Vec<_> = parts.into_iter().flatten().collect();
         document.answer = format!("{label}: {}", parts.join(", "));
         document.success = best.confirmed;
         document.warnings.clone_from(&best.warnings);
@@ -145,12 +145,14 @@ impl Plan {
             ("cost", Some(self.amount(best.cost))),
             (
                 "bottleneck",
-                (best.bottleneck()).map(|it| format!("{} {}", it.resource, share(it.highest()))),
+                best.bottleneck()
+                    .map(|it| format!("{} {}", it.resource, share(it.highest()))),
             ),
         ];
         let tiles = tiles.into_iter();
-        document.tiles =
-            Vec::from_iter(tiles.filter_map(|(name, it)| Some((it?, name.to_owned()))));
+        document.tiles = tiles
+            .filter_map(|(name, it)| Some((it?, name.to_owned())))
+            .collect();
         document.charts = self.charts(best);
         if !self.outlook.gives_up() {
             document.tables.push(self.deployment_steps());
@@ -160,7 +162,11 @@ impl Plan {
 
     fn refuse(&self, closest: &Rejection, document: &mut Document) {
         let failure = self.failure().map(|failure| format!(" with {failure}"));
-        let slo = (self.header.slo.as_ref()).map(|slo| format!(" and meets {slo}"));
+        let slo = self
+            .header
+            .slo
+            .as_ref()
+            .map(|slo| format!(" and meets {slo}"));
         document.answer = format!(
             "No plan sustains {}{}{} within {} of its capacity",
             rate(self.rate_per_second),
@@ -199,7 +205,11 @@ impl Plan {
             lacks_storage.then_some("storage"),
             (costs.traffic.is_none() && self.zones > 1).then_some("traffic between zones"),
         ];
-        let missing = Vec::from_iter(missing.into_iter().flatten()).join(" and ");
+        let missing = missing
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>()
+            .join(" and ");
         let mut text = format!("Cost: {}", self.amount(best.cost));
         if self.catalog.is_none() {
             text += ", where a core is 1";
@@ -209,8 +219,9 @@ impl Plan {
             ("traffic between zones", costs.traffic),
         ];
         let parts = parts.into_iter();
-        let parts =
-            Vec::from_iter(parts.filter_map(|(name, it)| Some(format!("{name} {}", price(it?)))));
+        let parts: Vec<_> = parts
+            .filter_map(|(name, it)| Some(format!("{name} {}", price(it?))))
+            .collect();
         if !parts.is_empty() {
             text += &format!(" (nodes {}, {})", price(costs.nodes), parts.join(", "));
         }
@@ -244,15 +255,23 @@ impl Plan {
     }
 
     fn latency(&self, best: &Design) -> Option<String> {
-        let degraded = (best.degraded_p99_ns.zip(self.failure()))
+        let degraded = best
+            .degraded_p99_ns
+            .zip(self.failure())
             .map(|(p99, failure)| format!("{} with {failure}", nanoseconds(p99)));
-        let healthy = (best.p99_ns).map(|p99| format!("{} with all nodes up", nanoseconds(p99)));
+        let healthy = best
+            .p99_ns
+            .map(|p99| format!("{} with all nodes up", nanoseconds(p99)));
         let average = best.average_rate_p99_ns;
         let average =
             average.map(|p99| format!("{} at {}", nanoseconds(p99), best.quiet_rate_name));
         let figures: Vec<String> = [degraded, healthy, average].into_iter().flatten().collect();
         let figures = figures.join(", ");
-        let slo = (self.header.slo.as_ref()).map(|slo| format!("; the SLO is {slo}"));
+        let slo = self
+            .header
+            .slo
+            .as_ref()
+            .map(|slo| format!("; the SLO is {slo}"));
         let slo = slo.unwrap_or_default();
         (!figures.is_empty()).then(|| format!("Latency: p99 up to {figures}{slo}."))
     }
@@ -482,13 +501,10 @@ pub(super) fn notes(
     original: &Spec,
 ) -> Vec<String> {
     let mut groups = problem.scenario.config.publishers.iter();
-    let arrivals = match groups.all(|group| group.arrival == Arrival::Poisson) {
-        true => {
-            "Arrivals are Poisson, as from independent clients; --set arrival=constant paces them evenly."
-        }
-        false => {
-            "Arrivals are the scenario's own. Evenly paced ones are kinder to latency than Poisson arrivals."
-        }
+    let arrivals = if groups.all(|group| group.arrival == Arrival::Poisson) {
+        "Arrivals are Poisson, as from independent clients; --set arrival=constant paces them evenly."
+    } else {
+        "Arrivals are the scenario's own. Evenly paced ones are kinder to latency than Poisson arrivals."
     };
     let mut notes = vec![arrivals.to_owned()];
     if let Some(Passed {
@@ -544,7 +560,7 @@ pub(super) fn notes(
 
 fn window(design: &Design) -> Option<String> {
     let list = |figure: fn(&(u16, u8)) -> String| {
-        let mut figures = Vec::from_iter(design.windows.iter().map(figure));
+        let mut figures: Vec<_> = design.windows.iter().map(figure).collect();
         if figures.iter().all(|it| *it == figures[0]) {
             figures.truncate(1);
         }

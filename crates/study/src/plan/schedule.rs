@@ -122,7 +122,9 @@ fn flatten_replay(group: &mut Publishers, replay: &Replay, negligible: f64) -> V
     Variation {
         duty: mean / peak,
         quiet: lowest / peak,
-        mean_payload: (replay.mean_payload()).unwrap_or_else(|| workload::mean_payload(group)),
+        mean_payload: replay
+            .mean_payload()
+            .unwrap_or_else(|| workload::mean_payload(group)),
     }
 }
 
@@ -214,7 +216,9 @@ fn lowest_rate(mut phases: Vec<Phase>, negligible: f64) -> Option<f64> {
 pub(super) fn longest_lull(group: &Publishers) -> f64 {
     if let Some(moments) = &group.moments {
         let file = group.timestamps.as_ref().map(Timestamps::read);
-        let is_dealt = (file.as_ref()).is_some_and(|it| it.share == MomentShare::Deal);
+        let is_dealt = file
+            .as_ref()
+            .is_some_and(|it| it.share == MomentShare::Deal);
         let turn = if is_dealt { group.count as usize } else { 1 };
         let times = &moments.ns;
         let period = file.and_then(|it| it.repeat_every);

@@ -169,7 +169,9 @@ fn cost(problem: &Problem, node: &NodeType, nodes: u8, demand: &Demand) -> Cost 
     Cost {
         nodes: nodes * node.price,
         storage: volume.map(|(price, bytes)| nodes * price * bytes / GB * offer.months()),
-        traffic: (offer.traffic_price).map(|price| price * monthly_traffic / GB * offer.months()),
+        traffic: offer
+            .traffic_price
+            .map(|price| price * monthly_traffic / GB * offer.months()),
     }
 }
 

@@ -209,7 +209,9 @@ impl Budget {
         let room = CONFIRMABLE * self.server_bytes? as f64 / f64::from(demand.most_streams);
         let kept = demand::max_age(stream).map_or(seconds, |age| age.min(seconds));
         let written = kept * demand.busiest_stream.record_rate;
-        let stored = (stream.max_bytes).map_or(written, |bytes| written.min(bytes.0 as f64));
+        let stored = stream
+            .max_bytes
+            .map_or(written, |bytes| written.min(bytes.0 as f64));
         // With another policy, a lower limit would reject messages.
         (stored > room && stream.discard != Discard::New).then_some(room as u64)
     }

@@ -192,7 +192,12 @@ impl Design {
                 degraded: used.filter(|_| is_degraded),
             })
         });
-        let windows = Vec::from_iter(passed.window.0.iter().map(|it| (it.flow, it.acks)));
+        let windows: Vec<_> = passed
+            .window
+            .0
+            .iter()
+            .map(|it| (it.flow, it.acks))
+            .collect();
         let at_peak = passed.runs_of(Kind::Load);
         let healthy = at_peak.filter(|(check, _)| check.down.is_none());
         let at_average = passed.runs_of(Kind::Quiet);

@@ -237,7 +237,10 @@ impl Window {
             let flow = f64::from(one.flow) * factor;
             one.set_flow(if factor > 1.0 { flow.ceil() } else { flow });
             if !one.has_fixed_acks {
-                one.acks = (one.acks.saturating_add_signed(acks)).clamp(1, MAX_OUTSTANDING_ACKS);
+                one.acks = one
+                    .acks
+                    .saturating_add_signed(acks)
+                    .clamp(1, MAX_OUTSTANDING_ACKS);
             }
         }
         moved

@@ -34,8 +34,13 @@ impl Regrets {
     ) -> Chart {
         let window = |choice: &Choice| choice.flow.zip(choice.outstanding_acks);
         let best = self.recommended.as_ref().and_then(window);
-        let flows = self.flows.iter().copied().chain(best.map(|(flow, _)| flow));
-        let flows = Vec::from_iter(BTreeSet::from_iter(flows));
+        let flows: BTreeSet<_> = self
+            .flows
+            .iter()
+            .copied()
+            .chain(best.map(|(flow, _)| flow))
+            .collect();
+        let flows: Vec<_> = flows.into_iter().collect();
         let caption = format!("{title}, by flow and outstanding acks");
         let mut map = HeatMap::new(
             self.header.caption(name, &caption),
@@ -69,7 +74,7 @@ impl Regrets {
     fn by_workload(&self) -> Chart {
         let choices = self.shortlist(MAX_COLUMNS.saturating_sub(self.baselines.len()));
         let mut rest = self.hardest();
-        let mut rows = Vec::from_iter(rest.drain(..rest.len().min(MAX_ROWS / 2)));
+        let mut rows: Vec<_> = rest.drain(..rest.len().min(MAX_ROWS / 2)).collect();
         let rivals = self.baselines.iter().cycle();
         for rival in rivals.take(rest.len().min(MAX_ROWS / 2)) {
             let regret = |at: &usize| rest[*at].regrets[&rival.name].unwrap_or(f64::INFINITY);
@@ -78,7 +83,8 @@ impl Regrets {
         }
         rows.reverse();
         let mut map = HeatMap::new(
-            (self.header).caption("workloads", "Regret of the workloads that decide"),
+            self.header
+                .caption("workloads", "Regret of the workloads that decide"),
             (
                 self.subject(),
                 choices.iter().map(|it| it.name.clone()).collect(),

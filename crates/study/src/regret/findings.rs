@@ -173,11 +173,12 @@ impl Regrets {
         let ranking = scores.ranking(rank);
         let best = ranking.first().filter(|(_, regret)| regret.p95.is_some());
         let best = best.map(|(candidate, _)| *candidate);
-        let baselines = match regrets.compares_policies {
-            true => vec![STOCK],
-            false => search::baselines(matrix),
+        let baselines = if regrets.compares_policies {
+            vec![STOCK]
+        } else {
+            search::baselines(matrix)
         };
-        let mut listed = Vec::from_iter(ranking.iter().map(|(candidate, _)| *candidate));
+        let mut listed: Vec<_> = ranking.iter().map(|(candidate, _)| *candidate).collect();
         regrets.recommended = best.map(choice);
         regrets.regret = regrets.recommended.as_ref().map(|best| best.regret);
         regrets.candidates = listed.iter().copied().map(choice).collect();
@@ -218,11 +219,10 @@ fn method(matrix: &Matrix, rank: Rank, resolution: f64) -> Vec<String> {
     let is_written = |one: &Workload| {
         one.group.is_none() && one.scenario.config.warm_up.known() == Some(Time::ZERO)
     };
-    notes.extend(matrix.workloads.iter().any(is_written).then(|| {
-        "Some workloads have no warm-up, so their regret includes the start of the batches. For long-lived \
-         publishers, add --duration 10s --set warm_up=3s."
-            .to_owned()
-    }));
+    if matrix.workloads.iter().any(is_written) {
+        notes.push("Some workloads have no warm-up, so their regret includes the start of the batches. For long-lived \
+         publishers, add --duration 10s --set warm_up=3s.".to_owned());
+    }
     notes
 }
 
@@ -237,7 +237,9 @@ impl Choice {
         let groups = groups
             .into_iter()
             .map(|(name, members)| (name.clone(), scores.summary(candidate, members.into_iter())));
-        let carried = (scores.feasible()).filter(|at| matrix.cost(*at, candidate).is_some());
+        let carried = scores
+            .feasible()
+            .filter(|at| matrix.cost(*at, candidate).is_some());
         let seeds = carried.map(|at| matrix.samples(at, candidate).len());
         let default = DEFAULTS.iter().find(|(default, _)| *default == candidate);
         let current = (search::current(matrix) == Some(candidate)).then_some("current");
@@ -270,20 +272,22 @@ impl Effects {
         let cpu_ratios = || all().filter_map(|at| Some(cpu(at, policy)? / cpu(at, STOCK)?));
         let own = |at, metric: fn(&Sample) -> Option<f64>| matrix.mean(at, policy, metric);
         let quantile = |values: &mut dyn Iterator<Item = f64>, fraction| {
-            round(percentile(&mut Vec::from_iter(values), fraction))
+            round(percentile(&mut values.collect::<Vec<_>>(), fraction))
         };
         let worse = matrix.regressions(policy);
         let losses = all().filter(|&at| matrix.cost(at, STOCK).is_some());
-        let losses = Vec::from_iter(losses.filter_map(|at| {
-            own(at, |it| {
-                let lost = it.lost.filter(|_| it.leader_changes > 0)?;
-                Some(lost as f64 / it.leader_changes as f64)
+        let losses: Vec<_> = losses
+            .filter_map(|at| {
+                own(at, |it| {
+                    let lost = it.lost.filter(|_| it.leader_changes > 0)?;
+                    Some(lost as f64 / it.leader_changes as f64)
+                })
             })
-        }));
+            .collect();
         let closed = || all().filter(|at| !is_open(at));
         let api = |at| own(at, |it| it.api_p99_ns);
         Self {
-            worse: (worse.map(|at| matrix.workloads[at].name.clone())).collect(),
+            worse: worse.map(|at| matrix.workloads[at].name.clone()).collect(),
             worst_ratio: quantile(&mut all().filter_map(cost_ratio), 1.0),
             throughput_ratio: quantile(&mut closed().filter_map(value_ratio), 0.5),
             p99_ratio: quantile(&mut all().filter(is_open).filter_map(value_ratio), 0.5),
@@ -325,9 +329,10 @@ impl Outcome {
         Self {
             name: workload.name.clone(),
             weight: workload.weight,
-            metric: match workload.is_open_loop() {
-                true => "response_p99_ns",
-                false => "throughput_per_second",
+            metric: if workload.is_open_loop() {
+                "response_p99_ns"
+            } else {
+                "throughput_per_second"
             },
             best,
             value: round(recommended.and_then(|one| matrix.value(index, one))),
@@ -336,7 +341,10 @@ impl Outcome {
                 (Some(problem), Some(cause)) => Some(format!("{problem} (cause: {cause})")),
                 (problem, _) => problem.clone(),
             }),
-            regrets: (listed.iter().map(|one| (matrix.name(*one), regret(*one)))).collect(),
+            regrets: listed
+                .iter()
+                .map(|one| (matrix.name(*one), regret(*one)))
+                .collect(),
             replay: workload.replay.clone(),
             is_open_loop: workload.is_open_loop(),
         }

@@ -85,7 +85,7 @@ impl Matrix {
         let cells: BTreeSet<(usize, Candidate)> = cells.collect();
         let mut has_grown = false;
         for repeat in 0..seeds {
-            let mut due = Vec::from_iter(cells.iter().copied());
+            let mut due: Vec<_> = cells.iter().copied().collect();
             due.retain(|&(workload, candidate)| {
                 let samples = self.samples(workload, candidate);
                 samples.len() == repeat && samples.iter().all(is_carried)
@@ -140,9 +140,10 @@ impl Matrix {
     }
 
     fn metric(&self, workload: usize) -> fn(&Sample) -> Option<f64> {
-        match self.workloads[workload].is_open_loop() {
-            true => |sample| sample.p99_ns,
-            false => |sample| Some(sample.throughput_per_second),
+        if self.workloads[workload].is_open_loop() {
+            |sample| sample.p99_ns
+        } else {
+            |sample| Some(sample.throughput_per_second)
         }
     }
 
@@ -163,9 +164,12 @@ impl Matrix {
     }
 
     fn as_cost(&self, workload: usize, value: f64) -> Option<f64> {
-        (value > 0.0).then(|| match self.workloads[workload].is_open_loop() {
-            true => value,
-            false => value.recip(),
+        (value > 0.0).then(|| {
+            if self.workloads[workload].is_open_loop() {
+                value
+            } else {
+                value.recip()
+            }
         })
     }
 

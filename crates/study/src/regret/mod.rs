@@ -51,13 +51,18 @@ pub fn run(
     scenarios: &[Spec],
     request: &Request,
 ) -> Result<Regrets, StudyError> {
-    let (policy_axes, axes): (Vec<_>, Vec<_>) =
-        (request.dimensions.iter().cloned()).partition(Vary::varies_policy);
+    let (policy_axes, axes): (Vec<_>, Vec<_>) = request
+        .dimensions
+        .iter()
+        .cloned()
+        .partition(Vary::varies_policy);
     crate::vary::check_distinct(&request.dimensions)?;
     let policies = policy::candidates(scenarios, &request.policies, &policy_axes)?;
     let drafts = workloads::draft(evaluator, scenarios, request, &axes, !policies.is_empty())?;
     if let Some(first) = drafts.first() {
-        (policies.iter()).try_for_each(|policy| policy.apply(&first.scenario).map(drop))?;
+        policies
+            .iter()
+            .try_for_each(|policy| policy.apply(&first.scenario).map(drop))?;
     }
     describe(evaluator, scenarios, &drafts, request.suite);
     if !request.policies.is_empty() && scenarios.iter().any(policy::has_own) {
@@ -66,9 +71,10 @@ pub fn run(
     }
 
     let repeats = evaluator.repeats.unwrap_or(DEFAULT_REPEATS);
-    let rank = match request.by_mean || !request.weights.is_empty() {
-        true => Rank::Mean,
-        false => Rank::P95,
+    let rank = if request.by_mean || !request.weights.is_empty() {
+        Rank::Mean
+    } else {
+        Rank::P95
     };
     let mut matrix = Matrix::new(drafts, policies, repeats);
     evaluator.begin(search::forecast(&matrix));
@@ -97,7 +103,7 @@ fn describe(
     let files = scenarios.iter().map(|scenario| scenario.file.as_str());
     header.file = match (suite, scenarios.len()) {
         (Some(suite), _) => format!("suite {suite}"),
-        (None, ..=3) => Vec::from_iter(files).join(", "),
+        (None, ..=3) => files.collect::<Vec<_>>().join(", "),
         (None, count) => format!("{count} files"),
     };
     let common = crate::workload::describe(header.world, all());
@@ -113,5 +119,5 @@ fn describe(
         header.calibration = Some("each workload's own calibration".to_owned());
     }
     let hashes = all().flat_map(|one| one.config.hash().to_le_bytes());
-    header.config_hash = format!("{:016x}", xxh3_64(&Vec::from_iter(hashes)));
+    header.config_hash = format!("{:016x}", xxh3_64(&hashes.collect::<Vec<_>>()));
 }

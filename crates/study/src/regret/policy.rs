@@ -26,7 +26,9 @@ impl Policy {
         for (key, value) in table.as_object().into_iter().flatten() {
             match value {
                 Value::Object(parameters) => overrides.extend(
-                    (parameters.iter()).map(|(name, value)| format!("policy.{key}.{name}={value}")),
+                    parameters
+                        .iter()
+                        .map(|(name, value)| format!("policy.{key}.{name}={value}")),
                 ),
                 value => overrides.push(format!("policy.{key}={value}")),
             }
@@ -58,9 +60,13 @@ pub(super) fn has_own(scenario: &Spec) -> bool {
 /// The scenario with nats-server's own policy.
 pub(super) fn without_policy(scenario: &Spec) -> Result<Spec, InputError> {
     let resets = server_keys(scenario).map(|(key, _, default)| format!("server.{key}={default}"));
-    let table = (scenario.config.policy.is_some()).then(|| "policy={}".to_owned());
+    let table = scenario
+        .config
+        .policy
+        .is_some()
+        .then(|| "policy={}".to_owned());
     let mut scenario = scenario.clone();
-    scenario.apply_set(&Vec::from_iter(resets.chain(table)))?;
+    scenario.apply_set(&resets.chain(table).collect::<Vec<_>>())?;
     Ok(scenario)
 }
 
@@ -101,12 +107,15 @@ pub(super) fn candidates(
                 format!("{key}={}", axis.values[*index])
             });
             let name = is_named.then(|| stem.to_string_lossy().into_owned());
-            let mut name = Vec::from_iter(name.into_iter().chain(values)).join(" ");
+            let mut name = name.into_iter().chain(values).collect::<Vec<_>>().join(" ");
             if policies.iter().any(|other| other.name == name) {
                 name += &format!(" ({})", policies.len());
             }
             let policy = Policy::of(name, &variant(source, axes, &point)?);
-            if !(policies.iter()).any(|other| other.overrides == policy.overrides) {
+            if !policies
+                .iter()
+                .any(|other| other.overrides == policy.overrides)
+            {
                 policies.push(policy);
             }
         }

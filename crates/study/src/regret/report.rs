@@ -19,9 +19,10 @@ const API_DEADLINE_NS: f64 = 2e9;
 
 impl Study for Regrets {
     fn document(&self) -> Document {
-        let title = match self.compares_policies {
-            true => "Server flow policies",
-            false => "Publisher settings for many workloads",
+        let title = if self.compares_policies {
+            "Server flow policies"
+        } else {
+            "Publisher settings for many workloads"
         };
         let mut document = Document::new(&self.header, title);
         if self.header.partial {
@@ -31,7 +32,11 @@ impl Study for Regrets {
         if let Some(best) = &self.recommended {
             self.recommend(best, &mut document);
         }
-        let hopeless = Vec::from_iter(self.workloads.iter().filter(|one| one.best.is_none()));
+        let hopeless: Vec<_> = self
+            .workloads
+            .iter()
+            .filter(|one| one.best.is_none())
+            .collect();
         if let Some(first) = hopeless.first() {
             document.details.push(format!(
                 "No client setting carries {}, which the ranking ignores. In {}: {}.",
@@ -56,7 +61,7 @@ impl Study for Regrets {
             let regrets = workload.regrets.iter();
             regrets.map(move |(name, regret)| (workload, name, *regret))
         });
-        let cells = Vec::from_iter(cells);
+        let cells: Vec<_> = cells.collect();
         let texts = |name, text: &dyn Fn(&Outcome, &str) -> String| {
             let values = cells.iter().map(|cell| Some(text(cell.0, cell.1)));
             Column::texts(name, values.collect())
@@ -96,8 +101,10 @@ impl Regrets {
         };
         let details = &mut document.details;
         details.push(format!("{}.", self.verdict(&label(best), &best.regret)));
-        let failure =
-            (self.workloads.iter()).find(|one| one.best.is_some() && one.regret.is_none());
+        let failure = self
+            .workloads
+            .iter()
+            .find(|one| one.best.is_some() && one.regret.is_none());
         details.extend(
             failure.and_then(|one| Some(format!("In {}: {}.", one.name, one.problem.as_ref()?))),
         );
@@ -112,9 +119,13 @@ impl Regrets {
             details.push(self.harm(effects));
             let is_slow = effects.api_p99_ns.is_some_and(|it| it > API_DEADLINE_NS);
             let slow = "API requests take longer than the two seconds that ADR-50 expects.";
-            details.extend(is_slow.then(|| slow.to_owned()));
-            let sets = (overrides.iter()).map(|set| format!(" --set {}", shell_word(set)));
-            details.push(format!("To simulate it, add:{}", String::from_iter(sets)));
+            if is_slow {
+                details.push(slow.to_owned());
+            }
+            let sets = overrides
+                .iter()
+                .map(|set| format!(" --set {}", shell_word(set)));
+            details.push(format!("To simulate it, add:{}", sets.collect::<String>()));
             if !effects.worse.is_empty() {
                 document.warnings.push(REGRESSION.to_owned());
             }
@@ -137,8 +148,9 @@ impl Regrets {
             (Some(figure(best.regret.median)), "median regret"),
         ];
         let tiles = tiles.into_iter();
-        document.tiles =
-            Vec::from_iter(tiles.filter_map(|(it, name)| Some((it?, name.to_owned()))));
+        document.tiles = tiles
+            .filter_map(|(it, name)| Some((it?, name.to_owned())))
+            .collect();
     }
 
     fn verdict(&self, subject: &str, regret: &Regret) -> String {
@@ -177,9 +189,10 @@ impl Regrets {
 
     /// What the candidates are.
     pub(super) const fn subject(&self) -> &'static str {
-        match self.compares_policies {
-            true => "policy",
-            false => "flow/acks",
+        if self.compares_policies {
+            "policy"
+        } else {
+            "flow/acks"
         }
     }
 
@@ -189,7 +202,7 @@ impl Regrets {
 
     /// The best candidates, and the baselines that are not among them.
     pub(super) fn shortlist(&self, length: usize) -> Vec<&Choice> {
-        let mut listed = Vec::from_iter(self.candidates.iter().take(length));
+        let mut listed: Vec<_> = self.candidates.iter().take(length).collect();
         for baseline in &self.baselines {
             if listed.iter().all(|one| one.name != baseline.name) {
                 listed.push(baseline);
@@ -201,11 +214,11 @@ impl Regrets {
     /// The workloads by the recommendation's regret, starting with those that it does not carry. Those that no
     /// candidate carries decide nothing.
     pub(super) fn hardest(&self) -> Vec<&Outcome> {
-        let mut feasible = Vec::from_iter(
-            self.workloads
-                .iter()
-                .filter(|one| one.regrets.values().any(Option::is_some)),
-        );
+        let mut feasible: Vec<_> = self
+            .workloads
+            .iter()
+            .filter(|one| one.regrets.values().any(Option::is_some))
+            .collect();
         let regret = |one: &Outcome| one.regret.unwrap_or(f64::INFINITY);
         feasible.sort_by(|a, b| regret(b).total_cmp(&regret(a)));
         feasible
@@ -216,15 +229,23 @@ impl Regrets {
         document
             .tables
             .push(self.ranking("Regret over the workloads that each carries", &shortlist));
-        (document.tables).push(effects("Against nats-server's policy", &shortlist));
+        document
+            .tables
+            .push(effects("Against nats-server's policy", &shortlist));
         document.tables.push(groups(&self.shortlist(1)));
         let hardest = self.hardest().into_iter().take(MAX_LISTED);
-        (document.tables).push(workloads("The workloads with the highest regret", hardest));
+        document
+            .tables
+            .push(workloads("The workloads with the highest regret", hardest));
         if all.len() > shortlist.len() {
             document.appendix.push(self.ranking("All candidates", &all));
-            (document.appendix).push(effects("All policies against nats-server's", &all));
+            document
+                .appendix
+                .push(effects("All policies against nats-server's", &all));
         }
-        (document.appendix).push(workloads("All workloads", self.workloads.iter()));
+        document
+            .appendix
+            .push(workloads("All workloads", self.workloads.iter()));
     }
 
     fn ranking(&self, title: &str, choices: &[&Choice]) -> Table {
@@ -309,7 +330,9 @@ fn groups(choices: &[&Choice]) -> Table {
                 count => format!("{p95} ({count})"),
             }
         });
-        Vec::from_iter(std::iter::once(name.clone()).chain(cells))
+        std::iter::once(name.clone())
+            .chain(cells)
+            .collect::<Vec<_>>()
     });
     let mut headings = vec!["load"];
     headings.extend(choices.iter().map(|choice| choice.name.as_str()));
@@ -319,14 +342,20 @@ fn groups(choices: &[&Choice]) -> Table {
 
 fn workloads<'a>(title: &str, outcomes: impl Iterator<Item = &'a Outcome>) -> Table {
     let rows = outcomes.map(|one| {
-        let show = |value| match one.is_open_loop {
-            true => or_dash(value, nanoseconds),
-            false => or_dash(value, rate),
+        let show = |value| {
+            if one.is_open_loop {
+                or_dash(value, nanoseconds)
+            } else {
+                or_dash(value, rate)
+            }
         };
-        let best = (one.best).map(|best| format!("{}/{}", best.flow, best.outstanding_acks));
+        let best = one
+            .best
+            .map(|best| format!("{}/{}", best.flow, best.outstanding_acks));
         vec![
             one.name.clone(),
-            (one.regret).map_or_else(|| "not carried".to_owned(), three_digits),
+            one.regret
+                .map_or_else(|| "not carried".to_owned(), three_digits),
             show(one.value),
             show(one.best.map(|best| best.value)),
             best.unwrap_or_else(|| "none".to_owned()),

@@ -44,7 +44,7 @@ impl<'a> Scores<'a> {
     pub(super) fn of(matrix: &'a Matrix) -> Self {
         let workloads = 0..matrix.workloads.len();
         Self {
-            lowest: Vec::from_iter(workloads.map(|index| Some(matrix.best(index)?.1))),
+            lowest: workloads.map(|index| Some(matrix.best(index)?.1)).collect(),
             matrix,
         }
     }
@@ -95,8 +95,9 @@ impl<'a> Scores<'a> {
             None => true,
         };
         let eligible = self.matrix.candidates().filter(is_eligible);
-        let mut order =
-            Vec::from_iter(eligible.map(|one| (one, self.summary(one, self.feasible()))));
+        let mut order: Vec<_> = eligible
+            .map(|one| (one, self.summary(one, self.feasible())))
+            .collect();
         let key = |regret: &Regret| {
             let statistic = rank.of(regret).unwrap_or(f64::INFINITY);
             (regret.not_carried_weight, statistic)

@@ -32,22 +32,26 @@ pub(super) struct Grid {
 impl Grid {
     pub(super) fn of(matrix: &Matrix) -> Self {
         let is_fine = matrix.workloads.len() <= FEW_WORKLOADS;
-        let (flows, resolution): (&[u16], _) = match is_fine {
-            true => (&[1, 2, 3, 6, 10, 18, 30, 55, 100, 220, 500], 1.05),
-            false => (&[1, 3, 10, 30, 100, 500], 1.5),
+        let (flows, resolution): (&[u16], _) = if is_fine {
+            (&[1, 2, 3, 6, 10, 18, 30, 55, 100, 220, 500], 1.05)
+        } else {
+            (&[1, 3, 10, 30, 100, 500], 1.5)
         };
         let highest = matrix.workloads.iter().map(|workload| {
             let config = &workload.scenario.config;
-            match config.has_flow_expression() {
-                true => u16::MAX,
-                false => config.server.clone().unwrap_or_default().flow_total,
+            if config.has_flow_expression() {
+                u16::MAX
+            } else {
+                config.server.clone().unwrap_or_default().flow_total
             }
         });
         let highest = highest.max().unwrap_or(0);
         let mut flows = flows.to_vec();
         for flow in HIGH_FLOWS {
             let is_granted = flows.last().is_some_and(|last| *last < highest);
-            flows.extend(is_granted.then(|| flow.min(highest)));
+            if is_granted {
+                flows.push(flow.min(highest));
+            }
         }
         Self {
             flows,
@@ -63,7 +67,11 @@ impl Grid {
         } else {
             MAX_OUTSTANDING_ACKS
         };
-        let row = |acks| (self.flows.iter()).map(move |&flow| Candidate::Client { flow, acks });
+        let row = |acks| {
+            self.flows
+                .iter()
+                .map(move |&flow| Candidate::Client { flow, acks })
+        };
         (fewest..=MAX_OUTSTANDING_ACKS).flat_map(row).collect()
     }
 
@@ -89,7 +97,7 @@ impl Grid {
             return Vec::new();
         };
         let row = known.filter_map(Candidate::window);
-        let flows = BTreeSet::from_iter(row.filter(|it| it.1 == acks).map(|it| it.0));
+        let flows: BTreeSet<_> = row.filter(|it| it.1 == acks).map(|it| it.0).collect();
         let neighbours = [flows.range(..flow).next_back(), flows.range(flow..).nth(1)];
         let middles = neighbours.into_iter().flatten().filter_map(|&other| {
             let flow = bisect::flow_between(flow, other, self.resolution)?;
@@ -140,7 +148,7 @@ pub(super) fn run(
     let (grid, repeats) = (Grid::of(matrix), matrix.repeats);
     matrix.measure(evaluator, matrix.columns(&grid.config()), 1)?;
     matrix.measure(evaluator, matrix.columns(&baselines(matrix)), repeats)?;
-    let mut known = BTreeSet::from_iter(matrix.candidates());
+    let mut known: BTreeSet<_> = matrix.candidates().collect();
     loop {
         settle_optima(evaluator, matrix, &grid)?;
         let ranking = Scores::of(matrix).ranking(rank);
@@ -158,9 +166,10 @@ pub(super) fn run(
             }
         }
         // More seeds can only add failures.
-        let second = (ranking.get(1))
+        let second = ranking
+            .get(1)
             .filter(|(_, other)| other.not_carried_weight <= regret.not_carried_weight);
-        let second = Vec::from_iter(second.map(|(second, _)| *second));
+        let second: Vec<_> = second.into_iter().map(|(second, _)| *second).collect();
         if rivals.is_empty() && !matrix.measure(evaluator, matrix.columns(&second), repeats)? {
             return recheck_regressions(evaluator, matrix, best);
         }
@@ -173,7 +182,9 @@ fn recheck_regressions(
     best: Candidate,
 ) -> Result<(), StudyError> {
     let regressions = matrix.regressions(best);
-    let cells = Vec::from_iter(regressions.flat_map(|at| [(at, best), (at, STOCK)]));
+    let cells: Vec<_> = regressions
+        .flat_map(|at| [(at, best), (at, STOCK)])
+        .collect();
     matrix
         .measure(evaluator, cells, RECHECK * matrix.repeats)
         .map(drop)
@@ -185,12 +196,19 @@ fn weigh_likely_failures(
     matrix: &mut Matrix,
     setting: Candidate,
 ) -> Result<f64, StudyError> {
-    let size =
-        |one: &Candidate| (one.window()).map(|(flow, acks)| u32::from(flow) * u32::from(acks));
-    let at_risk = Vec::from_iter(Scores::of(matrix).feasible().filter(|&at| {
-        let smaller = matrix.row(at).filter(|other| size(other) < size(&setting));
-        (smaller.max_by_key(size)).is_some_and(|other| matrix.cost(at, other).is_none())
-    }));
+    let size = |one: &Candidate| {
+        one.window()
+            .map(|(flow, acks)| u32::from(flow) * u32::from(acks))
+    };
+    let at_risk: Vec<_> = Scores::of(matrix)
+        .feasible()
+        .filter(|&at| {
+            let smaller = matrix.row(at).filter(|other| size(other) < size(&setting));
+            smaller
+                .max_by_key(size)
+                .is_some_and(|other| matrix.cost(at, other).is_none())
+        })
+        .collect();
     matrix.measure(
         evaluator,
         at_risk.iter().map(|&at| (at, setting)),
@@ -210,22 +228,30 @@ fn settle_optima(
 ) -> Result<(), StudyError> {
     loop {
         let workloads = 0..matrix.workloads.len();
-        let optima = Vec::from_iter(workloads.filter_map(|at| Some((at, matrix.best(at)?.0))));
+        let optima: Vec<_> = workloads
+            .filter_map(|at| Some((at, matrix.best(at)?.0)))
+            .collect();
         // A closed loop has no optimum between two flows.
-        let open = (optima.iter()).filter(|(at, _)| matrix.workloads[*at].is_open_loop());
-        let between = Vec::from_iter(open.flat_map(|&(at, best)| {
-            let middles = grid.bisect(best, matrix.row(at));
-            // Requests above the server's share differ only while the batches open.
-            let share = FlowBudget::of(&matrix.workloads[at].scenario.config).map(|it| it.share);
-            let is_granted = move |one: &Candidate| {
-                (one.window().zip(share))
-                    .is_none_or(|((flow, _), share)| grid.is_fine || flow <= share)
-            };
-            middles
-                .into_iter()
-                .filter(is_granted)
-                .map(move |middle| (at, middle))
-        }));
+        let open = optima
+            .iter()
+            .filter(|(at, _)| matrix.workloads[*at].is_open_loop());
+        let between: Vec<_> = open
+            .flat_map(|&(at, best)| {
+                let middles = grid.bisect(best, matrix.row(at));
+                // Requests above the server's share differ only while the batches open.
+                let share =
+                    FlowBudget::of(&matrix.workloads[at].scenario.config).map(|it| it.share);
+                let is_granted = move |one: &Candidate| {
+                    one.window()
+                        .zip(share)
+                        .is_none_or(|((flow, _), share)| grid.is_fine || flow <= share)
+                };
+                middles
+                    .into_iter()
+                    .filter(is_granted)
+                    .map(move |middle| (at, middle))
+            })
+            .collect();
         let has_run = matrix.measure(evaluator, between, 1)?
             || matrix.measure(evaluator, optima, matrix.repeats)?;
         if !has_run {

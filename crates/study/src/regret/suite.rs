@@ -144,9 +144,10 @@ impl Member {
             Load::Steady => "steady",
             Load::Bursty => "bursty",
         };
-        match self.leader_change {
-            true => format!("{load} + leader change"),
-            false => load.to_owned(),
+        if self.leader_change {
+            format!("{load} + leader change")
+        } else {
+            load.to_owned()
         }
     }
 

@@ -50,7 +50,7 @@ impl Workload {
         let overrides = self.scenario.overrides();
         let sets =
             overrides.map(|set| format!(" --set {}", shell_word(&redact_override(set.text()))));
-        self.replay = format!("tidegate sim{}{}", self.source, String::from_iter(sets));
+        self.replay = format!("tidegate sim{}{}", self.source, sets.collect::<String>());
     }
 }
 
@@ -75,9 +75,10 @@ pub(super) fn draft(
     for (index, file) in scenarios.iter().enumerate() {
         let source = request.sources.get(index).cloned();
         let source = source.unwrap_or_else(|| format!(" {}", shell_word(&file.file)));
-        let base = match compares_policies {
-            true => without_policy(file)?,
-            false => file.clone(),
+        let base = if compares_policies {
+            without_policy(file)?
+        } else {
+            file.clone()
         };
         for point in combinations(axes) {
             let varied = variant(&base, axes, &point)?;
@@ -93,10 +94,13 @@ pub(super) fn draft(
                 evaluator.check(&scenario)?;
                 let slo = scenario.config.expect.slo.as_deref().map(str::parse);
                 workloads.push(Workload {
-                    name: Vec::from_iter(own.into_iter().chain(values)).join(", "),
+                    name: own.into_iter().chain(values).collect::<Vec<_>>().join(", "),
                     group: member.map(Member::group),
                     weight: request.weights.get(index).copied().unwrap_or(1.0),
-                    slo: (slo.transpose().map_err(StudyError::Usage)?).unwrap_or_default(),
+                    slo: slo
+                        .transpose()
+                        .map_err(StudyError::Usage)?
+                        .unwrap_or_default(),
                     scenario,
                     replay: String::new(),
                     source: source.clone(),
@@ -140,7 +144,10 @@ fn check(
             "--weights needs one weight for each file: {files}, not {}",
             weights.len()
         ))
-    } else if !(weights.iter()).all(|weight| weight.is_finite() && *weight > 0.0) {
+    } else if !weights
+        .iter()
+        .all(|weight| weight.is_finite() && *weight > 0.0)
+    {
         usage("--weights: each weight must be a number above 0".to_owned())
     } else if files * variants * members > MAX_WORKLOADS {
         usage(format!(
@@ -163,12 +170,18 @@ fn check_variant(scenario: &Spec, is_base_of_suite: bool) -> Result<(), StudyErr
             "the suite sets {key} itself; remove {option}, or describe your own workloads with files and --vary"
         ));
     }
-    match (scenario.config.publishers.iter()).any(|group| group.client.is_fast_ingest()) {
-        true => Ok(()),
-        false => usage(format!(
+    if scenario
+        .config
+        .publishers
+        .iter()
+        .any(|group| group.client.is_fast_ingest())
+    {
+        Ok(())
+    } else {
+        usage(format!(
             "{}: no publisher uses fast ingest, so there is no flow to tune; remove the file, or set client = \"core\"",
             scenario.file
-        )),
+        ))
     }
 }
 

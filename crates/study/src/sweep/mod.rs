@@ -194,9 +194,11 @@ impl Rounds {
             ..
         } = self;
         header.notes.extend(restart);
-        header.notes.extend(
-            (resumed > 0).then(|| format!("Resumed after {resumed} runs of an interrupted sweep.")),
-        );
+        if resumed > 0 {
+            header.notes.push(format!(
+                "Resumed after {resumed} runs of an interrupted sweep."
+            ));
+        }
         header.notes.push(format!("Runs per point: {repeats}. Figures are means, ± their 95 % confidence interval; the status is that of the worst run."));
         if let Some(journal) = journal {
             header.close_journal(journal);

@@ -45,22 +45,22 @@ impl Study for Sweep {
             |summary| summary.p99_ns,
         ));
         if self.header.protocol.is_none() {
-            document
-                .charts
-                .extend(match self.latency == workload::ACK_LATENCY {
-                    true => self.charts(
-                        ["response-time", "response-time-map"],
-                        "p99 response time",
-                        Unit::Nanoseconds,
-                        |summary| summary.response_p99_ns,
-                    ),
-                    false => self.charts(
-                        ["ack-latency", "ack-latency-map"],
-                        "p99 ack latency",
-                        Unit::Nanoseconds,
-                        |summary| summary.ack_p99_ns,
-                    ),
-                });
+            let latency_charts = if self.latency == workload::ACK_LATENCY {
+                self.charts(
+                    ["response-time", "response-time-map"],
+                    "p99 response time",
+                    Unit::Nanoseconds,
+                    |summary| summary.response_p99_ns,
+                )
+            } else {
+                self.charts(
+                    ["ack-latency", "ack-latency-map"],
+                    "p99 ack latency",
+                    Unit::Nanoseconds,
+                    |summary| summary.ack_p99_ns,
+                )
+            };
+            document.charts.extend(latency_charts);
             document.charts.extend(self.charts(
                 ["gap-rate", "gap-rate-map"],
                 "Gap rate",
@@ -76,11 +76,10 @@ impl Study for Sweep {
         let keys = dimensions.iter().enumerate().map(|(dimension, vary)| {
             let values = (0..summaries.len())
                 .map(|point| &vary.values[indices(dimensions, point)[dimension]]);
-            match vary.values.iter().all(|value| value.parse::<f64>().is_ok()) {
-                true => {
-                    Column::numbers(&vary.key, values.map(|value| value.parse().ok()).collect())
-                }
-                false => Column::texts(&vary.key, values.cloned().map(Some).collect()),
+            if vary.values.iter().all(|value| value.parse::<f64>().is_ok()) {
+                Column::numbers(&vary.key, values.map(|value| value.parse().ok()).collect())
+            } else {
+                Column::texts(&vary.key, values.cloned().map(Some).collect())
             }
         });
         keys.chain(sample::columns(&summaries.iter().collect::<Vec<_>>()))
@@ -200,12 +199,13 @@ impl Sweep {
                     .chain([status])
                     .collect()
             });
-        let title = match summaries.len() > MAX_ROWS {
-            true => format!(
+        let title = if summaries.len() > MAX_ROWS {
+            format!(
                 "Throughput and {} of the first {MAX_ROWS} points; the data files have all",
                 self.latency
-            ),
-            false => format!("Throughput and {}", self.latency),
+            )
+        } else {
+            format!("Throughput and {}", self.latency)
         };
         Table::new(&title, &headings, rows)
     }

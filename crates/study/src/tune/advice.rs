@@ -24,9 +24,10 @@ impl Tuning {
                 nanoseconds(limit)
             )
         });
-        let slo = match limits.bound_by_slo {
-            true => " Beyond that it misses the SLO before it is overloaded.",
-            false => "",
+        let slo = if limits.bound_by_slo {
+            " Beyond that it misses the SLO before it is overloaded."
+        } else {
+            ""
         };
         Some(format!(
             "Holds up to {}{load}{}.{slo}",
@@ -86,9 +87,10 @@ impl Tuning {
 
     pub(super) fn gain(&self, role: &str, baseline: &Baseline) -> String {
         let name = self.name(baseline.candidate.setting);
-        let throughput = match self.search.is_open_loop() {
-            true => "peak throughput",
-            false => "throughput",
+        let throughput = if self.search.is_open_loop() {
+            "peak throughput"
+        } else {
+            "throughput"
         };
         match baseline.p99_change.zip(baseline.peak_change) {
             Some((p99, peak)) => format!(

@@ -153,14 +153,15 @@ impl Prediction {
                 &tuning.search.candidates.get(&simulated.setting)?.summary,
                 &simulated.summary,
             );
-            let cells = |live: f64, predicted: f64, unit: fn(f64) -> String| match live.is_normal()
-                && predicted.is_normal()
-            {
-                true => [
-                    unit(live),
-                    format!("{} ({})", unit(predicted), change(predicted / live - 1.0)),
-                ],
-                false => ["-", "-"].map(str::to_owned),
+            let cells = |live: f64, predicted: f64, unit: fn(f64) -> String| {
+                if live.is_normal() && predicted.is_normal() {
+                    [
+                        unit(live),
+                        format!("{} ({})", unit(predicted), change(predicted / live - 1.0)),
+                    ]
+                } else {
+                    ["-", "-"].map(str::to_owned)
+                }
             };
             let figures = [
                 cells(live.throughput(), predicted.throughput(), rate),

@@ -99,7 +99,7 @@ impl Search {
             ROUND_TRIPS
         };
         self.round_trip
-            .stressed(&self.scenario, stress, factor, (round_trips, stretch))
+            .stressed(&self.scenario, stress, factor, round_trips, stretch)
     }
 
     /// `None` if the setting's closed-loop throughput does not predict where it saturates.
@@ -140,8 +140,10 @@ impl Search {
     fn edge(
         &self,
         evaluator: &mut Evaluator<'_>,
-        (setting, stress): (Setting, Stress),
-        (low, high): (f64, f64),
+        setting: Setting,
+        stress: Stress,
+        low: f64,
+        high: f64,
         worst: Status,
     ) -> Result<Edge, StudyError> {
         let resolution = if evaluator.is_live() {
@@ -185,8 +187,8 @@ impl Search {
                     GUARD * self.wanted.factor(stress),
                     self.ceiling(&self.candidates[&setting], stress),
                 );
-                let range = (1.0, wanted.min(ceiling));
-                let edge = self.edge(evaluator, (setting, stress), range, Status::MissesSlo)?;
+                let high = wanted.min(ceiling);
+                let edge = self.edge(evaluator, setting, stress, 1.0, high, Status::MissesSlo)?;
                 width *= edge.factor;
                 if edge.beyond.is_some() || ceiling < wanted {
                     // One more step lets settings of about the same width compete.
@@ -264,11 +266,10 @@ impl Search {
         let furthest = if is_live { wanted } else { wanted.max(reach) };
         let high = self.ceiling(best, stress).min(furthest);
         let required = (GUARD * self.required.factor(stress)).min(high);
-        let subject = (best.setting, stress);
-        let mut edge = self.edge(evaluator, subject, (1.0, required), Status::Ok)?;
+        let mut edge = self.edge(evaluator, best.setting, stress, 1.0, required, Status::Ok)?;
         let misses_slo_within_margin = edge.beyond == Some(Status::MissesSlo);
         if edge.beyond.is_none() && high > required {
-            edge = self.edge(evaluator, subject, (required, high), Status::Ok)?;
+            edge = self.edge(evaluator, best.setting, stress, required, high, Status::Ok)?;
         }
 
         let is_light = edge.beyond.is_none() && self.is_lightly_loaded(best, stress, edge.factor);

@@ -167,7 +167,8 @@ impl RoundTrip {
         scenario: &Spec,
         stress: Stress,
         factor: f64,
-        (round_trips, stretch): (f64, f64),
+        round_trips: f64,
+        stretch: f64,
     ) -> Spec {
         let (stressed, round_trip_ns) = match stress {
             Stress::Load => (workload::scaled(scenario, factor), self.unit_ns),

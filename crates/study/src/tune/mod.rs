@@ -210,9 +210,10 @@ fn prepare(evaluator: &mut Evaluator<'_>, margin: Option<Margin>) -> Result<Sear
     evaluator.describe_hardware(scenario, scenario);
     let margin = margin.unwrap_or_default();
     let can_delay = evaluator.runner.servers() != Some(LiveServers::Given);
-    let wanted = match can_delay {
-        true => margin,
-        false => margin.with_factor(Stress::RoundTrip, 1.0),
+    let wanted = if can_delay {
+        margin
+    } else {
+        margin.with_factor(Stress::RoundTrip, 1.0)
     };
     if !can_delay && workload::is_open_loop(config) {
         let note = "A longer round trip was not tested, because tidegate cannot add latency to existing servers.";
@@ -263,21 +264,22 @@ pub(crate) fn shortened(scenario: &Spec, pace: Pace, live: bool) -> Spec {
         .filter_map(|fault| fault.from)
         .any(|from| seconds < 3.0 * from.0.as_secs_f64());
     let ends_by_count = !workload::is_open_loop(config) && workload::length(config).is_none();
-    match (workload::is_steady(config) && (live || !is_short)) || (outruns_faults && ends_by_count)
-    {
-        true => pace.timed(scenario),
-        false => scenario.clone(),
+    if (workload::is_steady(config) && (live || !is_short)) || (outruns_faults && ends_by_count) {
+        pace.timed(scenario)
+    } else {
+        scenario.clone()
     }
 }
 
 fn forecast(search: &Search) -> Forecast {
     let windows = search.flows.len() * OUTSTANDING_ACKS.len() * 3 / 2;
-    let timers = match search.is_disrupted() {
-        true => search
+    let timers = if search.is_disrupted() {
+        search
             .template
             .timer_variants(search.baselines[0], &search.scenario.config)
-            .len(),
-        false => 0,
+            .len()
+    } else {
+        0
     };
     let mut forecast = Forecast::default();
     forecast.add(
@@ -311,19 +313,20 @@ impl Tuning {
 
     fn conclude(mut header: Header, search: Search, review: Review, slo: Slo) -> Self {
         let config = &search.scenario.config;
-        let goal = match search.is_open_loop() {
-            true => format!(
+        let goal = if search.is_open_loop() {
+            format!(
                 "the lowest response time p99 that carries {}",
                 search
                     .wanted
                     .describe_all()
                     .as_deref()
                     .unwrap_or("the load")
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "the lowest ack latency p99 within {:.0} % of the best throughput",
                 THROUGHPUT_SLACK * 100.0
-            ),
+            )
         };
         let objective = goal
             + &header

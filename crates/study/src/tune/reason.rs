@@ -86,9 +86,10 @@ fn grant(budget: FlowBudget) -> String {
         publishers,
         share,
     } = budget;
-    match u32::from(total) >= publishers {
-        true => format!("the server grants {total}/{publishers} = {share}"),
-        false => format!("the server grants a flow of 1 to more than {total} publishers"),
+    if u32::from(total) >= publishers {
+        format!("the server grants {total}/{publishers} = {share}")
+    } else {
+        format!("the server grants a flow of 1 to more than {total} publishers")
     }
 }
 

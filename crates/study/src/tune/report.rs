@@ -189,19 +189,21 @@ impl Tuning {
             .take(MAX_LISTED)
             .map(|setting| self.name(*setting))
             .collect();
-        names.extend(
-            (others.len() > MAX_LISTED).then(|| format!("{} more", others.len() - MAX_LISTED)),
-        );
-        names.extend((!same_window.is_empty()).then(|| {
-            format!(
+        if others.len() > MAX_LISTED {
+            names.push(format!("{} more", others.len() - MAX_LISTED));
+        }
+        if !same_window.is_empty() {
+            names.push(format!(
                 "{} with {} other timer settings",
                 best.setting,
                 same_window.len()
-            )
-        }));
-        document.details.extend(
-            (!names.is_empty()).then(|| format!("Statistically tied: {}.", names.join(", "))),
-        );
+            ));
+        }
+        if !names.is_empty() {
+            document
+                .details
+                .push(format!("Statistically tied: {}.", names.join(", ")));
+        }
         document.tiles = vec![
             (best.setting.flow.to_string(), "flow".to_owned()),
             (
@@ -294,14 +296,15 @@ impl Tuning {
             .filter(|(_, metric)| candidates.iter().any(|one| metric(&one.summary).is_some()))
             .collect();
         headings.extend(others.iter().map(|(heading, _)| *heading));
-        headings.extend(self.outage_sets_p99.then_some("p99 without faults"));
-        headings.extend(open_loop.then_some("throughput at saturation"));
-        headings.extend(
-            disrupted
-                .then_some(["longest wait", "lost"])
-                .into_iter()
-                .flatten(),
-        );
+        if self.outage_sets_p99 {
+            headings.push("p99 without faults");
+        }
+        if open_loop {
+            headings.push("throughput at saturation");
+        }
+        if disrupted {
+            headings.extend(["longest wait", "lost"]);
+        }
         headings.push("");
         let rows = candidates.iter().map(|one| {
             let summary = &one.summary;
@@ -316,11 +319,12 @@ impl Tuning {
                     .iter()
                     .map(|(_, metric)| show(metric(summary), nanoseconds)),
             );
-            row.extend(
-                self.outage_sets_p99
-                    .then(|| or_dash(one.p99_without_faults_ns, nanoseconds)),
-            );
-            row.extend(open_loop.then(|| or_dash(one.peak_per_second, rate)));
+            if self.outage_sets_p99 {
+                row.push(or_dash(one.p99_without_faults_ns, nanoseconds));
+            }
+            if open_loop {
+                row.push(or_dash(one.peak_per_second, rate));
+            }
             if disrupted {
                 row.extend([
                     show(summary.longest_wait_ns, nanoseconds),

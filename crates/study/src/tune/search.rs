@@ -117,9 +117,10 @@ impl Search {
         }
         let best = self.best().map(|best| best.setting);
         self.measure_peaks(evaluator)?;
-        match best.is_some_and(|best| self.candidates[&best].summary.status != Status::Ok) {
-            true => self.confirm_finalists(evaluator),
-            false => Ok(()),
+        if best.is_some_and(|best| self.candidates[&best].summary.status != Status::Ok) {
+            self.confirm_finalists(evaluator)
+        } else {
+            Ok(())
         }
     }
 
@@ -146,18 +147,20 @@ impl Search {
                 without_faults.is_some_and(|p99| lowest.p99() > OUTAGE_FACTOR * p99);
             self.measure_without_faults(evaluator)?;
         }
-        match self.is_open_loop() {
-            true => self.narrow_margin(evaluator),
-            false => Ok(()),
+        if self.is_open_loop() {
+            self.narrow_margin(evaluator)
+        } else {
+            Ok(())
         }
     }
 
     fn refine(&mut self, evaluator: &mut Evaluator<'_>) -> Result<(), StudyError> {
         loop {
             while self.test_headroom(evaluator, &self.leaders())? {}
-            let next = match evaluator.is_live() {
-                true => self.refinements(self.leaders(), LIVE_RESOLUTION),
-                false => self.refinements(&self.leaders() | &self.near_misses(), SIM_RESOLUTION),
+            let next = if evaluator.is_live() {
+                self.refinements(self.leaders(), LIVE_RESOLUTION)
+            } else {
+                self.refinements(&self.leaders() | &self.near_misses(), SIM_RESOLUTION)
             };
             if next.is_empty() {
                 return Ok(());

@@ -132,9 +132,10 @@ impl Setting {
 
 impl fmt::Display for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.per_group {
-            true => f.write_str("per group"),
-            false => write!(f, "{}/{}", self.flow, self.outstanding_acks),
+        if self.per_group {
+            f.write_str("per group")
+        } else {
+            write!(f, "{}/{}", self.flow, self.outstanding_acks)
         }
     }
 }
