@@ -137,7 +137,7 @@ impl NatsSpace {
         let probe = Probe::run(&command, self.real_server.as_ref(), file, &self.resolved)
             .map_err(|why| refuse(&why))?;
         probe.fix(&mut self.fixed);
-        self.resolved = (self.scenario.resolve_variant(&self.fixed)).ok_or_else(|| {
+        self.resolved = self.scenario.resolve_variant(&self.fixed).ok_or_else(|| {
             refuse("the scenario does not fit the flow, gap mode or batch length that the command uses")
         })?;
         self.has_own_length = probe.has_own_length();

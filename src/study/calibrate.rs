@@ -133,16 +133,22 @@ pub fn calibrate(
         Source::Servers(cluster) => measure(*cluster, &simulated, &options)?,
     };
     let is_check = options.check.is_some();
-    (common.log)(match is_check {
-        true => "simulating the same settings",
-        false => "fitting the simulator; the servers are no longer loaded",
-    });
+    let activity = if is_check {
+        "simulating the same settings"
+    } else {
+        "fitting the simulator; the servers are no longer loaded"
+    };
+    (common.log)(activity);
     let mut runner = StudyRunner::new(Target::Simulator, common);
     let comparison = Evaluator::new(&simulated, &mut runner, None, common.replay.clone()).and_then(
-        |mut evaluator| match is_check {
-            true => calibrate::check(&mut evaluator, measurements),
-            false if options.rescales => calibrate::rescale(&mut evaluator, measurements),
-            false => calibrate::fit(&mut evaluator, measurements),
+        |mut evaluator| {
+            if is_check {
+                calibrate::check(&mut evaluator, measurements)
+            } else if options.rescales {
+                calibrate::rescale(&mut evaluator, measurements)
+            } else {
+                calibrate::fit(&mut evaluator, measurements)
+            }
         },
     );
     Ok(StudyReport::new(comparison.map_err(error_of)?, None, None))

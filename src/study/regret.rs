@@ -16,7 +16,9 @@ pub(crate) fn tune_many(
 ) -> Result<StudyReport<Regrets>, Error> {
     let TuneManyOptions { common, request } = options;
     let dimensions = &request.dimensions;
-    let prepared = (scenarios.iter()).map(|one| prepare(one, RunsIn::Sim, dimensions));
+    let prepared = scenarios
+        .iter()
+        .map(|one| prepare(one, RunsIn::Sim, dimensions));
     let prepared = prepared.collect::<Result<Vec<_>, _>>()?;
     let first = prepared.first();
     let first = first.ok_or_else(|| Error::Refused("tune_many needs a scenario".to_owned()))?;

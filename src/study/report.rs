@@ -25,9 +25,10 @@ impl<F> StudyReport<F> {
         let mut warnings = document.warnings.iter();
         let objection =
             warnings.find(|code| strict.is_some_and(|permitted| !permitted.contains(code)));
-        let unmet = match document.success {
-            true => objection.map(|code| format!("--strict: the result has the warning {code}")),
-            false => Some(document.answer.clone()),
+        let unmet = if document.success {
+            objection.map(|code| format!("--strict: the result has the warning {code}"))
+        } else {
+            Some(document.answer.clone())
         };
         Self {
             findings,

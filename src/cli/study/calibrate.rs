@@ -121,7 +121,7 @@ pub(in crate::cli) fn calibrate(arguments: &CalibrateArguments) -> Result<(), Fa
     let kept = inputs
         .chain(arguments.reuse.clone())
         .chain([file.to_owned()]);
-    arguments.ci.check(&Vec::from_iter(kept))?;
+    arguments.ci.check(&kept.collect::<Vec<_>>())?;
     let interrupt = Interrupt::catch()?;
     let output = Output::named(
         if is_check { "check" } else { "calibrate" },

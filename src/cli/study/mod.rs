@@ -186,12 +186,11 @@ pub(super) fn tune(
         common
             .replay
             .extend(margin.map(|margin| format!(" --margin {margin}")));
-        let options = TuneOptions::with(common).confirm(*confirm);
-        crate::study::tune(
-            scenario,
-            target,
-            margin.iter().copied().fold(options, TuneOptions::margin),
-        )
+        let mut options = TuneOptions::with(common).confirm(*confirm);
+        if let Some(margin) = *margin {
+            options = options.margin(margin);
+        }
+        crate::study::tune(scenario, target, options)
     })
 }
 
@@ -202,10 +201,10 @@ pub(super) fn capacity(
         "capacity",
         vary.as_slice(),
         |scenario, target, common, _| {
-            let options = vary
-                .iter()
-                .cloned()
-                .fold(CapacityOptions::with(common), CapacityOptions::vary);
+            let mut options = CapacityOptions::with(common);
+            if let Some(vary) = vary {
+                options = options.vary(vary.clone());
+            }
             crate::study::capacity(scenario, target, options)
         },
     )
@@ -217,10 +216,10 @@ pub(super) fn sweep(arguments: &SweepArguments) -> Result<(), Failure> {
         return result;
     }
     study.execute("sweep", vary, |scenario, target, common, _| {
-        let options = vary
-            .iter()
-            .map(|vary| study.with_fixed_totals(vary))
-            .fold(SweepOptions::with(common), SweepOptions::vary);
+        let mut options = SweepOptions::with(common);
+        for dimension in vary {
+            options = options.vary(study.with_fixed_totals(dimension));
+        }
         crate::study::sweep(scenario, target, options)
     })
 }
@@ -310,7 +309,9 @@ impl StudyArguments {
         );
         replay.extend(self.repeats.map(|repeats| format!(" --repeats {repeats}")));
         replay.extend(self.seed.map(|seed| format!(" --seed {seed}")));
-        replay.extend(self.strict.then_some(" --strict"));
+        if self.strict {
+            replay.push_str(" --strict");
+        }
         match self.target.replay() {
             // Workers do not change the result of a simulation.
             target if target.is_empty() => replay,

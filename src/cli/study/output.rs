@@ -70,11 +70,12 @@ impl<'a> Output<'a> {
                 folder.join(self.command).with_extension("html").display()
             ))
         });
-        let printed = match self.json {
-            true => print::written(write_json(study, &mut io::stdout().lock())),
-            false => print::out(
+        let printed = if self.json {
+            print::written(write_json(study, &mut io::stdout().lock()))
+        } else {
+            print::out(
                 &(document.layout().text(print::colour()) + saved.as_deref().unwrap_or_default()),
-            ),
+            )
         };
         saved.and(printed)
     }

@@ -134,12 +134,14 @@ pub(in crate::cli) fn plan(arguments: &mut PlanArguments) -> Result<(), Failure>
         let flags = arguments.flags();
         let flags = flags.map(|(name, value)| format!(" {name} {}", shell_word(value)));
         common.replay.extend(flags);
-        common.replay.extend(arguments.quick.then_some(" --quick"));
-        let options = options.with_common(common);
-        crate::study::plan(
-            &arguments.with_max_age(scenario)?,
-            folder.into_iter().fold(options, PlanOptions::folder),
-        )
+        if arguments.quick {
+            common.replay.push_str(" --quick");
+        }
+        let mut options = options.with_common(common);
+        if let Some(folder) = folder {
+            options = options.folder(folder);
+        }
+        crate::study::plan(&arguments.with_max_age(scenario)?, options)
     })
 }
 
@@ -157,7 +159,8 @@ impl PlanArguments {
             ("--storage-price", &self.storage_price),
             ("--traffic-price", &self.traffic_price),
         ];
-        (all.into_iter()).filter_map(|(name, value)| Some((name, value.as_deref()?)))
+        all.into_iter()
+            .filter_map(|(name, value)| Some((name, value.as_deref()?)))
     }
 
     fn options(&self) -> Result<PlanOptions<'static>, Failure> {

@@ -60,7 +60,10 @@ impl ManyArguments {
     }
 
     pub(super) fn tune(&self, study: &StudyArguments) -> Result<(), Failure> {
-        let others = (self.others.iter()).map(|file| study.load_file(Some(file), None));
+        let others = self
+            .others
+            .iter()
+            .map(|file| study.load_file(Some(file), None));
         let others = others.collect::<Result<Vec<_>, _>>()?;
         study.ci.check(&[&self.others[..], &self.policy].concat())?;
         let options = self.options(study)?;
@@ -81,24 +84,36 @@ impl ManyArguments {
         for file in &self.policy {
             options = options.policy_of(load_policy(file)?);
         }
-        let dimensions = self.vary.iter().map(|vary| study.with_fixed_totals(vary));
-        let options = dimensions.fold(options, TuneManyOptions::vary);
-        Ok(self.suite.into_iter().fold(options, TuneManyOptions::suite))
+        for vary in &self.vary {
+            options = options.vary(study.with_fixed_totals(vary));
+        }
+        if let Some(suite) = self.suite {
+            options = options.suite(suite);
+        }
+        Ok(options)
     }
 
     fn replay(&self) -> String {
         let word = |file: &PathBuf| source::replay(Some(file));
-        let mut replay = String::from_iter(self.others.iter().map(word));
+        let mut replay: String = self.others.iter().map(word).collect();
         replay.extend(self.suite.map(|suite| format!(" --suite {suite}")));
         replay.extend(
             self.policy
                 .iter()
                 .map(|it| format!(" --policy{}", word(it))),
         );
-        replay.extend((self.rank == Some(Rank::Mean)).then_some(" --rank mean"));
-        let weights = Vec::from_iter(self.weights.iter().map(f64::to_string)).join(",");
-        replay
-            .extend((!weights.is_empty()).then(|| format!(" --weights {}", shell_word(&weights))));
+        if self.rank == Some(Rank::Mean) {
+            replay.push_str(" --rank mean");
+        }
+        let weights = self
+            .weights
+            .iter()
+            .map(f64::to_string)
+            .collect::<Vec<_>>()
+            .join(",");
+        if !weights.is_empty() {
+            replay.push_str(&format!(" --weights {}", shell_word(&weights)));
+        }
         replay
     }
 }
