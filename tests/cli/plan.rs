@@ -25,9 +25,12 @@ large,16,64,4TB,\"$1,200\"
 ";
 
 fn run(sandbox: &Sandbox, flags: &str) -> CommandOutput {
-    sandbox.run(&Vec::from_iter(
-        ["plan"].into_iter().chain(flags.split_whitespace()),
-    ))
+    sandbox.run(
+        &["plan"]
+            .into_iter()
+            .chain(flags.split_whitespace())
+            .collect::<Vec<_>>(),
+    )
 }
 
 fn plan(flags: &str, code: i32) -> Value {
@@ -156,7 +159,7 @@ fn zone_failure_stops_its_nodes() {
         .unwrap()
         .settings
         .faults;
-    let servers = Vec::from_iter(faults.iter().filter_map(|fault| fault.server));
+    let servers: Vec<_> = faults.iter().filter_map(|fault| fault.server).collect();
     assert_eq!(servers, [servers[0], servers[0] + 3]);
 }
 
@@ -183,7 +186,7 @@ fn replay_is_planned_at_its_peak() {
         .enumerate()
         .map(|(row, us)| format!("{us}us,{}\n", [100, 300][row % 2]));
     let load = "[[publishers]]\ncount = 2\narrival = 'replay'\ntimestamps = { file = 'a.csv', share = 'deal' }";
-    let csv = format!("timestamp,size\n{}", String::from_iter(rows));
+    let csv = format!("timestamp,size\n{}", rows.collect::<String>());
     let sandbox = Sandbox::with(&[("load.toml", load), ("a.csv", &csv)]);
     let flags = "load.toml --max-age 1000s --duration 1s --repeats 1 --quick --json";
     let found = run(&sandbox, flags).expect(0).document();
@@ -220,7 +223,10 @@ fn full_report_has_charts() {
     let found = sandbox.json("out/plan.json");
     assert_eq!(found["recommended"]["file"], "out/plan-scenario.toml");
     let alternatives = found["alternatives"].as_array().unwrap().iter();
-    assert_eq!(Vec::from_iter(alternatives.map(|it| &it["cores"])), [4, 8]);
+    assert_eq!(
+        alternatives.map(|it| &it["cores"]).collect::<Vec<_>>(),
+        [4, 8]
+    );
     for name in ["cost.svg", "utilisation.svg", "latency.svg", "stream.json"] {
         assert!(sandbox.path(&format!("out/plan-{name}")).exists(), "{name}");
     }
