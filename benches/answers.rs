@@ -55,9 +55,9 @@ fn study(binary: &Path, baseline: Option<&Path>, command: &str) -> (Value, Optio
 fn check(index: u64, binary: &Path, baseline: Option<&Path>, totals: &mut Totals) {
     let workload = Workload::draw(index);
     let mut require = |holds: bool, what: &str| {
-        totals
-            .misses
-            .extend((!holds).then(|| format!("workload {index}: {what}")));
+        if !holds {
+            totals.misses.push(format!("workload {index}: {what}"));
+        }
     };
     let time = |ratio: Option<f64>| {
         ratio.map_or_else(String::new, |ratio| format!(", {ratio:.1}x the time"))
@@ -134,9 +134,9 @@ fn main() {
     }
     for (name, (passes, runs)) in [("capacity", totals.capacity), ("tune", totals.tune)] {
         println!("{name}: {passes} of {runs} runs on fresh seeds pass");
-        totals
-            .misses
-            .extend((100 * passes < 95 * runs).then(|| format!("{name}: fewer than 95 % pass")));
+        if 100 * passes < 95 * runs {
+            totals.misses.push(format!("{name}: fewer than 95 % pass"));
+        }
     }
     assert!(
         totals.misses.is_empty(),

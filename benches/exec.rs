@@ -124,7 +124,7 @@ fn listed_causes(client: &str) -> BTreeSet<&'static str> {
 }
 
 fn main() {
-    let words = Vec::from_iter(std::env::args().skip(1));
+    let words: Vec<_> = std::env::args().skip(1).collect();
     let selects = |name: &str, among: &[&str]| {
         let mut given = words.iter().filter(|word| among.contains(&word.as_str()));
         given.clone().next().is_none() || given.any(|word| word == name)
