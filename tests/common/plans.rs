@@ -1,4 +1,4 @@
-//! Feeds the files of a plan back to `sim`. `benches/plan.rs` and `tests/cli/plan.rs` check plans this way.
+//! Feeds the files of a plan back to `sim`. `benches/plan.rs` and `tests/cli/plan/mod.rs` check plans this way.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

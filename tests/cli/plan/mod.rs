@@ -1,7 +1,7 @@
 //! `plan`, on loads that simulate quickly. `benches/plan.rs` checks larger ones.
 
 mod deployment;
-#[path = "../common/plans.rs"]
+#[path = "../../common/plans.rs"]
 mod plans;
 mod safety;
 mod schedules;
