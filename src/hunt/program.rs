@@ -25,19 +25,19 @@ pub(super) const UNVARIED: [&str; 6] = [
 ];
 
 /// Settings that a program is unlikely to have by coincidence.
-const PROBE_MESSAGES: u32 = 7;
-const PROBE_FLOW: u16 = 3;
+const DRY_RUN_MESSAGES: u32 = 7;
+const DRY_RUN_FLOW: u16 = 3;
 
 /// What a program did with its first batch.
 #[derive(Default)]
-pub(super) struct Probe {
+pub(super) struct DryRun {
     first: Option<(BatchNumber, u16, GapMode)>,
     messages: u32,
     is_committed: bool,
     has_no_responders: bool,
 }
 
-impl Probe {
+impl DryRun {
     /// Runs the program once without faults, so that a mistake in the setup is not reported as a finding.
     pub(super) fn run(
         command: &ShellCommand,
@@ -49,14 +49,15 @@ impl Probe {
         trial.faults.clear();
         for group in &mut trial.publishers {
             (group.count, group.batches) = (1, 1);
-            (group.messages, group.flow, group.gap) = (PROBE_MESSAGES, PROBE_FLOW, GapSetting::Ok);
+            (group.messages, group.flow, group.gap) =
+                (DRY_RUN_MESSAGES, DRY_RUN_FLOW, GapSetting::Ok);
             group.headers.clear();
         }
-        let mut probe = Self::default();
+        let mut dry_run = Self::default();
         let control = RunControl {
             stop: &AtomicBool::new(false),
             progress: &mut |_| {},
-            observer: Some(&mut probe),
+            observer: Some(&mut dry_run),
         };
         let program = command.program(file, &trial);
         let simulated = match real_server {
@@ -76,19 +77,19 @@ impl Probe {
             .findings;
         let mut groups = trial.publishers.iter();
         match findings.violations.first() {
-            Some(crash) if probe.first.is_none() => Err(format!("--exec: {}", crash.message)),
-            _ if probe.has_no_responders && !groups.any(|group| group.outside_stream) => Err(
+            Some(crash) if dry_run.first.is_none() => Err(format!("--exec: {}", crash.message)),
+            _ if dry_run.has_no_responders && !groups.any(|group| group.outside_stream) => Err(
                 "--exec: no stream has the command's subject; publish to TIDEGATE_SUBJECT, or set \
                  stream.subjects and the publisher's subject"
                     .to_owned(),
             ),
-            _ => Ok(probe),
+            _ => Ok(dry_run),
         }
     }
 
     /// Whether the program chooses the length of its batches.
     pub(super) const fn has_own_length(&self) -> bool {
-        self.is_committed && self.messages != PROBE_MESSAGES
+        self.is_committed && self.messages != DRY_RUN_MESSAGES
     }
 
     /// Fixes the settings that the program ignores at its own values, so that faults are placed within its batches.
@@ -103,7 +104,7 @@ impl Probe {
                 group["messages"] = self.messages.into();
             }
             if let Some((_, flow, gap)) = self.first {
-                if flow != PROBE_FLOW {
+                if flow != DRY_RUN_FLOW {
                     group["flow"] = flow.into();
                 }
                 if gap == GapMode::Fail {
@@ -114,7 +115,7 @@ impl Probe {
     }
 }
 
-impl Observer for Probe {
+impl Observer for DryRun {
     fn see(&mut self, _: Time, event: &Event) {
         if let Event::BatchStarted {
             batch, flow, gap, ..

@@ -13,7 +13,7 @@ use tidegate_sim::unmodelled::Unmodelled;
 use tidegate_sim::{Coverage, SimError, check, check_on, check_program};
 
 use super::document::{items, items_mut, remove};
-use super::program::{Probe, may_time_out};
+use super::program::{DryRun, may_time_out};
 use super::{generate, reproduce, simplify};
 use crate::confirmation::{self, Confirmation};
 use crate::run::{RealServer, ShellCommand};
@@ -134,13 +134,13 @@ impl NatsSpace {
     pub(crate) fn with_command(mut self, command: ShellCommand) -> Result<Self, Error> {
         let file = &self.scenario.file;
         let refuse = |why: &str| Error::Refused(format!("{file}: {why}"));
-        let probe = Probe::run(&command, self.real_server.as_ref(), file, &self.resolved)
+        let dry_run = DryRun::run(&command, self.real_server.as_ref(), file, &self.resolved)
             .map_err(|why| refuse(&why))?;
-        probe.fix(&mut self.fixed);
+        dry_run.fix(&mut self.fixed);
         self.resolved = self.scenario.resolve_variant(&self.fixed).ok_or_else(|| {
             refuse("the scenario does not fit the flow, gap mode or batch length that the command uses")
         })?;
-        self.has_own_length = probe.has_own_length();
+        self.has_own_length = dry_run.has_own_length();
         self.command = Some(command);
         Ok(self)
     }
