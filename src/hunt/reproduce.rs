@@ -10,6 +10,7 @@ use tidegate_hunt::{Problem, Reproduction};
 use super::NatsSpace;
 use super::confirm::prepare_for_live;
 use super::document::{items_mut, remove, to_toml};
+use super::space::MODEL_SEEDS;
 use crate::run::{RealServer, ShellCommand};
 use crate::{RunOptions, Target, Verdict};
 use tidegate_report::document::{Line, Tone};
@@ -244,9 +245,11 @@ fn diagnosis(
             "{SERVER_ONLY} it disappears without the bug {bug}."
         )),
         (None, true) => Some("Client: it disappears with profile adr-50.".to_owned()),
-        (None, false) if space.real_server.is_some() && !space.occurs_in_model(resolved, cause) => {
+        (None, false)
+            if space.real_server.is_some() && space.in_model(resolved, cause).is_none() =>
+        {
             Some(format!(
-                "{REAL_SERVER_ONLY} it also occurs with profile adr-50, and not in the model, which has the known bugs."
+                "{REAL_SERVER_ONLY} it also occurs with profile adr-50, and not in {MODEL_SEEDS} runs of the model, which has the known bugs."
             ))
         }
         (None, false) => None,

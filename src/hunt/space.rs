@@ -28,6 +28,8 @@ const MAX_MESSAGES: u64 = 5_000_000;
 const BOUNDED_BATCHES: u32 = 3;
 /// A run on real servers takes a few tenths of a second, and shrinking a case takes a few hundred runs.
 const REAL_SERVER_SHRINK_TIME: Duration = Duration::from_secs(90);
+/// The seeds on which the model may show a real server's finding. They miss a cause of every fourth run 1 % of the time.
+pub(super) const MODEL_SEEDS: u64 = 16;
 const FAILURE_WITHOUT_FAULT: &str = "failure-without-fault";
 /// The kind of a run on a real server whose read-back could not rule out a loss.
 const UNVERIFIED: &str = "inconclusive";
@@ -276,18 +278,30 @@ impl NatsSpace {
     }
 
     /// Whether the model shows `cause` in this case.
-    pub(super) fn occurs_in_model(&self, resolved: &Config, cause: &str) -> bool {
+    fn occurs_in_model(&self, resolved: &Config, cause: &str) -> bool {
         let (problems, _) = self.run_with(resolved, self.command.as_ref(), None);
         problems.iter().any(|problem| problem.id == cause)
     }
 
+    /// A case of a real server, with the first seed at which the model shows `cause` too. Equal seeds give the two
+    /// different placements and elections.
+    pub(super) fn in_model(&self, resolved: &Config, cause: &str) -> Option<Config> {
+        let with_seed = |offset| {
+            let mut config = resolved.clone();
+            config.seed = resolved.seed.wrapping_add(offset);
+            config
+        };
+        let mut configs = (0..MODEL_SEEDS).map(with_seed);
+        configs.find(|config| self.occurs_in_model(config, cause))
+    }
+
     /// The bug of the model whose repair removes `cause`, found by bisection.
     pub(super) fn server_bug(&self, resolved: &Config, cause: &str) -> Option<String> {
-        if self.real_server.is_some() && !self.occurs_in_model(resolved, cause) {
-            return None;
-        }
-        let mut trial = resolved.clone();
-        trial = trial.with_modelled_defaults();
+        let trial = match self.real_server {
+            Some(_) => self.in_model(resolved, cause)?,
+            None => resolved.clone(),
+        };
+        let mut trial = trial.with_modelled_defaults();
         let server = trial.server.take()?;
         let bugs = server.named_defects();
         let mut occurs_without = |count: &usize| {

@@ -217,6 +217,30 @@ fn read_back_tells_removal_from_loss() {
 }
 
 #[test]
+fn correct_refusals_are_not_blamed_on_the_server() {
+    require!(*SERVER);
+    let same_id = "seed = 9019\nstream = { replicas = 3, storage = 'memory' }\ncluster.nodes = 5\n[[publishers]]\n\
+                   count = 2\nmessages = 1\nheaders = [{ from = 1, to = 1, name = 'Nats-Msg-Id', value = 'same' }]";
+    assert_eq!(simulate(same_id)["expected"], true);
+
+    let too_large = simulate(&format!("server.extra.max_payload = 500\n{PACED}"));
+    assert!(!causes(&too_large).contains(&"messages-not-stored"));
+
+    let outside = simulate(
+        "stream.allow_atomic = true\n[[publishers]]\nclient = 'atomic'\nmessages = 1\noutside_stream = true\n\
+         subject = 'no-stream'",
+    );
+    assert!(!warnings(&outside).contains(&"not-verified"));
+}
+
+#[test]
+fn interest_stream_cannot_be_verified() {
+    require!(*SERVER);
+    let result = simulate(&format!("stream.retention = 'interest'\n{PACED}"));
+    assert!(warnings(&result).contains(&"not-verified"));
+}
+
+#[test]
 fn streams_of_programs_are_read_back() {
     const PROGRAM: &str = r#"
 import asyncio, json, sys
@@ -453,7 +477,8 @@ const STORAGE_BUGS: (&str, &str) = (
     "\t// Store actual msg.\n",
     "if subject == \"tidegate.repeat\" { msgId = _EMPTY_ }\n\
      if mset.lseq == 9 && (subject == \"tidegate.remove\" || subject == \"tidegate.diverge\" && !isLeader) {\n\
-     defer store.RemoveMsg(5) }\n",
+     defer store.RemoveMsg(5) }\n\
+     if mset.lseq == 9 && subject == \"tidegate.twice\" { store.StoreMsg(subject, hdr, msg, 0) }\n",
 );
 const PUB_ACK_BUG: (&str, &str) = (
     "\t\tresponse = append(pubAck, strconv.FormatUint(seq, 10)...)\n\t\tif batchId != _EMPTY_ {",
@@ -463,6 +488,7 @@ const PUB_ACK_BUG: (&str, &str) = (
 
 fn check_storage_bugs(checkout: &str) {
     let repeated = "headers = [{ from = 5, to = 6, name = 'Nats-Msg-Id', value = 'same' }]";
+    let atomic = "client = 'atomic'\n[stream]\nallow_atomic = true";
     let cases = [
         ("remove", "flow = 5", "acks-cover-what-they-claim"),
         (
@@ -470,7 +496,9 @@ fn check_storage_bugs(checkout: &str) {
             "[stream]\nreplicas = 3",
             "replicas-apply-the-same",
         ),
+        ("remove", atomic, "the-stream-has-what-acks-cover"),
         ("repeat", repeated, "nothing-stored-twice"),
+        ("twice", "client = 'publish'", "nothing-stored-twice"),
         (
             "ack",
             "client = 'jetstream-sync'",
@@ -489,8 +517,12 @@ fn check_storage_bugs(checkout: &str) {
     }
 }
 
-/// Each applies to the stream with its own name, once a leader has taken over.
-const LEADER_BUGS: [(&str, &str); 2] = [
+/// Each applies to the stream with its own name.
+const LEADER_BUGS: [(&str, &str); 3] = [
+    (
+        "func (mset *stream) stop(deleteFlag, advisory bool) error {",
+        "func (mset *stream) stop(deleteFlag, advisory bool) error {\nif mset.cfg.Name == \"HANG\" { select {} }",
+    ),
     (
         "\t\t// Reset any inflight fast batches. We were",
         "if mset.cfg.Name == \"DEAF\" && mset.lseq > 0 { mset.unsubscribeInternal(mset.cfg.Subjects[0]) }\n\
@@ -498,18 +530,24 @@ const LEADER_BUGS: [(&str, &str); 2] = [
     ),
     (
         "\tif b.lseq != batch.seq || cleanup {",
-        "if mset.cfg.Name == \"GAP\" && batch.seq == 50 { b.lseq-- }\nif b.lseq != batch.seq || cleanup {",
+        "if mset.cfg.Name == \"GAP\" && batch.seq == 50 { b.lseq-- }\n\
+         if mset.cfg.Name == \"QUIET\" && batch.seq > b.lseq { b.lseq = batch.seq }\nif b.lseq != batch.seq || cleanup {",
     ),
 ];
 
 fn check_leader_bugs(checkout: &str) {
-    for (bug, cause) in [
-        ("DEAF", "ping-never-answered"),
-        ("LOCK", "ping-never-answered"),
-        ("GAP", "the-stream-has-what-acks-cover"),
+    let step_down = "action = 'step-down', from = '105ms'";
+    let drop = "action = 'drop', frame = 'message', nth = 25";
+    let restart = "action = 'restart', from = '105ms', until = '1s'";
+    for (bug, fault, cause) in [
+        ("DEAF", step_down, "ping-never-answered"),
+        ("LOCK", step_down, "ping-never-answered"),
+        ("GAP", step_down, "the-stream-has-what-acks-cover"),
+        ("QUIET", drop, "the-stream-has-what-acks-cover"),
+        ("HANG", restart, "server-hangs"),
     ] {
         let scenario = format!(
-            "stream = {{ name = '{bug}', replicas = 3 }}\nfaults = [{{ action = 'step-down', from = '105ms' }}]\n{PACED}"
+            "stream = {{ name = '{bug}', replicas = 3 }}\nfaults = [{{ {fault} }}]\n{PACED}"
         );
         let result = simulate_on(checkout, &scenario, &[]);
         assert_eq!(

@@ -97,6 +97,8 @@ causes! {
         "a real server exited although nothing had stopped it",
     SERVER_SPINS = "server-spins":
         "a real server kept computing without waiting for time or input",
+    SERVER_HANGS = "server-hangs":
+        "a real server did not exit after the signal to shut down",
     SERVER_OUT_OF_MEMORY = "server-out-of-memory":
         "a real server outgrew its memory limit",
 }

@@ -16,6 +16,7 @@ mod setup;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use rustix::process::Signal;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -125,6 +126,28 @@ impl Cluster {
     pub(crate) fn kill(&mut self, server: u8) -> Vec<Peer> {
         self.monitors.remove(&server);
         self.network.kill(server)
+    }
+
+    /// Lets the servers that are shutting down finish, and kills those that take longer than `patience`.
+    pub(crate) fn finish_shutdowns(&mut self, patience: Time) -> Result<(), String> {
+        let stopping = |cluster: &Self| -> Vec<u8> {
+            let servers = 0..cluster.network.size();
+            servers
+                .filter(|server| cluster.network.is_stopping(*server))
+                .collect()
+        };
+        for server in stopping(self) {
+            // Unlike SIGTERM, this also ends lame duck mode.
+            self.network.signal(server, Signal::INT.as_raw());
+        }
+        self.wait(self.network.now() + patience, |cluster| {
+            stopping(cluster).is_empty()
+        })?;
+        for server in stopping(self) {
+            self.kill(server);
+            self.exits.push((server, Exit::Hanging));
+        }
+        Ok(())
     }
 
     /// Sends a request to the JetStream API through a server, and returns its number.

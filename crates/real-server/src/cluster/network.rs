@@ -42,6 +42,8 @@ pub(crate) enum Exit {
     /// It exited, as described.
     Unexpected(String),
     Spinning,
+    /// It ignored the signal to shut down, and was killed.
+    Hanging,
 }
 
 /// What one server read and wrote during a turn.

@@ -48,6 +48,31 @@ pub(super) fn repeated_message_id(contents: &Contents) -> Option<Violation> {
     })
 }
 
+/// The first message on one of the published `subjects` whose sequence is not `accounted` for by a frame.
+pub(super) fn unpublished_message(
+    contents: &Contents,
+    subjects: &BTreeSet<u64>,
+    accounted: &BTreeSet<u64>,
+) -> Option<Violation> {
+    if contents.rules.has_own_messages() {
+        return None;
+    }
+    let message = contents.messages.iter().find(|message| {
+        subjects.contains(&message.content.subject) && !accounted.contains(&message.sequence)
+    })?;
+    let text = format!(
+        "stream {} has a message at sequence {} that no client published, or a second copy of one",
+        contents.name, message.sequence
+    );
+    let clause = "a stream holds each published message at most once, and nothing else";
+    Some(violation(
+        NothingStoredTwice::NAME,
+        clause,
+        message.at,
+        text,
+    ))
+}
+
 /// The first PubAck outside a fast batch whose sequence is not that of its message. `removed` sequences prove nothing.
 pub(super) fn false_pub_ack<'a>(
     contents: &Contents,
@@ -61,7 +86,14 @@ pub(super) fn false_pub_ack<'a>(
         let place = contents
             .messages
             .binary_search_by_key(&sequence, |message| message.sequence);
+        let batch_id = delivery.sent.content.batch_id;
+        let next = place
+            .ok()
+            .and_then(|place| contents.messages.get(place + 1));
+        let continues =
+            next.is_some_and(|next| batch_id.is_some() && next.content.batch_id == batch_id);
         let there = match place.map(|place| contents.messages[place].content) {
+            Ok(_) if continues => "not the last message of its batch",
             Ok(stored)
                 if delivery
                     .sent

@@ -85,6 +85,11 @@ impl Sent {
         is_same_payload && stored.batch_id == self.content.batch_id
     }
 
+    /// Whether it belongs to a fast or an atomic batch, whose acks cover several messages.
+    pub(super) const fn is_in_batch(&self) -> bool {
+        self.key.is_some() || self.content.batch_id.is_some()
+    }
+
     /// Whether it carries a message, unlike a ping or an end of batch.
     pub(super) fn is_message(&self) -> bool {
         !self.ends_atomic_batch && self.key.is_none_or(|key| key.operation.stores())

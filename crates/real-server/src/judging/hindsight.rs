@@ -128,6 +128,13 @@ impl Record {
             let mut found = contents.map_or_else(Vec::new, |contents| {
                 self.find_stored(stream, &own, contents)
             });
+            if let Some(contents) = contents {
+                review.add_violations(
+                    self.unpublished(contents, &own, &found)
+                        .into_iter()
+                        .collect(),
+                );
+            }
             let is_found: BTreeSet<usize> = found.iter().map(|stored| stored.delivery).collect();
             let (repeated, missing) = self.classify(&own, &is_found, contents);
             let absent = Absent {
@@ -143,6 +150,7 @@ impl Record {
                     review.add_violations(self.audit(contents, delivered));
                     self.explain(&absent, contents, review)
                 }
+                None if contents.is_none() && !self.may_have_had_stream(&missing) => Vec::new(),
                 None => {
                     review.doubt(self.batches_of(&missing), Doubt::Deleted);
                     missing.iter().map(|delivery| (*delivery, 0)).collect()
@@ -187,6 +195,12 @@ impl Record {
         captured.or_else(|| (!self.interference.has_changed_streams()).then_some(0))
     }
 
+    /// Whether messages whose subject no stream has now may have been stored in one.
+    fn may_have_had_stream(&self, deliveries: &[usize]) -> bool {
+        let is_acknowledged = |index: &usize| self.deliveries[*index].acknowledged_as.is_some();
+        self.interference.has_changed_streams() || deliveries.iter().any(is_acknowledged)
+    }
+
     fn batches_of(&self, deliveries: &[usize]) -> Vec<BatchNumber> {
         let identities = deliveries
             .iter()
@@ -199,6 +213,29 @@ impl Record {
             .iter()
             .map(|index| self.deliveries[*index].sent.payload.bytes);
         sizes.max().unwrap_or(0).into()
+    }
+
+    /// The first message on a published subject that no frame of its own accounts for. The judges find the copies within
+    /// fast batches, and only those are followed outside the scenario's streams.
+    fn unpublished(
+        &self,
+        contents: &Contents,
+        own: &[usize],
+        found: &[Stored],
+    ) -> Option<Violation> {
+        let followed = own.iter().map(|index| &self.deliveries[*index].sent);
+        let subjects: BTreeSet<u64> = followed
+            .filter(|sent| sent.stream.is_some())
+            .map(|sent| sent.content.subject)
+            .collect();
+        let mut seen = BTreeSet::new();
+        let accounted = found
+            .iter()
+            .filter(|stored| {
+                self.deliveries[stored.delivery].sent.key.is_some() || seen.insert(stored.delivery)
+            })
+            .map(|stored| stored.sequence);
+        audit::unpublished_message(contents, &subjects, &accounted.collect())
     }
 
     fn audit(&self, contents: &Contents, delivered: &[usize]) -> Vec<Violation> {
@@ -257,7 +294,7 @@ impl Record {
             .collect();
         let describe = |index: &usize| {
             let delivery = &self.deliveries[*index];
-            let is_copy = delivery.sent.key.is_some() && stored.contains(&delivery.sent.identity);
+            let is_copy = delivery.sent.is_in_batch() && stored.contains(&delivery.sent.identity);
             Missing {
                 index: *index,
                 delivery,
@@ -304,7 +341,7 @@ impl Record {
             let is_fast = delivery.sent.key.is_some();
             if self.interference.may_have_forgotten(contents, at) {
                 review.mark_forgotten(batch);
-            } else if is_fast && is_promised {
+            } else if delivery.sent.is_in_batch() && is_promised {
                 review.accuse(batch, at, format!("message {sequence} is not in the stream, although an ack covers it and no gap report does"));
             } else if is_fast && absent.stream == 0 {
                 review.mark_unstored(batch, at);
@@ -377,7 +414,15 @@ impl Record {
             _ => self.duplicate_window,
         };
         let (mut repeated, mut missing, mut first_seen) = (Vec::new(), Vec::new(), BTreeMap::new());
-        for index in own {
+        // Of the messages that arrive at one instant, the one that was stored came first.
+        let mut ordered = own.to_vec();
+        ordered.sort_by_key(|index| {
+            (
+                self.deliveries[*index].arrival.at,
+                !is_found.contains(index),
+            )
+        });
+        for index in &ordered {
             let Delivery {
                 sent,
                 arrival,

@@ -55,9 +55,18 @@ pub(super) struct Rules {
     pub(super) allow_rollup_hdrs: bool,
     pub(super) allow_msg_ttl: bool,
     pub(super) allow_msg_counter: bool,
+    pub(super) first_seq: u64,
+    allow_msg_schedules: bool,
+    subject_delete_marker_ttl: i64,
+    sources: Vec<Value>,
 }
 
 impl Rules {
+    /// Whether the server itself adds messages to the stream.
+    pub(super) const fn has_own_messages(&self) -> bool {
+        self.allow_msg_schedules || self.subject_delete_marker_ttl > 0 || !self.sources.is_empty()
+    }
+
     pub(super) fn captures(&self, name: &str) -> bool {
         self.subjects
             .iter()
@@ -104,6 +113,9 @@ pub(super) fn read_back(
     cluster.network.set_instant(true);
     for server in 0..cluster.network.size() {
         cluster.network.set_frozen(server, false);
+    }
+    cluster.finish_shutdowns(RECOVERY_TIMEOUT)?;
+    for server in 0..cluster.network.size() {
         if !cluster.network.is_in_service(server) {
             cluster.kill(server);
             cluster.network.start(server)?;

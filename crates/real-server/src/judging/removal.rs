@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::Value;
+
 use super::delivery::Delivery;
-use super::read_back::Contents;
+use super::read_back::{Contents, StoredMessage};
 use tidegate_core::machine::Time;
 use tidegate_model::nats::header::{HeaderBlock, ROLLUP, TTL};
+use tidegate_model::nats::wire::Message;
 
 /// A stored message takes at most this much more than its payload: a subject, headers and 30 bytes of framing.
 const MAX_OVERHEAD: u64 = 8 << 10;
@@ -13,12 +16,16 @@ const MAX_OVERHEAD: u64 = 8 << 10;
 /// What happened during the run that may take messages from a stream, besides its limits.
 #[derive(Default)]
 pub(super) struct Interference {
-    /// The streams that a client has purged, updated or deleted a message of.
-    altered: BTreeSet<String>,
+    updated: BTreeSet<String>,
+    /// The stream of each request to purge or delete messages that has had no answer, by its reply subject.
+    unanswered: BTreeMap<String, String>,
+    /// How many messages the answered requests have removed from each stream.
+    purged: BTreeMap<String, u64>,
+    /// How many acks the consumers of each stream have sent.
+    acks: BTreeMap<String, u64>,
     deleted: BTreeSet<String>,
     /// Whether a message had a header that removes it or others.
     has_removing_header: bool,
-    has_consumers: bool,
     stopped: BTreeSet<u8>,
     last_stop: Time,
 }
@@ -36,25 +43,40 @@ pub(super) struct Missing<'a> {
 pub(super) struct Removals {
     /// The index of each one's delivery, and its stream sequence.
     pub(super) stored: Vec<(usize, u64)>,
-    /// Whether a removed message that no ack covers may hide the loss of one that an ack does.
+    /// Whether the loss of a message that an ack covers would look the same: a removed message that no ack covers may
+    /// hide it, or nothing tells how many were removed.
     pub(super) is_uncertain: bool,
 }
 
 impl Interference {
-    pub(super) fn see_publish(&mut self, subject: &str, header: Option<&HeaderBlock>) {
+    pub(super) fn see_publish(&mut self, subject: &str, reply: &str, header: Option<&HeaderBlock>) {
         let has = |name| header.is_some_and(|block| block.headers.get(name).is_some());
         self.has_removing_header |= has(ROLLUP) || has(TTL);
+        if let Some(stream) = acknowledged_stream(subject) {
+            *self.acks.entry(stream.to_owned()).or_default() += 1;
+        }
         // The prefix of the API depends on the domain.
         let Some((_, request)) = subject.split_once(".API.") else {
             return;
         };
-        self.has_consumers |= request.starts_with("CONSUMER.");
         match request.rsplit_once('.') {
             Some(("STREAM.DELETE", stream)) => _ = self.deleted.insert(stream.to_owned()),
-            Some(("STREAM.PURGE" | "STREAM.UPDATE" | "STREAM.MSG.DELETE", stream)) => {
-                self.altered.insert(stream.to_owned());
+            Some(("STREAM.UPDATE", stream)) => _ = self.updated.insert(stream.to_owned()),
+            Some(("STREAM.PURGE" | "STREAM.MSG.DELETE", stream)) => {
+                self.unanswered.insert(reply.to_owned(), stream.to_owned());
             }
             _ => {}
+        }
+    }
+
+    /// Counts what a request has removed, if `message` answers one.
+    pub(super) fn see_reply(&mut self, message: &Message) {
+        if self.unanswered.contains_key(message.subject.as_str())
+            && let Ok(answer) = serde_json::from_slice::<Value>(&message.payload)
+            && let Some(stream) = self.unanswered.remove(message.subject.as_str())
+        {
+            let deleted = u64::from(answer["success"] == true);
+            *self.purged.entry(stream).or_default() += answer["purged"].as_u64().unwrap_or(deleted);
         }
     }
 
@@ -69,7 +91,7 @@ impl Interference {
 
     /// Whether a client may have taken a stream's subjects from it.
     pub(super) fn has_changed_streams(&self) -> bool {
-        !self.deleted.is_empty() || !self.altered.is_empty()
+        !self.deleted.is_empty() || !self.updated.is_empty()
     }
 
     /// Whether a stream that acknowledges before it writes may have forgotten a message that arrived `at`, because a
@@ -81,39 +103,36 @@ impl Interference {
         is_volatile && self.stopped.len() >= quorum && at <= self.last_stop
     }
 
-    /// Whether the stream may have removed a message whatever its place and subject.
-    fn may_remove_any(&self, contents: &Contents) -> bool {
-        let rules = &contents.rules;
-        self.altered.contains(&contents.name)
+    /// How many messages the stream may have removed whatever their place and subject. `None` if nothing tells.
+    fn removed_anywhere(&self, contents: &Contents) -> Option<u64> {
+        let (name, rules) = (&contents.name, &contents.rules);
+        let is_unknown = self.updated.contains(name)
+            || self.unanswered.values().any(|stream| stream == name)
             || rules.retention == "interest"
-            || (rules.retention == "workqueue" && self.has_consumers)
-            || (self.has_removing_header && (rules.allow_rollup_hdrs || rules.allow_msg_ttl))
+            || (self.has_removing_header && (rules.allow_rollup_hdrs || rules.allow_msg_ttl));
+        if is_unknown {
+            return None;
+        }
+        let mut removed = self.purged.get(name).copied().unwrap_or(0);
+        if rules.retention == "workqueue" {
+            removed += self.acks.get(name).copied().unwrap_or(0);
+        }
+        Some(removed)
     }
 
     /// Whether each replica removes the same messages at the same stream sequence.
     pub(super) fn removes_in_step(&self, contents: &Contents) -> bool {
-        !self.may_remove_any(contents) && contents.rules.max_age == 0
+        self.removed_anywhere(contents) == Some(0) && contents.rules.max_age == 0
     }
 
     /// The sequences that the stream lacks, and that its settings or a client may have removed. `largest` is the size
-    /// of the largest payload.
+    /// of the largest payload. If it lacks more than clients have removed, the earliest count as removed.
     pub(super) fn explained_sequences(&self, contents: &Contents, largest: u64) -> Vec<u64> {
-        let present: BTreeSet<u64> = contents
-            .messages
-            .iter()
-            .map(|message| message.sequence)
-            .collect();
-        let may_have_holes =
-            self.may_remove_any(contents) || contents.rules.max_msgs_per_subject > 0;
-        let last = match present.first() {
-            _ if may_have_holes => contents.state.last_seq,
-            _ if !drops_oldest(contents, largest) => 0,
-            Some(first) => *first,
-            None => contents.state.last_seq,
-        };
-        (1..=last)
-            .filter(|sequence| !present.contains(sequence))
-            .collect()
+        let (mut explained, others) = absent_sequences(contents, largest);
+        let allowed = self.removed_anywhere(contents).unwrap_or(u64::MAX);
+        let allowed = usize::try_from(allowed).unwrap_or(usize::MAX);
+        explained.extend(others.into_iter().take(allowed));
+        explained
     }
 
     /// Pairs the `missing` deliveries with the sequences that were removed. `published` are the subjects of all.
@@ -124,31 +143,28 @@ impl Interference {
         published: &BTreeSet<u64>,
         largest: u64,
     ) -> Removals {
-        let mut per_subject: BTreeMap<u64, i64> = BTreeMap::new();
-        for message in &contents.messages {
-            *per_subject.entry(message.content.subject).or_default() += 1;
-        }
-        let are_subjects_changed = !per_subject
-            .keys()
-            .any(|subject| published.contains(subject));
-        let limit = contents.rules.max_msgs_per_subject;
-        let is_subject_full = |subject: u64| {
-            let stored = per_subject.get(&subject).copied().unwrap_or(0);
-            limit > 0 && (stored >= limit || are_subjects_changed)
+        let full = oldest_of_full_subjects(contents);
+        let mut messages = contents.messages.iter();
+        let are_subjects_changed =
+            !messages.any(|message| published.contains(&message.content.subject));
+        let precedes_full_subject = |subject: u64, at: Time| {
+            if are_subjects_changed {
+                full.values().any(|oldest| at <= oldest.at)
+            } else {
+                full.get(&subject).is_some_and(|oldest| at <= oldest.at)
+            }
         };
         let oldest = contents
             .messages
             .first()
             .map_or(Time::NEVER, |message| message.at);
-        let (may_remove_any, drops_oldest) = (
-            self.may_remove_any(contents),
-            drops_oldest(contents, largest),
-        );
+        let removed_anywhere = self.removed_anywhere(contents);
+        let drops_oldest = drops_oldest(contents, largest);
         let is_removable = |missing: &&Missing<'_>| {
             let Delivery { sent, arrival, .. } = missing.delivery;
-            may_remove_any
+            removed_anywhere != Some(0)
                 || (drops_oldest && arrival.at <= oldest)
-                || is_subject_full(sent.content.subject)
+                || precedes_full_subject(sent.content.subject, arrival.at)
         };
         let mut removable: Vec<_> = missing.iter().filter(is_removable).collect();
         let sequences = self.explained_sequences(contents, largest);
@@ -156,8 +172,10 @@ impl Interference {
             .iter()
             .filter(|missing| missing.is_promised)
             .count();
-        let is_uncertain =
-            promised > 0 && promised < sequences.len() && removable.len() != sequences.len();
+        let may_be_swapped = promised < sequences.len() && removable.len() != sequences.len();
+        let is_unaccounted =
+            removed_anywhere.is_none() && !absent_sequences(contents, largest).1.is_empty();
+        let is_uncertain = promised > 0 && (may_be_swapped || is_unaccounted);
         // If more are missing than were removed, those that no ack covers are the first to count as lost.
         removable.sort_by_key(|missing| !missing.is_promised);
         let mut removed: Vec<usize> = removable
@@ -171,6 +189,55 @@ impl Interference {
             is_uncertain,
         }
     }
+}
+
+/// The stream in the subject of a consumer's ack. Its longer form starts with a domain and an account.
+fn acknowledged_stream(subject: &str) -> Option<&str> {
+    const SHORT_FORM_TOKENS: usize = 7;
+    let tokens: Vec<&str> = subject.strip_prefix("$JS.ACK.")?.split('.').collect();
+    let place = if tokens.len() > SHORT_FORM_TOKENS {
+        2
+    } else {
+        0
+    };
+    tokens.get(place).copied()
+}
+
+/// The sequences that the stream lacks: those that its limits explain, and then the others.
+fn absent_sequences(contents: &Contents, largest: u64) -> (Vec<u64>, Vec<u64>) {
+    let present: BTreeSet<u64> = contents
+        .messages
+        .iter()
+        .map(|message| message.sequence)
+        .collect();
+    let last = contents.state.last_seq;
+    let mut limited = 0;
+    if drops_oldest(contents, largest) {
+        limited = present.first().copied().unwrap_or(last);
+    }
+    for oldest in oldest_of_full_subjects(contents).values() {
+        limited = limited.max(oldest.sequence);
+    }
+    (contents.rules.first_seq.max(1)..=last)
+        .filter(|sequence| !present.contains(sequence))
+        .partition(|sequence| *sequence <= limited)
+}
+
+/// The oldest message of each subject that has reached its limit. The limit explains only the absence of earlier ones.
+fn oldest_of_full_subjects(contents: &Contents) -> BTreeMap<u64, StoredMessage> {
+    let limit = contents.rules.max_msgs_per_subject;
+    let mut subjects: BTreeMap<u64, (StoredMessage, i64)> = BTreeMap::new();
+    for message in contents.messages.iter().filter(|_| limit > 0) {
+        let (_, count) = subjects
+            .entry(message.content.subject)
+            .or_insert((*message, 0));
+        *count += 1;
+    }
+    subjects
+        .into_iter()
+        .filter(|(_, (_, count))| *count >= limit)
+        .map(|(subject, (oldest, _))| (subject, oldest))
+        .collect()
 }
 
 /// Whether the stream has reached a limit at which it removes its oldest messages.
@@ -203,20 +270,61 @@ mod tests {
     }
 
     #[test]
-    fn clients_explain_holes() {
-        for (subject, rules) in [
-            ("$JS.API.STREAM.MSG.DELETE.S", json!({})),
-            ("$JS.hub.API.STREAM.PURGE.S", json!({})),
-            (
-                "$JS.API.CONSUMER.CREATE.S.c",
-                json!({ "retention": "workqueue" }),
-            ),
-        ] {
+    fn limit_per_subject_explains_only_older_messages() {
+        let (none, rules) = (
+            Interference::default(),
+            json!({ "max_msgs_per_subject": 2 }),
+        );
+        assert_eq!(explained(&none, rules, &[3, 5]), [1, 2]);
+    }
+
+    #[test]
+    fn sequences_start_at_the_first() {
+        let rules = json!({ "max_msgs": 1, "first_seq": 1_000 });
+        assert_eq!(
+            explained(&Interference::default(), rules, &[1_001]),
+            [1_000]
+        );
+    }
+
+    #[test]
+    fn requests_explain_as_many_holes_as_they_removed() {
+        let holes = |subject: &str, answer: Option<Value>| {
             let mut interference = Interference::default();
-            interference.see_publish("$JS.API.STREAM.PURGE.OTHER", None);
-            assert!(explained(&interference, rules.clone(), &[1, 3]).is_empty());
-            interference.see_publish(subject, None);
-            assert_eq!(explained(&interference, rules, &[1, 3]), [2], "{subject}");
-        }
+            interference.see_publish("$JS.API.STREAM.PURGE.OTHER", "other", None);
+            interference.see_publish(subject, "inbox", None);
+            if let Some(answer) = answer {
+                interference.see_reply(&Message {
+                    subject: "inbox".parse().unwrap(),
+                    subscription: "1".parse().unwrap(),
+                    reply: None,
+                    header: None,
+                    payload: answer.to_string().into(),
+                });
+            }
+            explained(&interference, json!({}), &[1, 5]).len()
+        };
+        let (delete, purge) = ("$JS.API.STREAM.MSG.DELETE.S", "$JS.hub.API.STREAM.PURGE.S");
+        assert_eq!(holes(delete, Some(json!({ "success": true }))), 1);
+        assert_eq!(holes(delete, Some(json!({ "error": {} }))), 0);
+        assert_eq!(
+            holes(purge, Some(json!({ "success": true, "purged": 2 }))),
+            2
+        );
+        assert_eq!(
+            holes(purge, Some(json!({ "success": true, "purged": 0 }))),
+            0
+        );
+        assert_eq!(holes(purge, None), 3);
+    }
+
+    #[test]
+    fn each_ack_explains_one_hole_in_a_work_queue() {
+        let mut interference = Interference::default();
+        interference.see_publish("$JS.ACK.S.c.1.2.1.0.9", "", None);
+        interference.see_publish("$JS.ACK._.hash.S.c.1.3.2.0.8", "", None);
+        let queue = json!({ "retention": "workqueue" });
+        assert_eq!(explained(&interference, queue, &[1, 5]), [2, 3]);
+        assert!(explained(&interference, json!({}), &[1, 5]).is_empty());
     }
 }

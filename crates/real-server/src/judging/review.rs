@@ -43,8 +43,10 @@ pub(super) struct Obligations {
     debts: BTreeMap<BatchNumber, Vec<Debt>>,
     /// The last message of each batch that the present leader has accepted since the last fault.
     accepted: BTreeMap<BatchNumber, BatchSequence>,
-    /// When a leader first called a message of each batch lost that it had accepted, and that message.
-    false_gaps: BTreeMap<BatchNumber, (Time, BatchSequence)>,
+    /// The highest sequence of each batch that has reached that leader since then, in a message or a ping.
+    reached: BTreeMap<BatchNumber, BatchSequence>,
+    /// When a leader first reported a gap of each batch that was none, or kept quiet about one, and which.
+    wrong_gaps: BTreeMap<BatchNumber, (Time, String)>,
     leader_changes: Vec<Time>,
     /// When a server fault was last in effect.
     disturbed_at: Option<Time>,
@@ -105,13 +107,26 @@ impl Obligations {
         if key.sequence == BatchSequence(1) {
             // It may open the batch anew.
             self.accepted.remove(&batch);
+            self.reached.remove(&batch);
+        }
+        let reports_gap = replies
+            .iter()
+            .any(|reply| matches!(reply, ControlFrame::Gap(_)));
+        let reached = self.reached.entry(batch).or_insert(key.sequence);
+        let skipped = reached.0 + 1;
+        *reached = key.sequence.max(*reached);
+        if is_accepted && key.sequence.0 > skipped && !reports_gap && !self.is_silent {
+            let text = format!("message {skipped} never reached the leader, which reported no gap");
+            self.wrong_gaps.entry(batch).or_insert((at, text));
         }
         for reply in replies {
             if let ControlFrame::Gap(gap) = reply
                 && let Some(last) = self.accepted.get(&batch)
                 && (gap.expected..gap.received).contains(last)
             {
-                self.false_gaps.entry(batch).or_insert((at, *last));
+                let text =
+                    format!("the leader reported a gap at message {last}, which it had accepted");
+                self.wrong_gaps.entry(batch).or_insert((at, text));
             }
         }
         if is_accepted && key.operation.stores() {
@@ -128,10 +143,12 @@ impl Obligations {
     pub(super) fn leader_changed(&mut self, at: Time) {
         self.leader_changes.push(at);
         self.accepted.clear();
+        self.reached.clear();
     }
 
     pub(super) fn disturbed(&mut self, at: Time) {
         self.accepted.clear();
+        self.reached.clear();
         self.disturbed_at = Some(at);
     }
 
@@ -210,6 +227,10 @@ impl Review {
                     "is in a busy loop: it used {SPIN_SECONDS} s of CPU time at one instant, or its timers fire without pause"
                 ),
             ),
+            Exit::Hanging => (
+                cause::SERVER_HANGS,
+                "did not exit after the signal to shut down".to_owned(),
+            ),
             Exit::Unexpected(_)
                 if last_words.contains("out of memory")
                     || last_words.contains("cannot allocate memory") =>
@@ -271,12 +292,8 @@ impl Review {
         // With `no_ack`, a message may have been rejected without a reply.
         self.unstored
             .retain(|_, at| obligations.must_store(*at) && !obligations.is_silent);
-        for (batch, (at, sequence)) in &obligations.false_gaps {
-            self.accuse(
-                *batch,
-                *at,
-                format!("the leader reported a gap at message {sequence}, which it had accepted"),
-            );
+        for (batch, (at, text)) in &obligations.wrong_gaps {
+            self.accuse(*batch, *at, text.clone());
         }
         for (batch, debts) in &obligations.debts {
             let stored = stored.get(batch).map_or(&[][..], Vec::as_slice);

@@ -132,9 +132,10 @@ impl Traffic {
             .header
             .as_deref()
             .and_then(|header| HeaderBlock::parse(header).ok());
+        let inbox = publish.reply.as_ref().map_or("", |reply| reply.as_str());
         self.record
             .interference
-            .see_publish(publish.subject.as_str(), header.as_ref());
+            .see_publish(publish.subject.as_str(), inbox, header.as_ref());
         let value_of = |name| header.as_ref().and_then(|block| block.headers.get(name));
         let mut sent = Sent {
             publisher,
@@ -150,7 +151,6 @@ impl Traffic {
             reply: None,
             ends_atomic_batch: value_of(BATCH_COMMIT) == Some("eob"),
         };
-        let inbox = publish.reply.as_ref().map_or("", |reply| reply.as_str());
         if let Parsed::Fast(fast) = reply::parse(inbox) {
             if subject::tokens(inbox).count() > MAX_REPLY_TOKENS {
                 return Err(format!(
@@ -218,6 +218,9 @@ impl Traffic {
         for frame in to_clients.clone() {
             self.see_plain_reply(frame);
         }
+        let has_protocol_error = to_clients
+            .clone()
+            .any(|frame| matches!(frame, ServerFrame::Error(_)));
         let mut forwarded = BTreeSet::new();
         for sighting in &turn.routed {
             match sighting {
@@ -260,6 +263,10 @@ impl Traffic {
         for (key, reply) in replies {
             self.see_reply(now, key, reply);
         }
+        if has_protocol_error {
+            // The server has discarded a frame before any stream saw it, and perhaps all that followed.
+            self.disturbed(now);
+        }
     }
 
     /// Whether any copy of a frame has reached a stream.
@@ -269,6 +276,9 @@ impl Traffic {
     }
 
     fn see_plain_reply(&mut self, frame: &ServerFrame) {
+        if let ServerFrame::Message(message) = frame {
+            self.record.interference.see_reply(message);
+        }
         if let ServerFrame::Message(message) = frame
             && let Some(index) = self.by_reply.remove(&xxh3_64(message.subject.as_bytes()))
             && let Ok(ControlFrame::PubAck(ack)) = read_control_frame(message)
