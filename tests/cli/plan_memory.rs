@@ -32,6 +32,18 @@ fn consumers_keep_blocks_in_memory() {
 }
 
 #[test]
+fn recent_blocks_keep_an_index_of_their_subjects() {
+    let load = "--rate 30k --publishers 2 --size 16 --max-age 1h --set publishers.0.subjects=50000";
+    assert_covers(load, 465.0);
+}
+
+#[test]
+fn bursts_fill_the_buffers_of_consumers() {
+    let load = "--rate 10 --publishers 1 --size 300KiB --max-age 1m --set arrival=constant --set burst=100 --consumers 30";
+    assert_covers(load, 828.0);
+}
+
+#[test]
 fn stream_that_fills_its_disk_reads_its_oldest_block() {
     assert_covers(
         "--rate 1k --publishers 4 --size 8KiB --disk-size 200MB",

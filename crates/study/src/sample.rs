@@ -9,7 +9,7 @@ use tidegate_scenario::{Slo, SloMetric};
 
 use crate::document::{nanoseconds, rate};
 use crate::estimate::Estimate;
-use crate::workload::has_disruptions;
+use crate::workload::{burst_messages, has_disruptions};
 
 /// The warning that the runs behind an answer disagree.
 pub(crate) const UNSTABLE: &str = "unstable";
@@ -299,7 +299,8 @@ fn failure(result: &RunResult) -> Option<(Status, String)> {
         // A publisher that is blocked throughout the measurement achieves no rate to compare.
         .or_else(|| warned(Warning::LOAD_NOT_CARRIED, Status::Overloaded))
         .or_else(|| {
-            warned(Warning::CONSUMERS_BEHIND, Status::Overloaded).filter(|_| result.is_open_loop())
+            warned(Warning::CONSUMERS_BEHIND, Status::Overloaded)
+                .filter(|_| result.is_open_loop() && !clears_each_burst(result))
         })
         .or_else(|| {
             warned(Warning::REPLICA_BEHIND, Status::Overloaded).filter(|_| result.is_open_loop())
@@ -313,6 +314,15 @@ fn failure(result: &RunResult) -> Option<(Status, String)> {
                 )
             })
         })
+}
+
+/// Whether the consumers were never more than one burst behind, and caught up at the end.
+fn clears_each_burst(result: &RunResult) -> bool {
+    let burst = burst_messages(&result.config.convert());
+    let mut groups = result.consumers.iter();
+    groups.all(|group| {
+        group.final_backlog == Some(0) && group.max_backlog.is_some_and(|most| most <= burst)
+    })
 }
 
 /// A run's own warning tolerates a final backlog of a few round trips, which is several percent of a short

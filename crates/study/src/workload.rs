@@ -21,6 +21,8 @@ const SIM_LENGTH: Time = Time::from_secs(4);
 pub(crate) const MAX_SIM_LENGTH: Time = Time::from_secs(10);
 const SETTLING_MESSAGES: f64 = 128_000.0;
 const MIN_ROUND_TRIPS: u64 = 50;
+/// The upper bound of a consumer's `drain`.
+const MAX_DRAIN: Time = Time::from_secs(24 * 3_600);
 const MIN_BURSTS: f64 = 8.0;
 /// Time after the last fault for an election and the backlog that it causes.
 const RECOVERY: Time = Time::from_secs(15);
@@ -236,6 +238,14 @@ fn set_length(config: &mut Config, length: Time) {
     run_until(config, length);
 }
 
+/// The messages of one burst of every publisher that sends bursts.
+pub(crate) fn burst_messages(config: &Config) -> u64 {
+    let bursty = config.publishers.iter().filter(|group| group.burst > 1);
+    bursty
+        .map(|group| u64::from(group.count) * u64::from(group.burst))
+        .sum()
+}
+
 /// Lets every group run until its own `stop`, or else until this one.
 fn run_until(config: &mut Config, stop: Time) {
     for group in &mut config.publishers {
@@ -247,10 +257,16 @@ fn run_until(config: &mut Config, stop: Time) {
         group.batches = 0;
     }
     // Consumers that need longer have already failed to keep up.
+    let burst = burst_messages(config) as f64;
     for group in &mut config.consumers {
-        group.drain = group
-            .drain
-            .min(Span(Time::from_secs(1) + group.processing_time.0));
+        // The last burst is a backlog even for those that do.
+        let work = seconds((1.0 + burst) * group.processing_time.0.as_secs_f64());
+        let enough = Span((Time::from_secs(1) + work).min(MAX_DRAIN));
+        group.drain = if burst > 0.0 {
+            enough
+        } else {
+            group.drain.min(enough)
+        };
     }
     config.time_limit = config.time_limit.max(Span(stop + Time::from_secs(60)));
 }

@@ -278,6 +278,59 @@ fn every_limit_that_rejects_is_checked() {
 }
 
 #[test]
+fn bounded_streams_that_empty_get_a_plan() {
+    let load = format!(
+        "--rate 200 --streams 1 --set stream.discard=new --set stream.max_messages=1000 {QUICK}"
+    );
+    let queue = "--set stream.retention=workqueue --consumers 1";
+    for emptied in ["--max-age 2s", queue] {
+        let planned = planned(&format!("{load} {emptied}"));
+        assert_eq!(stream(&planned)["discard"], "new");
+        let scenario: toml::Table = file(&planned, "plan-scenario.toml").parse().unwrap();
+        assert_eq!(
+            scenario["only"]["live"]["stream"]["discard"].as_str(),
+            Some("new")
+        );
+    }
+    let bursts = "--publishers 1 --set arrival=constant --set burst=1500";
+    let refused = plan(&format!("{load} {queue} {bursts}"), 1);
+    assert_mentions(&refused["closest"]["reason"], "must hold a burst");
+}
+
+#[test]
+fn storage_holds_a_burst_and_a_known_peak() {
+    let max_bytes = |load: &str| {
+        let planned = planned(&format!(
+            "{load} --publishers 1 --size 10kB --set stream.discard=new {QUICK}"
+        ));
+        stream(&planned)["max_bytes"].as_f64().unwrap()
+    };
+    let bursts = "--rate 20 --max-age 20s --storage memory --set arrival=constant --set burst=2000";
+    assert!(max_bytes(bursts) > 2_000.0 * 10e3);
+    let shifts = "--rate 100 --max-age 6h --set on_for=8h --set off_for=16h --set batches=1000000";
+    assert!(max_bytes(shifts) > 100.0 * 10e3 * 6.0 * 3_600.0);
+}
+
+#[test]
+fn pulls_fit_the_buffer_of_a_client() {
+    let load =
+        format!("--rate 15 --publishers 1 --size 1000KiB --duration 2s --consumers 1 {QUICK}");
+    assert_mentions(&plan(&load, 0)["steps"], "Pull at most 32 messages");
+    let refused = plan(&format!("{load} --set consumers.0.batch=100"), 1);
+    assert_mentions(&refused["closest"]["reason"], "max_pending");
+}
+
+#[test]
+fn consumer_may_take_until_the_next_burst() {
+    let load = format!(
+        "--rate 100 --publishers 1 --set arrival=constant --set burst=500 --consumers 1 --nodes 1 --cores 2 --disk nvme \
+         --slo e2e_p99<60s {QUICK}"
+    );
+    plan(&format!("{load} --set consumers.0.processing_time=5ms"), 0);
+    plan(&format!("{load} --set consumers.0.processing_time=8ms"), 1);
+}
+
+#[test]
 fn retention_counts_the_limit_per_subject() {
     let load = "--rate 500 --duration 100ms --streams 1 --max-age 1h";
     let limit = "--set stream.max_messages_per_subject=5000";

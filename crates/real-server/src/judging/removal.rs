@@ -252,7 +252,8 @@ fn drops_oldest(contents: &Contents, largest: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
+    use tidegate_model::nats::wire::Token;
 
     use super::*;
 
@@ -295,8 +296,8 @@ mod tests {
             interference.see_publish(subject, "inbox", None);
             if let Some(answer) = answer {
                 interference.see_reply(&Message {
-                    subject: "inbox".parse().unwrap(),
-                    subscription: "1".parse().unwrap(),
+                    subject: Token::new("inbox").unwrap(),
+                    subscription: Token::new("1").unwrap(),
                     reply: None,
                     header: None,
                     payload: answer.to_string().into(),

@@ -5,11 +5,11 @@
 use std::ops::Add;
 
 use tidegate_core::machine::Time;
-use tidegate_scenario::{Publishers, Storage, StreamSettings, SubjectChoice};
+use tidegate_scenario::{Arrival, Publishers, Storage, StreamSettings, SubjectChoice};
 
 use super::problem::Problem;
 use super::schedule::Variation;
-use super::{consumers, memory, placement, subjects};
+use super::{memory, placement, subjects};
 use crate::workload;
 
 /// A file store's record has a length, a sequence, a timestamp, the subject's length and a checksum.
@@ -31,8 +31,11 @@ const BLOCK: f64 = 8.0 * MIB;
 const RAFT_LOG: f64 = 16.0 * MIB;
 /// The reply subject of a fast-ingest message, with the framing of a Raft entry or of a routed message.
 const IN_TRANSIT: f64 = 90.0;
-/// Storage covers a peak of this length on top of the average rate. The report says how long one may last.
+/// Storage covers a peak of this length on top of the average rate, or the load's own if that is longer. The report says
+/// how long one may last.
 const PEAK_SECONDS: f64 = 3_600.0;
+/// A Poisson count exceeds its mean by this many standard deviations, plus as many arrivals, about once in a billion.
+pub(super) const DEVIATIONS: f64 = 6.0;
 
 /// The load and the data of one stream, or the sum over several.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,6 +48,12 @@ pub(super) struct Load {
     pub(super) record_rate: f64,
     /// Messages per second that have a `Nats-Msg-Id`.
     pub(super) id_rate: f64,
+    /// The messages of one burst of every publisher that sends bursts, and their stored bytes.
+    pub(super) burst_messages: f64,
+    pub(super) burst_bytes: f64,
+    /// By how much bursts and chance may exceed the rate over `max_age`, in messages and in stored bytes.
+    pub(super) surplus_messages: f64,
+    pub(super) surplus_bytes: f64,
     pub(super) subjects: f64,
     /// The messages per second of the busiest subject.
     pub(super) subject_rate: f64,
@@ -71,6 +80,10 @@ impl Add for Load {
             body_rate: self.body_rate + other.body_rate,
             record_rate: self.record_rate + other.record_rate,
             id_rate: self.id_rate + other.id_rate,
+            burst_messages: self.burst_messages + other.burst_messages,
+            burst_bytes: self.burst_bytes + other.burst_bytes,
+            surplus_messages: self.surplus_messages + other.surplus_messages,
+            surplus_bytes: self.surplus_bytes + other.surplus_bytes,
             subjects: self.subjects + other.subjects,
             subject_rate: self.subject_rate.max(other.subject_rate),
             has_random_subjects: self.has_random_subjects || other.has_random_subjects,
@@ -99,6 +112,12 @@ impl Load {
             record_rate: self.mean_record_rate,
             ..self
         }
+    }
+
+    /// The surplus as seconds of the peak, by messages or by bytes.
+    pub(super) fn surplus_seconds(self) -> f64 {
+        let by_count = self.surplus_messages / self.rate.max(f64::MIN_POSITIVE);
+        by_count.max(self.surplus_bytes / self.record_rate.max(f64::MIN_POSITIVE))
     }
 
     /// The size of a stored message.
@@ -153,6 +172,14 @@ impl Streams {
                 stream.mean_body_rate += publishers * one.mean_body_rate;
                 stream.mean_record_rate += publishers * one.mean_record_rate;
                 stream.id_rate += publishers * one.id_rate;
+                if group.burst > 1 {
+                    let burst = publishers * f64::from(group.burst);
+                    stream.burst_messages += burst;
+                    stream.burst_bytes += burst * one.record_bytes();
+                }
+                let surplus = surplus_messages(problem, group, publishers);
+                stream.surplus_messages += surplus;
+                stream.surplus_bytes += surplus * one.record_bytes();
                 stream.has_random_subjects |= one.has_random_subjects;
                 if shares_subjects {
                     stream.subjects += one.subjects;
@@ -196,7 +223,7 @@ impl Streams {
         for loads in &mut held {
             loads.sort_by(|a, b| b.record_rate.total_cmp(&a.record_rate));
         }
-        let readers = consumers::per_stream(problem, self.0.len() as u32);
+        let count = self.0.len() as u32;
         let sum = |loads: &[Load]| loads.iter().copied().fold(Load::default(), Load::add);
         let most = |of_node: &dyn Fn(&[Load]) -> f64| {
             held.iter().map(|loads| of_node(loads)).fold(0.0, f64::max)
@@ -220,7 +247,7 @@ impl Streams {
                 Storage::Memory => Some(0.0),
                 Storage::File => is_limited(&problem.stream).then(|| most(&on_disk)),
             },
-            memory_bytes: most(&|loads| memory::peak_bytes(problem, loads, connections, readers)),
+            memory_bytes: most(&|loads| memory::peak_bytes(problem, loads, connections, count)),
             zone_bytes_per_second: copies * total.on_average().transit_rate(),
         }
     }
@@ -241,16 +268,34 @@ pub(super) const fn file_overhead(problem: &Problem) -> f64 {
         }
 }
 
-/// What `max_age` retains of a quantity with these rates at the peak and on average.
-pub(super) fn retained_by_age(problem: &Problem, peak_rate: f64, mean_rate: f64) -> Option<f64> {
+/// How many more messages than their rate implies some `publishers` of a group may send within `max_age`.
+fn surplus_messages(problem: &Problem, group: &Publishers, publishers: f64) -> f64 {
+    let burst = f64::from(group.burst);
+    if group.arrival == Arrival::Poisson {
+        let rate = publishers * group.rate_per_second.unwrap_or(0.0);
+        let bursts = rate * max_age(&problem.stream).unwrap_or(0.0) / burst;
+        DEVIATIONS * (bursts.sqrt() + 1.0) * burst
+    } else {
+        publishers * (burst - 1.0)
+    }
+}
+
+/// What `max_age` retains of a quantity of `load` with these rates at the peak and on average.
+pub(super) fn retained_by_age(
+    problem: &Problem,
+    load: &Load,
+    peak_rate: f64,
+    mean_rate: f64,
+) -> Option<f64> {
     let age = max_age(&problem.stream)?;
+    let known = problem.variations.iter().map(|group| group.peak_seconds);
+    let mut peak = age.min(known.fold(PEAK_SECONDS, f64::max));
     // The plan sets `max_bytes` to what it has sized. Under the user's own, nothing stops a longer peak from filling
     // the memory.
     if problem.stream.storage == Storage::Memory && problem.stream.max_bytes.is_some() {
-        return Some(age * peak_rate);
+        peak = age;
     }
-    let peak = age.min(PEAK_SECONDS);
-    Some(peak * peak_rate + (age - peak) * mean_rate)
+    Some((peak + load.surplus_seconds()) * peak_rate + (age - peak) * mean_rate)
 }
 
 pub(super) fn max_age(stream: &StreamSettings) -> Option<f64> {
@@ -281,12 +326,12 @@ fn retain(problem: &Problem, load: &mut Load) {
         least.filter(|_| load.rate > 0.0).unwrap_or(0.0)
     };
     let bytes = least([
-        retained_by_age(problem, load.record_rate, load.mean_record_rate),
+        retained_by_age(problem, load, load.record_rate, load.mean_record_rate),
         max_bytes,
         max_count.map(|count| count * at_peak.max(on_average)),
     ]);
     let messages = least([
-        retained_by_age(problem, load.rate, load.mean_rate),
+        retained_by_age(problem, load, load.rate, load.mean_rate),
         max_bytes.map(|bytes| bytes / at_peak.min(on_average).max(1.0)),
         max_count,
     ]);

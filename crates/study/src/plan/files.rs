@@ -23,8 +23,10 @@ pub(super) const CLOSEST: &str = "plan-closest.toml";
 const SIMULATED_TABLES: [&str; 6] = ["cluster", "cpu", "disk", "network", "raft", "server"];
 /// Both targets need these to validate a fault on a node or a zone.
 const LAYOUT: [&str; 2] = ["cluster.nodes", "cluster.zones"];
-const LIVE_STREAM_KEYS: [&str; 6] = [
+const LIVE_STREAM_KEYS: [&str; 8] = [
     "max_age",
+    "discard",
+    "discard_new_per_subject",
     "duplicate_window",
     "retention",
     "compression",

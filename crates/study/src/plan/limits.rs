@@ -14,6 +14,8 @@ use crate::workload;
 const DEFAULT_MAX_CONSUMERS: u32 = 1_000;
 /// The pull requests that may wait at one consumer, unless it sets `max_waiting`.
 pub(super) const DEFAULT_MAX_WAITING: u32 = 512;
+/// The subject, the reply subject and the framing of a delivered message, in bytes.
+const DELIVERY_OVERHEAD: f64 = 150.0;
 /// `JsDefaultMaxAckPending`.
 const DEFAULT_MAX_ACK_PENDING: f64 = 1_000.0;
 /// `JsAckWaitDefault`, in seconds.
@@ -27,7 +29,44 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
     check_consumers(problem, candidate.streams)
         .or_else(|| check_ack_pending(problem))
         .or_else(|| groups.find_map(|(_, group)| check_acks(problem, candidate, group)))
+        .or_else(|| check_pulls(problem))
         .or_else(|| check_message_size(problem))
+}
+
+/// The overrides that lower the consumers' `batch` to what the server may buffer for a client.
+pub(super) fn lowered_batches(problem: &Problem) -> Vec<String> {
+    let most = largest_pull(problem);
+    let groups = problem.scenario.config.consumers.iter().enumerate();
+    groups
+        .filter(|(_, group)| f64::from(group.batch) > most)
+        .map(|(index, _)| format!("consumers.{index}.batch"))
+        .filter(|key| !problem.original.is_explicit(key))
+        .map(|key| format!("{key}={most:.0}"))
+        .collect()
+}
+
+/// The most messages that a client may pull at once. A server disconnects one for which it buffers over `max_pending`.
+fn largest_pull(problem: &Problem) -> f64 {
+    let config = &problem.scenario.config;
+    let allowed = config.server.clone().unwrap_or_default().max_pending.0 as f64;
+    let sizes = config.publishers.iter().map(workload::mean_payload);
+    let size = sizes.fold(0.0, f64::max) + DELIVERY_OVERHEAD;
+    (allowed / BATCHES_PER_CLIENT / size).floor().max(1.0)
+}
+
+fn check_pulls(problem: &Problem) -> Option<Shortfall> {
+    let groups = problem.scenario.config.consumers.iter();
+    let (group, most) = (
+        groups.max_by_key(|group| group.batch)?,
+        largest_pull(problem),
+    );
+    Shortfall::exceeding(f64::from(group.batch) / most, || {
+        format!(
+            "consumers: the pulls of \"{}\" may exceed server.max_pending, which disconnects a client; lower its batch \
+             to {most:.0}",
+            group.name
+        )
+    })
 }
 
 /// The overrides that raise the consumers' `max_ack_pending` and `ack_wait` where the defaults are too low.
@@ -55,7 +94,7 @@ fn acknowledging(problem: &Problem) -> impl Iterator<Item = (usize, &Consumers)>
 }
 
 /// How long the last message of a full batch waits for its ack.
-fn batch_seconds(group: &Consumers) -> f64 {
+pub(super) fn batch_seconds(group: &Consumers) -> f64 {
     f64::from(group.batch) * group.processing_time.0.as_secs_f64()
 }
 

@@ -5,9 +5,9 @@
 
 use tidegate_scenario::{Retention, Storage};
 
-use super::Survive;
 use super::demand::Load;
 use super::problem::Problem;
+use super::{Survive, consumers};
 
 const MIB: f64 = (1 << 20) as f64;
 /// The resident size of an idle server.
@@ -38,6 +38,12 @@ const SPARSE_BLOCKS: f64 = 1.5;
 const QUEUED_SECONDS: f64 = 0.05;
 const CONNECTION: f64 = 48_000.0;
 const SUBJECT: f64 = 190.0;
+/// Each block also has an index of its subjects, which expires this many seconds after its last use
+/// (`defaultFssExpiration` in `server/filestore.go`).
+const SUBJECT_INDEX_SECONDS: f64 = 120.0;
+const SUBJECT_IN_BLOCK: f64 = 80.0;
+/// The share of a burst's pulls that waits in the server at once. The sockets and the clients have the rest.
+const BUFFERED_SHARE: f64 = 0.4;
 const MESSAGE_ID: f64 = 240.0;
 /// In a memory stream, besides the message's bytes.
 const STORED_MESSAGE: f64 = 170.0;
@@ -49,15 +55,20 @@ const BLOCK_ON_DISK: f64 = 1_000.0;
 const LEADER_DEVIATIONS: f64 = 2.0;
 
 /// The peak resident memory of a server that holds a replica of each of `streams`, the largest first, and serves
-/// `publishers`. Each stream has `readers` consumer clients.
+/// `publishers`. The whole plan has `stream_count` streams.
 pub(super) fn peak_bytes(
     problem: &Problem,
     streams: &[Load],
     publishers: f64,
-    readers: u32,
+    stream_count: u32,
 ) -> f64 {
+    let readers = consumers::per_stream(problem, stream_count);
+    let pulls: f64 = streams
+        .iter()
+        .map(|load| pulled(problem, load, stream_count))
+        .sum();
     let replicas: f64 = streams.iter().map(|load| replica(problem, load)).sum();
-    let live = publishers * CONNECTION + replicas + consumers(problem, streams, readers);
+    let live = publishers * CONNECTION + replicas + pulls + read_blocks(problem, streams, readers);
     MARGIN * (SERVER + HEAP_GROWTH * live)
 }
 
@@ -82,6 +93,14 @@ fn replica(problem: &Problem, load: &Load) -> f64 {
         Storage::File => FILE_STORE + load.retained / BLOCK * BLOCK_ON_DISK,
         Storage::Memory => messages * STORED_MESSAGE + load.retained * SIZE_CLASSES,
     };
+    if stream.storage == Storage::File {
+        let per_block = BLOCK / load.record_bytes().max(1.0);
+        let mut recent = load.rate * SUBJECT_INDEX_SECONDS;
+        if messages > 0.0 {
+            recent = recent.min(messages);
+        }
+        store += recent * (load.subjects / per_block).min(1.0) * SUBJECT_IN_BLOCK;
+    }
     if reads_oldest_block(problem, load) {
         store += OLDEST_BLOCK;
     }
@@ -103,7 +122,7 @@ fn reads_oldest_block(problem: &Problem, load: &Load) -> bool {
 }
 
 /// The live data that consumers add: their connections, and the blocks that they keep in the cache.
-fn consumers(problem: &Problem, streams: &[Load], readers: u32) -> f64 {
+fn read_blocks(problem: &Problem, streams: &[Load], readers: u32) -> f64 {
     let (stream, count) = (&problem.stream, streams.len() as u32);
     let clients = readers * count;
     let connections = f64::from(clients) * CONNECTION;
@@ -125,6 +144,23 @@ fn consumers(problem: &Problem, streams: &[Load], readers: u32) -> f64 {
     let read = read_streams(problem, count, readers);
     let largest = streams.iter().take(read.ceil() as usize);
     connections + largest.map(cache).sum::<f64>()
+}
+
+/// The live data of the messages that a burst puts into the buffers of one stream's consumer clients.
+fn pulled(problem: &Problem, load: &Load, stream_count: u32) -> f64 {
+    let size = load.burst_bytes / load.burst_messages.max(1.0);
+    let of_group = |group| {
+        let clients =
+            f64::from(consumers::clients(problem, group, stream_count).div_ceil(stream_count));
+        let copies = if consumers::has_one_consumer(group) {
+            1.0
+        } else {
+            clients
+        };
+        (clients * f64::from(group.batch)).min(copies * load.burst_messages)
+    };
+    let messages: f64 = problem.scenario.config.consumers.iter().map(of_group).sum();
+    BUFFERED_SHARE * messages * size
 }
 
 /// How many of a node's `streams` its consumers read, if each stream has `consumers`.

@@ -3,8 +3,8 @@
 use tidegate_core::machine::Time;
 use tidegate_core::units::Bytes;
 use tidegate_scenario::{
-    ClientKind, ClusterSettings, Publishers, Retention, RunsIn, Slo, SloMetric, Spec, Storage,
-    StreamSettings, WarmUp,
+    ClientKind, ClusterSettings, Discard, Publishers, Retention, RunsIn, Slo, SloMetric, Spec,
+    Storage, StreamSettings, WarmUp,
 };
 
 use super::catalog::{NodeType, Offer};
@@ -370,6 +370,8 @@ fn prepare(scenario: &mut Spec, live: &StreamSettings) -> Result<(), StudyError>
     let stream = &mut scenario.config.stream;
     (stream.max_age, stream.retention, stream.compression) = (None, None, None);
     stream.placement = None;
+    // Nothing expires or is consumed from a simulated stream, so it would fill and reject where a real one does not.
+    (stream.discard, stream.discard_new_per_subject) = (Discard::Old, false);
     stream.extra.clear();
     let mut changes = vec![
         "cluster.page_cache_full=true".to_owned(),

@@ -33,6 +33,8 @@ pub(super) struct Variation {
     pub(super) quiet: f64,
     /// Over the whole load, in bytes. The sizes at the peak of a replay differ from it.
     pub(super) mean_payload: f64,
+    /// How long its schedule or recording stays above its mean rate.
+    pub(super) peak_seconds: f64,
 }
 
 /// A time in which a publisher has one rate.
@@ -122,6 +124,7 @@ fn flatten_replay(group: &mut Publishers, replay: &Replay, negligible: f64) -> V
     Variation {
         duty: mean / peak,
         quiet: lowest / peak,
+        peak_seconds: seconds_above(&replay.phases(), mean),
         mean_payload: replay
             .mean_payload()
             .unwrap_or_else(|| workload::mean_payload(group)),
@@ -150,12 +153,24 @@ fn flatten_rates(group: &mut Publishers, period: Period, negligible: f64) -> Opt
             1.0
         }
     };
+    let peak_seconds = match on_and_off(group) {
+        Some((on, _)) if group.rates.is_empty() => on,
+        _ => seconds_above(&phases, mean),
+    };
     group.rate_per_second = Some(peak);
     Some(Variation {
+        peak_seconds,
         duty: share(mean),
         quiet: lowest_rate(phases, negligible).map_or(1.0, share),
         mean_payload: workload::mean_payload(group),
     })
+}
+
+fn seconds_above(phases: &[Phase], mean: f64) -> f64 {
+    let above = phases
+        .iter()
+        .filter(|phase| phase.rate > mean * (1.0 + 1e-9));
+    above.map(|phase| phase.seconds).sum()
 }
 
 /// The lengths of the group's active and inactive periods, in seconds.

@@ -40,6 +40,7 @@ pub(super) fn apply(problem: &mut Problem) -> Result<(), StudyError> {
     problem.scenario.apply_set(&changes)?;
     let mut changes = batch_limits(problem);
     changes.extend(idle_timeout(problem));
+    changes.extend(super::limits::lowered_batches(problem));
     Ok(problem.scenario.apply_set(&changes)?)
 }
 

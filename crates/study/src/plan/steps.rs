@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_report::shell_word;
-use tidegate_scenario::{Publishers, ServerSettings, Storage, SyncPolicy};
+use tidegate_scenario::{Consumers, Publishers, ServerSettings, Storage, SyncPolicy};
 
 use super::deployment::{self, publisher_settings};
 use super::format::decimal_size;
@@ -107,6 +107,12 @@ pub(super) fn all(problem: &Problem, best: &Passed, design: &Design, folder: &Pa
         if consumers::has_one_consumer(group) && waiting > limits::DEFAULT_MAX_WAITING {
             settings.push(format!("max_waiting={waiting}"));
         }
+        if group.batch != Consumers::default().batch {
+            action = format!(
+                "{action} Pull at most {} at a time.",
+                counted(group.batch, "message")
+            );
+        }
         if let Some(pending) = group.max_ack_pending {
             settings.push(format!("max_ack_pending={pending}"));
         }
@@ -205,12 +211,19 @@ fn publishers(group: &Publishers, is_named: bool) -> String {
 pub(super) fn assumed_load(problem: &Problem) -> String {
     let stream = &problem.stream;
     let peak = crate::document::rate(problem.rate);
+    let bursts = problem.groups().map(|(group, _)| group.burst);
+    let burst = bursts.max().unwrap_or(1);
     let mut rates = if problem.duty < 1.0 {
         let average = crate::document::rate(problem.duty * problem.rate);
         format!("{peak} at the peak and {average} on average")
+    } else if burst > 1 {
+        peak
     } else {
         format!("{peak} at all times")
     };
+    if burst > 1 {
+        rates = format!("{rates}, in bursts of up to {}", counted(burst, "message"));
+    }
     if problem.quiet < 1.0 && !problem.is_quiet_at_average() {
         let lowest = crate::document::rate(problem.quiet * problem.rate);
         rates = format!("{rates}, down to {lowest} while publishing");

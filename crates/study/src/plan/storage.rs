@@ -10,7 +10,7 @@ use super::demand::{self, Demand, Load};
 use super::format::{decimal_size, period};
 use super::problem::Problem;
 use super::space::Candidate;
-use super::subjects;
+use super::{limits, subjects};
 
 pub(super) const GB: f64 = 1e9;
 /// The share of a disk that the server may fill. ext4 reserves 5 %, and the rest is for metadata and consumers' state.
@@ -24,6 +24,8 @@ const MIN_STREAM_BYTES: f64 = (8 << 20) as f64;
 const CONFIRMABLE: f64 = 0.8;
 /// A full stream briefly holds a new message, of up to `max_payload`, besides the one that it replaces.
 const LARGEST_MESSAGE: f64 = (1 << 20) as f64;
+/// How far consumers may be behind besides their batches, in seconds. A run allows them as long to clear their backlog.
+const CONSUMER_LAG: f64 = 1.0;
 
 /// The limits of a deployment, and what they mean for its retention.
 pub(super) struct Budget {
@@ -71,12 +73,7 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
 
 /// Fails if a stream that discards new messages would reach a limit, whether the user or the plan has set it.
 fn check_discard(problem: &Problem, candidate: &Candidate) -> Option<Shortfall> {
-    let keeps_messages = match problem.stream.retention.unwrap_or_default() {
-        Retention::Limits => true,
-        Retention::WorkQueue => problem.scenario.config.consumers.is_empty(),
-        _ => false,
-    };
-    if problem.stream.discard != Discard::New || !keeps_messages {
+    if problem.stream.discard != Discard::New {
         return None;
     }
     let disk = disk_size(problem, candidate);
@@ -101,10 +98,14 @@ fn check_full_stream(problem: &Problem, load: Load, max_bytes: Option<u64>) -> O
     let by_subjects = stream
         .max_messages_per_subject
         .map(|count| count as f64 * load.subjects / load.rate);
-    let by_age = demand::retained_by_age(problem, 1.0, duty);
-    let needed = by_age.into_iter().chain(by_subjects).reduce(f64::min);
+    let by_age = demand::retained_by_age(problem, &load, 1.0, duty);
+    let by_consumers = unconsumed_seconds(problem, load);
+    let limits = [by_age, by_subjects, by_consumers];
+    let needed = limits.into_iter().flatten().reduce(f64::min);
     Shortfall::exceeding(needed.map_or(2.0, |needed| needed / full), || {
-        let remedy = if stream.retention == Some(Retention::WorkQueue) {
+        let remedy = if by_consumers.is_some() {
+            "raise its limits, which must hold a burst and what its consumers have not acknowledged"
+        } else if stream.retention == Some(Retention::WorkQueue) {
             "add the --consumers of the work queue"
         } else if by_age.is_some() {
             "set a shorter --max-age, or raise its limits"
@@ -125,7 +126,14 @@ fn check_full_subject(problem: &Problem, load: Load) -> Option<Shortfall> {
     if !stream.discard_new_per_subject {
         return None;
     }
-    let mean = demand::retained_by_age(problem, load.subject_rate, load.on_average().subject_rate);
+    let mean = demand::retained_by_age(
+        problem,
+        &load,
+        load.subject_rate,
+        load.on_average().subject_rate,
+    );
+    let unconsumed = unconsumed_seconds(problem, load).map(|seconds| seconds * load.subject_rate);
+    let mean = mean.into_iter().chain(unconsumed).reduce(f64::min);
     let excess = mean.map_or(2.0, |mean| subjects::most_messages(&load, mean) / limit);
     Shortfall::exceeding(excess, || {
         format!(
@@ -134,6 +142,20 @@ fn check_full_subject(problem: &Problem, load: Load) -> Option<Shortfall> {
             period(limit / load.subject_rate)
         )
     })
+}
+
+/// The seconds of the peak that a stream holds, if it keeps messages only until they are consumed.
+fn unconsumed_seconds(problem: &Problem, load: Load) -> Option<f64> {
+    let groups = problem.scenario.config.consumers.iter();
+    let slowest = groups.map(limits::batch_seconds).reduce(f64::max);
+    let burst = (load.burst_messages / load.rate).max(load.burst_bytes / load.record_rate);
+    let held = slowest.map(|seconds| seconds + burst + CONSUMER_LAG);
+    match problem.stream.retention.unwrap_or_default() {
+        Retention::WorkQueue => held,
+        // Without a consumer, it keeps nothing.
+        Retention::Interest => Some(held.unwrap_or(0.0)),
+        _ => None,
+    }
 }
 
 fn seconds_to_fill_stream(
@@ -221,6 +243,7 @@ fn longest_peak(problem: &Problem, load: Load, max_bytes: u64) -> Option<f64> {
     let age = demand::max_age(&problem.stream)?;
     let full = seconds_to_fill(problem, load, max_bytes)?;
     let duty = full / seconds_to_fill(problem, load.on_average(), max_bytes)?;
+    let full = full - load.surplus_seconds();
     let spare = (full - duty * age).max(0.0);
     (full < age).then(|| spare / (1.0 - duty).max(f64::EPSILON))
 }

@@ -4,11 +4,9 @@
 
 use tidegate_scenario::{Publishers, Storage, SubjectChoice};
 
-use super::demand::Load;
+use super::demand::{DEVIATIONS, Load};
 use super::problem::Problem;
 
-/// A Poisson count exceeds its mean by this many standard deviations, plus as many messages, about once in a billion.
-const DEVIATIONS: f64 = 6.0;
 /// A file store rewrites a block once half of it is replaced (`shouldCompactInline` in `server/filestore.go`), so
 /// replaced messages take up to as much room as those that it retains.
 const REPLACED_PER_RETAINED: f64 = 1.0;
