@@ -223,6 +223,10 @@ fn correct_refusals_are_not_blamed_on_the_server() {
                    count = 2\nmessages = 1\nheaders = [{ from = 1, to = 1, name = 'Nats-Msg-Id', value = 'same' }]";
     assert_eq!(simulate(same_id)["expected"], true);
 
+    let interleaved = "seed = 1110\nstream = { replicas = 3, max_messages_per_subject = 5 }\n[[publishers]]\ncount = 4\n\
+                       gap = 'ok'\nmessages = 10\nheaders = [{ from = 8, to = 8, name = 'Nats-Msg-Id', value = 'same' }]";
+    assert_eq!(simulate(interleaved)["violations"], json!([]));
+
     let too_large = simulate(&format!("server.extra.max_payload = 500\n{PACED}"));
     assert!(!causes(&too_large).contains(&"messages-not-stored"));
 

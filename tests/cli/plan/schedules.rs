@@ -94,7 +94,7 @@ stop = '5m'";
     // An hour of the day is at the peak.
     let messages = [(600.0 + 23.0 * 50.0) * 3_600.0, 24.0 * 600.0 * 3_600.0];
     // Poisson arrivals may exceed that by six standard deviations of a day at the peak.
-    let messages = messages.map(|mean| mean + 6.0 * messages[1].sqrt());
+    let messages = messages.map(|mean| mean + 6.0 * f64::sqrt(messages[1]));
     let data = &found["recommended"]["data"];
     let record = data["record_bytes"].as_f64().unwrap();
     assert_near(

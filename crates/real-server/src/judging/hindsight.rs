@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::audit;
 use super::delivery::{Content, Delivery, Fate, Sent};
-use super::matching::{Candidate, match_messages};
+use super::matching::{Candidate, fill_sequences, match_messages};
 use super::read_back::Contents;
 use super::removal::{Interference, Missing};
 use super::review::{Doubt, Review};
@@ -148,7 +148,8 @@ impl Record {
             {
                 Some(contents) => {
                     review.add_violations(self.audit(contents, delivered));
-                    self.explain(&absent, contents, review)
+                    let removed = self.explain(&absent, contents, review);
+                    self.in_batch_order(&removed, &found, contents)
                 }
                 None if contents.is_none() && !self.may_have_had_stream(&missing) => Vec::new(),
                 None => {
@@ -348,6 +349,49 @@ impl Record {
             }
         }
         removals.stored
+    }
+
+    /// Exchanges the sequences of `removed` messages, so that each lies between the `found` ones of its batch. The order
+    /// in which several batches were stored at one instant is not known otherwise.
+    fn in_batch_order(
+        &self,
+        removed: &[(usize, u64)],
+        found: &[Stored],
+        contents: &Contents,
+    ) -> Vec<(usize, u64)> {
+        let identity = |index: usize| self.deliveries[index].sent.identity;
+        let known: BTreeMap<_, u64> = found
+            .iter()
+            .filter_map(|stored| Some((identity(stored.delivery)?, stored.sequence)))
+            .collect();
+        let bounds = |index: usize| {
+            let at = self.deliveries[index].arrival.at;
+            let later = contents
+                .messages
+                .partition_point(|message| message.at <= at);
+            let end = contents.messages.get(later);
+            let mut bounds = 0..end.map_or(u64::MAX, |message| message.sequence);
+            if let Some(own @ (batch, _)) = identity(index) {
+                let of_batch = |((other, _), sequence): (&(BatchNumber, BatchSequence), &u64)| {
+                    (*other == batch).then_some(*sequence)
+                };
+                bounds.start = known
+                    .range(..own)
+                    .next_back()
+                    .and_then(of_batch)
+                    .unwrap_or(0);
+                let next = known.range(own..).next().and_then(of_batch);
+                bounds.end = bounds.end.min(next.unwrap_or(u64::MAX));
+            }
+            bounds
+        };
+        let bounds: Vec<_> = removed.iter().map(|(index, _)| bounds(*index)).collect();
+        let sequences: Vec<u64> = removed.iter().map(|(_, sequence)| *sequence).collect();
+        let places = fill_sequences(&bounds, &sequences).into_iter();
+        places
+            .map(|place| removed[place].0)
+            .zip(sequences)
+            .collect()
     }
 
     fn find_stored(&self, stream: usize, own: &[usize], contents: &Contents) -> Vec<Stored> {

@@ -3,7 +3,9 @@
 //! A stream keeps no batch ID. But CPU takes no time, so a message's timestamp is the instant at which its frame reached
 //! the leader. That and its content identify it, even among equal payloads.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 
 use super::delivery::Content;
 use super::read_back::StoredMessage;
@@ -73,6 +75,22 @@ pub(super) fn match_messages(
     messages.iter().map(find).collect()
 }
 
+/// For each of the ascending `sequences`, the index of the bounds that it is given to. There are as many of both. The
+/// bounds that end first are served first, which satisfies all of them if anything does.
+pub(super) fn fill_sequences(bounds: &[Range<u64>], sequences: &[u64]) -> Vec<usize> {
+    let mut waiting: Vec<usize> = (0..bounds.len()).collect();
+    waiting.sort_by_key(|index| Reverse((bounds[*index].start, *index)));
+    let mut ready = BTreeSet::new();
+    let fill = |sequence: &u64| {
+        while let Some(index) = waiting.pop_if(|index| bounds[*index].start <= *sequence) {
+            ready.insert((bounds[index].end, index));
+        }
+        let first = ready.pop_first().map(|(_, index)| index);
+        first.or_else(|| waiting.pop())
+    };
+    sequences.iter().filter_map(fill).collect()
+}
+
 impl Group {
     fn take(&mut self, candidates: &[Candidate], stored_at: Time) -> Option<usize> {
         let has_arrived = |index: &usize| candidates[*index].arrived_at <= stored_at;
@@ -122,6 +140,14 @@ mod tests {
             })
             .collect();
         match_messages(&candidates, &messages, true)
+    }
+
+    #[test]
+    fn removed_messages_keep_their_bounds_and_otherwise_their_order() {
+        assert_eq!(
+            fill_sequences(&[0..9, 0..9, 0..2, 3..5], &[1, 2, 4, 6]),
+            [2, 0, 3, 1]
+        );
     }
 
     #[test]
