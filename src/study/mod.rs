@@ -41,7 +41,7 @@ pub(crate) fn tune(
         margin,
     } = options;
     if !confirm {
-        return conduct(scenario, target, &common, &[], |evaluator| {
+        return run_study(scenario, target, &common, &[], |evaluator| {
             tidegate_study::tune::run(evaluator, margin)
         });
     }
@@ -55,7 +55,7 @@ pub(crate) fn tune(
         strict: false,
         ..common.clone()
     };
-    conduct(scenario, target, &common, &[], |live| {
+    run_study(scenario, target, &common, &[], |live| {
         let mut runner = StudyRunner::new(Target::Simulator, &lenient);
         let mut simulator = Evaluator::new(&simulated, &mut runner, None, String::new())?;
         tidegate_study::tune::confirm(&mut simulator, live, margin)
@@ -69,7 +69,7 @@ pub(crate) fn capacity(
     options: CapacityOptions<'_>,
 ) -> Result<StudyReport<Capacity>, Error> {
     let CapacityOptions { common, vary } = options;
-    conduct(scenario, target, &common, vary.as_slice(), |evaluator| {
+    run_study(scenario, target, &common, vary.as_slice(), |evaluator| {
         tidegate_study::capacity::run(evaluator, vary.as_ref())
     })
 }
@@ -86,12 +86,12 @@ pub(crate) fn sweep(
     } = options;
     // A sweep keeps its own journal.
     let journal = common.journal.take();
-    conduct(scenario, target, &common, &dimensions, |evaluator| {
+    run_study(scenario, target, &common, &dimensions, |evaluator| {
         tidegate_study::sweep::run(evaluator, &dimensions, journal.as_deref())
     })
 }
 
-fn conduct<F: Study>(
+fn run_study<F: Study>(
     scenario: &Spec,
     target: Target<'_>,
     options: &Common<'_>,

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use tidegate_study::plan::{Catalog, Plan, Request, Survive};
 
 use super::options::{common_options, journal_option};
-use super::{Common, StudyReport, conduct};
+use super::{Common, StudyReport, run_study};
 use crate::{Error, Target};
 use tidegate_scenario::Spec;
 
 /// See [`crate::plan()`].
 pub(crate) fn plan(scenario: &Spec, options: PlanOptions<'_>) -> Result<StudyReport<Plan>, Error> {
     let PlanOptions { common, request } = options;
-    conduct(scenario, Target::Simulator, &common, &[], |evaluator| {
+    run_study(scenario, Target::Simulator, &common, &[], |evaluator| {
         tidegate_study::plan::run(evaluator, &request)
     })
 }

@@ -5,7 +5,7 @@ use tidegate_study::Vary;
 use tidegate_study::regret::{Regrets, Request, Suite};
 
 use super::options::{common_options, journal_option};
-use super::{Common, StudyReport, conduct, prepare};
+use super::{Common, StudyReport, prepare, run_study};
 use crate::{Error, Target};
 use tidegate_scenario::Spec;
 
@@ -22,7 +22,7 @@ pub(crate) fn tune_many(
     let prepared = prepared.collect::<Result<Vec<_>, _>>()?;
     let first = prepared.first();
     let first = first.ok_or_else(|| Error::Refused("tune_many needs a scenario".to_owned()))?;
-    conduct(first, Target::Simulator, &common, dimensions, |evaluator| {
+    run_study(first, Target::Simulator, &common, dimensions, |evaluator| {
         tidegate_study::regret::run(evaluator, &prepared, &request)
     })
 }

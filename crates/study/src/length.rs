@@ -17,14 +17,15 @@ const SATURATED_MESSAGES: f64 = 30_000.0;
 const SATURATED_ROUND_TRIPS: f64 = 250.0;
 const SATURATED_WINDOWS: f64 = 40.0;
 
-/// The total rate that a load is expected to reach. It is unknown on real servers, where time is the only cost.
+/// Chooses how long the runs of a load last.
 #[derive(Clone, Copy)]
-pub(crate) struct Pace {
+pub(crate) struct RunLength {
+    /// The total rate that the load is expected to reach. It is unknown on real servers, where time is the only cost.
     rate: Option<f64>,
     max_messages: f64,
 }
 
-impl Pace {
+impl RunLength {
     /// From a very short closed-loop simulation.
     pub(crate) fn of_saturation(
         evaluator: &mut Evaluator<'_>,

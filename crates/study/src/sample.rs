@@ -428,7 +428,7 @@ impl Summary {
     }
 
     /// Orders settings by how far they are from being acceptable.
-    pub(crate) fn cmp_shortfall(&self, other: &Self) -> std::cmp::Ordering {
+    pub(crate) fn cmp_acceptability(&self, other: &Self) -> std::cmp::Ordering {
         let key = |summary: &Self| match summary.status {
             Status::MissesSlo => summary.slo_ratio,
             _ => -summary.throughput(),

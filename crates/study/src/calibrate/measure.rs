@@ -14,7 +14,9 @@ use super::{Hosts, Options};
 use crate::sample::Status;
 use crate::{Evaluator, Forecast, Sample, StudyError, Trial};
 
+/// Single runs scatter by about 8 %, and the median of this many by about half of that.
 const DEFAULT_ROUNDS: usize = 6;
+/// The fewest rounds that show whether the runs scatter.
 const QUICK_ROUNDS: usize = 2;
 /// The control setting is repeated before every so many cases.
 const CONTROL_INTERVAL: usize = 10;

@@ -5,7 +5,7 @@ use tidegate_core::machine::Time;
 use tidegate_scenario::Spec;
 
 use super::range::{Range, Subject};
-use crate::length::Pace;
+use crate::length::RunLength;
 use crate::outage::Outage;
 use crate::{Evaluator, Sample, StudyError, Trial, workload};
 
@@ -27,12 +27,12 @@ impl Degraded {
     pub(super) fn find(
         evaluator: &mut Evaluator<'_>,
         scenario: &Spec,
-        pace: Pace,
+        run_length: RunLength,
         outages: &[Outage],
         healthy: f64,
         repeats: usize,
     ) -> Result<Self, StudyError> {
-        let saturated = &pace.saturated(scenario);
+        let saturated = &run_length.saturated(scenario);
         let share = (FULL_LENGTH_SERVERS / outages.len() as f64).min(1.0);
         let length = workload::length(&saturated.config).map_or(0.0, Time::as_secs_f64);
         let brief = workload::saturated_for(saturated, workload::seconds(length * share));
@@ -51,7 +51,7 @@ impl Degraded {
             .map(|(outage, _)| *outage)
             .collect();
         let (worst, baseline) = ranked.first().ok_or(StudyError::Cancelled)?;
-        let longer = pace
+        let longer = run_length
             .lengthened(&brief, baseline)
             .or_else(|| (share < 1.0).then(|| saturated.clone()));
         let longer = longer

@@ -24,13 +24,16 @@ use self::search::Probe;
 use self::usl::Usl;
 use crate::confirmation::LONG_RUN;
 use crate::header::Header;
-use crate::length::Pace;
+use crate::length::RunLength;
 use crate::outage::Outage;
 use crate::vary::variant;
 use crate::{Evaluator, Forecast, StudyError, Trial, Vary, calibrate, workload};
 
+/// Live searches disagree, and the answer is the lowest of this many.
 const LIVE_REPEATS: usize = 5;
+/// The shares of the capacity at which the report shows the latency.
 const UTILISATIONS: [f64; 3] = [0.5, 0.7, 0.85];
+/// Each point of a curve is a whole search.
 const MAX_CURVE_POINTS: usize = 32;
 
 /// The range of offered rates that meets an SLO, and what limits it.
@@ -156,8 +159,8 @@ pub fn run(evaluator: &mut Evaluator<'_>, vary: Option<&Vary>) -> Result<Capacit
 
     let mut findings = Findings::default();
     let mut measure = || {
-        let pace = Pace::of_saturation(evaluator, base)?;
-        let timed = pace.timed(base);
+        let run_length = RunLength::of_saturation(evaluator, base)?;
+        let timed = run_length.timed(base);
         findings.duration_ns = workload::length(&timed.config).map(Time::as_nanos);
         findings.warm_up_ns = timed.config.warm_up.known().map(Time::as_nanos);
         evaluator.header.notes.extend(method(&timed, repeats));
@@ -167,16 +170,22 @@ pub fn run(evaluator: &mut Evaluator<'_>, vary: Option<&Vary>) -> Result<Capacit
             .notes
             .extend(unmeasured.map(|why| format!("Not measured with one server down: {why}.")));
 
-        survey(evaluator, &mut findings.range, &timed, pace, repeats)?;
+        survey(evaluator, &mut findings.range, &timed, run_length, repeats)?;
         findings.measure_headroom(evaluator, &timed)?;
         if let Some(rate) = findings.range.max_rate_per_second {
-            let factors = calibrate::throughput_range(evaluator, &pace.saturated(&timed))?;
+            let factors = calibrate::throughput_range(evaluator, &run_length.saturated(&timed))?;
             findings.calibration_range_per_second =
                 factors.map(|factors| factors.map(|factor| (rate * factor).round()));
         }
         if let (Ok(outages), Some(healthy)) = (&outages, findings.range.unguarded) {
-            let mut degraded =
-                Degraded::find(evaluator, &timed, pace, outages, healthy, other_repeats)?;
+            let mut degraded = Degraded::find(
+                evaluator,
+                &timed,
+                run_length,
+                outages,
+                healthy,
+                other_repeats,
+            )?;
             degraded.range.limit_to(&findings.range);
             findings.one_server_down = Some(degraded);
         }
@@ -204,12 +213,12 @@ fn survey(
     evaluator: &mut Evaluator<'_>,
     range: &mut Range,
     timed: &Spec,
-    pace: Pace,
+    run_length: RunLength,
     repeats: usize,
 ) -> Result<(), StudyError> {
-    let saturated = &pace.saturated(timed);
+    let saturated = &run_length.saturated(timed);
     let baseline = evaluator.run_one(saturated, 0)?;
-    let longer = pace.lengthened(saturated, &baseline);
+    let longer = run_length.lengthened(saturated, &baseline);
     let longer = longer
         .map(|longer| evaluator.run_one(&longer, 0))
         .transpose()?;
@@ -356,9 +365,9 @@ impl Findings {
         let mut by_publishers = Vec::new();
         for (index, scenario) in variants.iter().enumerate() {
             let mut range = Range::default();
-            let pace = Pace::of_saturation(evaluator, scenario)?;
-            let timed = pace.timed(scenario);
-            survey(evaluator, &mut range, &timed, pace, repeats)?;
+            let run_length = RunLength::of_saturation(evaluator, scenario)?;
+            let timed = run_length.timed(scenario);
+            survey(evaluator, &mut range, &timed, run_length, repeats)?;
             by_publishers.extend(
                 range
                     .max_rate_per_second

@@ -5,7 +5,7 @@ use tidegate_core::machine::Time;
 use tidegate_scenario::{Arrival, Spec};
 
 use super::bottleneck::Bottleneck;
-use super::search::{LowerEnd, Plan, Probe, Search};
+use super::search::{LowerEnd, Parameters, Probe, Search};
 use crate::confirmation::LONG_RUN;
 use crate::estimate::Estimate;
 use crate::limit::{Check, ConfirmedLimit, LimitSearch, STEP, Variant, round_down};
@@ -13,7 +13,7 @@ use crate::outage::Outage;
 use crate::sample::{self, Status};
 use crate::{Evaluator, Sample, StudyError, workload};
 
-pub(super) const SIM_PLAN: Plan = Plan {
+pub(super) const SIM_PARAMETERS: Parameters = Parameters {
     start: 0.0,
     floor: 0.0,
     ceiling: f64::INFINITY,
@@ -22,6 +22,19 @@ pub(super) const SIM_PLAN: Plan = Plan {
     max_probes: 15,
     lower_end: LowerEnd::Find,
 };
+/// The first probe offers this share of the closed-loop throughput, because queues grow quickly above it.
+const START_SHARE: f64 = 0.85;
+/// The slowest probe still has this many messages for a percentile, and as many per second of each publisher, so that
+/// no batch idles for long.
+const MIN_MESSAGES: f64 = 200.0;
+const MIN_PUBLISHER_RATE: f64 = 2.0;
+/// However slow the cluster is, the search may descend by this factor.
+const MIN_SPAN: f64 = 4.0;
+/// With a server down the search starts at the healthy rate, which is usually close, and so takes smaller steps.
+const DEGRADED_STEP: f64 = 1.15;
+/// A repeated search starts this far below the last result, and steps just past it, to bracket it in two probes.
+const RESTART_SHARE: f64 = 0.9;
+const RESTART_STEP: f64 = 1.25;
 /// Live runs scatter by more than this, so repeats are a better use of time than finer steps.
 const LIVE_RESOLUTION: f64 = 1.06;
 /// The seeds that screen the maximum rate of a healthy simulated cluster.
@@ -144,25 +157,27 @@ impl Range {
         let config = &subject.scenario.config;
         let seconds = workload::length(config).map_or(1.0, Time::as_secs_f64);
         let publishers = config.publisher_count() as f64;
-        let start = (0.85 * subject.baseline.throughput_per_second).max(publishers);
-        let mut plan = Plan {
+        let start = (START_SHARE * subject.baseline.throughput_per_second).max(publishers);
+        let mut parameters = Parameters {
             start,
-            // Enough messages for a percentile, and no batch idle for long.
-            floor: (200.0 / seconds).max(2.0 * publishers).min(start / 4.0),
+            floor: (MIN_MESSAGES / seconds)
+                .max(MIN_PUBLISHER_RATE * publishers)
+                .min(start / MIN_SPAN),
             ceiling,
             resolution: if evaluator.is_live() {
                 LIVE_RESOLUTION
             } else {
-                SIM_PLAN.resolution
+                SIM_PARAMETERS.resolution
             },
-            ..SIM_PLAN
+            ..SIM_PARAMETERS
         };
         if subject.degraded.is_some() && ceiling.is_finite() {
-            (plan.start, plan.step, plan.lower_end) = (ceiling, 1.15, LowerEnd::Skip);
+            (parameters.start, parameters.step, parameters.lower_end) =
+                (ceiling, DEGRADED_STEP, LowerEnd::Skip);
         }
         let mut searches = Vec::new();
         while searches.len() < repeats && 2 * self.searches_without_result < repeats {
-            let mut search = Search::new(plan);
+            let mut search = Search::new(parameters);
             while let Some(rate) = search.next_rate() {
                 let sample = evaluator.run_one(&subject.variant(rate, false, 0), searches.len())?;
                 let probe = Probe::new(rate, sample);
@@ -173,8 +188,9 @@ impl Range {
                 None => self.searches_without_result += 1,
                 Some(_) if subject.degraded.is_some() => {}
                 Some((upper, lower)) => {
-                    (plan.start, plan.step) = (0.9 * upper.inside.rate_per_second, 1.25);
-                    plan.lower_end = LowerEnd::Near(lower.inside.rate_per_second);
+                    (parameters.start, parameters.step) =
+                        (RESTART_SHARE * upper.inside.rate_per_second, RESTART_STEP);
+                    parameters.lower_end = LowerEnd::Near(lower.inside.rate_per_second);
                 }
             }
             searches.push(search);

@@ -46,7 +46,7 @@ pub(super) struct Edge<'a> {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Plan {
+pub(super) struct Parameters {
     /// The first rate.
     pub(super) start: f64,
     /// The factor of the first step away from it; further steps grow.
@@ -70,27 +70,27 @@ pub(super) enum LowerEnd {
 }
 
 pub(super) struct Search {
-    plan: Plan,
+    parameters: Parameters,
     /// In the order of execution.
     pub(super) probes: Vec<Probe>,
 }
 
 impl Search {
-    pub(super) const fn new(plan: Plan) -> Self {
+    pub(super) const fn new(parameters: Parameters) -> Self {
         Self {
-            plan,
+            parameters,
             probes: Vec::new(),
         }
     }
 
     /// The lowest rate that may be probed.
     pub(super) const fn floor(&self) -> f64 {
-        self.plan.floor
+        self.parameters.floor
     }
 
     /// The next rate to probe, or `None` when the search is over.
     pub(super) fn next_rate(&self) -> Option<f64> {
-        if self.probes.len() >= self.plan.max_probes {
+        if self.probes.len() >= self.parameters.max_probes {
             return None;
         }
         match self.upper().zip(self.lower()) {
@@ -150,22 +150,22 @@ impl Search {
 
     fn step_up(&self, rate: f64) -> f64 {
         rate * self
-            .plan
+            .parameters
             .step
-            .powi(self.above(self.plan.start).count().max(1) as i32)
+            .powi(self.above(self.parameters.start).count().max(1) as i32)
     }
 
     fn step_down(&self, rate: f64, factor: f64) -> Option<f64> {
-        (rate > self.plan.floor).then(|| (rate / factor).max(self.plan.floor))
+        (rate > self.parameters.floor).then(|| (rate / factor).max(self.parameters.floor))
     }
 
     fn midpoint(&self, low: f64, high: f64) -> Option<f64> {
-        bisect::midpoint(low, high, self.plan.resolution)
+        bisect::midpoint(low, high, self.parameters.resolution)
     }
 
     fn descend(&self) -> Option<f64> {
         let Some(closest) = self.closest() else {
-            return Some(self.plan.start);
+            return Some(self.parameters.start);
         };
         let rate = closest.rate_per_second;
         let low = self
@@ -177,8 +177,8 @@ impl Search {
             .min_by(by_rate)
             .map(|probe| probe.rate_per_second);
         match (low, high) {
-            (None, _) => self.step_down(rate, self.plan.step.powi(self.probes.len() as i32)),
-            (Some(low), None) if rate >= self.plan.ceiling => self.midpoint(low, rate),
+            (None, _) => self.step_down(rate, self.parameters.step.powi(self.probes.len() as i32)),
+            (Some(low), None) if rate >= self.parameters.ceiling => self.midpoint(low, rate),
             (Some(_), None) => Some(self.step_up(rate)),
             (Some(low), Some(high)) if rate / low > high / rate => self.midpoint(low, rate),
             (Some(_), Some(high)) => self.midpoint(rate, high),
@@ -187,7 +187,7 @@ impl Search {
 
     fn refine_upper(&self, edge: Edge<'_>) -> Option<f64> {
         let inside = edge.inside.rate_per_second;
-        let ceiling = self.plan.ceiling;
+        let ceiling = self.parameters.ceiling;
         match edge.outside {
             _ if inside >= ceiling => None,
             Some(outside) => self
@@ -201,8 +201,8 @@ impl Search {
     fn refine_lower(&self, edge: Edge<'_>) -> Option<f64> {
         let (inside, inside_ratio) = (edge.inside.rate_per_second, edge.inside.sample.slo_ratio);
         // Slightly less than half the resolution: two probes around a correct estimate end the search.
-        let nudge = self.plan.resolution.powf(0.45);
-        let outside = match (self.plan.lower_end, edge.outside) {
+        let nudge = self.parameters.resolution.powf(0.45);
+        let outside = match (self.parameters.lower_end, edge.outside) {
             (LowerEnd::Skip, _) => return None,
             (_, Some(outside)) => outside,
             (LowerEnd::Near(rate), None) if rate < inside => {
@@ -210,7 +210,7 @@ impl Search {
             }
             (_, None) => {
                 // If latency were inversely proportional to the rate, the end would be at `inside * inside_ratio`.
-                let attempts = self.below(self.plan.start).count().min(3) as i32;
+                let attempts = self.below(self.parameters.start).count().min(3) as i32;
                 return self.step_down(inside, 2_f64.powi(attempts + 1) / inside_ratio);
             }
         };
@@ -259,10 +259,10 @@ mod tests {
         for start in [6e4, 8.5e4, 1.1e5] {
             for flow in [0.0, 10.0, 100.0, 500.0] {
                 for limit in [0.001, 0.003, 0.005, 0.01, 0.05, 0.5] {
-                    let mut search = Search::new(Plan {
+                    let mut search = Search::new(Parameters {
                         start,
                         floor: 50.0,
-                        ..super::super::range::SIM_PLAN
+                        ..super::super::range::SIM_PARAMETERS
                     });
                     while let Some(rate) = search.next_rate() {
                         search.probes.push(probe(rate, flow, limit));

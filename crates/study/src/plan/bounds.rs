@@ -4,7 +4,7 @@ use tidegate_core::units::Span;
 use tidegate_report::text::{byte_rate, byte_size, three_digits};
 use tidegate_scenario::{Storage, SyncPolicy};
 
-use super::checks::Shortfall;
+use super::checks::UnmetLimit;
 use super::demand::{Load, Streams};
 use super::format::share;
 use super::problem::Problem;
@@ -18,7 +18,7 @@ const KIB: f64 = 1_024.0;
 type Unit = fn(f64) -> String;
 
 /// The limit that the candidate exceeds most, if it exceeds any.
-pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfall> {
+pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<UnmetLimit> {
     let (node, demand) = (candidate.hardware(problem), &candidate.demand);
     let (total, held, nodes) = (
         demand.total,
@@ -63,11 +63,11 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
     ];
     let fullest = resources.into_iter();
     let (name, needed, limit, unit) = fullest.max_by(|a, b| (a.1 / a.2).total_cmp(&(b.1 / b.2)))?;
-    let of_node = Shortfall::exceeding(needed / limit / problem.target, || {
+    let of_node = UnmetLimit::exceeding(needed / limit / problem.target, || {
         let (needed, limit, target) = (unit(needed), unit(limit), share(problem.target));
         format!("{name}: a node needs at least {needed}, above {target} of {limit}")
     });
-    let shortfalls = [
+    let unmet = [
         of_node,
         beyond_evidence(problem, demand.most_rate),
         of_stream(problem, &candidate.loads, node.cpu_speed),
@@ -76,37 +76,38 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
         limits::check(problem, candidate),
         settings::check_server_batches(problem, candidate.streams, demand.most_streams),
     ];
-    shortfalls
-        .into_iter()
-        .flatten()
-        .max_by(Shortfall::cmp_excess)
+    unmet.into_iter().flatten().max_by(UnmetLimit::cmp_excess)
 }
 
 /// The limits that only more streams can lift.
-pub(super) fn of_stream(problem: &Problem, streams: &Streams, cpu_speed: f64) -> Option<Shortfall> {
+pub(super) fn of_stream(
+    problem: &Problem,
+    streams: &Streams,
+    cpu_speed: f64,
+) -> Option<UnmetLimit> {
     let server = problem.scenario.config.server.clone().unwrap_or_default();
     let stream = streams.busiest();
     let ingest = stream.rate * server.message_cost.0.as_secs_f64() / cpu_speed;
     let replacing = subjects::replacement_cores(&stream) / cpu_speed;
     let window = Window::widest(problem, stream.publishers).tightest(problem, stream.publishers);
     let (needed, size) = window.unwrap_or((0.0, 1.0));
-    let shortfalls = [
+    let unmet = [
         beyond_evidence(problem, stream.rate),
         settings::check_stream_batches(problem, streams.each().len() as u32),
-        Shortfall::exceeding(ingest / problem.target, || {
+        UnmetLimit::exceeding(ingest / problem.target, || {
             let cores = three_digits(ingest);
             format!(
                 "serial loop: a stream's ingest needs at least {cores} cores and can use only one"
             )
         }),
-        Shortfall::exceeding(replacing / problem.target, || {
+        UnmetLimit::exceeding(replacing / problem.target, || {
             let cores = three_digits(replacing);
             format!(
                 "serial loop: replacing a stream's messages for max_messages_per_subject may take {cores} cores, \
                  and it can use only one"
             )
         }),
-        Shortfall::exceeding(needed / size, || {
+        UnmetLimit::exceeding(needed / size, || {
             format!(
                 "window: a publisher needs {:.0} messages in flight for a round trip of {}, and may have {size}",
                 needed.ceil(),
@@ -114,16 +115,13 @@ pub(super) fn of_stream(problem: &Problem, streams: &Streams, cpu_speed: f64) ->
             )
         }),
     ];
-    shortfalls
-        .into_iter()
-        .flatten()
-        .max_by(Shortfall::cmp_excess)
+    unmet.into_iter().flatten().max_by(UnmetLimit::cmp_excess)
 }
 
 /// Fails if the headroom would need a server to store more than any has been shown to. More cores do not change that.
-fn beyond_evidence(problem: &Problem, server_rate: f64) -> Option<Shortfall> {
+fn beyond_evidence(problem: &Problem, server_rate: f64) -> Option<UnmetLimit> {
     let limit = problem.scenario.evidence_limit();
-    Shortfall::exceeding(server_rate / limit / problem.target, || {
+    UnmetLimit::exceeding(server_rate / limit / problem.target, || {
         format!(
             "evidence: a server stores {}, above {} of the {} that measurements support on any number of cores",
             rate(server_rate),

@@ -13,8 +13,8 @@ impl Plan {
     pub(super) fn charts(&self, best: &Design) -> Vec<Chart> {
         let charts = [
             Some(self.utilisation_chart(best)),
-            (!self.outlook.latency.is_empty()).then(|| self.latency_chart()),
-            (self.outlook.growth.len() > 1).then(|| self.cost_chart()),
+            (!self.projections.latency.is_empty()).then(|| self.latency_chart()),
+            (self.projections.growth.len() > 1).then(|| self.cost_chart()),
         ];
         charts.into_iter().flatten().collect()
     }
@@ -46,7 +46,7 @@ impl Plan {
         );
         for (label, is_degraded) in [(Some("healthy"), false), (self.failure(), true)] {
             let points = self
-                .outlook
+                .projections
                 .latency
                 .iter()
                 .filter(|it| it.degraded == is_degraded);
@@ -72,7 +72,7 @@ impl Plan {
             Scale::linear(OFFERED, Unit::Count),
             Scale::linear(format!("cost {}", self.cost_unit()).trim_end(), Unit::Count),
         );
-        let growth = &self.outlook.growth;
+        let growth = &self.projections.growth;
         let points = growth.iter().map(|it| (it.rate_per_second, it.cost));
         plot.line("", &points.collect::<Vec<_>>());
         let mut last = None;

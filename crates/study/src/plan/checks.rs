@@ -59,7 +59,7 @@ pub(super) enum Kind {
 
 /// Why a candidate fails.
 #[derive(Clone, Debug)]
-pub(super) struct Shortfall {
+pub(super) struct UnmetLimit {
     pub(super) cause: Cause,
     /// The factor by which it misses its limit.
     pub(super) excess: f64,
@@ -81,7 +81,7 @@ pub(super) enum Cause {
     Lossy,
 }
 
-impl Shortfall {
+impl UnmetLimit {
     /// A failure by arithmetic, if `excess` is above 1.
     pub(super) fn exceeding(excess: f64, reason: impl FnOnce() -> String) -> Option<Self> {
         (excess > 1.0).then(|| Self {
@@ -281,15 +281,15 @@ impl Check {
         }
     }
 
-    pub(super) fn judge(self, problem: &Problem, sample: &Sample) -> Option<Shortfall> {
+    pub(super) fn judge(self, problem: &Problem, sample: &Sample) -> Option<UnmetLimit> {
         let condition = self.condition(problem);
         let offered = self.load_factor(problem) * problem.rate;
         let unserved = match sample.status {
             Status::Overloaded => offered / sample.throughput_per_second.max(1.0) / DRAIN,
             _ => 1.0,
         };
-        let shortfall = |cause, excess: f64, reason| {
-            Some(Shortfall {
+        let unmet = |cause, excess: f64, reason| {
+            Some(UnmetLimit {
                 cause,
                 excess: excess.max(1.0),
                 reason,
@@ -299,7 +299,7 @@ impl Check {
             let errors = name_errors(sample.errors.iter().copied());
             let errors = errors.map(|it| format!(", with {it}")).unwrap_or_default();
             let reason = format!("{} messages are lost {condition}{errors}", count(lost));
-            return shortfall(Cause::Lossy, unserved, reason);
+            return unmet(Cause::Lossy, unserved, reason);
         }
         let is_bounded = |part| !matches!(part, Part::Cpu | Part::SerialLoop);
         if self.kind == Kind::Load
@@ -307,7 +307,7 @@ impl Check {
             && limit.utilisation > problem.target
         {
             let reason = format!("{} {condition}", describe(&limit));
-            return shortfall(
+            return unmet(
                 Cause::Busy(limit.resource),
                 limit.utilisation / problem.target,
                 reason,
@@ -338,7 +338,7 @@ impl Check {
         } else {
             unserved
         };
-        shortfall(cause, excess, format!("{why} {condition}{busiest}"))
+        unmet(cause, excess, format!("{why} {condition}{busiest}"))
     }
 }
 

@@ -7,7 +7,7 @@ use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_scenario::{Publishers, Slo, Spec, Warning};
 
-use super::outlook::extent;
+use super::projections::extent;
 use crate::outage::Outage;
 use crate::sample::Status;
 use crate::{Evaluator, Sample, StudyError, Trial, workload};
@@ -15,6 +15,7 @@ use crate::{Evaluator, Sample, StudyError, Trial, workload};
 /// The warning that publishers resume, but not without a violation.
 pub(super) const FINDING: &str = "failover-finding";
 
+/// Election timeouts are random, so the pause is reported as the range of this many runs.
 const RUNS: usize = 4;
 /// The publishers of each group in the miniature. This many reach the killed node both directly and through others.
 const PUBLISHERS: u32 = 6;

@@ -73,7 +73,7 @@ pub(super) fn closest(
     let failing = of_check(problem, &candidate.scenario(problem, &window)?, check);
     let comment = format!(
         "# Written by `tidegate plan`, which found no plan. This candidate came closest, and fails:\n# {}.\n",
-        closest.shortfall.reason.replace(char::is_control, " ")
+        closest.unmet.reason.replace(char::is_control, " ")
     );
     Ok((
         CLOSEST.to_owned(),

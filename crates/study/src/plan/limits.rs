@@ -4,7 +4,7 @@ use serde_json::Value;
 use tidegate_core::units::Span;
 use tidegate_scenario::{AckPolicy, Consumers, StreamSettings};
 
-use super::checks::Shortfall;
+use super::checks::UnmetLimit;
 use super::consumers;
 use super::problem::Problem;
 use super::space::Candidate;
@@ -24,7 +24,7 @@ const DEFAULT_ACK_WAIT: f64 = 30.0;
 const BATCHES_PER_CLIENT: f64 = 2.0;
 
 /// Fails if the user's own settings would refuse the load's consumers or messages, or hold the consumers back.
-pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfall> {
+pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<UnmetLimit> {
     let mut groups = acknowledging(problem);
     check_consumers(problem, candidate.streams)
         .or_else(|| check_ack_pending(problem))
@@ -54,13 +54,13 @@ fn largest_pull(problem: &Problem) -> f64 {
     (allowed / BATCHES_PER_CLIENT / size).floor().max(1.0)
 }
 
-fn check_pulls(problem: &Problem) -> Option<Shortfall> {
+fn check_pulls(problem: &Problem) -> Option<UnmetLimit> {
     let groups = problem.scenario.config.consumers.iter();
     let (group, most) = (
         groups.max_by_key(|group| group.batch)?,
         largest_pull(problem),
     );
-    Shortfall::exceeding(f64::from(group.batch) / most, || {
+    UnmetLimit::exceeding(f64::from(group.batch) / most, || {
         format!(
             "consumers: the pulls of \"{}\" may exceed server.max_pending, which disconnects a client; lower its batch \
              to {most:.0}",
@@ -116,11 +116,11 @@ fn unacknowledged(problem: &Problem, candidate: &Candidate, group: &Consumers) -
 }
 
 /// The simulator enforces neither `max_ack_pending` nor `ack_wait`.
-fn check_acks(problem: &Problem, candidate: &Candidate, group: &Consumers) -> Option<Shortfall> {
+fn check_acks(problem: &Problem, candidate: &Candidate, group: &Consumers) -> Option<UnmetLimit> {
     let own = group.max_ack_pending.map(f64::from);
     let needed = unacknowledged(problem, candidate, group);
     let too_few = own.or_else(|| stream_ack_pending(problem)).and_then(|allowed| {
-        Shortfall::exceeding(needed / allowed, || {
+        UnmetLimit::exceeding(needed / allowed, || {
             format!(
                 "consumers: \"{}\" may have {needed:.0} messages unacknowledged, and its max_ack_pending is {allowed}; \
                  raise that, or lower its batch",
@@ -131,7 +131,7 @@ fn check_acks(problem: &Problem, candidate: &Candidate, group: &Consumers) -> Op
     too_few.or_else(|| {
         let wait = group.ack_wait?;
         let needed = batch_seconds(group);
-        Shortfall::exceeding(needed / wait.0.as_secs_f64(), || {
+        UnmetLimit::exceeding(needed / wait.0.as_secs_f64(), || {
             format!(
                 "consumers: a batch of \"{}\" takes {}, and is redelivered after {wait}; raise its ack_wait, or lower \
                  its batch",
@@ -177,21 +177,21 @@ fn max_consumers(stream: &StreamSettings) -> Option<f64> {
     limit(extra(stream, "max_consumers")?)
 }
 
-fn check_consumers(problem: &Problem, streams: u32) -> Option<Shortfall> {
+fn check_consumers(problem: &Problem, streams: u32) -> Option<UnmetLimit> {
     let allowed = max_consumers(&problem.stream)?;
     let needed = consumers::on_server(problem, streams);
-    Shortfall::exceeding(f64::from(needed) / allowed, || {
+    UnmetLimit::exceeding(f64::from(needed) / allowed, || {
         format!(
             "consumers: a stream has {needed}, and its max_consumers is {allowed}; raise stream.extra.max_consumers"
         )
     })
 }
 
-fn check_ack_pending(problem: &Problem) -> Option<Shortfall> {
+fn check_ack_pending(problem: &Problem) -> Option<UnmetLimit> {
     let allowed = stream_ack_pending(problem)?;
     let groups = problem.scenario.config.consumers.iter();
     let needed = groups.filter_map(|group| group.max_ack_pending).max()?;
-    Shortfall::exceeding(f64::from(needed) / allowed, || {
+    UnmetLimit::exceeding(f64::from(needed) / allowed, || {
         format!(
             "consumers: one has a max_ack_pending of {needed}, and the stream allows {allowed}; lower it, or raise \
              stream.extra.consumer_limits.max_ack_pending"
@@ -199,11 +199,11 @@ fn check_ack_pending(problem: &Problem) -> Option<Shortfall> {
     })
 }
 
-fn check_message_size(problem: &Problem) -> Option<Shortfall> {
+fn check_message_size(problem: &Problem) -> Option<UnmetLimit> {
     let allowed = problem.stream.max_message_size.filter(|it| it.0 > 0)?;
     let groups = problem.original.config.publishers.iter();
     let largest = groups.map(|group| group.largest_message().0).max()?;
-    Shortfall::exceeding(largest as f64 / allowed.0 as f64, || {
+    UnmetLimit::exceeding(largest as f64 / allowed.0 as f64, || {
         format!(
             "message size: messages have up to {largest} B, and the stream rejects those above {} B; raise \
              stream.max_message_size, or lower the payload's maximum",

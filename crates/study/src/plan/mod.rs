@@ -15,9 +15,9 @@ mod files;
 mod format;
 mod limits;
 mod memory;
-mod outlook;
 mod placement;
 mod problem;
+mod projections;
 mod pruning;
 mod replay;
 mod report;
@@ -41,8 +41,8 @@ use tidegate_scenario::Slo;
 pub use self::catalog::Catalog;
 use self::catalog::Period;
 use self::failover::Failover;
-use self::outlook::Outlook;
 use self::problem::Problem;
+use self::projections::Projections;
 use self::search::Search;
 use self::steps::Step;
 pub use self::summary::Design;
@@ -51,7 +51,7 @@ use self::verify::{Depth, Verifier};
 use crate::header::Header;
 use crate::{Evaluator, Forecast, StudyError, workload};
 
-/// For the progress bar: the runs that check a plan, those of its outlook, and those that `--quick` skips.
+/// For the progress bar: the runs that check a plan, those of its projections, and those that `--quick` skips.
 const CHECK_RUNS: usize = 70;
 const OUTLOOK_RUNS: usize = 20;
 const FURTHER_RUNS: usize = 120;
@@ -119,7 +119,7 @@ pub struct Plan {
     /// Set if no plan holds.
     closest: Option<Rejection>,
     #[serde(flatten)]
-    outlook: Outlook,
+    projections: Projections,
     /// The command that confirms the plan on real servers.
     confirm: Option<String>,
     stream_configs: Vec<String>,
@@ -176,7 +176,7 @@ pub fn run(evaluator: &mut Evaluator<'_>, request: &Request) -> Result<Plan, Stu
     });
 
     let mut search = Search::new(&problem)?;
-    let mut outlook = Outlook::default();
+    let mut projections = Projections::default();
     let mut measure = || {
         search.find_provisional(evaluator)?;
         evaluator.runner.revise(search.expected_runs() + final_runs);
@@ -191,20 +191,20 @@ pub fn run(evaluator: &mut Evaluator<'_>, request: &Request) -> Result<Plan, Stu
             search.accepted[0] = best.clone();
         }
         evaluator.runner.revise(OUTLOOK_RUNS + further_runs);
-        outlook.failover = Failover::measure(evaluator, &best.scenario)?;
-        outlook.measure_min_rate(evaluator, &problem, &best)?;
-        outlook.measure_uncertainty(evaluator, &problem, &best)?;
-        if request.quick || outlook.gives_up() {
+        projections.failover = Failover::measure(evaluator, &best.scenario)?;
+        projections.measure_min_rate(evaluator, &problem, &best)?;
+        projections.measure_uncertainty(evaluator, &problem, &best)?;
+        if request.quick || projections.gives_up() {
             return Ok(());
         }
-        outlook.measure_latency(evaluator, &problem, &best)?;
+        projections.measure_latency(evaluator, &problem, &best)?;
         while search.accepted.len() <= ALTERNATIVES {
             let Some(next) = search.next(evaluator, Depth::Full)? else {
                 break;
             };
             search.accepted.push(next);
         }
-        outlook.estimate_growth(evaluator, &problem, &search)
+        projections.estimate_growth(evaluator, &problem, &search)
     };
     let outcome = measure();
 
@@ -217,7 +217,7 @@ pub fn run(evaluator: &mut Evaluator<'_>, request: &Request) -> Result<Plan, Stu
         (None, None) => Vec::new(),
     };
     let path = |name: &str| folder.join(name).to_string_lossy().into_owned();
-    let is_confirmed = !search.accepted.is_empty() && !outlook.gives_up();
+    let is_confirmed = !search.accepted.is_empty() && !projections.gives_up();
     let recommended = best.map(|best| Design {
         file: Some(path(files::SCENARIO)),
         ..Design::of(&problem, best, is_confirmed)
@@ -255,7 +255,7 @@ pub fn run(evaluator: &mut Evaluator<'_>, request: &Request) -> Result<Plan, Stu
             file: Some(path(files::CLOSEST)),
             ..Rejection::of(&problem, it)
         }),
-        outlook,
+        projections,
         confirm: best.map(|_| files::confirm_command(&path(files::SCENARIO))),
         stream_configs: paths(".json"),
         server_configs: paths(".conf"),

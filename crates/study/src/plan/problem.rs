@@ -14,6 +14,7 @@ use crate::document::rate;
 use crate::outage::{MIN_REPLICAS, Outage};
 use crate::{Evaluator, StudyError, workload};
 
+/// A plan then carries 43 % more than its peak.
 const DEFAULT_TARGET: f64 = 0.7;
 /// Enough for a p99. There are many runs, so each is short.
 const MESSAGES: f64 = 24_000.0;

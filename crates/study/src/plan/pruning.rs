@@ -4,7 +4,7 @@
 //! is inferred about other stream counts, because they change the windows and the batching in both directions.
 
 use super::catalog::NodeType;
-use super::checks::{self, Cause, Shortfall};
+use super::checks::{self, Cause, UnmetLimit};
 use super::problem::Problem;
 use super::space::Candidate;
 use crate::Sample;
@@ -17,7 +17,7 @@ const SATURATED: f64 = 0.9;
 #[derive(Clone)]
 pub(super) struct PruningRule {
     failed: Candidate,
-    shortfall: Shortfall,
+    unmet: UnmetLimit,
     scope: Scope,
 }
 
@@ -33,29 +33,29 @@ impl PruningRule {
     /// The rule for a run in which one resource was the limit, if there was one.
     pub(super) fn of_resource(
         failed: &Candidate,
-        shortfall: &Shortfall,
+        unmet: &UnmetLimit,
         sample: &Sample,
     ) -> Option<Self> {
         let saturated = checks::busiest(sample).filter(|limit| limit.utilisation >= SATURATED);
-        let (part, factor) = match shortfall.cause {
-            Cause::Busy(part) => (part, shortfall.excess),
-            Cause::Overloaded => (saturated?.resource, shortfall.excess),
+        let (part, factor) = match unmet.cause {
+            Cause::Busy(part) => (part, unmet.excess),
+            Cause::Overloaded => (saturated?.resource, unmet.excess),
             // Latency does not say how much is missing.
             Cause::Slow => (saturated?.resource, 1.0),
             Cause::Lossy | Cause::Arithmetic | Cause::Inferred => return None,
         };
         Some(Self {
             failed: failed.clone(),
-            shortfall: shortfall.clone(),
+            unmet: unmet.clone(),
             scope: Scope::Resource { part, factor },
         })
     }
 
     /// The rule for a failure on oversized nodes.
-    pub(super) fn of_streams(failed: &Candidate, shortfall: &Shortfall) -> Self {
+    pub(super) fn of_streams(failed: &Candidate, unmet: &UnmetLimit) -> Self {
         Self {
             failed: failed.clone(),
-            shortfall: shortfall.clone(),
+            unmet: unmet.clone(),
             scope: Scope::Streams,
         }
     }
@@ -66,7 +66,7 @@ impl PruningRule {
     }
 
     /// Why `other` must fail too, if it must.
-    pub(super) fn against(&self, problem: &Problem, other: &Candidate) -> Option<Shortfall> {
+    pub(super) fn against(&self, problem: &Problem, other: &Candidate) -> Option<UnmetLimit> {
         let failed = &self.failed;
         if other.streams != failed.streams {
             return None;
@@ -79,15 +79,15 @@ impl PruningRule {
                     return None;
                 }
                 if other.node_type == failed.node_type {
-                    return Some(self.shortfall.clone());
+                    return Some(self.unmet.clone());
                 }
                 format!("too close to {} × {}, where", failed.nodes, old.name)
             }
         };
-        Some(Shortfall {
+        Some(UnmetLimit {
             cause: Cause::Inferred,
-            excess: self.shortfall.excess,
-            reason: format!("{evidence} {}", self.shortfall.reason),
+            excess: self.unmet.excess,
+            reason: format!("{evidence} {}", self.unmet.reason),
         })
     }
 }

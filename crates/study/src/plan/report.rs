@@ -92,7 +92,7 @@ impl Plan {
 
     fn present(&self, best: &Design, document: &mut Document) {
         let label = match (self.header.partial, best.confirmed) {
-            _ if self.outlook.gives_up() => "Not deployable (failover.gives_up)",
+            _ if self.projections.gives_up() => "Not deployable (failover.gives_up)",
             (false, _) => "Plan",
             (true, true) => "PARTIAL: plan",
             (true, false) => "PARTIAL: best plan so far, not fully checked",
@@ -108,7 +108,7 @@ impl Plan {
         document.success = best.confirmed;
         document.warnings.clone_from(&best.warnings);
         let finding = self
-            .outlook
+            .projections
             .failover
             .iter()
             .find_map(|it| it.finding.as_ref());
@@ -154,7 +154,7 @@ impl Plan {
             .filter_map(|(name, it)| Some((it?, name.to_owned())))
             .collect();
         document.charts = self.charts(best);
-        if !self.outlook.gives_up() {
+        if !self.projections.gives_up() {
             document.tables.push(self.deployment_steps());
         }
         document.tables.push(self.simulations());
@@ -277,7 +277,7 @@ impl Plan {
     }
 
     fn min_rate(&self) -> Option<String> {
-        let lowest = self.outlook.min_rate_per_second?;
+        let lowest = self.projections.min_rate_per_second?;
         Some(if lowest > 0.0 {
             format!(
                 "Minimum rate: {}. Below it, messages may wait too long for the rest of their flow or batch, or their batch may expire.",
@@ -290,8 +290,8 @@ impl Plan {
 
     fn headroom(&self) -> String {
         let checked = self.rate_per_second / self.target_utilisation;
-        let held = self.outlook.headroom_rate_per_second.unwrap_or(checked);
-        let mut tried = self.outlook.latency.iter().map(|it| it.rate_per_second);
+        let held = self.projections.headroom_rate_per_second.unwrap_or(checked);
+        let mut tried = self.projections.latency.iter().map(|it| it.rate_per_second);
         let end = match tried.find(|rate| *rate > held) {
             Some(next) => format!("but not at {}", rate(next)),
             None => "the highest rate tried".to_owned(),
@@ -373,7 +373,7 @@ impl Plan {
     }
 
     fn failover(&self) -> Option<String> {
-        let failover = self.outlook.failover.as_ref()?;
+        let failover = self.projections.failover.as_ref()?;
         if let Some(problem) = &failover.problem {
             return Some(format!("Leader loss: {problem}."));
         }
@@ -392,7 +392,7 @@ impl Plan {
     }
 
     fn uncertainty(&self) -> Option<String> {
-        let Some(range) = &self.outlook.calibration_range else {
+        let Some(range) = &self.projections.calibration_range else {
             let advice = "Calibration range: unknown; `tidegate calibrate` measures your machines with their uncertainty.";
             return (!self.header.partial).then(|| advice.to_owned());
         };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::checks::{self, Cause, Check, Shortfall};
+use super::checks::{self, Cause, Check, UnmetLimit};
 use super::format::price;
 use super::problem::Problem;
 use super::pruning::PruningRule;
@@ -28,7 +28,7 @@ const MAX_REJECTIONS: usize = 500;
 /// A candidate that failed.
 pub(super) struct Rejected {
     pub(super) candidate: Candidate,
-    pub(super) shortfall: Shortfall,
+    pub(super) unmet: UnmetLimit,
     /// The window and the check that failed, if it was simulated.
     pub(super) run: Option<(Window, Check)>,
 }
@@ -145,10 +145,10 @@ impl<'a> Search<'a> {
                 continue;
             }
             for candidate in options {
-                if let Some(shortfall) = self.excluded(&candidate) {
+                if let Some(unmet) = self.excluded(&candidate) {
                     self.reject(Rejected {
                         candidate,
-                        shortfall,
+                        unmet,
                         run: None,
                     });
                 } else if let Some(passed) = self.settle(evaluator, &candidate, depth)? {
@@ -175,12 +175,12 @@ impl<'a> Search<'a> {
         })
     }
 
-    fn pruned(&self, candidate: &Candidate) -> Option<Shortfall> {
+    fn pruned(&self, candidate: &Candidate) -> Option<UnmetLimit> {
         let mut rules = self.rules.iter().rev();
         rules.find_map(|rule| rule.against(self.problem, candidate))
     }
 
-    fn excluded(&self, candidate: &Candidate) -> Option<Shortfall> {
+    fn excluded(&self, candidate: &Candidate) -> Option<UnmetLimit> {
         bounds::check(self.problem, candidate).or_else(|| self.pruned(candidate))
     }
 
@@ -211,13 +211,13 @@ impl<'a> Search<'a> {
             Err(failure) => *failure,
         };
         self.suspects.insert(layout, failure.check);
-        match PruningRule::of_resource(candidate, &failure.shortfall, &failure.sample) {
+        match PruningRule::of_resource(candidate, &failure.unmet, &failure.sample) {
             Some(rule) => self.rules.push(rule),
             None => self.try_oversized(evaluator, candidate, failure.check)?,
         }
         self.reject(Rejected {
             candidate: candidate.clone(),
-            shortfall: failure.shortfall,
+            unmet: failure.unmet,
             run: Some((failure.window, failure.check)),
         });
         Ok(None)
@@ -244,13 +244,12 @@ impl<'a> Search<'a> {
             suspect: Some(suspect),
         };
         if let Err(failure) = verifier.search_window(evaluator)? {
-            let is_clear =
-                failure.shortfall.cause != Cause::Slow || failure.shortfall.excess > NOISE;
+            let is_clear = failure.unmet.cause != Cause::Slow || failure.unmet.excess > NOISE;
             let is_idle = checks::busiest(&failure.sample)
                 .is_none_or(|it| it.utilisation < self.problem.target);
             if is_clear && is_idle {
                 self.rules
-                    .push(PruningRule::of_streams(failed, &failure.shortfall));
+                    .push(PruningRule::of_streams(failed, &failure.unmet));
             }
         }
         Ok(())
@@ -304,12 +303,12 @@ impl<'a> Search<'a> {
 impl Rejected {
     /// Orders candidates by how far they got: the further, the lower. Simulated ones have passed the arithmetic.
     const fn distance(&self) -> (u8, f64) {
-        let rank = match self.shortfall.cause {
+        let rank = match self.unmet.cause {
             Cause::Slow | Cause::Busy(_) => 0,
             Cause::Overloaded | Cause::Lossy => 1,
             Cause::Inferred => 2,
             Cause::Arithmetic => 3,
         };
-        (rank, self.shortfall.excess)
+        (rank, self.unmet.excess)
     }
 }

@@ -8,7 +8,7 @@ use tidegate_scenario::{
     Arrival, ClientKind, Config, ProfileName, Publishers, ServerSettings, Spec,
 };
 
-use super::checks::Shortfall;
+use super::checks::UnmetLimit;
 use super::problem::Problem;
 use super::schedule::{self, Variation};
 use crate::document::nanoseconds;
@@ -66,10 +66,10 @@ pub(super) fn has_unpinged_batches(problem: &Problem) -> bool {
 }
 
 /// Fails if an open batch can reach the server's idle timeout.
-pub(super) fn check_idle_timeout(problem: &Problem) -> Option<Shortfall> {
+pub(super) fn check_idle_timeout(problem: &Problem) -> Option<UnmetLimit> {
     let timeout = server(&problem.scenario.config).batch_idle_timeout;
     let silence = longest_silence(problem);
-    Shortfall::exceeding(silence / timeout.0.as_secs_f64(), || {
+    UnmetLimit::exceeding(silence / timeout.0.as_secs_f64(), || {
         format!(
             "idle timeout: a publisher can be silent for {}, and the server ends its batch after {timeout}; \
              set a shorter idle_ping, or raise server.batch_idle_timeout",
@@ -79,12 +79,12 @@ pub(super) fn check_idle_timeout(problem: &Problem) -> Option<Shortfall> {
 }
 
 /// Fails if one of `streams` streams has more open batches than the target allows.
-pub(super) fn check_stream_batches(problem: &Problem, streams: u32) -> Option<Shortfall> {
-    let shortfalls = limits(problem).into_iter().filter_map(|limit| {
+pub(super) fn check_stream_batches(problem: &Problem, streams: u32) -> Option<UnmetLimit> {
+    let unmet = limits(problem).into_iter().filter_map(|limit| {
         let open = open_batches(problem, limit, streams);
         exceeding(problem, open, limit.per_stream, "stream")
     });
-    shortfalls.max_by(Shortfall::cmp_excess)
+    unmet.max_by(UnmetLimit::cmp_excess)
 }
 
 /// The same for a server that holds `held` of the streams, all of which it may come to lead.
@@ -92,18 +92,18 @@ pub(super) fn check_server_batches(
     problem: &Problem,
     streams: u32,
     held: u32,
-) -> Option<Shortfall> {
-    let shortfalls = limits(problem).into_iter().filter_map(|limit| {
+) -> Option<UnmetLimit> {
+    let unmet = limits(problem).into_iter().filter_map(|limit| {
         let open = open_batches(problem, limit, streams).saturating_mul(held);
         let open = open.min(open_batches(problem, limit, 1));
         exceeding(problem, open, limit.per_server, "server")
     });
-    shortfalls.max_by(Shortfall::cmp_excess)
+    unmet.max_by(UnmetLimit::cmp_excess)
 }
 
-fn exceeding(problem: &Problem, open: u32, allowed: u32, scope: &str) -> Option<Shortfall> {
+fn exceeding(problem: &Problem, open: u32, allowed: u32, scope: &str) -> Option<UnmetLimit> {
     let excess = f64::from(open) / f64::from(allowed) / problem.target;
-    Shortfall::exceeding(excess, || {
+    UnmetLimit::exceeding(excess, || {
         format!(
             "open batches: a {scope} has {open}, above {} of server.batches_per_{scope}, which is {allowed}",
             super::format::share(problem.target)

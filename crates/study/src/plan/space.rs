@@ -14,6 +14,7 @@ use super::window::Window;
 use super::{bounds, consumers, limits};
 use crate::StudyError;
 
+/// The most nodes that a `[cluster]` can have.
 pub(super) const MAX_NODES: u8 = 64;
 /// Up to here every node count is tried, and beyond it steps of about 10 %.
 const DENSE_NODES: u8 = 16;

@@ -5,7 +5,7 @@
 
 use tidegate_scenario::{Discard, Retention, Storage};
 
-use super::checks::Shortfall;
+use super::checks::UnmetLimit;
 use super::demand::{self, Demand, Load};
 use super::format::{decimal_size, period};
 use super::problem::Problem;
@@ -56,11 +56,11 @@ pub(super) fn disk_to_provision(problem: &Problem, demand: &Demand) -> Option<f6
 }
 
 /// Fails if the node's disk is too small for the server's rules, or if a full stream would reject messages.
-pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfall> {
+pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<UnmetLimit> {
     let size = candidate.hardware(problem).disk_size;
     let too_small = needed(problem, &candidate.demand).zip(size);
     let too_small = too_small.and_then(|(needed, size)| {
-        Shortfall::exceeding(needed / size as f64, || {
+        UnmetLimit::exceeding(needed / size as f64, || {
             format!(
                 "disk space: a node needs {} for its data and for the max_bytes that the server reserves, and has {}",
                 decimal_size(needed),
@@ -72,23 +72,23 @@ pub(super) fn check(problem: &Problem, candidate: &Candidate) -> Option<Shortfal
 }
 
 /// Fails if a stream that discards new messages would reach a limit, whether the user or the plan has set it.
-fn check_discard(problem: &Problem, candidate: &Candidate) -> Option<Shortfall> {
+fn check_discard(problem: &Problem, candidate: &Candidate) -> Option<UnmetLimit> {
     if problem.stream.discard != Discard::New {
         return None;
     }
     let disk = disk_size(problem, candidate);
     let loads = candidate.loads.each().iter().filter(|load| load.rate > 0.0);
-    let shortfalls = loads.flat_map(|load| {
+    let unmet = loads.flat_map(|load| {
         let max_bytes = stream_limit(problem, &candidate.demand, *load, disk);
         [
             check_full_stream(problem, *load, max_bytes),
             check_full_subject(problem, *load),
         ]
     });
-    shortfalls.flatten().max_by(Shortfall::cmp_excess)
+    unmet.flatten().max_by(UnmetLimit::cmp_excess)
 }
 
-fn check_full_stream(problem: &Problem, load: Load, max_bytes: Option<u64>) -> Option<Shortfall> {
+fn check_full_stream(problem: &Problem, load: Load, max_bytes: Option<u64>) -> Option<UnmetLimit> {
     let stream = &problem.stream;
     let max_bytes = max_bytes.map(|bytes| bytes as f64);
     let max_messages = stream.max_messages.map(|count| count as f64);
@@ -102,7 +102,7 @@ fn check_full_stream(problem: &Problem, load: Load, max_bytes: Option<u64>) -> O
     let by_consumers = unconsumed_seconds(problem, load);
     let limits = [by_age, by_subjects, by_consumers];
     let needed = limits.into_iter().flatten().reduce(f64::min);
-    Shortfall::exceeding(needed.map_or(2.0, |needed| needed / full), || {
+    UnmetLimit::exceeding(needed.map_or(2.0, |needed| needed / full), || {
         let remedy = if by_consumers.is_some() {
             "raise its limits, which must hold a burst and what its consumers have not acknowledged"
         } else if stream.retention == Some(Retention::WorkQueue) {
@@ -120,7 +120,7 @@ fn check_full_stream(problem: &Problem, load: Load, max_bytes: Option<u64>) -> O
     })
 }
 
-fn check_full_subject(problem: &Problem, load: Load) -> Option<Shortfall> {
+fn check_full_subject(problem: &Problem, load: Load) -> Option<UnmetLimit> {
     let stream = &problem.stream;
     let limit = stream.max_messages_per_subject? as f64;
     if !stream.discard_new_per_subject {
@@ -135,7 +135,7 @@ fn check_full_subject(problem: &Problem, load: Load) -> Option<Shortfall> {
     let unconsumed = unconsumed_seconds(problem, load).map(|seconds| seconds * load.subject_rate);
     let mean = mean.into_iter().chain(unconsumed).reduce(f64::min);
     let excess = mean.map_or(2.0, |mean| subjects::most_messages(&load, mean) / limit);
-    Shortfall::exceeding(excess, || {
+    UnmetLimit::exceeding(excess, || {
         format!(
             "stream limit: with discard_new_per_subject, a subject is full after about {} at the peak, and then rejects \
              messages; set a shorter --max-age, or raise stream.max_messages_per_subject",

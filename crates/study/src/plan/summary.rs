@@ -136,7 +136,7 @@ pub(super) struct Rejection {
 
 impl Rejection {
     pub(super) fn of(problem: &Problem, rejected: &Rejected) -> Self {
-        let (candidate, shortfall) = (&rejected.candidate, &rejected.shortfall);
+        let (candidate, unmet) = (&rejected.candidate, &rejected.unmet);
         let node = candidate.hardware(problem);
         Self {
             node_type: node.name.clone(),
@@ -144,10 +144,10 @@ impl Rejection {
             cores: node.cores,
             streams: candidate.streams,
             cost: candidate.cost.total(),
-            reason: shortfall.reason.clone(),
-            simulated: shortfall.is_simulated(),
+            reason: unmet.reason.clone(),
+            simulated: unmet.is_simulated(),
             file: None,
-            inferred: shortfall.cause == Cause::Inferred,
+            inferred: unmet.cause == Cause::Inferred,
         }
     }
 }

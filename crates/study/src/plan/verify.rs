@@ -2,7 +2,7 @@
 
 use tidegate_scenario::Spec;
 
-use super::checks::{self, Cause, Check, Kind, Shortfall};
+use super::checks::{self, Cause, Check, Kind, UnmetLimit};
 use super::problem::Problem;
 use super::pruning::PruningRule;
 use super::space::Candidate;
@@ -33,9 +33,9 @@ pub(super) struct Passed {
     pub(super) runs: Vec<(Check, Sample)>,
 }
 
-/// A shortfall, and the run that showed it.
+/// An unmet limit, and the run that showed it.
 pub(super) struct Failure {
-    pub(super) shortfall: Shortfall,
+    pub(super) unmet: UnmetLimit,
     pub(super) window: Window,
     pub(super) check: Check,
     pub(super) sample: Sample,
@@ -77,9 +77,9 @@ impl Passed {
         repeats.max().unwrap_or(0)
     }
 
-    fn failure(&self, shortfall: Shortfall, check: Check, sample: &Sample) -> Box<Failure> {
+    fn failure(&self, unmet: UnmetLimit, check: Check, sample: &Sample) -> Box<Failure> {
         Box::new(Failure {
-            shortfall,
+            unmet,
             window: self.window.clone(),
             check,
             sample: sample.clone(),
@@ -97,7 +97,7 @@ impl Passed {
             else {
                 return None;
             };
-            let shortfall = Shortfall {
+            let unmet = UnmetLimit {
                 cause: Cause::Slow,
                 excess: unlucky_ratio,
                 reason: format!(
@@ -105,7 +105,7 @@ impl Passed {
                     check.condition(problem)
                 ),
             };
-            Some(self.failure(shortfall, *check, sample))
+            Some(self.failure(unmet, *check, sample))
         })
     }
 }
@@ -113,14 +113,13 @@ impl Passed {
 impl Failure {
     /// Which way the flow should move, if it can help.
     fn advice(&self, problem: &Problem, candidate: &Candidate) -> Option<Advice> {
-        let is_saturated =
-            PruningRule::of_resource(candidate, &self.shortfall, &self.sample).is_some();
+        let is_saturated = PruningRule::of_resource(candidate, &self.unmet, &self.sample).is_some();
         let fill_time = self
             .window
             .fill_time(problem, self.check.load_factor(problem));
         let limit = problem.latency_limit().unwrap_or(f64::INFINITY);
         let waits_for_flow = fill_time > FLOW_WAIT_SHARE * limit;
-        match self.shortfall.cause {
+        match self.unmet.cause {
             Cause::Slow if waits_for_flow && !is_saturated => Some(Advice::Lower),
             Cause::Slow | Cause::Overloaded if is_saturated => {
                 self.window.has_costly_acks().then_some(Advice::Raise)
@@ -134,8 +133,8 @@ impl Failure {
 
     /// Orders failures by how close they came: a load that is carried first, and then by their excess.
     fn distance(&self) -> (bool, f64) {
-        let is_carried = matches!(self.shortfall.cause, Cause::Slow | Cause::Busy(_));
-        (!is_carried, self.shortfall.excess)
+        let is_carried = matches!(self.unmet.cause, Cause::Slow | Cause::Busy(_));
+        (!is_carried, self.unmet.excess)
     }
 }
 
@@ -163,9 +162,9 @@ impl Verifier<'_> {
             let mut next = advice
                 .filter(|_| is_bisecting)
                 .and_then(|advice| flows.next(advice));
-            if next.is_none() && closer.shortfall.cause == Cause::Slow {
+            if next.is_none() && closer.unmet.cause == Cause::Slow {
                 is_bisecting = false;
-                next = flows.next_near(&closer.window, closer.shortfall.excess);
+                next = flows.next_near(&closer.window, closer.unmet.excess);
             }
             match next {
                 Some(next) => window = next,
@@ -251,7 +250,7 @@ impl Verifier<'_> {
         let failures = stage.iter().zip(&samples).filter_map(|(check, sample)| {
             Some(passed.failure(check.judge(self.problem, sample)?, *check, sample))
         });
-        let worst = failures.max_by(|a, b| a.shortfall.cmp_excess(&b.shortfall));
+        let worst = failures.max_by(|a, b| a.unmet.cmp_excess(&b.unmet));
         passed.runs.extend(stage.iter().copied().zip(samples));
         Ok(worst)
     }

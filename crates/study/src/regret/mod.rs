@@ -22,6 +22,7 @@ use self::score::Rank;
 pub use self::suite::Suite;
 use crate::{Evaluator, StudyError, Vary};
 
+/// The fewest seeds that give a usable confidence interval.
 const DEFAULT_REPEATS: usize = 3;
 
 /// What to compare, and on which workloads.

@@ -7,7 +7,7 @@ use super::Request;
 use super::matrix::{Candidate, Matrix};
 use super::policy::without_policy;
 use super::suite::{self, Member};
-use crate::length::Pace;
+use crate::length::RunLength;
 use crate::tune::setting::FlowBudget;
 use crate::vary::{combinations, variant};
 use crate::{Evaluator, StudyError, Vary, tune, workload};
@@ -193,8 +193,9 @@ pub(super) fn complete(
     for one in &mut matrix.workloads {
         one.note_replay();
         if !one.is_of_suite {
-            let pace = Pace::of_saturation(evaluator, &one.scenario)?.or_offered(&one.scenario);
-            one.scenario = tune::shortened(&one.scenario, pace, false);
+            let run_length =
+                RunLength::of_saturation(evaluator, &one.scenario)?.or_offered(&one.scenario);
+            one.scenario = tune::shortened(&one.scenario, run_length, false);
         }
     }
     Ok(())

@@ -16,6 +16,7 @@ use crate::sample::{Status, Summary};
 use crate::vary::{MAX_VALUES, check_distinct, count_combinations, indices, variant};
 use crate::{Evaluator, Forecast, Sample, StudyError, Trial, Vary, workload};
 
+/// The fewest seeds that give a usable confidence interval.
 const DEFAULT_REPEATS: usize = 3;
 const MAX_RUNS: usize = MAX_VALUES;
 

@@ -127,7 +127,7 @@ impl Sweep {
             "Closest"
         };
         let best = all()
-            .min_by(|a, b| a.1.cmp_shortfall(b.1))
+            .min_by(|a, b| a.1.cmp_acceptability(b.1))
             .map(|point| describe(first, point));
         let fastest = ok()
             .min_by(|a, b| a.1.p99().total_cmp(&b.1.p99()))

@@ -78,7 +78,7 @@ struct StressLimit {
 }
 
 /// The time for one full window of every publisher. A longer round trip adds at most its own length to the first.
-struct Window {
+struct WindowTime {
     /// In a closed loop: by Little's law, the window's size divided by the throughput.
     shortest_ns: f64,
     /// At the stated load.
@@ -103,11 +103,11 @@ impl Search {
     }
 
     /// `None` if the setting's closed-loop throughput does not predict where it saturates.
-    fn window(&self, one: &Candidate) -> Option<Window> {
+    fn window(&self, one: &Candidate) -> Option<WindowTime> {
         let config = &self.scenario.config;
         let (saturation, rate) = one.saturation.zip(workload::total_rate(config))?;
         let in_flight = one.window() * config.publisher_count() as f64;
-        (self.is_predictable && !one.setting.per_group).then_some(Window {
+        (self.is_predictable && !one.setting.per_group).then_some(WindowTime {
             shortest_ns: 1e9 * in_flight / saturation,
             offered_ns: 1e9 * in_flight / rate,
         })

@@ -28,7 +28,7 @@ pub(crate) use self::reason::window_advice;
 use self::search::{FINALISTS, Search};
 use self::setting::{OUTSTANDING_ACKS, Setting};
 use crate::header::Header;
-use crate::length::Pace;
+use crate::length::RunLength;
 use crate::sample::Status;
 use crate::{Evaluator, Forecast, StudyError, workload};
 
@@ -219,12 +219,16 @@ fn prepare(evaluator: &mut Evaluator<'_>, margin: Option<Margin>) -> Result<Sear
         let note = "A longer round trip was not tested, because tidegate cannot add latency to existing servers.";
         evaluator.header.notes.push(note.to_owned());
     }
-    let pace = Pace::of_saturation(evaluator, scenario)?;
-    let scenario = shortened(scenario, pace.or_offered(scenario), evaluator.is_live());
+    let run_length = RunLength::of_saturation(evaluator, scenario)?;
+    let scenario = shortened(
+        scenario,
+        run_length.or_offered(scenario),
+        evaluator.is_live(),
+    );
     let config = &scenario.config;
     Ok(Search {
-        saturated: pace.saturated(&scenario),
-        undisrupted: pace
+        saturated: run_length.saturated(&scenario),
+        undisrupted: run_length
             .or_offered(&scenario)
             .timed(&workload::undisrupted(&scenario)),
         outage_sets_p99: false,
@@ -253,7 +257,7 @@ fn prepare(evaluator: &mut Evaluator<'_>, margin: Option<Margin>) -> Result<Sear
 }
 
 /// A steady load gets the length that suits a study. In the simulator, one that ends soon anyway runs as written.
-pub(crate) fn shortened(scenario: &Spec, pace: Pace, live: bool) -> Spec {
+pub(crate) fn shortened(scenario: &Spec, run_length: RunLength, live: bool) -> Spec {
     let config = &scenario.config;
     let seconds = workload::forecast(config).seconds;
     let is_short = seconds <= workload::MAX_SIM_LENGTH.as_secs_f64();
@@ -265,7 +269,7 @@ pub(crate) fn shortened(scenario: &Spec, pace: Pace, live: bool) -> Spec {
         .any(|from| seconds < 3.0 * from.0.as_secs_f64());
     let ends_by_count = !workload::is_open_loop(config) && workload::length(config).is_none();
     if (workload::is_steady(config) && (live || !is_short)) || (outruns_faults && ends_by_count) {
-        pace.timed(scenario)
+        run_length.timed(scenario)
     } else {
         scenario.clone()
     }

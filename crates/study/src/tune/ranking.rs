@@ -149,7 +149,7 @@ impl<'a> Ranking<'a> {
             (false, false) if a.summary.status.max(b.summary.status) == Status::Ok => {
                 b.peak().total_cmp(&a.peak())
             }
-            (false, false) => a.summary.cmp_shortfall(&b.summary),
+            (false, false) => a.summary.cmp_acceptability(&b.summary),
             (a, b) => b.cmp(&a),
         }
     }

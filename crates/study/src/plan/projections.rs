@@ -26,7 +26,7 @@ const LOAD_FACTORS: [f64; 7] = [0.5, 0.75, 1.0, 1.25, 1.5, 2.0, 3.0];
 const GROWTH: [f64; 2] = [1.5, 2.0];
 
 #[derive(Default, Serialize)]
-pub(super) struct Outlook {
+pub(super) struct Projections {
     /// The lowest rate at which the plan holds. It is 0 if no message waits for another.
     pub(super) min_rate_per_second: Option<f64>,
     /// Null without a quorum to fail over to.
@@ -144,7 +144,7 @@ fn lowest_share(
     Ok(problem.quiet)
 }
 
-impl Outlook {
+impl Projections {
     /// Whether publishers fail to resume after a leader loss, which fails the plan.
     pub(super) fn gives_up(&self) -> bool {
         self.failover.as_ref().is_some_and(|it| it.gives_up)
