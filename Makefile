@@ -116,7 +116,7 @@ soak-example: ## Test examples/own-publisher outside the workspace, with two asy
 .PHONY: study
 study: release ## Repeat the study in docs/choosing-settings.md
 	$(TIDEGATE) tune --suite standard
-	$(TIDEGATE) tune --suite standard-holdout --vary policy.ack_delay=200us
+	$(TIDEGATE) tune --suite standard-holdout --vary policy.ack_delay=200us,1ms
 	for vary in publishers=1,4,16,64,256 size=128..32KiB:x4 rtt=200us,2ms,10ms,30ms replicas=1,3; do \
 	  out=$$(mktemp -d) && $(TARGET_DIR)/release/tidegate capacity --publishers 16 --replicas 3 --slo 'p99<100ms' \
 	    --duration 2s --set warm_up=400ms --vary $$vary --out $$out && \
