@@ -40,7 +40,7 @@ fn recent_blocks_keep_an_index_of_their_subjects() {
 #[test]
 fn bursts_fill_the_buffers_of_consumers() {
     let load = "--rate 10 --publishers 1 --size 300KiB --max-age 1m --set arrival=constant --set burst=100 --consumers 30";
-    assert_covers(load, 828.0);
+    assert_covers(load, 1_116.0);
 }
 
 #[test]

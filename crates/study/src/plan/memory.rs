@@ -43,7 +43,7 @@ const SUBJECT: f64 = 190.0;
 const SUBJECT_INDEX_SECONDS: f64 = 120.0;
 const SUBJECT_IN_BLOCK: f64 = 80.0;
 /// The share of a burst's pulls that waits in the server at once. The sockets and the clients have the rest.
-const BUFFERED_SHARE: f64 = 0.4;
+const BUFFERED_SHARE: f64 = 0.5;
 const MESSAGE_ID: f64 = 240.0;
 /// In a memory stream, besides the message's bytes.
 const STORED_MESSAGE: f64 = 170.0;
