@@ -256,6 +256,10 @@ fn every_limit_that_rejects_is_checked() {
             "--consumers",
         ),
         (
+            "--disk-size 2GB --set stream.retention=interest".to_owned(),
+            "--consumers",
+        ),
+        (
             format!("{per_subject} --set stream.max_messages_per_subject=4000"),
             "a subject is full after about 8 s",
         ),

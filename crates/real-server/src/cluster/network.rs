@@ -187,7 +187,7 @@ impl Network {
         self.running(server).is_some()
     }
 
-    /// Whether a server is running, and has neither been frozen nor told to stop.
+    /// Whether a server is running, and is neither frozen nor shutting down.
     pub(crate) fn is_in_service(&self, server: u8) -> bool {
         self.running(server)
             .is_some_and(|running| !running.is_frozen && !running.is_stopping)

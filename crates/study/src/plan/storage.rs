@@ -105,8 +105,8 @@ fn check_full_stream(problem: &Problem, load: Load, max_bytes: Option<u64>) -> O
     UnmetLimit::exceeding(needed.map_or(2.0, |needed| needed / full), || {
         let remedy = if by_consumers.is_some() {
             "raise its limits, which must hold a burst and what its consumers have not acknowledged"
-        } else if stream.retention == Some(Retention::WorkQueue) {
-            "add the --consumers of the work queue"
+        } else if removes_consumed(problem) {
+            "add the --consumers that empty it"
         } else if by_age.is_some() {
             "set a shorter --max-age, or raise its limits"
         } else {
@@ -144,18 +144,19 @@ fn check_full_subject(problem: &Problem, load: Load) -> Option<UnmetLimit> {
     })
 }
 
-/// The seconds of the peak that a stream holds, if it keeps messages only until they are consumed.
+fn removes_consumed(problem: &Problem) -> bool {
+    problem.stream.retention.unwrap_or_default() != Retention::Limits
+}
+
+/// The seconds of the peak that a stream holds, if it keeps messages only until the load's consumers have them.
 fn unconsumed_seconds(problem: &Problem, load: Load) -> Option<f64> {
-    let groups = problem.scenario.config.consumers.iter();
-    let slowest = groups.map(limits::batch_seconds).reduce(f64::max);
-    let burst = (load.burst_messages / load.rate).max(load.burst_bytes / load.record_rate);
-    let held = slowest.map(|seconds| seconds + burst + CONSUMER_LAG);
-    match problem.stream.retention.unwrap_or_default() {
-        Retention::WorkQueue => held,
-        // Without a consumer, it keeps nothing.
-        Retention::Interest => Some(held.unwrap_or(0.0)),
-        _ => None,
+    if !removes_consumed(problem) {
+        return None;
     }
+    let groups = problem.scenario.config.consumers.iter();
+    let slowest = groups.map(limits::batch_seconds).reduce(f64::max)?;
+    let burst = (load.burst_messages / load.rate).max(load.burst_bytes / load.record_rate);
+    Some(slowest + burst + CONSUMER_LAG)
 }
 
 fn seconds_to_fill_stream(
