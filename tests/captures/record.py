@@ -3,7 +3,7 @@
 Usage: record.py CASES.toml OUT_DIR [NAME...]
 
 NATS_SERVER, NATS and TIDEGATE name the programs. CLIENTS names the folder in which `make soak-clients`
-installed the client packages, target/tmp/profiles.
+installed the client packages, target/tmp/profiles. A case with `release = "2.10"` uses NATS_SERVER_2_10.
 """
 
 import asyncio
@@ -11,6 +11,7 @@ import gzip
 import json
 import os
 import re
+import resource
 import signal
 import socket
 import sys
@@ -60,14 +61,15 @@ class Recording:
         self.case, self.folder = case, folder
         self.ports = [free_port() for _ in range(case.get("replicas", 1))]
         self.servers, self.counts, self.tasks, self.leader = [], {}, [], 0
-        self.configs = []
+        self.configs, self.sockets = [], []
 
     def configure(self, index, extra):
         (self.folder / f"n{index}.conf").write_text(self.configs[index] + extra)
 
     async def launch(self, index):
+        variable = f'NATS_SERVER_{self.case["release"].replace(".", "_")}' if "release" in self.case else "NATS_SERVER"
         return await asyncio.create_subprocess_exec(
-            os.environ["NATS_SERVER"], "-c", f"n{index}.conf", "-l", f"n{index}.log", *self.case.get("flags", ["-V"]),
+            os.environ[variable], "-c", f"n{index}.conf", "-l", f"n{index}.log", *self.case.get("flags", ["-V"]),
             cwd=self.folder)
 
     async def start(self):
@@ -118,6 +120,21 @@ class Recording:
             case "kill-followers":
                 for server in others:
                     server.kill()
+            case "stop-all":
+                for server in self.servers:
+                    server.terminate()
+                    await server.wait()
+            case "limit-files":
+                resource.prlimit(self.servers[self.leader].pid, resource.RLIMIT_FSIZE, (fault["bytes"], fault["bytes"]))
+            case "send-without-reading":
+                port = self.ports[(self.leader + fault.get("server", 0)) % len(self.ports)]
+                self.sockets.append(socket.create_connection(("127.0.0.1", port)))
+                frames = fault["frames"] * fault.get("count", 1)
+                self.sockets[-1].sendall(f'CONNECT {{"verbose":false}}\r\n{frames}'.encode())
+            case "nats":
+                await self.run_cli(fault["arguments"].split(), fault.get("server", 0), fault.get("for", 20))
+            case "wait":
+                await asyncio.sleep(fault["for"])
             case "freeze-followers" | "freeze-leader" as action:
                 frozen = others if action == "freeze-followers" else [self.servers[self.leader]]
                 for server in frozen:
@@ -125,6 +142,27 @@ class Recording:
                 await asyncio.sleep(fault["for"])
                 for server in frozen:
                     server.send_signal(signal.SIGCONT)
+
+    async def run_cli(self, arguments, offset, limit):
+        """Runs the NATS CLI for at most `limit` seconds, against the server `offset` places after the leader."""
+        port = self.ports[(self.leader + offset) % len(self.ports)]
+        client = await asyncio.create_subprocess_exec(
+            os.environ["NATS"], "--no-context", "-s", f"127.0.0.1:{port}", *arguments,
+            cwd=self.folder, stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL)
+        try:
+            await asyncio.wait_for(client.wait(), limit)
+        except TimeoutError:
+            client.kill()
+            await client.wait()
+
+    async def run_steps(self):
+        """Runs the steps of a case that needs no proxy, in order."""
+        for step in self.case["steps"]:
+            if step.get("background"):
+                self.tasks.append(asyncio.create_task(self.inject(step)))
+            else:
+                await self.inject(step)
+        return ["done"]
 
     async def pump(self, reader, writer):
         try:
@@ -213,15 +251,24 @@ class Recording:
                 await asyncio.sleep(1.5)
             proxy = await asyncio.start_server(self.proxy, "127.0.0.1", 0)
             url = f"nats://127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
-            results = await asyncio.gather(*(self.publish(client, url) for client in self.case["client"].split("+")))
+            if "steps" in self.case:
+                results = await self.run_steps()
+            else:
+                results = await asyncio.gather(*(self.publish(client, url) for client in self.case["client"].split("+")))
             await asyncio.gather(*self.tasks)
             await asyncio.sleep(0.3)
             proxy.close()
         finally:
+            # No server may log the end of another.
+            for server in self.servers:
+                if server.returncode is None:
+                    server.send_signal(signal.SIGSTOP)
             for process in filter(None, [watcher, *self.servers]):
                 if process.returncode is None:
                     process.kill()
                 await process.wait()
+            for connection in self.sockets:
+                connection.close()
         for log in [self.folder / "sub.txt"] if "sub" in self.case else sorted(self.folder.glob("n?.log")):
             text = re.sub(re.escape(str(self.folder)).encode() + b"/?", b"", log.read_bytes())
             suffix = log.name if "sub" in self.case or len(self.ports) > 1 else "log"
