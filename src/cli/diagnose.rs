@@ -25,11 +25,12 @@ Examples:
   tidegate diagnose nats-server.log
   tidegate diagnose n1.log.gz n2.log.gz n3.log.gz --ack-timeout 10s --json
 
-To capture, run nats-server with -V, or save the output of:
+An ordinary log gives a timeline of the server's warnings, and what each means for a publisher.
+To see stalls, errors and missing acks, run nats-server with -V. For fast ingest, this works too:
   nats sub 'orders.>' '_INBOX.>' --timestamp
 
 Logs may be text, syslog, JSON lines or CSV, oldest or newest first, and compressed with gzip. Reports
-and scenarios contain no payloads, headers, subjects or host names. Nothing is sent anywhere.
+and scenarios contain no payloads, subjects, stream names or host names. Nothing is sent anywhere.
 
 Exit codes: 0 healthy or inconclusive, 1 findings, 2 invalid usage or input, 3 environment failure;
 129, 130 or 143 interrupted by a signal.";
@@ -37,7 +38,7 @@ Exit codes: 0 healthy or inconclusive, 1 findings, 2 invalid usage or input, 3 e
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct DiagnoseArguments {
-    /// Trace logs of nats-server, or the output of `nats sub`; - for stdin
+    /// Logs of nats-server, with or without tracing, or the output of `nats sub`; - for stdin
     #[arg(value_name = "FILE", value_hint = ValueHint::FilePath, required = true)]
     files: Vec<PathBuf>,
     /// The client library; rust is short for jetstream-extra [default: inferred]

@@ -107,7 +107,7 @@ enum Command {
     Calibrate(study::CalibrateArguments),
     /// Search for stalls and violations, and shrink each to a small scenario
     Hunt(hunt::HuntArguments),
-    /// Explain a stall from a server log, and write a scenario that reproduces it
+    /// Explain a server log's warnings, failed publishes and stalls
     Diagnose(diagnose::DiagnoseArguments),
     /// Run a scenario in the deterministic simulator
     Sim(sim::SimArguments),

@@ -244,14 +244,8 @@ fn settings_alone_are_no_finding() {
 
 #[test]
 fn refuses_other_input() {
-    let untraced = "[1] 2026/01/31 23:59:59.000000 [INF] Starting nats-server\n";
     let long = "x".repeat(3 << 20);
-    let sandbox = Sandbox::with(&[
-        ("empty", ""),
-        ("binary", "\x7fELF\0\0"),
-        ("long", &long),
-        ("untraced", untraced),
-    ]);
+    let sandbox = Sandbox::with(&[("empty", ""), ("binary", "\x7fELF\0\0"), ("long", &long)]);
     let log = capture("healthy-go");
     for (arguments, message) in [
         (&["diagnose", "empty"][..], "empty: is empty"),
@@ -260,7 +254,6 @@ fn refuses_other_input() {
             &["diagnose", "long"],
             "long:1: the line is longer than 1 MiB",
         ),
-        (&["diagnose", "untraced"], "start nats-server with -V"),
         (&["diagnose", "missing"], "missing: cannot be read"),
         (&["diagnose", "."], "is a folder"),
         (&["diagnose", &log, &log], "is given twice"),
@@ -283,6 +276,53 @@ fn refuses_other_input() {
         let err = sandbox.run(arguments).expect(2).err;
         assert!(err.contains(message), "{arguments:?}: {err}");
     }
+}
+
+#[test]
+fn uneventful_log_is_inconclusive() {
+    let arguments = ["diagnose", &capture("ordinary/uneventful")];
+    let out = Sandbox::new().run(&arguments).expect(0).out;
+    assert!(out.starts_with("INCONCLUSIVE"), "{out}");
+    assert!(out.contains("start nats-server with -V"), "{out}");
+}
+
+#[test]
+fn ordinary_log_names_full_ingest_queue() {
+    let server = local_server_with("jetstream { max_buffered_msgs: 10 }\n");
+    let mut client = Client::connect(&server.urls()[0]);
+    client.api(
+        &format!("STREAM.CREATE.{MARKER}"),
+        &json!({ "name": MARKER, "subjects": [MARKER] }),
+    );
+    let burst = format!("PUB {MARKER} 1\r\nx\r\n").repeat(10_000);
+    let has_dropped = (0..100).any(|_| {
+        client.send(&burst);
+        // The server has read the burst once it answers.
+        client.api("INFO", &json!({}));
+        std::fs::read_to_string(&server.logs()[0])
+            .unwrap()
+            .contains("Dropping messages")
+    });
+    assert!(has_dropped);
+    let sandbox = Sandbox::new();
+    std::fs::copy(&server.logs()[0], sandbox.path("server.log")).unwrap();
+
+    let out = sandbox.run(&["diagnose", "server.log"]).expect(1).out;
+    assert!(
+        out.lines().nth(1).unwrap().contains("ingest-queue-full"),
+        "{out}"
+    );
+    for part in ["429", "not told", "max_buffered_msgs", "Timeline"] {
+        assert!(out.contains(part), "{part}\n{out}");
+    }
+    assert!(!out.contains(MARKER) && !out.contains("STALL"), "{out}");
+    let report = sandbox
+        .run(&["diagnose", "server.log", "--json"])
+        .expect(1)
+        .document();
+    assert_eq!(report["findings"][0]["kind"], "warning");
+    assert_eq!(report["timeline"][0]["event"], "ingest-queue-full");
+    assert!(!sandbox.path("results").exists());
 }
 
 /// A raw connection whose replies arrive on subscription 1.

@@ -5,8 +5,11 @@ use tidegate_report::text::count;
 use tidegate_report::{duration, shell_word};
 use tidegate_scenario::ProfileName;
 
+use crate::incident::impact::Effects;
+use crate::publishes::PublishTotals;
 use crate::report::{
-    BatchReport, Diagnosis, Explanation, Finding, Role, UNKNOWN, Verdict, batches,
+    BatchReport, Diagnosis, EventRole, Explanation, Finding, Role, TimelineEvent, UNKNOWN,
+    UnmatchedReport, Verdict, batches,
 };
 use crate::timeline::error_code;
 use crate::verdict::Confidence;
@@ -14,7 +17,7 @@ use crate::verdict::Confidence;
 const MAX_ROWS: usize = 20;
 
 impl Diagnosis {
-    /// The verdict, each finding with its diagram, the batches and the notes.
+    /// The verdict, each finding with its diagram, the batches or the timeline, and the notes.
     pub fn document(&self) -> Document {
         let total: u64 = self.totals.values().sum();
         let (tone, answer) = match (self.verdict, self.findings.len()) {
@@ -29,14 +32,19 @@ impl Diagnosis {
             .totals
             .iter()
             .map(|(state, number)| format!("{} {}", count(*number), state.word()));
-        banner.subject.push(Text::from(match total {
-            0 => "no fast-ingest batches".to_owned(),
-            _ => format!(
-                "{}: {}",
-                batches(total),
-                states.collect::<Vec<_>>().join(", ")
-            ),
-        }));
+        if total > 0 {
+            let states = states.collect::<Vec<_>>().join(", ");
+            banner
+                .subject
+                .push(format!("{}: {states}", batches(total)).into());
+        } else if self.is_untraced {
+            banner.subject.push("no tracing".into());
+        } else if self.publishes.is_none() {
+            banner.subject.push("no fast-ingest batches".into());
+        }
+        banner
+            .subject
+            .extend(self.publishes.iter().map(|totals| totals.summary().into()));
         banner.subject.extend(
             self.server_version
                 .iter()
@@ -62,8 +70,16 @@ impl Diagnosis {
                 document.push(explanation.lines(finding));
             }
         }
-        if total > self.findings.len() as u64 {
+        let of_batches = self
+            .findings
+            .iter()
+            .filter(|finding| finding.first.is_some());
+        if total > of_batches.count() as u64 {
             document.push(self.table(total));
+        }
+        document.push(timeline(&self.timeline));
+        if let Some(unmatched) = &self.unmatched {
+            document.push(unmatched.table());
         }
         document.push(
             notes
@@ -114,6 +130,123 @@ impl Diagnosis {
             "longest wait",
         ];
         Table::new(&title, &headings, rows)
+    }
+}
+
+/// The earliest events. Routine ones give way to the others.
+fn timeline(events: &[TimelineEvent]) -> Table {
+    let mut shown: Vec<_> = events.iter().enumerate().collect();
+    shown.sort_by_key(|(_, event)| event.role == EventRole::Routine);
+    shown.truncate(MAX_ROWS);
+    shown.sort_by_key(|(index, _)| *index);
+    let title = if events.len() > shown.len() {
+        format!(
+            "Timeline ({} of {}; --json lists all)",
+            shown.len(),
+            count(events.len() as u64)
+        )
+    } else {
+        "Timeline".to_owned()
+    };
+    let rows = shown.into_iter().map(|(_, event)| {
+        let first = event.first_at.clone().unwrap_or_default();
+        let last = event
+            .last_at
+            .as_deref()
+            .filter(|_| event.count > 1)
+            .unwrap_or_default();
+        // The date is repeated only if it has changed.
+        let last = match last.split_once(' ') {
+            Some((date, clock)) if first.starts_with(date) => clock,
+            _ => last,
+        };
+        let name = match event.role {
+            EventRole::Cause => event.event.to_owned(),
+            EventRole::Consequence => format!("then {}", event.event),
+            EventRole::Routine => format!("({})", event.event),
+        };
+        vec![
+            first.clone(),
+            last.to_owned(),
+            count(event.count),
+            name,
+            event
+                .stream
+                .map(|number| number.to_string())
+                .unwrap_or_default(),
+            event.location.clone(),
+        ]
+    });
+    Table::new(
+        &title,
+        &["first", "last", "lines", "event", "stream", "see"],
+        rows,
+    )
+}
+
+impl UnmatchedReport {
+    fn table(&self) -> Table {
+        let shown = &self.kinds[..self.kinds.len().min(MAX_ROWS)];
+        let lines: u64 = shown.iter().map(|kind| kind.count).sum();
+        let title = if lines < self.lines {
+            format!(
+                "Other warnings and errors ({} of {} lines)",
+                count(lines),
+                count(self.lines)
+            )
+        } else {
+            "Other warnings and errors".to_owned()
+        };
+        let rows = shown.iter().map(|kind| {
+            vec![
+                kind.location.clone(),
+                count(kind.count),
+                kind.level.to_owned(),
+                kind.outline.clone(),
+            ]
+        });
+        Table::new(&title, &["see", "lines", "level", "outline"], rows)
+    }
+}
+
+impl PublishTotals {
+    fn summary(&self) -> String {
+        let states = [
+            (self.acknowledged, "acknowledged"),
+            (self.rejected, "rejected"),
+            (self.unanswered, "unanswered"),
+            (self.in_flight, "in flight"),
+            (self.unreadable, "unreadable"),
+        ];
+        let states: Vec<_> = states
+            .iter()
+            .filter(|(number, _)| *number > 0)
+            .map(|(number, state)| format!("{} {state}", count(*number)))
+            .collect();
+        format!(
+            "{}: {}",
+            crate::publishes::counted(self.published),
+            states.join(", ")
+        )
+    }
+}
+
+impl Effects {
+    /// One line for each group of publishers that see the same.
+    fn lines(self) -> Vec<Line> {
+        let kinds = [
+            ("sync", self.sync),
+            ("async", self.r#async),
+            ("fast ingest", self.fast),
+            ("core", self.core),
+        ];
+        kinds
+            .chunk_by(|one, other| one.1 == other.1)
+            .map(|group| {
+                let names: Vec<_> = group.iter().map(|(name, _)| *name).collect();
+                Line::labelled(Tone::Plain, &names.join(", "), group[0].1)
+            })
+            .collect()
     }
 }
 
@@ -170,6 +303,7 @@ impl Explanation {
             label,
             format!("{}{confidence}{clients}: {}", self.cause, self.meaning),
         )];
+        lines.extend(self.effects.into_iter().flat_map(Effects::lines));
         if self.role != Role::Alternative || finding.cause == UNKNOWN {
             for bug in &self.known_bugs {
                 let (label, whose) = if bug.other_client {
@@ -208,7 +342,8 @@ impl Explanation {
         }
         let is_covered =
             self.role == Role::Cause && finding.reproduced && finding.consequence.is_some();
-        if self.reproductions.is_empty() && self.can_be_reproduced() && !is_covered {
+        let was_searched = finding.first.is_some() && self.can_be_reproduced();
+        if self.reproductions.is_empty() && was_searched && !is_covered {
             lines.push(Line::muted("not reproduced"));
         }
         lines

@@ -1,4 +1,4 @@
-//! Explains fast-ingest stalls and violations from a capture of real traffic.
+//! Explains stalls, violations and failed publishes from a capture of real traffic, or from the warnings of a log.
 //!
 //! [`diagnose`] reads each [`Capture`] once, in bounded memory, and follows every batch as its server saw it. A batch
 //! that ends badly becomes a [`Finding`], whose [`Sketch`] proposes scenarios that might end the same way. Running them
@@ -8,7 +8,8 @@
 //! |---|---|
 //! | `capture` | Lines, as any collector exports them, to records without private data |
 //! | `tracker`, `batch` | Records to the history of each batch |
-//! | `incident` | What went wrong in connections, streams and servers, and which batch it hit |
+//! | `publishes` | Records to the fate of each sync or async publish |
+//! | `incident` | What went wrong in connections, streams and servers, which batch it hit, and what it means without one |
 //! | `client`, `verdict` | A history to the clients and causes that fit it |
 //! | `ending`, `sketch` | A history to candidate scenarios, and whether a simulation matches it |
 //! | `report`, `advice`, `document` | The result, as data and as text |
@@ -20,6 +21,7 @@ mod client;
 mod document;
 mod ending;
 mod incident;
+mod publishes;
 mod report;
 mod sketch;
 #[cfg(test)]
@@ -52,7 +54,7 @@ pub struct Hints {
 /// Diagnoses the captures of one period, such as the logs of a cluster's servers. They are merged by timestamp.
 ///
 /// # Errors
-/// A capture is unreadable or has an unknown format, the formats differ, or no log has trace lines.
+/// A capture is unreadable or has an unknown format, or the formats differ.
 pub fn diagnose(mut captures: Vec<Capture<'_>>, hints: Hints) -> Result<Diagnosis, CaptureError> {
     let mut heads = Vec::new();
     for capture in &mut captures {
@@ -71,18 +73,7 @@ pub fn diagnose(mut captures: Vec<Capture<'_>>, hints: Hints) -> Result<Diagnosi
             tracker.see(index, record, &captures);
         }
     }
-    let is_untraced =
-        |capture: &Capture<'_>| capture.format == Some(Format::ServerLog) && !capture.has_trace;
-    match captures.first() {
-        Some(first) if captures.iter().all(is_untraced) => Err(CaptureError {
-            place: first.name.clone(),
-            problem:
-                "has no [TRC] lines, so it shows no traffic; start nats-server with -V, or set \
-                      `trace: true` and reload it"
-                    .to_owned(),
-        }),
-        _ => Ok(tracker.finish(&captures)),
-    }
+    Ok(tracker.finish(&captures))
 }
 
 /// The clocks of a server and a subscriber cannot be aligned, and both would show each frame.

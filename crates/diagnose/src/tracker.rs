@@ -11,6 +11,7 @@ use crate::batch::{Batch, Departure};
 use crate::capture::{BatchKey, Capture, CapturePoint, Entry, Notice, Peer, Record, Subject};
 use crate::client::{Client, Fit};
 use crate::incident::{Incidents, Mark, Report, Scope, Vitals};
+use crate::publishes::Publishes;
 use crate::report::{Builder, Diagnosis};
 use crate::verdict::BatchContext;
 
@@ -44,6 +45,7 @@ pub(crate) struct Tracker {
     /// The batch of each client connection's latest request, which a denial concerns.
     latest: BTreeMap<u64, BatchKey>,
     incidents: Incidents,
+    publishes: Publishes,
     notices: Vec<(Time, Notice)>,
     version: Option<Box<str>>,
     records: u64,
@@ -59,6 +61,7 @@ impl Tracker {
             subscriptions: BTreeMap::new(),
             latest: BTreeMap::new(),
             incidents: Incidents::default(),
+            publishes: Publishes::new(hints.ack_timeout),
             notices: Vec::new(),
             version: None,
             records: 0,
@@ -204,6 +207,7 @@ impl Tracker {
                 subscription,
                 is_explicit,
             } => {
+                self.publishes.unsubscribe(mark, peer, subscription);
                 let batch = self.subscriptions.remove(&(peer.key, subscription));
                 if let Some(tracked) = batch.and_then(|batch| self.batches.get_mut(&batch))
                     && tracked.peer == peer
@@ -231,6 +235,9 @@ impl Tracker {
                 topic,
                 statement,
             } => {
+                self.publishes.deny(mark, peer, &topic, statement);
+                let report = Report::decisive(statement, Scope::Connection(peer.key));
+                self.incidents.history.report(mark, &report);
                 let batch = self.latest.get(&peer.key);
                 if let Some(tracked) = batch.and_then(|batch| self.batches.get_mut(batch))
                     && tracked.batch.pub_ack.is_none()
@@ -239,7 +246,50 @@ impl Tracker {
                 }
             }
             Entry::LoginRefused(user) => self.incidents.logins.refuse(mark, user),
-            Entry::Report(report) => self.incidents.add(mark, report),
+            Entry::Publish {
+                peer,
+                account,
+                topic,
+                reply,
+            } => {
+                self.publishes
+                    .publish(mark, peer, account, &topic, reply, &self.incidents);
+                self.publishes.make_room(&self.incidents, captures);
+            }
+            Entry::Delivered(reply) => self.publishes.deliver(reply),
+            Entry::Answer {
+                peer,
+                subscription,
+                subject,
+                answer,
+            } => {
+                self.publishes
+                    .answer(mark, peer, subscription, subject, answer);
+            }
+            Entry::RouteOpened(key) => self.incidents.history.open_route(mark, key),
+            Entry::RouteClosed {
+                key,
+                statement,
+                names_remote,
+            } => {
+                self.incidents.history.close_route(mark, key, statement);
+                if names_remote {
+                    self.note(at, Notice::RouteClosed);
+                    self.incidents
+                        .add(mark, Report::decisive(statement, Scope::Server));
+                }
+            }
+            Entry::Restarted => self.incidents.history.restart(mark),
+            Entry::Unmatched { is_error, outline } => {
+                self.incidents
+                    .history
+                    .unmatched
+                    .add(mark, is_error, outline);
+            }
+            Entry::Report(report) => {
+                self.incidents.history.report(mark, &report);
+                self.incidents.add(mark, report);
+            }
             Entry::ApiRequest {
                 peer,
                 account,
@@ -250,7 +300,10 @@ impl Tracker {
                 peer,
                 account,
                 response,
-            } => self.incidents.response(peer, account, response),
+            } => {
+                self.incidents.response(peer, account, response);
+                self.publishes.forget_destinations();
+            }
             Entry::StreamRestored(name) => self.incidents.streams.mention(name),
             Entry::Silence {
                 since,
@@ -281,9 +334,15 @@ impl Tracker {
         for (_, key) in keys {
             self.retire(key, captures);
         }
+        self.report.publishes = self.publishes.finish(&self.incidents, captures);
         self.report
             .add_connection_errors(&self.incidents.connection_errors(), captures);
-        self.report.finish(captures, self.version, self.has_replies)
+        self.report.finish(
+            captures,
+            self.version,
+            self.has_replies,
+            &self.incidents.history,
+        )
     }
 
     /// The key under which a batch is tracked. A frame on a route has no account, so it joins any batch with its inbox.

@@ -34,6 +34,10 @@ impl Topic {
         Self(String::from_utf8_lossy(text).into())
     }
 
+    pub(crate) fn name(&self) -> Name {
+        Name::new(self.0.as_bytes())
+    }
+
     pub(crate) fn matches(&self, topic: &Self) -> bool {
         subject::matches(&self.0, &topic.0)
     }

@@ -10,6 +10,8 @@ use time::{Date, Month, OffsetDateTime};
 
 /// Prefixes and colours occur only this near to the start of a line.
 pub(super) const PREFIX_BYTES: usize = 4 << 10;
+/// Stands in for a year that is not printed. Any leap year will do.
+pub(crate) const YEAR_UNKNOWN: u64 = 2000;
 const ESCAPE: u8 = 0x1b;
 
 /// What separates the fields of a collector's prefix.
@@ -118,10 +120,13 @@ fn month_day_time(month: &str, day: &str, clock: &str) -> Option<Time> {
     const MONTHS: [&str; 12] = [
         "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
     ];
-    /// The year is not printed, so any leap year will do.
-    const YEAR: u64 = 2000;
     let month = MONTHS.iter().position(|name| *name == month)?;
-    date_time(YEAR, month as u64 + 1, day.parse().ok()?, clock.as_bytes())
+    date_time(
+        YEAR_UNKNOWN,
+        month as u64 + 1,
+        day.parse().ok()?,
+        clock.as_bytes(),
+    )
 }
 
 /// `clock` has the form `23:59:59.000000`.

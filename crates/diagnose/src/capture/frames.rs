@@ -15,7 +15,7 @@ const MAX_SEQUENCE: BatchSequence = BatchSequence(1 << 48);
 
 /// Parses a fast-ingest reply subject.
 pub(super) fn subject(text: &[u8]) -> Option<Subject> {
-    if !text.ends_with(reply::SUFFIX.as_bytes()) {
+    if !text.ends_with(reply::SUFFIX.as_bytes()) || is_probe(text) {
         return None;
     }
     // A gateway prepends `_GR_.CLUSTER.SERVER.` to reply subjects.
@@ -36,6 +36,11 @@ pub(super) fn subject(text: &[u8]) -> Option<Subject> {
     })
 }
 
+/// After a run, `--real-server` pings a batch that does not exist, to see whether the stream answers.
+fn is_probe(reply: &[u8]) -> bool {
+    reply.starts_with(b"_TIDEGATE.") && reply.ends_with(b".4.$FI")
+}
+
 /// The batch whose replies a subscription to `filter` would receive.
 pub(super) fn inbox(filter: &[u8]) -> Option<BatchKey> {
     filter.strip_suffix(b".>").map(key)
@@ -52,6 +57,9 @@ fn key(inbox: &[u8]) -> BatchKey {
 pub(super) fn malformed(text: &[u8], account: Option<Name>) -> Option<Entry> {
     /// The flow, the gap mode, the sequence and the operation follow the batch ID.
     const PARAMETERS: usize = 4;
+    if is_probe(text) {
+        return None;
+    }
     let tokens = text.strip_suffix(reply::SUFFIX.as_bytes())?;
     let inbox = tokens
         .rsplitn(PARAMETERS + 1, |byte| *byte == b'.')

@@ -1,4 +1,4 @@
-//! Turns a capture into records of fast-ingest traffic.
+//! Turns a capture into records of publishes, and of what the servers reported.
 //!
 //! A record holds only numbers, hashes, fixed phrases of the server, and subjects that cannot be printed. No payload,
 //! header, subject, name or address can therefore reach a report or a scenario.
@@ -12,6 +12,9 @@ mod lines;
 mod notices;
 mod otlp;
 mod owner;
+mod plain;
+mod redact;
+mod restarts;
 mod server_log;
 mod source;
 mod subscriber;
@@ -26,11 +29,13 @@ use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 
 pub(crate) use self::api::{Action, Name, Response, StreamConfig, Topic};
+pub(crate) use self::decoration::YEAR_UNKNOWN;
 use self::lines::KEPT_BYTES;
+pub(crate) use self::plain::Answer;
 use self::server_log::{Level, Line, ServerLog};
 use self::source::{MAX_REVERSED_BYTES, Source, SourceError, SourceLine};
 use self::subscriber::{Heading, Subscriber};
-pub(crate) use self::wording::Statement;
+pub(crate) use self::wording::{Statement, releases};
 use crate::client::Client;
 use crate::incident::Report;
 use crate::verdict::BATCH_REFUSED;
@@ -147,6 +152,8 @@ pub(crate) enum Stage {
     Starting,
     JetStreamStarting,
     Ready,
+    /// The cluster has formed, or has a metadata leader again.
+    MetaLeaderKnown,
     TraceToggled,
     /// A reload of the configuration, which can change any user, mapping or limit.
     AccountsReloaded,
@@ -192,6 +199,37 @@ pub(crate) enum Entry {
         batch: BatchKey,
         /// The error in a reply.
         refusal: Option<Statement>,
+    },
+    /// A client published with a reply subject outside fast ingest: a sync or async publish, or a request to a service.
+    Publish {
+        peer: Peer,
+        account: Option<Name>,
+        topic: Topic,
+        reply: Name,
+    },
+    /// A subscriber received a message with this reply subject.
+    Delivered(Name),
+    /// A client received a message without a reply subject, which may answer a publish.
+    Answer {
+        peer: Peer,
+        subscription: u64,
+        subject: Name,
+        answer: Answer,
+    },
+    /// A route, gateway or leaf node connection with this key was opened.
+    RouteOpened(u64),
+    RouteClosed {
+        key: u64,
+        statement: Statement,
+        /// From 2.12 on, the line names the other server if the handshake was complete.
+        names_remote: bool,
+    },
+    /// The server that is starting had already run earlier in this log.
+    Restarted,
+    /// A warning or an error that matches no rule, without its private parts.
+    Unmatched {
+        is_error: bool,
+        outline: String,
     },
     /// The server refused a connection of this user.
     LoginRefused(Name),
@@ -256,6 +294,8 @@ impl Entry {
             *frame = frames::reply(body);
             *statement = frame.and_then(|frame| wording::in_reply(frame, body));
             *stream = api::stream_in_reply(body);
+        } else if let Self::Answer { answer, .. } = self {
+            *answer = Answer::read(body);
         } else if let Self::Malformed { refusal, .. } = self {
             let error = frames::reply(body).and_then(|frame| wording::in_reply(frame, body));
             *refusal = error.map(|error| Statement {
@@ -410,7 +450,7 @@ impl<'a> Capture<'a> {
             }
             None if self.has_levels => return false,
             None => {
-                if notices::stage(&source.text) == Some(Stage::Ready) {
+                if notices::is_of_nats_server(&source.text) {
                     self.format = Some(Format::ServerLog);
                 }
                 Line::bare(&source.text)
@@ -482,7 +522,7 @@ impl<'a> Capture<'a> {
     }
 
     fn refusal(&self, line: Option<u64>, problem: &str) -> CaptureError {
-        let expected = "expected the log of `nats-server -V` as text, syslog, JSON lines or CSV, or the output of `nats sub`";
+        let expected = "expected the log of nats-server as text, syslog, JSON lines or CSV, or the output of `nats sub`";
         self.error(line, &format!("{problem}; {expected}"))
     }
 

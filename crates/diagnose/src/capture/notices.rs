@@ -6,7 +6,9 @@ use tidegate_model::nats::version::Release;
 use super::api::after;
 use super::owner::Owner;
 use super::server_log::Level;
-use super::{CapturePoint, Entry, Name, Notice, Peer, Stage, Statement, Topic, frames, wording};
+use super::{
+    CapturePoint, Entry, Name, Notice, Peer, Stage, Statement, Topic, frames, redact, wording,
+};
 use crate::incident::{Report, Scope, cause};
 
 /// A line about the server itself, or one of its streams.
@@ -66,14 +68,61 @@ pub(super) fn of_connection(
     if peer.capture_point == CapturePoint::Client {
         entries.extend(of_client(peer, account, text, level));
         entries.extend(refused_user(text).map(Entry::LoginRefused));
-    } else if let Some(statement) = route_loss(text) {
-        entries.push(Entry::Notice(Notice::RouteClosed));
-        entries.push(Entry::Report(Report::decisive(statement, Scope::Server)));
-    } else if let Some(statement) = wording::on_connection(text) {
-        // A leaf node or a route has permissions and limits too, but the line may concern other traffic.
-        entries.push(Entry::Report(Report::suggestive(statement, Scope::Server)));
+    } else {
+        entries.extend(of_route(peer, text));
     }
     entries
+}
+
+/// The entry for a warning or an error, if no rule gave one of its `entries`.
+pub(super) fn unmatched(text: &[u8], level: Level, entries: &[Entry]) -> Option<Entry> {
+    let is_unknown = |entry: &Entry| matches!(entry, Entry::Report(report) if report.statement.cause == cause::SERVER_ERROR);
+    let is_alarming = matches!(level, Level::Warning | Level::Error);
+    (is_alarming && entries.iter().all(is_unknown)).then(|| Entry::Unmatched {
+        is_error: level == Level::Error,
+        outline: redact::outline(text),
+    })
+}
+
+/// Whether a line without a level can only be nats-server's.
+pub(super) fn is_of_nats_server(text: &[u8]) -> bool {
+    let has_owner = find(text, b"JetStream ").is_some() || find(text, b"' > '").is_some();
+    stage(text) == Some(Stage::Ready)
+        || (has_owner && (wording::outage(text).is_some() || wording::warning(text).is_some()))
+}
+
+/// A line about a route, a gateway or a leaf node.
+fn of_route(peer: Peer, text: &[u8]) -> Option<Entry> {
+    const OPENINGS: [&str; 4] = [
+        "Route connection created",
+        "Leafnode connection created",
+        "Creating outbound gateway connection",
+        "Processing inbound gateway connection",
+    ];
+    const CLOSINGS: [&str; 3] = [
+        "Router connection closed",
+        "Leafnode connection closed",
+        "Gateway connection closed",
+    ];
+    let starts_with = |words: &&str| text.starts_with(words.as_bytes());
+    if OPENINGS.iter().any(starts_with) {
+        return Some(Entry::RouteOpened(peer.key));
+    }
+    // While a cluster forms, servers close duplicate routes.
+    let is_duplicate = find(text, b": Duplicate").is_some();
+    if let Some(words) = CLOSINGS.into_iter().find(starts_with) {
+        return (!is_duplicate).then(|| Entry::RouteClosed {
+            key: peer.key,
+            statement: Statement::new(cause::ROUTE_LOST, words),
+            names_remote: find(text, b"Remote:").is_some(),
+        });
+    }
+    let mut statement = wording::on_connection(text).or_else(|| wording::warning(text))?;
+    if statement.cause == cause::SLOW_CONSUMER {
+        statement.cause = cause::SLOW_ROUTE;
+    }
+    // A leaf node or a route has permissions and limits too, but the line may concern other traffic.
+    Some(Entry::Report(Report::suggestive(statement, Scope::Server)))
 }
 
 fn of_client(peer: Peer, account: Option<Name>, text: &[u8], level: Level) -> Option<Entry> {
@@ -111,32 +160,30 @@ fn refused_user(text: &[u8]) -> Option<Name> {
     rest.split(|byte| *byte == b'"').nth(1).map(Name::new)
 }
 
-fn route_loss(text: &[u8]) -> Option<Statement> {
-    const CLOSINGS: [&str; 3] = [
-        "Router connection closed",
-        "Leafnode connection closed",
-        "Gateway connection closed",
-    ];
-    let words = CLOSINGS
-        .iter()
-        .find(|words| text.starts_with(words.as_bytes()))?;
-    // While a cluster forms, servers close duplicate routes and routes that have no remote yet.
-    let is_loss = find(text, b": Duplicate").is_none() && find(text, b"Remote:").is_some();
-    is_loss.then_some(Statement::new(cause::ROUTE_LOST, words))
-}
-
 pub(super) fn stage(text: &[u8]) -> Option<Stage> {
-    const STAGES: [(&[u8], Stage); 6] = [
+    const STAGES: [(&[u8], Stage); 9] = [
         (b"Starting nats-server", Stage::Starting),
         (b"Starting JetStream", Stage::JetStreamStarting),
         (b"Restarting JetStream", Stage::JetStreamStarting),
         (b"Server is ready", Stage::Ready),
+        (
+            b"JetStream cluster new metadata leader",
+            Stage::MetaLeaderKnown,
+        ),
+        (
+            b"JetStream cluster new remote metadata leader",
+            Stage::MetaLeaderKnown,
+        ),
+        (
+            b"Self is new JetStream cluster metadata leader",
+            Stage::MetaLeaderKnown,
+        ),
         (b"Reloaded: trace =", Stage::TraceToggled),
         (b"Reloaded: accounts", Stage::AccountsReloaded),
     ];
     let (words, stage) = STAGES
         .iter()
-        .find(|(words, _)| find(text, words).is_some())?;
+        .find(|(words, _)| wording::contains(text, words))?;
     // systemd logs "Starting nats-server.service" or "Starting nats-server - DESCRIPTION".
     let is_systemd = *stage == Stage::Starting && matches!(after(text, words)?, [b'.' | b' ', ..]);
     (!is_systemd).then_some(*stage)

@@ -1,4 +1,4 @@
-//! Parses the log of nats-server, as written with `-V` or `-DV`.
+//! Parses the log of nats-server. With `-V` or `-DV`, it traces each frame:
 //!
 //! ```text
 //! [7] 2026/01/31 23:59:59.000000 [TRC] 10.0.0.1:4711 - cid:9 - "v1.53.1:go" - <<- [PUB a.b _INBOX.x.5.ok.1.0.$FI 2]
@@ -13,8 +13,9 @@ use tidegate_model::nats::reply::SUFFIX;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::decoration::{PREFIX_BYTES, SEPARATORS, log_time, number};
+use super::restarts::Restarts;
 use super::{
-    CapturePoint, Entry, Name, Peer, Record, Stage, Statement, Topic, api, frames, notices,
+    CapturePoint, Entry, Name, Peer, Record, Stage, Statement, Topic, api, frames, notices, plain,
 };
 use crate::client::Client;
 use crate::incident::{Report, Scope};
@@ -121,6 +122,7 @@ pub(super) struct ServerLog {
     pub(super) has_routes: bool,
     /// The log traces Raft, whose heartbeats leave no running server silent.
     pub(super) has_heartbeats: bool,
+    restarts: Restarts,
     latest: Option<Time>,
     /// The end of the latest silence, and the first connection after it.
     resumed: Option<(Time, Option<u64>)>,
@@ -145,25 +147,25 @@ impl ServerLog {
         }
         let Some(connection) = connection else {
             if !line.is_trace() {
-                out.extend(
-                    notices::of_server(line.text, line.level)
-                        .into_iter()
-                        .map(record),
-                );
+                let mut entries = notices::of_server(line.text, line.level);
+                entries.extend(notices::unmatched(line.text, line.level, &entries));
+                if self.restarts.is_shown_by(line.text, line.level) {
+                    entries.push(Entry::Restarted);
+                }
+                out.extend(entries.into_iter().map(record));
             }
             return;
         };
+        self.restarts.see_connection();
         let Connection { peer, text, .. } = connection;
         self.has_routes |= peer.capture_point == CapturePoint::Route;
         let traced = text
             .split_at_checked(4)
             .filter(|(arrow, _)| DIRECTIONS.contains(arrow));
         let Some((direction, operation)) = traced else {
-            return out.extend(
-                notices::of_connection(peer, connection.account, text, line.level)
-                    .into_iter()
-                    .map(record),
-            );
+            let mut entries = notices::of_connection(peer, connection.account, text, line.level);
+            entries.extend(notices::unmatched(text, line.level, &entries));
+            return out.extend(entries.into_iter().map(record));
         };
         let is_inbound = direction == b"<<- ";
         if let Some(quoted) = operation.strip_prefix(b"MSG_PAYLOAD: [\"") {
@@ -173,7 +175,8 @@ impl ServerLog {
             if let Some(mut reply) = self.pending.remove(&peer.key) {
                 reply.entry.read_reply(&unquote(quoted));
                 out.push_back(reply);
-            } else if peer.capture_point == CapturePoint::Client {
+            }
+            if peer.capture_point == CapturePoint::Client {
                 out.extend(api_response(&connection, quoted).map(record));
             }
             return;
@@ -201,7 +204,9 @@ impl ServerLog {
             return out.extend(inbound(&connection, words).map(record));
         }
         match outbound(&connection, words) {
-            Some(reply @ (Entry::Reply { .. } | Entry::Malformed { .. })) => {
+            Some(
+                reply @ (Entry::Reply { .. } | Entry::Malformed { .. } | Entry::Answer { .. }),
+            ) => {
                 if self.pending.len() >= MAX_PENDING {
                     self.finish(out);
                 }
@@ -373,6 +378,10 @@ fn inbound<'a>(
     match verb {
         b"PUB" | b"HPUB" | b"RMSG" | b"LMSG" | b"HMSG" => {
             let bytes = number(words.next_back()?)?;
+            if verb == b"HPUB" {
+                // The size of the headers.
+                words.next_back();
+            }
             // A route names the account first, unless it is dedicated to one.
             let (first, second) = (words.next()?, words.next());
             let has_account = peer.capture_point == CapturePoint::Route
@@ -389,7 +398,8 @@ fn inbound<'a>(
             let reply = second.filter(|_| verb != b"RMSG");
             let mut replies = reply.into_iter().chain(words);
             let Some(mut subject) = replies.clone().find_map(frames::subject) else {
-                return replies.find_map(|reply| frames::malformed(reply, account));
+                let malformed = replies.find_map(|reply| frames::malformed(reply, account));
+                return malformed.or_else(|| plain::publish(peer, account, first, reply?));
             };
             subject.batch.account = account;
             Some(Entry::Request {
@@ -461,7 +471,11 @@ fn outbound<'a>(
     let subject = subject.or_else(|| (verb == b"RMSG").then(|| frames::subject(second)).flatten());
     let Some(mut subject) = subject else {
         let has_account = verb == b"RMSG" && !first.ends_with(SUFFIX.as_bytes());
-        return frames::malformed(if has_account { second } else { first }, account);
+        let malformed = frames::malformed(if has_account { second } else { first }, account);
+        // The sizes follow the reply subject: one, or with headers two.
+        let sizes = if verb == b"HMSG" { 2 } else { 1 };
+        let reply = words.next().filter(|_| words.count() == sizes);
+        return malformed.or_else(|| plain::delivery(peer, first, xxh3_64(second), reply));
     };
     subject.batch.account = account;
     Some(Entry::Reply {

@@ -1,4 +1,4 @@
-//! What can go wrong around a batch: in its connection, its stream or the servers.
+//! What can go wrong around a publisher: in its connection, its stream or the servers.
 
 pub(crate) const PERMISSION_DENIED: &str = "permission-denied";
 pub(crate) const AUTHENTICATION_FAILED: &str = "authentication-failed";
@@ -19,8 +19,18 @@ pub(crate) const BATCHES_DISABLED: &str = "batches-disabled";
 pub(crate) const TOO_MANY_BATCHES: &str = "too-many-batches";
 pub(crate) const STORAGE_EXHAUSTED: &str = "storage-exhausted";
 pub(crate) const STORAGE_FAILED: &str = "storage-failed";
-pub(crate) const SERVER_OVERLOADED: &str = "server-overloaded";
+pub(crate) const INGEST_QUEUE_FULL: &str = "ingest-queue-full";
+pub(crate) const REPLICATION_LAG: &str = "replication-lag";
+pub(crate) const REPLICA_RESET: &str = "replica-reset";
+pub(crate) const PUBLISHER_THROTTLED: &str = "publisher-throttled";
+pub(crate) const SLOW_READ_LOOP: &str = "slow-read-loop";
+pub(crate) const SLOW_API: &str = "slow-api";
+pub(crate) const SLOW_ROUTE: &str = "slow-route";
+pub(crate) const NO_META_LEADER: &str = "no-meta-leader";
+pub(crate) const ACKS_DISABLED: &str = "acks-disabled";
+pub(crate) const ACK_MISSING: &str = "ack-missing";
 pub(crate) const SERVER_PAUSED: &str = "server-paused";
+pub(crate) const SERVER_ISOLATED: &str = "server-isolated";
 pub(crate) const SERVER_STOPPED: &str = "server-stopped";
 pub(crate) const SERVER_RESTARTED: &str = "server-restarted";
 pub(crate) const JETSTREAM_STOPPED: &str = "jetstream-stopped";
@@ -42,7 +52,7 @@ pub(crate) fn describe(cause: &str) -> Option<&'static Description> {
 pub(crate) const ALL: &[Description] = &[
     Description {
         id: PERMISSION_DENIED,
-        meaning: "the user lacks the permission to publish to the subject, or to subscribe to the batch's inbox",
+        meaning: "the user lacks the permission to publish to the subject, or to subscribe to its inbox",
         remedy: "Allow the user to publish to the subject and to subscribe to its inbox, which is _INBOX.> by default.",
     },
     Description {
@@ -107,7 +117,7 @@ pub(crate) const ALL: &[Description] = &[
     },
     Description {
         id: STREAM_UPDATED,
-        meaning: "the stream's configuration changed during the batch",
+        meaning: "the stream's configuration changed",
         remedy: "Move or scale a stream between batches. Resend from the last ack in a new batch, with Nats-Msg-Id.",
     },
     Description {
@@ -136,14 +146,64 @@ pub(crate) const ALL: &[Description] = &[
         remedy: "Check the disk, and the store directory's permissions. The quoted line has the system's error.",
     },
     Description {
-        id: SERVER_OVERLOADED,
-        meaning: "messages arrived faster than the server could process them",
+        id: INGEST_QUEUE_FULL,
+        meaning: "a stream's ingest queue was full, and the server dropped messages",
         remedy: "Lower the flow or the number of publishers, or raise max_buffered_msgs and max_buffered_size.",
+    },
+    Description {
+        id: REPLICATION_LAG,
+        meaning: "a stream accepted messages faster than its replicas committed them",
+        remedy: "Lower the flow or the number of publishers, and check the replicas' disks and network.",
+    },
+    Description {
+        id: REPLICA_RESET,
+        meaning: "a replica could not apply its Raft log, or discarded its state",
+        remedy: "Check that replica's disk, and that it catches up.",
+    },
+    Description {
+        id: PUBLISHER_THROTTLED,
+        meaning: "the server paused reading from a connection, because a receiver of its messages was behind",
+        remedy: "Find the subscriber or route that is behind.",
+    },
+    Description {
+        id: SLOW_READ_LOOP,
+        meaning: "the server took 2 s or more to process what it had read from a connection",
+        remedy: "Look for CPU throttling, swapping, a slow disk or a paused process.",
+    },
+    Description {
+        id: SLOW_API,
+        meaning: "JetStream API requests took 2 s or more, or were dropped",
+        remedy: "Send fewer API requests, such as those for stream and consumer information.",
+    },
+    Description {
+        id: SLOW_ROUTE,
+        meaning: "another server read too slowly from a route, gateway or leaf node connection",
+        remedy: "Check that server, and the bandwidth to it.",
+    },
+    Description {
+        id: NO_META_LEADER,
+        meaning: "the cluster had no metadata leader",
+        remedy: "Check that a majority of the servers is running and connected.",
+    },
+    Description {
+        id: ACKS_DISABLED,
+        meaning: "the stream has no_ack set, so it acknowledges nothing",
+        remedy: "Turn off no_ack, or publish without waiting for an ack.",
+    },
+    Description {
+        id: ACK_MISSING,
+        meaning: "the server sent no reply to a publish",
+        remedy: "The message may be stored, so retry with Nats-Msg-Id. Check that the stream has a leader and no_ack off, and that the user may subscribe to its inbox.",
     },
     Description {
         id: SERVER_PAUSED,
         meaning: "a server was paused or frozen",
         remedy: "Look for a stopped process, a suspended machine, CPU throttling or swapping. Set the ack timeout above the longest pause.",
+    },
+    Description {
+        id: SERVER_ISOLATED,
+        meaning: "a server was paused or cut off, while the others elected a leader without it",
+        remedy: "Check that server for a stopped process, CPU throttling or swapping, and check its network.",
     },
     Description {
         id: SERVER_STOPPED,
@@ -172,7 +232,7 @@ pub(crate) const ALL: &[Description] = &[
     },
     Description {
         id: LEADER_CHANGED,
-        meaning: "the stream's leader changed during the batch",
+        meaning: "the stream's leader changed",
         remedy: "Use gap mode ok with an ack timeout above 10 s, or resend from the last ack in a new batch.",
     },
     Description {

@@ -3,24 +3,32 @@
 //! Everything that a server reports, or that its log implies, is an [`Incident`] with a place and a [`Scope`]. One rule
 //! connects incidents to a batch: an incident is a [`Suspicion`] if its scope includes the batch, and it lies between the
 //! last message that the server acknowledged and the batch's failure.
+//!
+//! A log without batches still has the servers' reports. The [`History`] groups them into episodes, and
+//! [`impact`] says what each means for a publisher.
 
 pub(crate) mod cause;
+mod history;
+pub(crate) mod impact;
 mod logins;
 mod pause;
 mod search;
 mod streams;
+mod unmatched;
 mod vitals;
 
 use tidegate_core::machine::Time;
 
+pub(crate) use self::history::{Episode, History, Place};
 use self::logins::Logins;
 use self::pause::Silences;
+pub(crate) use self::streams::Destination;
 use self::streams::Streams;
 pub(crate) use self::vitals::Vitals;
 use crate::capture::{
     Action, BatchKey, CapturePoint, Name, Peer, Response, Stage, Statement, Topic,
 };
-use crate::verdict::Confidence;
+use crate::verdict::{Confidence, ELECTION};
 
 const MAX_INCIDENTS: usize = 100_000;
 /// The requests that await a response. Each is answered within milliseconds, or never.
@@ -38,7 +46,7 @@ pub(crate) struct Mark {
 
 impl Mark {
     /// The time since `earlier`, which is zero without timestamps.
-    fn since(self, earlier: Self) -> Time {
+    pub(crate) fn since(self, earlier: Self) -> Time {
         self.at
             .zip(earlier.at)
             .map_or(Time::ZERO, |(at, earlier)| at.since(earlier))
@@ -113,7 +121,7 @@ pub(crate) struct Suspicion {
 }
 
 impl Suspicion {
-    const fn reported(mark: Mark, statement: Statement) -> Self {
+    pub(crate) const fn reported(mark: Mark, statement: Statement) -> Self {
         Self {
             mark,
             statement,
@@ -156,6 +164,7 @@ pub(crate) struct Incidents {
     pub(crate) streams: Streams,
     pub(crate) silences: Silences,
     pub(crate) logins: Logins,
+    pub(crate) history: History,
     /// The latest sign that JetStream works. Earlier outages do not concern a new batch.
     pub(crate) recovered: Mark,
     /// A server is starting, and has not mentioned JetStream.
@@ -176,6 +185,7 @@ impl Incidents {
     }
 
     pub(crate) fn stage(&mut self, mark: Mark, stage: Stage) {
+        self.history.stage(mark, stage);
         match stage {
             Stage::Starting => {
                 let statement = Statement::new(cause::SERVER_RESTARTED, "Starting nats-server");
@@ -192,7 +202,7 @@ impl Incidents {
                 let statement = Statement::unquoted(cause::JETSTREAM_STOPPED);
                 self.add(mark, Report::decisive(statement, Scope::Server));
             }
-            Stage::Ready => {}
+            Stage::Ready | Stage::MetaLeaderKnown => {}
             Stage::TraceToggled => self.streams.shows_all = false,
             Stage::AccountsReloaded => self.logins.reload(mark),
         }
@@ -289,6 +299,40 @@ impl Incidents {
                 report.statement.cause = cause::STREAM_SEALED;
             }
         }
+    }
+
+    /// The first incident soon after a publish at `mark` that ended its connection or deleted its stream.
+    pub(crate) fn end_of_publish(
+        &self,
+        mark: Mark,
+        connection: u64,
+        account: Option<Name>,
+        stream: Option<Name>,
+    ) -> Option<Suspicion> {
+        let is_fatal = |report: &Report| match report.scope {
+            Scope::Connection(key) => key == connection,
+            Scope::Stream {
+                account: owner,
+                name,
+            } => {
+                report.statement.cause == cause::STREAM_DELETED
+                    && Some(name) == stream
+                    && !Name::differ(account, owner)
+            }
+            Scope::Batch(_) | Scope::Subjects { .. } | Scope::Account(_) | Scope::Server => false,
+        };
+        let start = self.list.partition_point(|incident| incident.mark < mark);
+        let incident = self.list[start..]
+            .iter()
+            .take(search::MAX_EXAMINED)
+            .take_while(|incident| incident.mark.since(mark) <= ELECTION)
+            .find(|incident| {
+                incident.report.confidence == Confidence::Certain && is_fatal(&incident.report)
+            })?;
+        Some(Suspicion {
+            confidence: Confidence::Likely,
+            ..Suspicion::reported(incident.mark, incident.report.statement)
+        })
     }
 
     /// The first error of each kind that ended or refused a client's connection.

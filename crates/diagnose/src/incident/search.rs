@@ -12,7 +12,7 @@ use crate::verdict::{Confidence, ELECTION};
 /// An incident and the frame that shows its effect are at most this far apart, in either order.
 const NEARBY: Time = Time::from_secs(1);
 /// Bounds the work for each batch in a log that is full of errors.
-const MAX_EXAMINED: usize = 5_000;
+pub(super) const MAX_EXAMINED: usize = 5_000;
 
 /// A batch that did not end well, and the period in which something must have hit it.
 struct IncidentSearch<'a> {
@@ -188,7 +188,11 @@ impl IncidentSearch<'_> {
         }
         if has_ended || delay > NEARBY {
             // A server notices a lost leader or quorum only after seconds.
-            return matches!(cause, cause::LEADER_CHANGED | cause::QUORUM_LOST).then_some(Possible);
+            return matches!(
+                cause,
+                cause::LEADER_CHANGED | cause::QUORUM_LOST | cause::NO_META_LEADER
+            )
+            .then_some(Possible);
         }
         // A publisher that had long been silent may have stopped for a reason of its own.
         Some(if mark.since(vitals.last_request) <= NEARBY {

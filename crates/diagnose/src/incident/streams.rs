@@ -86,7 +86,7 @@ impl Streams {
         })
     }
 
-    pub(super) fn destination(&self, account: Option<Name>, topic: &Topic) -> Destination {
+    pub(crate) fn destination(&self, account: Option<Name>, topic: &Topic) -> Destination {
         let mut deleted = None;
         for stream in self.streams.values() {
             for (owner, config) in &stream.configs {

@@ -1,5 +1,8 @@
 //! The result of a diagnosis, and how batches are summarised and grouped into it.
 
+mod publishes;
+mod warnings;
+
 use std::collections::BTreeMap;
 
 use serde::Serialize;
@@ -9,10 +12,13 @@ use tidegate_model::nats::reply::BATCH_ID_BYTES_MAX;
 use tidegate_report::text::count;
 use tidegate_scenario::ProfileName;
 
+pub(crate) use self::warnings::{EventRole, TimelineEvent, UnmatchedReport};
 use crate::advice::{self, KnownBug};
 use crate::batch::{Batch, Wait};
 use crate::capture::{Capture, CapturePoint, Format, Notice};
-use crate::incident::{self, Mark, Suspicion};
+use crate::incident::impact::{self, Effects};
+use crate::incident::{self, History, Mark, Suspicion};
+use crate::publishes::{PublishSummary, PublishTotals};
 use crate::sketch::{Sketch, rounded};
 use crate::verdict::{self, BatchContext, Confidence, Judgement, Kind, State, Suspect, Symptom};
 
@@ -33,8 +39,21 @@ pub struct Diagnosis {
     pub(crate) totals: BTreeMap<State, u64>,
     /// The first batches with a finding, and the first without.
     pub batches: Vec<BatchReport>,
-    /// One per cause and client, in the order of first occurrence.
+    /// One per cause and client. Batches and then other publishes are in the order of first occurrence, and the servers'
+    /// warnings follow, the most harmful first.
     pub findings: Vec<Finding>,
+    /// What became of the sync and async publishes, if a trace has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) publishes: Option<PublishTotals>,
+    /// What the servers reported, oldest first. With fast batches, the findings quote that instead.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) timeline: Vec<TimelineEvent>,
+    /// The warnings and errors that the timeline lacks, because no rule matches them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unmatched: Option<UnmatchedReport>,
+    /// The captures are logs without tracing.
+    #[serde(skip)]
+    pub(crate) is_untraced: bool,
     /// Why the verdict is inconclusive. The notes repeat it.
     #[serde(skip)]
     pub(crate) doubts: Vec<String>,
@@ -45,7 +64,8 @@ pub struct Diagnosis {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Verdict {
-    /// Every batch committed, or was still making progress when the capture ended, and none lost a message.
+    /// Every batch committed, or was still making progress when the capture ended, and none lost a message. Every other
+    /// publish was acknowledged.
     Healthy,
     /// There is no finding, but no batch either, or one whose fate the capture does not show or that lost messages.
     Inconclusive,
@@ -182,6 +202,9 @@ pub struct Explanation {
     pub profiles: Vec<ProfileName>,
     pub(crate) known_bugs: Vec<KnownBug>,
     pub(crate) workaround: Option<&'static str>,
+    /// What it means for each kind of publisher, if the capture does not show that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) effects: Option<Effects>,
     /// Equally small scenarios with different faults.
     pub reproductions: Vec<Reproduction>,
 }
@@ -227,8 +250,23 @@ impl Explanation {
             profiles: suspect.profiles.clone(),
             known_bugs,
             workaround: advice::workaround(suspect.cause),
+            effects: None,
             reproductions: Vec::new(),
         }
+    }
+
+    /// An explanation whose advice suits any publisher, rather than a fast batch.
+    fn general(cause: &'static str, role: Role, confidence: Confidence) -> Self {
+        let suspect = Suspect {
+            cause,
+            profiles: Vec::new(),
+        };
+        let mut explanation = Self::new(&suspect, role, confidence);
+        explanation.known_bugs.clear();
+        if let Some(impact) = impact::of(cause) {
+            explanation.workaround = Some(impact.advice);
+        }
+        explanation
     }
 
     /// Whether a sketch's scenarios can have this cause. For other incidents, a similar ending would prove nothing.
@@ -273,6 +311,7 @@ pub(crate) struct Builder {
     pub(crate) retired_early: u64,
     /// The first frame with an invalid reply subject.
     pub(crate) malformed: Option<Mark>,
+    pub(crate) publishes: PublishSummary,
     totals: BTreeMap<State, u64>,
     plain: Vec<BatchReport>,
     notable: Vec<BatchReport>,
@@ -414,7 +453,11 @@ impl Builder {
                 self.findings.push(Finding::malformed(refusal, captures));
             }
         }
-        if !self.totals.is_empty() {
+        if is_untraced(captures) {
+            // The timeline has these errors.
+            return;
+        }
+        if !self.totals.is_empty() || self.publishes.totals.published > 0 {
             let is_new = |error: &&Suspicion| {
                 !self
                     .findings
@@ -446,9 +489,30 @@ impl Builder {
         captures: &[Capture<'_>],
         server_version: Option<Box<str>>,
         has_replies: bool,
+        history: &History,
     ) -> Diagnosis {
-        let doubts = self.doubts(captures, has_replies);
-        let notes = [doubts.clone(), self.notes(captures)].concat();
+        let has_batches = !self.totals.is_empty();
+        let is_untraced = is_untraced(captures);
+        let (mut doubts, mut notes) = if is_untraced {
+            (vec![warnings::NO_TRACE.to_owned()], Vec::new())
+        } else {
+            (self.doubts(captures, has_replies), self.notes(captures))
+        };
+        doubts.extend(publishes::doubts(&self.publishes, has_batches));
+        notes.extend(publishes::notes(&self.publishes, has_batches));
+        self.findings.sort_by_key(|finding| finding.order);
+        self.findings
+            .extend(publishes::findings(&self.publishes, has_batches, captures));
+        let (mut timeline, mut unmatched) = (Vec::new(), None);
+        if !has_batches {
+            let review = warnings::Review::new(history, captures);
+            let found = review.findings(is_untraced, &self.findings);
+            self.findings.extend(found);
+            notes.extend(review.notes(is_untraced, server_version.as_deref()));
+            (timeline, unmatched) = (review.timeline(), review.unmatched());
+        }
+        let notes = [doubts.clone(), notes].concat();
+        let publishes = Some(self.publishes.totals).filter(|totals| totals.published > 0);
         let verdict = if !self.findings.is_empty() {
             Verdict::Findings
         } else if doubts.is_empty() {
@@ -459,8 +523,11 @@ impl Builder {
         let mut batches = self.plain;
         batches.append(&mut self.notable);
         batches.sort_by_key(|batch| batch.order);
-        self.findings.sort_by_key(|finding| finding.order);
         Diagnosis {
+            publishes,
+            timeline,
+            unmatched,
+            is_untraced,
             verdict,
             doubts,
             captures: captures
@@ -530,9 +597,9 @@ impl Builder {
                  with an ID of at most {BATCH_ID_BYTES_MAX} bytes.",
                 location(mark, captures)
             ));
-        } else if self.totals.is_empty() {
+        } else if self.totals.is_empty() && self.publishes.totals.published == 0 {
             doubts.push(
-                "No reply subject ends in .$FI. Capture the server that the publisher connects to. A client that never \
+                "No reply subject ends in .$FI, and no other publish was acknowledged. Capture the server that the publisher connects to. A client that never \
                  sends its first message leaves no trace; the Rust client does that with flow 1 and one outstanding ack."
                     .to_owned(),
             );
@@ -633,6 +700,12 @@ impl Builder {
         }
         notes
     }
+}
+
+fn is_untraced(captures: &[Capture<'_>]) -> bool {
+    captures
+        .iter()
+        .all(|capture| capture.format == Some(Format::ServerLog) && !capture.has_trace)
 }
 
 fn is_subscriber(captures: &[Capture<'_>]) -> bool {
@@ -893,21 +966,36 @@ impl Finding {
             cause: error.statement.cause,
             profiles: Vec::new(),
         };
+        let explanations = vec![Explanation::new(&suspect, Role::Cause, confidence)];
+        let sources = vec![Source::new(error, captures)];
         Self {
-            cause: suspect.cause,
-            consequence: None,
-            sources: vec![Source::new(error, captures)],
-            kind: Kind::Failed,
-            confidence,
+            order: error.mark.order,
+            ..Self::explained_by(Kind::Failed, explanations, sources, evidence)
+        }
+    }
+
+    /// A finding without a batch. `explanations` has its cause, and then any consequences.
+    fn explained_by(
+        kind: Kind,
+        explanations: Vec<Explanation>,
+        sources: Vec<Source>,
+        evidence: String,
+    ) -> Self {
+        Self {
+            cause: explanations[0].cause,
+            consequence: explanations.get(1).map(|then| then.cause),
+            sources,
+            kind,
+            confidence: explanations[0].confidence,
             file: None,
             reproduced: false,
             occurrences: 0,
             batches: Vec::new(),
-            explanations: vec![Explanation::new(&suspect, Role::Cause, confidence)],
+            explanations,
             diagram: Diagram::new(&evidence),
             evidence,
             sketch: None,
-            order: error.mark.order,
+            order: 0,
             first: None,
             is_client_named: true,
         }

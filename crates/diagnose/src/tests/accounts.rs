@@ -25,7 +25,7 @@ fn warnings_count_only_in_own_account() {
         ),
         (
             "Dropping messages due to excessive stream ingest rate on 'NAME' > 'S': full",
-            "server-overloaded",
+            "ingest-queue-full",
         ),
         (
             "JetStream resource limits exceeded for account: \"NAME\"",

@@ -1,30 +1,11 @@
 //! Servers that were broken on purpose, and incidents that must not be blamed.
 
 use rand::RngExt as _;
-use serde_json::{Value, json};
+use serde_json::json;
 use tidegate_core::seed::Seed;
 
-use super::{folder, read, report};
+use super::{folder, read, recorded, report, report_all};
 use crate::incident::cause;
-use crate::{Capture, Hints, diagnose};
-
-fn cases() -> Vec<Value> {
-    let text = std::fs::read_to_string(folder().join("incidents.toml")).unwrap();
-    let list: Value = toml::from_str(&text).unwrap();
-    list["case"].as_array().unwrap().clone()
-}
-
-fn logs(case: &Value) -> Vec<String> {
-    let name = case["name"].as_str().unwrap();
-    let suffixes = ["log", "sub.txt", "n0.log", "n1.log", "n2.log"];
-    let files = suffixes
-        .iter()
-        .map(|suffix| format!("incidents/{name}.{suffix}.gz"));
-    files
-        .filter(|file| folder().join(file).exists())
-        .map(|file| read(&file))
-        .collect()
-}
 
 /// Adds a line before the first one that contains `marker`, with the same timestamp.
 fn insert(log: &str, marker: &str, text: &str) -> String {
@@ -41,13 +22,8 @@ fn publisher(log: &str) -> &str {
 
 #[test]
 fn leads_with_first_cause_in_servers_words() {
-    for case in cases() {
-        let logs = logs(&case);
-        let captures = logs
-            .iter()
-            .map(|log| Capture::new("log", log.as_bytes()).unwrap());
-        let diagnosis = diagnose(captures.collect(), Hints::default()).unwrap();
-        let (text, report) = (diagnosis.document().text(false), json!(diagnosis));
+    for (case, logs) in recorded("incidents") {
+        let (report, text) = report_all(&logs);
         let finding = &report["findings"][0];
         assert_ne!(report["verdict"], "healthy", "{case}");
         assert_eq!(finding["cause"], case["cause"], "{case}\n{text}");
@@ -71,8 +47,11 @@ fn leads_with_first_cause_in_servers_words() {
 #[test]
 fn late_captures_blame_no_other_incident() {
     let mut random = Seed(3).generator("late", 0);
-    for case in cases().iter().filter(|case| case["sub"].is_null()) {
-        let [log] = &logs(case)[..] else { continue };
+    for (case, logs) in recorded("incidents") {
+        if !case["sub"].is_null() {
+            continue;
+        }
+        let [log] = &logs[..] else { continue };
         let lines: Vec<_> = log.split_inclusive('\n').collect();
         let Some(last) = lines.iter().position(|line| line.contains(".$FI")) else {
             continue;

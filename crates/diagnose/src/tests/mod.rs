@@ -5,6 +5,8 @@ mod exports;
 mod incidents;
 mod losses;
 mod open;
+mod ordinary;
+mod publishes;
 mod scopes;
 
 use std::io::Read as _;
@@ -46,6 +48,38 @@ fn try_report(input: &[u8]) -> Result<Value, CaptureError> {
 
 fn report(text: &str) -> Value {
     try_report(text.as_bytes()).unwrap()
+}
+
+/// The cases of `LIST.toml`, each with its logs from the folder `LIST`.
+fn recorded(list: &str) -> Vec<(Value, Vec<String>)> {
+    let text = std::fs::read_to_string(folder().join(format!("{list}.toml"))).unwrap();
+    let cases: Value = toml::from_str(&text).unwrap();
+    let with_logs = |case: &Value| {
+        let name = case["name"].as_str().unwrap();
+        let logs: Vec<_> = ["log", "sub.txt", "n0.log", "n1.log", "n2.log"]
+            .iter()
+            .map(|suffix| format!("{list}/{name}.{suffix}.gz"))
+            .filter(|file| folder().join(file).exists())
+            .map(|file| read(&file))
+            .collect();
+        assert!(!logs.is_empty(), "{name} has no capture");
+        (case.clone(), logs)
+    };
+    cases["case"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(with_logs)
+        .collect()
+}
+
+/// The diagnosis of several logs, as JSON and as text.
+fn report_all(logs: &[String]) -> (Value, String) {
+    let captures = logs
+        .iter()
+        .map(|log| Capture::new("log", log.as_bytes()).unwrap());
+    let diagnosis = diagnose(captures.collect(), Hints::default()).unwrap();
+    (json!(diagnosis), diagnosis.document().text(false))
 }
 
 fn each_line(text: &str, change: impl Fn(&str) -> String) -> String {
@@ -182,11 +216,14 @@ fn excerpts_of_healthy_captures_have_no_finding() {
             } else {
                 random.random_range(from..=lines.len())
             };
-            if let Ok(report) = try_report(lines[from..to].concat().as_bytes()) {
-                assert_eq!(
-                    report["findings"],
-                    json!([]),
-                    "{file}, lines {from} to {to}"
+            let excerpt = lines[from..to].concat();
+            if let Ok(report) = try_report(excerpt.as_bytes()) {
+                // Without a traced line it is an ordinary log, which may show how the recorder killed a server.
+                let is_traced = excerpt.contains("[TRC]");
+                let mut findings = report["findings"].as_array().unwrap().iter();
+                assert!(
+                    findings.all(|finding| !is_traced && finding["cause"] == "route-lost"),
+                    "{file}, lines {from} to {to}: {report}"
                 );
             }
         }

@@ -18,7 +18,11 @@ fn blamed(error: &str) -> String {
 #[test]
 fn write_error_counts_only_in_own_stream() {
     let log = read(LOG);
-    assert!(!report(&log).to_string().contains("storage-failed"));
+    let findings = &report(&log)["findings"];
+    assert!(!findings[0].to_string().contains("storage-failed"));
+    // It does explain why the publish to `A > O` got no ack.
+    assert_eq!(findings[1]["cause"], "storage-failed");
+    assert_eq!(findings[1]["consequence"], "ack-missing");
     let own = "Filestore [S] Critical write error: write js/A/streams/S/msgs/1.blk: file too large";
     assert_eq!(blamed(own), "storage-failed likely");
 }

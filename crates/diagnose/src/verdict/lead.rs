@@ -17,7 +17,7 @@ const IDLE_LIMIT: Time = Time::from_secs(11);
 /// Clients try to reconnect within about 2 s.
 pub(crate) const RECONNECT_LIMIT: Time = Time::from_secs(5);
 /// The most phrases of the servers that a finding quotes.
-const MAX_QUOTES: usize = 4;
+pub(crate) const MAX_QUOTES: usize = 4;
 /// What a rejected message can lead to.
 const AFTER_REJECTION: [&str; 4] = [
     cause::REJECTED_WINDOW,

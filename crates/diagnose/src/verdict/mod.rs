@@ -22,7 +22,7 @@ use crate::capture::{CapturePoint, Notice};
 use crate::client::Fit;
 use crate::incident::{self, Suspicion, Vitals};
 
-pub(crate) use self::lead::{RECONNECT_LIMIT, sentence};
+pub(crate) use self::lead::{MAX_QUOTES, RECONNECT_LIMIT, sentence};
 
 pub(crate) const MESSAGES_LOST: &str = "messages-lost";
 pub(crate) const MESSAGE_REPEATED: &str = "message-repeated";
@@ -71,12 +71,12 @@ const STALLS: [&str; 15] = [
 /// The largest number of outstanding acks that ADR-50 allows.
 pub(crate) const MAX_OUTSTANDING: u64 = 3;
 /// Without a hint, a client that leaves sooner is not taken to have timed out.
-const MIN_TIMEOUT: Time = Time::from_millis(450);
+pub(crate) const MIN_TIMEOUT: Time = Time::from_millis(450);
 /// The longest time from the loss of a leader to the notice of its successor.
 pub(crate) const ELECTION: Time = Time::from_secs(15);
 
 /// An older ack is no evidence of progress, unless it covers every message and the publisher has paused as long before.
-const PROGRESS: Time = Time::from_secs(1);
+pub(crate) const PROGRESS: Time = Time::from_secs(1);
 
 /// The class of a cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -89,6 +89,8 @@ pub enum Kind {
     Violation,
     /// The batch failed, and both sides followed the protocol.
     Failed,
+    /// A server reported a problem, and the capture does not show what publishers made of it.
+    Warning,
 }
 
 impl Kind {
@@ -110,6 +112,7 @@ impl Kind {
             Self::Stall => "stall",
             Self::Violation => "violation",
             Self::Failed => "failed",
+            Self::Warning => "warning",
         }
     }
 }
