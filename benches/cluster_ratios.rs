@@ -313,7 +313,5 @@ fn throughput(command: Command, line: &str) -> f64 {
 }
 
 fn median(values: impl Iterator<Item = f64>) -> f64 {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    values[(values.len() - 1) / 2].midpoint(values[values.len() / 2])
+    tidegate_report::statistics::median(values).expect("there is at least one round")
 }

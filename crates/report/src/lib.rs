@@ -25,6 +25,7 @@ mod run_report;
 mod set;
 mod slo;
 mod soak;
+pub mod statistics;
 #[cfg(test)]
 mod synthetic;
 pub mod text;

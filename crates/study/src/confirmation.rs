@@ -4,6 +4,8 @@
 //! meet the SLO by clearly more than they scatter, or there are very many of them. The seeds are fresh, which means that
 //! they had no part in choosing the answer. A steady load must also pass in a long run.
 
+use tidegate_report::statistics::mean_and_variance;
+
 use crate::Sample;
 use crate::sample::Status;
 
@@ -43,11 +45,9 @@ impl Confirmation {
         if !all_pass(samples) {
             return Self::Failed;
         }
-        let count = samples.len() as f64;
-        let ratios = || samples.iter().map(|sample| sample.slo_ratio);
-        let mean = ratios().sum::<f64>() / count;
-        let squares: f64 = ratios().map(|ratio| (ratio - mean).powi(2)).sum();
-        let unlucky_ratio = mean + DEVIATIONS * (squares / (count - 1.0).max(1.0)).sqrt();
+        let ratios: Vec<f64> = samples.iter().map(|sample| sample.slo_ratio).collect();
+        let (mean, variance) = mean_and_variance(&ratios);
+        let unlucky_ratio = mean + DEVIATIONS * variance.sqrt();
         if unlucky_ratio <= 1.0 || samples.len() >= CONCLUSIVE_SEEDS {
             Self::Held
         } else {

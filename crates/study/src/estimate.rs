@@ -3,6 +3,7 @@
 use serde::Serialize;
 use statrs::distribution::{ContinuousCDF as _, StudentsT};
 use tidegate_observe::measure::rounded;
+use tidegate_report::statistics::mean_and_variance;
 
 /// The mean of a non-negative metric and its 95 % confidence interval (Student's t). One value has no interval.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -19,11 +20,10 @@ impl Estimate {
             .collect::<Option<Vec<f64>>>()
             .filter(|values| !values.is_empty())?;
         let count = values.len() as f64;
-        let mean = values.iter().sum::<f64>() / count;
-        let squares: f64 = values.iter().map(|value| (value - mean).powi(2)).sum();
+        let (mean, variance) = mean_and_variance(&values);
         let margin = StudentsT::new(0.0, 1.0, count - 1.0).ok().map(|t| {
-            if squares > 0.0 {
-                t.inverse_cdf(0.975) * (squares / (count - 1.0) / count).sqrt()
+            if variance > 0.0 {
+                t.inverse_cdf(0.975) * (variance / count).sqrt()
             } else {
                 0.0
             }

@@ -26,7 +26,9 @@ use std::collections::BTreeMap;
 
 use super::RunResult;
 use slices::Slices;
-use statistics::{central_interval, difference_interval, hedges_g, mean_and_variance};
+use statistics::{central_interval, difference_interval, hedges_g};
+
+use crate::statistics::mean_and_variance;
 use tidegate_core::seed::Seed;
 use tidegate_observe::measure::{LatencyHistogram, latency_histogram, rounded};
 

@@ -7,16 +7,7 @@ use statrs::distribution::{ContinuousCDF as _, StudentsT};
 
 use tidegate_core::seed::Generator;
 
-/// The mean and the unbiased variance; the variance of fewer than two values is 0.
-pub(super) fn mean_and_variance(values: &[f64]) -> (f64, f64) {
-    let count = values.len() as f64;
-    if values.is_empty() {
-        return (0.0, 0.0);
-    }
-    let mean = values.iter().sum::<f64>() / count;
-    let squares: f64 = values.iter().map(|value| (value - mean).powi(2)).sum();
-    (mean, squares / (count - 1.0).max(1.0))
-}
+use crate::statistics::mean_and_variance;
 
 /// The integrated autocorrelation time: 1 for independent values, up to their number for a drift.
 ///

@@ -485,10 +485,5 @@ fn profile(
 
 /// Zero for no values.
 pub(super) fn median(values: impl Iterator<Item = f64>) -> f64 {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    match values.len() {
-        0 => 0.0,
-        count => values[(count - 1) / 2].midpoint(values[count / 2]),
-    }
+    tidegate_report::statistics::median(values).unwrap_or(0.0)
 }

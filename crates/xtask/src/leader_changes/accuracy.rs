@@ -66,13 +66,10 @@ pub(super) fn error([live, simulated]: [f64; 2]) -> f64 {
 
 /// The median and the largest magnitude of the relative errors.
 pub(super) fn median_and_worst(pairs: impl Iterator<Item = [f64; 2]>) -> [f64; 2] {
-    let mut errors: Vec<_> = pairs.map(error).map(f64::abs).collect();
-    errors.sort_by(f64::total_cmp);
-    let last = errors.len() - 1;
-    [
-        errors[last / 2].midpoint(errors[last.div_ceil(2)]),
-        errors[last],
-    ]
+    let errors: Vec<_> = pairs.map(error).map(f64::abs).collect();
+    let worst = errors.iter().copied().fold(0.0, f64::max);
+    let median = tidegate_report::statistics::median(errors).expect("there are measurements");
+    [median, worst]
 }
 
 /// The mean loss and gaps.

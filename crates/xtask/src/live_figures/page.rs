@@ -205,8 +205,7 @@ fn sorted(mut values: Vec<f64>) -> Vec<f64> {
 }
 
 pub(super) fn median(runs: &[RunFigures], of: impl Fn(&RunFigures) -> f64) -> f64 {
-    let values = sorted(runs.iter().map(of).collect());
-    values[values.len() / 2]
+    tidegate_report::statistics::median(runs.iter().map(of)).expect("a cell has runs")
 }
 
 fn spread(
