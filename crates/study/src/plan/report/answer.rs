@@ -1,96 +1,21 @@
-//! The report of a plan: the answer, what to do with it, and the other candidates.
+//! The sentences that present a plan, or say why there is none.
 
-use std::collections::BTreeSet;
-use std::io::{self, Write};
-
+use tidegate_report::shell_word;
 use tidegate_report::text::{byte_rate, byte_size, count, three_digits};
-use tidegate_report::{Column, shell_word};
-use tidegate_scenario::{Arrival, Compression, Retention, Spec, Storage};
+use tidegate_scenario::Storage;
 
-use super::catalog::Period;
-use super::format::{between, decimal_size, period, price, share};
-use super::problem::Problem;
-use super::summary::Rejection;
-use super::verify::Passed;
-use super::{Design, Plan, Request, Survive, checks, counted, failover, files};
+use super::window;
+use crate::Document;
 use crate::capacity::nodes::Part;
-use crate::confirmation::LONG_RUN;
-use crate::document::{Table, nanoseconds, or_dash, rate};
-use crate::{Document, Study, workload};
+use crate::document::{nanoseconds, rate};
+use crate::plan::format::{between, decimal_size, period, price, share};
+use crate::plan::summary::Rejection;
+use crate::plan::{Design, Plan, counted, failover};
 
-/// The node types whose failure the summary explains. The page and the JSON list every candidate.
-const SUMMARY_REJECTIONS: usize = 8;
 const SECONDS_PER_DAY: f64 = 86_400.0;
 
-impl Study for Plan {
-    fn document(&self) -> Document {
-        let mut document = Document::new(&self.header, "Plan");
-        document.details.push(self.assumed_load.clone());
-        match (&self.recommended, &self.closest) {
-            (Some(best), _) => self.present(best, &mut document),
-            (None, Some(closest)) if !self.header.partial => self.refuse(closest, &mut document),
-            (None, _) => {}
-        }
-        document.details.extend(self.remarks.iter().cloned());
-        self.tabulate(&mut document);
-        document
-    }
-
-    fn columns(&self) -> Vec<Column> {
-        let accepted = self.recommended.iter().chain(&self.alternatives);
-        let accepted =
-            accepted.map(|it| (&it.node_type, it.nodes, it.cores, it.streams, it.cost, None));
-        let rejected = self.rejected.iter().map(|it| {
-            (
-                &it.node_type,
-                it.nodes,
-                it.cores,
-                it.streams,
-                it.cost,
-                Some(&it.reason),
-            )
-        });
-        let rows: Vec<_> = accepted.chain(rejected).collect();
-        let rows = || rows.iter();
-        vec![
-            Column::texts("node_type", rows().map(|it| Some(it.0.clone())).collect()),
-            Column::numbers("nodes", rows().map(|it| Some(it.1.into())).collect()),
-            Column::numbers("cores", rows().map(|it| Some(it.2.into())).collect()),
-            Column::numbers("streams", rows().map(|it| Some(it.3.into())).collect()),
-            Column::numbers("cost", rows().map(|it| Some(it.4)).collect()),
-            Column::texts("reason", rows().map(|it| it.5.cloned()).collect()),
-        ]
-    }
-
-    fn write_json(&self, out: &mut dyn Write) -> io::Result<()> {
-        Ok(serde_json::to_writer_pretty(out, self)?)
-    }
-
-    fn attachments(&self) -> &[(String, String)] {
-        &self.files
-    }
-}
-
 impl Plan {
-    /// `one node down`.
-    pub(super) const fn failure(&self) -> Option<&'static str> {
-        match self.survive {
-            Survive::Node => Some("one node down"),
-            Survive::Zone => Some("one zone down"),
-            Survive::None => None,
-        }
-    }
-
-    pub(super) const fn cost_unit(&self) -> &'static str {
-        match (&self.catalog, self.cost_period) {
-            (None, _) => "in cores",
-            (_, Some(Period::Hour)) => "per hour",
-            (_, Some(Period::Month)) => "per month",
-            (_, None) => "",
-        }
-    }
-
-    fn present(&self, best: &Design, document: &mut Document) {
+    pub(super) fn present(&self, best: &Design, document: &mut Document) {
         let label = match (self.header.partial, best.confirmed) {
             _ if self.projections.gives_up() => "Not deployable (failover.gives_up)",
             (false, _) => "Plan",
@@ -160,7 +85,7 @@ impl Plan {
         document.tables.push(self.simulations());
     }
 
-    fn refuse(&self, closest: &Rejection, document: &mut Document) {
+    pub(super) fn refuse(&self, closest: &Rejection, document: &mut Document) {
         let failure = self.failure().map(|failure| format!(" with {failure}"));
         let slo = self
             .header
@@ -407,166 +332,4 @@ impl Plan {
             between(range.p99_ns, nanoseconds)
         ))
     }
-
-    fn deployment_steps(&self) -> Table {
-        let rows = self.steps.iter().enumerate();
-        let rows =
-            rows.map(|(index, it)| vec![format!("{}. {}", index + 1, it.step), it.action.clone()]);
-        Table::new("Steps to deploy", &["step", "action"], rows)
-    }
-
-    fn simulations(&self) -> Table {
-        let scenarios = [
-            ("healthy", files::SCENARIO),
-            ("with the failure", files::DEGRADED),
-        ];
-        let rows = scenarios
-            .into_iter()
-            .filter(|(_, file)| self.files.iter().any(|(name, _)| name == file))
-            .map(|(cluster, file)| {
-                let path = shell_word(&self.folder.join(file).to_string_lossy());
-                vec![cluster.to_owned(), format!("tidegate sim {path}")]
-            });
-        Table::new("To simulate the plan", &["cluster", "command"], rows)
-    }
-
-    fn tabulate(&self, document: &mut Document) {
-        if !self.alternatives.is_empty() {
-            let rows = self.alternatives.iter().map(|it| {
-                let busiest = it.bottleneck();
-                vec![
-                    format!("{} × {}", it.nodes, it.node_type),
-                    price(it.cost),
-                    it.streams.to_string(),
-                    window(it).unwrap_or_default(),
-                    or_dash(it.disk_bytes_per_node.map(|it| it as f64), decimal_size),
-                    or_dash(it.degraded_p99_ns.or(it.p99_ns), nanoseconds),
-                    busiest
-                        .map(|it| format!("{} {}", it.resource, share(it.highest())))
-                        .unwrap_or_default(),
-                ]
-            });
-            let headings = [
-                "nodes",
-                "cost",
-                "streams",
-                "window",
-                "disk",
-                "p99",
-                "bottleneck",
-            ];
-            document
-                .tables
-                .push(Table::new("Next-best plans", &headings, rows));
-        }
-        if self.rejected.is_empty() {
-            return;
-        }
-        let row = |it: &Rejection| {
-            let nodes = format!("{} × {}", it.nodes, it.node_type);
-            vec![
-                nodes,
-                price(it.cost),
-                it.streams.to_string(),
-                it.reason.clone(),
-            ]
-        };
-        let headings = ["nodes", "cost", "streams", "reason"];
-        // Direct evidence explains more than what was inferred from it.
-        let mut shown: Vec<&Rejection> = self.rejected.iter().collect();
-        shown.sort_by_key(|it| !it.simulated);
-        let mut seen = BTreeSet::new();
-        shown.retain(|it| !it.inferred && seen.insert(&it.node_type));
-        shown.truncate(SUMMARY_REJECTIONS);
-        shown.sort_by(|a, b| b.cost.total_cmp(&a.cost));
-        let title = match self.recommended {
-            Some(_) => "Why cheaper plans fail (the largest tried of each node type)",
-            None => "Why plans fail (the largest tried of each node type)",
-        };
-        document
-            .tables
-            .push(Table::new(title, &headings, shown.into_iter().map(row)));
-        let all = self.rejected.iter().map(row);
-        document
-            .appendix
-            .push(Table::new("Rejected plans", &headings, all));
-    }
-}
-
-/// The method and the assumptions.
-pub(super) fn notes(
-    problem: &Problem,
-    best: Option<&Passed>,
-    request: &Request,
-    original: &Spec,
-) -> Vec<String> {
-    let mut groups = problem.scenario.config.publishers.iter();
-    let arrivals = if groups.all(|group| group.arrival == Arrival::Poisson) {
-        "Arrivals are Poisson, as from independent clients; --set arrival=constant paces them evenly."
-    } else {
-        "Arrivals are the scenario's own. Evenly paced ones are kinder to latency than Poisson arrivals."
-    };
-    let mut notes = vec![arrivals.to_owned()];
-    if let Some(Passed {
-        candidate,
-        scenario,
-        ..
-    }) = best
-    {
-        let turns = match problem.survive {
-            Survive::Node => ", with the nodes down in turn,",
-            Survive::Zone => ", with the zones down in turn,",
-            Survive::None => "",
-        };
-        notes.push(format!(
-            "A plan must hold at {} on {} of leaders and clients{turns} and in a run {LONG_RUN} times as long. It must also \
-             hold at the peak and at {}, and lose nothing.",
-            rate(problem.rate / problem.target),
-            counted(checks::placements(problem, candidate.nodes) as u32, "random placement"),
-            problem.quiet_rate_name()
-        ));
-        notes.extend(workload::describe_length(&scenario.config));
-        let calibration = scenario.calibration();
-        let outside = calibration.and_then(|it| scenario.config.extrapolation(it));
-        let warnings = scenario.warnings(None).into_iter();
-        let others = outside.into_iter().chain(scenario.notes(None));
-        let others = others.chain(warnings.map(|warning| format!("warning {warning}")));
-        notes.extend(others.map(|it| format!("{}{}.", it[..1].to_uppercase(), &it[1..])));
-    }
-    let stream = &problem.stream;
-    let assumptions = [
-        (
-            problem.zones > 1,
-            "Traffic between zones covers replication and forwarding, before compression, and not clients or consumers.",
-        ),
-        (
-            stream.compression == Some(Compression::S2),
-            "Storage is sized without compression.",
-        ),
-        (
-            stream.retention.unwrap_or_default() != Retention::Limits,
-            "Storage is sized for the stream's limits, as if its consumers had stopped.",
-        ),
-        (
-            stream.max_bytes.is_some() || stream.max_messages.is_some(),
-            "max_bytes and max_messages apply to each stream.",
-        ),
-    ];
-    let assumptions = assumptions.into_iter().filter(|(applies, _)| *applies);
-    notes.extend(assumptions.map(|(_, note)| note.to_owned()));
-    notes.extend(request.catalog.iter().flat_map(|it| it.notes(original)));
-    notes
-}
-
-fn window(design: &Design) -> Option<String> {
-    let list = |figure: fn(&(u16, u8)) -> String| {
-        let mut figures: Vec<_> = design.windows.iter().map(figure).collect();
-        if figures.iter().all(|it| *it == figures[0]) {
-            figures.truncate(1);
-        }
-        figures.join("/")
-    };
-    let (flows, acks) = (list(|it| it.0.to_string()), list(|it| it.1.to_string()));
-    let plural = if acks == "1" { "" } else { "s" };
-    (!flows.is_empty()).then(|| format!("flow {flows}, {acks} outstanding ack{plural}"))
 }

@@ -1,0 +1,74 @@
+//! The method and the assumptions behind a plan.
+
+use tidegate_scenario::{Arrival, Compression, Retention, Spec};
+
+use crate::confirmation::LONG_RUN;
+use crate::document::rate;
+use crate::plan::problem::Problem;
+use crate::plan::verify::Passed;
+use crate::plan::{Request, Survive, checks, counted};
+use crate::workload;
+
+pub(in crate::plan) fn notes(
+    problem: &Problem,
+    best: Option<&Passed>,
+    request: &Request,
+    original: &Spec,
+) -> Vec<String> {
+    let mut groups = problem.scenario.config.publishers.iter();
+    let arrivals = if groups.all(|group| group.arrival == Arrival::Poisson) {
+        "Arrivals are Poisson, as from independent clients; --set arrival=constant paces them evenly."
+    } else {
+        "Arrivals are the scenario's own. Evenly paced ones are kinder to latency than Poisson arrivals."
+    };
+    let mut notes = vec![arrivals.to_owned()];
+    if let Some(Passed {
+        candidate,
+        scenario,
+        ..
+    }) = best
+    {
+        let turns = match problem.survive {
+            Survive::Node => ", with the nodes down in turn,",
+            Survive::Zone => ", with the zones down in turn,",
+            Survive::None => "",
+        };
+        notes.push(format!(
+            "A plan must hold at {} on {} of leaders and clients{turns} and in a run {LONG_RUN} times as long. It must also \
+             hold at the peak and at {}, and lose nothing.",
+            rate(problem.rate / problem.target),
+            counted(checks::placements(problem, candidate.nodes) as u32, "random placement"),
+            problem.quiet_rate_name()
+        ));
+        notes.extend(workload::describe_length(&scenario.config));
+        let calibration = scenario.calibration();
+        let outside = calibration.and_then(|it| scenario.config.extrapolation(it));
+        let warnings = scenario.warnings(None).into_iter();
+        let others = outside.into_iter().chain(scenario.notes(None));
+        let others = others.chain(warnings.map(|warning| format!("warning {warning}")));
+        notes.extend(others.map(|it| format!("{}{}.", it[..1].to_uppercase(), &it[1..])));
+    }
+    let stream = &problem.stream;
+    let assumptions = [
+        (
+            problem.zones > 1,
+            "Traffic between zones covers replication and forwarding, before compression, and not clients or consumers.",
+        ),
+        (
+            stream.compression == Some(Compression::S2),
+            "Storage is sized without compression.",
+        ),
+        (
+            stream.retention.unwrap_or_default() != Retention::Limits,
+            "Storage is sized for the stream's limits, as if its consumers had stopped.",
+        ),
+        (
+            stream.max_bytes.is_some() || stream.max_messages.is_some(),
+            "max_bytes and max_messages apply to each stream.",
+        ),
+    ];
+    let assumptions = assumptions.into_iter().filter(|(applies, _)| *applies);
+    notes.extend(assumptions.map(|(_, note)| note.to_owned()));
+    notes.extend(request.catalog.iter().flat_map(|it| it.notes(original)));
+    notes
+}
