@@ -7,7 +7,7 @@ use super::problem::Problem;
 use super::pruning::PruningRule;
 use super::space::Candidate;
 use super::window::{Advice, FlowSearch, Window};
-use crate::confirmation::Confirmation;
+use crate::confirmation::{Confirmation, FRESH_SEEDS};
 use crate::{Evaluator, Sample, StudyError};
 
 /// Fewer outstanding acks are preferred unless they raise the latency by more than this factor.
@@ -15,6 +15,8 @@ const TOLERANCE: f64 = 1.05;
 /// A missed SLO is blamed on the flow if that takes this share of the SLO to fill. The slowest of Poisson arrivals
 /// take about five times the mean for a flow of 2.
 const FLOW_WAIT_SHARE: f64 = 0.2;
+/// If a check is still marginal on this many seeds, the next window or candidate is a cheaper remedy than further ones.
+const SETTLING_SEEDS: usize = 12;
 
 /// How many stages of the checks a candidate must pass.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,13 +88,17 @@ impl Passed {
         })
     }
 
-    /// The failure of runs that differ only in their seed, if they meet the SLO by less than they scatter. The next
-    /// window or candidate is a cheaper remedy than many more seeds.
+    /// The samples of the runs that differ from `check` only in their seed, and in whose turn it is to be down.
+    fn samples_like(&self, check: Check) -> Vec<Sample> {
+        let alike = self.runs_of(check.kind);
+        let alike = alike.filter(|(other, _)| other.down.is_some() == check.down.is_some());
+        alike.map(|(_, sample)| sample.clone()).collect()
+    }
+
+    /// The failure of runs that differ only in their seed, if they meet the SLO by less than they scatter.
     fn marginal(&self, problem: &Problem) -> Option<Box<Failure>> {
         self.runs.iter().find_map(|(check, sample)| {
-            let alike = self.runs_of(check.kind);
-            let alike = alike.filter(|(other, _)| other.down.is_some() == check.down.is_some());
-            let samples: Vec<Sample> = alike.map(|(_, sample)| sample.clone()).collect();
+            let samples = self.samples_like(*check);
             let Confirmation::Marginal { unlucky_ratio } = Confirmation::of_simulations(&samples)
             else {
                 return None;
@@ -235,8 +241,32 @@ impl Verifier<'_> {
         if self.depth != Depth::Full {
             return Ok(Ok(passed));
         }
-        let marginal = passed.marginal(self.problem);
-        Ok(marginal.map_or(Ok(passed), Err))
+        self.settle(evaluator, passed)
+    }
+
+    /// Adds seeds to the checks that are marginal on few of them, since a few seeds may overstate the scatter.
+    fn settle(
+        self,
+        evaluator: &mut Evaluator<'_>,
+        mut passed: Passed,
+    ) -> Result<Outcome, StudyError> {
+        while let Some(marginal) = passed.marginal(self.problem) {
+            let Check { kind, down, .. } = marginal.check;
+            let missing = SETTLING_SEEDS.saturating_sub(passed.samples_like(marginal.check).len());
+            if missing == 0 {
+                return Ok(Err(marginal));
+            }
+            let check = |repeat| match down {
+                Some(_) => Check::in_turn(self.problem, self.candidate.nodes, kind, repeat),
+                None => Check::healthy(kind, repeat),
+            };
+            let repeats = (passed.next_repeat()..).take(missing.min(FRESH_SEEDS));
+            let stage: Vec<Check> = repeats.map(check).collect();
+            if let Some(failure) = self.run_stage(evaluator, &mut passed, &stage)? {
+                return Ok(Err(failure));
+            }
+        }
+        Ok(Ok(passed))
     }
 
     /// Adds the runs to `passed`, or returns the worst failure among them.
