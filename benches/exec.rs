@@ -4,16 +4,16 @@
 
 #[path = "../tests/clients/packages.rs"]
 mod packages;
+#[path = "../tests/common/replays.rs"]
+mod replays;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use serde_json::Value;
 
 const PARTS: [&str; 3] = ["replay", "speed", "hunt"];
-const REPLAYS: usize = 100;
 const LEADER_KILL: &str = "toml:stream.replicas = 3
 faults = [{ action = 'kill', after = 'message', nth = 20, from = '0s', until = '3s' }]
 [[publishers]]\nflow = 5\nmessages = 60\ngap = 'ok'\nack_timeout = '30s'";
@@ -44,28 +44,8 @@ fn tidegate(arguments: &[&str], command: &str) -> (Value, f64) {
 
 /// Replays a leader kill; the second half runs beside two busy loops.
 fn replay(command: &str) {
-    let mut hashes = BTreeMap::new();
-    let mut replay_half = || {
-        for _ in 0..REPLAYS / 2 {
-            let (result, _) = tidegate(&["sim", LEADER_KILL], command);
-            *hashes.entry(result["trace_hash"].to_string()).or_insert(0) += 1;
-        }
-    };
-    replay_half();
-    let is_done = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        for _ in 0..2 {
-            scope.spawn(|| {
-                while !is_done.load(Ordering::Relaxed) {
-                    std::hint::spin_loop();
-                }
-            });
-        }
-        replay_half();
-        is_done.store(true, Ordering::Relaxed);
-    });
-    let most = hashes.values().max().unwrap_or(&0);
-    println!("  {most} of {REPLAYS} replays have the same trace hash");
+    let agreement = replays::agreement(|| tidegate(&["sim", LEADER_KILL], command).0);
+    println!("  {agreement}");
 }
 
 fn speed(command: &str) {

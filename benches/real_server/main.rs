@@ -7,6 +7,8 @@ mod agreement;
 mod bugs;
 mod planted;
 mod replay;
+#[path = "../../tests/common/replays.rs"]
+mod replays;
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,11 +1,7 @@
 //! Whether runs on the real server replay exactly, and how fast they are.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use crate::{VERSION, replays, tidegate};
 
-use crate::{VERSION, tidegate};
-
-const REPLAYS: usize = 100;
 const THREE_FAULTS: &str = "toml:stream.replicas = 3
 faults = [
   { action = 'kill', from = '100ms', until = '3s' },
@@ -15,30 +11,9 @@ faults = [
 [[publishers]]\ncount = 3\nflow = 5\nmessages = 50\nbatches = 0\nstop = '30s'\ngap = 'ok'\narrival = 'poisson'
 rate_per_second = 20\nretry_no_responders = true";
 
-/// The second half of the replays runs beside two busy loops.
 pub(crate) fn replay(version: &str) {
-    let mut hashes = BTreeMap::new();
-    let mut replay_half = || {
-        for _ in 0..REPLAYS / 2 {
-            let (result, _) = tidegate(&["sim", THREE_FAULTS, "--real-server", version]);
-            *hashes.entry(result["trace_hash"].to_string()).or_insert(0) += 1;
-        }
-    };
-    replay_half();
-    let is_done = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        for _ in 0..2 {
-            scope.spawn(|| {
-                while !is_done.load(Ordering::Relaxed) {
-                    std::hint::spin_loop();
-                }
-            });
-        }
-        replay_half();
-        is_done.store(true, Ordering::Relaxed);
-    });
-    let most = hashes.values().max().unwrap_or(&0);
-    println!("{version}: {most} of {REPLAYS} replays have the same trace hash");
+    let simulate = || tidegate(&["sim", THREE_FAULTS, "--real-server", version]).0;
+    println!("{version}: {}", replays::agreement(simulate));
 }
 
 pub(crate) fn speed() {
