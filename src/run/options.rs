@@ -6,6 +6,7 @@ use tidegate_core::seed::Seed;
 use tidegate_driver::client::Publisher;
 use tidegate_live::progress::Meter;
 use tidegate_model::event::Observer;
+use tidegate_observe::measure::LatencyBudget;
 use tidegate_scenario::{Lane, Spec};
 
 /// Options of a run. The defaults are those of the command line.
@@ -29,6 +30,8 @@ pub struct RunOptions<'a> {
     pub(super) observer: Option<&'a mut (dyn Observer + Send)>,
     pub(super) meter: Option<Meter>,
     pub(super) progress: Option<&'a (dyn Fn(Time) + Sync)>,
+    pub(super) is_for_study: bool,
+    pub(super) latency_budget: Option<LatencyBudget>,
 }
 
 impl Default for RunOptions<'_> {
@@ -51,6 +54,8 @@ impl Default for RunOptions<'_> {
             observer: None,
             meter: None,
             progress: None,
+            is_for_study: false,
+            latency_budget: None,
         }
     }
 }
@@ -159,6 +164,14 @@ impl<'a> RunOptions<'a> {
     /// Receives the simulated time periodically.
     pub(crate) fn progress(mut self, progress: &'a (dyn Fn(Time) + Sync)) -> Self {
         self.progress = Some(progress);
+        self
+    }
+
+    /// Marks the run as one of a study. In the event lane it then has no trace hash, and ends with a partial result
+    /// once it has exceeded `budget`.
+    pub(crate) fn for_study(mut self, budget: Option<LatencyBudget>) -> Self {
+        self.is_for_study = true;
+        self.latency_budget = budget;
         self
     }
 

@@ -45,6 +45,9 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
                 tidegate_sim::simulate_on(config, seed, servers, program, control)
             }
             (None, Some(program)) => tidegate_sim::simulate_program(config, seed, program, control),
+            (None, None) if options.is_for_study && lane == Lane::Event => {
+                tidegate_sim::simulate_for_study(config, seed, options.latency_budget, control)
+            }
             (None, None) => tidegate_sim::simulate(config, seed, lane, publisher, control),
         };
         simulated.map_err(|error| {

@@ -9,6 +9,7 @@ use tidegate_control::{Bytes, Coordinator, JobError, decode, encode};
 use tidegate_core::protocol::Protocol;
 use tidegate_core::seed::Seed;
 use tidegate_hunt::{ChunkedSearch, Huntable, Limits, Tally};
+use tidegate_observe::measure::LatencyBudget;
 use tidegate_scenario::{PortableScenario, Spec};
 use tidegate_study::sweep::ProtocolSweep;
 use tidegate_study::{Sample, StudyError, Trial};
@@ -26,6 +27,7 @@ pub(crate) enum Job {
         seed: u64,
         slo: Option<String>,
         strict: bool,
+        latency_budget: Option<LatencyBudget>,
     },
     /// The same for another protocol than NATS, with its seed.
     ProtocolTrial(ProtocolSettings, u64),
@@ -127,6 +129,7 @@ impl Job {
             seed: trial.seed,
             slo: (!slo.objectives.is_empty()).then(|| slo.to_string()),
             strict,
+            latency_budget: trial.latency_budget,
         })
     }
 }
@@ -139,6 +142,7 @@ pub(crate) fn simulate(job: &[u8], stop: &Arc<AtomicBool>) -> Result<Bytes, JobE
             seed,
             slo,
             strict,
+            latency_budget,
         } => {
             let scenario = Spec::from_portable(*scenario, RunsIn::Sim).map_err(invalid)?;
             let slo = slo
@@ -149,6 +153,7 @@ pub(crate) fn simulate(job: &[u8], stop: &Arc<AtomicBool>) -> Result<Bytes, JobE
             let options = RunOptions::default()
                 .seed(seed)
                 .strict(strict)
+                .for_study(latency_budget)
                 .cancel(&Cancel::from_flag(Arc::clone(stop)));
             let result =
                 crate::run::run_report(&scenario, Target::Simulator, options).map_err(invalid)?;

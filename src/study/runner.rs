@@ -159,6 +159,7 @@ impl Runner for StudyRunner<'_> {
             let options = RunOptions::default()
                 .seed(trial.seed)
                 .strict(strict)
+                .for_study(trial.latency_budget)
                 .verify(verify)
                 .repeated()
                 .measure_ceiling(false)

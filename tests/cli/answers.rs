@@ -39,7 +39,7 @@ fn random_workloads_hold() {
     for workload in [3, 5].map(random::Workload::draw) {
         let command = workload.capacity_command();
         let capacity = workload
-            .check_capacity(binary, &random::study(binary, &command))
+            .check_capacity(binary, &random::study(binary, &command).unwrap())
             .unwrap();
         assert!(capacity.passes >= 19, "{command}: {} pass", capacity.passes);
         let tight = [capacity.is_tight, capacity.is_tight_if_sustained];
@@ -51,7 +51,11 @@ fn random_workloads_hold() {
 
         let command = workload.tune_command(capacity.rate);
         let tune = workload
-            .check_tune(binary, capacity.rate, &random::study(binary, &command))
+            .check_tune(
+                binary,
+                capacity.rate,
+                &random::study(binary, &command).unwrap(),
+            )
             .unwrap();
         assert!(
             tune.passes == tune.runs && tune.long_runs_hold,
@@ -90,6 +94,45 @@ fn capacity_stays_below_saturation() {
         &format!("sim {workload} --rate {rate} --duration 60s --set warm_up=5s"),
         0,
     );
+}
+
+#[test]
+fn stopped_runs_would_have_failed() {
+    let workload = "--publishers 4 --flow 100 --rtt 20ms --slo p99<80ms --set arrival=poisson";
+    let found = json(&format!("capacity {workload} --rate 1k --duration 8s"), 0);
+    let runs = ["probes", "checks"].map(|runs| found[runs].as_array().unwrap());
+    let stopped: Vec<&Value> = runs
+        .into_iter()
+        .flatten()
+        .filter(|run| {
+            run["problem"]
+                .as_str()
+                .is_some_and(|why| why.contains("run stopped"))
+        })
+        .filter(|run| run["long"].is_null())
+        .collect();
+    assert!(!stopped.is_empty(), "{found}");
+    for run in stopped {
+        assert_eq!(run["status"], "misses-slo");
+        let seed = run["seed"].as_u64().unwrap_or(1);
+        let load = format!("--rate {} --duration 8s", run["rate_per_second"]);
+        let warm_up = format!("--set warm_up={}ns", found["warm_up_ns"]);
+        let whole = json(&format!("sim {workload} {load} {warm_up} --seed {seed}"), 1);
+        assert_eq!(whole["slo"][0]["met"], false);
+    }
+}
+
+#[test]
+fn peaks_of_wide_windows_reach_the_disk_limit() {
+    // A full window takes a third of the run, so the wait for the last acks would lower the throughput as much.
+    let workload = "--publishers 70 --size 12KiB --rtt 2ms --set disk.bytes_per_second=30MB";
+    let tuned = json(&format!("tune {workload} --rate 600 --duration 2s"), 0);
+    let candidates = tuned["candidates"].as_array().unwrap();
+    assert!(candidates.len() > 10);
+    for one in candidates {
+        let share = number(&one["peak_per_second"]) / (30e6 / 12_288.0);
+        assert!((0.8..1.15).contains(&share), "{share}: {one}");
+    }
 }
 
 #[test]

@@ -11,12 +11,57 @@ use serde_json::Value;
 use tidegate_core::seed::Seed;
 
 /// The studies use the seeds from 1 on.
-const FRESH_SEEDS: Range<u64> = 1_001..1_021;
+pub(crate) const FRESH_SEEDS: Range<u64> = 1_001..1_021;
 const TUNE_SEEDS: Range<u64> = 2_001..2_005;
 const LONG_SEED: Range<u64> = 3_001..3_002;
 /// The load for `tune`, as a share of the capacity.
 const TUNE_SHARE: f64 = 0.3;
 const TUNE_LENGTH_NS: u64 = 2_000_000_000;
+/// A run with a fault also covers an election and the backlog that it leaves.
+const TUNE_LENGTH_WITH_FAULT_NS: u64 = 16_000_000_000;
+
+/// A fault, and the time that an SLO allows for it.
+struct Fault {
+    table: &'static str,
+    allowance_ms: u32,
+}
+
+/// The faults of a replicated stream. An election takes 4 to 9 s, and a split vote repeats it.
+const REPLICATED_FAULTS: [Fault; 4] = [
+    Fault {
+        table: r#"{action="kill",from="1s"}"#,
+        allowance_ms: 15_000,
+    },
+    Fault {
+        table: r#"{action="step-down",from="1s"}"#,
+        allowance_ms: 1_000,
+    },
+    Fault {
+        table: r#"{action="restart",from="1s",until="3s"}"#,
+        allowance_ms: 1_000,
+    },
+    Fault {
+        table: r#"{action="kill",role="follower",from="1s",until="3s"}"#,
+        allowance_ms: 500,
+    },
+];
+const SINGLE_SERVER_FAULTS: [Fault; 3] = [
+    Fault {
+        table: r#"{action="hold",from="1s",until="1500ms"}"#,
+        allowance_ms: 1_000,
+    },
+    Fault {
+        table: r#"{action="freeze",from="1s",until="2s"}"#,
+        allowance_ms: 1_500,
+    },
+    Fault {
+        table: r#"{action="slow",delay="20ms",from="1s",until="3s"}"#,
+        allowance_ms: 1_000,
+    },
+];
+/// Publishers that outlast a fault, and the errors and gaps that it may cause.
+const TOLERANT_PUBLISHERS: &str = "--set gap=ok --set ack_timeout=30s --set ping_interval=250ms \
+    --set expect.errors=[503,10208] --set expect.gaps_max=1000000";
 
 /// A workload, with the default calibration.
 pub(crate) struct Workload {
@@ -24,6 +69,7 @@ pub(crate) struct Workload {
     round_trip_ms: u32,
     /// Whether it states a rate, which makes its arrivals constant instead of Poisson.
     states_rate: bool,
+    has_fault: bool,
 }
 
 /// What a run with other seeds, or a longer one, made of a capacity.
@@ -48,7 +94,8 @@ pub(crate) struct TuneCheck {
 }
 
 impl Workload {
-    /// Workloads are bound by the window, the CPU and the disk in turn.
+    /// Workloads are bound by the window, the CPU and the disk in turn. Every third such round has a fault, and two in
+    /// seven of those that the disk does not bind have a memory stream.
     pub(crate) fn draw(index: u64) -> Self {
         let mut random = Seed(index).generator("workload", 0);
         let mut between = |low: f64, high: f64| {
@@ -73,18 +120,37 @@ impl Workload {
         let rest = format!(" --flow {flow}{}", disk.unwrap_or_default());
         // An SLO must leave time to store one flow of every publisher, which the server caps at 500 in all.
         let storing_ms = 4 * (publishers * flow).min(500) * size / 1_000 / megabytes.unwrap_or(200);
+        let replicas = [1, 3][index as usize % 2];
+        let faults: &[Fault] = if replicas == 1 {
+            &SINGLE_SERVER_FAULTS
+        } else {
+            &REPLICATED_FAULTS
+        };
+        let fault = (index / 3 % 3 == 2).then(|| {
+            let choice = Seed(index)
+                .generator("fault", 0)
+                .random_range(0..faults.len());
+            &faults[choice]
+        });
+        let allowance_ms = fault.map_or(0, |fault| fault.allowance_ms);
         let slo = match index % 5 {
             4 => String::new(),
             _ => format!(
                 " --slo p99<{}ms",
-                between(30.0, 300.0) + 4 * round_trip_ms + storing_ms
+                between(30.0, 300.0) + 4 * round_trip_ms + storing_ms + allowance_ms
             ),
         };
-        let replicas = [1, 3][index as usize % 2];
+        let mut flags =
+            format!("--publishers {publishers} --size {size} --replicas {replicas}{rest}{slo}");
+        if megabytes.is_none() && index % 7 < 2 {
+            flags += " --storage memory";
+        }
+        if let Some(fault) = fault {
+            flags += &format!(" {TOLERANT_PUBLISHERS} --set faults=[{}]", fault.table);
+        }
         Self {
-            flags: format!(
-                "--publishers {publishers} --size {size} --replicas {replicas}{rest}{slo}"
-            ),
+            flags,
+            has_fault: fault.is_some(),
             round_trip_ms,
             states_rate: index % 4 >= 2,
         }
@@ -116,10 +182,16 @@ impl Workload {
 
     pub(crate) fn tune_command(&self, capacity: f64) -> String {
         let load = self.at_rate((TUNE_SHARE * capacity).ceil());
-        format!(
-            "tune {load} {}",
-            lasting(TUNE_LENGTH_NS, TUNE_LENGTH_NS / 4)
-        )
+        format!("tune {load} {}", self.tune_length(1))
+    }
+
+    /// The flags of a run that lasts `factor` times as long as those of `tune`. A warm-up would hide the fault.
+    fn tune_length(&self, factor: u64) -> String {
+        if self.has_fault {
+            lasting(factor * TUNE_LENGTH_WITH_FAULT_NS, 0)
+        } else {
+            lasting(factor * TUNE_LENGTH_NS, TUNE_LENGTH_NS / 4)
+        }
     }
 
     /// `None` if `found` has no capacity.
@@ -160,37 +232,39 @@ impl Workload {
             self.at_rate(limits["rate_per_second"].as_f64()?),
             format!("{slower} --rate {}", (TUNE_SHARE * capacity).ceil()),
         ];
-        let runs = |length, seeds: Range<u64>| {
+        let mut setting = format!("--flow {flow} --outstanding-acks {acks}");
+        for timer in ["ack_timeout", "ping_interval"] {
+            if let Some(duration) = best[timer].as_str() {
+                setting += &format!(" --set {timer}={duration}");
+            }
+        }
+        let runs = |factor, seeds: Range<u64>| {
+            let rest = format!("{setting} {}", self.tune_length(factor));
             at_limits.iter().flat_map(move |load| {
                 let load = without(load, "--flow");
-                let flags = format!("{load} --flow {flow} --outstanding-acks {acks}");
-                outcomes(
-                    binary,
-                    format!("{flags} {}", lasting(length, TUNE_LENGTH_NS / 4)),
-                    seeds.clone(),
-                )
+                outcomes(binary, format!("{load} {rest}"), seeds.clone())
             })
         };
         Some(TuneCheck {
             setting: format!("{flow}/{acks}"),
             runs: at_limits.len() * TUNE_SEEDS.count(),
-            passes: runs(TUNE_LENGTH_NS, TUNE_SEEDS)
-                .filter(|passed| *passed)
-                .count(),
-            long_runs_hold: runs(10 * TUNE_LENGTH_NS, LONG_SEED).all(|passed| passed),
+            passes: runs(1, TUNE_SEEDS).filter(|passed| *passed).count(),
+            long_runs_hold: runs(10, LONG_SEED).all(|passed| passed),
         })
     }
 }
 
-/// The JSON of a study, which uses one thread.
-pub(crate) fn study(binary: &Path, command: &str) -> Value {
+/// The JSON of a study, which uses one thread. The error is the message of a study that was refused or ended early.
+pub(crate) fn study(binary: &Path, command: &str) -> Result<Value, String> {
     let output = Command::new(binary)
         .args(command.split(' '))
         .args(["--jobs", "1", "--json"])
         .output()
         .expect("tidegate starts");
-    serde_json::from_slice(&output.stdout)
-        .unwrap_or_else(|_| panic!("{command}: {}", String::from_utf8_lossy(&output.stderr)))
+    match output.status.code() {
+        Some(0 | 1) => serde_json::from_slice(&output.stdout).map_err(|error| error.to_string()),
+        _ => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    }
 }
 
 /// Whether `sim` carries the load and meets the SLO, for each seed.

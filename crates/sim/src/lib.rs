@@ -22,7 +22,10 @@ mod world;
 
 pub use check::{check, check_on, check_program};
 pub use coverage::Coverage;
-pub use run::{RunControl, SimOutcome, Simulated, run, simulate, simulate_on, simulate_program};
+pub use run::{
+    RunControl, SimOutcome, Simulated, run, simulate, simulate_for_study, simulate_on,
+    simulate_program,
+};
 pub use tidegate_core::queue;
 pub use wire::{backend, run_publisher};
 pub use world::{Progress, World};

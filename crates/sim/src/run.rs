@@ -1,5 +1,6 @@
 //! Runs a simulation with observers, progress reporting and cancellation.
 
+use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::backend::Launcher;
@@ -10,8 +11,8 @@ use tidegate_core::seed::Seed;
 use tidegate_driver::client::Publisher;
 use tidegate_driver::hardware::HardwareUsage;
 use tidegate_driver::watch::{Observations, Observers};
-use tidegate_model::event::Observer;
-use tidegate_observe::measure::StreamLatencies;
+use tidegate_model::event::{Event, ExtendedEvent, Observer};
+use tidegate_observe::measure::{LatencyBudget, StreamLatencies};
 use tidegate_scenario::{Config, Lane};
 
 /// Queue events between progress reports and cancellation checks.
@@ -84,9 +85,24 @@ pub fn simulate(
     let config = leak::with_leaks(config);
 
     match lane {
-        Lane::Event => run_event_lane(&config, seed, control),
+        Lane::Event => run_event_lane(&config, seed, Purpose::Result, control),
         Lane::Wire(substrate) => wire::run(&config, seed, substrate, control),
     }
+}
+
+/// Runs a scenario in the event lane, without the trace hash that a study has no use for. A run that exceeds `budget`
+/// stops early, and its outcome is partial.
+///
+/// # Errors
+/// Fails if the event lane does not support the scenario.
+pub fn simulate_for_study(
+    config: &Config,
+    seed: Seed,
+    budget: Option<LatencyBudget>,
+    control: RunControl<'_>,
+) -> Result<Simulated, SimError> {
+    let config = leak::with_leaks(config);
+    run_event_lane(&config, seed, Purpose::Study(budget), control)
 }
 
 /// Runs a scenario in the wire lane, with a process of `program` in place of each fast publisher. The observer
@@ -118,16 +134,47 @@ pub fn simulate_on(
     wire::run_on(config, seed, launcher, program, control)
 }
 
+/// What a run in the event lane is for.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Result,
+    Study(Option<LatencyBudget>),
+}
+
+/// Lets the run loop read the observers between strides, while the world holds them.
+struct SharedObservers<'a, 'extra>(&'a RefCell<Observers<'extra>>);
+
+impl Observer for SharedObservers<'_, '_> {
+    fn see(&mut self, at: Time, event: &Event) {
+        self.0.borrow_mut().see(at, event);
+    }
+
+    fn see_all(&mut self, events: &[(Time, Event)]) {
+        self.0.borrow_mut().see_all(events);
+    }
+
+    fn see_extended(&mut self, at: Time, event: &ExtendedEvent) {
+        self.0.borrow_mut().see_extended(at, event);
+    }
+}
+
 fn run_event_lane(
     config: &Config,
     seed: Seed,
+    purpose: Purpose,
     control: RunControl<'_>,
 ) -> Result<Simulated, SimError> {
     let observer = control
         .observer
         .map(|observer| observer as &mut dyn Observer);
-    let mut observers = Observers::of(config, true, observer);
-    let mut world = World::new(config, seed, &mut observers)?;
+    let observers = Observers::of(config, true, observer);
+    let (observers, budget) = match purpose {
+        Purpose::Result => (observers, None),
+        Purpose::Study(budget) => (observers.without_trace_hash(), budget),
+    };
+    let observers = RefCell::new(observers);
+    let mut shared = SharedObservers(&observers);
+    let mut world = World::new(config, seed, &mut shared)?;
     let (mut partial, mut unfinished, mut settled) = (false, false, false);
     loop {
         match world.run(STRIDE) {
@@ -141,7 +188,8 @@ fn run_event_lane(
                 break;
             }
         }
-        if control.stop.load(Ordering::Relaxed) {
+        let is_over_budget = budget.is_some_and(|budget| observers.borrow().has_exceeded(budget));
+        if is_over_budget || control.stop.load(Ordering::Relaxed) {
             world.finish(false);
             partial = true;
             break;
@@ -150,6 +198,7 @@ fn run_event_lane(
     let (end, steps) = (world.now(), world.steps());
     let usage = HardwareUsage::of(config, world.server(), end);
     let server = world.into_server();
+    let mut observers = observers.into_inner();
     if settled {
         observers.settle();
     }

@@ -53,6 +53,7 @@ impl RunKey {
         let Spec { file, config, .. } = &trial.scenario;
         let mut hasher = Xxh3::new();
         (file, config.hash(), trial.seed, slo.to_string()).hash(&mut hasher);
+        trial.latency_budget.hash(&mut hasher);
         // The keys name a replay file, but do not show by how much the study has sped it up.
         for group in &config.publishers {
             if let Some(replay) = &group.moments {
@@ -200,8 +201,11 @@ impl<'a> Evaluator<'a> {
     }
 
     pub(crate) fn run_one(&mut self, scenario: &Spec, repeat: usize) -> Result<Sample, StudyError> {
-        let mut samples = self.run_all(&[Trial::new(scenario.clone(), repeat)])?;
-        samples.pop().ok_or(StudyError::Cancelled)
+        self.run_trial(Trial::new(scenario.clone(), repeat))
+    }
+
+    pub(crate) fn run_trial(&mut self, trial: Trial) -> Result<Sample, StudyError> {
+        self.run_all(&[trial])?.pop().ok_or(StudyError::Cancelled)
     }
 
     /// Like [`Self::run`], for trials that have another SLO than the study's scenario.

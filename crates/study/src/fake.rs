@@ -64,7 +64,7 @@ impl Runner for FakeRunner {
                 return Err(StudyError::Cancelled);
             }
             self.executed += 1;
-            let Trial { scenario, seed } = trial(index)?;
+            let Trial { scenario, seed, .. } = trial(index)?;
             let group = &scenario.config.publishers[0];
             let slo_ratio = (self.slo_ratio)(FakeRun {
                 rate: group.rate_per_second.unwrap(),

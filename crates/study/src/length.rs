@@ -14,6 +14,11 @@ const PILOT_LENGTH: Time = Time::from_millis(50);
 const SATURATED_LENGTH: Time = Time::from_secs(1);
 /// Enough to measure a throughput to about 1 %.
 const SATURATED_MESSAGES: f64 = 30_000.0;
+/// More messages than this do not make a comparison of two throughputs any sharper.
+const COMPARED_MESSAGES: f64 = 100_000.0;
+/// A closed loop may send once per round trip, so a run of this many measures its throughput to about 3 %.
+const MIN_ROUND_TRIPS: f64 = 40.0;
+/// The final wait for acks is under 1 % of this many round trips, and about 3 % of this many full windows.
 const SATURATED_ROUND_TRIPS: f64 = 250.0;
 const SATURATED_WINDOWS: f64 = 40.0;
 
@@ -22,6 +27,10 @@ const SATURATED_WINDOWS: f64 = 40.0;
 pub(crate) struct RunLength {
     /// The total rate that the load is expected to reach. It is unknown on real servers, where time is the only cost.
     rate: Option<f64>,
+    /// The fastest ack of a simulation, or else 0.
+    round_trip_seconds: f64,
+    /// The time that a full window takes in a simulation, or else 0.
+    window_seconds: f64,
     max_messages: f64,
 }
 
@@ -38,6 +47,8 @@ impl RunLength {
         if evaluator.is_live() {
             return Ok(Self {
                 rate: None,
+                round_trip_seconds: 0.0,
+                window_seconds: 0.0,
                 max_messages,
             });
         }
@@ -49,6 +60,8 @@ impl RunLength {
         let rate = pilot.throughput_per_second * (1.0 + drain);
         Ok(Self {
             rate: Some(rate.max(1.0)),
+            round_trip_seconds: pilot.min_ack_latency_ns.unwrap_or(0.0) / 1e9,
+            window_seconds: pilot.p50_ns.unwrap_or(0.0) / 1e9,
             max_messages,
         })
     }
@@ -75,6 +88,28 @@ impl RunLength {
         let own = workload::length(&scenario.config).unwrap_or(SATURATED_LENGTH);
         let length = enough.min(own).max(SATURATED_LENGTH);
         workload::saturated_for(scenario, length.min(self.longest()))
+    }
+
+    /// A form of [`Self::saturated`] for throughputs that are only compared with each other.
+    pub(crate) fn compared(self, scenario: &Spec) -> Spec {
+        let window = self.window_seconds * self.rate.unwrap_or(0.0);
+        self.saturated_up_to(scenario, COMPARED_MESSAGES.max(SATURATED_WINDOWS * window))
+    }
+
+    /// A form of [`Self::saturated`] that ends after about `messages`. If those are only a few
+    /// windows, measure it with [`Sample::sustained_rate`].
+    pub(crate) fn saturated_up_to(self, scenario: &Spec, messages: f64) -> Spec {
+        let saturated = self.saturated(scenario);
+        let Some(rate) = self.rate else {
+            return saturated;
+        };
+        let seconds = (messages / rate).max(MIN_ROUND_TRIPS * self.round_trip_seconds);
+        let length = workload::seconds(seconds).max(PILOT_LENGTH);
+        if Some(length) < workload::length(&saturated.config) {
+            workload::saturated_for(scenario, length)
+        } else {
+            saturated
+        }
     }
 
     /// A longer form of `saturated`, if filling and draining the windows was a noticeable part of the run `brief`.

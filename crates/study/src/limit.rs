@@ -42,6 +42,8 @@ pub(crate) struct LimitSearch {
     pub(crate) guard_band: bool,
     /// Whether faults strike while the load runs.
     pub(crate) has_faults: bool,
+    /// Above this value it does not matter why a run fails, so it may [stop early](Trial::stopping_early).
+    pub(crate) stop_early_above: f64,
 }
 
 /// One of the runs that check a limit.
@@ -76,6 +78,7 @@ impl LimitSearch {
             long_run: false,
             guard_band: false,
             has_faults: workload::has_disruptions(&scenario.config),
+            stop_early_above: f64::INFINITY,
         }
     }
 
@@ -92,6 +95,7 @@ impl LimitSearch {
             variant,
             log,
             next_repeat: self.first_repeat,
+            stop_early_above: self.stop_early_above,
         };
         let Some(mut unguarded) = self.screen(&mut runs)? else {
             return Ok(None);
@@ -223,6 +227,7 @@ struct Runs<'a, 'study> {
     variant: Variant<'a>,
     log: &'a mut Vec<(Check, Sample)>,
     next_repeat: usize,
+    stop_early_above: f64,
 }
 
 /// An attempt to confirm one value.
@@ -301,9 +306,18 @@ impl Runs<'_, '_> {
 
     fn execute(&mut self, checks: &[Check]) -> Result<Vec<Sample>, StudyError> {
         let mut samples = Vec::new();
+        let slo = self.evaluator.slo.clone();
+        let trial = |check: Check| {
+            let trial = Trial::new((self.variant)(check), check.repeat);
+            if check.value > self.stop_early_above {
+                trial.stopping_early(&slo)
+            } else {
+                trial
+            }
+        };
         self.evaluator.run(
             checks.len(),
-            |index| Trial::new((self.variant)(checks[index]), checks[index].repeat),
+            |index| trial(checks[index]),
             |index, sample| {
                 self.log.push((checks[index], sample.clone()));
                 samples.push(sample);
@@ -363,6 +377,7 @@ mod tests {
         long_run: true,
         guard_band: true,
         has_faults: false,
+        stop_early_above: 0.0,
     };
 
     /// Also asserts that no run failed at the result, or on its safe side.

@@ -1,6 +1,7 @@
 //! What a study needs from whoever executes its runs.
 
-use tidegate_scenario::{InputError, LiveServers, Slo, Spec};
+use tidegate_observe::measure::LatencyBudget;
+use tidegate_scenario::{InputError, LiveServers, Slo, SloMetric, Spec};
 
 use crate::{Sample, workload};
 
@@ -30,13 +31,39 @@ pub struct Trial {
     pub scenario: Spec,
     /// The seed.
     pub seed: u64,
+    /// If set, a simulation may stop once it has exceeded this budget.
+    pub latency_budget: Option<LatencyBudget>,
 }
 
 impl Trial {
     /// Repeat `n` has the same seed in every variant, so variants see the same arrivals and elections.
     pub(crate) fn new(scenario: Spec, repeat: usize) -> Self {
         let seed = scenario.config.seed.wrapping_add(repeat as u64);
-        Self { scenario, seed }
+        Self {
+            scenario,
+            seed,
+            latency_budget: None,
+        }
+    }
+
+    /// Lets a simulation stop as soon as it can no longer meet the latency objective of `slo`. It then fails as the
+    /// whole run would, but may not show that the load is not carried either.
+    pub(crate) fn stopping_early(self, slo: &Slo) -> Self {
+        let messages = workload::most_messages(&self.scenario.config);
+        let latency_budget = slo.objectives.iter().find_map(|objective| {
+            let SloMetric::Latency(quantile) = objective.metric else {
+                return None;
+            };
+            Some(LatencyBudget::new(
+                quantile,
+                objective.limit as u64,
+                messages?,
+            ))
+        });
+        Self {
+            latency_budget,
+            ..self
+        }
     }
 }
 

@@ -57,6 +57,9 @@ pub struct Sample {
     pub(crate) lost: Option<u64>,
     pub(crate) gap_rate: f64,
     pub(crate) granted_flow: Option<f64>,
+    /// Of a simulation: the messages stored per second, from the end of the warm-up until publishing stops.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stored_per_second: Option<f64>,
     /// The time until stored, in a simulation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stored_p99_ns: Option<f64>,
@@ -129,7 +132,7 @@ impl Sample {
             .filter(|check| !check.met)
             .map(ToString::to_string)
             .collect();
-        let missed = (!missed.is_empty()).then(|| (Status::MissesSlo, missed.join("; ")));
+        let missed = (!missed.is_empty()).then(|| missed.join("; "));
         let ratios =
             objectives().map(
                 |(objective, check)| match (check.measured, objective.metric) {
@@ -140,7 +143,16 @@ impl Sample {
                     (Some(_), _) => 0.0,
                 },
             );
-        let (status, problem) = failure(result).or(missed).unzip();
+        let failure = match missed {
+            // What such a run has left unfinished says nothing about the load.
+            Some(missed) if has_stopped_early(result) => {
+                let length = nanoseconds(result.duration_ns as f64);
+                let problem = format!("{missed} (run stopped after {length})");
+                Some((Status::MissesSlo, problem))
+            }
+            missed => failure(result).or_else(|| missed.map(|missed| (Status::MissesSlo, missed))),
+        };
+        let (status, problem) = failure.unzip();
         let latency = result.latency();
         let measured = |nanoseconds: u64| (latency.count > 0).then_some(nanoseconds as f64);
         let p99 = |latency: &Distribution| (latency.count > 0).then_some(latency.p99 as f64);
@@ -193,6 +205,7 @@ impl Sample {
                 )
             }),
             granted_flow: result.granted_flow(),
+            stored_per_second: stored_rate(result),
             stored_p99_ns: report.details.stored_latency_ns.as_ref().and_then(p99),
             end_to_end_p99_ns: result.measure(SloMetric::EndToEnd(0.99)),
             delivered_per_second: result.measure(SloMetric::DeliveryRate),
@@ -205,6 +218,25 @@ impl Sample {
                 .collect(),
         }
     }
+
+    /// The rate that a closed loop would keep up in a long run. Its throughput includes the wait for the last acks,
+    /// which is a large part of a short run with wide windows. The rate of storing does not, but omits duplicates.
+    pub(crate) fn sustained_rate(&self) -> f64 {
+        let stored = self.stored_per_second.unwrap_or(0.0);
+        self.throughput_per_second.max(stored)
+    }
+}
+
+fn stored_rate(result: &RunResult) -> Option<f64> {
+    let series = &result.series;
+    let groups = result.config.publishers.iter();
+    let stop = groups.map(|group| group.stop).min()??;
+    let first = result.window.from_ns.div_ceil(series.bucket_ns.max(1));
+    let end = stop.0.as_nanos() / series.bucket_ns.max(1);
+    let buckets = series.stored.get(first as usize..end as usize)?;
+    let seconds = buckets.len() as f64 * series.bucket_ns as f64 / 1e9;
+    let stored: u64 = buckets.iter().sum();
+    (seconds > 0.0).then(|| (stored as f64 / seconds).round())
 }
 
 /// Explains a latency objective that is below even the fastest ack, which no rate or flow can change.
@@ -242,6 +274,13 @@ fn errors(result: &RunResult) -> Vec<u16> {
 pub(crate) fn name_errors(codes: impl IntoIterator<Item = u16>) -> Option<String> {
     let names: Vec<String> = codes.into_iter().map(error_code).collect();
     (!names.is_empty()).then(|| format!("error {}", names.join(" and ")))
+}
+
+/// Whether the run was ended by its latency budget, and had broken no guarantee until then.
+fn has_stopped_early(result: &RunResult) -> bool {
+    let is_before_time_limit = result.duration_ns < result.config.time_limit.0.as_nanos();
+    let is_correct = result.violations.is_empty() && result.stalls.is_empty();
+    result.partial && is_before_time_limit && is_correct
 }
 
 /// What is wrong with a run regardless of the SLO.

@@ -9,7 +9,9 @@ use tidegate_core::machine::Time;
 use tidegate_model::event::{Event, ExtendedEvent, Observer, PublisherId, TraceHasher};
 use tidegate_model::server::Server;
 use tidegate_observe::judge::{ClientChecks, FaultScope, Findings, Judges, PublisherConfig};
-use tidegate_observe::measure::{FloorRecorder, Options, Recorder, StreamLatencies, Summary};
+use tidegate_observe::measure::{
+    FloorRecorder, LatencyBudget, Options, Recorder, StreamLatencies, Summary,
+};
 use tidegate_scenario::{ClientKind, Config, Fault, FaultAction, Publishers, SOAK_FROM};
 
 /// From about here, a bucket of the time series spans several seconds.
@@ -137,6 +139,12 @@ impl<'a> Observers<'a> {
         }
     }
 
+    /// Saves the time that the trace hash takes.
+    #[must_use]
+    pub fn without_trace_hash(self) -> Self {
+        Self { hash: None, ..self }
+    }
+
     /// Overrides how the publishers' clients are judged.
     pub fn check_clients(&mut self, checks: ClientChecks) {
         self.judges.check_clients(checks);
@@ -159,6 +167,11 @@ impl<'a> Observers<'a> {
     /// Messages published so far.
     pub const fn published(&self) -> u64 {
         self.recorder.published()
+    }
+
+    /// Whether the run can no longer keep within `budget`.
+    pub fn has_exceeded(&self, budget: LatencyBudget) -> bool {
+        self.recorder.has_exceeded(budget)
     }
 
     /// Declares that nothing is in flight, so any published message that is not stored is lost.

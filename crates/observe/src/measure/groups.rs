@@ -116,6 +116,12 @@ impl GroupPart {
         self.with(self.late.as_ref().map(|late| &late.response))
     }
 
+    /// The number of messages whose response time is certain to exceed `ns`.
+    pub(super) fn slower_than(&self, ns: u64) -> u64 {
+        let late = self.late.as_ref();
+        self.punctual.count_above(ns) + late.map_or(0, |late| late.response.count_above(ns))
+    }
+
     /// The histograms have the same bounds, so adding cannot fail.
     fn with(&self, late: Option<&LazyHistogram>) -> LatencyHistogram {
         let mut sum = self.punctual.histogram();

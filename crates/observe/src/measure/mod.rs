@@ -8,6 +8,7 @@ mod api_series;
 mod arrivals;
 mod batch;
 mod batches;
+mod budget;
 mod columns;
 mod consumers;
 mod deliveries;
@@ -34,6 +35,7 @@ mod summary;
 mod usage;
 
 pub use api::ApiCalls;
+pub use budget::LatencyBudget;
 pub use columns::{ApiSeries, FlowSeries, LatencySeries, Series};
 pub use consumers::{ConsumerRecorder, ConsumerSample, ConsumerSummary};
 pub use deliveries::{ConsumerGroup, Deliveries};

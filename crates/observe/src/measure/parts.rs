@@ -135,6 +135,11 @@ impl<T: Part> Parts<T> {
         &mut self.0[part_index]
     }
 
+    /// The first part, which is the only one after a fixed warm-up.
+    pub(super) fn first(&self) -> Option<&T> {
+        self.0.first()
+    }
+
     #[cold]
     fn grow(&mut self, part_index: usize) {
         self.0.resize_with(part_index + 1, T::default);
@@ -187,6 +192,14 @@ impl LazyHistogram {
     /// Whether there are no samples.
     pub(super) const fn is_empty(&self) -> bool {
         self.0.is_none()
+    }
+
+    /// The number of samples in the buckets above that of `ns`.
+    pub(super) fn count_above(&self, ns: u64) -> u64 {
+        self.0.as_ref().map_or(0, |histogram| {
+            let limit = histogram.highest_equivalent(ns.min(histogram.max()));
+            histogram.len() - histogram.count_between(0, limit)
+        })
     }
 
     /// The histogram with its full range.

@@ -9,6 +9,7 @@ use tidegate_scenario::{ClientKind, ClusterSettings, Config, FaultAction, Spec};
 use super::nodes::{self, Limit};
 use super::search::Search;
 use crate::document::{change, nanoseconds};
+use crate::length::RunLength;
 use crate::{Evaluator, Sample, StudyError, Trial};
 
 /// A resource that is busier than this is saturated.
@@ -232,9 +233,11 @@ pub(super) struct Upgrade {
 /// In the simulator: doubles each resource in turn, and names the one that helps most.
 pub(super) fn by_experiment(
     evaluator: &mut Evaluator<'_>,
-    saturated: &Spec,
-    baseline: &Sample,
+    scenario: &Spec,
+    run_length: RunLength,
 ) -> Result<Bottleneck, StudyError> {
+    let saturated = &run_length.compared(scenario);
+    let baseline = evaluator.run_one(saturated, 0)?;
     let trial = |index: usize| Trial::new(Resource::ALL[index].doubled(saturated), 0);
     let mut upgrades = Vec::new();
     evaluator.run(Resource::ALL.len(), trial, |index, sample| {

@@ -34,7 +34,9 @@ impl Degraded {
     ) -> Result<Self, StudyError> {
         let saturated = &run_length.saturated(scenario);
         let share = (FULL_LENGTH_SERVERS / outages.len() as f64).min(1.0);
-        let length = workload::length(&saturated.config).map_or(0.0, Time::as_secs_f64);
+        let full_length = workload::length(&saturated.config);
+        let compared = workload::length(&run_length.compared(scenario).config);
+        let length = compared.map_or(0.0, Time::as_secs_f64);
         let brief = workload::saturated_for(saturated, workload::seconds(length * share));
         let is_live = evaluator.is_live();
         let mut ranked: Vec<(Outage, Sample)> = Vec::new();
@@ -51,9 +53,10 @@ impl Degraded {
             .map(|(outage, _)| *outage)
             .collect();
         let (worst, baseline) = ranked.first().ok_or(StudyError::Cancelled)?;
+        let is_shortened = workload::length(&brief.config) < full_length;
         let longer = run_length
-            .lengthened(&brief, baseline)
-            .or_else(|| (share < 1.0).then(|| saturated.clone()));
+            .lengthened(saturated, baseline)
+            .or_else(|| is_shortened.then(|| saturated.clone()));
         let longer = longer
             .map(|longer| evaluator.run_one(&worst.before_load(longer, is_live), 0))
             .transpose()?;

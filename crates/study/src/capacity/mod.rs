@@ -173,7 +173,7 @@ pub fn run(evaluator: &mut Evaluator<'_>, vary: Option<&Vary>) -> Result<Capacit
         survey(evaluator, &mut findings.range, &timed, run_length, repeats)?;
         findings.measure_headroom(evaluator, &timed)?;
         if let Some(rate) = findings.range.max_rate_per_second {
-            let factors = calibrate::throughput_range(evaluator, &run_length.saturated(&timed))?;
+            let factors = calibrate::throughput_range(evaluator, &run_length.compared(&timed))?;
             findings.calibration_range_per_second =
                 factors.map(|factors| factors.map(|factor| (rate * factor).round()));
         }
@@ -235,7 +235,7 @@ fn survey(
         range.bottleneck = if evaluator.is_live() {
             bottleneck::by_observation(&baseline, &searches)
         } else {
-            bottleneck::by_experiment(evaluator, saturated, &baseline)?
+            bottleneck::by_experiment(evaluator, timed, run_length)?
         };
         if let Some(top) = &range.top {
             range.bottleneck.locate(subject.baseline, top);

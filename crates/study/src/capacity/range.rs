@@ -11,7 +11,7 @@ use crate::estimate::Estimate;
 use crate::limit::{Check, ConfirmedLimit, LimitSearch, STEP, Variant, round_down};
 use crate::outage::Outage;
 use crate::sample::{self, Status};
-use crate::{Evaluator, Sample, StudyError, workload};
+use crate::{Evaluator, Sample, StudyError, Trial, workload};
 
 pub(super) const SIM_PARAMETERS: Parameters = Parameters {
     start: 0.0,
@@ -24,6 +24,8 @@ pub(super) const SIM_PARAMETERS: Parameters = Parameters {
 };
 /// The first probe offers this share of the closed-loop throughput, because queues grow quickly above it.
 const START_SHARE: f64 = 0.85;
+/// The same where that throughput caps the search. Most such limits lie within one step of it.
+const CAPPED_START_SHARE: f64 = STEP;
 /// The slowest probe still has this many messages for a percentile, and as many per second of each publisher, so that
 /// no batch idles for long.
 const MIN_MESSAGES: f64 = 200.0;
@@ -157,7 +159,12 @@ impl Range {
         let config = &subject.scenario.config;
         let seconds = workload::length(config).map_or(1.0, Time::as_secs_f64);
         let publishers = config.publisher_count() as f64;
-        let start = (START_SHARE * subject.baseline.throughput_per_second).max(publishers);
+        let share = if ceiling.is_finite() {
+            CAPPED_START_SHARE
+        } else {
+            START_SHARE
+        };
+        let start = (share * subject.baseline.throughput_per_second).max(publishers);
         let mut parameters = Parameters {
             start,
             floor: (MIN_MESSAGES / seconds)
@@ -179,8 +186,11 @@ impl Range {
         while searches.len() < repeats && 2 * self.searches_without_result < repeats {
             let mut search = Search::new(parameters);
             while let Some(rate) = search.next_rate() {
-                let sample = evaluator.run_one(&subject.variant(rate, false, 0), searches.len())?;
-                let probe = Probe::new(rate, sample);
+                let mut trial = Trial::new(subject.variant(rate, false, 0), searches.len());
+                if search.needs_only_verdict(rate) {
+                    trial = trial.stopping_early(&evaluator.slo);
+                }
+                let probe = Probe::new(rate, evaluator.run_trial(trial)?);
                 self.probes.push(probe.clone());
                 search.probes.push(probe);
             }
@@ -237,6 +247,7 @@ impl Range {
             },
             long_run: workload::is_steady(config) && !is_long,
             guard_band: true,
+            stop_early_above: 0.0,
             ..LimitSearch::at(found, subject.scenario, searches.len())
         };
         let Some(top) = self.confirm(evaluator, subject, downwards)? else {

@@ -101,6 +101,13 @@ impl Search {
         }
     }
 
+    /// Whether it only matters if a probe at `rate` passes, because it bisects the upper end. The other probes steer
+    /// the search by how much they miss the SLO, or show the goodput under overload.
+    pub(super) fn needs_only_verdict(&self, rate: f64) -> bool {
+        self.upper()
+            .is_some_and(|edge| edge.outside.is_some() && rate > edge.inside.rate_per_second)
+    }
+
     /// The range ends at the first failure, even if a higher rate happened to pass.
     pub(super) fn upper(&self) -> Option<Edge<'_>> {
         let lowest = self.lower()?.inside.rate_per_second;

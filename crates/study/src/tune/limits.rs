@@ -8,9 +8,9 @@ use super::ranking::Candidate;
 use super::search::Search;
 use super::setting::Setting;
 use crate::confirmation::LONG_RUN;
-use crate::limit::{Check, LimitSearch, round_down};
+use crate::limit::{Check, LimitSearch, STEP, round_down};
 use crate::sample::Status;
-use crate::{Evaluator, Sample, StudyError, bisect, workload};
+use crate::{Evaluator, Sample, StudyError, Trial, bisect, workload};
 
 /// A margin is tested this much further out, so that it survives the guard band of the limits.
 pub(super) const GUARD: f64 = 1.035;
@@ -23,7 +23,7 @@ const LIVE_RESOLUTION: f64 = 1.15;
 const REACH: [f64; 2] = [4.0, 10.0];
 /// A study of few settings is short, and a search for distant limits would take most of its time.
 const SHORT_REACH: [f64; 2] = [2.0, 4.0];
-const FEW_SETTINGS: usize = 25;
+const FEW_SETTINGS: usize = 20;
 /// Only a run of many round trips shows a slowly growing backlog, unless the saturation throughput predicts it.
 const ROUND_TRIPS: f64 = 100.0;
 const ROUND_TRIPS_IF_PREDICTED: f64 = 10.0;
@@ -154,7 +154,11 @@ impl Search {
         let mut beyond = None;
         let mut passes = |factor: f64| -> Result<bool, StudyError> {
             let scenario = setting.apply(&self.stressed(stress, factor, 1.0));
-            let status = evaluator.run_one(&scenario, 0)?.status;
+            let mut trial = Trial::new(scenario, 0);
+            if worst == Status::Ok && factor > GUARD * self.required.factor(stress) {
+                trial = trial.stopping_early(&evaluator.slo);
+            }
+            let status = evaluator.run_trial(trial)?.status;
             if status > worst {
                 beyond = Some(status);
             }
@@ -264,8 +268,10 @@ impl Search {
         let is_live = evaluator.is_live();
         let wanted = GUARD * self.wanted.factor(stress);
         let furthest = if is_live { wanted } else { wanted.max(reach) };
-        let high = self.ceiling(best, stress).min(furthest);
-        let required = (GUARD * self.required.factor(stress)).min(high);
+        let ceiling = self.ceiling(best, stress);
+        let required = (GUARD * self.required.factor(stress)).min(ceiling.min(furthest));
+        // At the ceiling itself a queue never settles, so that run would nearly always fail.
+        let high = (STEP * ceiling).clamp(required, furthest);
         let mut edge = self.edge(evaluator, best.setting, stress, 1.0, required, Status::Ok)?;
         let misses_slo_within_margin = edge.beyond == Some(Status::MissesSlo);
         if edge.beyond.is_none() && high > required {
@@ -279,6 +285,7 @@ impl Search {
             screening_seeds: if is_thorough { SCREENING_SEEDS } else { 1 },
             long_run: is_thorough && workload::is_steady(&self.scenario.config),
             guard_band: true,
+            stop_early_above: self.required.factor(stress),
             ..LimitSearch::at(edge.factor, &self.scenario, self.repeats)
         };
         let scenario = |check: Check| {

@@ -37,6 +37,9 @@ const MARGIN_RUNS: usize = 30;
 /// The search ends without a recommendation once fresh seeds have refuted this many settings. The failures are then
 /// hardly due to the settings, and a further one might pass by luck.
 const MAX_REFUTATIONS: usize = 3;
+/// A peak throughput is measured over this many of the widest windows that the server allows. The granted flow has
+/// ramped up by the end of the warm-up, and the result is within a few percent of a long run's.
+const PEAK_WINDOWS: f64 = 6.0;
 /// The flow and outstanding acks that most clients default to.
 const CLIENT_DEFAULT: (u16, u8) = (100, 2);
 
@@ -227,7 +230,13 @@ fn prepare(evaluator: &mut Evaluator<'_>, margin: Option<Margin>) -> Result<Sear
     );
     let config = &scenario.config;
     Ok(Search {
-        saturated: run_length.saturated(&scenario),
+        saturated: match setting::FlowBudget::of(config) {
+            Some(budget) => {
+                let widest = budget.widest_window() * u64::from(config.stream.count);
+                run_length.saturated_up_to(&scenario, PEAK_WINDOWS * widest as f64)
+            }
+            None => run_length.compared(&scenario),
+        },
         undisrupted: run_length
             .or_offered(&scenario)
             .timed(&workload::undisrupted(&scenario)),

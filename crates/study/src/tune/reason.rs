@@ -137,8 +137,7 @@ pub(super) fn window_ceiling(search: &Search) -> Option<String> {
     let config = &search.scenario.config;
     let round_trip = Some(search.fastest_ack_ns()).filter(|fastest| *fastest > 0.0)?;
     let budget = FlowBudget::of(&search.scenario.config)?;
-    let window =
-        u64::from(budget.publishers.max(budget.total.into())) * u64::from(MAX_OUTSTANDING_ACKS);
+    let window = budget.widest_window();
     let ceiling = window as f64 * 1e9 / round_trip;
     let all_fast = config
         .publishers

@@ -446,13 +446,20 @@ impl Search {
                 .entry(*setting)
                 .and_modify(|one| one.has_margin = Some(one.fails_under.is_none()));
         }
-        let is_light = |one: &Candidate| self.is_lightly_loaded(one, Stress::Load, 1.0 + HEADROOM);
-        for (setting, _) in self.open_loop_runs(|one| is_due(one) && is_light(one)) {
+        let margin_has_headroom = self.required.factor(Stress::Load) >= 1.0 + HEADROOM;
+        let has_headroom = |one: &Candidate| {
+            (margin_has_headroom && one.has_margin == Some(true))
+                || self.is_lightly_loaded(one, Stress::Load, 1.0 + HEADROOM)
+        };
+        for (setting, _) in self.open_loop_runs(|one| is_due(one) && has_headroom(one)) {
             self.candidates
                 .entry(setting)
                 .and_modify(|one| one.has_headroom = Some(true));
         }
-        let runs = self.open_loop_runs(|one| is_due(one) && one.has_headroom.is_none());
+        // A setting without the margin is out, unless the margin is dropped. It is then tested again.
+        let runs = self.open_loop_runs(|one| {
+            is_due(one) && one.has_headroom.is_none() && one.has_margin != Some(false)
+        });
         let heavier = workload::scaled(&self.scenario, 1.0 + HEADROOM);
         self.execute(evaluator, &heavier, &runs, |candidate, sample| {
             candidate.has_headroom = Some(sample.status <= Status::MissesSlo);
@@ -471,20 +478,16 @@ impl Search {
                 one.summary.status <= Status::MissesSlo || one.setting == self.baselines[0];
             is_compared && one.saturation.is_none()
         });
-        self.execute(
-            evaluator,
-            &self.saturated.clone(),
-            &runs,
-            |candidate, sample| {
-                candidate.saturation = Some(sample.throughput_per_second);
-                candidate.peak_per_second =
-                    Some(candidate.peak().max(sample.throughput_per_second));
-                // A client that stalls with a full window will stall in the first burst.
-                if sample.status >= Status::Stall {
-                    candidate.rule_out(sample.status, sample.problem, sample.cause);
-                }
-            },
-        )
+        let saturated = self.saturated.clone();
+        self.execute(evaluator, &saturated, &runs, |candidate, sample| {
+            let rate = sample.sustained_rate();
+            candidate.saturation = Some(rate);
+            candidate.peak_per_second = Some(candidate.peak().max(rate));
+            // A client that stalls with a full window will stall in the first burst.
+            if sample.status >= Status::Stall {
+                candidate.rule_out(sample.status, sample.problem, sample.cause);
+            }
+        })
     }
 
     fn open_loop_runs(&self, select: impl Fn(&Candidate) -> bool) -> Vec<(Setting, usize)> {

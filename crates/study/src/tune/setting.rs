@@ -15,6 +15,8 @@ pub(crate) const MAX_OUTSTANDING_ACKS: u8 = OUTSTANDING_ACKS[2];
 const SIM_FLOWS: [u16; 20] = [
     1, 2, 3, 4, 6, 8, 12, 16, 24, 35, 50, 70, 100, 150, 220, 330, 500, 1_500, 5_000, 15_000,
 ];
+/// At a stated rate, latency changes smoothly with the flow, so bisection finds what lies between wider steps.
+const OPEN_LOOP_FLOWS: [u16; 13] = [1, 2, 4, 8, 16, 35, 70, 150, 330, 700, 1_500, 5_000, 15_000];
 const LIVE_FLOWS: [u16; 6] = [1, 4, 12, 35, 100, 250];
 /// An election takes 4 to 9 s, and twice that after a split vote.
 pub(crate) const ACK_TIMEOUTS: [Time; 3] = [
@@ -169,6 +171,11 @@ impl FlowBudget {
             share: (u32::from(total) / publishers).max(1) as u16,
         })
     }
+
+    /// The most messages that any setting lets the publishers of one stream have in flight.
+    pub(super) fn widest_window(self) -> u64 {
+        u64::from(self.publishers.max(self.total.into())) * u64::from(MAX_OUTSTANDING_ACKS)
+    }
 }
 
 /// The flows of the first, coarse pass. None is higher than the server would grant.
@@ -183,7 +190,13 @@ pub(super) fn coarse_flows(config: &Config, live: bool) -> Vec<u16> {
     } else {
         budget.total
     };
-    let ladder: &[u16] = if live { &LIVE_FLOWS } else { &SIM_FLOWS };
+    let ladder: &[u16] = if live {
+        &LIVE_FLOWS
+    } else if workload::is_open_loop(config) {
+        &OPEN_LOOP_FLOWS
+    } else {
+        &SIM_FLOWS
+    };
     let mut flows: Vec<u16> = ladder
         .iter()
         .copied()

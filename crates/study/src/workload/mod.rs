@@ -14,7 +14,7 @@ pub(crate) use self::length::{
     MAX_SIM_LENGTH, ending_at, has_given_length, lasting, length, saturated_for, seconds,
     stretched, timed,
 };
-pub(crate) use self::rate::{at_rate, forecast, scaled, total_rate};
+pub(crate) use self::rate::{at_rate, forecast, most_messages, scaled, total_rate};
 
 pub(crate) fn is_open_loop(config: &Config) -> bool {
     config

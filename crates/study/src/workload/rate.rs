@@ -64,6 +64,20 @@ pub(crate) fn total_rate(config: &Config) -> Option<f64> {
     (peak > 0.0 && groups().all(|group| group_rate(group).is_some())).then_some(peak)
 }
 
+/// A bound on the messages that a run measures, if every group has a rate, an end and no bursts.
+pub(crate) fn most_messages(config: &Config) -> Option<f64> {
+    /// Poisson arrivals exceed their mean by this many standard deviations in one run of a billion.
+    const DEVIATIONS: f64 = 6.0;
+    let warm_up = config.warm_up.known()?;
+    let messages = config.publishers.iter().map(|group| {
+        let seconds = group.stop?.0.since(warm_up).as_secs_f64();
+        let is_even = group.burst == 1 && group.stop_stagger.0 == Time::ZERO;
+        Some(group_rate(group).filter(|_| is_even)? * seconds + f64::from(group.count))
+    });
+    let mean: f64 = messages.sum::<Option<f64>>()?;
+    Some(mean + DEVIATIONS * mean.sqrt())
+}
+
 /// The scenario with its open-loop groups `factor` times as fast.
 pub(crate) fn scaled(scenario: &Spec, factor: f64) -> Spec {
     let mut scaled = scenario.clone();
