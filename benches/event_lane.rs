@@ -7,6 +7,8 @@
 //! `-- --ratios` prints the speed of calibrated against uncalibrated timing instead. `-- --baseline
 //! BINARY` adds the speed against another build of tidegate, whose trace hashes must be the same.
 //!
+//! `-- --async` prints the speed of async publishers against fast ingest with a flow of 1.
+//!
 //! `-- --scale` compares 100,000 publishers on 1,000 streams with a tenth of both.
 
 use std::process::Command;
@@ -97,6 +99,9 @@ fn main() {
     let scale = if quick { 10 } else { 1 };
     if std::env::args().any(|argument| argument == "--scale") {
         return scaling(scale);
+    }
+    if std::env::args().any(|argument| argument == "--async") {
+        return async_ratios(scale);
     }
     let baseline = argument_after("--baseline");
     if baseline.is_some() || std::env::args().any(|argument| argument == "--ratios") {
@@ -203,6 +208,28 @@ fn ratios(baseline: Option<&str>, scale: u32) {
         let cluster = format!("{calibrated}[cluster]\n");
         let ratio = speed_ratio((own, &cluster), (own, &calibrated));
         println!("  [cluster] against calibrated     {ratio}, target 0.8x");
+    }
+}
+
+/// Prints the speed of async publishers relative to fast ones that also get an ack for every message.
+fn async_ratios(scale: u32) {
+    let own = env!("CARGO_BIN_EXE_tidegate");
+    for (replicas, count, in_flight) in [
+        (1, 10, 2),
+        (1, 10, 4_000),
+        (1, 500, 2),
+        (3, 10, 2),
+        (3, 10, 4_000),
+    ] {
+        let workload = format!(
+            "format = 2\nabout = \"benchmark\"\ntime_limit = \"1h\"\n[stream]\nreplicas = {replicas}\n\
+             [[publishers]]\ncount = {count}\nmessages = {}\n",
+            500_000 / count / scale
+        );
+        let plain = format!("{workload}client = \"async\"\nin_flight = {in_flight}\n");
+        let fast = format!("{workload}flow = 1\n");
+        let ratio = speed_ratio((own, &plain), (own, &fast));
+        println!("R{replicas}, {count} publishers, {in_flight} in flight: {ratio}, target 0.5x");
     }
 }
 

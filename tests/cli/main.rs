@@ -31,6 +31,7 @@ mod latency;
 mod live;
 mod load;
 mod output;
+mod plain;
 mod plan;
 mod plan_memory;
 mod profiles;

@@ -109,7 +109,10 @@ fn wire_lane_runs_every_mode_deterministically() {
     for client in CLIENTS {
         let scenario = scenario(client, "");
         assert_eq!(scenario.config.lane(), WIRE);
-        assert!(scenario.check_simulatable(Lane::Event).is_err());
+        assert_eq!(
+            scenario.check_simulatable(Lane::Event).is_ok(),
+            scenario.config.publishers[0].client.is_plain()
+        );
         let result = simulated(&scenario, 1);
         assert_eq!(
             result.verdict,

@@ -380,3 +380,101 @@ fn unrouted_frames_match_in_both_lanes() {
         assert_eq!(event.first_difference(&wire), None, "{fault}");
     }
 }
+
+/// The results of async or sync publishers in both lanes.
+fn plain_results(top: &str, group: &str) -> [RunResult; 2] {
+    let text = format!("{top}\n[[publishers]]\npayload = 128\n{group}");
+    let scenario = Scenario::parse("plain.toml", &text).unwrap();
+    assert_eq!(scenario.settings.lane(), Lane::Event);
+    [Lane::Event, WIRE].map(|lane| common::simulate(&scenario, 1, lane))
+}
+
+#[track_caller]
+fn assert_close(event: f64, wire: f64, tolerance: f64, what: &str) {
+    assert!(
+        (event - wire).abs() <= tolerance * wire,
+        "{event} against {wire}: {what}"
+    );
+}
+
+#[test]
+fn plain_publishers_have_the_same_totals_in_both_lanes() {
+    let rejected =
+        "headers = [{ from = 3, to = 5, name = 'Nats-Expected-Last-Sequence', value = '999999' }]";
+    let repeated = "headers = [{ from = 3, to = 5, name = 'Nats-Msg-Id', value = 'same' }]";
+    let frame_fault = "[[faults]]\naction = 'drop'\nframe = 'message'";
+    let outside =
+        "subject = 'elsewhere'\noutside_stream = true\nretry_attempts = 1\nretry_wait = '1ms'";
+    for client in [
+        "client = 'sync'",
+        "client = 'async'\nin_flight = 16",
+        "client = 'async'\nin_flight = 16\nin_flight_mode = 'batch'",
+    ] {
+        for (replicas, more, stored) in [
+            (1, "", 400),
+            (3, "message_ids = true", 400),
+            (1, rejected, 388),
+            (1, repeated, 389),
+            (1, frame_fault, 400),
+            (1, outside, 0),
+        ] {
+            let [event, wire] = plain_results(
+                &format!("calibration = 'none'\nstream.replicas = {replicas}"),
+                &format!("{client}\ncount = 2\nbatches = 2\nmessages = 100\n{more}"),
+            );
+            let what = format!("{client}\n{more}");
+            assert_eq!(event.totals, wire.totals, "{what}");
+            assert_eq!(event.verdict, wire.verdict, "{what}");
+            let totals = (event.totals.stored, event.totals.acknowledged_lost);
+            assert_eq!(totals, (Some(stored), Some(0)), "{what}");
+        }
+    }
+}
+
+#[test]
+fn plain_publishers_have_the_same_timing_in_both_lanes() {
+    for top in [
+        "",
+        "stream.replicas = 3",
+        "stream.replicas = 3\ncluster.nodes = 5",
+    ] {
+        for group in [
+            "client = 'sync'\nmessages = 1000",
+            "client = 'async'\nmessages = 10000",
+            "client = 'async'\nmessages = 10000\nin_flight = 500\nin_flight_mode = 'batch'",
+        ] {
+            let results = plain_results(top, &format!("count = 2\n{group}"));
+            let [event, wire] = results.map(|result| result.throughput.messages_per_second);
+            assert_close(event, wire, 0.1, &format!("{top}\n{group}"));
+        }
+    }
+}
+
+#[test]
+fn plain_publishers_meet_faults_alike_in_both_lanes() {
+    for fault in [
+        "action = 'step-down'",
+        "action = 'kill'\nuntil = '12s'",
+        "action = 'hold'\nuntil = '2s'",
+        "action = 'slow'\ndelay = '300ms'\nuntil = '2s'",
+        "action = 'freeze'\nuntil = '2s'",
+    ] {
+        let [event, wire] = plain_results(
+            "calibration = 'none'\nstream.replicas = 3",
+            &format!(
+                "client = 'async'\ncount = 3\nin_flight = 50\narrival = 'constant'\nrate_per_second = 200\n\
+                 stop = '15s'\n[[faults]]\nfrom = '1001ms'\n{fault}"
+            ),
+        );
+        assert_eq!(event.verdict, wire.verdict, "{fault}");
+        for result in [&event, &wire] {
+            let totals = &result.totals;
+            assert_eq!(result.violations, [], "{fault}");
+            assert_eq!(totals.acknowledged_lost, Some(0), "{fault}");
+            let outcomes = totals.acknowledged + totals.refused + totals.unacknowledged;
+            assert_eq!(outcomes, totals.published, "{fault}");
+        }
+        let [event, wire] = [event, wire].map(|result| result.totals.acknowledged as f64);
+        assert_close(event, wire, 0.05, fault);
+    }
+}

@@ -16,6 +16,7 @@ mod fault_activity;
 mod file;
 mod labels;
 mod load;
+mod overflow;
 mod perfetto;
 mod plausible;
 mod real_server;

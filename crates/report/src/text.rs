@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
+use tidegate_model::batch::plain::STALLED;
 use tidegate_model::nats::error_code::ErrorCode;
 
 /// Escapes control characters and bidirectional marks, making `text` safe to print on a terminal.
@@ -155,6 +156,7 @@ pub fn error_code(code: u16) -> String {
         (_, Some(error)) => error.text().trim_end_matches(['…', ':', ' ']),
         (408, None) => "request timeout",
         (429, None) => "too many requests",
+        (STALLED, None) => "too many stalled msgs",
         (503, None) => "no responders",
         (_, None) => "",
     };

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::text::error_code;
 use super::text::seconds;
-use super::{RunResult, Stall, Verdict, Violation};
+use super::{RunResult, Stall, Verdict, Violation, overflow};
+use tidegate_model::batch::plain::STALLED;
 use tidegate_observe::judge::cause;
 use tidegate_observe::measure::{BatchOutcome, Ending, Totals};
 use tidegate_scenario::facade::Expect;
@@ -98,7 +99,11 @@ pub fn judge(
     for cause in &expect.causes {
         let of_violations = violations.iter().map(|violation| &violation.cause);
         let mut found = of_violations.chain(stalls.iter().map(|stall| &stall.cause));
-        if !found.any(|found| found == cause) {
+        if cause == cause::INGEST_QUEUE_FULL {
+            if overflow::refused(totals) == 0 {
+                unmet.push(format!("causes: no message was refused because of {cause}"));
+            }
+        } else if !found.any(|found| found == cause) {
             unmet.push(format!(
                 "causes: no stall or violation was caused by {cause}"
             ));
@@ -110,9 +115,13 @@ pub fn judge(
 /// Labelled sentences that explain a run: each distinct cause, then its `waits` longest waits.
 pub(super) fn explanations(result: &RunResult, waits: usize) -> Vec<(&'static str, String)> {
     let of_violations = result.violations.iter().map(|violation| &violation.cause);
-    let causes: BTreeSet<_> = of_violations
+    let mut causes: BTreeSet<&str> = of_violations
         .chain(result.stalls.iter().map(|stall| &stall.cause))
+        .map(String::as_str)
         .collect();
+    if overflow::refused(&result.totals) > 0 {
+        causes.insert(cause::INGEST_QUEUE_FULL);
+    }
     let causes = causes
         .into_iter()
         .filter_map(|id| Some(("cause", format!("{id}: {}", cause::explanation(id)?))));
@@ -179,7 +188,8 @@ fn unmet_counts(expect: &Expect, totals: &Totals) -> Vec<String> {
 
 /// The first error that the file does not expect.
 fn first_failure(expect: &Expect, totals: &Totals) -> Option<String> {
-    let unexpected = |code: &u16| !expect.errors.contains(code);
+    // A stalled call is repeated and loses nothing, so it is a warning.
+    let unexpected = |code: &u16| !expect.errors.contains(code) && *code != STALLED;
     if let Some((code, count)) = totals.errors.iter().find(|(code, _)| unexpected(code)) {
         let times = if *count == 1 { "time" } else { "times" };
         return Some(format!(

@@ -1,13 +1,14 @@
 //! Warnings: the ways in which a run did not do, or did not measure, what was asked.
 
-use tidegate_model::nats::error_code::ErrorCode;
-use tidegate_model::nats::header::{MESSAGE_ID, Status};
+use tidegate_model::batch::plain::STALLED;
+use tidegate_model::nats::header::MESSAGE_ID;
 use tidegate_observe::measure::GeneratorStats;
 use tidegate_scenario::facade::Publishers;
-use tidegate_scenario::{Arrival, ClientKind, Fault, Warning};
+use tidegate_scenario::{Fault, Warning};
 
 use crate::load::ScheduleMiss;
-use crate::text::{byte_size, count, duration, percent};
+use crate::overflow::{ingest_queue_full, window_exceeds_queue};
+use crate::text::{count, duration, percent};
 use crate::{RunResult, World};
 
 /// The codes that fail a run from scenario format 2 on.
@@ -101,6 +102,7 @@ pub(crate) fn detect(run: &RunResult) -> Vec<Warning> {
     [
         (Warning::ACKNOWLEDGED_LOSS, acknowledged_loss(run)),
         (Warning::LOAD_NOT_CARRIED, load_not_carried(run)),
+        (Warning::INGEST_QUEUE_FULL, ingest_queue_full(run)),
         (Warning::UNACKNOWLEDGED_LOSS, unacknowledged_loss(run)),
         (
             Warning::CONSUMERS_BEHIND,
@@ -110,6 +112,7 @@ pub(crate) fn detect(run: &RunResult) -> Vec<Warning> {
         (Warning::GENERATOR_SATURATED, generator),
         (Warning::FAULT_WITHOUT_EFFECT, fault_without_effect(run)),
         (Warning::LOAD_CUT_SHORT, load_cut_short(run)),
+        (Warning::PUBLISH_STALLED, publish_stalled(run)),
         (Warning::WINDOW_EXCEEDS_QUEUE, window_exceeds_queue(run)),
     ]
     .into_iter()
@@ -289,71 +292,12 @@ fn unreached(group: &Publishers, end_ns: u64) -> Option<String> {
         .then(|| "its last rate change".to_owned())
 }
 
-fn window_exceeds_queue(run: &RunResult) -> Option<String> {
-    let (config, totals) = (&run.config, &run.totals);
-    let server = config.server.clone().unwrap_or_default();
-    let publishers = config.publishers.iter().map(|group| u64::from(group.count));
-    let streams = u64::from(config.stream.count).min(publishers.sum()).max(1);
-    let fast = config
-        .publishers
-        .iter()
-        .filter(|group| group.client.is_fast_ingest());
-    let batches = fast
-        .map(|group| u64::from(group.count))
-        .sum::<u64>()
-        .div_ceil(streams);
-    let flow_share = (u64::from(server.flow_total) / batches.max(1)).max(1);
-    let mean_size = totals.published_bytes.checked_div(totals.published)?;
-    // An open loop fills its window only under overload.
-    // Most messages of an atomic batch have no reply subject, so only its commit shows that some were dropped.
-    let overflowed = [
-        Status::TOO_MANY_REQUESTS.code,
-        ErrorCode::AtomicIncomplete.number(),
-    ]
-    .iter()
-    .any(|code| totals.errors.contains_key(code));
-    let (mut messages, mut bytes) = (0_u64, 0_u64);
-    for group in config
-        .publishers
-        .iter()
-        .filter(|group| overflowed || group.arrival == Arrival::Closed)
-    {
-        let window = match group.client {
-            ClientKind::JetstreamAsync => u64::from(group.in_flight.unwrap_or(256)),
-            ClientKind::JetstreamSync => 1,
-            client if client.is_fast_ingest() => {
-                flow_share.min(group.flow.into()) * u64::from(group.outstanding_acks)
-            }
-            client if client.is_atomic() => u64::from(group.messages),
-            _ => 0,
-        };
-        let in_flight = window.min(group.messages.into()) * u64::from(group.count);
-        messages += in_flight;
-        bytes += in_flight
-            * mean_size
-                .max(group.payload.smallest().0)
-                .min(group.largest_payload().0);
-    }
-    let (messages, bytes) = (messages / streams, bytes / streams);
-    let (windows, queue) = if bytes > server.ingest_bytes.0 {
-        (byte_size(bytes), byte_size(server.ingest_bytes.0))
-    } else if messages > u64::from(server.ingest_messages) {
-        (
-            format!("{} messages", count(messages)),
-            count(server.ingest_messages.into()),
-        )
-    } else {
-        return None;
-    };
-    let assumed = config.server.as_ref().map_or(" by default", |_| "");
-    let is_atomic = |group: &Publishers| group.client.is_atomic();
-    let remedy = if config.publishers.iter().all(is_atomic) {
-        "an atomic batch is sent at once, so lower `messages` or `count`"
-    } else {
-        "lower `flow`, `outstanding_acks` or `in_flight`"
-    };
+fn publish_stalled(run: &RunResult) -> Option<String> {
+    let calls = run.totals.errors.get(&STALLED)?;
     Some(format!(
-        "the publishers' windows (up to {windows}) exceed the stream's ingest queue ({queue}{assumed}), which \
-         drops messages with status 429 when full; {remedy}"
+        "{} publish calls found their window full for the whole `stall_wait`, where nats.go returns \"stalled with too \
+         many outstanding async published messages\" and does not send the message; these publishers repeated the \
+         call, and yours must too, or use a longer stall wait",
+        count(*calls)
     ))
 }

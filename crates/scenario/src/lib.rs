@@ -47,6 +47,7 @@ pub use keys::faults::{
 };
 pub use keys::live::{Driver, LiveSettings, MAX_LOCAL_SERVERS};
 pub use keys::payload::{IDENTIFIED, PayloadSize, SizeRange, SizeSpread, WeightedSize};
+pub use keys::plain::InFlightMode;
 pub use keys::policy::PolicySettings;
 pub use keys::probes::{Probe, ProbeOperation};
 pub use keys::publishers::{

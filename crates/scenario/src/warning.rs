@@ -35,6 +35,10 @@ impl Warning {
     pub const GENERATOR_LOST: &str = "generator-lost";
     /// Publishers may have more in flight than the ingest queue holds.
     pub const WINDOW_EXCEEDS_QUEUE: &str = "window-exceeds-queue";
+    /// A stream's ingest queue overflowed, and the scenario does not expect that error.
+    pub const INGEST_QUEUE_FULL: &str = "ingest-queue-full";
+    /// Asynchronous publish calls found their window full for the whole stall wait.
+    pub const PUBLISH_STALLED: &str = "publish-stalled";
     /// A simulation is outside the range that its calibration file measured.
     pub const EXTRAPOLATED: &str = "extrapolated";
     /// A simulated server stored more messages per second than a real one has been measured to.
@@ -80,6 +84,8 @@ impl Warning {
         Self::NOT_VERIFIED,
         Self::EXPIRED_UNREAD,
         Self::ASSUMED_HARDWARE,
+        Self::INGEST_QUEUE_FULL,
+        Self::PUBLISH_STALLED,
     ];
 
     /// Creates a warning.

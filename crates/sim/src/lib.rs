@@ -8,6 +8,7 @@ mod exemptions;
 pub mod exhaustive;
 mod fabric;
 mod host;
+mod labels;
 mod leak;
 mod model;
 mod probes;

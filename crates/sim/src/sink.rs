@@ -1,14 +1,18 @@
 //! The server's action sink in the event lane.
 
 use super::fabric::Fabric;
-use super::host::COMMIT_TAG;
+use super::host::{COMMIT_TAG, label_of};
 use super::probes;
 use tidegate_core::machine::Sink;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, DropCause, Event, PublisherId};
+use tidegate_model::nats::ack::PubAck;
+use tidegate_model::nats::error_code::ErrorCode;
+use tidegate_model::nats::header::Status;
+use tidegate_model::nats::{BatchSequence, StreamSequence};
 use tidegate_model::raft::Range;
 use tidegate_model::server::Action;
-use tidegate_model::server::message::{Fact, Reply, ReplyTo};
+use tidegate_model::server::message::{Fact, Payload, Reply, ReplyTo};
 
 pub(super) type PendingReply = (PublisherId, BatchNumber, ControlFrame);
 
@@ -78,7 +82,11 @@ impl ServerSink<'_, '_> {
         if probes::number_of(to).is_some() {
             return self.answer(to, probes::publish_reply(reply));
         }
-        if let Some(frame) = ControlFrame::of(reply) {
+        if let Some((batch, sequence)) = self.fabric.labels.message(label_of(to)) {
+            if let Some(frame) = plain_frame(sequence, reply) {
+                self.transmit(to, batch, frame);
+            }
+        } else if let Some(frame) = ControlFrame::of(reply) {
             self.send_frame(to, frame);
         }
     }
@@ -91,6 +99,11 @@ impl ServerSink<'_, '_> {
             *latest = Some(batch).max(*latest);
         }
         self.fabric.emit(&Event::sent(batch, frame));
+        self.transmit(to, batch, frame);
+    }
+
+    #[inline(always)]
+    fn transmit(&mut self, to: ReplyTo, batch: BatchNumber, frame: ControlFrame) {
         let publisher = PublisherId(to.connection.0);
         match &mut self.replies {
             Some(replies) => replies.push((publisher, batch, frame)),
@@ -106,17 +119,57 @@ impl ServerSink<'_, '_> {
             return;
         }
         let batch = BatchNumber(to.tag as u32);
-        if let Some(frame) = ControlFrame::of(reply) {
+        if let Some((_, sequence)) = self.fabric.labels.message(label_of(to)) {
+            if let Some(frame) = plain_frame(sequence, reply) {
+                self.fabric.emit_reply_lost(batch, frame, cause);
+            }
+        } else if let Some(frame) = ControlFrame::of(reply) {
             self.fabric.emit(&Event::sent(batch, frame));
             self.fabric.emit_reply_lost(batch, frame, cause);
         }
     }
 
-    /// Plain publishes have no batch and emit no event.
     #[inline(always)]
     fn fact(&mut self, fact: &Fact) {
         if let Some(event) = Event::of_fact(fact, |batch| BatchNumber(batch.0)) {
             self.fabric.emit(&event);
+        } else if let Fact::Stored {
+            payload,
+            stream_sequence,
+            ..
+        } = *fact
+        {
+            self.stored_plain(payload, stream_sequence);
         }
     }
+
+    /// The messages of probes have no label, and emit no event.
+    #[inline(never)]
+    fn stored_plain(&mut self, payload: Payload, stream_sequence: StreamSequence) {
+        if let Some((batch, sequence)) = self.fabric.labels.message(payload.digest) {
+            self.fabric.emit(&Event::Stored {
+                batch,
+                bytes: payload.bytes,
+                digest: payload.digest,
+                sequence,
+                stream_sequence,
+            });
+        }
+    }
+}
+
+/// The frame that answers the plain publish with this batch sequence, as async-nats reads it.
+fn plain_frame(sequence: BatchSequence, reply: &Reply) -> Option<ControlFrame> {
+    let code = match reply {
+        Reply::PubAck(ack, _) => {
+            let count = Some(sequence);
+            return Some(ControlFrame::PubAck(PubAck { count, ..*ack }));
+        }
+        Reply::Refused(error) => error.code.number(),
+        Reply::NoResponders(_) => Status::NO_RESPONDERS.code,
+        Reply::TooManyRequests => ErrorCode::TooManyRequests.number(),
+        // Only batches receive these.
+        Reply::Empty | Reply::Ack(_) | Reply::Gap(_) | Reply::Error(_) => return None,
+    };
+    Some(ControlFrame::Error { sequence, code })
 }

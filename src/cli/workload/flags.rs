@@ -63,7 +63,7 @@ impl Flag<'_> {
 
 impl WorkloadArguments {
     pub(super) fn flags(&self) -> impl Iterator<Item = Flag<'_>> {
-        let all: [(_, _, &'static [&'static str], _); 21] = [
+        let all: [(_, _, &'static [&'static str], _); 23] = [
             ("--stream-config", None, &[], &self.stream_config),
             (
                 "--publishers",
@@ -71,6 +71,7 @@ impl WorkloadArguments {
                 &["count", "publishers"],
                 &self.publishers,
             ),
+            ("--client", None, &["client"], &self.client),
             ("--size", None, &["payload"], &self.size),
             ("--duration", None, &["stop"], &self.duration),
             (
@@ -96,6 +97,7 @@ impl WorkloadArguments {
                 &["outstanding_acks"],
                 &self.outstanding_acks,
             ),
+            ("--in-flight", None, &["in_flight"], &self.in_flight),
             ("--calibration", None, &["calibration"], &self.calibration),
             ("--consumers", None, &["consumers"], &self.consumers),
             ("--rtt", None, &["latency", "delay"], &self.rtt),

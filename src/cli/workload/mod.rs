@@ -26,6 +26,9 @@ pub(super) struct WorkloadArguments {
         help_heading = "Workload"
     )]
     publishers: Option<String>,
+    /// How to publish: fast, async, sync, atomic or publish (core NATS, without acks) [default: fast]
+    #[arg(long, value_name = "KIND", help_heading = "Workload")]
+    client: Option<String>,
     /// Payload size, such as 128 or 4KiB [default: 1KiB]
     #[arg(long, help_heading = "Workload")]
     size: Option<String>,
@@ -68,6 +71,9 @@ pub(super) struct WorkloadArguments {
         help_heading = "Workload"
     )]
     outstanding_acks: Option<String>,
+    /// Most messages that each async publisher has in flight, up to 65535 [default: 256]
+    #[arg(long, value_name = "N", help_heading = "Workload")]
+    in_flight: Option<String>,
     /// Round-trip time between client and server; simulated, or added by a proxy to local servers
     #[arg(long, value_name = "TIME", help_heading = "Workload")]
     rtt: Option<String>,

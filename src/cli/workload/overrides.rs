@@ -10,7 +10,8 @@ use crate::cli::{Failure, files, print};
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Count, Span};
 use tidegate_scenario::{
-    Arrival, Config, InputError, LiveServers, Publishers, RunsIn, Slo, Spec, StreamImport,
+    Arrival, ClientKind, Config, InputError, LiveServers, Publishers, RunsIn, Slo, Spec,
+    StreamImport,
 };
 
 /// The time that `--duration` leaves for the last batches to commit.
@@ -25,7 +26,8 @@ impl WorkloadArguments {
     ) -> Result<Spec, Failure> {
         let world = servers.map_or(RunsIn::Sim, |_| RunsIn::Live);
         let load = |overrides: &[String]| source.load(world, overrides);
-        let mut overrides = self.direct_overrides()?;
+        let mut overrides = self.client_overrides(load);
+        overrides.extend(self.direct_overrides()?);
         let first = [&overrides[..], &self.set].concat();
         let loaded = load(&first);
         let draft = loaded
@@ -59,6 +61,22 @@ impl WorkloadArguments {
             scenario.apply_set(&[proxy_delay(&scenario.document()?, delay)])?;
         }
         Ok(scenario)
+    }
+
+    /// Selects the client. A stream allows atomic batches for it, unless the scenario says otherwise.
+    fn client_overrides(
+        &self,
+        load: impl Fn(&[String]) -> Result<Spec, InputError>,
+    ) -> Vec<String> {
+        let Some(flag) = self.flag("--client") else {
+            return Vec::new();
+        };
+        let client = format!("publishers.*.client={}", Value::from(flag.value));
+        let is_atomic = flag.value.trim().to_lowercase().ends_with("atomic");
+        if is_atomic && !load(&[]).is_ok_and(|file| file.is_explicit("stream.allow_atomic")) {
+            return vec!["stream.allow_atomic=true".to_owned(), client];
+        }
+        vec![client]
     }
 
     fn stream_overrides(&self) -> Result<Vec<String>, Failure> {
@@ -139,6 +157,8 @@ impl WorkloadArguments {
             )));
         }
         let any_fast = groups.iter().any(|group| group.client.is_fast_ingest());
+        let is_async = |group: &Publishers| group.client == ClientKind::JetstreamAsync;
+        let any_async = groups.iter().any(is_async);
         for (index, group) in groups.iter().enumerate() {
             let mut set = |change: &str| overrides.push(format!("publishers.{index}.{change}"));
             if let Some(flag) = self.flag("--rate") {
@@ -164,6 +184,11 @@ impl WorkloadArguments {
                 if let Some(flag) = self.flag("--outstanding-acks") {
                     set(&format!("outstanding_acks={}", flag.integer()?));
                 }
+            }
+            if let Some(flag) = self.flag("--in-flight")
+                && (is_async(group) || !any_async)
+            {
+                set(&format!("in_flight={}", flag.integer()?));
             }
         }
         Ok(())

@@ -116,7 +116,16 @@ fn add_window(document: &mut Value, client: ClientKind, random: &mut Generator) 
         group["gap"] = pick(random, &["ok", "fail"]).into();
     }
     if client == ClientKind::JetstreamAsync {
-        group["in_flight"] = pick(random, &[1, 16, 256, 4_096]).into();
+        group["in_flight"] = pick(random, &[1, 16, 256, 4_096, 65_535]).into();
+        if random.random_ratio(1, 3) {
+            group["in_flight_mode"] = "batch".into();
+        } else {
+            group["stall_wait"] = pick(random, &["0s", "1ms", "200ms"]).into();
+        }
+    }
+    if client.is_plain() && random.random_ratio(1, 2) {
+        group["retry_attempts"] = pick(random, &[1, 255]).into();
+        group["retry_wait"] = pick(random, &["1ms", "1s"]).into();
     }
     if client.commits() {
         let commit = pick(random, &["eob", "message"]);
@@ -135,7 +144,7 @@ fn add_load(group: &mut Value, client: ClientKind, arrival: Arrival, random: &mu
     match arrival {
         Arrival::Closed => {
             if !client.is_atomic() {
-                // Enough to fill the largest window of an async publisher, unless that would be gigabytes.
+                // Enough to fill most windows of an async publisher, unless that would be gigabytes.
                 let is_small = group["payload"] != "16KiB";
                 let most = if is_small { 5_000 } else { 500 };
                 group["messages"] = pick(random, &[1, 50, 300, most]).into();

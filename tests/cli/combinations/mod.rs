@@ -130,14 +130,18 @@ impl Case {
         Ok(result)
     }
 
-    /// Whether atomic batches, which have no flow control, were refused because they overflowed the ingest queue, and
+    /// Whether atomic batches or async windows, which the server cannot slow down, overflowed the ingest queue, and
     /// the result says so.
     fn overflows_ingest_queue(&self, result: &Value) -> bool {
         let warnings = result["warnings"].as_array().unwrap();
         let errors = result["totals"]["errors"].as_object().unwrap();
-        self.combination.client.is_atomic()
-            && result["verdict"] == "failed"
-            && errors.keys().all(|code| code == "10176" || code == "429")
+        let codes: &[&str] = match self.combination.client {
+            client if client.is_atomic() => &["10176", "429"],
+            ClientKind::JetstreamAsync => &["10167", "499"],
+            _ => return false,
+        };
+        result["verdict"] == "failed"
+            && errors.keys().all(|code| codes.contains(&code.as_str()))
             && warnings
                 .iter()
                 .any(|warning| warning["code"] == "window-exceeds-queue")

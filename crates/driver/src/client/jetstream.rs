@@ -1,10 +1,7 @@
-//! Adapter for async-nats JetStream publishing: one PubAck per message, with a limit on messages in
-//! flight.
+//! Runs the plain publisher over async-nats: one PubAck per message, with a limit on messages in flight.
 //!
-//! A rejected message is reported and publishing continues; a timeout ends the batch. The crate hides
-//! status 429, so it is inferred from the empty body.
+//! The crate times each attempt. It also hides status 429, so that is inferred if the body is empty.
 
-use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::error::Error as _;
 use std::future::{Future, IntoFuture};
@@ -12,10 +9,12 @@ use std::pin::{Pin, pin};
 use std::task::{Context as Waiting, Poll};
 use std::time::Duration;
 
-use async_nats::jetstream::Context;
 use async_nats::jetstream::context::{PublishAckFuture, PublishError, PublishErrorKind};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::publish::PublishAck;
+use async_nats::jetstream::{Context, ContextBuilder};
+use async_nats::{HeaderMap, Subject};
+use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
@@ -24,19 +23,32 @@ use super::{
     YieldBudget,
 };
 use tidegate_core::machine::Time;
-use tidegate_model::event::{Event, Outcome};
+use tidegate_model::batch::plain::{Action, Publisher, Reply, Settings};
+use tidegate_model::event::Outcome;
 use tidegate_model::nats::header::Status;
 use tidegate_model::nats::{BatchSequence, Operation, StreamSequence};
+
+/// The most pending acks that a default [`Context`] of async-nats 0.48.0 allows.
+const CONTEXT_IN_FLIGHT: u16 = 5_000;
+
+/// A message's copy for retries. A publisher without retries keeps none.
+#[derive(Clone)]
+struct Kept {
+    subject: Subject,
+    payload: Bytes,
+    headers: Option<HeaderMap>,
+}
 
 /// Individually acknowledged messages, accounted as one batch.
 pub struct JetStreamClient<'w, W> {
     jetstream: Context,
     emitter: Emitter<'w, W>,
-    in_flight: usize,
+    machine: Publisher<Option<Kept>>,
+    keeps_messages: bool,
     pending: FuturesUnordered<PendingAck>,
-    /// For each message after the acknowledged prefix, whether its reply has arrived.
-    answered: VecDeque<bool>,
-    sent: BatchSequence,
+    actions: Vec<Action<Option<Kept>>>,
+    /// The crate's message for the latest timeout.
+    detail: String,
 }
 
 impl<'w, W: ClientContext> JetStreamClient<'w, W> {
@@ -48,16 +60,36 @@ impl<'w, W: ClientContext> JetStreamClient<'w, W> {
         in_flight: u16,
         world: &'w W,
     ) -> Self {
-        let mut jetstream = jetstream.clone();
-        let timeout = settings.publisher.ack_timeout;
-        jetstream.set_timeout(Duration::from_nanos(timeout.as_nanos()));
+        let plain = Settings::new(in_flight, settings.publisher.ack_timeout);
+        Self::with_settings(jetstream, settings, plain, world)
+    }
+
+    /// Like [`JetStreamClient::new`], with all settings of the publisher.
+    pub(crate) fn with_settings(
+        jetstream: &Context,
+        settings: &BatchSettings,
+        mut plain: Settings,
+        world: &'w W,
+    ) -> Self {
+        plain.in_flight = plain.in_flight.max(1);
+        let mut jetstream = if plain.in_flight > CONTEXT_IN_FLIGHT {
+            ContextBuilder::new()
+                .max_ack_inflight(plain.in_flight.into())
+                .build(jetstream.client())
+        } else {
+            jetstream.clone()
+        };
+        jetstream.set_timeout(Duration::from_nanos(plain.ack_timeout.as_nanos()));
+        // The crate reports the timeouts.
+        plain.ack_timeout = Time::NEVER;
         Self {
             jetstream,
             emitter: Emitter::new(world, settings.batch),
-            in_flight: usize::from(in_flight),
+            machine: Publisher::new(settings.batch, plain),
+            keeps_messages: plain.retry_attempts > 0,
             pending: FuturesUnordered::new(),
-            answered: VecDeque::new(),
-            sent: BatchSequence(0),
+            actions: Vec::new(),
+            detail: String::new(),
         }
     }
 
@@ -71,21 +103,33 @@ impl<'w, W: ClientContext> JetStreamClient<'w, W> {
         loop {
             match source.next(now, self.emitter.acknowledged) {
                 Next::Offer(message, intended) | Next::Commit(message, intended) => {
-                    self.send(message, intended).await?;
+                    self.offer(message, intended).await?;
                 }
-                Next::CommitEob => return Err(self.drain().await?),
+                Next::CommitEob => {
+                    self.machine.finish(&mut self.actions);
+                    self.perform(self.emitter.now(), source).await?;
+                    loop {
+                        let answer = self.wait().await;
+                        self.handle_wake(answer, source).await?;
+                    }
+                }
                 Next::Abandon => {
                     let at = self.emitter.now();
                     return Err(self.emitter.ended(at, Outcome::Abandoned, 0, String::new()));
                 }
-                Next::Wait(until) => self.rest(source.until(until)).await?,
+                Next::Wait(until) => self.rest(until, source).await?,
             }
             now = self.emitter.now_roughly();
             while let Some(Some(answer)) = self.pending.next().now_or_never() {
                 self.receive(now, answer)?;
+                self.perform(now, source).await?;
             }
-            if self.pending.len() >= self.in_flight {
-                self.wait_for_room().await?;
+            if self.machine.due() <= now {
+                self.handle_wake(None, source).await?;
+                now = self.emitter.now();
+            }
+            if !self.machine.is_ready() {
+                self.wait_for_room(source).await?;
                 now = self.emitter.now();
             } else if budget.is_over() {
                 tokio::task::yield_now().await;
@@ -93,111 +137,139 @@ impl<'w, W: ClientContext> JetStreamClient<'w, W> {
         }
     }
 
-    async fn send(&mut self, message: Message, intended: Time) -> Result<(), BatchEnd> {
-        let sequence = self.sent.next();
+    async fn offer(&mut self, message: Message, intended: Time) -> Result<(), BatchEnd> {
+        let sequence = self.machine.sent().next();
         let bytes = message.payload.len();
+        let kept = self.keeps_messages.then(|| Kept {
+            subject: message.subject.clone(),
+            payload: message.payload.clone(),
+            headers: message.headers.clone(),
+        });
+        self.send(sequence, message).await?;
+        let at = self.emitter.now_roughly();
+        self.emitter
+            .published(at, Operation::Append, sequence, bytes, intended);
+        self.machine.offer(at, kept);
+        Ok(())
+    }
+
+    async fn send(&mut self, sequence: BatchSequence, message: Message) -> Result<(), BatchEnd> {
         let mut publish = PublishMessage::build().payload(message.payload);
         if let Some(headers) = message.headers {
             publish = publish.headers(headers);
         }
         let sent = self.jetstream.send_publish(message.subject, publish).await;
-        let at = self.emitter.now_roughly();
-        let answer = match sent {
-            Ok(answer) => answer.into_future(),
-            Err(error) => return Err(self.failed(Outcome::ClientError, &error)),
-        };
-        let operation = Operation::Append;
-        self.emitter
-            .published(at, operation, sequence, bytes, intended);
-        self.sent = sequence;
-        self.answered.push_back(false);
+        let answer = sent.map_err(|error| self.failed(&error))?.into_future();
         self.pending.push(PendingAck { sequence, answer });
         Ok(())
     }
 
-    /// Handles replies until `pause` completes.
-    async fn rest(&mut self, pause: impl Future<Output = ()>) -> Result<(), BatchEnd> {
-        let mut pause = pin!(pause);
+    /// Handles replies and timers until the source's pause ends.
+    async fn rest(&mut self, until: Time, source: &impl Source) -> Result<(), BatchEnd> {
+        let mut pause = pin!(source.until(until));
         loop {
             let answer = tokio::select! {
                 biased;
-                Some(answer) = self.pending.next(), if !self.pending.is_empty() => answer,
+                answer = self.wait() => answer,
                 () = &mut pause => return Ok(()),
             };
-            self.receive(self.emitter.now(), answer)?;
+            self.handle_wake(answer, source).await?;
         }
     }
 
-    async fn wait_for_room(&mut self) -> Result<(), BatchEnd> {
-        self.emitter.blocked(self.emitter.now());
-        while self.pending.len() >= self.in_flight
-            && let Some(answer) = self.pending.next().await
-        {
-            self.receive(self.emitter.now(), answer)?;
+    async fn wait_for_room(&mut self, source: &impl Source) -> Result<(), BatchEnd> {
+        let now = self.emitter.now();
+        self.machine.wait_for_room(now, &mut self.actions);
+        self.perform(now, source).await?;
+        while !self.machine.is_ready() {
+            let answer = self.wait().await;
+            self.handle_wake(answer, source).await?;
         }
-        self.emitter.unblocked(self.emitter.now());
         Ok(())
     }
 
-    /// Waits for all outstanding replies and ends the batch.
-    async fn drain(&mut self) -> Result<BatchEnd, BatchEnd> {
-        while let Some(answer) = self.pending.next().await {
-            self.receive(self.emitter.now(), answer)?;
+    /// Waits for a reply, or returns `None` when the state machine's timer expires. Cancel safe.
+    async fn wait(&mut self) -> Option<Answer> {
+        let (due, emitter, pending) = (self.machine.due(), &self.emitter, &mut self.pending);
+        let reply = async {
+            if pending.is_empty() {
+                std::future::pending().await
+            } else {
+                pending.next().await
+            }
+        };
+        if due == Time::NEVER {
+            return reply.await;
         }
-        let at = self.emitter.now();
-        Ok(self.emitter.ended(at, Outcome::Committed, 0, String::new()))
+        let delay = Duration::from_nanos(due.since(emitter.now()).as_nanos());
+        tokio::time::timeout(delay, reply).await.ok().flatten()
+    }
+
+    async fn handle_wake(
+        &mut self,
+        answer: Option<Answer>,
+        source: &impl Source,
+    ) -> Result<(), BatchEnd> {
+        let now = self.emitter.now();
+        // The runtime's timers may be coarser than the state machine's.
+        let expired = match answer {
+            Some(answer) => {
+                self.receive(now, answer)?;
+                now
+            }
+            None => now.max(self.machine.due()),
+        };
+        // A steady flow of replies must not hold back the retries.
+        if self.machine.due() <= expired {
+            let next_offer = |from| source.next_offer(from);
+            self.machine.wake(expired, next_offer, &mut self.actions);
+        }
+        self.perform(now, source).await
     }
 
     fn receive(&mut self, at: Time, answer: Answer) -> Result<(), BatchEnd> {
-        let Answer { sequence, result } = answer;
-        let batch = self.emitter.batch;
-        match result {
-            Ok(ack) => self.emitter.emit(
-                at,
-                Event::MessageAckSeen {
-                    batch,
-                    duplicate: ack.duplicate,
-                    sequence,
-                    stream_sequence: StreamSequence(ack.sequence),
-                },
-            ),
-            Err(error) => {
-                let Some(code) = refused_with(&error) else {
-                    let outcome = match error.kind() {
-                        PublishErrorKind::TimedOut => Outcome::TimedOut,
-                        _ => Outcome::ClientError,
-                    };
-                    return Err(self.failed(outcome, &error));
-                };
-                let event = Event::ErrorSeen {
-                    batch,
-                    code,
-                    sequence,
-                };
-                self.emitter.emit(at, event);
+        let reply = match answer.result {
+            Ok(ack) => Reply::Acknowledged {
+                stream_sequence: StreamSequence(ack.sequence),
+                duplicate: ack.duplicate,
+            },
+            Err(error) if error.kind() == PublishErrorKind::TimedOut => {
+                self.detail = error.to_string();
+                Reply::TimedOut
             }
-        }
-        self.settle(sequence);
+            Err(error) => Reply::Refused(refused_with(&error).ok_or_else(|| self.failed(&error))?),
+        };
+        self.machine
+            .receive(at, answer.sequence, reply, &mut self.actions);
+        self.emitter.acknowledged = self.machine.answered();
         Ok(())
     }
 
-    /// Marks a message as answered and advances the acknowledged prefix. Rejections are reported
-    /// separately.
-    fn settle(&mut self, sequence: BatchSequence) {
-        let below = self.emitter.acknowledged.0;
-        let place = sequence.0.saturating_sub(below + 1) as usize;
-        if let Some(answered) = self.answered.get_mut(place) {
-            *answered = true;
+    async fn perform(&mut self, mut now: Time, source: &impl Source) -> Result<(), BatchEnd> {
+        let mut actions = std::mem::take(&mut self.actions);
+        for action in actions.drain(..) {
+            match action {
+                Action::Emit(event) => self.emitter.emit(now, event),
+                Action::Resend(sequence, kept) => {
+                    let kept = kept.expect("a publisher that retries keeps its messages");
+                    let message = Message::new(kept.subject, kept.payload, kept.headers);
+                    source.resending(sequence, &message.payload);
+                    self.send(sequence, message).await?;
+                    now = self.emitter.now();
+                }
+                Action::Ended(outcome) => {
+                    let detail = std::mem::take(&mut self.detail);
+                    return Err(self.emitter.ended(self.emitter.now(), outcome, 0, detail));
+                }
+            }
         }
-        while self.answered.front() == Some(&true) {
-            self.answered.pop_front();
-            self.emitter.acknowledged = self.emitter.acknowledged.next();
-        }
+        self.actions = actions;
+        Ok(())
     }
 
-    fn failed(&self, outcome: Outcome, error: &PublishError) -> BatchEnd {
-        let at = self.emitter.now();
-        self.emitter.ended(at, outcome, 0, error.to_string())
+    fn failed(&self, error: &PublishError) -> BatchEnd {
+        self.emitter
+            .client_error(self.emitter.now(), error.to_string())
     }
 }
 

@@ -73,7 +73,7 @@ pub trait ClientContext {
     }
 }
 
-/// Queue capacity of a connection. It exceeds the largest window, so connection backpressure is never
+/// Queue capacity of a connection. It exceeds the usual windows, so connection backpressure is not
 /// mistaken for flow control.
 const CONNECTION_CAPACITY: usize = 8_192;
 
@@ -110,6 +110,16 @@ pub trait Source {
     ) -> Option<(usize, Time)> {
         None
     }
+
+    /// The earliest time from `from` on at which another message may be due, or [`Time::NEVER`].
+    #[doc(hidden)]
+    fn next_offer(&self, from: Time) -> Time {
+        from
+    }
+
+    /// Called with a message just before it is sent again.
+    #[doc(hidden)]
+    fn resending(&self, _sequence: BatchSequence, _payload: &[u8]) {}
 
     /// Completes at `at`, or earlier if the schedule changes. Call [`Source::next`] again afterwards.
     fn until(&self, at: Time) -> impl Future<Output = ()>;

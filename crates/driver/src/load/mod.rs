@@ -24,5 +24,5 @@ pub use payload::{IDENTIFIED_BYTES, Identity, PayloadContent};
 pub use plan::{Plan, Planned, Step};
 pub use probe::{PROBE_PAYLOAD_BYTES, Probe, ProbeAction, ProbeInput, ProbeRequest};
 pub use prober::Prober;
-pub use runner::{Runner, Timed, Transport, World};
+pub use runner::{CPU_SLICE, Runner, Timed, Transport, World};
 pub use settings::{ClientCode, publisher_settings};

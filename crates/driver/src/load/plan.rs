@@ -14,6 +14,7 @@ use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_core::units::Span;
 use tidegate_model::batch::fast::knobs::Knobs;
+use tidegate_model::batch::plain;
 use tidegate_model::event::{Outcome, PublisherId};
 use tidegate_model::nats::BatchSequence;
 use tidegate_scenario::{Arrival, Commit, Config, Pause, Publishers};
@@ -93,6 +94,7 @@ pub struct Plan {
     commit: Commit,
     ping_interval: Option<Time>,
     knobs: Option<Knobs>,
+    plain: Option<plain::Settings>,
     pauses: Vec<Pause>,
     stop: Time,
     duty_cycle: Option<DutyCycle>,
@@ -171,6 +173,7 @@ impl Plan {
             .map(move |(number, (group, shared, index))| {
                 let mut plan = Self::new(group, shared, PublisherId(number), index, seed);
                 plan.knobs = config.reports_calls(group).then(|| group.resolved_knobs());
+                plan.plain = config.plain_settings(group);
                 plan.retries = config.retries_no_responders(group).then_some(0);
                 // The count is part of the trace, which format 1 keeps.
                 if config.format >= 2 {
@@ -211,6 +214,7 @@ impl Plan {
             commit: group.commit,
             ping_interval: group.ping_interval.map(|interval| interval.0),
             knobs: None,
+            plain: None,
             pauses,
             stop: stop.unwrap_or(Time::NEVER),
             duty_cycle: DutyCycle::of(group, start),
@@ -248,6 +252,23 @@ impl Plan {
     /// Time between pings while the core client waits for a reply, if the scenario sets it.
     pub const fn ping_interval(&self) -> Option<Time> {
         self.ping_interval
+    }
+
+    /// The settings of a synchronous or asynchronous publisher.
+    #[doc(hidden)]
+    pub const fn plain_settings(&self) -> Option<plain::Settings> {
+        self.plain
+    }
+
+    /// The earliest time from `from` on at which the open batch may have another message, or [`Time::NEVER`]. It
+    /// copies the plan, so it is not for every message.
+    #[doc(hidden)]
+    pub fn next_offer(&self, from: Time) -> Time {
+        match self.clone().step(from) {
+            Step::Offer(_) => from,
+            Step::Wait(until) => until,
+            Step::End | Step::Done => Time::NEVER,
+        }
     }
 
     /// Returns the next step at `now`. Each message is offered only once.

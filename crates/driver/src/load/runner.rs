@@ -14,12 +14,13 @@ use crate::client::{
 };
 use tidegate_core::machine::Time;
 use tidegate_model::batch::fast::publisher::Settings;
+use tidegate_model::batch::plain;
 use tidegate_model::event::{BatchNumber, Event, Outcome};
 use tidegate_model::nats::{BatchSequence, Operation};
 use tidegate_scenario::Commit;
 
 /// Simulated client CPU time accumulates to this amount before the runner sleeps.
-const CHUNK: Time = Time::from_micros(10);
+pub const CPU_SLICE: Time = Time::from_micros(10);
 
 /// A client context with timers.
 pub trait Timed: ClientContext {
@@ -257,7 +258,12 @@ impl<'w, W: World> Runner<'w, W> {
                 client.publish(self).await
             }
             ClientCode::JetStream { in_flight } => {
-                let client = JetStreamClient::new(jetstream, &self.settings, in_flight, &tap);
+                let timeout = self.settings.publisher.ack_timeout;
+                let planned = self.plan.plain_settings();
+                let mut plain = planned.unwrap_or(plain::Settings::new(in_flight, timeout));
+                // The caller's transport and settings take precedence over the scenario.
+                (plain.in_flight, plain.ack_timeout) = (in_flight, timeout);
+                let client = JetStreamClient::with_settings(jetstream, &self.settings, plain, &tap);
                 client.publish(self).await
             }
         }
@@ -275,7 +281,7 @@ impl<W: World> Source for Runner<'_, W> {
         if let Some((_, known)) = &mut self.open {
             *known = acknowledged;
         }
-        if self.busy_until > now + CHUNK {
+        if self.busy_until > now + CPU_SLICE {
             return Next::Wait(self.busy_until);
         }
         let step = match self.held {
@@ -332,6 +338,16 @@ impl<W: World> Source for Runner<'_, W> {
         }
         self.held = Some(planned);
         None
+    }
+
+    fn next_offer(&self, from: Time) -> Time {
+        self.plan.next_offer(from)
+    }
+
+    fn resending(&self, sequence: BatchSequence, payload: &[u8]) {
+        if let Some((batch, _)) = self.open {
+            self.world.made(batch, sequence, payload);
+        }
     }
 
     fn until(&self, at: Time) -> impl Future<Output = ()> {

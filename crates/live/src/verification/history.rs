@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use tidegate_core::machine::Time;
-use tidegate_model::event::{BatchNumber, Event, Observer, Outcome, PublisherId};
+use tidegate_model::event::{BatchNumber, DropCause, Event, Observer, Outcome, PublisherId};
 use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 use tidegate_observe::measure::Sequences;
 
@@ -74,6 +74,9 @@ pub struct BatchHistory {
     pub refused: Vec<BatchSequence>,
     /// Messages with an individual PubAck. `None` for fast and atomic batches.
     pub(crate) acked_singly: Option<Sequences>,
+    /// The inclusive ranges of plain publishes that were sent again, so that later ones may have overtaken them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) retried: Vec<(u64, u64)>,
     /// The client does not expose which messages were reported missing or rejected.
     pub vague: bool,
     /// Number of gap and error reports. `u64::MAX` after a report from a possibly stale leader, which
@@ -229,6 +232,7 @@ impl History {
             gaps_of_leaders: 0,
             refused: Vec::new(),
             acked_singly: None,
+            retried: Vec::new(),
             vague: false,
             reports: 0,
             losses: Self::losses_of(&self.losses, publisher),
@@ -252,7 +256,11 @@ impl BatchHistory {
     pub(super) fn ranges(&self) -> usize {
         let singly = self.acked_singly.as_ref();
         let unacknowledged = singly.map_or(0, |acked| acked.missing(acked.highest()).count());
-        self.gaps.len() + self.refused.len() + self.unheard.len() + unacknowledged
+        self.gaps.len()
+            + self.refused.len()
+            + self.unheard.len()
+            + self.retried.len()
+            + unacknowledged
     }
 
     fn gap(&mut self, expected: BatchSequence, received: BatchSequence, is_of_leader: bool) {
@@ -275,6 +283,14 @@ impl BatchHistory {
         } else {
             self.refused.push(sequence);
         }
+    }
+}
+
+/// Adds a sequence to inclusive ranges, extending the last one if it follows that.
+pub(super) fn append(ranges: &mut Vec<(u64, u64)>, sequence: u64) {
+    match ranges.last_mut() {
+        Some((_, last)) if *last + 1 == sequence => *last = sequence,
+        _ => ranges.push((sequence, sequence)),
     }
 }
 
@@ -308,6 +324,12 @@ impl Observer for History {
             Event::ErrorSeen {
                 batch, sequence, ..
             } => self.with(batch, |record| record.refused(sequence)),
+            Event::Dropped {
+                batch,
+                cause: DropCause::NoResponders,
+                sequence,
+                ..
+            } => self.with(batch, |record| append(&mut record.retried, sequence.0)),
             Event::MessageAckSeen {
                 batch, sequence, ..
             } => self.with(batch, |record| {

@@ -4,11 +4,11 @@
 //! detected exactly. Shorter ones are counted by subject. Memory grows with the number of batches and
 //! holes, not messages.
 
-use crate::verification::history::BatchHistory;
+use crate::verification::history::{BatchHistory, append};
 use crate::verification::missing::Missing;
 use tidegate_model::event::{BatchNumber, Outcome, PublisherId};
 use tidegate_model::nats::BatchSequence;
-use tidegate_observe::measure::{InsertOutcome, LostRanges, Sequences};
+use tidegate_observe::measure::{InsertOutcome, LostRanges, Ranges, Sequences};
 use tidegate_scenario::Warning;
 
 /// Maximum number of findings to keep. The rest are only counted.
@@ -119,7 +119,8 @@ pub(super) struct Seen {
     duplicates: u64,
     first_duplicate: u64,
     out_of_order: u64,
-    first_out_of_order: u64,
+    /// Those messages as inclusive ranges, in the order of the stream.
+    late: Vec<Range>,
     /// The inclusive ranges that were stored in order within the batch, but after a message of a later batch.
     overtaken: Vec<Range>,
     /// The messages found in other streams than their publisher's, and their number including copies.
@@ -149,6 +150,7 @@ impl Seen {
     pub(super) fn ranges(&self) -> usize {
         self.found.missing(self.found.highest()).count()
             + self.removable.len()
+            + self.late.len()
             + self.overtaken.len()
             + self.strays.missing(self.strays.highest()).count()
     }
@@ -163,10 +165,7 @@ impl Seen {
     pub(super) fn note_overtaken(&mut self, sequence: u64) {
         // Any other message is a duplicate, or out of order within its batch already.
         if sequence > self.found.highest() {
-            match self.overtaken.last_mut() {
-                Some((_, last)) if *last + 1 == sequence => *last = sequence,
-                _ => self.overtaken.push((sequence, sequence)),
-            }
+            append(&mut self.overtaken, sequence);
         }
     }
 
@@ -184,9 +183,7 @@ impl Seen {
                 self.distinct += 1;
             }
             InsertOutcome::Late => {
-                if self.out_of_order == 0 {
-                    self.first_out_of_order = sequence;
-                }
+                append(&mut self.late, sequence);
                 self.out_of_order += 1;
                 self.distinct += 1;
             }
@@ -318,8 +315,11 @@ impl Seen {
             let (count, first) = (self.duplicates, self.first_duplicate);
             find(first, format!("stored twice (first of {count})"));
         }
-        if self.out_of_order > 0 {
-            let (count, first) = (self.out_of_order, self.first_out_of_order);
+        let retried: Ranges = record.retried.iter().copied().collect();
+        let late = self.late.iter().flat_map(|(first, last)| *first..=*last);
+        let mut late = late.filter(|sequence| !retried.contains(*sequence));
+        if let Some(first) = late.next() {
+            let count = 1 + late.count();
             find(first, format!("stored out of order (first of {count})"));
         }
         if let Some(first) = first_overtaken {
@@ -464,6 +464,22 @@ mod tests {
         ranges
             .map(|range| (range.first, range.last, range.told))
             .collect()
+    }
+
+    #[test]
+    fn only_retried_messages_may_be_out_of_order() {
+        let retry = Event::Dropped {
+            batch: BatchNumber(0),
+            cause: tidegate_model::event::DropCause::NoResponders,
+            operation: Some(Operation::Append),
+            sequence: BatchSequence(2),
+        };
+        let history = history(GapMode::Ok, 10, &[retry]);
+        let retried = read(&history, [1, 3, 4, 2, 5, 6, 7, 8, 9, 10]);
+        assert_eq!((retried.out_of_order, descriptions(&retried)), (1, vec![]));
+        let other = read(&history, [1, 4, 2, 3, 5, 6, 7, 8, 9, 10]);
+        let finding = (3, "stored out of order (first of 1)");
+        assert_eq!(descriptions(&other), [finding]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Stable identifiers for the causes of stalls and violations, used in results and in `[expect]`.
+//! Stable identifiers for the causes of stalls, violations and failures, used in results and in `[expect]`.
 //!
 //! A violation without a more specific cause has the name of its judge.
 
@@ -101,6 +101,8 @@ causes! {
         "a real server did not exit after the signal to shut down",
     SERVER_OUT_OF_MEMORY = "server-out-of-memory":
         "a real server outgrew its memory limit",
+    INGEST_QUEUE_FULL = "ingest-queue-full":
+        "more messages were waiting than the stream's ingest queue holds, so the server refused some with status 429",
 }
 
 /// Explains a cause in one sentence.

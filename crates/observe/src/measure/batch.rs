@@ -7,6 +7,7 @@ use super::in_flight::InFlight;
 use super::sequences::Sequences;
 use super::stored::{Origin, Unstored};
 use tidegate_model::event::BatchNumber;
+use tidegate_model::nats::Operation;
 
 /// The state of an active batch.
 #[derive(Clone, Default)]
@@ -80,10 +81,13 @@ impl Batch {
         }
     }
 
-    /// Records a message lost in transit. A batch never opens without its first message.
-    pub(super) fn lose(&mut self, sequence: u64) {
+    /// Records a message lost in transit. A fast batch never opens without its first message, whereas plain publishes
+    /// are all appends and need no opening.
+    pub(super) fn lose(&mut self, operation: Operation, sequence: u64) {
         match self.server_state {
-            ServerState::NotReceived if sequence == 1 => self.server_state = ServerState::Over,
+            ServerState::NotReceived if sequence == 1 && operation != Operation::Append => {
+                self.server_state = ServerState::Over;
+            }
             ServerState::NotReceived | ServerState::Open if sequence > self.decided => {
                 self.dropped.insert(sequence);
             }

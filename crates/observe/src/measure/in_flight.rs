@@ -196,7 +196,16 @@ impl InFlight {
 
     /// Removes one message from any position; `None` if it is absent or excluded.
     pub(super) fn take(&mut self, sequence: u64) -> Option<MessageRun> {
-        let mut index = self.ring.partition_point(|run| run.end() <= sequence);
+        // Refusals overtake the acks of earlier messages, and would otherwise pile up at the front.
+        while self.ring.len() > 1 && self.ring.front().is_some_and(|first| first.excluded) {
+            self.ring.pop_front();
+        }
+        let is_oldest = self.ring.front()?.end() > sequence;
+        let mut index = if is_oldest {
+            0
+        } else {
+            self.ring.partition_point(|run| run.end() <= sequence)
+        };
         let run = self.ring.get_mut(index)?;
         if u64::from(run.first) > sequence || run.excluded {
             return None;

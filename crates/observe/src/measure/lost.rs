@@ -125,6 +125,11 @@ impl FromIterator<(u64, u64)> for Ranges {
 }
 
 impl Ranges {
+    /// Whether `sequence` is in the set.
+    pub fn contains(&self, sequence: u64) -> bool {
+        self.at(sequence).0
+    }
+
     /// Whether `sequence` is in the set, and the last sequence with the same answer.
     fn at(&self, sequence: u64) -> (bool, u64) {
         let next = self.0.partition_point(|(_, last)| *last < sequence);

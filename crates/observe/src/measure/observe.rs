@@ -105,6 +105,9 @@ impl Recorder {
             } => {
                 self.totals.pub_acks += 1;
                 self.duplicate_pub_acks += u64::from(duplicate);
+                if duplicate && self.server_watched {
+                    self.deduplicate_once(batch, sequence.0);
+                }
                 self.credit_one(at, batch, sequence);
             }
             Event::BatchOpened { batch, .. } => self.set_server_state(batch, ServerState::Open),
@@ -127,10 +130,7 @@ impl Recorder {
                 cause,
                 operation,
                 sequence,
-            } => {
-                let message = operation.is_some_and(Operation::stores);
-                self.drop_frame(batch, cause, message.then_some(sequence.0));
-            }
+            } => self.drop_frame(batch, cause, operation, sequence.0),
             Event::Fault { fault, server } => self.fault(at, fault, server),
             Event::Healed { fault } => self.fault_over(at, fault),
             Event::LeaderChanged { leader } => self.leader_changed(at, leader),
@@ -349,10 +349,18 @@ impl Recorder {
         }
     }
 
-    fn drop_frame(&mut self, number: BatchNumber, cause: DropCause, message: Option<u64>) {
+    fn drop_frame(
+        &mut self,
+        number: BatchNumber,
+        cause: DropCause,
+        operation: Option<Operation>,
+        sequence: u64,
+    ) {
         self.dropped[cause as usize] += 1;
-        if let (Some(sequence), Some(batch)) = (message, self.batches.get_mut(number)) {
-            batch.lose(sequence);
+        if let Some(operation) = operation.filter(|operation| operation.stores())
+            && let Some(batch) = self.batches.get_mut(number)
+        {
+            batch.lose(operation, sequence);
             self.remove_if_finished(number);
         }
     }

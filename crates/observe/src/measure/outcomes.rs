@@ -209,6 +209,14 @@ impl Recorder {
         }
     }
 
+    /// Records a plain publish whose PubAck says that it is a duplicate, unless the server has reported that.
+    pub(super) fn deduplicate_once(&mut self, number: BatchNumber, sequence: u64) {
+        let is_new = |batch: &mut Batch| batch.present.take(sequence) != InsertOutcome::Again;
+        if self.batches.get_mut(number).is_some_and(is_new) {
+            self.deduplicate(number, sequence);
+        }
+    }
+
     /// The server reports `first..=last` missing or refused.
     pub(super) fn report(&mut self, number: BatchNumber, first: u64, last: u64) {
         let Some(batch) = self.batches.get_mut(number).filter(|_| first > 0) else {

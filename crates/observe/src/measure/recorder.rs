@@ -14,12 +14,12 @@ use super::batch::{Batch, ServerState};
 use super::batches::Batches;
 use super::finish::DROP_CAUSES;
 use super::groups::{AckTimings, Group, GroupRecord, group_records};
-use super::in_flight::{Message, MessageRun};
+use super::in_flight::{InFlight, Message, MessageRun};
 use super::measured::{self, Credit, Measured};
 use super::outcomes::MessageOutcomes;
 use super::parts::{PartLocator, Parts};
 use super::series::SeriesRecorder;
-use super::stored::StoreTimes;
+use super::stored::{StoreTimes, Unstored};
 use super::summary::{FaultTimes, LeaderChange, Totals};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, Outcome, PublisherId};
@@ -422,6 +422,22 @@ impl Recorder {
             });
         }
         self.remove_if_finished(number);
+        self.shrink_if_stored(number);
+    }
+
+    /// Frees the buffers of an ended batch that is stored but stays until the end of the run, because no server opens
+    /// or forgets plain publishes.
+    fn shrink_if_stored(&mut self, number: BatchNumber) {
+        let is_stored = |batch: &mut Batch| {
+            batch.server_state == ServerState::NotReceived && batch.present.is_whole(batch.newest)
+        };
+        if self.batches.get_mut(number).is_some_and(is_stored) {
+            self.end_store_times(number);
+            if let Some(batch) = self.batches.get_mut(number) {
+                batch.in_flight = InFlight::default();
+                batch.unstored = Unstored::default();
+            }
+        }
     }
 
     pub(super) fn end(&mut self, now: Time, number: BatchNumber, ending: (Outcome, u16)) {

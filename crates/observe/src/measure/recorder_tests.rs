@@ -600,7 +600,11 @@ fn in_flight_at_end_is_not_lost() {
     let dropped = |batch, sequence| Event::Dropped {
         batch: BatchNumber(batch),
         cause: DropCause::Fault,
-        operation: Some(Operation::Append),
+        operation: Some(if sequence == 1 {
+            Operation::Start
+        } else {
+            Operation::Append
+        }),
         sequence: BatchSequence(sequence),
     };
     let mut fixture = Fixture::watched();
@@ -647,6 +651,21 @@ fn in_flight_at_end_is_not_lost() {
     assert_eq!((totals.published, totals.stored), (16, Some(3)));
     assert_eq!(totals.under_way, Some(3 + 2));
     assert_eq!(totals.lost, Some(3 + 2 + 2 + 1));
+}
+
+/// Plain publishes open no batch, so the others do not depend on the first.
+#[test]
+fn plain_publishes_outlive_the_first() {
+    let mut fixture = Fixture::watched();
+    fixture.at(0).start(0, 0).publish(0, 1).publish(0, 2);
+    fixture.see(Event::Dropped {
+        batch: BatchNumber(0),
+        cause: DropCause::Cut,
+        operation: Some(Operation::Append),
+        sequence: BatchSequence(1),
+    });
+    let totals = fixture.finish(10).totals;
+    assert_eq!((totals.lost, totals.under_way), (Some(1), Some(1)));
 }
 
 /// Without a leader, a message of an open batch gets a 503 and the batch continues.

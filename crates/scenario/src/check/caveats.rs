@@ -1,6 +1,8 @@
 //! What a run of a scenario ignores, or does differently from what its author probably expects.
 
 use super::MAX_OUTSTANDING_ACKS;
+use super::client::foreign_keys;
+use crate::path::KeyPath;
 use crate::shown::shown;
 use crate::{
     Arrival, Compression, FaultAction, LiveServers, MomentShare, Spec, Storage, SyncPolicy, Warning,
@@ -44,6 +46,7 @@ impl Spec {
             None => self.keys_without_effect(),
         };
         ignored.extend(self.load_keys_without_effect());
+        ignored.extend(self.client_keys_without_effect());
         ignored.extend(self.idle_streams());
         ignored.extend(self.omitted_stream_settings());
         let compressible = servers.and_then(|_| self.compressible_payloads());
@@ -178,6 +181,32 @@ impl Spec {
             let notes = spread.into_iter().chain(retry);
             notes.map(move |note| format!("publishers.{index}.{note}"))
         })
+    }
+
+    /// A file may keep the keys of its own client when an override selects another.
+    fn client_keys_without_effect(&self) -> Vec<String> {
+        let mut reasons = Vec::new();
+        for (index, group) in self.config.publishers.iter().enumerate() {
+            let mut add = |key: &str, why: &str| {
+                reasons.push(format!("publishers.{index}.{key} has no effect {why}"));
+            };
+            let path = KeyPath::root().key("publishers").index(index);
+            for (key, _) in foreign_keys(group.client) {
+                if self.says(&path.key(key).to_string()) {
+                    add(key, &format!("with client = \"{}\"", group.client.word()));
+                }
+            }
+            let Some(settings) = self.config.plain_settings(group) else {
+                continue;
+            };
+            if group.stall_wait.is_some() && settings.waits_for_whole_window {
+                add("stall_wait", "with in_flight_mode = \"batch\"");
+            }
+            if group.retry_wait.is_some() && settings.retry_attempts == 0 {
+                add("retry_wait", "without retry_attempts");
+            }
+        }
+        reasons
     }
 
     fn idle_streams(&self) -> Option<String> {

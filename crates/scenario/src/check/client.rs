@@ -7,6 +7,7 @@ use super::{Checked, refuse};
 use crate::path::KeyPath;
 use crate::shown::shown;
 use crate::{ClientKind, Commit, Config, Expect, ExpectedVerdict, Publishers, ServerSettings};
+use tidegate_core::machine::Time;
 use tidegate_observe::judge::{Judges, cause};
 
 /// Keys that apply only to fast ingest.
@@ -22,6 +23,9 @@ const FAST_INGEST_KEYS: [&str; 9] = [
     "errors_count_as_acks",
 ];
 
+/// The resolution of the timers in live runs.
+const MIN_STALL_WAIT: Time = Time::from_millis(1);
+
 /// The atomic batch limit of jetstream-extra.
 const EXTRA_MESSAGES_MAX: u32 = 1_000;
 
@@ -29,36 +33,71 @@ const EXTRA_MESSAGES_MAX: u32 = 1_000;
 pub(crate) fn check_keys(group: &Value, path: &KeyPath) -> Checked {
     let client = group.get("client").unwrap_or(&Value::Null);
     let client = ClientKind::deserialize(client).unwrap_or(ClientKind::Core);
-    let written = |key: &&str| group.get(*key).is_some();
-    let word = client.word();
-    if !client.is_fast_ingest()
-        && let Some(key) = FAST_INGEST_KEYS.iter().find(|key| written(key))
-    {
-        let message = format!(
-            "applies to fast ingest, which client = \"{word}\" does not use; remove it, or set client = \"core\""
-        );
+    let written = |key: &str| group.get(key).is_some();
+    if let Some((key, message)) = foreign_keys(client).find(|(key, _)| written(key)) {
         return refuse(path.key(key), message);
     }
-    if group["profile"] == "dotnet" && written(&"gate") {
+    if group["profile"] == "dotnet" && written("gate") {
         let message = "conflicts with the window check of profile = \"dotnet\"; set knobs.window_check instead";
         return refuse(path.key("gate"), message);
     }
-    if client != ClientKind::JetstreamAsync && written(&"in_flight") {
-        let message = "requires client = \"jetstream-async\"";
-        return refuse(path.key("in_flight"), message);
+    Ok(())
+}
+
+/// The keys that have no effect on `client`, each with the reason.
+pub(super) fn foreign_keys(client: ClientKind) -> impl Iterator<Item = (&'static str, String)> {
+    let word = client.word();
+    let mut keys = Vec::new();
+    let mut add = |names: &[&'static str], message: &str| {
+        keys.extend(names.iter().map(|name| (*name, message.to_owned())));
+    };
+    if !client.is_fast_ingest() {
+        let instead = if client == ClientKind::JetstreamAsync {
+            "its window is in_flight (--in-flight)"
+        } else {
+            "remove it, or set client = \"core\""
+        };
+        let message =
+            format!("applies to fast ingest, which client = \"{word}\" does not use; {instead}");
+        add(&FAST_INGEST_KEYS, &message);
     }
-    if !client.commits() && written(&"commit") {
+    if client != ClientKind::JetstreamAsync {
+        add(
+            &["in_flight", "in_flight_mode", "stall_wait"],
+            "requires client = \"jetstream-async\" (--client async)",
+        );
+    }
+    if !client.is_plain() {
+        add(
+            &["retry_attempts", "retry_wait"],
+            "requires client = \"jetstream-async\" or \"jetstream-sync\"",
+        );
+    }
+    if !client.commits() {
         let message = format!(
             "applies to batches, but client = \"{word}\" sends none; it is valid for \"core\", \
              \"jetstream-extra\", \"atomic\" and \"jetstream-extra-atomic\""
         );
-        return refuse(path.key("commit"), message);
+        add(&["commit"], &message);
     }
-    if client == ClientKind::Publish && written(&"ack_timeout") {
-        let message = "client = \"publish\" does not wait for acks";
-        return refuse(path.key("ack_timeout"), message);
+    if client == ClientKind::Publish {
+        add(
+            &["ack_timeout"],
+            "client = \"publish\" does not wait for acks",
+        );
     }
-    Ok(())
+    keys.into_iter()
+}
+
+/// Rejects a stall wait so short that counting its expiries would dominate the run.
+pub(super) fn check_stall_wait(group: &Publishers, path: &KeyPath) -> Checked {
+    match group.stall_wait {
+        Some(wait) if wait.0 > Time::ZERO && wait.0 < MIN_STALL_WAIT => refuse(
+            path.key("stall_wait"),
+            format!("{wait} is too short; expected 1ms to 1h, or 0s to wait without a limit"),
+        ),
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// Checks that the expected causes exist and suit the expected verdict.
@@ -78,7 +117,9 @@ pub(crate) fn check_causes(expect: &Expect, path: &KeyPath) -> Checked {
         expect.verdict,
         ExpectedVerdict::Stall | ExpectedVerdict::Violation
     );
-    if !expect.causes.is_empty() && !has_findings {
+    // An overflow is no finding of a judge, so it suits any verdict.
+    let mut causes = expect.causes.iter();
+    if causes.any(|id| id != cause::INGEST_QUEUE_FULL) && !has_findings {
         let message = "lists expected findings, so verdict must be \"stall\" or \"violation\"";
         return refuse(path.clone(), message);
     }

@@ -258,6 +258,7 @@ fn check_group(group: &Publishers, config: &Config, path: &KeyPath) -> Checked {
     {
         return refuse(path.key(name), "requires client = \"core\"");
     }
+    client::check_stall_wait(group, path)?;
     client::check_atomic(group, config, path)?;
     if let Some(interval) = group.ping_interval
         && interval >= group.ack_timeout

@@ -74,13 +74,13 @@ pub enum Substrate {
 }
 
 impl Config {
-    /// The default lane: the event lane if every client is `core`, otherwise the wire lane.
+    /// The default lane: the event lane if it runs every client, otherwise the wire lane. Format 1 keeps its traces,
+    /// so its synchronous and asynchronous publishers stay in the wire lane.
     pub fn lane(&self) -> Lane {
-        if self
-            .publishers
-            .iter()
-            .all(|group| group.client == ClientKind::Core)
-        {
+        let prefers_events = |group: &Publishers| {
+            group.client == ClientKind::Core || (group.client.is_plain() && self.format >= 2)
+        };
+        if self.publishers.iter().all(prefers_events) {
             Lane::Event
         } else {
             Lane::Wire(Substrate::Event)
@@ -102,7 +102,8 @@ impl Config {
             Lane::Wire(substrate) => return self.unsupported_on_wire(substrate),
         }
         let mut groups = self.publishers.iter();
-        let index = groups.position(|group| group.client != ClientKind::Core)?;
+        let index = groups
+            .position(|group| group.client != ClientKind::Core && !group.client.is_plain())?;
         let message = format!(
             "{} does not run in the event lane; use --lane wire, or simulate the core client with \
              --set publishers.{index}.client=core",
@@ -205,7 +206,7 @@ impl Config {
             Substrate::Event => (
                 "the wire lane",
                 PUBLISHERS_ON_WIRE,
-                "the event lane and client = \"core\"",
+                "the event lane and a fast, async or sync client",
             ),
             Substrate::Turmoil => ("turmoil", PUBLISHERS_ON_TURMOIL, "--substrate event"),
         };
@@ -239,7 +240,7 @@ impl Spec {
     /// Checks that `lane` supports this scenario.
     ///
     /// # Errors
-    /// The scenario has a non-core client in the event lane, too many publishers
+    /// The scenario has a client that the event lane does not run, too many publishers
     /// for the wire lane, or a cut, slow or limited link on turmoil.
     pub fn check_simulatable(&self, lane: Lane) -> Result<(), InputError> {
         let problem = self.config.unsupported_in(lane);

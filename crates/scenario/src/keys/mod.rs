@@ -9,6 +9,7 @@ pub(crate) mod environment;
 pub(crate) mod faults;
 pub(crate) mod live;
 pub(crate) mod payload;
+pub(crate) mod plain;
 pub(crate) mod policy;
 pub(crate) mod probes;
 pub(crate) mod profiles;

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::arrival::{Arrival, RateChange, Timestamps};
 use super::payload::PayloadSize;
+use super::plain::InFlightMode;
 use super::stream::STREAM;
 use crate::replay::timestamps::Moments;
 use tidegate_core::machine::Time;
@@ -24,7 +25,8 @@ pub struct Publishers {
     /// Number of publishers, 1..=100000. Each has its own connection.
     #[schemars(range(min = 1, max = 100_000))]
     pub count: u32,
-    /// Client implementation.
+    /// Client implementation. `"fast"`, `"async"` and `"sync"` are short for `"core"`, `"jetstream-async"` and
+    /// `"jetstream-sync"`.
     pub client: ClientKind,
     /// Initial and maximum flow, in messages per ack, 1..=65535.
     #[schemars(range(min = 1, max = 65_535))]
@@ -32,9 +34,9 @@ pub struct Publishers {
     /// Flow acks that may be outstanding before the window is full, 1..=255. ADR-50 allows at most 3.
     #[schemars(range(min = 1, max = 255))]
     pub outstanding_acks: u8,
-    /// Maximum unacknowledged messages, 1..=4096; `"jetstream-async"` only. Default: 256.
+    /// Maximum unacknowledged messages, 1..=65535; `"jetstream-async"` only. Default: 256.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 4_096))]
+    #[schemars(range(min = 1, max = 65_535))]
     pub in_flight: Option<u16>,
     /// Gap mode: `"fail"` ends the batch, `"ok"` continues it.
     pub gap: GapSetting,
@@ -161,6 +163,23 @@ pub struct Publishers {
     /// during an election. Otherwise it stops. From format 2, it is on if `stop` is 10 minutes or more.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_no_responders: Option<bool>,
+    /// When a full window reopens; `"jetstream-async"` only. Default: `"sliding"`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub in_flight_mode: Option<InFlightMode>,
+    /// How long a publish call waits for room in a sliding window before it fails with "too many stalled msgs" and is
+    /// repeated; `"jetstream-async"` only. 0s waits without a limit. Default: 200ms, or 0s in format 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
+    pub stall_wait: Option<Span>,
+    /// How often a synchronous or asynchronous publisher resends a message that has no responders. Default: 2, or 0 in
+    /// format 1 and with `outside_stream`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 255))]
+    pub retry_attempts: Option<u8>,
+    /// The pause before each of those retries. Default: 250ms.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
+    pub retry_wait: Option<Span>,
 }
 
 impl Default for Publishers {
@@ -208,6 +227,10 @@ impl Default for Publishers {
             spread: None,
             random_share: None,
             retry_no_responders: None,
+            in_flight_mode: None,
+            stall_wait: None,
+            retry_attempts: None,
+            retry_wait: None,
         }
     }
 }
@@ -255,6 +278,11 @@ impl ClientKind {
             Self::Publish | Self::JetstreamSync | Self::JetstreamAsync => false,
             Self::Atomic | Self::JetstreamExtraAtomic => false,
         }
+    }
+
+    /// Whether every message has its own PubAck.
+    pub const fn is_plain(self) -> bool {
+        matches!(self, Self::JetstreamSync | Self::JetstreamAsync)
     }
 
     /// Whether it sends protocol-level batches, to which `commit` applies.

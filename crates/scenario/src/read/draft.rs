@@ -167,6 +167,7 @@ pub(crate) fn check_overrides(config: Config, edits: &[Edit]) -> Result<Config, 
         // An override that does not fit this skeleton is unrelated to clients.
         let _ = change.apply(&mut written);
     }
+    normalize(&mut written);
     check_keys_written(&written)?;
     Ok(config)
 }

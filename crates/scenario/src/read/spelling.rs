@@ -17,7 +17,10 @@ const LIMITS: [&str; 4] = [
     "max_messages_per_subject",
 ];
 /// Other names for the values of enumerations.
-const SYNONYMS: [(&str, &str); 10] = [
+const SYNONYMS: [(&str, &str); 13] = [
+    ("fast", "core"),
+    ("async", "jetstream-async"),
+    ("sync", "jetstream-sync"),
     ("disk", "file"),
     ("mem", "memory"),
     ("rust", "jetstream-extra"),

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use rand::RngExt;
 
 use self::outbound::Outbounds;
+use super::labels::Labels;
 use super::probes::ProbeReply;
 use super::queue::Queue;
 use crate::serve::kinds::{REPLY_FRAME_BYTES, kind_of, reply_kind, reply_sequence};
@@ -37,12 +38,16 @@ const CONTROL_LINE_BYTES: u64 = 16;
 const REQUEST_BYTES: u64 = 200;
 const ANSWER_BYTES: u64 = 1_000;
 
+/// The flow in the frame of a plain publish. A fast batch requests at least 1.
+pub(super) const PLAIN_FLOW: u16 = 0;
+
 /// A frame on a link.
 #[derive(Clone, Debug)]
 pub(super) enum Frame {
     /// From a publisher to the server.
     Up(UpFrame),
-    /// From the server to a publisher.
+    /// From the server to a publisher. A plain publish gets a PubAck that counts up to its batch sequence, or an error
+    /// with that sequence.
     Down(BatchNumber, ControlFrame),
     /// From a probe to the server.
     ProbeRequest(u32, ProbeRequest),
@@ -123,6 +128,9 @@ pub(super) struct Fabric<'a> {
     down_jitters: Vec<Generator>,
     /// Each client's latest batch whose PubAck was sent to the commit's own reply subject.
     pub(super) commit_answered: Vec<Option<BatchNumber>>,
+    pub(super) labels: Labels,
+    /// Whether each publisher sends plain publishes, which frame faults do not affect.
+    pub(super) is_plain: Vec<bool>,
     coin: Generator,
     elections: Generator,
     /// The number of clients. Publishers are indexed first, then probes.
@@ -195,6 +203,8 @@ impl<'a> Fabric<'a> {
             up_jitters: jitters("jitter-up"),
             down_jitters: jitters("jitter-down"),
             commit_answered: vec![None; clients],
+            labels: Labels::default(),
+            is_plain: Vec::new(),
             coin: seed.generator("coin", 0),
             elections: seed.generator("elections", 0),
             clients,
@@ -540,7 +550,7 @@ impl<'a> Fabric<'a> {
     }
 
     fn frame_action(&mut self, publisher: PublisherId, kind: FrameKind) -> FrameAction {
-        if !self.faults.touch_frames() {
+        if !self.faults.touch_frames() || self.is_plain[publisher.0 as usize] {
             return FrameAction::Pass;
         }
         let action = self.faults.fate(publisher, kind);

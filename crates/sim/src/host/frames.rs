@@ -74,9 +74,10 @@ impl HostSink<'_, '_, '_> {
             }
             None => (self.home, 0, now, 0),
         };
-        let has_headers = self.group.message_ids || !self.group.headers.is_empty();
         let headers = match planned {
-            Some(planned) if has_headers => self.headers(planned, sequence),
+            Some(planned) if self.group.has_headers() => {
+                self.group.headers_of(self.id, planned, sequence)
+            }
             _ => None,
         };
         let event = Event::Published {
@@ -130,21 +131,31 @@ impl HostSink<'_, '_, '_> {
         };
         self.shared.content.digest(identity, planned.bytes)
     }
+}
+
+impl Group {
+    #[inline(always)]
+    pub(super) fn has_headers(&self) -> bool {
+        self.message_ids || !self.headers.is_empty()
+    }
 
     /// Builds a message's headers from the group's rules, with a message ID if enabled.
     #[inline(never)]
-    fn headers(&self, planned: &Planned, sequence: BatchSequence) -> Option<Arc<Headers>> {
-        let group = self.group;
+    pub(super) fn headers_of(
+        &self,
+        publisher: PublisherId,
+        planned: &Planned,
+        sequence: BatchSequence,
+    ) -> Option<Arc<Headers>> {
         let mut lines = Vec::new();
-        if group.message_ids {
-            let id = format!("{}-{}-{sequence}", self.id.0, planned.batch);
+        if self.message_ids {
+            let id = format!("{}-{}-{sequence}", publisher.0, planned.batch);
             lines.push((MESSAGE_ID.to_owned(), id));
         }
         let hits =
             |rule: &&HeaderRule| (u64::from(rule.from)..=u64::from(rule.to)).contains(&sequence.0);
         lines.extend(
-            group
-                .headers
+            self.headers
                 .iter()
                 .filter(hits)
                 .map(|rule| (rule.name.clone(), rule.value.clone())),

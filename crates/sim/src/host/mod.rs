@@ -1,14 +1,17 @@
-//! A publisher in the event lane: its plan and state machine. `frames` builds its network frames.
+//! A publisher in the event lane: its plan and state machine. `frames` builds the network frames of fast
+//! batches, and `plain` runs synchronous and asynchronous publishers.
 
 mod frames;
+mod plain;
 mod subjects;
 
 use std::sync::Arc;
 
 use self::frames::HostSink;
 pub(super) use self::frames::fixed_reply_bytes;
+use self::plain::PlainClient;
 pub(super) use self::subjects::HostSubjects;
-use super::fabric::{Fabric, UpFrame, Wake};
+use super::fabric::{Fabric, PLAIN_FLOW, UpFrame, Wake};
 use tidegate_core::machine::{Machine, Time};
 use tidegate_driver::load::{PayloadContent, Plan, Planned, Step};
 use tidegate_model::batch::fast::publisher::{self, ControlFrame, End, Outcome, Publisher};
@@ -43,8 +46,10 @@ pub(super) struct Host {
     pub(super) done: bool,
     /// When the timer in the queue fires. It may be early, so most steps leave it alone.
     timer_at: Time,
-    /// The open batch.
+    /// The open fast batch.
     open: Option<Open>,
+    /// Present instead for a synchronous or asynchronous publisher.
+    plain: Option<Box<PlainClient>>,
 }
 
 struct Open {
@@ -89,6 +94,20 @@ pub(super) struct Shared<'w, 'o> {
     pub(super) is_quiescent: bool,
 }
 
+impl Shared<'_, '_> {
+    /// Allocates the number of a new batch.
+    const fn number_batch(&mut self) -> BatchNumber {
+        let number = BatchNumber(*self.next_batch);
+        *self.next_batch += 1;
+        number
+    }
+}
+
+/// The label in the upper half of a reply tag. Only a plain publish has a valid one.
+pub(super) const fn label_of(to: ReplyTo) -> u32 {
+    (to.tag >> 32) as u32
+}
+
 /// Converts a publisher's frame to a server input, with the given headers.
 #[inline(always)]
 pub(super) fn unpack(
@@ -96,20 +115,26 @@ pub(super) fn unpack(
     frame: &UpFrame,
     headers: Option<Arc<Headers>>,
 ) -> Publish {
-    let commits = matches!(frame.operation, Operation::Commit | Operation::CommitEob);
-    Publish {
-        subject: frame.subject,
-        reply: Some(ReplyTo {
-            connection,
-            tag: u64::from(frame.batch.0) | if commits { COMMIT_TAG } else { 0 },
-        }),
-        control: Control::Fast {
+    let (control, upper_tag) = if frame.flow == PLAIN_FLOW {
+        (Control::Plain, u64::from(frame.payload.digest) << 32)
+    } else {
+        let control = Control::Fast {
             batch: BatchHandle(frame.batch.0),
             flow: frame.flow,
             gap: frame.gap,
             sequence: frame.sequence,
             operation: frame.operation,
-        },
+        };
+        let commits = matches!(frame.operation, Operation::Commit | Operation::CommitEob);
+        (control, if commits { COMMIT_TAG } else { 0 })
+    };
+    Publish {
+        subject: frame.subject,
+        reply: Some(ReplyTo {
+            connection,
+            tag: u64::from(frame.batch.0) | upper_tag,
+        }),
+        control,
         payload: frame.payload,
         headers,
         wire_bytes: frame.wire_bytes,
@@ -117,13 +142,15 @@ pub(super) fn unpack(
 }
 
 impl Host {
-    pub(super) const fn new(
+    pub(super) fn new(
         id: PublisherId,
         group: Arc<Group>,
         plan: Plan,
         subjects: HostSubjects,
     ) -> Self {
+        let plain = plan.plain_settings();
         Self {
+            plain: plain.map(|settings| Box::new(PlainClient::new(settings))),
             id,
             group,
             plan,
@@ -159,6 +186,9 @@ impl Host {
     /// Executes the plan's next step.
     #[inline(never)]
     pub(super) fn ready(&mut self, shared: &mut Shared<'_, '_>) {
+        if self.plain.is_some() {
+            return self.with_plain(|client, host| client.ready(host, shared));
+        }
         // The server may have ended the batch since the publisher became ready.
         if self.open.as_ref().is_some_and(|open| !open.core.is_ready()) {
             return;
@@ -187,19 +217,31 @@ impl Host {
                     self.step(publisher::Input::CommitEob, shared);
                 }
             },
-            Step::Done => {
-                self.done = true;
-                self.emit_withheld(shared);
-                shared
-                    .fabric
-                    .emit(&Event::PublisherDone { publisher: self.id });
-            }
+            Step::Done => self.finish(shared),
+        }
+    }
+
+    fn finish(&mut self, shared: &mut Shared<'_, '_>) {
+        self.done = true;
+        self.emit_withheld(shared);
+        shared
+            .fabric
+            .emit(&Event::PublisherDone { publisher: self.id });
+    }
+
+    /// Runs `act` if this is a synchronous or asynchronous publisher.
+    #[inline(never)]
+    fn with_plain(&mut self, act: impl FnOnce(&mut PlainClient, &mut Self)) {
+        if let Some(mut client) = self.plain.take() {
+            act(&mut client, self);
+            self.plain = Some(client);
         }
     }
 
     /// Fires the state machine's timer.
     pub(super) fn timer(&mut self, shared: &mut Shared<'_, '_>) {
         self.timer_at = Time::NEVER;
+        self.with_plain(|client, host| client.timer(host, shared));
         self.act(shared, |core, now, sink| core.wake(now, sink));
     }
 
@@ -216,7 +258,7 @@ impl Host {
             .as_ref()
             .is_none_or(|open| open.number != batch || !open.core.is_subscribed())
         {
-            return;
+            return self.with_plain(|client, host| client.reply(batch, frame, host, shared));
         }
         shared.fabric.emit(&Event::seen(batch, frame));
         let answers_commit = matches!(frame, ControlFrame::PubAck(_))
@@ -231,6 +273,7 @@ impl Host {
         if self.open.is_some() {
             self.leave(Outcome::Interrupted, shared);
         }
+        self.with_plain(|client, host| client.end(Outcome::Interrupted, host, shared));
         if !self.done {
             self.emit_withheld(shared);
         }
@@ -248,8 +291,7 @@ impl Host {
 
     #[cold]
     fn start_batch(&mut self, planned: Planned, shared: &mut Shared<'_, '_>) {
-        let number = BatchNumber(*shared.next_batch);
-        *shared.next_batch += 1;
+        let number = shared.number_batch();
         let settings = &self.group.settings;
         shared.fabric.emit(&Event::BatchStarted {
             publisher: self.id,
@@ -309,11 +351,7 @@ impl Host {
         act(&mut open.core, now, &mut sink);
         let ready = sink.ready;
         let due = open.core.due();
-        if due < self.timer_at {
-            self.timer_at = due;
-            let timer = Wake::Timer(self.id.0 as usize).index(shared.publishers);
-            shared.fabric.queue.arm(timer, due);
-        }
+        self.arm_timer(shared, due);
         if ready {
             self.arm_ready(shared, now + self.group.publish_cost);
         }
@@ -379,6 +417,15 @@ impl Host {
     ) {
         self.plan.batch_over(outcome, sent);
         self.arm_ready(shared, at);
+    }
+
+    #[inline(always)]
+    fn arm_timer(&mut self, shared: &mut Shared<'_, '_>, due: Time) {
+        if due < self.timer_at {
+            self.timer_at = due;
+            let timer = Wake::Timer(self.id.0 as usize).index(shared.publishers);
+            shared.fabric.queue.arm(timer, due);
+        }
     }
 
     #[inline(always)]

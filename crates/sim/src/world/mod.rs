@@ -102,6 +102,7 @@ impl<'a> World<'a> {
                 let id = plan.publisher();
                 let template = group.subject_template(id.0, config.stream.count);
                 let subjects = HostSubjects::new(template, prepared, &mut server);
+                fabric.is_plain.push(group.client.is_plain());
                 hosts.push(Host::new(id, Arc::<Group>::clone(shared), plan, subjects));
             }
         }
