@@ -480,6 +480,57 @@ fn workload_replays_existing_stream() {
 }
 
 #[test]
+fn workload_uses_a_client_that_the_stream_allows() {
+    let server = local_server();
+    let url = &server.urls()[0];
+    let mut client = Client::connect(url);
+    for (name, setting, chosen, why) in [
+        (
+            "EVENTS",
+            "allow_direct",
+            "jetstream-async",
+            "does not allow fast batches",
+        ),
+        (
+            "ATOMIC",
+            "allow_atomic",
+            "jetstream-async",
+            "does not allow fast batches",
+        ),
+        ("FAST", "allow_batched", "core", "allows fast batches"),
+        ("SILENT", "no_ack", "publish", "sends no acks"),
+    ] {
+        let mut config = json!({ "name": name, "subjects": [name] });
+        client.api(&format!("STREAM.CREATE.{name}"), &config);
+        for _ in 0..20 {
+            client.request(name, "ack", "Key: value", MARKER);
+        }
+        config[setting] = true.into();
+        client.api(&format!("STREAM.UPDATE.{name}"), &config);
+
+        let sandbox = Sandbox::new();
+        let init = ["init", "--from-stream", name, "--servers", url];
+        let out = sandbox.run(&init).expect(0).out;
+        assert!(
+            out.contains(&format!("client = \"{chosen}\"")) && out.contains(why),
+            "{out}"
+        );
+        let file = format!("{name}.toml");
+        let result = sandbox.run(&["sim", &file, "--json"]).expect(0).document();
+        assert_eq!(result["config"]["publishers"][0]["client"], chosen);
+        assert_eq!(
+            result["config"]["stream"]["allow_batched"],
+            chosen == "core"
+        );
+        assert_eq!(result["totals"]["stored"], 20);
+        for line in out.lines().filter(|line| line.contains("--client fast")) {
+            let words: Vec<_> = line.split_whitespace().skip(1).collect();
+            sandbox.run(&words).expect(0);
+        }
+    }
+}
+
+#[test]
 fn workload_counts_headers_and_subjects() {
     let server = local_server();
     let url = &server.urls()[0];

@@ -15,7 +15,7 @@ use tidegate_core::units::Span;
 use tidegate_live::{Arrival, StreamSample};
 use tidegate_report::duration;
 use tidegate_report::text::{byte_size, count, short};
-use tidegate_scenario::{Spec, StreamImport};
+use tidegate_scenario::{ClientKind, Spec, StreamImport};
 
 const SECOND: u64 = 1_000_000_000;
 /// A study runs the whole replay many times, so older messages are left out.
@@ -33,6 +33,8 @@ const ID_LINE_BYTES: u64 = 51;
 const MAX_SUBJECTS: u64 = 1_000_000;
 /// A third of the time after which the server removes an idle batch.
 const IDLE_PING: u64 = 3 * SECOND;
+/// `defaultAsyncPubAckInflight` in `jetstream/jetstream.go` of nats.go 1.56.0.
+const NATS_GO_IN_FLIGHT: u16 = 4_000;
 /// Settings that would keep a copy from accepting the workload's messages, or that refer to the original's subjects.
 const UNFIT: [&str; 5] = [
     "mirror",
@@ -126,11 +128,22 @@ impl StreamArguments {
             print::note(&format!("the stream's settings need an edit: {error}"));
         }
         let word = source::replay(Some(&path));
-        print::out(&format!(
-            "Wrote{word} and{}: {}.\nTo run it:\n  tidegate sim{word}\n  tidegate tune{word} --slo 'p99<50ms'\n",
+        let (client, reason) = workload.client();
+        let mut text = format!(
+            "Wrote{word} and{}: {}.\n{reason}\nTo run it:\n  tidegate sim{word}\n",
             source::replay(Some(&rows_path)),
             workload.summary()
-        ))
+        );
+        if client != ClientKind::Publish {
+            let _ = writeln!(text, "  tidegate tune{word} --slo 'p99<50ms'");
+        }
+        if client != ClientKind::Core {
+            let _ = writeln!(
+                text,
+                "To try fast ingest:\n  tidegate sim{word} --client fast --set stream.allow_batched=true"
+            );
+        }
+        print::out(&text)
     }
 
     fn read(&self, name: &str) -> Result<StreamSample, Failure> {
@@ -188,6 +201,25 @@ impl<'a> Workload<'a> {
             has_ids: 2 * with_id > arrivals.len(),
             arrivals,
         })
+    }
+
+    fn enables(&self, setting: &str) -> bool {
+        self.sample.info["config"][setting] == true
+    }
+
+    /// A client that the stream allows, and a sentence that says which and why.
+    fn client(&self) -> (ClientKind, &'static str) {
+        if self.enables("no_ack") {
+            let reason = "The publishers use core NATS (client = \"publish\"), because the stream sends no acks (no_ack).";
+            (ClientKind::Publish, reason)
+        } else if self.enables("allow_batched") {
+            let reason = "The publishers use fast ingest (client = \"core\"), because the stream allows fast batches.";
+            (ClientKind::Core, reason)
+        } else {
+            let reason = "The publishers are asynchronous (client = \"jetstream-async\"), because the stream does not \
+                          allow fast batches (allow_batched).";
+            (ClientKind::JetstreamAsync, reason)
+        }
     }
 
     fn span(&self) -> u64 {
@@ -287,6 +319,9 @@ impl<'a> Workload<'a> {
         {
             let _ = writeln!(text, "{key} = {value}");
         }
+        if !self.enables("allow_batched") {
+            text += "allow_batched = false\n";
+        }
         if !omitted.is_empty() {
             let _ = writeln!(text, "omitted = {}", json!(omitted));
         }
@@ -307,8 +342,16 @@ impl<'a> Workload<'a> {
         if self.has_ids {
             text += "message_ids = true\n";
         }
+        let (client, reason) = self.client();
+        let _ = writeln!(text, "# {reason}\nclient = {}", json!(client));
+        if client == ClientKind::JetstreamAsync {
+            let _ = writeln!(
+                text,
+                "# The default of nats.go.\nin_flight = {NATS_GO_IN_FLIGHT}"
+            );
+        }
         // Dealing the rows lengthens each publisher's pauses.
-        if self.span() >= IDLE_PING {
+        if client == ClientKind::Core && self.span() >= IDLE_PING {
             let _ = writeln!(text, "idle_ping = {}", time(IDLE_PING));
         }
         Ok(text)
